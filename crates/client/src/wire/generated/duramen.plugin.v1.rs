@@ -31,7 +31,7 @@ pub struct TransformResponse {
     /// If set, none of the records is stored, and the producer gets this reason.
     #[prost(string, optional, tag = "1")]
     pub rejection: ::core::option::Option<::prost::alloc::string::String>,
-    /// What to store instead: one record for each of the request, in the same order.
+    /// The records to store instead: one for each record of the request, in the same order.
     #[prost(message, repeated, tag = "2")]
     pub records: ::prost::alloc::vec::Vec<Record>,
 }
@@ -146,7 +146,7 @@ pub mod plugin_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Answers `duramen plugin call NAME ARGUMENTS`. The message of an error status is shown to the user.
+        /// Handles `duramen plugin call NAME ARGUMENTS`. The message of an error status is shown to the user.
         pub async fn r#do(
             &mut self,
             request: impl tonic::IntoRequest<super::DoRequest>,
@@ -157,7 +157,7 @@ pub mod plugin_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// Answers `duramen plugin doc NAME`.
+        /// Handles `duramen plugin doc NAME`.
         pub async fn docs(
             &mut self,
             request: impl tonic::IntoRequest<super::DocsRequest>,
@@ -168,8 +168,8 @@ pub mod plugin_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// Gets the records of one produce request before they are stored. Calls for one partition come one after
-        /// another. An error status means that the plugin is unavailable, not that the records are rejected.
+        /// Receives the records of one produce request before they are stored. Calls for one partition are sequential. An
+        /// error status means that the plugin is unavailable, not that the records are rejected.
         pub async fn transform(
             &mut self,
             request: impl tonic::IntoRequest<super::TransformRequest>,
@@ -185,7 +185,7 @@ pub mod plugin_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::SmallBufferCodec::default();
+            let codec = crate::wire::codec::LeanCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/duramen.plugin.v1.Plugin/Transform",
             );
@@ -209,18 +209,18 @@ pub mod plugin_server {
     /// Generated trait containing gRPC methods that should be implemented for use with PluginServer.
     #[async_trait]
     pub trait Plugin: std::marker::Send + std::marker::Sync + 'static {
-        /// Answers `duramen plugin call NAME ARGUMENTS`. The message of an error status is shown to the user.
+        /// Handles `duramen plugin call NAME ARGUMENTS`. The message of an error status is shown to the user.
         async fn r#do(
             &self,
             request: tonic::Request<super::DoRequest>,
         ) -> std::result::Result<tonic::Response<super::DoResponse>, tonic::Status>;
-        /// Answers `duramen plugin doc NAME`.
+        /// Handles `duramen plugin doc NAME`.
         async fn docs(
             &self,
             request: tonic::Request<super::DocsRequest>,
         ) -> std::result::Result<tonic::Response<super::DocsResponse>, tonic::Status>;
-        /// Gets the records of one produce request before they are stored. Calls for one partition come one after
-        /// another. An error status means that the plugin is unavailable, not that the records are rejected.
+        /// Receives the records of one produce request before they are stored. Calls for one partition are sequential. An
+        /// error status means that the plugin is unavailable, not that the records are rejected.
         async fn transform(
             &self,
             request: tonic::Request<super::TransformRequest>,
@@ -307,7 +307,7 @@ pub mod plugin_server {
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
             match req.uri().path() {
                 "/duramen.plugin.v1.Plugin/Do" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Plugin>::r#do(service, request),
                     );
@@ -320,7 +320,7 @@ pub mod plugin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.plugin.v1.Plugin/Docs" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Plugin>::docs(service, request),
                     );
@@ -360,7 +360,7 @@ pub mod plugin_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = TransformSvc(inner);
-                        let codec = crate::wire::codec::SmallBufferCodec::default();
+                        let codec = crate::wire::codec::LeanCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,

@@ -6,23 +6,23 @@ pub struct PeerFrame {
     pub introduction: ::core::option::Option<Introduction>,
     #[prost(message, repeated, tag = "2")]
     pub messages: ::prost::alloc::vec::Vec<GroupMessage>,
-    /// Groups that the sender leads, where that is news to the receiver.
+    /// The Raft groups that the sender leads and has not yet announced to the receiver.
     #[prost(message, repeated, tag = "3")]
     pub leads: ::prost::alloc::vec::Vec<Leads>,
-    /// Taken after the messages. Sent only to a receiver that has said `takes_commits`.
+    /// Processed after `messages`. Only sent to a receiver that has set `takes_commits`.
     #[prost(message, repeated, tag = "4")]
     pub commits: ::prost::alloc::vec::Vec<CommitNotice>,
-    /// The sender's condition, if it has changed. At the start of an exchange the sender counts as well.
+    /// The sender's condition, if it has changed. At the start of a stream, the sender is assumed to be healthy.
     #[prost(message, optional, tag = "5")]
     pub condition: ::core::option::Option<NodeCondition>,
 }
-/// What is wrong with a node that is up. Earlier releases neither send nor read it.
+/// The health problems of a running node. Earlier releases neither send nor read this message.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NodeCondition {
     /// A write or sync has been pending for `cluster.disk_stall_after`.
     #[prost(bool, tag = "1")]
     pub disk_stalled: bool,
-    /// One has been pending for half of that time, now or a moment ago.
+    /// A write or sync is, or recently was, pending for half of `cluster.disk_stall_after`.
     #[prost(bool, tag = "2")]
     pub disk_delayed: bool,
     /// The alert `slow_disk` is active, and `alerts.hand_over_leadership` is on.
@@ -30,7 +30,7 @@ pub struct NodeCondition {
     pub disk_slow: bool,
     #[prost(bool, tag = "4")]
     pub disk_full: bool,
-    /// The node is well again, but not for long enough to get leaders back.
+    /// The node has recovered, but has not been healthy for long enough to lead partitions again.
     #[prost(bool, tag = "5")]
     pub on_probation: bool,
     /// The client ports that are quarantined, such as "kafka".
@@ -46,15 +46,15 @@ pub struct Introduction {
     pub cluster_id: ::prost::alloc::string::String,
     #[prost(uint32, tag = "2")]
     pub node: u32,
-    /// The identity of the sender's directory.
+    /// The uuid of the sender's data directory.
     #[prost(string, tag = "3")]
     pub uuid: ::prost::alloc::string::String,
-    /// Whom the sender takes the receiver for.
+    /// The node id and uuid that the sender expects the receiver to have.
     #[prost(uint32, tag = "4")]
     pub to: u32,
     #[prost(string, tag = "5")]
     pub to_uuid: ::prost::alloc::string::String,
-    /// The oldest and newest protocol that it speaks.
+    /// The oldest and newest protocol versions that the sender supports.
     #[prost(uint32, tag = "6")]
     pub protocol_min: u32,
     #[prost(uint32, tag = "7")]
@@ -62,13 +62,13 @@ pub struct Introduction {
     #[prost(string, tag = "8")]
     pub version: ::prost::alloc::string::String,
 }
-/// What the receiver of a stream of frames tells back.
+/// The receiver's acknowledgement of a stream of frames.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PeerNotice {
-    /// So many frames have been taken.
+    /// The number of frames received so far.
     #[prost(uint64, tag = "1")]
     pub frames: u64,
-    /// The receiver reads `PeerFrame.commits`. Others learn of commits by heartbeats.
+    /// True if the receiver reads `PeerFrame.commits`. Other receivers learn the commit index from heartbeats.
     #[prost(bool, tag = "2")]
     pub takes_commits: bool,
 }
@@ -81,7 +81,7 @@ pub struct Leads {
     #[prost(uint64, tag = "3")]
     pub replica: u64,
 }
-/// A leader tells a follower what is committed. It is not answered.
+/// Carries a leader's commit index to a follower. It has no response.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CommitNotice {
     #[prost(uint64, tag = "1")]
@@ -92,7 +92,7 @@ pub struct CommitNotice {
     pub to: u64,
     #[prost(uint64, tag = "4")]
     pub term: u64,
-    /// At most what the follower has acknowledged in this term.
+    /// The commit index, capped at the index that the follower has acknowledged in this term.
     #[prost(uint64, tag = "5")]
     pub commit: u64,
 }
@@ -137,10 +137,10 @@ pub struct GroupEntry {
     pub term: u64,
     #[prost(uint64, tag = "2")]
     pub index: u64,
-    /// Record batches in Kafka's layout, one group after another …
+    /// The entry's record batches in Kafka's format, unless `is_internal` is set.
     #[prost(bytes = "bytes", repeated, tag = "3")]
     pub data: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
-    /// … or, where `is_internal`, bytes of the consensus room.
+    /// If true, the entry holds no records, and `internal` has the Raft layer's own data.
     #[prost(bool, tag = "4")]
     pub is_internal: bool,
     #[prost(bytes = "bytes", tag = "5")]
@@ -178,20 +178,20 @@ pub struct JoinRequest {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
-    /// Empty, or the cluster that the node believes to be a member of.
+    /// The cluster that the node believes it belongs to, or empty if there is none.
     #[prost(string, tag = "9")]
     pub cluster_id: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct JoinResponse {
-    /// Set: ask there instead.
+    /// If set, retry the request at this address.
     #[prost(string, tag = "1")]
     pub ask_addr: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
     pub cluster_id: ::prost::alloc::string::String,
     #[prost(uint32, tag = "3")]
     pub node: u32,
-    /// Where the members are, the new one included.
+    /// The members and their addresses, including the new member.
     #[prost(message, repeated, tag = "4")]
     pub members: ::prost::alloc::vec::Vec<Member>,
 }
@@ -216,7 +216,7 @@ pub struct ChangeRequest {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ChangeResponse {
-    /// Set: ask there instead.
+    /// If set, retry the request at this address.
     #[prost(string, tag = "1")]
     pub ask_addr: ::prost::alloc::string::String,
     /// The outcome as the catalogue encodes it.
@@ -239,25 +239,26 @@ pub struct PartitionName {
     /// The offset of a record whose timestamp is wanted. Only the first 100 of a request are read.
     #[prost(uint64, optional, tag = "3")]
     pub time_of: ::core::option::Option<u64>,
-    /// The id that the sender knows the topic by, or 0. If the receiver knows it by another, it reports no end.
+    /// The topic id that the sender expects, or 0. If the receiver's topic has a different id, no end offset is reported.
     #[prost(uint32, tag = "4")]
     pub topic_id: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EndsResponse {
-    /// The stable offset of each partition, in the order of the request; -1: the receiver does not lead it. Where no
-    /// record lies from `time_of` to there, it is `time_of`.
+    /// The last stable offset of each partition, in request order, or -1 if the receiver does not lead the partition. If
+    /// there is no record between `time_of` and that offset, `time_of` is returned instead.
     #[prost(sint64, repeated, tag = "1")]
     pub ends: ::prost::alloc::vec::Vec<i64>,
-    /// The oldest offset of each, and the timestamp that was wanted; -1: not known. Empty from nodes of older releases.
+    /// Each partition's start offset, and the timestamp of the record at `time_of`, or -1 if unknown. Empty from older
+    /// releases.
     #[prost(sint64, repeated, tag = "2")]
     pub starts: ::prost::alloc::vec::Vec<i64>,
     #[prost(sint64, repeated, tag = "3")]
     pub times_ms: ::prost::alloc::vec::Vec<i64>,
-    /// The high watermark of each while a transaction is open, otherwise -1. Empty from nodes of older releases.
+    /// Each partition's high watermark while a transaction is open, otherwise -1. Empty from older releases.
     #[prost(sint64, repeated, tag = "4")]
     pub uncommitted_ends: ::prost::alloc::vec::Vec<i64>,
-    /// The first offset on the leader's disk while the object store fails, otherwise -1. Empty from nodes of older releases.
+    /// The first offset on the leader's disk while the object store is failing, otherwise -1. Empty from older releases.
     #[prost(sint64, repeated, tag = "5")]
     pub unreadable_before: ::prost::alloc::vec::Vec<i64>,
 }
@@ -269,7 +270,8 @@ pub struct ReadColdRequest {
     pub group: u64,
     #[prost(string, tag = "3")]
     pub file: ::prost::alloc::string::String,
-    /// The largest value says that the file arrived damaged, so that its sender checks it.
+    /// The position to read from. The maximum value instead reports that the file arrived damaged, so that the node that
+    /// served it checks its own copy.
     #[prost(uint64, tag = "4")]
     pub position_bytes: u64,
 }
@@ -287,7 +289,7 @@ pub struct CompactRequest {
     pub topic: ::prost::alloc::string::String,
     #[prost(uint32, tag = "3")]
     pub topic_id: u32,
-    /// Requests a pass on each replica first.
+    /// If true, a compaction run is first requested on each replica.
     #[prost(bool, tag = "4")]
     pub start: bool,
 }
@@ -301,22 +303,22 @@ pub struct CompactResponse {
 pub struct CheckRequest {
     #[prost(string, tag = "1")]
     pub cluster_id: ::prost::alloc::string::String,
-    /// The groups from the first to the last, both included.
+    /// The inclusive range of Raft group ids.
     #[prost(uint64, tag = "2")]
     pub first_group: u64,
     #[prost(uint64, tag = "3")]
     pub last_group: u64,
-    /// Whether to begin a check of each.
+    /// If true, starts a check of each replica in the range.
     #[prost(bool, tag = "4")]
     pub start: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CheckResponse {
-    /// An encoded ReplicaChecks, by group.
+    /// An encoded ReplicaChecks, sorted by group.
     #[prost(bytes = "bytes", tag = "1")]
     pub replicas: ::prost::bytes::Bytes,
 }
-/// A group if that is set, otherwise a partition.
+/// A participant of a transaction: a consumer group if `group` is set, otherwise a partition.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Participant {
     #[prost(uint32, tag = "1")]
@@ -332,13 +334,13 @@ pub struct ShareRequest {
     pub cluster_id: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
     pub group: ::prost::alloc::string::String,
-    /// The `Relayed` from crates/api/src/groups/share/relayed.rs.
+    /// A `RelayedShareRequest`, as defined in crates/api/src/groups/share/relayed.rs.
     #[prost(bytes = "bytes", tag = "3")]
     pub json: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ShareResponse {
-    /// `{"Ok": RelayedAnswer}` or `{"Err": RelayError}` of the same file.
+    /// `{"Ok": RelayedShareResponse}` or `{"Err": RelayError}`, as defined in crates/api/src/groups/share/relayed.rs.
     #[prost(bytes = "bytes", tag = "1")]
     pub json: ::prost::bytes::Bytes,
 }
@@ -356,7 +358,7 @@ pub struct EnlistRequest {
     pub epoch: i32,
     #[prost(bool, tag = "6")]
     pub adds: bool,
-    /// The client, and whether a rule gives it the id.
+    /// The client's name, and whether an ACL grants it the transactional id.
     #[prost(string, tag = "7")]
     pub subject: ::prost::alloc::string::String,
     #[prost(bool, tag = "8")]
@@ -364,11 +366,11 @@ pub struct EnlistRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EnlistResponse {
-    /// Of the open transaction.
+    /// The sequence number of the open transaction.
     #[prost(uint32, tag = "1")]
     pub number: u32,
-    /// 0: none. 1 to 3 are retriable: loading, not the coordinator, ending. Then invalid id, invalid group, unknown
-    /// producer, fenced, not open, too large, not the owner, stored by a newer version.
+    /// 0 means success. 1 to 3 are retriable: loading, not the coordinator, ending. The codes from 4 on are, in order:
+    /// invalid id, invalid group, unknown producer, fenced, not open, too large, not the owner, stored by a newer version.
     #[prost(uint32, tag = "2")]
     pub error: u32,
 }
@@ -389,7 +391,7 @@ pub struct MarkRequest {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MarkResponse {
-    /// For each participant, why it may not have the marker; empty if it has.
+    /// One entry per participant: empty if the marker is stored, otherwise the error, in which case it may be missing.
     #[prost(string, repeated, tag = "1")]
     pub errors: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
@@ -549,8 +551,8 @@ pub mod peer_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Carries one node's messages of all groups to another. The first frame introduces the sender; a
-        /// receiver that will not talk to it ends the call with the reason. The answer ends with the call.
+        /// Carries the messages of all Raft groups from one node to another. The first frame identifies the sender. A receiver
+        /// that rejects the sender fails the call with the reason. The response stream stays open as long as the call.
         pub async fn exchange(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::PeerFrame>,
@@ -572,8 +574,8 @@ pub mod peer_client {
             req.extensions_mut().insert(GrpcMethod::new("duramen.v1.Peer", "Exchange"));
             self.inner.streaming(req, path, codec).await
         }
-        /// A node that is no member yet asks to become one. Any member answers: itself, where it leads the
-        /// controller, or with where that is.
+        /// Requests membership for a new node. Any member accepts the call: the controller's leader handles it, and other
+        /// members respond with the leader's address.
         pub async fn join(
             &mut self,
             request: impl tonic::IntoRequest<super::JoinRequest>,
@@ -592,7 +594,7 @@ pub mod peer_client {
             req.extensions_mut().insert(GrpcMethod::new("duramen.v1.Peer", "Join"));
             self.inner.unary(req, path, codec).await
         }
-        /// A command for the catalogue, from a node that does not lead the controller.
+        /// Forwards a catalogue command from a node that does not lead the controller.
         pub async fn change(
             &mut self,
             request: impl tonic::IntoRequest<super::ChangeRequest>,
@@ -611,7 +613,7 @@ pub mod peer_client {
             req.extensions_mut().insert(GrpcMethod::new("duramen.v1.Peer", "Change"));
             self.inner.unary(req, path, codec).await
         }
-        /// Asks the leader of partitions where they end.
+        /// Returns the end offsets of partitions that the receiver leads.
         pub async fn ends(
             &mut self,
             request: impl tonic::IntoRequest<super::EndsRequest>,
@@ -649,7 +651,7 @@ pub mod peer_client {
             req.extensions_mut().insert(GrpcMethod::new("duramen.v1.Peer", "Enlist"));
             self.inner.unary(req, path, codec).await
         }
-        /// Stores a transaction's marker in participants that the receiver leads. Answers when it is committed.
+        /// Stores a transaction's marker in the participants that the receiver leads. Returns when the marker is committed.
         pub async fn mark(
             &mut self,
             request: impl tonic::IntoRequest<super::MarkRequest>,
@@ -668,7 +670,7 @@ pub mod peer_client {
             req.extensions_mut().insert(GrpcMethod::new("duramen.v1.Peer", "Mark"));
             self.inner.unary(req, path, codec).await
         }
-        /// Asks the coordinator of a share group, for a client of the sender. Since protocol 13.
+        /// Forwards a client's request to the coordinator of a share group. Since protocol 13.
         pub async fn share(
             &mut self,
             request: impl tonic::IntoRequest<super::ShareRequest>,
@@ -687,7 +689,8 @@ pub mod peer_client {
             req.extensions_mut().insert(GrpcMethod::new("duramen.v1.Peer", "Share"));
             self.inner.unary(req, path, codec).await
         }
-        /// A follower copies a part of a cold file that a snapshot names.
+        /// Reads a chunk of a cold file (an output file of compaction). A follower uses this to copy the files that a snapshot
+        /// lists.
         pub async fn read_cold(
             &mut self,
             request: impl tonic::IntoRequest<super::ReadColdRequest>,
@@ -709,7 +712,7 @@ pub mod peer_client {
             req.extensions_mut().insert(GrpcMethod::new("duramen.v1.Peer", "ReadCold"));
             self.inner.unary(req, path, codec).await
         }
-        /// Asks a node about the compaction of its replicas of a topic.
+        /// Returns the compaction status of the receiver's replicas of a topic.
         pub async fn compact(
             &mut self,
             request: impl tonic::IntoRequest<super::CompactRequest>,
@@ -731,7 +734,7 @@ pub mod peer_client {
             req.extensions_mut().insert(GrpcMethod::new("duramen.v1.Peer", "Compact"));
             self.inner.unary(req, path, codec).await
         }
-        /// Asks a node about damage in the files of its replicas.
+        /// Returns the damage found in the files of the receiver's replicas.
         pub async fn check(
             &mut self,
             request: impl tonic::IntoRequest<super::CheckRequest>,
@@ -771,24 +774,24 @@ pub mod peer_server {
             >
             + std::marker::Send
             + 'static;
-        /// Carries one node's messages of all groups to another. The first frame introduces the sender; a
-        /// receiver that will not talk to it ends the call with the reason. The answer ends with the call.
+        /// Carries the messages of all Raft groups from one node to another. The first frame identifies the sender. A receiver
+        /// that rejects the sender fails the call with the reason. The response stream stays open as long as the call.
         async fn exchange(
             &self,
             request: tonic::Request<tonic::Streaming<super::PeerFrame>>,
         ) -> std::result::Result<tonic::Response<Self::ExchangeStream>, tonic::Status>;
-        /// A node that is no member yet asks to become one. Any member answers: itself, where it leads the
-        /// controller, or with where that is.
+        /// Requests membership for a new node. Any member accepts the call: the controller's leader handles it, and other
+        /// members respond with the leader's address.
         async fn join(
             &self,
             request: tonic::Request<super::JoinRequest>,
         ) -> std::result::Result<tonic::Response<super::JoinResponse>, tonic::Status>;
-        /// A command for the catalogue, from a node that does not lead the controller.
+        /// Forwards a catalogue command from a node that does not lead the controller.
         async fn change(
             &self,
             request: tonic::Request<super::ChangeRequest>,
         ) -> std::result::Result<tonic::Response<super::ChangeResponse>, tonic::Status>;
-        /// Asks the leader of partitions where they end.
+        /// Returns the end offsets of partitions that the receiver leads.
         async fn ends(
             &self,
             request: tonic::Request<super::EndsRequest>,
@@ -798,17 +801,18 @@ pub mod peer_server {
             &self,
             request: tonic::Request<super::EnlistRequest>,
         ) -> std::result::Result<tonic::Response<super::EnlistResponse>, tonic::Status>;
-        /// Stores a transaction's marker in participants that the receiver leads. Answers when it is committed.
+        /// Stores a transaction's marker in the participants that the receiver leads. Returns when the marker is committed.
         async fn mark(
             &self,
             request: tonic::Request<super::MarkRequest>,
         ) -> std::result::Result<tonic::Response<super::MarkResponse>, tonic::Status>;
-        /// Asks the coordinator of a share group, for a client of the sender. Since protocol 13.
+        /// Forwards a client's request to the coordinator of a share group. Since protocol 13.
         async fn share(
             &self,
             request: tonic::Request<super::ShareRequest>,
         ) -> std::result::Result<tonic::Response<super::ShareResponse>, tonic::Status>;
-        /// A follower copies a part of a cold file that a snapshot names.
+        /// Reads a chunk of a cold file (an output file of compaction). A follower uses this to copy the files that a snapshot
+        /// lists.
         async fn read_cold(
             &self,
             request: tonic::Request<super::ReadColdRequest>,
@@ -816,12 +820,12 @@ pub mod peer_server {
             tonic::Response<super::ReadColdResponse>,
             tonic::Status,
         >;
-        /// Asks a node about the compaction of its replicas of a topic.
+        /// Returns the compaction status of the receiver's replicas of a topic.
         async fn compact(
             &self,
             request: tonic::Request<super::CompactRequest>,
         ) -> std::result::Result<tonic::Response<super::CompactResponse>, tonic::Status>;
-        /// Asks a node about damage in the files of its replicas.
+        /// Returns the damage found in the files of the receiver's replicas.
         async fn check(
             &self,
             request: tonic::Request<super::CheckRequest>,

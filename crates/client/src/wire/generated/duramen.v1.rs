@@ -14,10 +14,10 @@ pub struct Record {
     pub value: ::core::option::Option<::prost::bytes::Bytes>,
     #[prost(message, repeated, tag = "3")]
     pub headers: ::prost::alloc::vec::Vec<Header>,
-    /// Milliseconds since 1970-01-01 UTC. 0 in a request: the server's time at arrival.
+    /// Milliseconds since 1970-01-01 UTC. In a request, 0 means the time of arrival at the server.
     #[prost(int64, tag = "4")]
     pub timestamp_ms: i64,
-    /// Set by the server in answers, ignored in requests.
+    /// Set by the server in responses, ignored in requests.
     #[prost(uint64, tag = "5")]
     pub offset: u64,
 }
@@ -27,19 +27,19 @@ pub struct ProduceRequest {
     pub topic: ::prost::alloc::string::String,
     #[prost(uint32, tag = "2")]
     pub partition: u32,
-    /// Chosen by the client, given back in the response.
+    /// Chosen by the client, and echoed in the response.
     #[prost(uint64, tag = "3")]
     pub correlation_id: u64,
-    /// Either records …
+    /// The records to append. Set either this field or `batch`.
     #[prost(message, repeated, tag = "4")]
     pub records: ::prost::alloc::vec::Vec<Record>,
-    /// … or whole record batches in Kafka's layout (magic 2), one after another, in one field.
+    /// Concatenated record batches in Kafka's format (magic 2), as an alternative to `records`.
     #[prost(bytes = "bytes", tag = "5")]
     pub batch: ::prost::bytes::Bytes,
-    /// Refuse where this node does not lead the partition, in place of passing the request on.
+    /// If this node does not lead the partition, it rejects the request instead of forwarding it.
     #[prost(bool, tag = "6")]
     pub no_forward: bool,
-    /// Between nodes: who asked the node that passes the request on. Of anybody else it is ignored.
+    /// The client on whose behalf a node forwards the request. Ignored unless the caller is a node.
     #[prost(string, tag = "7")]
     pub on_behalf_of: ::prost::alloc::string::String,
     /// Between nodes: the id that the forwarding node knows the topic by, or 0. A node whose replica belongs to an earlier
@@ -61,7 +61,7 @@ pub struct ProduceResponse {
     pub timestamp_ms: i64,
     #[prost(enumeration = "Durability", tag = "5")]
     pub durability: i32,
-    /// Set when the request was refused; the fields above are then meaningless.
+    /// Set if the request failed. The fields above, except `correlation_id`, are then meaningless.
     #[prost(message, optional, tag = "6")]
     pub error: ::core::option::Option<Error>,
 }
@@ -72,30 +72,30 @@ pub struct Error {
     pub code: i32,
     #[prost(string, tag = "2")]
     pub message: ::prost::alloc::string::String,
-    /// Set where the same request may succeed later.
+    /// Set if the same request may succeed later.
     #[prost(uint32, tag = "3")]
     pub retry_after_ms: u32,
-    /// True: nothing of the request was or will be stored. False: it is unknown.
+    /// True if no part of the request was or will be stored. False if the outcome is unknown.
     #[prost(bool, tag = "4")]
     pub definite: bool,
-    /// Set where another node takes the request: the partition's leader, as far as this node knows.
+    /// The partition's leader as far as this node knows. Set if the request should be sent there instead.
     #[prost(message, optional, tag = "5")]
     pub leader: ::core::option::Option<Leader>,
-    /// The partition knows nothing of the idempotent producer, or nothing any more.
+    /// The partition has no state for the idempotent producer, or has discarded it.
     #[prost(bool, tag = "6")]
     pub producer_unknown: bool,
-    /// More precise than `code`, such as TOO_LARGE: what `google.rpc.ErrorInfo.reason` is for a call.
-    /// Older nodes leave it empty.
+    /// A more precise code than `code`, such as TOO_LARGE. It corresponds to `google.rpc.ErrorInfo.reason` in a call's
+    /// status. Older nodes leave it empty.
     #[prost(string, tag = "7")]
     pub reason: ::prost::alloc::string::String,
-    /// The idempotent producer has a later epoch than its batch.
+    /// The batch's epoch is older than the idempotent producer's current epoch.
     #[prost(bool, tag = "8")]
     pub producer_fenced: bool,
 }
-/// Who leads a partition.
+/// The leader of a partition.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Leader {
-    /// The node's number; 0: nobody known.
+    /// The leader's node id, or 0 if unknown.
     #[prost(uint32, tag = "1")]
     pub node: u32,
     #[prost(string, tag = "2")]
@@ -109,37 +109,38 @@ pub struct FetchRequest {
     pub topic: ::prost::alloc::string::String,
     #[prost(uint32, tag = "2")]
     pub partition: u32,
-    /// Largest payload of one response in bytes; a single larger batch is still sent whole. 0: the server's default.
+    /// The maximum payload of one response in bytes. A single larger batch is still sent whole. 0 means the server's
+    /// default.
     #[prost(uint32, tag = "8")]
     pub max_bytes: u32,
-    /// Ends after so many records. 0: no limit.
+    /// The read stops after this many records. 0 means no limit.
     #[prost(uint64, tag = "9")]
     pub max_records: u64,
-    /// Wait at the log's end for more.
+    /// Waits for new records at the end of the log.
     #[prost(bool, tag = "10")]
     pub follow: bool,
     #[prost(enumeration = "FetchFormat", tag = "11")]
     pub format: i32,
     #[prost(enumeration = "Consistency", tag = "12")]
     pub consistency: i32,
-    /// Read only from the topic with this number: NOT_FOUND where the topic was deleted, also where
-    /// another one has its name now. 0: whichever has the name.
+    /// The expected topic id. The read fails with NOT_FOUND if that topic was deleted, even if a new topic has the same
+    /// name. 0 accepts any topic with the name.
     #[prost(uint32, tag = "13")]
     pub topic_id: u32,
-    /// The client expects holes: offsets without a record, which compaction and transactions leave. Then a response
-    /// covers all offsets from `base_offset` to before `next_offset`, and may hold no record. Without it, a read of
-    /// batches ends at the first hole with FAILED_PRECONDITION, reason HOLE.
+    /// Declares that the client handles holes: offsets without a record, which compaction and transactions leave. A
+    /// response then covers all offsets from `base_offset` up to but excluding `next_offset`, and may contain no record.
+    /// If false, a read of batches fails at the first hole with FAILED_PRECONDITION and the reason HOLE.
     #[prost(bool, tag = "14")]
     pub holes: bool,
-    /// Read all that is stored, as a mirror does: also markers of transactions, and the batches of open and aborted
-    /// ones. Needs FETCH_FORMAT_BATCHES and `holes`.
+    /// Also returns transaction markers and the batches of open and aborted transactions, as a mirror needs. Requires
+    /// FETCH_FORMAT_BATCHES and `holes`.
     #[prost(bool, tag = "15")]
     pub uncommitted: bool,
-    /// If there are any: only records with one of these keys, up to 1,000. Needs `holes`, and each response covers what one
-    /// step of the search has read. Older nodes ignore this, so compare the keys too.
+    /// If not empty, returns only records with one of these keys (up to 1,000). Requires `holes`. Each response covers the
+    /// offsets that one step of the search has scanned. Older nodes ignore this field, so clients must filter too.
     #[prost(bytes = "bytes", repeated, tag = "16")]
     pub keys: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
-    /// With `keys`: also records whose key begins with a zero byte, as one in Confluent's wire format does.
+    /// With `keys`, also returns records whose key begins with a zero byte, as keys in Confluent's wire format do.
     #[prost(bool, tag = "17")]
     pub encoded_keys: bool,
     #[prost(oneof = "fetch_request::Position", tags = "3, 4, 5, 6, 7")]
@@ -149,7 +150,7 @@ pub struct FetchRequest {
 pub mod fetch_request {
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Position {
-        /// This offset, or the next record if it has none. Below the log's start or above its end: OUT_OF_RANGE.
+        /// This offset, or the next record if the offset has none. An offset outside the log fails with OUT_OF_RANGE.
         #[prost(uint64, tag = "3")]
         Offset(u64),
         /// The first record at or after this time (milliseconds since 1970 UTC).
@@ -158,11 +159,11 @@ pub mod fetch_request {
         /// The log's oldest record. The default.
         #[prost(bool, tag = "5")]
         Start(bool),
-        /// Behind the newest record that can be read: where the oldest open transaction begins, if there is one.
+        /// After the newest readable record. If a transaction is open, this is the first offset of the oldest open one.
         #[prost(bool, tag = "6")]
         End(bool),
-        /// So many records before the end, or the start where there are fewer. Holes are left out of a count
-        /// up to 10,000, within the last 16 MiB; beyond that, offsets are counted.
+        /// This many records before the end, or the start if there are fewer. Offsets without a record are skipped for
+        /// counts up to 10,000 within the last 16 MiB. Beyond that, every offset counts.
         #[prost(uint64, tag = "7")]
         BeforeEnd(u64),
     }
@@ -172,17 +173,18 @@ pub struct FetchResponse {
     /// Offset of the first record that this response holds or covers.
     #[prost(uint64, tag = "1")]
     pub base_offset: u64,
-    /// Where the next read continues.
+    /// The offset at which the next read continues.
     #[prost(uint64, tag = "2")]
     pub next_offset: u64,
-    /// Where reads end at present: one past the newest committed record, or where the oldest open transaction begins.
+    /// The current end of the readable records: the offset after the newest committed record, or the first offset of the
+    /// oldest open transaction.
     #[prost(uint64, tag = "3")]
     pub high_watermark: u64,
     #[prost(message, repeated, tag = "4")]
     pub records: ::prost::alloc::vec::Vec<Record>,
     #[prost(bytes = "bytes", tag = "5")]
     pub batches: ::prost::bytes::Bytes,
-    /// The topic's number: no two topics of a cluster ever have the same one. 0: not told.
+    /// The topic's id, which a cluster never reuses. 0 if the node does not report it.
     #[prost(uint32, tag = "6")]
     pub topic_id: u32,
 }
@@ -212,7 +214,7 @@ pub struct Partition {
     /// serving, recovering, restarting, quarantined or stopped.
     #[prost(string, tag = "2")]
     pub state: ::prost::alloc::string::String,
-    /// Why, where the state is not serving.
+    /// The reason for the state, unless it is serving.
     #[prost(string, tag = "3")]
     pub reason: ::prost::alloc::string::String,
     #[prost(uint64, tag = "4")]
@@ -240,32 +242,32 @@ pub struct Partition {
     pub leader: ::core::option::Option<Leader>,
     #[prost(message, repeated, tag = "15")]
     pub replicas: ::prost::alloc::vec::Vec<ReplicaProgress>,
-    /// Of a mirror's copy only: one past the newest record of its source, as heard last. What lies
-    /// between high_watermark and this is not copied yet.
+    /// Only set on a mirror: the last known end offset of the source partition. The records between high_watermark and
+    /// this offset have not been copied yet.
     #[prost(uint64, optional, tag = "16")]
     pub source_end: ::core::option::Option<u64>,
-    /// Not set if the replica has no cold files and makes none.
+    /// Not set if the replica neither has nor writes cold files (the output of compaction).
     #[prost(message, optional, tag = "30")]
     pub compaction: ::core::option::Option<Compaction>,
-    /// Readers of committed records end here: at the oldest open transaction, else at high_watermark.
-    /// Not set by nodes that know no transactions.
+    /// The last stable offset, at which read-committed consumers stop: the first offset of the oldest open transaction, or
+    /// high_watermark if there is none. Not set by releases without transactions.
     #[prost(uint64, optional, tag = "40")]
     pub stable_offset: ::core::option::Option<u64>,
-    /// The open transaction that holds these readers back, if there is one.
+    /// The open transaction that holds back `stable_offset`, if any.
     #[prost(message, optional, tag = "41")]
     pub oldest_transaction: ::core::option::Option<OldestTransaction>,
     /// Set if the topic's old records move to the object store. size_bytes counts only local ones.
     #[prost(message, optional, tag = "50")]
     pub tiering: ::core::option::Option<Tiering>,
 }
-/// What a replica knows of its partition's records in the object store.
+/// A replica's view of its partition's records in the object store.
 #[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Tiering {
     /// working or listing; or, if an operator must act: no_store, failing or damaged.
     #[prost(string, tag = "1")]
     pub state: ::prost::alloc::string::String,
-    /// The same for people.
+    /// A human-readable description of the state.
     #[prost(string, tag = "2")]
     pub reason: ::prost::alloc::string::String,
     /// If false, the partition's start_offset is only a lower bound.
@@ -274,12 +276,12 @@ pub struct Tiering {
     /// The first offset on this replica's disk.
     #[prost(uint64, tag = "4")]
     pub local_start: u64,
-    /// How far the objects reach from the start without a gap, as last listed.
+    /// The end offset of the contiguous objects from the partition's start, as of the last listing.
     #[prost(uint64, tag = "5")]
     pub stored_end: u64,
     #[prost(uint64, tag = "6")]
     pub stored_bytes: u64,
-    /// Bytes of this replica that the store is not known to have, with those of the open segment.
+    /// The replica's bytes that are not known to be in the object store, including the open segment.
     #[prost(uint64, tag = "7")]
     pub pending_bytes: u64,
 }
@@ -292,11 +294,11 @@ pub struct OldestTransaction {
     pub producer_epoch: i32,
     #[prost(uint64, tag = "3")]
     pub first_offset: u64,
-    /// When this replica first saw it, in milliseconds since 1970.
+    /// When this replica first saw the transaction, in milliseconds since 1970.
     #[prost(int64, tag = "4")]
     pub since_ms: i64,
 }
-/// The cold files of a replica, and the passes that make them.
+/// A replica's compaction status. Compaction runs rewrite closed segments into immutable "cold" files.
 #[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Compaction {
@@ -304,17 +306,17 @@ pub struct Compaction {
     /// or, if an operator must act: disk_full, damaged or failed.
     #[prost(string, tag = "1")]
     pub state: ::prost::alloc::string::String,
-    /// The same for people.
+    /// A human-readable description of the state.
     #[prost(string, tag = "2")]
     pub reason: ::prost::alloc::string::String,
     #[prost(uint64, tag = "3")]
     pub cold_bytes: u64,
     #[prost(uint32, tag = "4")]
     pub cold_files: u32,
-    /// Records below this offset have been through a pass.
+    /// Records below this offset have been compacted at least once.
     #[prost(uint64, tag = "5")]
     pub cold_end: u64,
-    /// Bytes in closed segments that no pass has read, and in the open segment.
+    /// The bytes in closed segments that have not been compacted yet, and the bytes in the open segment.
     #[prost(uint64, tag = "6")]
     pub dirty_bytes: u64,
     #[prost(uint64, tag = "7")]
@@ -323,28 +325,28 @@ pub struct Compaction {
     pub reclaimed_bytes: u64,
     #[prost(uint64, tag = "9")]
     pub reclaimed_records: u64,
-    /// Since the replica started.
+    /// The number of compaction runs since the replica started.
     #[prost(uint64, tag = "10")]
     pub passes: u64,
-    /// When the last pass ended, in milliseconds since 1970; 0: there was none.
+    /// When the last compaction run finished, in milliseconds since 1970, or 0 if there has been none.
     #[prost(int64, tag = "11")]
     pub last_pass_ms: i64,
     #[prost(uint64, tag = "12")]
     pub last_pass_took_ms: u64,
-    /// How far the running pass or copy is.
+    /// The progress of the current compaction run or copy.
     #[prost(uint64, tag = "13")]
     pub done_bytes: u64,
     #[prost(uint64, tag = "14")]
     pub total_bytes: u64,
-    /// A pass that Admin.CompactTopic asked for has not ended yet.
+    /// True until the compaction run that Admin.CompactTopic requested has finished.
     #[prost(bool, tag = "15")]
     pub requested: bool,
-    /// Between nodes: the replica removed what the tombstones below this offset delete at least delete.retention.ms ago.
-    /// Nodes up to protocol 11 do not say.
+    /// Used between nodes to decide which tombstones may expire. For each tombstone below this offset, the replica removed
+    /// the deleted records at least delete.retention.ms ago. Not set by nodes up to protocol 11.
     #[prost(uint64, optional, tag = "16")]
     pub tombstones_due_before: ::core::option::Option<u64>,
 }
-/// How far a replica is, as its leader sees it.
+/// A replica's replication progress, as seen by its leader.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReplicaProgress {
     #[prost(uint32, tag = "1")]
@@ -354,7 +356,7 @@ pub struct ReplicaProgress {
     /// voter or learner.
     #[prost(string, tag = "3")]
     pub role: ::prost::alloc::string::String,
-    /// The last entry that it is known to have, and how many it lacks.
+    /// The index of the last Raft entry that the replica is known to have, and how many entries it is behind.
     #[prost(uint64, tag = "4")]
     pub matched: u64,
     #[prost(uint64, tag = "5")]
@@ -364,23 +366,23 @@ pub struct ReplicaProgress {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MetadataRequest {
-    /// Empty: all topics.
+    /// If empty, all topics are returned.
     #[prost(string, repeated, tag = "1")]
     pub topics: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Asks for `fitness` in place of topics. The response can take a second longer.
+    /// Requests `fitness` instead of topics. The response can take a second longer.
     #[prost(bool, tag = "40")]
     pub probe: bool,
 }
-/// Whether a node can serve requests now, for clients that have the addresses of several.
+/// Whether a node can serve requests now. Clients use it to choose between several addresses.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NodeFitness {
     /// A majority of the controller's nodes has just confirmed that the node's catalogue is current.
     #[prost(bool, tag = "1")]
     pub has_majority: bool,
-    /// Its disk is full or has stalled, or replicas or actors are out of service.
+    /// The node's disk is full or has stalled, or some of its replicas or actors are out of service.
     #[prost(bool, tag = "2")]
     pub sick: bool,
-    /// It was removed from its cluster.
+    /// The node was removed from its cluster.
     #[prost(bool, tag = "3")]
     pub removed: bool,
 }
@@ -390,16 +392,16 @@ pub struct MetadataResponse {
     pub cluster_id: ::prost::alloc::string::String,
     #[prost(message, repeated, tag = "2")]
     pub nodes: ::prost::alloc::vec::Vec<MetadataNode>,
-    /// Topics asked for that do not exist are left out.
+    /// Requested topics that do not exist are omitted.
     #[prost(message, repeated, tag = "3")]
     pub topics: ::prost::alloc::vec::Vec<MetadataTopic>,
     #[prost(uint32, tag = "4")]
     pub controller_leader: u32,
-    /// The node has not caught up with its cluster since it started: topics may be missing. If one that the request names
-    /// is, the call fails with UNAVAILABLE.
+    /// True if the node has not caught up with its cluster since it started, so topics may be missing. If a topic that the
+    /// request names is missing, the call fails with UNAVAILABLE instead.
     #[prost(bool, tag = "5")]
     pub incomplete: bool,
-    /// The number of the responding node; 0 from earlier releases.
+    /// The id of the responding node, or 0 from earlier releases.
     #[prost(uint32, tag = "40")]
     pub node: u32,
     /// Set for a probe, except by earlier releases.
@@ -428,7 +430,7 @@ pub struct MetadataTopic {
 pub struct MetadataPartition {
     #[prost(uint32, tag = "1")]
     pub partition: u32,
-    /// The leader's node; 0: nobody known.
+    /// The leader's node id, or 0 if unknown.
     #[prost(uint32, tag = "2")]
     pub leader: u32,
     #[prost(uint64, tag = "3")]
@@ -437,7 +439,7 @@ pub struct MetadataPartition {
     #[prost(uint32, repeated, tag = "4")]
     pub replicas: ::prost::alloc::vec::Vec<u32>,
 }
-/// How safe a record was when its acknowledgement was sent.
+/// How durable a record was when it was acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum Durability {
@@ -446,7 +448,7 @@ pub enum Durability {
     Os = 1,
     /// Handed to the operating system and synced at an interval.
     Interval = 2,
-    /// On stable storage (of a majority, where there are several replicas).
+    /// On stable storage on a majority of the replicas.
     Fsync = 3,
 }
 impl Durability {
@@ -476,10 +478,10 @@ impl Durability {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum Consistency {
-    /// What the answering replica knows to be committed; a follower may lag.
+    /// Reads the records that the responding replica knows to be committed. A follower may lag.
     Committed = 0,
-    /// All that was acknowledged before the request arrived: asks the leader first (read index), and waits
-    /// for transactions that were open by then.
+    /// Includes every record that was acknowledged before the request arrived. The replica first gets a read index from
+    /// the leader, and waits for the transactions that were open at that time.
     Linearizable = 1,
 }
 impl Consistency {
@@ -505,10 +507,10 @@ impl Consistency {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum FetchFormat {
-    /// Decoded records, from the position asked for. Each has its offset; these need not follow each other.
+    /// Decoded records, from the requested position. Each has its offset, and offsets may have gaps.
     Records = 0,
-    /// Stored record batches in Kafka's layout; the first may begin before the offset asked for, but not before the
-    /// log's start, and the last may go beyond `max_records`.
+    /// Stored record batches in Kafka's format. The first may begin before the requested offset, but not before the log's
+    /// start. The last may exceed `max_records`.
     Batches = 1,
 }
 impl FetchFormat {
@@ -622,9 +624,9 @@ pub mod log_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Appends batches. Requests are answered in order, each with the request's correlation id.
-        /// A request that is refused is answered with `error` and the stream goes on.
-        /// The server stops reading when too many batches are outstanding: flow control, not an error.
+        /// Appends batches. Responses are sent in request order, each with its request's correlation id. A rejected request
+        /// gets a response with `error`, and the stream stays open. When too many batches are outstanding, the server applies
+        /// backpressure by not reading from the stream.
         pub async fn produce(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::ProduceRequest>,
@@ -640,13 +642,13 @@ pub mod log_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::SmallBufferCodec::default();
+            let codec = crate::wire::codec::LeanCodec::default();
             let path = http::uri::PathAndQuery::from_static("/duramen.v1.Log/Produce");
             let mut req = request.into_streaming_request();
             req.extensions_mut().insert(GrpcMethod::new("duramen.v1.Log", "Produce"));
             self.inner.streaming(req, path, codec).await
         }
-        /// Appends one batch. A refusal is the call's status.
+        /// Appends one batch. An error is returned as the call's status.
         pub async fn produce_once(
             &mut self,
             request: impl tonic::IntoRequest<super::ProduceRequest>,
@@ -662,7 +664,7 @@ pub mod log_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::SmallBufferCodec::default();
+            let codec = crate::wire::codec::LeanCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/duramen.v1.Log/ProduceOnce",
             );
@@ -671,13 +673,13 @@ pub mod log_client {
                 .insert(GrpcMethod::new("duramen.v1.Log", "ProduceOnce"));
             self.inner.unary(req, path, codec).await
         }
-        /// Reads from a position onward. With `follow` it waits at the end for more; without, it ends there.
+        /// Reads from a position to the end of the log. With `follow`, the stream stays open and waits for new records.
         ///
-        /// To resume a read that was cut off, at this node or another one, send the last response's
-        /// `next_offset` as `offset`, and its `topic_id`. The end, a time and `before_end` mean something
-        /// else later, so turn them into an offset before the read begins: FetchOnce with that position,
-        /// `max_records` 1 and CONSISTENCY_LINEARIZABLE answers at once, and its `base_offset` is the offset.
-        /// UNAVAILABLE: the node stops or restarts; resume. NOT_FOUND: the topic was deleted.
+        /// To resume an interrupted read on any node, send the last response's `next_offset` as `offset`, together with its
+        /// `topic_id`. `end`, `timestamp_ms` and `before_end` may resolve to a different offset later, so resolve them before
+        /// the read begins: FetchOnce with that position, `max_records` 1 and CONSISTENCY_LINEARIZABLE returns the offset
+        /// immediately as `base_offset`. UNAVAILABLE means that the node is stopping or restarting, and the read can be
+        /// resumed. NOT_FOUND means that the topic was deleted.
         pub async fn fetch(
             &mut self,
             request: impl tonic::IntoRequest<super::FetchRequest>,
@@ -693,13 +695,13 @@ pub mod log_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::SmallBufferCodec::default();
+            let codec = crate::wire::codec::LeanCodec::default();
             let path = http::uri::PathAndQuery::from_static("/duramen.v1.Log/Fetch");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("duramen.v1.Log", "Fetch"));
             self.inner.server_streaming(req, path, codec).await
         }
-        /// Reads one response's worth from a position. With `follow` it waits until there is something.
+        /// Like Fetch, but returns a single response. With `follow`, it waits until there is something to return.
         pub async fn fetch_once(
             &mut self,
             request: impl tonic::IntoRequest<super::FetchRequest>,
@@ -712,13 +714,13 @@ pub mod log_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::SmallBufferCodec::default();
+            let codec = crate::wire::codec::LeanCodec::default();
             let path = http::uri::PathAndQuery::from_static("/duramen.v1.Log/FetchOnce");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("duramen.v1.Log", "FetchOnce"));
             self.inner.unary(req, path, codec).await
         }
-        /// Tells the state of a topic's partitions.
+        /// Returns the state of a topic's partitions.
         pub async fn describe(
             &mut self,
             request: impl tonic::IntoRequest<super::DescribeRequest>,
@@ -732,7 +734,7 @@ pub mod log_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// Tells where topics and their leaders are: all that a client needs to find its way.
+        /// Returns the nodes, topics and partition leaders, which a client needs to route its requests.
         pub async fn metadata(
             &mut self,
             request: impl tonic::IntoRequest<super::MetadataRequest>,
@@ -767,14 +769,14 @@ pub mod log_server {
             >
             + std::marker::Send
             + 'static;
-        /// Appends batches. Requests are answered in order, each with the request's correlation id.
-        /// A request that is refused is answered with `error` and the stream goes on.
-        /// The server stops reading when too many batches are outstanding: flow control, not an error.
+        /// Appends batches. Responses are sent in request order, each with its request's correlation id. A rejected request
+        /// gets a response with `error`, and the stream stays open. When too many batches are outstanding, the server applies
+        /// backpressure by not reading from the stream.
         async fn produce(
             &self,
             request: tonic::Request<tonic::Streaming<super::ProduceRequest>>,
         ) -> std::result::Result<tonic::Response<Self::ProduceStream>, tonic::Status>;
-        /// Appends one batch. A refusal is the call's status.
+        /// Appends one batch. An error is returned as the call's status.
         async fn produce_once(
             &self,
             request: tonic::Request<super::ProduceRequest>,
@@ -785,23 +787,23 @@ pub mod log_server {
             >
             + std::marker::Send
             + 'static;
-        /// Reads from a position onward. With `follow` it waits at the end for more; without, it ends there.
+        /// Reads from a position to the end of the log. With `follow`, the stream stays open and waits for new records.
         ///
-        /// To resume a read that was cut off, at this node or another one, send the last response's
-        /// `next_offset` as `offset`, and its `topic_id`. The end, a time and `before_end` mean something
-        /// else later, so turn them into an offset before the read begins: FetchOnce with that position,
-        /// `max_records` 1 and CONSISTENCY_LINEARIZABLE answers at once, and its `base_offset` is the offset.
-        /// UNAVAILABLE: the node stops or restarts; resume. NOT_FOUND: the topic was deleted.
+        /// To resume an interrupted read on any node, send the last response's `next_offset` as `offset`, together with its
+        /// `topic_id`. `end`, `timestamp_ms` and `before_end` may resolve to a different offset later, so resolve them before
+        /// the read begins: FetchOnce with that position, `max_records` 1 and CONSISTENCY_LINEARIZABLE returns the offset
+        /// immediately as `base_offset`. UNAVAILABLE means that the node is stopping or restarting, and the read can be
+        /// resumed. NOT_FOUND means that the topic was deleted.
         async fn fetch(
             &self,
             request: tonic::Request<super::FetchRequest>,
         ) -> std::result::Result<tonic::Response<Self::FetchStream>, tonic::Status>;
-        /// Reads one response's worth from a position. With `follow` it waits until there is something.
+        /// Like Fetch, but returns a single response. With `follow`, it waits until there is something to return.
         async fn fetch_once(
             &self,
             request: tonic::Request<super::FetchRequest>,
         ) -> std::result::Result<tonic::Response<super::FetchResponse>, tonic::Status>;
-        /// Tells the state of a topic's partitions.
+        /// Returns the state of a topic's partitions.
         async fn describe(
             &self,
             request: tonic::Request<super::DescribeRequest>,
@@ -809,7 +811,7 @@ pub mod log_server {
             tonic::Response<super::DescribeResponse>,
             tonic::Status,
         >;
-        /// Tells where topics and their leaders are: all that a client needs to find its way.
+        /// Returns the nodes, topics and partition leaders, which a client needs to route its requests.
         async fn metadata(
             &self,
             request: tonic::Request<super::MetadataRequest>,
@@ -925,7 +927,7 @@ pub mod log_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ProduceSvc(inner);
-                        let codec = crate::wire::codec::SmallBufferCodec::default();
+                        let codec = crate::wire::codec::LeanCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -968,7 +970,7 @@ pub mod log_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ProduceOnceSvc(inner);
-                        let codec = crate::wire::codec::SmallBufferCodec::default();
+                        let codec = crate::wire::codec::LeanCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -1014,7 +1016,7 @@ pub mod log_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = FetchSvc(inner);
-                        let codec = crate::wire::codec::SmallBufferCodec::default();
+                        let codec = crate::wire::codec::LeanCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -1057,7 +1059,7 @@ pub mod log_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = FetchOnceSvc(inner);
-                        let codec = crate::wire::codec::SmallBufferCodec::default();
+                        let codec = crate::wire::codec::LeanCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -1073,7 +1075,7 @@ pub mod log_server {
                     Box::pin(fut)
                 }
                 "/duramen.v1.Log/Describe" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Log>::describe(service, request),
                     );
@@ -1086,7 +1088,7 @@ pub mod log_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Log/Metadata" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Log>::metadata(service, request),
                     );
@@ -1140,7 +1142,7 @@ pub mod log_server {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TreeRequest {
-    /// Only the places that this covers, as in `partitions/**/log`; empty: all.
+    /// Selects the components whose paths match this pattern, such as `partitions/**/log`. Empty selects all.
     #[prost(string, tag = "1")]
     pub pattern: ::prost::alloc::string::String,
 }
@@ -1154,19 +1156,19 @@ pub struct TreeResponse {
     /// The node's wall clock (milliseconds since 1970 UTC).
     #[prost(int64, tag = "3")]
     pub time_ms: i64,
-    /// Parents before their children, children in the order of their start.
+    /// The components. Parents come before their children, and children are in start order.
     #[prost(message, repeated, tag = "4")]
     pub places: ::prost::alloc::vec::Vec<Place>,
-    /// Taps open now.
+    /// The number of open Tap calls.
     #[prost(uint32, tag = "5")]
     pub taps: u32,
     /// Messages that did not fit the queue of a tap, since the node started.
     #[prost(uint64, tag = "6")]
     pub tap_dropped: u64,
-    /// Lines of diagnostics dropped, since the node started.
+    /// Log lines dropped since the node started.
     #[prost(uint64, tag = "7")]
     pub log_dropped: u64,
-    /// The threads that share partitions and connections (`node.shards`), by number.
+    /// The threads over which partitions and connections are distributed (`node.shards`), sorted by index.
     #[prost(message, repeated, tag = "8")]
     pub shards: ::prost::alloc::vec::Vec<ShardThread>,
     /// The setting node.name; node_id identifies the data directory.
@@ -1178,16 +1180,16 @@ pub struct TreeResponse {
 pub struct ShardThread {
     #[prost(uint32, tag = "1")]
     pub shard: u32,
-    /// unused: it has not started; running; silent: it does not answer, and gets no new connections.
+    /// unused (not started), running, or silent (unresponsive, so it gets no new connections).
     #[prost(string, tag = "2")]
     pub state: ::prost::alloc::string::String,
-    /// CPU time of its present thread.
+    /// The CPU time of the shard's current thread.
     #[prost(uint64, optional, tag = "3")]
     pub cpu_ms: ::core::option::Option<u64>,
-    /// Its gRPC and Kafka connections.
+    /// The number of gRPC and Kafka connections on this thread.
     #[prost(uint64, tag = "4")]
     pub connections: u64,
-    /// Its replicas of partitions.
+    /// The number of partition replicas on this thread.
     #[prost(uint64, tag = "5")]
     pub partitions: u64,
 }
@@ -1196,36 +1198,36 @@ pub struct ShardThread {
 pub struct Place {
     #[prost(string, tag = "1")]
     pub path: ::prost::alloc::string::String,
-    /// supervisor, actor, or worker: a thread of an actor, that lives and dies with it.
+    /// supervisor, actor or worker. A worker is a thread that starts and stops with the actor that owns it.
     #[prost(string, tag = "2")]
     pub kind: ::prost::alloc::string::String,
     /// starting, running, stopping, restarting, quarantined or stopped.
     #[prost(string, tag = "3")]
     pub state: ::prost::alloc::string::String,
-    /// Why, where the state is quarantined.
+    /// If the component is quarantined, the reason.
     #[prost(string, tag = "4")]
     pub reason: ::prost::alloc::string::String,
-    /// Since when, where the state is quarantined (milliseconds since 1970 UTC).
+    /// If the component is quarantined, when that happened (milliseconds since 1970 UTC).
     #[prost(int64, optional, tag = "5")]
     pub since_ms: ::core::option::Option<i64>,
-    /// When the next life begins at the earliest, where the state is restarting.
+    /// If the component is restarting, the minimum time until it starts again.
     #[prost(uint64, optional, tag = "6")]
     pub again_in_ms: ::core::option::Option<u64>,
-    /// Which life it is in.
+    /// Identifies the component's current incarnation.
     #[prost(uint64, tag = "7")]
     pub generation: u64,
     #[prost(uint64, tag = "8")]
     pub restarts: u64,
-    /// How long the present life has lasted.
+    /// How long the current incarnation has been running.
     #[prost(uint64, optional, tag = "9")]
     pub uptime_ms: ::core::option::Option<u64>,
-    /// Messages that wait.
+    /// The number of messages waiting in the mailbox.
     #[prost(uint64, tag = "10")]
     pub mailbox: u64,
-    /// Admitted requests that are not yet answered.
+    /// Admitted requests that have no response yet.
     #[prost(uint64, tag = "11")]
     pub in_flight: u64,
-    /// Messages refused since the node started.
+    /// Messages rejected since the node started.
     #[prost(uint64, tag = "12")]
     pub refused: u64,
     /// Messages handled since the node started.
@@ -1237,13 +1239,13 @@ pub struct Place {
     /// The slowest message of the last minute or two.
     #[prost(message, optional, tag = "15")]
     pub slowest: ::core::option::Option<SlowestMessage>,
-    /// The message in hand.
+    /// The message that is being handled.
     #[prost(message, optional, tag = "16")]
     pub handling: ::core::option::Option<MessageInHand>,
-    /// How its last life ended.
+    /// How the previous incarnation exited.
     #[prost(string, optional, tag = "17")]
     pub last_exit: ::core::option::Option<::prost::alloc::string::String>,
-    /// What it looks after, as in `consumer groups: 3, members: 5`.
+    /// A summary of the resources that the component manages, such as `consumer groups: 3, members: 5`.
     #[prost(string, optional, tag = "18")]
     pub content: ::core::option::Option<::prost::alloc::string::String>,
     /// The shard thread that an actor runs on; none for the control thread, supervisors and workers.
@@ -1265,69 +1267,70 @@ pub struct MessageInHand {
     pub message: ::prost::alloc::string::String,
     #[prost(uint64, tag = "2")]
     pub id: u64,
-    /// Since when.
+    /// How long the handler has been running.
     #[prost(uint64, tag = "3")]
     pub for_us: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TapRequest {
-    /// Of which actors, as in `partitions/**/log`. `*` stands for any characters of one step of a
-    /// path, `**` for any steps; a tail of a path is enough, and what lies below is covered.
+    /// Selects actors by path, such as `partitions/**/log`. `*` matches any characters within one path segment, and `**`
+    /// any number of segments. A suffix of a path is enough, and a match includes all descendants.
     #[prost(string, tag = "1")]
     pub pattern: ::prost::alloc::string::String,
-    /// Only messages of these types; none: all.
+    /// Selects messages of these types. Empty selects all.
     #[prost(string, repeated, tag = "2")]
     pub messages: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Only those that took so long to be handled, or to be answered.
+    /// Selects messages whose handling or response took at least this long.
     #[prost(uint64, tag = "3")]
     pub slower_than_us: u64,
-    /// One of so many; 0 and 1: all.
+    /// Samples one in this many messages. 0 and 1 select all.
     #[prost(uint64, tag = "4")]
     pub sample: u64,
-    /// So many may wait to be fetched; 0: the node's default. The node has a limit.
+    /// How many events are buffered for the client, up to the node's limit. 0 means the node's default.
     #[prost(uint32, tag = "5")]
     pub queue_len: u32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TapResponse {
-    /// The first response has none: it tells that the tap is open.
+    /// Empty in the first response, which only confirms that the tap is open.
     #[prost(message, repeated, tag = "1")]
     pub envelopes: ::prost::alloc::vec::Vec<Envelope>,
-    /// How many were dropped so far, for they were not fetched in time.
+    /// The number of events dropped so far because the client did not read them in time.
     #[prost(uint64, tag = "2")]
     pub dropped: u64,
-    /// In the first response: what is odd about the request.
+    /// Warnings about the request. Only in the first response.
     #[prost(string, repeated, tag = "3")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
-/// A message that was handled or, where `answer` is set, its answer, told by itself when it is given.
+/// A message that was handled or, if `answer` is set, the response to a message. A response is reported as a separate
+/// event when it is sent.
 #[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Envelope {
-    /// Who handled it.
+    /// The path of the actor that handled the message.
     #[prost(string, tag = "1")]
     pub path: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
     pub message: ::prost::alloc::string::String,
-    /// Its number, in the order of sending.
+    /// The message's id. Ids increase in the order of sending.
     #[prost(uint64, tag = "3")]
     pub id: u64,
-    /// The number of the message that its sender was handling; 0: none.
+    /// The id of the message that the sender was handling, or 0 if there was none.
     #[prost(uint64, tag = "4")]
     pub cause: u64,
-    /// The number of the client's request that it is part of; 0: none.
+    /// The id of the client request that the message belongs to, or 0 if there is none.
     #[prost(uint64, tag = "5")]
     pub request: u64,
-    /// Who sent it; empty: not an actor.
+    /// The sending actor, or empty if the sender is not an actor.
     #[prost(string, tag = "6")]
     pub sender: ::prost::alloc::string::String,
-    /// When it was sent (milliseconds since 1970 UTC).
+    /// When the message was sent (milliseconds since 1970 UTC).
     #[prost(int64, tag = "7")]
     pub time_ms: i64,
-    /// The same by the node's monotonic clock.
+    /// When the message was sent, by the node's monotonic clock.
     #[prost(uint64, tag = "8")]
     pub sent_ns: u64,
-    /// How long it lay in the mailbox.
+    /// How long the message waited in the mailbox.
     #[prost(uint64, tag = "9")]
     pub waited_ns: u64,
     /// How long its handler ran.
@@ -1339,16 +1342,16 @@ pub struct Envelope {
     /// ok, refused or unknown.
     #[prost(string, optional, tag = "12")]
     pub answer: ::core::option::Option<::prost::alloc::string::String>,
-    /// How long after it was sent it was answered.
+    /// The time from sending the message to its response.
     #[prost(uint64, optional, tag = "13")]
     pub answered_after_ns: ::core::option::Option<u64>,
-    /// Records, entries, or whatever it counts.
+    /// The number of items in the message, such as records or Raft entries.
     #[prost(uint32, tag = "14")]
     pub items: u32,
-    /// Bytes of its payload. Payloads themselves are never shown.
+    /// The size of the message's payload. Payloads themselves are never shown.
     #[prost(uint64, tag = "15")]
     pub bytes: u64,
-    /// The message in short; empty where only its answer is told.
+    /// A summary of the message. Empty if the event only reports a response.
     #[prost(string, tag = "16")]
     pub shown: ::prost::alloc::string::String,
 }
@@ -1364,10 +1367,10 @@ pub mod explain_request {
         /// The node as a whole.
         #[prost(bool, tag = "1")]
         Node(bool),
-        /// A partition, as `log/0`.
+        /// A partition, such as `log/0`.
         #[prost(string, tag = "2")]
         Partition(::prost::alloc::string::String),
-        /// A place in the tree, by its path or an unambiguous tail of it.
+        /// A component of the supervision tree, by its path or an unambiguous suffix of the path.
         #[prost(string, tag = "3")]
         Actor(::prost::alloc::string::String),
     }
@@ -1375,25 +1378,25 @@ pub mod explain_request {
 #[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Explanation {
-    /// The path of what is explained.
+    /// The path of the component that is explained.
     #[prost(string, tag = "1")]
     pub subject: ::prost::alloc::string::String,
-    /// From a closed list.
+    /// A machine-readable reason, from a fixed list.
     #[prost(string, tag = "2")]
     pub reason: ::prost::alloc::string::String,
-    /// What it waits for.
+    /// A human-readable description of what the component is waiting for.
     #[prost(string, tag = "3")]
     pub sentence: ::prost::alloc::string::String,
-    /// For how long.
+    /// How long the component has been waiting.
     #[prost(uint64, optional, tag = "4")]
     pub since_ms: ::core::option::Option<u64>,
     /// What will happen next.
     #[prost(string, tag = "5")]
     pub next: ::prost::alloc::string::String,
-    /// What to type; empty where there is nothing to be done.
+    /// The suggested command, or empty if no action is needed.
     #[prost(string, tag = "6")]
     pub advice: ::prost::alloc::string::String,
-    /// What else is worth knowing, the worst first.
+    /// Further explanations, most serious first.
     #[prost(message, repeated, tag = "7")]
     pub also: ::prost::alloc::vec::Vec<Explanation>,
 }
@@ -1401,20 +1404,20 @@ pub struct Explanation {
 pub struct CommandRequest {
     #[prost(enumeration = "Action", tag = "1")]
     pub action: i32,
-    /// A place in the tree, by its path or an unambiguous tail of it.
+    /// A component of the supervision tree, by its path or an unambiguous suffix of the path.
     #[prost(string, tag = "2")]
     pub path: ::prost::alloc::string::String,
-    /// Why, for the log, and for those who find it quarantined.
+    /// The reason for the action. It is logged, and shown while the component is quarantined.
     #[prost(string, tag = "3")]
     pub reason: ::prost::alloc::string::String,
 }
 #[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CommandResponse {
-    /// The place that was meant.
+    /// The full path of the selected component.
     #[prost(string, tag = "1")]
     pub path: ::prost::alloc::string::String,
-    /// It, and what goes the same way with it, with their state at the moment.
+    /// All components that the action affects, including the selected one, with their current states.
     #[prost(message, repeated, tag = "2")]
     pub affected: ::prost::alloc::vec::Vec<AffectedPlace>,
     /// What happens next.
@@ -1433,7 +1436,7 @@ pub struct AffectedPlace {
 pub struct GetLogLevelsRequest {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetLogLevelsRequest {
-    /// As in `info,partitions/**/log:trace`.
+    /// The log levels, such as `info,partitions/**/log:trace`.
     #[prost(string, tag = "1")]
     pub spec: ::prost::alloc::string::String,
 }
@@ -1442,7 +1445,7 @@ pub struct SetLogLevelsRequest {
 pub struct LogLevels {
     #[prost(string, tag = "1")]
     pub spec: ::prost::alloc::string::String,
-    /// What it was before; the same where nothing was changed.
+    /// The previous log levels. Equal to `spec` if nothing was changed.
     #[prost(string, tag = "2")]
     pub before: ::prost::alloc::string::String,
     /// Lines dropped since the node started.
@@ -1456,16 +1459,16 @@ pub struct ClearDnsFaultsRequest {}
 #[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DnsFault {
-    /// For this name, and all names below it.
+    /// The fault applies to this DNS name and its subdomains.
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
     /// delay, drop, truncate or fail.
     #[prost(string, tag = "2")]
     pub fault: ::prost::alloc::string::String,
-    /// How much later the answer is sent, where the fault is delay.
+    /// For the fault `delay`, how long the response is delayed.
     #[prost(uint64, tag = "3")]
     pub delay_ms: u64,
-    /// The share of answers, from 0 to 1.
+    /// The fraction of responses that are affected, from 0 to 1.
     #[prost(double, tag = "4")]
     pub share: f64,
 }
@@ -1486,23 +1489,23 @@ pub struct KafkaFault {
     /// produce, fetch, offset-commit, heartbeat or end-txn.
     #[prost(string, tag = "1")]
     pub request: ::prost::alloc::string::String,
-    /// Answer with this error of Kafka, by name or number, and store nothing.
+    /// Responds with this Kafka error, given by name or code, and stores nothing.
     #[prost(string, optional, tag = "2")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: ::core::option::Option<::prost::alloc::string::String>,
-    /// Begin the work this much later.
+    /// Delays the processing of the request by this time.
     #[prost(uint64, optional, tag = "3")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub delay_ms: ::core::option::Option<u64>,
-    /// Do the work, and close the connection instead of answering.
+    /// Processes the request, and then closes the connection instead of responding.
     #[prost(bool, optional, tag = "4")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lose_answer: ::core::option::Option<bool>,
-    /// Close the connection before the work.
+    /// Closes the connection without processing the request.
     #[prost(bool, optional, tag = "5")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disconnect: ::core::option::Option<bool>,
-    /// For how many requests; 1 if absent.
+    /// The number of requests to affect. Defaults to 1.
     #[prost(uint32, optional, tag = "6")]
     pub times: ::core::option::Option<u32>,
     /// Only requests for this topic.
@@ -1513,14 +1516,14 @@ pub struct KafkaFault {
     #[prost(string, optional, tag = "8")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client_id: ::core::option::Option<::prost::alloc::string::String>,
-    /// In answers: how many requests have met it.
+    /// Only in responses: the number of requests that the fault has affected.
     #[prost(uint32, tag = "9")]
     pub fired: u32,
 }
 #[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct KafkaFaults {
-    /// In the order in which they were added, spent ones too.
+    /// All faults in the order in which they were added, including exhausted ones.
     #[prost(message, repeated, tag = "1")]
     pub faults: ::prost::alloc::vec::Vec<KafkaFault>,
 }
@@ -1529,7 +1532,7 @@ pub struct AlertsRequest {}
 #[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AlertsResponse {
-    /// The active alerts, then those that have ended, the newest first.
+    /// The active alerts, then the resolved ones, newest first.
     #[prost(message, repeated, tag = "1")]
     pub alerts: ::prost::alloc::vec::Vec<Alert>,
 }
@@ -1539,25 +1542,25 @@ pub struct Alert {
     /// For example no_majority or slow_disk. The manual lists all kinds, and later versions may add some.
     #[prost(string, tag = "1")]
     pub kind: ::prost::alloc::string::String,
-    /// `disk`, another node as `node 3`, a partition as `orders/0`, all affected ones as `partitions`,
-    /// `group/NAME`, `queue/NAMESPACE/QUEUE`, or the path of a part of the node.
+    /// The affected resource: `disk`, another node such as `node 3`, a partition such as `orders/0`, `partitions` for all
+    /// affected partitions, `group/NAME`, `queue/NAMESPACE/QUEUE`, or the path of a component of the node.
     #[prost(string, tag = "2")]
     pub subject: ::prost::alloc::string::String,
-    /// What was measured, and what is usual.
+    /// A human-readable description, with the measured and the usual value.
     #[prost(string, tag = "3")]
     pub sentence: ::prost::alloc::string::String,
-    /// What to do.
+    /// The suggested action.
     #[prost(string, tag = "4")]
     pub advice: ::prost::alloc::string::String,
-    /// What the node does about it; empty if nothing.
+    /// The node's automatic reaction, or empty if there is none.
     #[prost(string, tag = "5")]
     pub reaction: ::prost::alloc::string::String,
-    /// When it was raised, and when it ended (milliseconds since 1970 UTC).
+    /// When the alert was raised, and when it was resolved (milliseconds since 1970 UTC).
     #[prost(int64, tag = "6")]
     pub since_ms: i64,
     #[prost(int64, optional, tag = "7")]
     pub ended_ms: ::core::option::Option<i64>,
-    /// `page`: clients are affected, or soon will be. Otherwise `warning`.
+    /// `page` if clients are affected or soon will be, otherwise `warning`.
     #[prost(string, tag = "8")]
     pub severity: ::prost::alloc::string::String,
     /// The page and section of the manual that say what to do.
@@ -1568,13 +1571,14 @@ pub struct Alert {
 pub struct UsageRequest {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UsageResponse {
-    /// The file system of the data directory. Both are absent before the first measurement, and if it has no limit.
+    /// The free and total space of the data directory's file system. Both are absent before the first measurement, and if
+    /// the file system has no size limit.
     #[prost(uint64, optional, tag = "1")]
     pub disk_free_bytes: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "2")]
     pub disk_total_bytes: ::core::option::Option<u64>,
-    /// Growing counts of what was appended to users' partitions while this node led them. Only differences between two
-    /// responses have a meaning: those of all nodes add up to the throughput of the cluster.
+    /// Counters of the records and bytes appended to non-internal partitions while this node led them. Only the difference
+    /// between two responses is meaningful. The differences of all nodes add up to the cluster's throughput.
     #[prost(uint64, tag = "3")]
     pub appended_records: u64,
     #[prost(uint64, tag = "4")]
@@ -1593,7 +1597,7 @@ pub struct ListPluginsResponse {
 pub struct PluginStatus {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// running, down, or external: something else runs it, and only a call shows whether it answers.
+    /// running, down or external. The node does not run an external plugin, so only a call shows whether it is available.
     #[prost(string, tag = "2")]
     pub state: ::prost::alloc::string::String,
     #[prost(string, optional, tag = "3")]
@@ -1629,11 +1633,11 @@ pub struct PluginText {
 #[repr(i32)]
 pub enum Action {
     Unspecified = 0,
-    /// Stop it and start it again, with those that depend on it.
+    /// Restarts the component and those that depend on it.
     Restart = 1,
-    /// Take its fault domain out of service until it is released.
+    /// Takes the component's fault domain (the components that restart together) out of service until it is released.
     Quarantine = 2,
-    /// Bring its fault domain back into service.
+    /// Returns the component's fault domain to service.
     Release = 3,
 }
 impl Action {
@@ -1751,7 +1755,7 @@ pub mod observe_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Every place of the supervision tree, with what it does and did. Asks no actor anything.
+        /// Returns every component of the supervision tree with its state and counters. Sends no message to any actor.
         pub async fn tree(
             &mut self,
             request: impl tonic::IntoRequest<super::TreeRequest>,
@@ -1762,8 +1766,8 @@ pub mod observe_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// Messages as they are handled, and requests as they are answered. What the client does not
-        /// fetch in time is dropped and counted: a tap never slows the node.
+        /// Streams actor messages as they are handled, and responses as they are sent. Events that the client does not read in
+        /// time are dropped and counted, so a tap never slows the node.
         pub async fn tap(
             &mut self,
             request: impl tonic::IntoRequest<super::TapRequest>,
@@ -1779,13 +1783,13 @@ pub mod observe_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::SmallBufferCodec::default();
+            let codec = crate::wire::codec::LeanCodec::default();
             let path = http::uri::PathAndQuery::from_static("/duramen.v1.Observe/Tap");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("duramen.v1.Observe", "Tap"));
             self.inner.server_streaming(req, path, codec).await
         }
-        /// Why something waits, since when, what will happen next and what to type.
+        /// Explains what a component is waiting for and since when, what will happen next, and what the operator can do.
         pub async fn explain(
             &mut self,
             request: impl tonic::IntoRequest<super::ExplainRequest>,
@@ -1796,7 +1800,7 @@ pub mod observe_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// Acts on a part of the node.
+        /// Restarts, quarantines or releases a component of the node.
         pub async fn command(
             &mut self,
             request: impl tonic::IntoRequest<super::CommandRequest>,
@@ -1810,7 +1814,7 @@ pub mod observe_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// Which lines of diagnostics are written.
+        /// Returns the node's log levels.
         pub async fn get_log_levels(
             &mut self,
             request: impl tonic::IntoRequest<super::GetLogLevelsRequest>,
@@ -1821,7 +1825,7 @@ pub mod observe_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// Changes that, until the node ends or reloads its settings.
+        /// Sets the log levels until the node exits or reloads its settings.
         pub async fn set_log_levels(
             &mut self,
             request: impl tonic::IntoRequest<super::SetLogLevelsRequest>,
@@ -1832,7 +1836,7 @@ pub mod observe_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// The rules that spoil answers of the DNS port, for tests of its clients.
+        /// Lists the faults that are injected into DNS responses, for testing DNS clients.
         pub async fn list_dns_faults(
             &mut self,
             request: impl tonic::IntoRequest<super::ListDnsFaultsRequest>,
@@ -1843,7 +1847,7 @@ pub mod observe_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// Adds a rule, until the node ends.
+        /// Adds a DNS fault, which lasts until the node exits.
         pub async fn add_dns_fault(
             &mut self,
             request: impl tonic::IntoRequest<super::DnsFault>,
@@ -1854,7 +1858,7 @@ pub mod observe_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// Deletes all rules.
+        /// Removes all DNS faults.
         pub async fn clear_dns_faults(
             &mut self,
             request: impl tonic::IntoRequest<super::ClearDnsFaultsRequest>,
@@ -1865,7 +1869,8 @@ pub mod observe_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// The faults for requests of Kafka's clients. These three calls need a node with kafka.allow_faults.
+        /// Lists the faults that are injected into Kafka requests. The three calls for Kafka faults require
+        /// kafka.allow_faults.
         pub async fn list_kafka_faults(
             &mut self,
             request: impl tonic::IntoRequest<super::ListKafkaFaultsRequest>,
@@ -1876,7 +1881,7 @@ pub mod observe_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// Adds a fault, until it is spent or the node ends.
+        /// Adds a Kafka fault, which lasts until it has fired `times` times or the node exits.
         pub async fn add_kafka_fault(
             &mut self,
             request: impl tonic::IntoRequest<super::KafkaFault>,
@@ -1887,7 +1892,7 @@ pub mod observe_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// Removes all faults.
+        /// Removes all Kafka faults.
         pub async fn clear_kafka_faults(
             &mut self,
             request: impl tonic::IntoRequest<super::ClearKafkaFaultsRequest>,
@@ -1898,7 +1903,7 @@ pub mod observe_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// What is unusual at this node, or was lately.
+        /// Returns this node's active and recently resolved alerts.
         pub async fn alerts(
             &mut self,
             request: impl tonic::IntoRequest<super::AlertsRequest>,
@@ -1909,7 +1914,7 @@ pub mod observe_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// The disk use and the throughput of this node.
+        /// Returns this node's disk usage and throughput.
         pub async fn usage(
             &mut self,
             request: impl tonic::IntoRequest<super::UsageRequest>,
@@ -1920,7 +1925,7 @@ pub mod observe_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// The plugins of this node.
+        /// Lists this node's plugins.
         pub async fn list_plugins(
             &mut self,
             request: impl tonic::IntoRequest<super::ListPluginsRequest>,
@@ -1934,7 +1939,8 @@ pub mod observe_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// Calls `Do` of a plugin. NOT_FOUND: there is no such plugin. FAILED_PRECONDITION: the plugin failed.
+        /// Calls a plugin's `Do`. Fails with NOT_FOUND if there is no such plugin, and with FAILED_PRECONDITION if the plugin
+        /// fails.
         pub async fn call_plugin(
             &mut self,
             request: impl tonic::IntoRequest<super::CallPluginRequest>,
@@ -1971,7 +1977,7 @@ pub mod observe_server {
     /// Generated trait containing gRPC methods that should be implemented for use with ObserveServer.
     #[async_trait]
     pub trait Observe: std::marker::Send + std::marker::Sync + 'static {
-        /// Every place of the supervision tree, with what it does and did. Asks no actor anything.
+        /// Returns every component of the supervision tree with its state and counters. Sends no message to any actor.
         async fn tree(
             &self,
             request: tonic::Request<super::TreeRequest>,
@@ -1982,73 +1988,74 @@ pub mod observe_server {
             >
             + std::marker::Send
             + 'static;
-        /// Messages as they are handled, and requests as they are answered. What the client does not
-        /// fetch in time is dropped and counted: a tap never slows the node.
+        /// Streams actor messages as they are handled, and responses as they are sent. Events that the client does not read in
+        /// time are dropped and counted, so a tap never slows the node.
         async fn tap(
             &self,
             request: tonic::Request<super::TapRequest>,
         ) -> std::result::Result<tonic::Response<Self::TapStream>, tonic::Status>;
-        /// Why something waits, since when, what will happen next and what to type.
+        /// Explains what a component is waiting for and since when, what will happen next, and what the operator can do.
         async fn explain(
             &self,
             request: tonic::Request<super::ExplainRequest>,
         ) -> std::result::Result<tonic::Response<super::Explanation>, tonic::Status>;
-        /// Acts on a part of the node.
+        /// Restarts, quarantines or releases a component of the node.
         async fn command(
             &self,
             request: tonic::Request<super::CommandRequest>,
         ) -> std::result::Result<tonic::Response<super::CommandResponse>, tonic::Status>;
-        /// Which lines of diagnostics are written.
+        /// Returns the node's log levels.
         async fn get_log_levels(
             &self,
             request: tonic::Request<super::GetLogLevelsRequest>,
         ) -> std::result::Result<tonic::Response<super::LogLevels>, tonic::Status>;
-        /// Changes that, until the node ends or reloads its settings.
+        /// Sets the log levels until the node exits or reloads its settings.
         async fn set_log_levels(
             &self,
             request: tonic::Request<super::SetLogLevelsRequest>,
         ) -> std::result::Result<tonic::Response<super::LogLevels>, tonic::Status>;
-        /// The rules that spoil answers of the DNS port, for tests of its clients.
+        /// Lists the faults that are injected into DNS responses, for testing DNS clients.
         async fn list_dns_faults(
             &self,
             request: tonic::Request<super::ListDnsFaultsRequest>,
         ) -> std::result::Result<tonic::Response<super::DnsFaults>, tonic::Status>;
-        /// Adds a rule, until the node ends.
+        /// Adds a DNS fault, which lasts until the node exits.
         async fn add_dns_fault(
             &self,
             request: tonic::Request<super::DnsFault>,
         ) -> std::result::Result<tonic::Response<super::DnsFaults>, tonic::Status>;
-        /// Deletes all rules.
+        /// Removes all DNS faults.
         async fn clear_dns_faults(
             &self,
             request: tonic::Request<super::ClearDnsFaultsRequest>,
         ) -> std::result::Result<tonic::Response<super::DnsFaults>, tonic::Status>;
-        /// The faults for requests of Kafka's clients. These three calls need a node with kafka.allow_faults.
+        /// Lists the faults that are injected into Kafka requests. The three calls for Kafka faults require
+        /// kafka.allow_faults.
         async fn list_kafka_faults(
             &self,
             request: tonic::Request<super::ListKafkaFaultsRequest>,
         ) -> std::result::Result<tonic::Response<super::KafkaFaults>, tonic::Status>;
-        /// Adds a fault, until it is spent or the node ends.
+        /// Adds a Kafka fault, which lasts until it has fired `times` times or the node exits.
         async fn add_kafka_fault(
             &self,
             request: tonic::Request<super::KafkaFault>,
         ) -> std::result::Result<tonic::Response<super::KafkaFaults>, tonic::Status>;
-        /// Removes all faults.
+        /// Removes all Kafka faults.
         async fn clear_kafka_faults(
             &self,
             request: tonic::Request<super::ClearKafkaFaultsRequest>,
         ) -> std::result::Result<tonic::Response<super::KafkaFaults>, tonic::Status>;
-        /// What is unusual at this node, or was lately.
+        /// Returns this node's active and recently resolved alerts.
         async fn alerts(
             &self,
             request: tonic::Request<super::AlertsRequest>,
         ) -> std::result::Result<tonic::Response<super::AlertsResponse>, tonic::Status>;
-        /// The disk use and the throughput of this node.
+        /// Returns this node's disk usage and throughput.
         async fn usage(
             &self,
             request: tonic::Request<super::UsageRequest>,
         ) -> std::result::Result<tonic::Response<super::UsageResponse>, tonic::Status>;
-        /// The plugins of this node.
+        /// Lists this node's plugins.
         async fn list_plugins(
             &self,
             request: tonic::Request<super::ListPluginsRequest>,
@@ -2056,7 +2063,8 @@ pub mod observe_server {
             tonic::Response<super::ListPluginsResponse>,
             tonic::Status,
         >;
-        /// Calls `Do` of a plugin. NOT_FOUND: there is no such plugin. FAILED_PRECONDITION: the plugin failed.
+        /// Calls a plugin's `Do`. Fails with NOT_FOUND if there is no such plugin, and with FAILED_PRECONDITION if the plugin
+        /// fails.
         async fn call_plugin(
             &self,
             request: tonic::Request<super::CallPluginRequest>,
@@ -2144,7 +2152,7 @@ pub mod observe_server {
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
             match req.uri().path() {
                 "/duramen.v1.Observe/Tree" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Observe>::tree(service, request),
                     );
@@ -2187,7 +2195,7 @@ pub mod observe_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = TapSvc(inner);
-                        let codec = crate::wire::codec::SmallBufferCodec::default();
+                        let codec = crate::wire::codec::LeanCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2203,7 +2211,7 @@ pub mod observe_server {
                     Box::pin(fut)
                 }
                 "/duramen.v1.Observe/Explain" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Observe>::explain(service, request),
                     );
@@ -2216,7 +2224,7 @@ pub mod observe_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Observe/Command" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Observe>::command(service, request),
                     );
@@ -2229,7 +2237,7 @@ pub mod observe_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Observe/GetLogLevels" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Observe>::get_log_levels(service, request),
                     );
@@ -2242,7 +2250,7 @@ pub mod observe_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Observe/SetLogLevels" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Observe>::set_log_levels(service, request),
                     );
@@ -2255,7 +2263,7 @@ pub mod observe_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Observe/ListDnsFaults" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Observe>::list_dns_faults(service, request),
                     );
@@ -2268,7 +2276,7 @@ pub mod observe_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Observe/AddDnsFault" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Observe>::add_dns_fault(service, request),
                     );
@@ -2281,7 +2289,7 @@ pub mod observe_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Observe/ClearDnsFaults" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Observe>::clear_dns_faults(service, request),
                     );
@@ -2294,7 +2302,7 @@ pub mod observe_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Observe/ListKafkaFaults" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Observe>::list_kafka_faults(service, request),
                     );
@@ -2307,7 +2315,7 @@ pub mod observe_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Observe/AddKafkaFault" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Observe>::add_kafka_fault(service, request),
                     );
@@ -2320,7 +2328,7 @@ pub mod observe_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Observe/ClearKafkaFaults" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Observe>::clear_kafka_faults(service, request),
                     );
@@ -2333,7 +2341,7 @@ pub mod observe_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Observe/Alerts" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Observe>::alerts(service, request),
                     );
@@ -2346,7 +2354,7 @@ pub mod observe_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Observe/Usage" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Observe>::usage(service, request),
                     );
@@ -2359,7 +2367,7 @@ pub mod observe_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Observe/ListPlugins" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Observe>::list_plugins(service, request),
                     );
@@ -2372,7 +2380,7 @@ pub mod observe_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Observe/CallPlugin" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Observe>::call_plugin(service, request),
                     );
@@ -2385,7 +2393,7 @@ pub mod observe_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Observe/PluginDocs" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Observe>::plugin_docs(service, request),
                     );
@@ -2437,10 +2445,10 @@ pub mod observe_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
-/// Keys as in a node's configuration, section `log`: retention_bytes, retention_age, segment_bytes_max,
-/// segment_age_max (from protocol 4 on), durability … A key that is not set follows the node's configuration.
-/// From protocol 7 on also `cleanup`, and Kafka's settings under their own names, such as max.message.bytes.
-/// From protocol 8 on `record_bytes`, when a topic is created.
+/// A topic's settings. The keys are those of the `log` section of a node's configuration, such as retention_bytes,
+/// retention_age, segment_bytes_max, segment_age_max (since protocol 4) and durability. An unset key defaults to the
+/// node's configuration. Protocol 7 adds `cleanup`, and Kafka's settings under their own names, such as
+/// max.message.bytes. Protocol 8 adds `record_bytes`, which can only be set when a topic is created.
 #[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TopicSettings {
@@ -2454,10 +2462,11 @@ pub struct TopicSettings {
 pub struct CreateTopicRequest {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// 0: one.
+    /// 0 means one partition.
     #[prost(uint32, tag = "2")]
     pub partitions: u32,
-    /// 0: the setting cluster.replication_factor of the node, three by default. Met as nodes come.
+    /// 0 means the node's cluster.replication_factor, which is 3 by default. If the cluster has too few nodes, replicas
+    /// are added as nodes join.
     #[prost(uint32, tag = "3")]
     pub replication_factor: u32,
     #[prost(message, optional, tag = "4")]
@@ -2467,13 +2476,13 @@ pub struct CreateTopicRequest {
 pub struct AlterTopicRequest {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// 0: unchanged. Partitions can only be added.
+    /// 0 leaves the count unchanged. Partitions can only be added.
     #[prost(uint32, tag = "2")]
     pub partitions: u32,
-    /// 0: unchanged.
+    /// 0 leaves the replication factor unchanged.
     #[prost(uint32, tag = "3")]
     pub replication_factor: u32,
-    /// Set as given; an empty value removes a key.
+    /// The settings to change. An empty value removes a key.
     #[prost(message, optional, tag = "4")]
     pub settings: ::core::option::Option<TopicSettings>,
 }
@@ -2502,7 +2511,7 @@ pub struct DescribeCompactionRequest {
 #[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TopicCompaction {
-    /// By partition and node.
+    /// Sorted by partition, then by node.
     #[prost(message, repeated, tag = "1")]
     pub replicas: ::prost::alloc::vec::Vec<ReplicaCompaction>,
 }
@@ -2513,10 +2522,10 @@ pub struct ReplicaCompaction {
     pub partition: u32,
     #[prost(uint32, tag = "2")]
     pub node: u32,
-    /// Not set if there is an error, or the replica has no cold files and makes none.
+    /// Not set if there is an error, or if the replica neither has nor writes cold files (the output of compaction).
     #[prost(message, optional, tag = "3")]
     pub compaction: ::core::option::Option<Compaction>,
-    /// Why nothing is known of the replica.
+    /// The error that prevented reading the replica's status, if any.
     #[prost(string, tag = "4")]
     pub error: ::prost::alloc::string::String,
 }
@@ -2547,7 +2556,7 @@ pub struct TopicDescription {
 pub struct PartitionPlacement {
     #[prost(uint32, tag = "1")]
     pub partition: u32,
-    /// The node that leads, as far as the answering node knows; 0: nobody known.
+    /// The leader's node id, or 0 if the responding node knows no leader.
     #[prost(uint32, tag = "2")]
     pub leader: u32,
     #[prost(uint64, tag = "3")]
@@ -2560,7 +2569,7 @@ pub struct PartitionPlacement {
 pub struct ReplicaPlacement {
     #[prost(uint32, tag = "1")]
     pub node: u32,
-    /// Which of the replicas that this node was ever given.
+    /// Distinguishes this replica from earlier replicas on the same node.
     #[prost(uint32, tag = "2")]
     pub incarnation: u32,
     /// joining, member or leaving.
@@ -2574,44 +2583,45 @@ pub struct ClusterStatusRequest {}
 pub struct ClusterStatus {
     #[prost(string, tag = "1")]
     pub cluster_id: ::prost::alloc::string::String,
-    /// Of the answering node.
+    /// The id of the responding node.
     #[prost(uint32, tag = "2")]
     pub node: u32,
-    /// The node that leads the controller; 0: nobody known.
+    /// The node id of the controller's leader, or 0 if unknown.
     #[prost(uint32, tag = "3")]
     pub controller_leader: u32,
     #[prost(uint64, tag = "4")]
     pub controller_term: u64,
-    /// What all members speak.
+    /// The protocol version that the cluster uses.
     #[prost(uint32, tag = "5")]
     pub protocol: u32,
     #[prost(message, repeated, tag = "6")]
     pub nodes: ::prost::alloc::vec::Vec<NodeStatus>,
     #[prost(message, repeated, tag = "7")]
     pub topics: ::prost::alloc::vec::Vec<TopicDescription>,
-    /// Everything is well: every node is there and none is sick, every partition has a leader and all its replicas.
+    /// True if every node is reachable and healthy, and every partition has a leader and all its replicas.
     #[prost(bool, tag = "8")]
     pub healthy: bool,
-    /// What is not, one sentence each.
+    /// The problems that make the cluster unhealthy, one sentence each.
     #[prost(string, repeated, tag = "9")]
     pub troubles: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The newest protocol that all members speak: above `protocol` while an upgrade can still be undone.
+    /// The newest protocol version that all members support. It exceeds `protocol` while an upgrade can still be rolled
+    /// back.
     #[prost(uint32, tag = "10")]
     pub protocol_available: u32,
-    /// What an operator should know although it does not make the cluster unhealthy, one sentence each.
+    /// Notes for the operator that do not make the cluster unhealthy, one sentence each.
     #[prost(string, repeated, tag = "11")]
     pub notes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The age of the state in the last backup that the answering node took part in. Not set if it knows of none.
+    /// The age of the data in the last backup that the responding node took part in. Not set if it knows of no backup.
     #[prost(uint64, optional, tag = "12")]
     pub backup_age_ms: ::core::option::Option<u64>,
-    /// The troubles of nodes that run, but are sick. Their sentences are in `troubles` too.
+    /// The problems of nodes that are running but unhealthy. Their sentences also appear in `troubles`.
     #[prost(message, repeated, tag = "40")]
     pub node_problems: ::prost::alloc::vec::Vec<NodeProblem>,
-    /// Not set by earlier releases, which do not look for such problems.
+    /// False from earlier releases, which do not fill in `node_problems`.
     #[prost(bool, tag = "41")]
     pub reports_node_problems: bool,
 }
-/// One cause for which a node stores or serves less than it should.
+/// A problem that impairs a node's ability to store or serve records.
 #[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NodeProblem {
@@ -2623,10 +2633,11 @@ pub struct NodeProblem {
     pub cause: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
     pub sentence: ::prost::alloc::string::String,
-    /// The node's replicas that do not count towards a majority because of it, as `TOPIC/NUMBER` or `controller`.
+    /// The node's replicas that do not count towards a majority because of this problem, as `TOPIC/NUMBER` or
+    /// `controller`.
     #[prost(string, repeated, tag = "4")]
     pub replicas: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// None of the node's replicas counts.
+    /// True if none of the node's replicas counts towards a majority.
     #[prost(bool, tag = "5")]
     pub all_replicas: bool,
 }
@@ -2653,23 +2664,23 @@ pub struct NodeStatus {
     /// active, leaving or removed.
     #[prost(string, tag = "8")]
     pub state: ::prost::alloc::string::String,
-    /// Gossip sees it: alive, suspect, dead, left or unknown.
+    /// The node's liveness according to gossip: alive, suspect, dead, left or unknown.
     #[prost(string, tag = "9")]
     pub presence: ::prost::alloc::string::String,
-    /// Whether it votes in the controller's group.
+    /// Whether the node is a voter in the controller's Raft group.
     #[prost(bool, tag = "10")]
     pub controller_voter: bool,
     #[prost(uint32, tag = "11")]
     pub replicas: u32,
     #[prost(uint32, tag = "12")]
     pub leaders: u32,
-    /// What still holds up a leave, where the node is leaving.
+    /// If the node is leaving, describes what it is still waiting for.
     #[prost(string, tag = "13")]
     pub progress: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LeaveNodeRequest {
-    /// A node's number, name or uuid. Empty: the answering node.
+    /// A node's id, name or uuid. Empty means the responding node.
     #[prost(string, tag = "1")]
     pub node: ::prost::alloc::string::String,
 }
@@ -2677,7 +2688,7 @@ pub struct LeaveNodeRequest {
 pub struct ReplaceNodeRequest {
     #[prost(string, tag = "1")]
     pub dead: ::prost::alloc::string::String,
-    /// Empty: wherever there is room.
+    /// The node that takes over the replicas. If empty, the cluster chooses nodes with spare capacity.
     #[prost(string, tag = "2")]
     pub replacement: ::prost::alloc::string::String,
 }
@@ -2704,7 +2715,7 @@ pub struct TransferLeaderRequest {
     pub topic: ::prost::alloc::string::String,
     #[prost(uint32, tag = "2")]
     pub partition: u32,
-    /// A node's number or name. Empty: any replica that has everything.
+    /// The id or name of the target node. Empty means any replica that has caught up.
     #[prost(string, tag = "3")]
     pub to: ::prost::alloc::string::String,
 }
@@ -2715,13 +2726,14 @@ pub struct TransferLeaderResponse {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CheckReplicasRequest {
-    /// Empty: all topics, and the controller's log. "controller": that log, unless a topic has this name.
+    /// Empty selects all topics and the controller's log. "controller" selects only that log, unless a topic has this
+    /// name.
     #[prost(string, tag = "1")]
     pub topic: ::prost::alloc::string::String,
-    /// Not set: all.
+    /// If not set, all partitions are selected.
     #[prost(uint32, optional, tag = "2")]
     pub partition: ::core::option::Option<u32>,
-    /// A node's number or name: only it starts a check. The answer has the replicas of all nodes.
+    /// A node's id or name. If set, only that node starts a check. The response still lists the replicas of all nodes.
     #[prost(string, tag = "3")]
     pub node: ::prost::alloc::string::String,
     #[prost(bool, tag = "4")]
@@ -2730,20 +2742,20 @@ pub struct CheckReplicasRequest {
 #[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReplicaChecks {
-    /// Those of one partition follow each other.
+    /// The replicas of one partition are adjacent.
     #[prost(message, repeated, tag = "1")]
     pub replicas: ::prost::alloc::vec::Vec<ReplicaCheck>,
-    /// The number of the node that the request names; 0: none.
+    /// The id of the node that the request names, or 0 if it names none.
     #[prost(uint32, tag = "2")]
     pub node: u32,
 }
 #[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReplicaCheck {
-    /// As in "orders/3", or "controller".
+    /// The partition, such as "orders/3", or "controller".
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// These three identify the replica.
+    /// The Raft group, the node and the incarnation together identify the replica.
     #[prost(uint64, tag = "2")]
     pub group: u64,
     #[prost(uint32, tag = "3")]
@@ -2753,10 +2765,10 @@ pub struct ReplicaCheck {
     /// joining, member or leaving.
     #[prost(string, tag = "5")]
     pub state: ::prost::alloc::string::String,
-    /// How many replicas the partition is to have; 0 for the controller.
+    /// The partition's replication factor, or 0 for the controller.
     #[prost(uint32, tag = "6")]
     pub replicas_wanted: u32,
-    /// Why the fields below are not known.
+    /// The error that prevented reading the fields below, if any.
     #[prost(string, tag = "7")]
     pub error: ::prost::alloc::string::String,
     #[prost(bool, tag = "8")]
@@ -2765,25 +2777,26 @@ pub struct ReplicaCheck {
     pub high_watermark: u64,
     #[prost(uint64, tag = "10")]
     pub size_bytes: u64,
-    /// The last check that a client started: running, done or failed. Empty: none since the node's start.
+    /// The state of the last check that a client started: running, done or failed. Empty if there has been none since the
+    /// node started.
     #[prost(string, tag = "11")]
     pub check: ::prost::alloc::string::String,
     #[prost(uint64, tag = "12")]
     pub checked_bytes: u64,
-    /// Why it failed: a file could not be read, so it is not known whether it is intact.
+    /// The error of a failed check. A file could not be read, so it may or may not be intact.
     #[prost(string, tag = "13")]
     pub check_error: ::prost::alloc::string::String,
-    /// What any check or reader has found. At most 32 files.
+    /// The damaged files that any check or read has found, at most 32.
     #[prost(message, repeated, tag = "14")]
     pub damage: ::prost::alloc::vec::Vec<DamagedFile>,
 }
 #[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DamagedFile {
-    /// Its path on the node. Empty if the replica is out of service because its start failed.
+    /// The file's path on the node. Empty if the replica is quarantined because it failed to start.
     #[prost(string, tag = "1")]
     pub file: ::prost::alloc::string::String,
-    /// The first offset that cannot be read, and where the file ends. Records between may be damaged too.
+    /// The first offset that cannot be read, and the file's end offset. The records in between may be damaged too.
     #[prost(uint64, tag = "2")]
     pub offset: u64,
     #[prost(uint64, tag = "3")]
@@ -2793,7 +2806,7 @@ pub struct DamagedFile {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RepairReplicaRequest {
-    /// As in ReplicaCheck.
+    /// These fields identify the replica, as in ReplicaCheck.
     #[prost(uint64, tag = "1")]
     pub group: u64,
     #[prost(uint32, tag = "2")]
@@ -2808,7 +2821,7 @@ pub struct FinishUpgradeRequest {}
 #[derive(serde::Serialize)]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FinishUpgradeResponse {
-    /// What the cluster speaks now.
+    /// The protocol version that the cluster now uses.
     #[prost(uint32, tag = "1")]
     pub protocol: u32,
 }
@@ -2819,14 +2832,14 @@ pub struct GetAccessRequest {}
 pub struct AccessState {
     #[prost(bool, tag = "1")]
     pub on: bool,
-    /// Grows with every change.
+    /// Increases with every change.
     #[prost(uint64, tag = "2")]
     pub generation: u64,
     /// The policy as casbin's CSV: `p, SUBJECT, OBJECT, ACTION, allow|deny` and `g, SUBJECT, role:NAME`.
     #[prost(string, tag = "3")]
     pub policy: ::prost::alloc::string::String,
-    /// What the answering node goes by, for people: its own settings and files may decide where the
-    /// policy is not in force.
+    /// A human-readable description of the access control on the responding node. The node's own settings and policy files
+    /// may apply even while the cluster's policy is not enforced.
     #[prost(string, tag = "4")]
     pub here: ::prost::alloc::string::String,
 }
@@ -2839,16 +2852,16 @@ pub struct ChangeAccessRequest {
 pub mod change_access_request {
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Change {
-        /// Lines to add.
+        /// Policy lines to add.
         #[prost(string, tag = "1")]
         Add(::prost::alloc::string::String),
-        /// Lines to take out.
+        /// Policy lines to remove.
         #[prost(string, tag = "2")]
         Remove(::prost::alloc::string::String),
-        /// The whole policy.
+        /// Replaces the whole policy.
         #[prost(string, tag = "3")]
         Load(::prost::alloc::string::String),
-        /// Whether it is in force.
+        /// Turns enforcement of the policy on or off.
         #[prost(bool, tag = "4")]
         Switch(bool),
     }
@@ -2859,26 +2872,26 @@ pub struct TestAccessRequest {
     pub subject: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
     pub action: ::prost::alloc::string::String,
-    /// A topic; empty or `*`: what is no topic's.
+    /// A topic. Empty or `*` for actions that do not concern a topic.
     #[prost(string, tag = "3")]
     pub object: ::prost::alloc::string::String,
 }
 #[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TestAccessResponse {
-    /// What the policy says, whether it is in force or not.
+    /// Whether the policy permits the action, regardless of whether the policy is enforced.
     #[prost(bool, tag = "1")]
     pub permitted: bool,
-    /// Whether the answering node lets it pass.
+    /// Whether the responding node would actually permit the action.
     #[prost(bool, tag = "2")]
     pub passes: bool,
-    /// What a client would be told; empty where it passes.
+    /// The error that a client would get. Empty if `passes` is true.
     #[prost(string, tag = "3")]
     pub refusal: ::prost::alloc::string::String,
-    /// The rules that speak of it.
+    /// The ACLs that match the request.
     #[prost(string, repeated, tag = "4")]
     pub rules: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Why the answering node judges so, for people, where that is not by the policy's rules alone.
+    /// A human-readable reason for the node's decision, if the policy's ACLs alone do not explain it.
     #[prost(string, tag = "5")]
     pub why: ::prost::alloc::string::String,
 }
@@ -2913,18 +2926,18 @@ pub struct ListUsersResponse {
 pub struct UserDescription {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// The SCRAM mechanisms for which it has keys, such as SCRAM-SHA-512.
+    /// The SCRAM mechanisms for which the user has keys, such as SCRAM-SHA-512.
     #[prost(string, repeated, tag = "2")]
     pub mechanisms: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetQuotaRequest {
-    /// Exactly one of these two is set.
+    /// Exactly one of `user` and `is_default` must be set.
     #[prost(string, tag = "1")]
     pub user: ::prost::alloc::string::String,
     #[prost(bool, tag = "2")]
     pub is_default: bool,
-    /// Not set: the rate stays as it is. 0 removes it. At least one of these two is set.
+    /// An unset rate is left unchanged, and 0 removes the rate. At least one of the two rates must be set.
     #[prost(uint64, optional, tag = "3")]
     pub write_bytes_per_second: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "4")]
@@ -2932,7 +2945,7 @@ pub struct SetQuotaRequest {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeleteQuotaRequest {
-    /// Exactly one of these two is set.
+    /// Exactly one of `user` and `is_default` must be set.
     #[prost(string, tag = "1")]
     pub user: ::prost::alloc::string::String,
     #[prost(bool, tag = "2")]
@@ -2945,15 +2958,15 @@ pub struct ListQuotasRequest {}
 #[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListQuotasResponse {
-    /// The default first, then by user.
+    /// The default quota comes first. The others are sorted by user.
     #[prost(message, repeated, tag = "1")]
     pub quotas: ::prost::alloc::vec::Vec<UserQuota>,
 }
-/// The bytes of records that a user may write and read at each node.
+/// The rates, in record bytes per second, at which a user may write and read on each node.
 #[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UserQuota {
-    /// The name that a client proves with a password, token or certificate; empty for the default.
+    /// The name that a client authenticates as, by password, token or certificate. Empty for the default quota.
     #[prost(string, tag = "1")]
     pub user: ::prost::alloc::string::String,
     /// The default applies to each client that has no rate of its own.
@@ -2968,10 +2981,10 @@ pub struct UserQuota {
 pub struct RegisterServiceRequest {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// As in `10.0.0.7:8080`.
+    /// An IP address and a port, such as `10.0.0.7:8080`.
     #[prost(string, tag = "2")]
     pub address: ::prost::alloc::string::String,
-    /// For how long.
+    /// The registration expires after this time.
     #[prost(uint64, tag = "3")]
     pub ttl_ms: u64,
 }
@@ -2985,13 +2998,13 @@ pub struct RegisterServiceResponse {
 pub struct DeregisterServiceRequest {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// Not set: all addresses of the service.
+    /// If not set, all addresses of the service are removed.
     #[prost(string, optional, tag = "2")]
     pub address: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListServicesRequest {
-    /// Empty: all services.
+    /// If empty, all services are listed.
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
 }
@@ -3008,7 +3021,7 @@ pub struct ServiceRegistration {
     pub name: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
     pub address: ::prost::alloc::string::String,
-    /// The time until the registration ends, unless it is extended.
+    /// The time until the registration expires, unless it is renewed.
     #[prost(uint64, tag = "3")]
     pub ends_in_ms: u64,
 }
@@ -3016,7 +3029,7 @@ pub struct ServiceRegistration {
 pub struct HoldRequest {
     #[prost(enumeration = "HoldStep", tag = "1")]
     pub step: i32,
-    /// For HOLD_STEP_ENDS: numbers of topics.
+    /// For HOLD_STEP_ENDS: the ids of the topics.
     #[prost(uint32, repeated, tag = "2")]
     pub topics: ::prost::alloc::vec::Vec<u32>,
     /// For HOLD_STEP_FINISH: the backup's name, and the time of its cut in milliseconds since 1970.
@@ -3024,14 +3037,15 @@ pub struct HoldRequest {
     pub backup: ::prost::alloc::string::String,
     #[prost(int64, tag = "4")]
     pub taken_ms: i64,
-    /// For HOLD_STEP_ENDS: also asks for `stuck_commits`. Pauses nothing.
+    /// For HOLD_STEP_ENDS: also requests `stuck_commits` in the response. This does not pause commits.
     #[prost(bool, tag = "5")]
     pub stuck_commits: bool,
-    /// For HOLD_STEP_CHECK, if not 0: a random number for the cut that was just taken. The node keeps it on its disk, and
-    /// answers with `noted_cuts`.
+    /// For HOLD_STEP_CHECK, if not 0: a random id for the cut that was just taken. The node stores it on disk, and
+    /// responds with `noted_cuts`.
     #[prost(fixed64, tag = "6")]
     pub cut_id: u64,
-    /// The client cuts the schemas after the topics. A cluster that has schemas rejects other clients.
+    /// Declares that the client captures the schemas after the topics. A cluster that has schemas rejects clients that do
+    /// not set this.
     #[prost(bool, tag = "7")]
     pub cuts_schemas_last: bool,
 }
@@ -3039,21 +3053,21 @@ pub struct HoldRequest {
 pub struct HoldResponse {
     #[prost(string, tag = "1")]
     pub cluster_id: ::prost::alloc::string::String,
-    /// If not empty: why the step failed. The hold lasts, and the cut can be taken again.
+    /// The reason why the step failed, or empty on success. The node still holds its records, so the cut can be retried.
     #[prost(string, tag = "2")]
     pub again: ::prost::alloc::string::String,
     /// A snapshot of the controller's log, with the salted keys of users.
     #[prost(bytes = "bytes", tag = "3")]
     pub catalogue: ::prost::bytes::Bytes,
-    /// The partitions of the topic of transactions whose coordinators are paused.
+    /// The partitions of the internal transaction topic whose coordinators are paused.
     #[prost(uint32, repeated, tag = "4")]
     pub coordinators: ::prost::alloc::vec::Vec<u32>,
     #[prost(message, repeated, tag = "5")]
     pub cuts: ::prost::alloc::vec::Vec<PartitionCut>,
-    /// The number of the answering node.
+    /// The id of the responding node.
     #[prost(uint32, tag = "6")]
     pub node: u32,
-    /// For people: some of the commits whose coordinator is on this node, and that do not finish.
+    /// Human-readable descriptions of some of the stuck commits that this node coordinates.
     #[prost(string, repeated, tag = "7")]
     pub stuck_commits: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(message, optional, tag = "8")]
@@ -3061,7 +3075,8 @@ pub struct HoldResponse {
     #[prost(enumeration = "AccessSetting", tag = "9")]
     pub access_setting: i32,
 }
-/// The latest cuts that a node has seen. A disk that was put back from a copy lacks those that came after the copy.
+/// The ids of the latest backup cuts that a node has seen. They reveal a disk that was restored from a copy, because it
+/// lacks the cuts taken after the copy.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NotedCuts {
     #[prost(fixed64, repeated, tag = "1")]
@@ -3069,32 +3084,32 @@ pub struct NotedCuts {
     #[prost(fixed64, repeated, tag = "2")]
     pub since_start: ::prost::alloc::vec::Vec<u64>,
 }
-/// A partition at one moment, as its leader reports it.
+/// A partition's offsets at the moment that a backup captures, as reported by its leader.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PartitionCut {
     #[prost(uint32, tag = "1")]
     pub topic_id: u32,
     #[prost(uint32, tag = "2")]
     pub partition: u32,
-    /// The oldest offset that is stored, also if a client has deleted it.
+    /// The oldest offset that is still stored, even if a client has deleted its record.
     #[prost(uint64, tag = "3")]
     pub start: u64,
     /// The high watermark.
     #[prost(uint64, tag = "4")]
     pub end: u64,
-    /// Where the oldest open transaction begins; else `end`.
+    /// The first offset of the oldest open transaction, or `end` if there is none.
     #[prost(uint64, tag = "5")]
     pub stable: u64,
-    /// Passes may have removed records below this offset.
+    /// Compaction may have removed records below this offset.
     #[prost(uint64, tag = "6")]
     pub compacted: u64,
     #[prost(uint64, tag = "7")]
     pub size_bytes: u64,
-    /// Oldest first.
+    /// The open transactions, oldest first.
     #[prost(message, repeated, tag = "8")]
     pub open: ::prost::alloc::vec::Vec<OpenAtCut>,
 }
-/// A transaction that a cut leaves out.
+/// A transaction that was open at the cut, and is therefore left out of the backup.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OpenAtCut {
     #[prost(int64, tag = "1")]
@@ -3115,18 +3130,18 @@ pub struct ReadCutRequest {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum HoldStep {
-    /// Only proves that the hold lasts.
+    /// Only confirms that the node is still holding its records.
     Check = 0,
-    /// Asks for the catalogue and the users.
+    /// Requests the catalogue and the users.
     Catalogue = 1,
-    /// The coordinators of transactions on this node finish the commits that are decided, and decide no more until
-    /// HOLD_STEP_RESUME, for two seconds at most.
+    /// Pauses commits. The node's transaction coordinators finish the commits that are already decided, and decide no more
+    /// until HOLD_STEP_RESUME, or for at most two seconds.
     Pause = 2,
-    /// Asks for the cuts of the partitions that this node leads.
+    /// Requests the current offsets (a PartitionCut) of each partition that this node leads.
     Ends = 3,
-    /// Commits go on. Without `again`, the same coordinators were paused all the time.
+    /// Resumes commits. If the response's `again` is empty, the same coordinators were paused the whole time.
     Resume = 4,
-    /// The backup is stored. Ends the call.
+    /// Reports that the backup is stored, and closes the call.
     Finish = 5,
 }
 impl HoldStep {
@@ -3157,16 +3172,16 @@ impl HoldStep {
         }
     }
 }
-/// The access control that a node has by its own settings.
+/// The access control that a node's own settings configure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum AccessSetting {
-    /// The node is too old to say.
+    /// The node runs a release that does not report this.
     Unknown = 0,
     None = 1,
-    /// Only policy files.
+    /// The node only uses local policy files.
     Files = 2,
-    /// It enforces the cluster's policy, also while that is not in force.
+    /// The node enforces the cluster's policy, even while that is turned off for the cluster.
     Enabled = 3,
 }
 impl AccessSetting {
@@ -3349,8 +3364,8 @@ pub mod admin_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// Closes the open segments of a compacted or fixed-length topic, and requests a pass on every replica.
-        /// Answers at once; DescribeCompaction tells when no replica has `requested` any more.
+        /// Closes the open segments of a compacted or fixed-length topic, and requests a compaction run on every replica.
+        /// Returns immediately. Poll DescribeCompaction until no replica has `requested` set.
         pub async fn compact_topic(
             &mut self,
             request: impl tonic::IntoRequest<super::CompactTopicRequest>,
@@ -3377,8 +3392,8 @@ pub mod admin_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// What the answering node knows of the whole cluster. (The leading dot: without it protoc takes the
-        /// method of the same name for the type.)
+        /// Returns the responding node's view of the whole cluster. (The return type is fully qualified because protoc would
+        /// otherwise resolve its name to this method.)
         pub async fn cluster_status(
             &mut self,
             request: impl tonic::IntoRequest<super::ClusterStatusRequest>,
@@ -3389,8 +3404,8 @@ pub mod admin_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// Moves leaders and replicas off a node, then takes it out of the cluster. Answers at once; the
-        /// state of the node in ClusterStatus tells how far it is.
+        /// Moves leaders and replicas off a node, then removes it from the cluster. Returns immediately. The node's state in
+        /// ClusterStatus shows the progress.
         pub async fn leave_node(
             &mut self,
             request: impl tonic::IntoRequest<super::LeaveNodeRequest>,
@@ -3404,7 +3419,7 @@ pub mod admin_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// Gives the replicas of a dead node to another one and takes the dead one out.
+        /// Reassigns the replicas of a dead node to another node, and removes the dead node.
         pub async fn replace_node(
             &mut self,
             request: impl tonic::IntoRequest<super::ReplaceNodeRequest>,
@@ -3418,8 +3433,8 @@ pub mod admin_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// Takes a dead node out without waiting for its replicas to be copied. Refused, unless forced,
-        /// where a group would be left without a majority of its replicas.
+        /// Removes a dead node without waiting for its replicas to be copied. Unless `force` is set, the request is rejected
+        /// if a Raft group would be left without a majority of its replicas.
         pub async fn remove_node(
             &mut self,
             request: impl tonic::IntoRequest<super::RemoveNodeRequest>,
@@ -3433,8 +3448,8 @@ pub mod admin_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// Hands a partition's leadership over, and succeeds once the new leader is elected. DEADLINE_EXCEEDED: it
-        /// does not lead yet, but stays the preferred leader.
+        /// Transfers a partition's leadership, and succeeds once the new leader is elected. DEADLINE_EXCEEDED means that the
+        /// target does not lead yet, but remains the preferred leader.
         pub async fn transfer_leader(
             &mut self,
             request: impl tonic::IntoRequest<super::TransferLeaderRequest>,
@@ -3448,8 +3463,8 @@ pub mod admin_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// Reports the damage that nodes have found in the files of replicas. With `start` they first begin to
-        /// read the files. Answers at once: ask again without it until no `check` is "running".
+        /// Reports the damage that nodes have found in their replicas' files. If `start` is set, the nodes first start a new
+        /// check of the files. Returns immediately. Poll without `start` until no `check` is "running".
         pub async fn check_replicas(
             &mut self,
             request: impl tonic::IntoRequest<super::CheckReplicasRequest>,
@@ -3460,8 +3475,8 @@ pub mod admin_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// Drops a replica, so that the cluster makes a new one from the others. Refused unless a majority and
-        /// an intact copy stay. Answers at once; CheckReplicas tells how far it is. Repeating it is harmless.
+        /// Drops a replica, so that the cluster rebuilds it from the others. Rejected unless a majority and an intact copy
+        /// remain. Returns immediately, and CheckReplicas shows the progress. The call is idempotent.
         pub async fn repair_replica(
             &mut self,
             request: impl tonic::IntoRequest<super::RepairReplicaRequest>,
@@ -3475,8 +3490,9 @@ pub mod admin_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// Has the cluster take up the newest protocol that all its nodes speak. From then on no node can go back
-        /// to a version that does not speak it. Without this call that happens a day after the last node's upgrade.
+        /// Switches the cluster to the newest protocol version that all its nodes support. Afterwards no node can be
+        /// downgraded to a release without that version. Without this call, the cluster switches a day after the last node's
+        /// upgrade.
         pub async fn finish_upgrade(
             &mut self,
             request: impl tonic::IntoRequest<super::FinishUpgradeRequest>,
@@ -3490,7 +3506,7 @@ pub mod admin_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// Who may do what.
+        /// Returns the access policy, and whether it is enforced.
         pub async fn get_access(
             &mut self,
             request: impl tonic::IntoRequest<super::GetAccessRequest>,
@@ -3511,7 +3527,7 @@ pub mod admin_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// What the answering node would decide, and by which rules of the cluster's policy.
+        /// Returns whether the responding node would permit an action, and which ACLs of the cluster's policy apply.
         pub async fn test_access(
             &mut self,
             request: impl tonic::IntoRequest<super::TestAccessRequest>,
@@ -3525,7 +3541,7 @@ pub mod admin_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// Creates a user, or gives it another password, which ends its connections.
+        /// Creates a user or changes its password. A password change closes the user's connections.
         pub async fn set_user(
             &mut self,
             request: impl tonic::IntoRequest<super::SetUserRequest>,
@@ -3539,7 +3555,7 @@ pub mod admin_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// Deletes a user, and ends its connections. Rules that name it stay.
+        /// Deletes a user and closes its connections. ACLs that name the user are kept.
         pub async fn delete_user(
             &mut self,
             request: impl tonic::IntoRequest<super::DeleteUserRequest>,
@@ -3566,7 +3582,7 @@ pub mod admin_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// Limits the bytes that a user writes and reads. Returns the quota as it is now.
+        /// Limits the rates at which a user writes and reads. Returns the resulting quota.
         pub async fn set_quota(
             &mut self,
             request: impl tonic::IntoRequest<super::SetQuotaRequest>,
@@ -3577,7 +3593,7 @@ pub mod admin_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// NOT_FOUND if there is no such quota.
+        /// Deletes a quota. Fails with NOT_FOUND if there is no such quota.
         pub async fn delete_quota(
             &mut self,
             request: impl tonic::IntoRequest<super::DeleteQuotaRequest>,
@@ -3604,8 +3620,8 @@ pub mod admin_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// Registers an address of a service, which DNS clients then find by name, or extends its
-        /// registration. Only one node takes these calls; the others name it in the error.
+        /// Registers a service's address so that DNS clients can resolve it, or renews the registration. Only one node serves
+        /// service registrations. The other nodes return an error that names it.
         pub async fn register_service(
             &mut self,
             request: impl tonic::IntoRequest<super::RegisterServiceRequest>,
@@ -3619,7 +3635,7 @@ pub mod admin_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// Ends registrations, and returns them; none if there were none. As above, only one node takes it.
+        /// Removes the matching registrations, if any, and returns them. Served by the same node as RegisterService.
         pub async fn deregister_service(
             &mut self,
             request: impl tonic::IntoRequest<super::DeregisterServiceRequest>,
@@ -3633,7 +3649,7 @@ pub mod admin_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// The registrations that have not ended. As above, only one node takes it.
+        /// Lists the registrations that have not expired. Served by the same node as RegisterService.
         pub async fn list_services(
             &mut self,
             request: impl tonic::IntoRequest<super::ListServicesRequest>,
@@ -3647,9 +3663,9 @@ pub mod admin_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// For `duramen backup create`, which calls every node. While the call lasts, the node removes and compacts no
-        /// records. Each request is a step, and gets one response. The node ends the call when it stops, when its disk
-        /// runs short, and after a minute without a step.
+        /// Keeps the node from deleting or compacting records while the call is open. `duramen backup create` calls this on
+        /// every node. Each request is one step of the backup, and gets one response. The node closes the call when it shuts
+        /// down, when it runs low on disk space, and after a minute without a request.
         pub async fn hold(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::HoldRequest>,
@@ -3665,13 +3681,14 @@ pub mod admin_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::SmallBufferCodec::default();
+            let codec = crate::wire::codec::LeanCodec::default();
             let path = http::uri::PathAndQuery::from_static("/duramen.v1.Admin/Hold");
             let mut req = request.into_streaming_request();
             req.extensions_mut().insert(GrpcMethod::new("duramen.v1.Admin", "Hold"));
             self.inner.streaming(req, path, codec).await
         }
-        /// The committed batches of a partition as it was at a cut, from the node that reported the cut.
+        /// Streams a partition's committed batches up to a cut, which is the point in time that a backup captures. Call it on
+        /// the node that reported the cut.
         pub async fn read_cut(
             &mut self,
             request: impl tonic::IntoRequest<super::ReadCutRequest>,
@@ -3687,7 +3704,7 @@ pub mod admin_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::SmallBufferCodec::default();
+            let codec = crate::wire::codec::LeanCodec::default();
             let path = http::uri::PathAndQuery::from_static("/duramen.v1.Admin/ReadCut");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("duramen.v1.Admin", "ReadCut"));
@@ -3743,8 +3760,8 @@ pub mod admin_server {
             tonic::Response<super::ListTopicsResponse>,
             tonic::Status,
         >;
-        /// Closes the open segments of a compacted or fixed-length topic, and requests a pass on every replica.
-        /// Answers at once; DescribeCompaction tells when no replica has `requested` any more.
+        /// Closes the open segments of a compacted or fixed-length topic, and requests a compaction run on every replica.
+        /// Returns immediately. Poll DescribeCompaction until no replica has `requested` set.
         async fn compact_topic(
             &self,
             request: tonic::Request<super::CompactTopicRequest>,
@@ -3753,14 +3770,14 @@ pub mod admin_server {
             &self,
             request: tonic::Request<super::DescribeCompactionRequest>,
         ) -> std::result::Result<tonic::Response<super::TopicCompaction>, tonic::Status>;
-        /// What the answering node knows of the whole cluster. (The leading dot: without it protoc takes the
-        /// method of the same name for the type.)
+        /// Returns the responding node's view of the whole cluster. (The return type is fully qualified because protoc would
+        /// otherwise resolve its name to this method.)
         async fn cluster_status(
             &self,
             request: tonic::Request<super::ClusterStatusRequest>,
         ) -> std::result::Result<tonic::Response<super::ClusterStatus>, tonic::Status>;
-        /// Moves leaders and replicas off a node, then takes it out of the cluster. Answers at once; the
-        /// state of the node in ClusterStatus tells how far it is.
+        /// Moves leaders and replicas off a node, then removes it from the cluster. Returns immediately. The node's state in
+        /// ClusterStatus shows the progress.
         async fn leave_node(
             &self,
             request: tonic::Request<super::LeaveNodeRequest>,
@@ -3768,7 +3785,7 @@ pub mod admin_server {
             tonic::Response<super::NodeActionResponse>,
             tonic::Status,
         >;
-        /// Gives the replicas of a dead node to another one and takes the dead one out.
+        /// Reassigns the replicas of a dead node to another node, and removes the dead node.
         async fn replace_node(
             &self,
             request: tonic::Request<super::ReplaceNodeRequest>,
@@ -3776,8 +3793,8 @@ pub mod admin_server {
             tonic::Response<super::NodeActionResponse>,
             tonic::Status,
         >;
-        /// Takes a dead node out without waiting for its replicas to be copied. Refused, unless forced,
-        /// where a group would be left without a majority of its replicas.
+        /// Removes a dead node without waiting for its replicas to be copied. Unless `force` is set, the request is rejected
+        /// if a Raft group would be left without a majority of its replicas.
         async fn remove_node(
             &self,
             request: tonic::Request<super::RemoveNodeRequest>,
@@ -3785,8 +3802,8 @@ pub mod admin_server {
             tonic::Response<super::NodeActionResponse>,
             tonic::Status,
         >;
-        /// Hands a partition's leadership over, and succeeds once the new leader is elected. DEADLINE_EXCEEDED: it
-        /// does not lead yet, but stays the preferred leader.
+        /// Transfers a partition's leadership, and succeeds once the new leader is elected. DEADLINE_EXCEEDED means that the
+        /// target does not lead yet, but remains the preferred leader.
         async fn transfer_leader(
             &self,
             request: tonic::Request<super::TransferLeaderRequest>,
@@ -3794,14 +3811,14 @@ pub mod admin_server {
             tonic::Response<super::TransferLeaderResponse>,
             tonic::Status,
         >;
-        /// Reports the damage that nodes have found in the files of replicas. With `start` they first begin to
-        /// read the files. Answers at once: ask again without it until no `check` is "running".
+        /// Reports the damage that nodes have found in their replicas' files. If `start` is set, the nodes first start a new
+        /// check of the files. Returns immediately. Poll without `start` until no `check` is "running".
         async fn check_replicas(
             &self,
             request: tonic::Request<super::CheckReplicasRequest>,
         ) -> std::result::Result<tonic::Response<super::ReplicaChecks>, tonic::Status>;
-        /// Drops a replica, so that the cluster makes a new one from the others. Refused unless a majority and
-        /// an intact copy stay. Answers at once; CheckReplicas tells how far it is. Repeating it is harmless.
+        /// Drops a replica, so that the cluster rebuilds it from the others. Rejected unless a majority and an intact copy
+        /// remain. Returns immediately, and CheckReplicas shows the progress. The call is idempotent.
         async fn repair_replica(
             &self,
             request: tonic::Request<super::RepairReplicaRequest>,
@@ -3809,8 +3826,9 @@ pub mod admin_server {
             tonic::Response<super::RepairReplicaResponse>,
             tonic::Status,
         >;
-        /// Has the cluster take up the newest protocol that all its nodes speak. From then on no node can go back
-        /// to a version that does not speak it. Without this call that happens a day after the last node's upgrade.
+        /// Switches the cluster to the newest protocol version that all its nodes support. Afterwards no node can be
+        /// downgraded to a release without that version. Without this call, the cluster switches a day after the last node's
+        /// upgrade.
         async fn finish_upgrade(
             &self,
             request: tonic::Request<super::FinishUpgradeRequest>,
@@ -3818,7 +3836,7 @@ pub mod admin_server {
             tonic::Response<super::FinishUpgradeResponse>,
             tonic::Status,
         >;
-        /// Who may do what.
+        /// Returns the access policy, and whether it is enforced.
         async fn get_access(
             &self,
             request: tonic::Request<super::GetAccessRequest>,
@@ -3827,7 +3845,7 @@ pub mod admin_server {
             &self,
             request: tonic::Request<super::ChangeAccessRequest>,
         ) -> std::result::Result<tonic::Response<super::AccessState>, tonic::Status>;
-        /// What the answering node would decide, and by which rules of the cluster's policy.
+        /// Returns whether the responding node would permit an action, and which ACLs of the cluster's policy apply.
         async fn test_access(
             &self,
             request: tonic::Request<super::TestAccessRequest>,
@@ -3835,12 +3853,12 @@ pub mod admin_server {
             tonic::Response<super::TestAccessResponse>,
             tonic::Status,
         >;
-        /// Creates a user, or gives it another password, which ends its connections.
+        /// Creates a user or changes its password. A password change closes the user's connections.
         async fn set_user(
             &self,
             request: tonic::Request<super::SetUserRequest>,
         ) -> std::result::Result<tonic::Response<super::SetUserResponse>, tonic::Status>;
-        /// Deletes a user, and ends its connections. Rules that name it stay.
+        /// Deletes a user and closes its connections. ACLs that name the user are kept.
         async fn delete_user(
             &self,
             request: tonic::Request<super::DeleteUserRequest>,
@@ -3855,12 +3873,12 @@ pub mod admin_server {
             tonic::Response<super::ListUsersResponse>,
             tonic::Status,
         >;
-        /// Limits the bytes that a user writes and reads. Returns the quota as it is now.
+        /// Limits the rates at which a user writes and reads. Returns the resulting quota.
         async fn set_quota(
             &self,
             request: tonic::Request<super::SetQuotaRequest>,
         ) -> std::result::Result<tonic::Response<super::UserQuota>, tonic::Status>;
-        /// NOT_FOUND if there is no such quota.
+        /// Deletes a quota. Fails with NOT_FOUND if there is no such quota.
         async fn delete_quota(
             &self,
             request: tonic::Request<super::DeleteQuotaRequest>,
@@ -3875,8 +3893,8 @@ pub mod admin_server {
             tonic::Response<super::ListQuotasResponse>,
             tonic::Status,
         >;
-        /// Registers an address of a service, which DNS clients then find by name, or extends its
-        /// registration. Only one node takes these calls; the others name it in the error.
+        /// Registers a service's address so that DNS clients can resolve it, or renews the registration. Only one node serves
+        /// service registrations. The other nodes return an error that names it.
         async fn register_service(
             &self,
             request: tonic::Request<super::RegisterServiceRequest>,
@@ -3884,7 +3902,7 @@ pub mod admin_server {
             tonic::Response<super::RegisterServiceResponse>,
             tonic::Status,
         >;
-        /// Ends registrations, and returns them; none if there were none. As above, only one node takes it.
+        /// Removes the matching registrations, if any, and returns them. Served by the same node as RegisterService.
         async fn deregister_service(
             &self,
             request: tonic::Request<super::DeregisterServiceRequest>,
@@ -3892,7 +3910,7 @@ pub mod admin_server {
             tonic::Response<super::ServiceRegistrations>,
             tonic::Status,
         >;
-        /// The registrations that have not ended. As above, only one node takes it.
+        /// Lists the registrations that have not expired. Served by the same node as RegisterService.
         async fn list_services(
             &self,
             request: tonic::Request<super::ListServicesRequest>,
@@ -3906,9 +3924,9 @@ pub mod admin_server {
             >
             + std::marker::Send
             + 'static;
-        /// For `duramen backup create`, which calls every node. While the call lasts, the node removes and compacts no
-        /// records. Each request is a step, and gets one response. The node ends the call when it stops, when its disk
-        /// runs short, and after a minute without a step.
+        /// Keeps the node from deleting or compacting records while the call is open. `duramen backup create` calls this on
+        /// every node. Each request is one step of the backup, and gets one response. The node closes the call when it shuts
+        /// down, when it runs low on disk space, and after a minute without a request.
         async fn hold(
             &self,
             request: tonic::Request<tonic::Streaming<super::HoldRequest>>,
@@ -3919,7 +3937,8 @@ pub mod admin_server {
             >
             + std::marker::Send
             + 'static;
-        /// The committed batches of a partition as it was at a cut, from the node that reported the cut.
+        /// Streams a partition's committed batches up to a cut, which is the point in time that a backup captures. Call it on
+        /// the node that reported the cut.
         async fn read_cut(
             &self,
             request: tonic::Request<super::ReadCutRequest>,
@@ -4002,7 +4021,7 @@ pub mod admin_server {
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
             match req.uri().path() {
                 "/duramen.v1.Admin/CreateTopic" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::create_topic(service, request),
                     );
@@ -4015,7 +4034,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/AlterTopic" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::alter_topic(service, request),
                     );
@@ -4028,7 +4047,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/DeleteTopic" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::delete_topic(service, request),
                     );
@@ -4041,7 +4060,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/DescribeTopic" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::describe_topic(service, request),
                     );
@@ -4054,7 +4073,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/ListTopics" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::list_topics(service, request),
                     );
@@ -4067,7 +4086,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/CompactTopic" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::compact_topic(service, request),
                     );
@@ -4080,7 +4099,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/DescribeCompaction" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::describe_compaction(service, request),
                     );
@@ -4093,7 +4112,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/ClusterStatus" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::cluster_status(service, request),
                     );
@@ -4106,7 +4125,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/LeaveNode" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::leave_node(service, request),
                     );
@@ -4119,7 +4138,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/ReplaceNode" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::replace_node(service, request),
                     );
@@ -4132,7 +4151,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/RemoveNode" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::remove_node(service, request),
                     );
@@ -4145,7 +4164,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/TransferLeader" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::transfer_leader(service, request),
                     );
@@ -4158,7 +4177,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/CheckReplicas" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::check_replicas(service, request),
                     );
@@ -4171,7 +4190,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/RepairReplica" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::repair_replica(service, request),
                     );
@@ -4184,7 +4203,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/FinishUpgrade" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::finish_upgrade(service, request),
                     );
@@ -4197,7 +4216,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/GetAccess" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::get_access(service, request),
                     );
@@ -4210,7 +4229,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/ChangeAccess" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::change_access(service, request),
                     );
@@ -4223,7 +4242,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/TestAccess" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::test_access(service, request),
                     );
@@ -4236,7 +4255,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/SetUser" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::set_user(service, request),
                     );
@@ -4249,7 +4268,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/DeleteUser" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::delete_user(service, request),
                     );
@@ -4262,7 +4281,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/ListUsers" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::list_users(service, request),
                     );
@@ -4275,7 +4294,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/SetQuota" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::set_quota(service, request),
                     );
@@ -4288,7 +4307,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/DeleteQuota" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::delete_quota(service, request),
                     );
@@ -4301,7 +4320,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/ListQuotas" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::list_quotas(service, request),
                     );
@@ -4314,7 +4333,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/RegisterService" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::register_service(service, request),
                     );
@@ -4327,7 +4346,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/DeregisterService" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::deregister_service(service, request),
                     );
@@ -4340,7 +4359,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/ListServices" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::list_services(service, request),
                     );
@@ -4381,7 +4400,7 @@ pub mod admin_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = HoldSvc(inner);
-                        let codec = crate::wire::codec::SmallBufferCodec::default();
+                        let codec = crate::wire::codec::LeanCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -4427,7 +4446,7 @@ pub mod admin_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ReadCutSvc(inner);
-                        let codec = crate::wire::codec::SmallBufferCodec::default();
+                        let codec = crate::wire::codec::LeanCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -4495,19 +4514,20 @@ pub struct ListGroupsResponse {
 pub struct GroupSummary {
     #[prost(string, tag = "1")]
     pub group: ::prost::alloc::string::String,
-    /// Empty, Stable; of a classic group PreparingRebalance and CompletingRebalance, else Assigning and Reconciling.
+    /// Empty or Stable. During a rebalance, a classic group is PreparingRebalance or CompletingRebalance, and other groups
+    /// are Assigning or Reconciling.
     #[prost(string, tag = "2")]
     pub state: ::prost::alloc::string::String,
-    /// What kind of group it is: `consumer`, or empty if it never had members.
+    /// `consumer`, or empty if the group has never had members.
     #[prost(string, tag = "3")]
     pub protocol_type: ::prost::alloc::string::String,
     #[prost(uint32, tag = "4")]
     pub members: u32,
-    /// Records that it has yet to read, in the topics that the caller may consume. Not set if it has no positions, or
-    /// if the end of no partition is known.
+    /// The number of records that the group has yet to read, in the topics that the caller may consume. Not set if the
+    /// group has no committed offsets, or if no partition's end offset is known.
     #[prost(uint64, optional, tag = "5")]
     pub lag: ::core::option::Option<u64>,
-    /// As in GroupDescription.
+    /// The remaining fields are the same as in GroupDescription.
     #[prost(uint64, optional, tag = "6")]
     pub unread: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "7")]
@@ -4531,46 +4551,48 @@ pub struct GroupDescription {
     pub state: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
     pub protocol_type: ::prost::alloc::string::String,
-    /// How its partitions are assigned, such as `range`.
+    /// The partition assignment strategy, such as `range`.
     #[prost(string, tag = "4")]
     pub assignor: ::prost::alloc::string::String,
     #[prost(int32, tag = "5")]
     pub generation: i32,
-    /// The node that coordinates it.
+    /// The node id of the group's coordinator.
     #[prost(uint32, tag = "6")]
     pub coordinator: u32,
-    /// Why it last rebalanced, as far as this coordinator knows.
+    /// The reason for the last rebalance, if this coordinator knows it.
     #[prost(string, tag = "7")]
     pub rebalanced_because: ::prost::alloc::string::String,
     #[prost(message, repeated, tag = "8")]
     pub members: ::prost::alloc::vec::Vec<GroupMember>,
-    /// Partitions with a position or a member, in topics that the caller may consume.
+    /// The partitions that have a committed offset or an assigned member, in the topics that the caller may consume.
     #[prost(message, repeated, tag = "9")]
     pub partitions: ::prost::alloc::vec::Vec<GroupPartition>,
     /// The sum over the partitions whose lag is known.
     #[prost(uint64, optional, tag = "10")]
     pub lag: ::core::option::Option<u64>,
-    /// Why it does not progress, the most serious reason first; none: it does.
+    /// The reasons why the group is not making progress, most serious first. Empty if it is making progress.
     #[prost(message, repeated, tag = "11")]
     pub troubles: ::prost::alloc::vec::Vec<GroupTrouble>,
-    /// The sum over the partitions in which it is known. Unlike `lag`, it counts partitions without a position.
+    /// The total of the partitions' `unread`, where known. Unlike `lag`, it includes partitions without a committed
+    /// offset.
     #[prost(uint64, optional, tag = "12")]
     pub unread: ::core::option::Option<u64>,
     /// The age of the oldest unread record, by its timestamp. Not set if nothing is unread, or if no age is known.
     #[prost(uint64, optional, tag = "13")]
     pub oldest_unread_ms: ::core::option::Option<u64>,
-    /// How the group does, the most serious finding first. There is at least one, except from nodes of older releases.
-    /// Unlike `troubles`, findings consider what happened in the last minutes.
+    /// The diagnoses of the group's health, most serious first. There is at least one, except from older releases. Unlike
+    /// `troubles`, they take the last few minutes into account.
     #[prost(message, repeated, tag = "14")]
     pub findings: ::prost::alloc::vec::Vec<GroupFinding>,
-    /// The other partitions of its topics, with neither a position nor a member; at most 1,000. They count in `unread`.
+    /// Up to 1,000 other partitions of the group's topics, which have neither a committed offset nor an assigned member.
+    /// They are included in `unread`.
     #[prost(message, repeated, tag = "15")]
     pub other_partitions: ::prost::alloc::vec::Vec<GroupPartition>,
     /// `classic`: a member assigns the partitions. `consumer`: the coordinator does (Kafka's group.protocol=consumer).
     /// `share`: all members read all partitions. Empty from nodes of older releases, whose groups are classic.
     #[prost(string, tag = "16")]
     pub group_type: ::prost::alloc::string::String,
-    /// Of a share group: how often a record is delivered before it is dropped.
+    /// For a share group: the number of times that a record is delivered before it is dropped.
     #[prost(uint32, optional, tag = "17")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deliveries_max: ::core::option::Option<u32>,
@@ -4580,18 +4602,19 @@ pub struct GroupDescription {
 pub struct GroupMember {
     #[prost(string, tag = "1")]
     pub id: ::prost::alloc::string::String,
-    /// The id that the client was configured with, if any.
+    /// The static member id that the client was configured with (Kafka's group.instance.id), if any.
     #[prost(string, optional, tag = "2")]
     pub instance: ::core::option::Option<::prost::alloc::string::String>,
-    /// How the client calls itself, and the address that it connects from.
+    /// The client id, and the address that the client connects from.
     #[prost(string, tag = "3")]
     pub client: ::prost::alloc::string::String,
     #[prost(string, tag = "4")]
     pub host: ::prost::alloc::string::String,
-    /// How long ago the member was last heard of.
+    /// The time since the coordinator last heard from the member.
     #[prost(uint64, tag = "5")]
     pub silent_ms: u64,
-    /// The group waits for it: it has yet to join the next generation, to ask for its partitions, or to release some.
+    /// True if the group is waiting for this member to join the next generation, to request its assignment, or to release
+    /// partitions.
     #[prost(bool, tag = "6")]
     pub awaited: bool,
 }
@@ -4602,24 +4625,26 @@ pub struct GroupPartition {
     pub topic: ::prost::alloc::string::String,
     #[prost(uint32, tag = "2")]
     pub partition: u32,
-    /// The next offset to read, as the client stored it.
+    /// The committed offset, which is the next offset to read.
     #[prost(int64, optional, tag = "3")]
     pub position: ::core::option::Option<i64>,
-    /// One past the newest record; not set if the leader cannot be asked.
+    /// The offset after the newest record. Not set if the leader is unreachable.
     #[prost(uint64, optional, tag = "4")]
     pub end: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "5")]
     pub lag: ::core::option::Option<u64>,
-    /// The id of the member that reads it; empty: none does.
+    /// The id of the member that the partition is assigned to, or empty if it is unassigned.
     #[prost(string, tag = "6")]
     pub member: ::prost::alloc::string::String,
-    /// Records after the position; without a position, all that the partition holds. Not set if that is not known.
+    /// The number of records from the committed offset on, or of all records if no offset is committed. Not set if
+    /// unknown.
     #[prost(uint64, optional, tag = "7")]
     pub unread: ::core::option::Option<u64>,
-    /// The age of the first of them, by its timestamp. Known for a limited number of partitions.
+    /// The age of the oldest unread record, by its timestamp. Only reported for a limited number of partitions.
     #[prost(uint64, optional, tag = "8")]
     pub oldest_unread_ms: ::core::option::Option<u64>,
-    /// Of a share group. Its `position` is the first record that is not settled; `lag` and `unread` count no settled ones.
+    /// Only set for a share group. `position` is then the offset of the first record that is not yet settled (acknowledged
+    /// or dropped), and `lag` and `unread` exclude settled records.
     #[prost(message, optional, tag = "9")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deliveries: ::core::option::Option<ShareDeliveries>,
@@ -4633,16 +4658,16 @@ pub struct ShareDeliveries {
     /// Records that members have locked.
     #[prost(uint64, tag = "2")]
     pub in_flight: u64,
-    /// Deliveries that were not a record's first.
+    /// The number of deliveries after a record's first.
     #[prost(uint64, tag = "3")]
     pub redelivered: u64,
-    /// Records that were given up at the limit of deliveries.
+    /// Records that were dropped because they reached the delivery limit.
     #[prost(uint64, tag = "4")]
     pub dropped: u64,
-    /// Records that were delivered and are not settled; the first 100 ranges.
+    /// The first 100 ranges of records that were delivered but are not yet settled.
     #[prost(message, repeated, tag = "5")]
     pub unsettled: ::prost::alloc::vec::Vec<ShareRecords>,
-    /// The last 16 ranges of dropped records, oldest first; only with their offsets.
+    /// The last 16 ranges of dropped records, oldest first. Only their offsets are set.
     #[prost(message, repeated, tag = "6")]
     pub last_dropped: ::prost::alloc::vec::Vec<ShareRecords>,
 }
@@ -4656,7 +4681,7 @@ pub struct ShareRecords {
     pub last: u64,
     #[prost(uint32, tag = "3")]
     pub deliveries: u32,
-    /// The member that has locked them, and for how long; empty: they wait.
+    /// The member that has locked the records, and for how long. Empty if the records are waiting for redelivery.
     #[prost(string, tag = "4")]
     pub member: ::prost::alloc::string::String,
     #[prost(uint64, optional, tag = "5")]
@@ -4666,26 +4691,26 @@ pub struct ShareRecords {
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GroupFinding {
     /// stuck, no_leader, store_failing, keeps_rebalancing, no_members, silent_member, unassigned, falling_behind,
-    /// rebalancing, behind, catching_up, no_position, observing (not observed for long enough yet) or fine; of share groups
-    /// also comes_back, holds_locks and dropped. More may follow.
+    /// rebalancing, behind, catching_up, no_position, observing (not observed for long enough yet) or fine. Share groups
+    /// also have comes_back, holds_locks and dropped. More kinds may be added.
     #[prost(string, tag = "1")]
     pub kind: ::prost::alloc::string::String,
-    /// error: records are not being read; warning: needs a look; info: no verdict yet, or it passes; ok.
+    /// error (records are not being read), warning (needs attention), info (undecided or temporary) or ok.
     #[prost(string, tag = "2")]
     pub severity: ::prost::alloc::string::String,
-    /// For people. It contains names that clients chose: show it as text.
+    /// A human-readable description. It contains names that clients chose, so display it as plain text.
     #[prost(string, tag = "3")]
     pub sentence: ::prost::alloc::string::String,
-    /// For at least how long, if that is known.
+    /// A lower bound on how long the condition has lasted, if known.
     #[prost(uint64, optional, tag = "4")]
     pub since_ms: ::core::option::Option<u64>,
-    /// What to do; empty: nothing.
+    /// The suggested action, or empty if none is needed.
     #[prost(string, tag = "5")]
     pub advice: ::prost::alloc::string::String,
-    /// The id of the member that it is about, if any.
+    /// The id of the affected member, if any.
     #[prost(string, tag = "6")]
     pub member: ::prost::alloc::string::String,
-    /// The partitions that it is about, as TOPIC/NUMBER; at most 100.
+    /// Up to 100 affected partitions, as TOPIC/NUMBER.
     #[prost(string, repeated, tag = "7")]
     pub partitions: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
@@ -4697,10 +4722,10 @@ pub struct GroupTrouble {
     pub reason: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
     pub sentence: ::prost::alloc::string::String,
-    /// For how long, if that is known.
+    /// How long the problem has lasted, if known.
     #[prost(uint64, optional, tag = "3")]
     pub since_ms: ::core::option::Option<u64>,
-    /// What to do; empty: nothing.
+    /// The suggested action, or empty if none is needed.
     #[prost(string, tag = "4")]
     pub advice: ::prost::alloc::string::String,
 }
@@ -4717,7 +4742,7 @@ pub struct PartitionPosition {
     pub topic: ::prost::alloc::string::String,
     #[prost(uint32, tag = "2")]
     pub partition: u32,
-    /// The next offset to read. In MemberEvent.Assigned it is not set if the group has no position.
+    /// The next offset to read. In MemberEvent.Assigned it is not set if the group has no committed offset.
     #[prost(uint64, optional, tag = "3")]
     pub offset: ::core::option::Option<u64>,
 }
@@ -4741,19 +4766,19 @@ pub mod member_request {
     pub struct JoinAs {
         #[prost(string, tag = "1")]
         pub group: ::prost::alloc::string::String,
-        /// Which topics it reads.
+        /// The topics to subscribe to.
         #[prost(string, repeated, tag = "2")]
         pub topics: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-        /// How the client calls itself.
+        /// The client id.
         #[prost(string, tag = "3")]
         pub client: ::prost::alloc::string::String,
-        /// The id in `assigned`, to keep the member's place after a lost connection; else empty.
+        /// To rejoin as the same member after a lost connection, the member id from `assigned`. Otherwise empty.
         #[prost(string, tag = "4")]
         pub id: ::prost::alloc::string::String,
-        /// The member is removed so long after its node has failed; 0: ten seconds.
+        /// The member is removed this long after the node that it is connected to has failed. 0 means ten seconds.
         #[prost(uint32, tag = "5")]
         pub session_timeout_ms: u32,
-        /// How long it may take to answer `revoked`; 0: a minute.
+        /// How long the member may take to respond to `revoked`. 0 means one minute.
         #[prost(uint32, tag = "6")]
         pub rebalance_timeout_ms: u32,
     }
@@ -4764,10 +4789,10 @@ pub mod member_request {
         /// In the first request only.
         #[prost(message, tag = "1")]
         Member(JoinAs),
-        /// Stores positions of assigned partitions; answered with `committed`.
+        /// Commits offsets of assigned partitions. The node responds with `committed`.
         #[prost(message, tag = "2")]
         Commit(super::Positions),
-        /// The answer to `revoked`: the member reads no longer, and has committed what it wants to.
+        /// The response to `revoked`. The member has stopped reading, and has sent its final commits.
         #[prost(message, tag = "3")]
         Released(Released),
     }
@@ -4797,20 +4822,20 @@ pub mod member_event {
     pub struct Revoked {}
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Committed {
-        /// Why positions were not stored, for people; empty: all were. Those in partitions that do not exist, for
-        /// example because their topic was deleted, do not keep the others from being stored.
+        /// A human-readable reason why some offsets were not committed, or empty if all were. Offsets for partitions that do
+        /// not exist, for example because their topic was deleted, do not prevent the others from being committed.
         #[prost(string, tag = "1")]
         pub error: ::prost::alloc::string::String,
     }
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Event {
-        /// Read these partitions, from these positions on.
+        /// The member should read these partitions, starting at the given offsets.
         #[prost(message, tag = "1")]
         Assigned(Assigned),
-        /// Stop reading, commit, and send `released`: the partitions are about to be assigned anew.
+        /// The partitions are about to be reassigned. The member must stop reading, commit, and send `released`.
         #[prost(message, tag = "2")]
         Revoked(Revoked),
-        /// The answer to the oldest `commit` that was not answered yet.
+        /// The response to the oldest outstanding `commit`.
         #[prost(message, tag = "3")]
         Committed(Committed),
     }
@@ -4906,7 +4931,7 @@ pub mod groups_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// The groups that the answering node coordinates: ask every node for all groups.
+        /// Lists the groups that the responding node coordinates. Call every node to list all groups.
         pub async fn list_groups(
             &mut self,
             request: impl tonic::IntoRequest<super::ListGroupsRequest>,
@@ -4922,7 +4947,7 @@ pub mod groups_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::SmallBufferCodec::default();
+            let codec = crate::wire::codec::LeanCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/duramen.v1.Groups/ListGroups",
             );
@@ -4944,7 +4969,7 @@ pub mod groups_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// Sets positions of a group without members; creates the group if there is none.
+        /// Sets the committed offsets of a group that has no members. Creates the group if it does not exist.
         pub async fn commit_positions(
             &mut self,
             request: impl tonic::IntoRequest<super::CommitPositionsRequest>,
@@ -4958,7 +4983,7 @@ pub mod groups_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// Deletes a group without members, with its positions.
+        /// Deletes a group that has no members, together with its committed offsets.
         pub async fn delete_group(
             &mut self,
             request: impl tonic::IntoRequest<super::DeleteGroupRequest>,
@@ -4972,8 +4997,8 @@ pub mod groups_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// Takes part in a group until the stream ends. The node sends the heartbeats, and assigns partitions when this
-        /// member is the group's leader. The first request has `member` set.
+        /// Joins a group for as long as the stream is open. The node sends heartbeats on the member's behalf, and assigns
+        /// partitions when this member is the group's leader. The first request must have `member` set.
         pub async fn join(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::MemberRequest>,
@@ -4989,7 +5014,7 @@ pub mod groups_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::SmallBufferCodec::default();
+            let codec = crate::wire::codec::LeanCodec::default();
             let path = http::uri::PathAndQuery::from_static("/duramen.v1.Groups/Join");
             let mut req = request.into_streaming_request();
             req.extensions_mut().insert(GrpcMethod::new("duramen.v1.Groups", "Join"));
@@ -5016,7 +5041,7 @@ pub mod groups_server {
             >
             + std::marker::Send
             + 'static;
-        /// The groups that the answering node coordinates: ask every node for all groups.
+        /// Lists the groups that the responding node coordinates. Call every node to list all groups.
         async fn list_groups(
             &self,
             request: tonic::Request<super::ListGroupsRequest>,
@@ -5028,7 +5053,7 @@ pub mod groups_server {
             tonic::Response<super::GroupDescription>,
             tonic::Status,
         >;
-        /// Sets positions of a group without members; creates the group if there is none.
+        /// Sets the committed offsets of a group that has no members. Creates the group if it does not exist.
         async fn commit_positions(
             &self,
             request: tonic::Request<super::CommitPositionsRequest>,
@@ -5036,7 +5061,7 @@ pub mod groups_server {
             tonic::Response<super::CommitPositionsResponse>,
             tonic::Status,
         >;
-        /// Deletes a group without members, with its positions.
+        /// Deletes a group that has no members, together with its committed offsets.
         async fn delete_group(
             &self,
             request: tonic::Request<super::DeleteGroupRequest>,
@@ -5050,8 +5075,8 @@ pub mod groups_server {
             >
             + std::marker::Send
             + 'static;
-        /// Takes part in a group until the stream ends. The node sends the heartbeats, and assigns partitions when this
-        /// member is the group's leader. The first request has `member` set.
+        /// Joins a group for as long as the stream is open. The node sends heartbeats on the member's behalf, and assigns
+        /// partitions when this member is the group's leader. The first request must have `member` set.
         async fn join(
             &self,
             request: tonic::Request<tonic::Streaming<super::MemberRequest>>,
@@ -5164,7 +5189,7 @@ pub mod groups_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListGroupsSvc(inner);
-                        let codec = crate::wire::codec::SmallBufferCodec::default();
+                        let codec = crate::wire::codec::LeanCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -5180,7 +5205,7 @@ pub mod groups_server {
                     Box::pin(fut)
                 }
                 "/duramen.v1.Groups/DescribeGroup" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Groups>::describe_group(service, request),
                     );
@@ -5193,7 +5218,7 @@ pub mod groups_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Groups/CommitPositions" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Groups>::commit_positions(service, request),
                     );
@@ -5206,7 +5231,7 @@ pub mod groups_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Groups/DeleteGroup" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Groups>::delete_group(service, request),
                     );
@@ -5249,7 +5274,7 @@ pub mod groups_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = JoinSvc(inner);
-                        let codec = crate::wire::codec::SmallBufferCodec::default();
+                        let codec = crate::wire::codec::LeanCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -5311,7 +5336,7 @@ pub struct Namespace {
     pub id: u32,
     #[prost(string, tag = "2")]
     pub name: ::prost::alloc::string::String,
-    /// Shards that accept messages, and further ones that only deliver what they still hold.
+    /// The number of shards that accept messages, and of draining shards, which only deliver their remaining messages.
     #[prost(uint32, tag = "3")]
     pub shards: u32,
     #[prost(uint32, tag = "4")]
@@ -5321,7 +5346,7 @@ pub struct Namespace {
 pub struct CreateNamespaceRequest {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// 0: one. The namespace never has fewer shards than it began with.
+    /// 0 means one shard. The namespace can never shrink below this number.
     #[prost(uint32, tag = "2")]
     pub shards: u32,
 }
@@ -5362,16 +5387,16 @@ pub struct QueueMessage {
     /// The message is not delivered before this time has passed.
     #[prost(uint64, tag = "5")]
     pub delay_ms: u64,
-    /// The message is not delivered after this time. 0: it never expires.
+    /// The message is not delivered after this time. 0 means that it never expires.
     #[prost(uint64, tag = "6")]
     pub lifetime_ms: u64,
-    /// How often it is delivered at most, before it goes to the dead-letter queue. 0: 25 times.
+    /// The maximum number of deliveries before the message moves to the dead-letter queue. 0 means 25.
     #[prost(uint32, tag = "7")]
     pub attempts_max: u32,
     /// While a message with this key is in the queue, another one is not added.
     #[prost(string, tag = "8")]
     pub unique_key: ::prost::alloc::string::String,
-    /// Messages of different keys take turns, however many there are of each.
+    /// Deliveries alternate between fairness keys, regardless of how many messages each key has.
     #[prost(string, tag = "9")]
     pub fairness_key: ::prost::alloc::string::String,
     /// The W3C trace context of the producer.
@@ -5380,7 +5405,7 @@ pub struct QueueMessage {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct EnqueueRequest {
-    /// The name or the number of the namespace.
+    /// The name or id of the namespace.
     #[prost(string, tag = "1")]
     pub namespace: ::prost::alloc::string::String,
     #[prost(message, repeated, tag = "2")]
@@ -5392,7 +5417,8 @@ pub struct EnqueueResponse {
     /// One for each message, in order.
     #[prost(message, repeated, tag = "1")]
     pub messages: ::prost::alloc::vec::Vec<EnqueuedMessage>,
-    /// The messages are stored, but probably not as the producer meant: one expires before its delay ends, for example.
+    /// Warnings about messages that were stored but are probably mistakes, such as one that expires before its delay is
+    /// over.
     #[prost(string, repeated, tag = "2")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
@@ -5401,7 +5427,7 @@ pub struct EnqueueResponse {
 pub struct EnqueuedMessage {
     #[prost(string, tag = "1")]
     pub id: ::prost::alloc::string::String,
-    /// The unique key was taken: this is the id of the message that has it, and nothing was added.
+    /// True if a message with the same unique key exists. Nothing was added, and `id` is that of the existing message.
     #[prost(bool, tag = "2")]
     pub existed: bool,
 }
@@ -5411,32 +5437,32 @@ pub struct DequeueRequest {
     pub namespace: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
     pub queue: ::prost::alloc::string::String,
-    /// How many messages at most. 0: one.
+    /// The maximum number of messages. 0 means one.
     #[prost(uint32, tag = "3")]
     pub limit: u32,
-    /// How long to wait while there is none.
+    /// How long to wait if no message is ready.
     #[prost(uint64, tag = "4")]
     pub wait_ms: u64,
-    /// How long the messages are hidden from other workers. 0: 30 seconds.
+    /// How long the messages are hidden from other workers. 0 means 30 seconds.
     #[prost(uint64, tag = "5")]
     pub lease_ms: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DequeueStreamRequest {
-    /// As in DequeueRequest. Only those of the first request count.
+    /// The first three fields are the same as in DequeueRequest. They are only read from the stream's first request.
     #[prost(string, tag = "1")]
     pub namespace: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
     pub queue: ::prost::alloc::string::String,
     #[prost(uint64, tag = "3")]
     pub lease_ms: u64,
-    /// So many more messages may be delivered.
+    /// Allows the node to deliver this many more messages.
     #[prost(uint32, tag = "4")]
     pub credit: u32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DequeueResponse {
-    /// None: there was none in time.
+    /// Empty if no message became ready in time.
     #[prost(message, repeated, tag = "1")]
     pub messages: ::prost::alloc::vec::Vec<DeliveredMessage>,
 }
@@ -5444,41 +5470,42 @@ pub struct DequeueResponse {
 pub struct DeliveredMessage {
     #[prost(string, tag = "1")]
     pub id: ::prost::alloc::string::String,
-    /// How often the message has been delivered, this time included.
+    /// The number of deliveries of the message, including this one.
     #[prost(uint32, tag = "2")]
     pub attempt: u32,
     #[prost(int64, tag = "3")]
     pub enqueued_ms: i64,
-    /// Without its delay, lifetime and limit of attempts.
+    /// The message, without `delay_ms`, `lifetime_ms` and `attempts_max`.
     #[prost(message, optional, tag = "4")]
     pub message: ::core::option::Option<QueueMessage>,
-    /// When its lease ends, in milliseconds since 1970 by the clock of the shard's leader. 0: it is not leased, or the
-    /// leader runs an earlier release.
+    /// When the lease expires, in milliseconds since 1970 by the clock of the shard's leader. 0 if the message is not
+    /// leased, or if the leader runs an earlier release.
     #[prost(int64, tag = "5")]
     pub lease_ends_ms: i64,
-    /// Why it is in a dead-letter queue. Not set for other messages, or if an earlier release moved it there.
+    /// The failure that moved the message to a dead-letter queue. Not set for other messages, or if an earlier release
+    /// moved it.
     #[prost(message, optional, tag = "6")]
     pub dead: ::core::option::Option<MessageFailure>,
-    /// Of a message that is no dead letter: its last failed delivery, if that has an error.
+    /// The last failed delivery, if it has an error and the message is not a dead letter.
     #[prost(message, optional, tag = "7")]
     pub last_failure: ::core::option::Option<MessageFailure>,
-    /// When its delay ends, in milliseconds since 1970. 0: it is not delayed.
+    /// When the delay expires, in milliseconds since 1970. 0 if the message is not delayed.
     #[prost(int64, tag = "8")]
     pub delay_ends_ms: i64,
-    /// Only from GetMessage: the queue that it is in now, and the name of its namespace.
+    /// Only set by GetMessage: the message's current queue, and the name of its namespace.
     #[prost(string, tag = "9")]
     pub current_queue: ::prost::alloc::string::String,
     #[prost(string, tag = "10")]
     pub namespace: ::prost::alloc::string::String,
 }
-/// A delivery that failed: the worker returned the message, or its lease ended.
+/// A failed delivery: the worker returned the message, or its lease expired.
 #[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MessageFailure {
-    /// How often the message had been delivered by then.
+    /// The number of deliveries up to the failure.
     #[prost(uint32, tag = "1")]
     pub attempts: u32,
-    /// What the worker said; empty if it said nothing. A lease that ended has a text of its own.
+    /// The error that the worker reported, or empty if it reported none. For an expired lease, the node supplies the text.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
     /// In milliseconds since 1970.
@@ -5494,15 +5521,15 @@ pub struct SettleRequest {
 pub struct SettledMessage {
     #[prost(string, tag = "1")]
     pub id: ::prost::alloc::string::String,
-    /// The attempt that the worker was given. If the message was delivered again since, only `done` has an effect.
-    /// 0: whatever the attempt is.
+    /// The `attempt` of the worker's delivery. If the message has been redelivered since, only `done` has an effect. 0
+    /// matches any attempt.
     #[prost(uint32, tag = "2")]
     pub attempt: u32,
-    /// With `done`: a record that is appended to a topic once, if and only if this finishes the message. It may appear there
-    /// a little after the answer.
+    /// With `done`: a record that is appended to a topic exactly once, if and only if this request completes the message.
+    /// It may appear in the topic shortly after the response.
     #[prost(message, optional, tag = "6")]
     pub produce: ::core::option::Option<ProducedResult>,
-    /// Only with `return_after_ms`: why the work failed. Of a text above 1,024 bytes, the beginning and the end are kept.
+    /// Only with `return_after_ms`: the reason for the failure. A text above 1,024 bytes is truncated in the middle.
     #[prost(string, tag = "8")]
     pub error: ::prost::alloc::string::String,
     #[prost(oneof = "settled_message::Verdict", tags = "3, 4, 5, 7")]
@@ -5518,7 +5545,7 @@ pub mod settled_message {
         /// The message may be delivered again after this time.
         #[prost(uint64, tag = "4")]
         ReturnAfterMs(u64),
-        /// The lease lasts so long from now on.
+        /// Renews the lease for this long, counted from now.
         #[prost(uint64, tag = "5")]
         ExtendMs(u64),
         /// Work on the message has not begun: it is ready again, and this delivery does not count.
@@ -5530,7 +5557,7 @@ pub mod settled_message {
 pub struct ProducedResult {
     #[prost(string, tag = "1")]
     pub topic: ::prost::alloc::string::String,
-    /// Not set: as the key says, or 0 without one.
+    /// If not set, the partition is chosen by the key, or is 0 if there is no key.
     #[prost(uint32, optional, tag = "2")]
     pub partition: ::core::option::Option<u32>,
     #[prost(bytes = "bytes", optional, tag = "3")]
@@ -5540,10 +5567,10 @@ pub struct ProducedResult {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SettleResponse {
-    /// For each message, in order, whether it had any effect.
+    /// For each message, in order, whether the request had any effect.
     #[prost(bool, repeated, tag = "1")]
     pub settled: ::prost::alloc::vec::Vec<bool>,
-    /// False: a node of an earlier release took part. The messages are settled, but their `error` may not be stored.
+    /// False if a node of an earlier release took part. The messages are settled, but their `error` may not be stored.
     #[prost(bool, tag = "2")]
     pub stores_errors: bool,
 }
@@ -5555,10 +5582,10 @@ pub struct DescribeQueuesRequest {
 #[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DescribeQueuesResponse {
-    /// The sums of the shards that answered.
+    /// The totals over the shards that responded.
     #[prost(message, repeated, tag = "1")]
     pub queues: ::prost::alloc::vec::Vec<QueueStatus>,
-    /// Empty if the namespace has only one.
+    /// Empty if the namespace has only one shard.
     #[prost(message, repeated, tag = "2")]
     pub shards: ::prost::alloc::vec::Vec<ShardStatus>,
 }
@@ -5571,7 +5598,7 @@ pub struct ShardStatus {
     pub draining: bool,
     #[prost(uint64, tag = "3")]
     pub messages: u64,
-    /// Why the shard did not answer; empty if it did.
+    /// The error if the shard did not respond, otherwise empty.
     #[prost(string, tag = "4")]
     pub error: ::prost::alloc::string::String,
 }
@@ -5580,7 +5607,7 @@ pub struct ShardStatus {
 pub struct QueueStatus {
     #[prost(string, tag = "1")]
     pub queue: ::prost::alloc::string::String,
-    /// Messages that can be delivered now, that wait for their time, and that workers have leased.
+    /// The numbers of messages that can be delivered now, that are delayed, and that workers have leased.
     #[prost(uint64, tag = "2")]
     pub ready: u64,
     #[prost(uint64, tag = "3")]
@@ -5593,7 +5620,7 @@ pub struct QueueStatus {
     /// How long the next message has been ready.
     #[prost(uint64, optional, tag = "6")]
     pub ready_for_ms: ::core::option::Option<u64>,
-    /// When the next message becomes ready by itself, because its delay or its lease ends.
+    /// The time until the next message becomes ready because its delay or lease expires.
     #[prost(uint64, optional, tag = "7")]
     pub next_in_ms: ::core::option::Option<u64>,
 }
@@ -5603,7 +5630,7 @@ pub struct PeekQueueRequest {
     pub namespace: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
     pub queue: ::prost::alloc::string::String,
-    /// How many messages at most. 0: one.
+    /// The maximum number of messages. 0 means one.
     #[prost(uint32, tag = "3")]
     pub limit: u32,
 }
@@ -5621,7 +5648,8 @@ pub struct SweepQueueResponse {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MessageRequest {
-    /// The id names the message by itself. If a namespace or a queue is given, the message must be there: else NOT_FOUND.
+    /// The id alone identifies the message. If a namespace or queue is given and the message is not in it, the call fails
+    /// with NOT_FOUND.
     #[prost(string, tag = "1")]
     pub namespace: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
@@ -5635,27 +5663,27 @@ pub struct ListMessagesRequest {
     pub namespace: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
     pub queue: ::prost::alloc::string::String,
-    /// The leased messages rather than the delayed ones.
+    /// Lists the leased messages instead of the delayed ones.
     #[prost(bool, tag = "3")]
     pub leased: bool,
-    /// How many messages at most. 0: one.
+    /// The maximum number of messages. 0 means one.
     #[prost(uint32, tag = "4")]
     pub limit: u32,
-    /// The `next` of the answer before. Not set: from the beginning.
+    /// The `next` of the previous response. If not set, the listing starts at the beginning.
     #[prost(message, optional, tag = "5")]
     pub from: ::core::option::Option<ListPosition>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListMessagesResponse {
-    /// There may be fewer than the limit, or none, although more follow.
+    /// A page may be short or empty even though more messages follow.
     #[prost(message, repeated, tag = "1")]
     pub messages: ::prost::alloc::vec::Vec<DeliveredMessage>,
-    /// Where to continue. Not set: these were the last. A message may be listed again after its lease was extended, or
-    /// after the shard's leader has changed.
+    /// The cursor for the next page. Not set on the last page. A message may be listed again after its lease was extended,
+    /// or after the shard's leader has changed.
     #[prost(message, optional, tag = "2")]
     pub next: ::core::option::Option<ListPosition>,
 }
-/// Clients pass it on unchanged.
+/// An opaque pagination cursor. Clients pass it back unchanged.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListPosition {
     #[prost(uint32, tag = "1")]
@@ -5686,7 +5714,8 @@ pub struct ShardOffer {
     /// One for each message; lower numbers are delivered first.
     #[prost(sint64, repeated, tag = "1")]
     pub ranks: ::prost::alloc::vec::Vec<i64>,
-    /// The key of all ready messages. Not set: several keys take turns, and the ranks mean nothing.
+    /// The fairness key that all ready messages share. If they have different keys, it is not set and the ranks are
+    /// meaningless.
     #[prost(string, optional, tag = "2")]
     pub fairness_key: ::core::option::Option<::prost::alloc::string::String>,
 }
@@ -5781,7 +5810,7 @@ pub mod queue_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Creates a namespace, or finds the one of this name.
+        /// Creates a namespace, or returns the existing one with this name.
         pub async fn create_namespace(
             &mut self,
             request: impl tonic::IntoRequest<super::CreateNamespaceRequest>,
@@ -5817,7 +5846,7 @@ pub mod queue_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// The namespaces that the caller may use.
+        /// Lists the namespaces that the caller may use.
         pub async fn list_namespaces(
             &mut self,
             request: impl tonic::IntoRequest<super::ListNamespacesRequest>,
@@ -5831,7 +5860,7 @@ pub mod queue_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// Stores messages. They are on disk when this answers.
+        /// Stores messages. They are on disk when the call returns.
         pub async fn enqueue(
             &mut self,
             request: impl tonic::IntoRequest<super::EnqueueRequest>,
@@ -5847,13 +5876,13 @@ pub mod queue_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::SmallBufferCodec::default();
+            let codec = crate::wire::codec::LeanCodec::default();
             let path = http::uri::PathAndQuery::from_static("/duramen.v1.Queue/Enqueue");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("duramen.v1.Queue", "Enqueue"));
             self.inner.unary(req, path, codec).await
         }
-        /// Leases messages; waits while there is none.
+        /// Leases messages, and waits if none is ready.
         pub async fn dequeue(
             &mut self,
             request: impl tonic::IntoRequest<super::DequeueRequest>,
@@ -5869,7 +5898,7 @@ pub mod queue_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::SmallBufferCodec::default();
+            let codec = crate::wire::codec::LeanCodec::default();
             let path = http::uri::PathAndQuery::from_static("/duramen.v1.Queue/Dequeue");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("duramen.v1.Queue", "Dequeue"));
@@ -5894,7 +5923,7 @@ pub mod queue_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::SmallBufferCodec::default();
+            let codec = crate::wire::codec::LeanCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/duramen.v1.Queue/DequeueStream",
             );
@@ -5903,7 +5932,7 @@ pub mod queue_client {
                 .insert(GrpcMethod::new("duramen.v1.Queue", "DequeueStream"));
             self.inner.streaming(req, path, codec).await
         }
-        /// Finishes, returns or keeps leased messages.
+        /// Acknowledges or returns leased messages, or extends their leases.
         pub async fn settle(
             &mut self,
             request: impl tonic::IntoRequest<super::SettleRequest>,
@@ -5916,13 +5945,13 @@ pub mod queue_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::SmallBufferCodec::default();
+            let codec = crate::wire::codec::LeanCodec::default();
             let path = http::uri::PathAndQuery::from_static("/duramen.v1.Queue/Settle");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("duramen.v1.Queue", "Settle"));
             self.inner.unary(req, path, codec).await
         }
-        /// The queues of a namespace that are not empty.
+        /// Describes the non-empty queues of a namespace.
         pub async fn describe_queues(
             &mut self,
             request: impl tonic::IntoRequest<super::DescribeQueuesRequest>,
@@ -5936,7 +5965,7 @@ pub mod queue_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// The next messages of a queue, without a lease.
+        /// Returns the next messages of a queue without leasing them.
         pub async fn peek_queue(
             &mut self,
             request: impl tonic::IntoRequest<super::PeekQueueRequest>,
@@ -5964,7 +5993,7 @@ pub mod queue_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// Sends the messages of a dead-letter queue, whose name ends with `.dead`, back to where they came from.
+        /// Moves the messages of a dead-letter queue, whose name ends with `.dead`, back to their original queue.
         pub async fn redrive_queue(
             &mut self,
             request: impl tonic::IntoRequest<super::SweepQueueRequest>,
@@ -5978,7 +6007,7 @@ pub mod queue_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// One message, without a lease. NOT_FOUND if it is done, expired or deleted.
+        /// Returns one message without leasing it. Fails with NOT_FOUND if it is done, expired or deleted.
         pub async fn get_message(
             &mut self,
             request: impl tonic::IntoRequest<super::MessageRequest>,
@@ -5992,7 +6021,8 @@ pub mod queue_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// Sends one dead letter back to where it came from. FAILED_PRECONDITION if it is no dead letter, or leased.
+        /// Moves one dead letter back to its original queue. Fails with FAILED_PRECONDITION if the message is leased, or is
+        /// not a dead letter.
         pub async fn redrive_message(
             &mut self,
             request: impl tonic::IntoRequest<super::MessageRequest>,
@@ -6020,7 +6050,7 @@ pub mod queue_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// The delayed or the leased messages of a queue: shard by shard, and those first whose delay or lease ends first.
+        /// Lists the delayed or the leased messages of a queue, ordered by shard and then by when the delay or lease expires.
         pub async fn list_messages(
             &mut self,
             request: impl tonic::IntoRequest<super::ListMessagesRequest>,
@@ -6034,7 +6064,7 @@ pub mod queue_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// For nodes, which merge the shards of a namespace: what one shard would deliver next.
+        /// Returns the ranks of the messages that one shard would deliver next. Nodes use it to merge a namespace's shards.
         pub async fn get_offer(
             &mut self,
             request: impl tonic::IntoRequest<super::GetOfferRequest>,
@@ -6060,7 +6090,7 @@ pub mod queue_server {
     /// Generated trait containing gRPC methods that should be implemented for use with QueueServer.
     #[async_trait]
     pub trait Queue: std::marker::Send + std::marker::Sync + 'static {
-        /// Creates a namespace, or finds the one of this name.
+        /// Creates a namespace, or returns the existing one with this name.
         async fn create_namespace(
             &self,
             request: tonic::Request<super::CreateNamespaceRequest>,
@@ -6078,7 +6108,7 @@ pub mod queue_server {
             tonic::Response<super::DeleteNamespaceResponse>,
             tonic::Status,
         >;
-        /// The namespaces that the caller may use.
+        /// Lists the namespaces that the caller may use.
         async fn list_namespaces(
             &self,
             request: tonic::Request<super::ListNamespacesRequest>,
@@ -6086,12 +6116,12 @@ pub mod queue_server {
             tonic::Response<super::ListNamespacesResponse>,
             tonic::Status,
         >;
-        /// Stores messages. They are on disk when this answers.
+        /// Stores messages. They are on disk when the call returns.
         async fn enqueue(
             &self,
             request: tonic::Request<super::EnqueueRequest>,
         ) -> std::result::Result<tonic::Response<super::EnqueueResponse>, tonic::Status>;
-        /// Leases messages; waits while there is none.
+        /// Leases messages, and waits if none is ready.
         async fn dequeue(
             &self,
             request: tonic::Request<super::DequeueRequest>,
@@ -6111,12 +6141,12 @@ pub mod queue_server {
             tonic::Response<Self::DequeueStreamStream>,
             tonic::Status,
         >;
-        /// Finishes, returns or keeps leased messages.
+        /// Acknowledges or returns leased messages, or extends their leases.
         async fn settle(
             &self,
             request: tonic::Request<super::SettleRequest>,
         ) -> std::result::Result<tonic::Response<super::SettleResponse>, tonic::Status>;
-        /// The queues of a namespace that are not empty.
+        /// Describes the non-empty queues of a namespace.
         async fn describe_queues(
             &self,
             request: tonic::Request<super::DescribeQueuesRequest>,
@@ -6124,7 +6154,7 @@ pub mod queue_server {
             tonic::Response<super::DescribeQueuesResponse>,
             tonic::Status,
         >;
-        /// The next messages of a queue, without a lease.
+        /// Returns the next messages of a queue without leasing them.
         async fn peek_queue(
             &self,
             request: tonic::Request<super::PeekQueueRequest>,
@@ -6137,7 +6167,7 @@ pub mod queue_server {
             tonic::Response<super::SweepQueueResponse>,
             tonic::Status,
         >;
-        /// Sends the messages of a dead-letter queue, whose name ends with `.dead`, back to where they came from.
+        /// Moves the messages of a dead-letter queue, whose name ends with `.dead`, back to their original queue.
         async fn redrive_queue(
             &self,
             request: tonic::Request<super::SweepQueueRequest>,
@@ -6145,7 +6175,7 @@ pub mod queue_server {
             tonic::Response<super::SweepQueueResponse>,
             tonic::Status,
         >;
-        /// One message, without a lease. NOT_FOUND if it is done, expired or deleted.
+        /// Returns one message without leasing it. Fails with NOT_FOUND if it is done, expired or deleted.
         async fn get_message(
             &self,
             request: tonic::Request<super::MessageRequest>,
@@ -6153,7 +6183,8 @@ pub mod queue_server {
             tonic::Response<super::DeliveredMessage>,
             tonic::Status,
         >;
-        /// Sends one dead letter back to where it came from. FAILED_PRECONDITION if it is no dead letter, or leased.
+        /// Moves one dead letter back to its original queue. Fails with FAILED_PRECONDITION if the message is leased, or is
+        /// not a dead letter.
         async fn redrive_message(
             &self,
             request: tonic::Request<super::MessageRequest>,
@@ -6169,7 +6200,7 @@ pub mod queue_server {
             tonic::Response<super::SweepQueueResponse>,
             tonic::Status,
         >;
-        /// The delayed or the leased messages of a queue: shard by shard, and those first whose delay or lease ends first.
+        /// Lists the delayed or the leased messages of a queue, ordered by shard and then by when the delay or lease expires.
         async fn list_messages(
             &self,
             request: tonic::Request<super::ListMessagesRequest>,
@@ -6177,7 +6208,7 @@ pub mod queue_server {
             tonic::Response<super::ListMessagesResponse>,
             tonic::Status,
         >;
-        /// For nodes, which merge the shards of a namespace: what one shard would deliver next.
+        /// Returns the ranks of the messages that one shard would deliver next. Nodes use it to merge a namespace's shards.
         async fn get_offer(
             &self,
             request: tonic::Request<super::GetOfferRequest>,
@@ -6260,7 +6291,7 @@ pub mod queue_server {
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
             match req.uri().path() {
                 "/duramen.v1.Queue/CreateNamespace" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Queue>::create_namespace(service, request),
                     );
@@ -6273,7 +6304,7 @@ pub mod queue_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Queue/ResizeNamespace" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Queue>::resize_namespace(service, request),
                     );
@@ -6286,7 +6317,7 @@ pub mod queue_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Queue/DeleteNamespace" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Queue>::delete_namespace(service, request),
                     );
@@ -6299,7 +6330,7 @@ pub mod queue_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Queue/ListNamespaces" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Queue>::list_namespaces(service, request),
                     );
@@ -6339,7 +6370,7 @@ pub mod queue_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = EnqueueSvc(inner);
-                        let codec = crate::wire::codec::SmallBufferCodec::default();
+                        let codec = crate::wire::codec::LeanCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -6382,7 +6413,7 @@ pub mod queue_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DequeueSvc(inner);
-                        let codec = crate::wire::codec::SmallBufferCodec::default();
+                        let codec = crate::wire::codec::LeanCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -6430,7 +6461,7 @@ pub mod queue_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DequeueStreamSvc(inner);
-                        let codec = crate::wire::codec::SmallBufferCodec::default();
+                        let codec = crate::wire::codec::LeanCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -6473,7 +6504,7 @@ pub mod queue_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = SettleSvc(inner);
-                        let codec = crate::wire::codec::SmallBufferCodec::default();
+                        let codec = crate::wire::codec::LeanCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -6489,7 +6520,7 @@ pub mod queue_server {
                     Box::pin(fut)
                 }
                 "/duramen.v1.Queue/DescribeQueues" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Queue>::describe_queues(service, request),
                     );
@@ -6502,7 +6533,7 @@ pub mod queue_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Queue/PeekQueue" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Queue>::peek_queue(service, request),
                     );
@@ -6515,7 +6546,7 @@ pub mod queue_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Queue/PurgeQueue" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Queue>::purge_queue(service, request),
                     );
@@ -6528,7 +6559,7 @@ pub mod queue_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Queue/RedriveQueue" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Queue>::redrive_queue(service, request),
                     );
@@ -6541,7 +6572,7 @@ pub mod queue_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Queue/GetMessage" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Queue>::get_message(service, request),
                     );
@@ -6554,7 +6585,7 @@ pub mod queue_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Queue/RedriveMessage" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Queue>::redrive_message(service, request),
                     );
@@ -6567,7 +6598,7 @@ pub mod queue_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Queue/DeleteMessage" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Queue>::delete_message(service, request),
                     );
@@ -6580,7 +6611,7 @@ pub mod queue_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Queue/ListMessages" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Queue>::list_messages(service, request),
                     );
@@ -6593,7 +6624,7 @@ pub mod queue_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Queue/GetOffer" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Queue>::get_offer(service, request),
                     );
@@ -6656,7 +6687,7 @@ pub struct ListTransactionsRequest {
     /// Only ids with these producer ids.
     #[prost(int64, repeated, tag = "3")]
     pub producer_ids: ::prost::alloc::vec::Vec<i64>,
-    /// Only from nodes: asks the coordinator on this partition of the internal topic.
+    /// Only used between nodes: queries the coordinator of this partition of the internal transaction topic.
     #[prost(uint32, optional, tag = "4")]
     pub coordinator: ::core::option::Option<u32>,
 }
@@ -6666,7 +6697,7 @@ pub struct TransactionList {
     /// At most 10,000.
     #[prost(message, repeated, tag = "1")]
     pub transactions: ::prost::alloc::vec::Vec<Transaction>,
-    /// Further ids match.
+    /// True if more ids match than were returned.
     #[prost(bool, tag = "2")]
     pub more: bool,
 }
@@ -6683,7 +6714,7 @@ pub struct Transaction {
     pub producer_id: i64,
     #[prost(int32, tag = "4")]
     pub epoch: i32,
-    /// Counts the transactions of the producer id.
+    /// The transaction's sequence number among those of its producer id.
     #[prost(uint32, tag = "5")]
     pub number: u32,
     #[prost(uint64, tag = "6")]
@@ -6700,7 +6731,7 @@ pub struct Transaction {
     /// The subject that the id belongs to; empty without access control.
     #[prost(string, tag = "11")]
     pub owner: ::prost::alloc::string::String,
-    /// How the producer calls itself, and its address.
+    /// The producer's client id and address.
     #[prost(string, tag = "12")]
     pub client: ::prost::alloc::string::String,
     #[prost(string, tag = "13")]
@@ -6721,10 +6752,10 @@ pub struct TransactionPartition {
 pub struct AbortTransactionRequest {
     #[prost(string, tag = "1")]
     pub id: ::prost::alloc::string::String,
-    /// Only if the open transaction has this number.
+    /// If set, the open transaction is only aborted if it has this number.
     #[prost(uint32, optional, tag = "2")]
     pub number: ::core::option::Option<u32>,
-    /// Only from nodes: the receiver coordinates the id.
+    /// Only used between nodes: the request was forwarded to the receiver as the id's coordinator.
     #[prost(bool, tag = "3")]
     pub forwarded: bool,
 }
@@ -6821,7 +6852,7 @@ pub mod transactions_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Transactional ids in order. UNAVAILABLE while a coordinator does not answer.
+        /// Lists transactional ids in sorted order. Fails with UNAVAILABLE while a coordinator does not respond.
         pub async fn list_transactions(
             &mut self,
             request: impl tonic::IntoRequest<super::ListTransactionsRequest>,
@@ -6835,7 +6866,7 @@ pub mod transactions_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// Aborts the open transaction of an id, as its timeout would. Answers when all its markers are committed.
+        /// Aborts the open transaction of an id, as its timeout would. Returns when all its markers are committed.
         pub async fn abort_transaction(
             &mut self,
             request: impl tonic::IntoRequest<super::AbortTransactionRequest>,
@@ -6864,12 +6895,12 @@ pub mod transactions_server {
     /// Generated trait containing gRPC methods that should be implemented for use with TransactionsServer.
     #[async_trait]
     pub trait Transactions: std::marker::Send + std::marker::Sync + 'static {
-        /// Transactional ids in order. UNAVAILABLE while a coordinator does not answer.
+        /// Lists transactional ids in sorted order. Fails with UNAVAILABLE while a coordinator does not respond.
         async fn list_transactions(
             &self,
             request: tonic::Request<super::ListTransactionsRequest>,
         ) -> std::result::Result<tonic::Response<super::TransactionList>, tonic::Status>;
-        /// Aborts the open transaction of an id, as its timeout would. Answers when all its markers are committed.
+        /// Aborts the open transaction of an id, as its timeout would. Returns when all its markers are committed.
         async fn abort_transaction(
             &self,
             request: tonic::Request<super::AbortTransactionRequest>,
@@ -6955,7 +6986,7 @@ pub mod transactions_server {
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
             match req.uri().path() {
                 "/duramen.v1.Transactions/ListTransactions" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Transactions>::list_transactions(service, request),
                     );
@@ -6968,7 +6999,7 @@ pub mod transactions_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Transactions/AbortTransaction" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Transactions>::abort_transaction(service, request),
                     );
@@ -7034,13 +7065,13 @@ pub struct SchemaRequest {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SchemaResponse {
-    /// As in HTTP.
+    /// The HTTP status code.
     #[prost(uint32, tag = "1")]
     pub status: u32,
     /// JSON.
     #[prost(bytes = "bytes", tag = "2")]
     pub body: ::prost::bytes::Bytes,
-    /// Only between nodes: what was changed, for the audit log.
+    /// Only used between nodes: a description of the change, for the audit log.
     #[prost(string, tag = "3")]
     pub change: ::prost::alloc::string::String,
 }
@@ -7135,8 +7166,8 @@ pub mod schemas_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Makes a request as on the HTTP port. Denials and a missing leader are errors of gRPC; the registry's own errors
-        /// are responses.
+        /// Sends a request of the registry's HTTP API over gRPC. Denied access and a missing leader are returned as gRPC
+        /// errors. The registry's own errors are returned as responses.
         pub async fn send(
             &mut self,
             request: impl tonic::IntoRequest<super::SchemaRequest>,
@@ -7162,8 +7193,8 @@ pub mod schemas_server {
     /// Generated trait containing gRPC methods that should be implemented for use with SchemasServer.
     #[async_trait]
     pub trait Schemas: std::marker::Send + std::marker::Sync + 'static {
-        /// Makes a request as on the HTTP port. Denials and a missing leader are errors of gRPC; the registry's own errors
-        /// are responses.
+        /// Sends a request of the registry's HTTP API over gRPC. Denied access and a missing leader are returned as gRPC
+        /// errors. The registry's own errors are returned as responses.
         async fn send(
             &self,
             request: tonic::Request<super::SchemaRequest>,
@@ -7246,7 +7277,7 @@ pub mod schemas_server {
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
             match req.uri().path() {
                 "/duramen.v1.Schemas/Send" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Schemas>::send(service, request),
                     );
@@ -7302,13 +7333,13 @@ pub mod schemas_server {
 pub struct GetKeysRequest {
     #[prost(string, tag = "1")]
     pub topic: ::prost::alloc::string::String,
-    /// Up to 1,000. Each is read by itself: the answers are no snapshot.
+    /// Up to 1,000 keys. Each key is read separately, so the results are not a consistent snapshot.
     #[prost(bytes = "bytes", repeated, tag = "2")]
     pub keys: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
-    /// Look only in this partition.
+    /// If set, only this partition is searched.
     #[prost(uint32, optional, tag = "3")]
     pub partition: ::core::option::Option<u32>,
-    /// Accept what one replica has, which may be older than an acknowledged write. That needs no leader.
+    /// Allows a read from any one replica. This works without a leader, but may miss acknowledged writes.
     #[prost(bool, tag = "4")]
     pub stale: bool,
 }
@@ -7320,18 +7351,18 @@ pub struct GetKeysResponse {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct KeyState {
-    /// False: there is no such key, or its newest record has no value.
+    /// False if there is no such key, or if its newest record has no value.
     #[prost(bool, tag = "1")]
     pub found: bool,
-    /// The newest record. Without `found` it is a tombstone, or not set.
+    /// The newest record. If `found` is false, it is a tombstone or not set.
     #[prost(message, optional, tag = "2")]
     pub record: ::core::option::Option<Record>,
     #[prost(uint32, tag = "3")]
     pub partition: u32,
-    /// Names the record in conditions. Compare it, but do not parse it. Empty without `found`.
+    /// An opaque version of the record, for conditional writes. Do not parse it. Empty if `found` is false.
     #[prost(string, tag = "4")]
     pub version: ::prost::alloc::string::String,
-    /// Other partitions that have a record with the key, and an older or equal timestamp. Never in a table.
+    /// Other partitions that have a record with this key and an older or equal timestamp. Always empty for a table.
     #[prost(uint32, repeated, tag = "5")]
     pub other_partitions: ::prost::alloc::vec::Vec<u32>,
 }
@@ -7339,17 +7370,17 @@ pub struct KeyState {
 pub struct PutKeyRequest {
     #[prost(string, tag = "1")]
     pub topic: ::prost::alloc::string::String,
-    /// It needs a key. Without a value it deletes the key.
+    /// The record must have a key. A record without a value deletes the key.
     #[prost(message, optional, tag = "2")]
     pub record: ::core::option::Option<Record>,
-    /// With these, a request that is sent again is stored once, and gets the first answer. Choose a random id from 0 on,
-    /// and count its writes to each partition from 0. Send the next one only when this one is stored; take a new id if it
-    /// is not.
+    /// `producer_id` and `sequence` make the write idempotent: a retried request is stored once, and gets the original
+    /// response. Choose a random non-negative id, and number its writes to each partition from 0. Send the next write only
+    /// after this one is stored. If it is not stored, choose a new id.
     #[prost(int64, optional, tag = "5")]
     pub producer_id: ::core::option::Option<i64>,
     #[prost(int32, tag = "6")]
     pub sequence: i32,
-    /// Refuse where this node does not lead the partition, in place of passing the request on.
+    /// If this node does not lead the partition, it rejects the request instead of forwarding it.
     #[prost(bool, tag = "7")]
     pub no_forward: bool,
     #[prost(oneof = "put_key_request::Condition", tags = "3, 4")]
@@ -7359,25 +7390,25 @@ pub struct PutKeyRequest {
 pub mod put_key_request {
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Condition {
-        /// The key has this version.
+        /// Writes only if the key has this version.
         #[prost(string, tag = "3")]
         IfVersion(::prost::alloc::string::String),
-        /// True: there is no such key. False: there is one.
+        /// If true, writes only if the key does not exist. If false, writes only if it exists.
         #[prost(bool, tag = "4")]
         IfAbsent(bool),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PutKeyResponse {
-    /// False: the condition does not hold, and nothing was stored.
+    /// False if the condition was not met, in which case nothing was stored.
     #[prost(bool, tag = "1")]
     pub stored: bool,
-    /// The key's version: the new one, or the one that the condition has met. Empty if there is no such key.
+    /// The key's new version, or its current version if the condition was not met. Empty if there is no such key.
     #[prost(string, tag = "2")]
     pub version: ::prost::alloc::string::String,
     #[prost(uint32, tag = "3")]
     pub partition: u32,
-    /// These two only if it is stored.
+    /// `offset` and `durability` are only set if the record was stored.
     #[prost(uint64, tag = "4")]
     pub offset: u64,
     #[prost(enumeration = "Durability", tag = "5")]
@@ -7474,7 +7505,7 @@ pub mod keys_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Finds the newest committed record of each key, in any topic. Needs `consume`.
+        /// Finds the newest committed record of each key. Works on any topic, and requires the `consume` permission.
         pub async fn get_keys(
             &mut self,
             request: impl tonic::IntoRequest<super::GetKeysRequest>,
@@ -7490,14 +7521,14 @@ pub mod keys_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::SmallBufferCodec::default();
+            let codec = crate::wire::codec::LeanCodec::default();
             let path = http::uri::PathAndQuery::from_static("/duramen.v1.Keys/GetKeys");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("duramen.v1.Keys", "GetKeys"));
             self.inner.unary(req, path, codec).await
         }
-        /// Appends one record to the partition of its key, as Kafka's Java client chooses it. Needs `produce`. A condition also
-        /// needs `consume`, and a table: a topic with key_index=true.
+        /// Appends one record to the partition that Kafka's Java client would choose for its key. Requires the `produce`
+        /// permission. A conditional write also requires `consume`, and the topic must be a table (key_index=true).
         pub async fn put_key(
             &mut self,
             request: impl tonic::IntoRequest<super::PutKeyRequest>,
@@ -7510,7 +7541,7 @@ pub mod keys_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::SmallBufferCodec::default();
+            let codec = crate::wire::codec::LeanCodec::default();
             let path = http::uri::PathAndQuery::from_static("/duramen.v1.Keys/PutKey");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("duramen.v1.Keys", "PutKey"));
@@ -7531,13 +7562,13 @@ pub mod keys_server {
     /// Generated trait containing gRPC methods that should be implemented for use with KeysServer.
     #[async_trait]
     pub trait Keys: std::marker::Send + std::marker::Sync + 'static {
-        /// Finds the newest committed record of each key, in any topic. Needs `consume`.
+        /// Finds the newest committed record of each key. Works on any topic, and requires the `consume` permission.
         async fn get_keys(
             &self,
             request: tonic::Request<super::GetKeysRequest>,
         ) -> std::result::Result<tonic::Response<super::GetKeysResponse>, tonic::Status>;
-        /// Appends one record to the partition of its key, as Kafka's Java client chooses it. Needs `produce`. A condition also
-        /// needs `consume`, and a table: a topic with key_index=true.
+        /// Appends one record to the partition that Kafka's Java client would choose for its key. Requires the `produce`
+        /// permission. A conditional write also requires `consume`, and the topic must be a table (key_index=true).
         async fn put_key(
             &self,
             request: tonic::Request<super::PutKeyRequest>,
@@ -7647,7 +7678,7 @@ pub mod keys_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = GetKeysSvc(inner);
-                        let codec = crate::wire::codec::SmallBufferCodec::default();
+                        let codec = crate::wire::codec::LeanCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -7690,7 +7721,7 @@ pub mod keys_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = PutKeySvc(inner);
-                        let codec = crate::wire::codec::SmallBufferCodec::default();
+                        let codec = crate::wire::codec::LeanCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -7757,7 +7788,7 @@ pub struct RestoreState {
     /// The addresses of the nodes that accept replicas.
     #[prost(string, repeated, tag = "1")]
     pub rpc_addrs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Those of the topics that exist, hidden or not.
+    /// The requested topics that exist, whether hidden or not.
     #[prost(message, repeated, tag = "2")]
     pub topics: ::prost::alloc::vec::Vec<RestoringTopic>,
 }
@@ -7767,13 +7798,13 @@ pub struct RestoringTopic {
     pub name: ::prost::alloc::string::String,
     #[prost(uint32, tag = "2")]
     pub id: u32,
-    /// Empty if clients see the topic. Then it has no lists of partitions.
+    /// The backup that the topic is restored from. If the topic is visible to clients, this and the lists below are empty.
     #[prost(string, tag = "3")]
     pub origin: ::prost::alloc::string::String,
-    /// The partitions whose records no node has.
+    /// The partitions whose records are not on any node yet.
     #[prost(uint32, repeated, tag = "4")]
     pub unfilled: ::prost::alloc::vec::Vec<u32>,
-    /// The partitions that lack a majority of their replicas, or one that a running node could have.
+    /// The partitions that lack a majority of their replicas, or lack a replica that a running node could hold.
     #[prost(uint32, repeated, tag = "5")]
     pub unreplicated: ::prost::alloc::vec::Vec<u32>,
 }
@@ -7781,20 +7812,20 @@ pub struct RestoringTopic {
 pub struct BeginRestoreRequest {
     #[prost(string, tag = "1")]
     pub topic: ::prost::alloc::string::String,
-    /// The backup and its topic, for people.
+    /// A human-readable name of the backup and its topic.
     #[prost(string, tag = "2")]
     pub origin: ::prost::alloc::string::String,
     #[prost(uint32, tag = "3")]
     pub partitions: u32,
     #[prost(uint32, tag = "4")]
     pub replication_factor: u32,
-    /// As the backup's catalogue has them.
+    /// The topic's settings, as stored in the backup's catalogue.
     #[prost(map = "string, string", tag = "5")]
     pub settings: ::std::collections::HashMap<
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
-    /// The first term of the partitions.
+    /// The initial Raft term of the partitions.
     #[prost(uint64, tag = "6")]
     pub term: u64,
 }
@@ -7804,7 +7835,7 @@ pub struct FillPartitionRequest {
     pub topic_id: u32,
     #[prost(uint32, tag = "2")]
     pub partition: u32,
-    /// The first offset that may be read, and the next one to give out.
+    /// The first readable offset, and the next offset to assign.
     #[prost(uint64, tag = "3")]
     pub start: u64,
     #[prost(uint64, tag = "4")]
@@ -7812,13 +7843,13 @@ pub struct FillPartitionRequest {
     /// Records before this offset were deleted.
     #[prost(uint64, tag = "5")]
     pub deleted_before: u64,
-    /// The names of its cold files, ascending.
+    /// The names of the partition's record files (cold files), in ascending order.
     #[prost(string, repeated, tag = "6")]
     pub files: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FillPartitionResponse {
-    /// The files to upload before the request is repeated. If there is none, the partition is filled.
+    /// The files to upload before retrying the request. Empty if the partition has been filled.
     #[prost(string, repeated, tag = "1")]
     pub missing: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
@@ -7830,12 +7861,12 @@ pub struct UploadPartRequest {
     pub partition: u32,
     #[prost(string, tag = "3")]
     pub file: ::prost::alloc::string::String,
-    /// Of these bytes in the file.
+    /// The byte position of `part` in the file.
     #[prost(uint64, tag = "4")]
     pub position: u64,
     #[prost(bytes = "bytes", tag = "5")]
     pub part: ::prost::bytes::Bytes,
-    /// The node then checks and syncs the file.
+    /// Marks the file's last part, after which the node verifies and syncs the file.
     #[prost(bool, tag = "6")]
     pub is_last: bool,
 }
@@ -7849,7 +7880,7 @@ pub struct RestorePositionsRequest {
     pub topic_id: u32,
     #[prost(message, repeated, tag = "4")]
     pub positions: ::prost::alloc::vec::Vec<RestoredPosition>,
-    /// The settings of a share group. They count only if the cluster has neither the group nor settings for it.
+    /// The settings of a share group. They are only applied if the cluster has neither the group nor settings for it.
     #[prost(map = "string, string", tag = "5")]
     pub share_settings: ::std::collections::HashMap<
         ::prost::alloc::string::String,
@@ -7961,7 +7992,7 @@ pub mod restores_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// The nodes, and what the cluster has under some names. A majority has confirmed it.
+        /// Returns the nodes and the state of the named topics, as confirmed by a majority.
         pub async fn describe_restore(
             &mut self,
             request: impl tonic::IntoRequest<super::DescribeRestoreRequest>,
@@ -7972,7 +8003,8 @@ pub mod restores_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// Creates a topic that clients do not see. ALREADY_EXISTS unless the name is free, or has the same origin.
+        /// Creates a topic that is hidden from clients. Fails with ALREADY_EXISTS if the name is taken, unless that topic is
+        /// being restored from the same origin.
         pub async fn begin_restore(
             &mut self,
             request: impl tonic::IntoRequest<super::BeginRestoreRequest>,
@@ -7986,7 +8018,7 @@ pub mod restores_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// Has this node start a partition on its uploaded files, if it has them all.
+        /// Starts a partition on this node from the uploaded files, or returns the files that are still missing.
         pub async fn fill_partition(
             &mut self,
             request: impl tonic::IntoRequest<super::FillPartitionRequest>,
@@ -8000,7 +8032,7 @@ pub mod restores_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// Uploads the next part of a file to this node. After UNAVAILABLE, the file begins again.
+        /// Uploads the next part of a file to this node. After UNAVAILABLE, upload the file again from its beginning.
         pub async fn upload_part(
             &mut self,
             request: impl tonic::IntoRequest<super::UploadPartRequest>,
@@ -8014,7 +8046,7 @@ pub mod restores_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// At a group's coordinator: stores the positions that the group lacks in a topic.
+        /// Restores the committed offsets that a group lacks for a topic. Must be sent to the group's coordinator.
         pub async fn restore_positions(
             &mut self,
             request: impl tonic::IntoRequest<super::RestorePositionsRequest>,
@@ -8028,7 +8060,8 @@ pub mod restores_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// Shows topics to clients, all at once. FAILED_PRECONDITION while a partition lacks a majority of its replicas.
+        /// Makes the topics visible to clients atomically. Fails with FAILED_PRECONDITION while a partition lacks a majority
+        /// of its replicas.
         pub async fn finish_restore(
             &mut self,
             request: impl tonic::IntoRequest<super::FinishRestoreRequest>,
@@ -8057,17 +8090,18 @@ pub mod restores_server {
     /// Generated trait containing gRPC methods that should be implemented for use with RestoresServer.
     #[async_trait]
     pub trait Restores: std::marker::Send + std::marker::Sync + 'static {
-        /// The nodes, and what the cluster has under some names. A majority has confirmed it.
+        /// Returns the nodes and the state of the named topics, as confirmed by a majority.
         async fn describe_restore(
             &self,
             request: tonic::Request<super::DescribeRestoreRequest>,
         ) -> std::result::Result<tonic::Response<super::RestoreState>, tonic::Status>;
-        /// Creates a topic that clients do not see. ALREADY_EXISTS unless the name is free, or has the same origin.
+        /// Creates a topic that is hidden from clients. Fails with ALREADY_EXISTS if the name is taken, unless that topic is
+        /// being restored from the same origin.
         async fn begin_restore(
             &self,
             request: tonic::Request<super::BeginRestoreRequest>,
         ) -> std::result::Result<tonic::Response<super::RestoreStepDone>, tonic::Status>;
-        /// Has this node start a partition on its uploaded files, if it has them all.
+        /// Starts a partition on this node from the uploaded files, or returns the files that are still missing.
         async fn fill_partition(
             &self,
             request: tonic::Request<super::FillPartitionRequest>,
@@ -8075,17 +8109,18 @@ pub mod restores_server {
             tonic::Response<super::FillPartitionResponse>,
             tonic::Status,
         >;
-        /// Uploads the next part of a file to this node. After UNAVAILABLE, the file begins again.
+        /// Uploads the next part of a file to this node. After UNAVAILABLE, upload the file again from its beginning.
         async fn upload_part(
             &self,
             request: tonic::Request<super::UploadPartRequest>,
         ) -> std::result::Result<tonic::Response<super::RestoreStepDone>, tonic::Status>;
-        /// At a group's coordinator: stores the positions that the group lacks in a topic.
+        /// Restores the committed offsets that a group lacks for a topic. Must be sent to the group's coordinator.
         async fn restore_positions(
             &self,
             request: tonic::Request<super::RestorePositionsRequest>,
         ) -> std::result::Result<tonic::Response<super::RestoreStepDone>, tonic::Status>;
-        /// Shows topics to clients, all at once. FAILED_PRECONDITION while a partition lacks a majority of its replicas.
+        /// Makes the topics visible to clients atomically. Fails with FAILED_PRECONDITION while a partition lacks a majority
+        /// of its replicas.
         async fn finish_restore(
             &self,
             request: tonic::Request<super::FinishRestoreRequest>,
@@ -8168,7 +8203,7 @@ pub mod restores_server {
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
             match req.uri().path() {
                 "/duramen.v1.Restores/DescribeRestore" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Restores>::describe_restore(service, request),
                     );
@@ -8181,7 +8216,7 @@ pub mod restores_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Restores/BeginRestore" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Restores>::begin_restore(service, request),
                     );
@@ -8194,7 +8229,7 @@ pub mod restores_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Restores/FillPartition" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Restores>::fill_partition(service, request),
                     );
@@ -8207,7 +8242,7 @@ pub mod restores_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Restores/UploadPart" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Restores>::upload_part(service, request),
                     );
@@ -8220,7 +8255,7 @@ pub mod restores_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Restores/RestorePositions" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Restores>::restore_positions(service, request),
                     );
@@ -8233,7 +8268,7 @@ pub mod restores_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Restores/FinishRestore" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Restores>::finish_restore(service, request),
                     );

@@ -141,7 +141,7 @@ pub mod log_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Appends one record and answers when it is durable.
+        /// Appends one record, and returns when it is durable.
         pub async fn produce(
             &mut self,
             request: impl tonic::IntoRequest<super::ProduceRequest>,
@@ -157,7 +157,7 @@ pub mod log_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::SmallBufferCodec::default();
+            let codec = crate::wire::codec::LeanCodec::default();
             let path = http::uri::PathAndQuery::from_static("/log.v1.Log/Produce");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("log.v1.Log", "Produce"));
@@ -179,13 +179,13 @@ pub mod log_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::SmallBufferCodec::default();
+            let codec = crate::wire::codec::LeanCodec::default();
             let path = http::uri::PathAndQuery::from_static("/log.v1.Log/Consume");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("log.v1.Log", "Consume"));
             self.inner.unary(req, path, codec).await
         }
-        /// Reads from an offset onward, for ever; waits at the log's end.
+        /// Streams records from an offset onward, and waits for new ones at the end of the log.
         pub async fn consume_stream(
             &mut self,
             request: impl tonic::IntoRequest<super::ConsumeRequest>,
@@ -201,7 +201,7 @@ pub mod log_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::SmallBufferCodec::default();
+            let codec = crate::wire::codec::LeanCodec::default();
             let path = http::uri::PathAndQuery::from_static("/log.v1.Log/ConsumeStream");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("log.v1.Log", "ConsumeStream"));
@@ -223,13 +223,13 @@ pub mod log_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::SmallBufferCodec::default();
+            let codec = crate::wire::codec::LeanCodec::default();
             let path = http::uri::PathAndQuery::from_static("/log.v1.Log/ProduceStream");
             let mut req = request.into_streaming_request();
             req.extensions_mut().insert(GrpcMethod::new("log.v1.Log", "ProduceStream"));
             self.inner.streaming(req, path, codec).await
         }
-        /// Tells the servers of the cluster and which of them leads.
+        /// Returns the servers of the cluster, and which of them is the leader.
         pub async fn get_servers(
             &mut self,
             request: impl tonic::IntoRequest<super::GetServersRequest>,
@@ -258,7 +258,7 @@ pub mod log_server {
     /// Generated trait containing gRPC methods that should be implemented for use with LogServer.
     #[async_trait]
     pub trait Log: std::marker::Send + std::marker::Sync + 'static {
-        /// Appends one record and answers when it is durable.
+        /// Appends one record, and returns when it is durable.
         async fn produce(
             &self,
             request: tonic::Request<super::ProduceRequest>,
@@ -274,7 +274,7 @@ pub mod log_server {
             >
             + std::marker::Send
             + 'static;
-        /// Reads from an offset onward, for ever; waits at the log's end.
+        /// Streams records from an offset onward, and waits for new ones at the end of the log.
         async fn consume_stream(
             &self,
             request: tonic::Request<super::ConsumeRequest>,
@@ -296,7 +296,7 @@ pub mod log_server {
             tonic::Response<Self::ProduceStreamStream>,
             tonic::Status,
         >;
-        /// Tells the servers of the cluster and which of them leads.
+        /// Returns the servers of the cluster, and which of them is the leader.
         async fn get_servers(
             &self,
             request: tonic::Request<super::GetServersRequest>,
@@ -409,7 +409,7 @@ pub mod log_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ProduceSvc(inner);
-                        let codec = crate::wire::codec::SmallBufferCodec::default();
+                        let codec = crate::wire::codec::LeanCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -452,7 +452,7 @@ pub mod log_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ConsumeSvc(inner);
-                        let codec = crate::wire::codec::SmallBufferCodec::default();
+                        let codec = crate::wire::codec::LeanCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -498,7 +498,7 @@ pub mod log_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ConsumeStreamSvc(inner);
-                        let codec = crate::wire::codec::SmallBufferCodec::default();
+                        let codec = crate::wire::codec::LeanCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -544,7 +544,7 @@ pub mod log_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ProduceStreamSvc(inner);
-                        let codec = crate::wire::codec::SmallBufferCodec::default();
+                        let codec = crate::wire::codec::LeanCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -560,7 +560,7 @@ pub mod log_server {
                     Box::pin(fut)
                 }
                 "/log.v1.Log/GetServers" => {
-                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                    let handler = crate::wire::unary::Handler::new(
                         self.inner.clone(),
                         |service, request| <T as Log>::get_servers(service, request),
                     );
