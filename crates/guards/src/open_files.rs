@@ -10,7 +10,7 @@ use std::fmt;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-/// The divisor for the reserve of file descriptors: client connections must leave `limit / KEPT_SHARE` of them free.
+/// Client connections must leave `limit / RESERVE_DIVISOR` file descriptors free.
 const RESERVE_DIVISOR: usize = 8;
 /// The lower bound on the number of file descriptors that client connections must leave free.
 const RESERVED_FILES_MIN: usize = 16;

@@ -1,4 +1,4 @@
-//! A store in an S3 bucket. `object_store` signs requests and parses responses, the `patience` module retries them, and
+//! A store in an S3 bucket. `object_store` signs requests and parses responses, the `retry` module retries them, and
 //! the `exchange` module sends them.
 
 use crate::backend::{Backend, Writer};

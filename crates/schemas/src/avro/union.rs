@@ -113,7 +113,7 @@ impl AvroUnion {
         &self.by_json_kind[kind as usize]
     }
 
-    /// Returns the positions of the branches to try for `value`. Unlike [`Union::candidates`], this skips the enums
+    /// Returns the positions of the branches to try for `value`. Unlike [`Self::candidates`], this skips the enums
     /// that do not have `value` as a symbol, if the union has many enums.
     pub fn candidates_for(
         &self,
