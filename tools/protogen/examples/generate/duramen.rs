@@ -130,8 +130,9 @@ fn select(
 
 /// Configures the generator for everything but the protocol between nodes.
 fn public_builder() -> tonic_prost_build::Builder {
-    let mut builder =
-        tonic_prost_build::configure().bytes(".").codec_path("crate::wire::codec::LeanCodec");
+    let mut builder = tonic_prost_build::configure()
+        .bytes(".")
+        .codec_path("crate::wire::codec::SmallBufferCodec");
     for message in SHOWN_AS_JSON {
         let path = format!(".duramen.v1.{message}");
         builder = builder.message_attribute(path, "#[derive(serde::Serialize)]");

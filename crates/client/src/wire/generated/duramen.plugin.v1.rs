@@ -185,7 +185,7 @@ pub mod plugin_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::LeanCodec::default();
+            let codec = crate::wire::codec::SmallBufferCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/duramen.plugin.v1.Plugin/Transform",
             );
@@ -360,7 +360,7 @@ pub mod plugin_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = TransformSvc(inner);
-                        let codec = crate::wire::codec::LeanCodec::default();
+                        let codec = crate::wire::codec::SmallBufferCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,

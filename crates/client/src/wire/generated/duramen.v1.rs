@@ -642,7 +642,7 @@ pub mod log_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::LeanCodec::default();
+            let codec = crate::wire::codec::SmallBufferCodec::default();
             let path = http::uri::PathAndQuery::from_static("/duramen.v1.Log/Produce");
             let mut req = request.into_streaming_request();
             req.extensions_mut().insert(GrpcMethod::new("duramen.v1.Log", "Produce"));
@@ -664,7 +664,7 @@ pub mod log_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::LeanCodec::default();
+            let codec = crate::wire::codec::SmallBufferCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/duramen.v1.Log/ProduceOnce",
             );
@@ -695,7 +695,7 @@ pub mod log_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::LeanCodec::default();
+            let codec = crate::wire::codec::SmallBufferCodec::default();
             let path = http::uri::PathAndQuery::from_static("/duramen.v1.Log/Fetch");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("duramen.v1.Log", "Fetch"));
@@ -714,7 +714,7 @@ pub mod log_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::LeanCodec::default();
+            let codec = crate::wire::codec::SmallBufferCodec::default();
             let path = http::uri::PathAndQuery::from_static("/duramen.v1.Log/FetchOnce");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("duramen.v1.Log", "FetchOnce"));
@@ -927,7 +927,7 @@ pub mod log_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ProduceSvc(inner);
-                        let codec = crate::wire::codec::LeanCodec::default();
+                        let codec = crate::wire::codec::SmallBufferCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -970,7 +970,7 @@ pub mod log_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ProduceOnceSvc(inner);
-                        let codec = crate::wire::codec::LeanCodec::default();
+                        let codec = crate::wire::codec::SmallBufferCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -1016,7 +1016,7 @@ pub mod log_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = FetchSvc(inner);
-                        let codec = crate::wire::codec::LeanCodec::default();
+                        let codec = crate::wire::codec::SmallBufferCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -1059,7 +1059,7 @@ pub mod log_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = FetchOnceSvc(inner);
-                        let codec = crate::wire::codec::LeanCodec::default();
+                        let codec = crate::wire::codec::SmallBufferCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -1783,7 +1783,7 @@ pub mod observe_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::LeanCodec::default();
+            let codec = crate::wire::codec::SmallBufferCodec::default();
             let path = http::uri::PathAndQuery::from_static("/duramen.v1.Observe/Tap");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("duramen.v1.Observe", "Tap"));
@@ -2195,7 +2195,7 @@ pub mod observe_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = TapSvc(inner);
-                        let codec = crate::wire::codec::LeanCodec::default();
+                        let codec = crate::wire::codec::SmallBufferCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -3681,7 +3681,7 @@ pub mod admin_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::LeanCodec::default();
+            let codec = crate::wire::codec::SmallBufferCodec::default();
             let path = http::uri::PathAndQuery::from_static("/duramen.v1.Admin/Hold");
             let mut req = request.into_streaming_request();
             req.extensions_mut().insert(GrpcMethod::new("duramen.v1.Admin", "Hold"));
@@ -3704,7 +3704,7 @@ pub mod admin_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::LeanCodec::default();
+            let codec = crate::wire::codec::SmallBufferCodec::default();
             let path = http::uri::PathAndQuery::from_static("/duramen.v1.Admin/ReadCut");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("duramen.v1.Admin", "ReadCut"));
@@ -4400,7 +4400,7 @@ pub mod admin_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = HoldSvc(inner);
-                        let codec = crate::wire::codec::LeanCodec::default();
+                        let codec = crate::wire::codec::SmallBufferCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -4446,7 +4446,7 @@ pub mod admin_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ReadCutSvc(inner);
-                        let codec = crate::wire::codec::LeanCodec::default();
+                        let codec = crate::wire::codec::SmallBufferCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -4947,7 +4947,7 @@ pub mod groups_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::LeanCodec::default();
+            let codec = crate::wire::codec::SmallBufferCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/duramen.v1.Groups/ListGroups",
             );
@@ -5014,7 +5014,7 @@ pub mod groups_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::LeanCodec::default();
+            let codec = crate::wire::codec::SmallBufferCodec::default();
             let path = http::uri::PathAndQuery::from_static("/duramen.v1.Groups/Join");
             let mut req = request.into_streaming_request();
             req.extensions_mut().insert(GrpcMethod::new("duramen.v1.Groups", "Join"));
@@ -5189,7 +5189,7 @@ pub mod groups_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListGroupsSvc(inner);
-                        let codec = crate::wire::codec::LeanCodec::default();
+                        let codec = crate::wire::codec::SmallBufferCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -5274,7 +5274,7 @@ pub mod groups_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = JoinSvc(inner);
-                        let codec = crate::wire::codec::LeanCodec::default();
+                        let codec = crate::wire::codec::SmallBufferCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -5876,7 +5876,7 @@ pub mod queue_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::LeanCodec::default();
+            let codec = crate::wire::codec::SmallBufferCodec::default();
             let path = http::uri::PathAndQuery::from_static("/duramen.v1.Queue/Enqueue");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("duramen.v1.Queue", "Enqueue"));
@@ -5898,7 +5898,7 @@ pub mod queue_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::LeanCodec::default();
+            let codec = crate::wire::codec::SmallBufferCodec::default();
             let path = http::uri::PathAndQuery::from_static("/duramen.v1.Queue/Dequeue");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("duramen.v1.Queue", "Dequeue"));
@@ -5923,7 +5923,7 @@ pub mod queue_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::LeanCodec::default();
+            let codec = crate::wire::codec::SmallBufferCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/duramen.v1.Queue/DequeueStream",
             );
@@ -5945,7 +5945,7 @@ pub mod queue_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::LeanCodec::default();
+            let codec = crate::wire::codec::SmallBufferCodec::default();
             let path = http::uri::PathAndQuery::from_static("/duramen.v1.Queue/Settle");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("duramen.v1.Queue", "Settle"));
@@ -6370,7 +6370,7 @@ pub mod queue_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = EnqueueSvc(inner);
-                        let codec = crate::wire::codec::LeanCodec::default();
+                        let codec = crate::wire::codec::SmallBufferCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -6413,7 +6413,7 @@ pub mod queue_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DequeueSvc(inner);
-                        let codec = crate::wire::codec::LeanCodec::default();
+                        let codec = crate::wire::codec::SmallBufferCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -6461,7 +6461,7 @@ pub mod queue_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DequeueStreamSvc(inner);
-                        let codec = crate::wire::codec::LeanCodec::default();
+                        let codec = crate::wire::codec::SmallBufferCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -6504,7 +6504,7 @@ pub mod queue_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = SettleSvc(inner);
-                        let codec = crate::wire::codec::LeanCodec::default();
+                        let codec = crate::wire::codec::SmallBufferCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -7521,7 +7521,7 @@ pub mod keys_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::LeanCodec::default();
+            let codec = crate::wire::codec::SmallBufferCodec::default();
             let path = http::uri::PathAndQuery::from_static("/duramen.v1.Keys/GetKeys");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("duramen.v1.Keys", "GetKeys"));
@@ -7541,7 +7541,7 @@ pub mod keys_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::LeanCodec::default();
+            let codec = crate::wire::codec::SmallBufferCodec::default();
             let path = http::uri::PathAndQuery::from_static("/duramen.v1.Keys/PutKey");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("duramen.v1.Keys", "PutKey"));
@@ -7678,7 +7678,7 @@ pub mod keys_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = GetKeysSvc(inner);
-                        let codec = crate::wire::codec::LeanCodec::default();
+                        let codec = crate::wire::codec::SmallBufferCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -7721,7 +7721,7 @@ pub mod keys_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = PutKeySvc(inner);
-                        let codec = crate::wire::codec::LeanCodec::default();
+                        let codec = crate::wire::codec::SmallBufferCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,

@@ -157,7 +157,7 @@ pub mod log_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::LeanCodec::default();
+            let codec = crate::wire::codec::SmallBufferCodec::default();
             let path = http::uri::PathAndQuery::from_static("/log.v1.Log/Produce");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("log.v1.Log", "Produce"));
@@ -179,7 +179,7 @@ pub mod log_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::LeanCodec::default();
+            let codec = crate::wire::codec::SmallBufferCodec::default();
             let path = http::uri::PathAndQuery::from_static("/log.v1.Log/Consume");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("log.v1.Log", "Consume"));
@@ -201,7 +201,7 @@ pub mod log_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::LeanCodec::default();
+            let codec = crate::wire::codec::SmallBufferCodec::default();
             let path = http::uri::PathAndQuery::from_static("/log.v1.Log/ConsumeStream");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("log.v1.Log", "ConsumeStream"));
@@ -223,7 +223,7 @@ pub mod log_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::LeanCodec::default();
+            let codec = crate::wire::codec::SmallBufferCodec::default();
             let path = http::uri::PathAndQuery::from_static("/log.v1.Log/ProduceStream");
             let mut req = request.into_streaming_request();
             req.extensions_mut().insert(GrpcMethod::new("log.v1.Log", "ProduceStream"));
@@ -409,7 +409,7 @@ pub mod log_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ProduceSvc(inner);
-                        let codec = crate::wire::codec::LeanCodec::default();
+                        let codec = crate::wire::codec::SmallBufferCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -452,7 +452,7 @@ pub mod log_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ConsumeSvc(inner);
-                        let codec = crate::wire::codec::LeanCodec::default();
+                        let codec = crate::wire::codec::SmallBufferCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -498,7 +498,7 @@ pub mod log_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ConsumeStreamSvc(inner);
-                        let codec = crate::wire::codec::LeanCodec::default();
+                        let codec = crate::wire::codec::SmallBufferCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -544,7 +544,7 @@ pub mod log_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ProduceStreamSvc(inner);
-                        let codec = crate::wire::codec::LeanCodec::default();
+                        let codec = crate::wire::codec::SmallBufferCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
