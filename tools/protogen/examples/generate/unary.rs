@@ -77,7 +77,7 @@ fn server_arm(found: &Captures) -> String {
     let function = &found["function"];
     format!(
         r#""{path}" => {{
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| {function}(service, request),
                     );

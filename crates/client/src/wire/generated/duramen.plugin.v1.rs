@@ -307,7 +307,7 @@ pub mod plugin_server {
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
             match req.uri().path() {
                 "/duramen.plugin.v1.Plugin/Do" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Plugin>::r#do(service, request),
                     );
@@ -320,7 +320,7 @@ pub mod plugin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.plugin.v1.Plugin/Docs" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Plugin>::docs(service, request),
                     );

@@ -1075,7 +1075,7 @@ pub mod log_server {
                     Box::pin(fut)
                 }
                 "/duramen.v1.Log/Describe" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Log>::describe(service, request),
                     );
@@ -1088,7 +1088,7 @@ pub mod log_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Log/Metadata" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Log>::metadata(service, request),
                     );
@@ -2152,7 +2152,7 @@ pub mod observe_server {
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
             match req.uri().path() {
                 "/duramen.v1.Observe/Tree" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Observe>::tree(service, request),
                     );
@@ -2211,7 +2211,7 @@ pub mod observe_server {
                     Box::pin(fut)
                 }
                 "/duramen.v1.Observe/Explain" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Observe>::explain(service, request),
                     );
@@ -2224,7 +2224,7 @@ pub mod observe_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Observe/Command" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Observe>::command(service, request),
                     );
@@ -2237,7 +2237,7 @@ pub mod observe_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Observe/GetLogLevels" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Observe>::get_log_levels(service, request),
                     );
@@ -2250,7 +2250,7 @@ pub mod observe_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Observe/SetLogLevels" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Observe>::set_log_levels(service, request),
                     );
@@ -2263,7 +2263,7 @@ pub mod observe_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Observe/ListDnsFaults" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Observe>::list_dns_faults(service, request),
                     );
@@ -2276,7 +2276,7 @@ pub mod observe_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Observe/AddDnsFault" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Observe>::add_dns_fault(service, request),
                     );
@@ -2289,7 +2289,7 @@ pub mod observe_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Observe/ClearDnsFaults" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Observe>::clear_dns_faults(service, request),
                     );
@@ -2302,7 +2302,7 @@ pub mod observe_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Observe/ListKafkaFaults" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Observe>::list_kafka_faults(service, request),
                     );
@@ -2315,7 +2315,7 @@ pub mod observe_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Observe/AddKafkaFault" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Observe>::add_kafka_fault(service, request),
                     );
@@ -2328,7 +2328,7 @@ pub mod observe_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Observe/ClearKafkaFaults" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Observe>::clear_kafka_faults(service, request),
                     );
@@ -2341,7 +2341,7 @@ pub mod observe_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Observe/Alerts" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Observe>::alerts(service, request),
                     );
@@ -2354,7 +2354,7 @@ pub mod observe_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Observe/Usage" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Observe>::usage(service, request),
                     );
@@ -2367,7 +2367,7 @@ pub mod observe_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Observe/ListPlugins" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Observe>::list_plugins(service, request),
                     );
@@ -2380,7 +2380,7 @@ pub mod observe_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Observe/CallPlugin" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Observe>::call_plugin(service, request),
                     );
@@ -2393,7 +2393,7 @@ pub mod observe_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Observe/PluginDocs" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Observe>::plugin_docs(service, request),
                     );
@@ -4021,7 +4021,7 @@ pub mod admin_server {
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
             match req.uri().path() {
                 "/duramen.v1.Admin/CreateTopic" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::create_topic(service, request),
                     );
@@ -4034,7 +4034,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/AlterTopic" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::alter_topic(service, request),
                     );
@@ -4047,7 +4047,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/DeleteTopic" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::delete_topic(service, request),
                     );
@@ -4060,7 +4060,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/DescribeTopic" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::describe_topic(service, request),
                     );
@@ -4073,7 +4073,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/ListTopics" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::list_topics(service, request),
                     );
@@ -4086,7 +4086,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/CompactTopic" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::compact_topic(service, request),
                     );
@@ -4099,7 +4099,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/DescribeCompaction" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::describe_compaction(service, request),
                     );
@@ -4112,7 +4112,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/ClusterStatus" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::cluster_status(service, request),
                     );
@@ -4125,7 +4125,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/LeaveNode" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::leave_node(service, request),
                     );
@@ -4138,7 +4138,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/ReplaceNode" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::replace_node(service, request),
                     );
@@ -4151,7 +4151,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/RemoveNode" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::remove_node(service, request),
                     );
@@ -4164,7 +4164,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/TransferLeader" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::transfer_leader(service, request),
                     );
@@ -4177,7 +4177,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/CheckReplicas" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::check_replicas(service, request),
                     );
@@ -4190,7 +4190,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/RepairReplica" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::repair_replica(service, request),
                     );
@@ -4203,7 +4203,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/FinishUpgrade" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::finish_upgrade(service, request),
                     );
@@ -4216,7 +4216,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/GetAccess" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::get_access(service, request),
                     );
@@ -4229,7 +4229,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/ChangeAccess" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::change_access(service, request),
                     );
@@ -4242,7 +4242,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/TestAccess" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::test_access(service, request),
                     );
@@ -4255,7 +4255,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/SetUser" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::set_user(service, request),
                     );
@@ -4268,7 +4268,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/DeleteUser" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::delete_user(service, request),
                     );
@@ -4281,7 +4281,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/ListUsers" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::list_users(service, request),
                     );
@@ -4294,7 +4294,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/SetQuota" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::set_quota(service, request),
                     );
@@ -4307,7 +4307,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/DeleteQuota" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::delete_quota(service, request),
                     );
@@ -4320,7 +4320,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/ListQuotas" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::list_quotas(service, request),
                     );
@@ -4333,7 +4333,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/RegisterService" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::register_service(service, request),
                     );
@@ -4346,7 +4346,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/DeregisterService" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::deregister_service(service, request),
                     );
@@ -4359,7 +4359,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/ListServices" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::list_services(service, request),
                     );
@@ -5205,7 +5205,7 @@ pub mod groups_server {
                     Box::pin(fut)
                 }
                 "/duramen.v1.Groups/DescribeGroup" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Groups>::describe_group(service, request),
                     );
@@ -5218,7 +5218,7 @@ pub mod groups_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Groups/CommitPositions" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Groups>::commit_positions(service, request),
                     );
@@ -5231,7 +5231,7 @@ pub mod groups_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Groups/DeleteGroup" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Groups>::delete_group(service, request),
                     );
@@ -6291,7 +6291,7 @@ pub mod queue_server {
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
             match req.uri().path() {
                 "/duramen.v1.Queue/CreateNamespace" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Queue>::create_namespace(service, request),
                     );
@@ -6304,7 +6304,7 @@ pub mod queue_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Queue/ResizeNamespace" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Queue>::resize_namespace(service, request),
                     );
@@ -6317,7 +6317,7 @@ pub mod queue_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Queue/DeleteNamespace" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Queue>::delete_namespace(service, request),
                     );
@@ -6330,7 +6330,7 @@ pub mod queue_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Queue/ListNamespaces" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Queue>::list_namespaces(service, request),
                     );
@@ -6520,7 +6520,7 @@ pub mod queue_server {
                     Box::pin(fut)
                 }
                 "/duramen.v1.Queue/DescribeQueues" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Queue>::describe_queues(service, request),
                     );
@@ -6533,7 +6533,7 @@ pub mod queue_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Queue/PeekQueue" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Queue>::peek_queue(service, request),
                     );
@@ -6546,7 +6546,7 @@ pub mod queue_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Queue/PurgeQueue" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Queue>::purge_queue(service, request),
                     );
@@ -6559,7 +6559,7 @@ pub mod queue_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Queue/RedriveQueue" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Queue>::redrive_queue(service, request),
                     );
@@ -6572,7 +6572,7 @@ pub mod queue_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Queue/GetMessage" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Queue>::get_message(service, request),
                     );
@@ -6585,7 +6585,7 @@ pub mod queue_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Queue/RedriveMessage" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Queue>::redrive_message(service, request),
                     );
@@ -6598,7 +6598,7 @@ pub mod queue_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Queue/DeleteMessage" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Queue>::delete_message(service, request),
                     );
@@ -6611,7 +6611,7 @@ pub mod queue_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Queue/ListMessages" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Queue>::list_messages(service, request),
                     );
@@ -6624,7 +6624,7 @@ pub mod queue_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Queue/GetOffer" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Queue>::get_offer(service, request),
                     );
@@ -6986,7 +6986,7 @@ pub mod transactions_server {
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
             match req.uri().path() {
                 "/duramen.v1.Transactions/ListTransactions" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Transactions>::list_transactions(service, request),
                     );
@@ -6999,7 +6999,7 @@ pub mod transactions_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Transactions/AbortTransaction" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Transactions>::abort_transaction(service, request),
                     );
@@ -7277,7 +7277,7 @@ pub mod schemas_server {
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
             match req.uri().path() {
                 "/duramen.v1.Schemas/Send" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Schemas>::send(service, request),
                     );
@@ -8203,7 +8203,7 @@ pub mod restores_server {
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
             match req.uri().path() {
                 "/duramen.v1.Restores/DescribeRestore" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Restores>::describe_restore(service, request),
                     );
@@ -8216,7 +8216,7 @@ pub mod restores_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Restores/BeginRestore" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Restores>::begin_restore(service, request),
                     );
@@ -8229,7 +8229,7 @@ pub mod restores_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Restores/FillPartition" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Restores>::fill_partition(service, request),
                     );
@@ -8242,7 +8242,7 @@ pub mod restores_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Restores/UploadPart" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Restores>::upload_part(service, request),
                     );
@@ -8255,7 +8255,7 @@ pub mod restores_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Restores/RestorePositions" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Restores>::restore_positions(service, request),
                     );
@@ -8268,7 +8268,7 @@ pub mod restores_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Restores/FinishRestore" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Restores>::finish_restore(service, request),
                     );

@@ -560,7 +560,7 @@ pub mod log_server {
                     Box::pin(fut)
                 }
                 "/log.v1.Log/GetServers" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Log>::get_servers(service, request),
                     );
