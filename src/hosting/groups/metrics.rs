@@ -124,17 +124,17 @@ impl GroupMetrics {
         }
         lag::measure(ends, &mut partitions, times).await;
 
-        let now = self.now();
+        let (now, wall_time) = self.now();
         let mut consumer_groups = Vec::new();
         for ((name, description), partitions) in described.into_iter().zip(partitions) {
             match description {
                 AnyGroupDescription::Share(group) => {
-                    gathered.add_share_series(&name, &group, &partitions, now.1);
+                    gathered.add_share_series(&name, &group, &partitions, wall_time);
                     let findings = lag::share::diagnose_share_group(&group, &partitions);
-                    gathered.raise_stuck_alert(&before, &name, &group.group, findings, now.0);
+                    gathered.raise_stuck_alert(&before, &name, &group.group, findings, now);
                 }
                 AnyGroupDescription::Consumer(group) => {
-                    gathered.add_series(&name, &partitions, now.1);
+                    gathered.add_series(&name, &partitions, wall_time);
                     consumer_groups.push((name, group, partitions));
                 }
             }
@@ -149,7 +149,7 @@ impl GroupMetrics {
         for (name, group, partitions) in consumer_groups {
             if let Some(left) = room.checked_sub(partitions.len()) {
                 room = left;
-                gathered.update_group(&before, name, &group, &partitions, now);
+                gathered.update_group(&before, name, &group, &partitions, now, wall_time);
             } else {
                 gathered.is_full = true;
             }
@@ -273,19 +273,20 @@ impl GroupMetricsSnapshot {
         name: String,
         group: &DescribedGroup,
         partitions: &[GroupPartitionProgress],
-        now: (Duration, Timestamp),
+        now: Duration,
+        wall_time: Timestamp,
     ) {
         let mut history = before.histories.get(&name).cloned().unwrap_or_default();
-        history.observe(group, partitions, now.0);
-        let mut findings = lag::diagnose_group(group, partitions, &history, now.0, now.1);
+        history.observe(group, partitions, now);
+        let mut findings = lag::diagnose_group(group, partitions, &history, now, wall_time);
         // Do not report a group as stuck if it has never committed. Some consumers, such as caches, read without
         // committing, so the coordinator cannot see their progress.
         let commits = partitions.iter().any(|one| one.committed().is_some());
         findings.retain(|one| {
             one.kind != GroupDiagnosisKind::Stuck
-                || commits && !history.may_wait_at_the_end(&one.member, partitions, now.0)
+                || commits && !history.may_wait_at_the_end(&one.member, partitions, now)
         });
-        self.raise_stuck_alert(before, &name, group, findings, now.0);
+        self.raise_stuck_alert(before, &name, group, findings, now);
         self.histories.insert(name, history);
     }
 
@@ -510,8 +511,15 @@ mod tests {
                 ..GroupPartitionProgress::new(at("a", 1))
             });
             let mut gathered = GroupMetricsSnapshot::default();
-            let now = (ALERT_AFTER * minute, Timestamp(0));
-            gathered.update_group(&before, "g".into(), &described(), &partitions, now);
+            let now = ALERT_AFTER * minute;
+            gathered.update_group(
+                &before,
+                "g".into(),
+                &described(),
+                &partitions,
+                now,
+                Timestamp(0),
+            );
             raised.push(gathered.alerts.len());
             before = gathered;
         }
