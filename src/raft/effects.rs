@@ -125,7 +125,8 @@ pub struct RaftStepEffects {
     /// All entries up to this index are committed and durable on this replica, so their proposals may be acknowledged.
     /// After a restart, entries may be reported again.
     pub committed: Option<RaftIndex>,
-    /// The messages to send. All entries in them are [`duramen_model::PeerPayload::Stored`].
+    /// The messages to send. Their entries have no payload yet ([`duramen_model::PeerPayload::Stored`]), so the
+    /// sender must load each payload first.
     pub messages: Vec<PeerMessage>,
     /// The responses to read requests.
     pub reads: Vec<ReadIndexResult>,

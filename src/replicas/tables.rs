@@ -20,7 +20,8 @@ pub(super) fn begin(
     if partition.published().table().is_some() {
         return Ok(());
     }
-    // If the topic was a table before, its keys map to the same partitions as they did then.
+    // If the topic was a table before, `begin_table` reuses the old `Table` and ignores `placement`. That is correct
+    // because the keys still map to the same partitions.
     let create = || Table::new(placement, Arc::clone(&context.index_memory));
     let table = partition.published().begin_table(create);
     let partition = partition.clone();

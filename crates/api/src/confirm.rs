@@ -28,7 +28,8 @@ pub enum ConfirmLeadershipError {
 /// everything that was committed by then.
 ///
 /// # Errors
-/// Returns a [`ConfirmLeadershipError`] if the replica does not lead in `term`, or no majority has responded yet.
+/// Returns a [`ConfirmLeadershipError`] if the replica does not lead in `term`, or if Raft's read-index request
+/// fails before a majority has confirmed the leadership.
 pub async fn confirm_leadership<P: PartitionApi>(
     partition: &P,
     term: Term,

@@ -57,7 +57,7 @@ pub struct EdgeCache {
     /// The maximum memory for the responses of one URL, in bytes.
     url_bytes_max: u64,
     /// Coalesces concurrent origin requests with the same URL and `PublicSiteAddress`, unless the response is known to be
-    /// uncacheable. This cache holds no data, because the responses are kept in `stored`.
+    /// uncacheable. This cache holds no data, because cached data is kept in `responses`.
     in_flight_fetches: Cache<()>,
     purges: [AtomicU64; PURGE_COUNTERS],
     hasher: RandomState,

@@ -109,7 +109,8 @@ impl TieringContext {
         )
     }
 
-    /// Writes the store marker, unless another node does so first. Returns the id of the marker in the catalogue.
+    /// Writes a store marker, unless the catalogue already names one. If several nodes write at once, the catalogue
+    /// decides whose marker counts. Returns the id of that marker.
     async fn write_marker(&self, cluster: &str) -> Result<String, String> {
         let own = self.proposed_marker.0.lock().await;
         let recorded_id = || self.control.catalogue().store_marker().map(str::to_owned);

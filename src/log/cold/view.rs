@@ -131,8 +131,8 @@ impl ColdView {
         self.remove_oldest(age_max, log_bytes, now, &is_surplus)
     }
 
-    /// Like [`ColdView::retain`], but for a tiered replica. Its records stay in the object store, so files are removed
-    /// as long as the files and the log together exceed `bytes_max`.
+    /// Like [`ColdView::retain`], but for a tiered replica. Its records stay in the object store, so this function may
+    /// leave less than `bytes_max` on the local disk, whereas `retain` always leaves at least that much.
     pub(crate) fn evict(
         &self,
         age_max: Option<Duration>,

@@ -1,4 +1,4 @@
-//! The error for batches that were not stored, including the records that caused it (KIP-467).
+//! The error for batches that were not stored. It lists the records that caused the rejection (KIP-467).
 
 use super::errors::{Code, append_error_code, outcome_of};
 use bytes::Bytes;

@@ -230,7 +230,7 @@ impl Evaluator {
     }
 
     /// Returns some object on which the subject may perform `action`, if there is any. Only the objects of the ACLs
-    /// that apply to the subject are considered.
+    /// that apply to the subject are considered, so a policy from casbin files always gives `None`.
     pub fn some_object(&self, subject: &str, action: Action) -> Option<&str> {
         let Self::Own(index) = self else { return None };
         let mut objects = index.rules_of(subject).map(|(object, ..)| object.as_str());
