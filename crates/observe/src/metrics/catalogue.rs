@@ -71,40 +71,42 @@ catalogue! {
     OPEN_FDS = "process_open_fds" Gauge "{file}" []
         "Open files and sockets of the process.";
     MAX_FDS = "process_max_fds" Gauge "{file}" []
-        "Limit of open files and sockets of the process (ulimit -n).";
+        "Maximum number of files and sockets that the process may have open (ulimit -n).";
     LOGS_SHORT = "duramen_logs_short_of_files" Gauge "{log}" []
-        "Logs that wait to be opened because the process has too many open files.";
+        "Partition logs that cannot be opened yet because the process has too many open files.";
     LOG_THREADS = "duramen_log_threads" Gauge "{thread}" []
-        "Threads that do the disk work of all logs.";
+        "Threads in the pool that performs disk I/O for all partition logs.";
 
     JOURNAL_SYNCS = "duramen_journal_syncs_total" Counter "{sync}" []
-        "Syncs of the journal.";
+        "Disk syncs of the journal, the write-ahead log that a node's partitions share.";
     JOURNAL_APPENDS = "duramen_journal_appends_total" Counter "{append}" []
-        "Appends that syncs of the journal made durable.";
+        "Appends that were made durable by syncing the journal (the shared write-ahead log).";
     JOURNAL_WRITTEN = "duramen_journal_written_bytes_total" Counter "By" []
-        "Bytes written to the journal.";
+        "Bytes written to the journal (the shared write-ahead log).";
     JOURNAL_REUSED = "duramen_journal_reused_files_total" Counter "{file}" []
-        "Times that a file of the journal was written again from its start.";
+        "Number of times that the node reused a journal file by overwriting it from the beginning.";
     JOURNAL_REPLAYED = "duramen_journal_replayed_entries_total" Counter "{entry}" []
-        "Entries that logs lacked after a crash, and took from the journal.";
+        "Entries that were missing from partition logs after a crash and were recovered from the journal.";
     JOURNAL_LOGS = "duramen_journal_logs" Gauge "{log}" []
-        "Logs with entries that are durable only in the journal.";
+        "Partition logs with entries that are synced to the journal but not yet to the log's own segment file.";
     JOURNAL_UNUSABLE = "duramen_journal_unusable" Gauge "1" []
-        "1 while logs sync by themselves because the journal has failed or has no room.";
+        "1 while the journal has failed or is out of space. In that state, each partition syncs its own segment file \
+         instead.";
     SLOW_FLUSHES = "duramen_slow_flushes_total" Counter "{flush}" ["behind"]
-        "Flushes of records that took more than 50 ms, by the background work that ran meanwhile.";
+        "Disk flushes that took more than 50 ms. The `behind` label names the background work that was running during \
+         the flush.";
 
     LOG_START_OFFSET = "duramen_log_start_offset" Gauge "{record}" ["topic", "partition"]
         "The oldest offset that can be read.";
     LOG_END_OFFSET = "duramen_log_end_offset" Gauge "{record}" ["topic", "partition"]
-        "One past the newest committed record.";
+        "The offset that follows the newest committed record (the high watermark).";
     LOG_STABLE_OFFSET = "duramen_log_stable_offset" Gauge "{record}"
         ["topic", "partition"]
-        "The last stable offset, where read_committed readers stop: the start of the oldest open \
-         transaction, or else the log's end.";
+        "The last stable offset, at which read_committed consumers stop. It is the first offset of the oldest open \
+         transaction, or the end offset if no transaction is open.";
     LOG_TRANSACTIONS_OPEN = "duramen_log_transactions_open" Gauge "{transaction}"
         ["topic", "partition"]
-        "Transactions that have records in the partition and no marker yet.";
+        "Transactions that have written records to the partition but have no commit or abort marker there yet.";
     LOG_TRANSACTION_AGE = "duramen_log_transaction_age_seconds" Gauge "s"
         ["topic", "partition"]
         "Age of the oldest open transaction in the partition; 0 if there is none.";
@@ -113,18 +115,18 @@ catalogue! {
         "Aborted transactions whose records are still in the log.";
     LOG_MARKERS = "duramen_log_markers_total" Counter "{marker}"
         ["topic", "partition", "outcome"]
-        "Markers that ended transactions in the partition, by outcome: commit or abort.";
+        "Transaction markers written to the partition, by outcome: commit or abort.";
     LOG_SIZE = "duramen_log_size_bytes" Gauge "By" ["topic", "partition"]
         "Bytes stored in all segments of the log.";
     LOG_SEGMENTS = "duramen_log_segments" Gauge "{segment}" ["topic", "partition"]
-        "Segments of the log.";
+        "Number of segments in the partition's log.";
     PARTITION_STATE = "duramen_partition_state" Gauge "1" ["topic", "partition", "state"]
         "1 for the present state of the partition, 0 for all other states.";
     APPENDED_RECORDS = "duramen_log_appended_records_total" Counter "{record}"
         ["topic", "partition"]
         "Records appended to the log.";
     APPENDED_BYTES = "duramen_log_appended_bytes_total" Counter "By" ["topic", "partition"]
-        "Bytes appended to the log, frame headers included.";
+        "Bytes appended to the log, including the header that is stored with each log entry.";
     RETIRED_SEGMENTS = "duramen_log_retention_removed_segments_total" Counter "{segment}"
         ["topic", "partition"]
         "Segments removed by retention.";
@@ -132,16 +134,17 @@ catalogue! {
         "Size of the segments removed by retention.";
     COMPACTION_COLD_BYTES = "duramen_compaction_cold_bytes" Gauge "By"
         ["topic", "partition"]
-        "Bytes in cold files, which compaction writes; only for topics that have or make them.";
+        "Size of the partition's cold files, which hold the records that compaction has kept. Reported only for \
+         topics that have cold files or are configured to create them.";
     COMPACTION_DIRTY_BYTES = "duramen_compaction_dirty_bytes" Gauge "By"
         ["topic", "partition"]
         "Bytes in closed segments that no compaction run has read.";
     COMPACTION_RECLAIMED_BYTES = "duramen_compaction_reclaimed_bytes_total" Counter "By"
         ["topic", "partition"]
-        "Bytes removed by compaction, including before the node started.";
+        "Bytes removed by compaction. This counter does not reset when the node restarts.";
     COMPACTION_REMOVED_RECORDS = "duramen_compaction_removed_records_total" Counter "{record}"
         ["topic", "partition"]
-        "Records removed by compaction, including before the node started.";
+        "Records removed by compaction. This counter does not reset when the node restarts.";
     COMPACTION_PASSES = "duramen_compaction_passes_total" Counter "{pass}"
         ["topic", "partition"]
         "Completed compaction runs.";
@@ -150,26 +153,26 @@ catalogue! {
         "1 while compaction is stopped by a full disk, a damaged file or another error.";
     TABLE_KEYS = "duramen_table_keys" Gauge "{key}"
         ["topic", "partition"]
-        "Keys in the index of a table's replica.";
+        "Keys in this replica's key index. Only tables (topics that support lookups by key) have a key index.";
     TABLE_INDEX_BYTES = "duramen_table_index_bytes" Gauge "By"
         ["topic", "partition"]
-        "Memory used by the index of a table's replica, which counts towards \
-         tables.index_bytes_max.";
+        "Memory used by this replica's key index. This memory counts towards the limit `tables.index_bytes_max`.";
     TABLE_INDEX_FAILING = "duramen_table_index_failing" Gauge "1"
         ["topic", "partition"]
-        "1 while a table's replica has no index, because memory is lacking or a read has failed.";
+        "1 while this replica's key index is unavailable because there is not enough memory for it or a read of the \
+         log has failed.";
     DAMAGED_FILES = "duramen_damaged_files" Gauge "{file}" []
-        "Files that are known to be damaged, up to 32 for each replica. A replica whose start \
-         failed counts as one.";
+        "Files that are known to be damaged. At most 32 files are counted per replica, and a replica that failed to \
+         start counts as one damaged file.";
     CHECKED_BYTES = "duramen_check_read_bytes_total" Counter "By" []
-        "Bytes that checks of files have read and found intact.";
+        "Bytes of stored data that integrity checks have read and found intact.";
     CHECK_FINISHED = "duramen_check_finished_seconds" Gauge "s" []
-        "When the background check last finished reading all files, in seconds since 1970; 0 if \
-         it never has.";
+        "When the background integrity check last finished reading all files, in seconds since 1970. The value is 0 \
+         until the first check finishes.";
     TIERING_STORED_BYTES = "duramen_tiering_stored_bytes" Gauge "By" ["topic", "partition"]
-        "Size of the partition's objects in the object store, as this replica last listed them.";
+        "Total size of the partition's objects, according to this replica's latest listing of the object store.";
     TIERING_PENDING_BYTES = "duramen_tiering_pending_bytes" Gauge "By" ["topic", "partition"]
-        "Local bytes that the object store is not known to have, including the open segment.";
+        "Bytes on the local disk, including the active segment, that are not yet confirmed to be in the object store.";
     TIERING_UPLOADED_BYTES = "duramen_tiering_uploaded_bytes_total" Counter "By"
         ["topic", "partition"]
         "Bytes that this replica has uploaded to the object store.";
@@ -177,97 +180,100 @@ catalogue! {
         ["topic", "partition"]
         "Bytes that this replica has fetched from the object store for readers.";
     TIERING_FAILING = "duramen_tiering_failing" Gauge "1" ["topic", "partition"]
-        "1 while the object store is not configured or fails, or an object is missing or damaged.";
+        "1 while tiered storage is failing for the partition. The cause is an unconfigured or failing object store, \
+         or a missing or damaged object.";
     PRODUCER_DUPLICATES = "duramen_producer_duplicates_total" Counter "{batch}"
         ["topic", "partition"]
         "Batches that idempotent producers sent again although they were already stored.";
     PRODUCER_REFUSED = "duramen_producer_refused_total" Counter "{batch}" ["topic", "partition"]
-        "Batches that were rejected because they were not the next ones of their idempotent \
-         producer.";
+        "Batches from idempotent producers that were rejected because they were out of sequence.";
 
     RAFT_DROPPED = "duramen_raft_dropped_messages_total" Counter "{message}" ["topic", "partition"]
-        "Messages to other replicas that were dropped because too many waited for the disk.";
+        "Raft messages to other replicas that were dropped because too many messages were already waiting for a disk \
+         write to finish.";
 
     FLUSH_DURATION = "duramen_flush_duration_seconds" Histogram "s" ["topic", "partition"]
         "Time to write one or more requests to disk, including the sync.";
     FLUSH_BYTES = "duramen_flush_size_bytes" Histogram "By" ["topic", "partition"]
-        "Bytes written by one flush, without frame headers.";
+        "Bytes written by one flush, excluding the header that is stored with each log entry.";
     FLUSH_RECORDS = "duramen_flush_records" Histogram "{record}" ["topic", "partition"]
         "Records written by one flush.";
     FLUSH_FAILURES = "duramen_flush_failures_total" Counter "{flush}" ["topic", "partition"]
         "Failed writes and syncs, including those on a full disk.";
 
     SHARD_CPU = "duramen_shard_cpu_seconds_total" Counter "s" ["shard"]
-        "CPU time of a shard thread. It starts at 0 again when a hung thread is replaced.";
+        "CPU time used by a shard thread, one of the event-loop threads that serve partitions and connections. The \
+         counter resets when the node replaces a hung thread.";
     SHARD_CONNECTIONS = "duramen_shard_connections" Gauge "{connection}" ["shard"]
         "gRPC and Kafka connections that a shard thread serves.";
     SHARD_PARTITIONS = "duramen_shard_partitions" Gauge "{partition}" ["shard"]
-        "Replicas of partitions whose actors run on a shard thread.";
+        "Partition replicas that run on a shard thread.";
     MAILBOX = "duramen_mailbox_messages" Gauge "{message}" ["actor"]
-        "Messages that wait in the mailboxes of actors of this kind.";
+        "Messages queued for the node's internal components (actors), by kind of actor.";
     MESSAGES = "duramen_actor_messages_total" Counter "{message}" ["actor", "message"]
-        "Messages handled by actors of this kind.";
+        "Messages that actors have handled, by kind of actor and type of message.";
     HANDLING = "duramen_actor_handling_seconds_total" Counter "s" ["actor", "message"]
-        "Time that actors of this kind spent handling messages.";
+        "Time that actors have spent handling messages, by kind of actor and type of message.";
     RESTARTS = "duramen_actor_restarts_total" Counter "{restart}" ["actor"]
-        "Restarts of actors of this kind.";
+        "Actor restarts, by kind of actor.";
     EXITS = "duramen_actor_exits_total" Counter "{exit}" ["actor", "reason"]
-        "Exits of actors of this kind, normal and abnormal.";
+        "Normal and abnormal actor exits, by kind of actor and reason.";
     QUARANTINED = "duramen_actors_quarantined" Gauge "{actor}" ["actor"]
-        "Actors of this kind that are quarantined until an operator releases them.";
+        "Actors that are quarantined (taken out of service) until an operator releases them, by kind of actor.";
     CRASH_REPORTS = "duramen_crash_reports_total" Counter "{crash}" ["outcome"]
-        "Crashes, by the outcome of their reports; suppressed means that the same actor had \
-         crashed just before.";
+        "Actor crashes, by what happened to the crash report. The outcome `suppressed` means that no report was \
+         written because the same actor had crashed shortly before.";
 
     REQUESTS = "duramen_requests_total" Counter "{request}" ["protocol", "method", "outcome"]
-        "Finished requests of clients. A reading stream counts once, when its first response is \
-         ready; on a produce stream each request counts.";
+        "Completed client requests. A streaming read counts as one request, when its first response is ready. On a \
+         produce stream, each request is counted separately.";
     REQUEST_DURATION = "duramen_request_duration_seconds" Histogram "s" ["protocol", "method"]
-        "Duration of requests; for a reading stream, the time until its first response is ready.";
+        "Duration of client requests. For a streaming read, the duration is the time until the first response is \
+         ready.";
     REFUSALS = "duramen_refused_requests_total" Counter "{request}" ["reason"]
-        "Appends that a partition rejected, by the limit that was reached or the state of the \
-         partition.";
+        "Writes that a partition rejected. The `reason` label names the limit or the partition state that caused the \
+         rejection.";
     CONNECTIONS_OPEN = "duramen_connections_open" Gauge "{connection}" ["protocol"]
-        "Open connections of clients.";
+        "Open client connections.";
     CONNECTIONS = "duramen_connections_accepted_total" Counter "{connection}" ["protocol"]
-        "Accepted connections of clients.";
+        "Accepted client connections.";
     CONNECTIONS_REFUSED = "duramen_connections_refused_total" Counter "{connection}" ["protocol"]
-        "Connections closed at once because the limit was reached and no other connection was \
-         idle.";
+        "New connections that were rejected because the port was at its connection limit and had no idle connection \
+         to close.";
     CONNECTIONS_CROWDED = "duramen_connections_crowded_total" Counter "{connection}" ["protocol"]
         "Idle connections closed to make room for new ones.";
     CONNECTIONS_SHORT = "duramen_connections_short_of_files_total" Counter "{connection}"
         ["protocol"]
-        "New connections that were closed, or replaced an idle one, because the process had too \
-         many open files.";
+        "Connections that arrived while the process had too many open files. In each case, the node closed either the \
+         new connection or an idle one.";
     CONNECTIONS_FAILED = "duramen_connections_not_accepted_total" Counter "{error}" ["protocol"]
-        "Errors of the operating system when accepting a connection.";
+        "Errors that the operating system returned when the node tried to accept a connection.";
     CALLS_OPEN = "duramen_calls_open" Gauge "{call}" []
-        "Open gRPC calls and streams of clients; rpc.calls_max limits them.";
+        "gRPC calls and streams that clients have open. The limit is `rpc.calls_max`.";
     CALLS_REFUSED = "duramen_calls_refused_total" Counter "{call}" []
         "gRPC calls rejected because too many calls were open.";
     CONNECTIONS_GAVE_WAY = "duramen_connections_gave_way_total" Counter "{connection}" []
         "No longer used, always 0.";
     HANDSHAKES = "duramen_tls_handshakes_total" Counter "{handshake}" ["protocol", "outcome"]
-        "TLS handshakes of clients, by outcome; crowded means that newer handshakes replaced it.";
+        "TLS handshakes with clients, by outcome. The outcome `crowded` means that the node dropped an unfinished \
+         handshake to make room for newer ones.";
     HANDSHAKES_OPEN = "duramen_tls_handshakes_open" Gauge "{handshake}" ["protocol"]
-        "TLS handshakes of clients in progress.";
+        "Client TLS handshakes that are in progress.";
     RELOAD_FAILURES = "duramen_tls_reload_failures_total" Counter "{reload}" []
-        "Changed certificate files that could not be used; the node kept the previous ones.";
+        "Failed attempts to reload certificate files that had changed. After a failure, the node keeps using the \
+         previous certificates.";
     CERTIFICATE_EXPIRES = "duramen_tls_certificate_expires_seconds" Gauge "s" []
-        "When this node's certificate expires, in seconds since 1970 UTC; missing without TLS.";
+        "When this node's certificate expires, in seconds since 1970 UTC. The metric is absent if TLS is off.";
     INCOMING_BYTES = "duramen_incoming_bytes" Gauge "By" []
-        "Bytes of clients' requests that have not arrived completely; \
-         admission.incoming_bytes_max limits them.";
+        "Total size of partially received client requests. The limit is `admission.incoming_bytes_max`.";
     INCOMING_REFUSED = "duramen_incoming_refused_total" Counter "{request}" ["protocol", "reason"]
-        "Requests rejected before they had arrived completely, because all such requests together \
-         were too large or this one took too long.";
+        "Requests that were rejected while the node was still receiving them. Either the request took too long to \
+         arrive, or the total size of partially received requests exceeded its limit.";
     QUOTA_REJECTED = "duramen_quota_rejected_total" Counter "{request}" ["protocol", "quota"]
         "Requests rejected because their client was over its quota of requests or bytes per second.";
     QUOTA_THROTTLED = "duramen_quota_throttled_total" Counter "{request}" ["client", "quota"]
-        "Requests rejected or delayed by a quota, by the client's user or address. A series \
-         expires ten minutes after the last such request; beyond 100 series, clients are summed as \
-         `(other)`.";
+        "Requests rejected or delayed by a quota, by the client's user name or address. A series expires ten minutes \
+         after its last increase. Once there are 100 series, additional clients are summed as `(other)`.";
     RECEIVED = "duramen_network_received_bytes_total" Counter "By" ["protocol"]
         "Bytes received from clients.";
     SENT = "duramen_network_sent_bytes_total" Counter "By" ["protocol"]
@@ -276,80 +282,84 @@ catalogue! {
     DENIED = "duramen_access_denied_total" Counter "{request}" ["protocol", "reason"]
         "Requests denied by authentication or access control, by reason.";
     FORBIDDEN = "duramen_access_forbidden_total" Counter "{request}" ["protocol", "action"]
-        "Requests of authenticated clients without the necessary permission, by action.";
+        "Requests that were denied because the authenticated client lacked the necessary permission, by action.";
     FAILED_TOKENS = "duramen_access_failed_tokens_total" Counter "{token}" ["protocol"]
         "Invalid tokens and wrong passwords that clients sent.";
     FAILING_SOURCES = "duramen_access_failing_sources" Gauge "{source}" []
-        "Sources of invalid tokens that the node remembers, at most 4096: IPv4 addresses and IPv6 \
-         networks.";
+        "IPv4 addresses and IPv6 networks that the node is tracking because they sent invalid tokens. The node tracks \
+         at most 4096.";
     FORGOTTEN_SOURCES = "duramen_access_forgotten_sources_total" Counter "{source}" []
-        "Sources of invalid tokens that were forgotten early because there were too many.";
+        "Addresses that had sent invalid tokens, and that the node stopped tracking early because its tracking table \
+         was full.";
     POLICY_GENERATION = "duramen_access_policy_generation" Gauge "1" []
-        "Generation of the cluster's policy that this node uses.";
+        "Version number (generation) of the cluster's access policy that this node is using.";
     ENFORCED = "duramen_access_enforced" Gauge "1" []
         "1 if access control is on at this node, 0 if every client may do everything.";
     UNUSABLE_FILES = "duramen_access_unusable_files_total" Counter "{read}" []
-        "Access control files that could not be used. With an invalid policy the node denies all \
-         requests, with invalid keys it rejects all tokens.";
+        "Failed attempts to load the access policy or the key file that is used to verify tokens. If the policy is \
+         invalid, the node denies all requests. If the key file is invalid, the node rejects all tokens.";
     AUDIT_LINES = "duramen_audit_lines_total" Counter "{line}" ["outcome"]
-        "Lines of the audit log, by outcome; lost means that they could not be written or too \
-         many were waiting.";
+        "Audit log lines, by outcome. The outcome `lost` means that a line was dropped because the write failed or \
+         too many lines were queued.";
 
     GOSSIP_REFUSED = "duramen_gossip_refused_total" Counter "{message}" ["reason"]
-        "Gossip packets, connections and nodes that were rejected, and responses that were not \
-         sent.";
+        "Rejections by the cluster membership protocol (gossip), by reason. The count covers rejected packets, \
+         connections and nodes, as well as responses that this node withheld.";
 
     NODE_INFO = "duramen_node_info" Gauge "1" ["node", "name"]
-        "Always 1, for each member of the cluster. The label `node` of all metrics is the node id: \
-         `n2` is node 2, whose `name` may be n3.";
+        "Maps the id of each cluster member to its name; the value is always 1. In every metric, the `node` label \
+         holds the id, so `n2` means the node with id 2 even if that node is named n3.";
     NODE_REACHABLE = "duramen_node_reachable" Gauge "1" ["node", "name"]
-        "For each member of the cluster: 1 if this node reaches it, else 0.";
+        "1 if this node can reach the given cluster member, and 0 if it cannot.";
     LEADERLESS = "duramen_cluster_leaderless_partitions" Gauge "{partition}" []
-        "Partitions of the whole cluster without a leader that has a majority, as this node sees them.";
+        "Partitions in the cluster that have no leader, or whose leader cannot reach a majority of the replicas. Each \
+         node reports its own view.";
     UNDER_REPLICATED = "duramen_cluster_under_replicated_partitions" Gauge "{partition}" []
-        "Partitions of the whole cluster with fewer working replicas than they should have, as \
-         this node sees them. A replica does not work while it is unreachable, being copied or \
-         damaged, or cannot store records.";
+        "Partitions in the cluster that have fewer working replicas than they should. Each node reports its own view. \
+         A replica does not count as working if it is unreachable, damaged, still being copied, or unable to store \
+         records.";
     TOPIC_LEADERLESS = "duramen_topic_leaderless_partitions" Gauge "{partition}" ["topic"]
-        "The leaderless partitions by topic. Only topics that have some are listed: the 100 with the \
-         most, and the rest summed as `(other)`.";
+        "Leaderless partitions by topic. Topics without leaderless partitions are omitted. The 100 worst-affected \
+         topics each have a series, and the rest are summed as `(other)`.";
     TOPIC_UNDER_REPLICATED = "duramen_topic_under_replicated_partitions" Gauge "{partition}" ["topic"]
-        "Under-replicated partitions by topic: the 100 topics with the most, and the rest summed \
-         as `(other)`.";
+        "Under-replicated partitions by topic. The 100 worst-affected topics each have a series, and the rest are \
+         summed as `(other)`.";
     PEER_FRAMES = "duramen_peer_frames_total" Counter "{frame}" ["node"]
-        "Frames sent to another node.";
+        "Frames (batches of replication messages) sent to another node.";
     PEER_MESSAGES = "duramen_peer_messages_total" Counter "{message}" ["node"]
-        "Messages between replicas sent to another node, for all partitions. A list of commits counts as \
-         one.";
+        "Replication messages sent to another node, summed over all partitions. A message that carries the commit \
+         indexes of several partitions counts once.";
     PEER_BYTES = "duramen_peer_sent_bytes_total" Counter "By" ["node"]
-        "Bytes of the frames sent to another node.";
+        "Bytes of replication traffic sent to another node.";
     PEER_DROPPED = "duramen_peer_dropped_messages_total" Counter "{message}" ["node"]
-        "Messages to another node that were dropped, because there was no connection or too many \
-         were waiting.";
+        "Messages to another node that were dropped because there was no connection or the send queue was full.";
     PEER_CONNECTIONS = "duramen_peer_connections_total" Counter "{connection}" ["node"]
         "Connections established to another node; each one after the first is a reconnection.";
     PEER_QUEUE = "duramen_peer_queue_messages" Gauge "{message}" ["node"]
-        "Messages that wait to be sent to another node.";
+        "Messages waiting to be sent to another node.";
     PEER_QUEUE_BYTES = "duramen_peer_queue_bytes" Gauge "By" ["node"]
-        "Bytes of messages that wait to be sent to another node.";
+        "Total size of the messages waiting to be sent to another node.";
 
     MIRROR_LAG = "duramen_mirror_lag_records" Gauge "{record}" ["topic", "partition"]
-        "Records of the source that a mirror has not copied yet, as far as it knows.";
+        "Records in the source partition that the mirror has not copied yet, based on the last end offset that the \
+         mirror saw.";
     MIRROR_SILENCE = "duramen_mirror_silence_seconds" Gauge "s" ["topic", "partition"]
-        "Time since a mirror that lacks records last copied one; 0 if it lacks none.";
+        "Time since the mirror last copied a record from the source partition, or 0 if the mirror has caught up.";
 
     FETCH_SESSIONS = "duramen_kafka_fetch_sessions" Gauge "{session}" []
-        "Open fetch sessions of Kafka's clients.";
+        "Fetch sessions that Kafka clients have open.";
     FETCH_SESSION_ERRORS = "duramen_kafka_fetch_session_errors_total" Counter "{request}" []
-        "Fetches that did not continue their session; the client then lists all its partitions again.";
+        "Fetch requests that failed with a fetch session error. After this error, the client sends a full fetch \
+         request that lists all its partitions.";
     FETCH_CACHED = "duramen_kafka_fetch_cached_partitions" Gauge "{partition}" []
-        "Partitions for which connections hold memory between their fetches, with or without a session. At most 250000.";
+        "Partitions in the fetch cache, which keeps each connection's read state between fetch requests, even if the \
+         client uses no fetch session. The cache holds at most 250000 partitions.";
     FETCH_EVICTIONS = "duramen_kafka_fetch_evictions_total" Counter "{eviction}" []
-        "Idle connections that lost their cached partitions to make room for others.";
+        "Idle connections whose partitions were evicted from the fetch cache to make room for other connections.";
     FETCH_UNCACHED = "duramen_kafka_fetch_uncached_total" Counter "{request}" []
-        "Fetches that were served without a session or caching because there was no room.";
+        "Fetch requests that were served without a fetch session or cached state because the fetch cache was full.";
     FETCH_READS = "duramen_kafka_fetch_partition_reads_total" Counter "{read}" []
-        "Times that a fetch checked a partition.";
+        "Number of times that a fetch request checked a partition for records.";
     GROUPS = "duramen_groups" Gauge "{group}" ["state"]
         "Consumer groups that this node coordinates.";
     GROUP_MEMBERS = "duramen_group_members" Gauge "{member}" []
@@ -357,65 +367,78 @@ catalogue! {
     GROUP_REBALANCES = "duramen_group_rebalances_total" Counter "{rebalance}" []
         "Rebalances of the groups that this node coordinates.";
     GROUP_LAG = "duramen_group_lag_records" Gauge "{record}" ["group", "topic"]
-        "Records that a group has yet to read, from the node that coordinates it. A node shows at most 1000 series: first of stuck groups, then of groups with members, then of those that committed last.";
+        "Records that a group has yet to read, as reported by the group's coordinator. A node exports at most 1000 \
+         series of this metric. Stuck groups have priority, followed by groups with members, and then by the groups \
+         that committed most recently.";
     GROUP_UNREAD = "duramen_group_unread_records" Gauge "{record}" ["group", "topic"]
-        "As duramen_group_lag_records, but partitions without a committed offset count with all \
-         their records, and records that retention has removed do not.";
+        "Stored records that a group has yet to read. Unlike `duramen_group_lag_records`, this metric includes all \
+         records of partitions that have no committed offset. It excludes records that retention has removed.";
     GROUP_OLDEST_UNREAD = "duramen_group_oldest_unread_seconds" Gauge "s" ["group", "topic"]
-        "Age of the oldest record that a group has yet to read, by its timestamp; 0 if it has read all.";
+        "Age of a group's oldest unread record, based on the record's timestamp. The value is 0 if the group has read \
+         every record.";
     GROUPS_OMITTED = "duramen_groups_omitted" Gauge "{group}" []
-        "Groups that this node coordinates, and that have no lag series because of the limit of \
-         1000 series.";
+        "Groups that this node coordinates but omits from the lag metrics, which are limited to 1000 series each.";
     SHARE_IN_FLIGHT = "duramen_share_group_in_flight_records" Gauge "{record}" ["group", "topic"]
         "Records that members of a share group have locked.";
     SHARE_REDELIVERED = "duramen_share_group_redeliveries_total" Counter "{record}" ["group", "topic"]
-        "Deliveries of a share group that were not a record's first. The count moves with the group's coordinator.";
+        "Number of times that a share group delivered a record again after its first delivery. If another node \
+         becomes the group's coordinator, that node continues the count.";
     SHARE_DROPPED = "duramen_share_group_dropped_records_total" Counter "{record}" ["group", "topic"]
-        "Records that a share group has dropped at its delivery limit. The count moves with the \
-         group's coordinator.";
+        "Records that a share group dropped because they reached the maximum number of delivery attempts. If another \
+         node becomes the group's coordinator, that node continues the count.";
 
     TRANSACTIONS = "duramen_transactions_total" Counter "{transaction}" ["outcome"]
-        "Transactions that this node has decided as their coordinator: committed, aborted, timed_out, or fenced by a new producer.";
+        "Transactions that this node has ended as their coordinator, by outcome: committed, aborted, timed_out, or \
+         fenced (by a new producer).";
     TRANSACTIONS_UNFINISHED = "duramen_transactions_unfinished" Gauge "{transaction}" []
-        "Transactions that this node coordinates, and that are open or wait for markers.";
+        "Transactions coordinated by this node that are still open or are waiting for their commit or abort markers \
+         to be written.";
     TRANSACTION_OLDEST = "duramen_transaction_oldest_seconds" Gauge "s" []
         "Age of the oldest unfinished transaction that this node coordinates.";
     TRANSACTIONAL_IDS = "duramen_transactional_ids" Gauge "{id}" []
         "Transactional ids that this node coordinates.";
 
     QUEUE_MESSAGES = "duramen_queue_messages" Gauge "{message}" ["namespace", "state"]
-        "Messages of the work queue that are ready, delayed, leased or dead, in the shards that this node leads.";
+        "Work queue messages by state: ready, delayed, leased or dead. A node counts only the queue shards \
+         (partitions of the work queue) that it leads.";
     QUEUE_READY_FOR = "duramen_queue_ready_seconds" Gauge "s" ["namespace"]
-        "How long the next message of the work queue has been ready.";
+        "How long the next message due for delivery in a work queue namespace has been waiting for a worker.";
     QUEUE_BACKLOG = "duramen_queue_backlog_messages" Gauge "{message}" ["namespace", "queue", "state"]
-        "Messages of one queue that are ready, delayed, leased or dead, in the shards that this node leads. A node names at most 200 queues: up to 100 with the most dead letters, then the fullest. An empty queue has no series.";
+        "Messages in each queue by state: ready, delayed, leased or dead. A node counts only the queue shards \
+         (partitions of the work queue) that it leads, and reports at most 200 queues. It first selects up to 100 \
+         queues with the most dead letters, and then adds the queues with the most messages. An empty queue has no \
+         series.";
     QUEUE_BACKLOG_READY_FOR = "duramen_queue_backlog_ready_seconds" Gauge "s" ["namespace", "queue"]
-        "How long the next message of one queue has been ready.";
+        "How long the next message due for delivery in a queue has been waiting for a worker.";
     QUEUE_BACKLOG_OMITTED = "duramen_queue_backlog_omitted_queues" Gauge "{queue}" []
-        "Queues with messages that this node does not name in its metrics.";
+        "Non-empty queues that this node omits from its per-queue metrics, which are limited to 200 queues.";
 
     BACKUP_AGE = "duramen_backup_age_seconds" Gauge "s" []
-        "Time since the point in time captured by the last complete backup that this node took \
-         part in; missing before the first.";
+        "Age of the last complete backup that this node took part in, measured from the moment that the backup \
+         captured. The metric is absent until the first backup completes.";
     BACKUP_HOLDS = "duramen_backup_holds" Gauge "{backup}" []
-        "Running backups. While there is one, the node removes and compacts no records.";
+        "Backups in progress. While a backup is in progress, the node suspends retention and compaction.";
 
     PLUGIN_REQUESTS = "duramen_plugin_requests_total" Counter "{request}" ["plugin", "outcome"]
-        "Produce requests that a plugin accepted or rejected, or for which it was unavailable.";
+        "Produce requests submitted to a plugin, by outcome: the plugin accepted the request, rejected it, or was \
+         unavailable.";
     ALERTS = "duramen_alerts" Gauge "{alert}" ["kind"]
-        "Active alerts of severity page, and the warnings lagging_follower, flood, restarts and dead_letters.";
+        "Active alerts with the severity `page`, which need immediate attention. The metric also includes four kinds \
+         of warning: `lagging_follower`, `flood`, `restarts` and `dead_letters`.";
     WARNINGS = "duramen_warnings" Gauge "{alert}" ["kind"]
-        "Active alerts of severity warning.";
+        "Active alerts with the severity `warning`.";
     ALERT_CULPRIT = "duramen_alert_culprit" Gauge "1" ["kind", "node", "name", "topic", "group", "queue"]
-        "Always 1, for each node, topic, group or queue that an active alert is about. `node` and \
-         `name` are those of the member that is lost or behind, and otherwise of this node. Each kind \
-         has at most 100 series, and one more with `(other)` for the rest.";
+        "Identifies each node, topic, group or queue that an active alert is about; the value is always 1. If the \
+         alert is about a lost or lagging node, the labels `node` and `name` identify that node. For all other \
+         alerts, they identify the reporting node. Each kind of alert has at most 100 series, plus one series \
+         labelled `(other)` for the rest.";
     DISK_FREE = "duramen_disk_free_bytes" Gauge "By" []
-        "Free space on the disk of the data directory, including the reserve.";
+        "Free space on the disk that holds the data directory, including the space reserved by \
+         `log.reserve_free_bytes`.";
     TAPS = "duramen_taps_open" Gauge "{tap}" []
-        "Open taps.";
+        "Open sessions of `duramen tap`, the command that shows messages between the node's components.";
     TAPS_DROPPED = "duramen_tap_dropped_messages_total" Counter "{message}" []
-        "Messages dropped because a tap's queue was full.";
+        "Messages omitted from the output of `duramen tap` because the session's buffer was full.";
     LINES_DROPPED = "duramen_logger_dropped_lines_total" Counter "{line}" []
         "Log lines dropped because standard error was read too slowly.";
     UNLOGGED = "duramen_logger_unlogged_messages_total" Counter "{message}" []
