@@ -59,7 +59,7 @@ impl HealthStatusHandle {
     }
 }
 
-/// Corrects how tonic's health service handles a `EpollControl` call for an unknown service. tonic ends the call, which makes
+/// Corrects how tonic's health service handles a `Watch` call for an unknown service. tonic ends the call, which makes
 /// clients retry. The health protocol instead requires sending `SERVICE_UNKNOWN` and keeping the call open.
 struct HealthWatch(HealthService);
 
