@@ -1,5 +1,5 @@
 //! An actor that puts one future, either a front end or a background task, under supervision. The actor only starts and
-//! stops the future, which holds all the state. A task reports its work as [`TaskStep`]s.
+//! stops the future, which holds all the state. A task reports its work as [`TracedTaskStep`]s.
 //!
 //! A front end's listening socket outlives the actor, so clients in the accept backlog survive a restart. A panic in a
 //! connection closes only that connection. A crash of this actor closes all connections, and clients then reconnect.
@@ -105,7 +105,7 @@ tokio::task_local! {
     static RECORDER: Arc<Recorder>;
 }
 
-/// Runs a future whose [`TaskStep`]s are recorded by `recorder`.
+/// Runs a future whose [`TracedTaskStep`]s are recorded by `recorder`.
 pub fn with_recorder<F: Future>(
     recorder: Arc<Recorder>,
     work: F,
@@ -122,9 +122,9 @@ pub fn recorder() -> Option<Arc<Recorder>> {
 /// its completion as the response.
 #[derive(Debug)]
 #[must_use = "a dropped step is never recorded as completed"]
-pub struct TaskStep(Option<(Arc<Recorder>, Receipt)>);
+pub struct TracedTaskStep(Option<(Arc<Recorder>, Receipt)>);
 
-impl TaskStep {
+impl TracedTaskStep {
     /// Records the start of a step. `show` describes the step, and is called only while the task is being observed.
     /// Nothing is recorded if the caller is not running in a task's own future.
     ///

@@ -4,7 +4,8 @@
 use super::check::check_file_sizes;
 use super::layout::{manifest_key, open};
 use super::unfinished::{
-    self, PartitionUploadDelta, ProgressNoteWriter, StoredPartitions, UnfinishedBackup, note_key,
+    self, NewlyUploadedPartitionFiles, StoredPartitions, UnfinishedBackup, UploadCheckpointWriter,
+    note_key,
 };
 use super::{BackupError, Manifest, Partition, ProgressReporter, index};
 use duramen_store::Store;
@@ -69,7 +70,7 @@ impl IncrementalBase {
     pub async fn take_complete_partitions(
         &mut self,
         store: &Store,
-        notes: &ProgressNoteWriter,
+        notes: &UploadCheckpointWriter,
         progress: &ProgressReporter,
     ) -> Result<StoredPartitions, BackupError> {
         // Guard against a concurrent deletion, which removes manifests and progress notes before it checks for leases.
@@ -100,7 +101,7 @@ impl IncrementalBase {
                 continue;
             }
             if number >= of_earlier {
-                notes.add(PartitionUploadDelta { kept: 0, partition: partition.clone() });
+                notes.add(NewlyUploadedPartitionFiles { kept: 0, partition: partition.clone() });
             }
             stored.insert((partition.topic, partition.partition), partition);
         }

@@ -26,9 +26,9 @@ pub enum VerifyDepth {
 }
 
 /// The data files of all backups, sorted by key.
-pub(super) struct StoredObjects(pub Vec<Object>);
+pub(super) struct BackupDataFileListing(pub Vec<Object>);
 
-impl StoredObjects {
+impl BackupDataFileListing {
     pub async fn of(store: &Store) -> Result<Self, BackupError> {
         Ok(Self(store.list(DATA).await?))
     }
@@ -76,7 +76,7 @@ pub(super) async fn check_file_sizes(
         let bytes = largest.entry(file.backup.as_str()).or_insert(0);
         *bytes = file.bytes.max(*bytes);
     }
-    let listing = StoredObjects::of(store).await?;
+    let listing = BackupDataFileListing::of(store).await?;
     let mut to_probe = Vec::new();
     let mut others = Vec::new();
     for (age, (key, at, file)) in files.into_iter().enumerate() {
@@ -101,7 +101,7 @@ pub(super) async fn check_file_sizes(
 /// Requests the length of each file from the store, and returns the problems found.
 async fn request_file_sizes(
     store: &Store,
-    listing: &StoredObjects,
+    listing: &BackupDataFileListing,
     files: Vec<(String, usize, &StoredFile)>,
 ) -> Result<Vec<(usize, BackupError)>, BackupError> {
     let sizes = stream::iter(&files).map(|(key, ..)| store.size(key)).buffered(SIZE_REQUESTS_MAX);

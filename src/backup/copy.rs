@@ -1,7 +1,7 @@
 //! Copies one partition up to the end offset chosen for the backup (its cut), from the replica that reported that
 //! offset. That replica does not have to remain the leader. Batches are copied unchanged.
 
-use super::cut::PartitionAtCut;
+use super::cut::PartitionBackupBounds;
 use super::error::{failed, interrupted};
 use super::history::matching_files;
 use super::nodes::classify_client_error;
@@ -26,7 +26,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(120);
 pub(super) async fn copy(
     to: BackupDestination<'_>,
     admin: Admin,
-    at: &PartitionAtCut,
+    at: &PartitionBackupBounds,
     earlier: Option<Partition>,
 ) -> Result<Partition, BackupError> {
     let cut = &at.cut;
@@ -64,7 +64,7 @@ pub(super) struct ReplicaBatchReader {
 }
 
 impl ReplicaBatchReader {
-    pub fn new(admin: Admin, at: &PartitionAtCut, from: Offset, end: Offset) -> Self {
+    pub fn new(admin: Admin, at: &PartitionBackupBounds, from: Offset, end: Offset) -> Self {
         let cut = Some(pb::PartitionCut { end: end.0, ..at.cut.clone() });
         let request = pb::ReadCutRequest { topic: at.topic.clone(), cut, from: from.0 };
         Self { admin, request, end, chunks: None }

@@ -33,7 +33,7 @@ pub async fn create(
     progress: &ProgressReporter,
 ) -> Result<Manifest, BackupError> {
     let mut attempts =
-        BackupAttempts { source: source.clone(), progress, attempts_left: ATTEMPTS_MAX };
+        BackupRetryState { source: source.clone(), progress, attempts_left: ATTEMPTS_MAX };
     let cluster = attempts.hold().await?;
     let held_at = Instant::now();
     let cluster_id = cluster.cluster_id.clone();
@@ -56,13 +56,13 @@ pub async fn create(
     Box::pin(run_with_lease(store, &cluster_id, source.is_full, progress, copy, published)).await
 }
 
-struct BackupAttempts<'m> {
+struct BackupRetryState<'m> {
     source: BackupSource,
     progress: &'m ProgressReporter,
     attempts_left: usize,
 }
 
-impl BackupAttempts<'_> {
+impl BackupRetryState<'_> {
     /// Prepares the next attempt after `error`, or returns the error if it is not retriable or no attempts are left.
     async fn prepare_retry(&mut self, error: BackupError) -> Result<(), BackupError> {
         self.attempts_left -= 1;

@@ -36,7 +36,7 @@ const LISTED_PARTITIONS_MAX: usize = 5;
 const TRANSACTIONS: &str = "transactions";
 
 /// A partition's offsets in a backup's cut, and the node from which its records are read.
-pub(super) struct PartitionAtCut {
+pub(super) struct PartitionBackupBounds {
     pub topic: String,
     pub cut: pb::PartitionCut,
     /// The index of the partition's leader in `ClusterRetentionHold::nodes`.
@@ -51,7 +51,7 @@ pub(super) struct PartitionAtCut {
 pub(super) struct ConsistentCut {
     pub taken_ms: i64,
     pub catalogue: Bytes,
-    pub partitions: Vec<PartitionAtCut>,
+    pub partitions: Vec<PartitionBackupBounds>,
     pub settings_access: Option<SettingsAccess>,
 }
 
@@ -205,7 +205,7 @@ async fn while_paused(
             let is_dropped = topic.internal() == Some(TRANSACTIONS);
             cut.start = if is_dropped { cut.end } else { cut.start.max(placement.start.0) };
             cut.start = cut.start.min(cut.end);
-            partitions.push(PartitionAtCut {
+            partitions.push(PartitionBackupBounds {
                 topic: name.to_string(),
                 cut,
                 node,

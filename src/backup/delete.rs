@@ -5,7 +5,7 @@
 //! the removal of any file. Each unlisted backup that the index or an unused file names is looked up by its key, and
 //! the listings must include probe objects that were written just before.
 
-use super::check::StoredObjects;
+use super::check::BackupDataFileListing;
 use super::error::interrupted;
 use super::layout::{
     DELETIONS_MAX, LEASES, MANIFESTS, is_name, listed_names, manifest_key, name_in, names, open,
@@ -103,16 +103,16 @@ pub async fn collect(
 ) -> Result<GarbageCollectionStats, BackupError> {
     // List the files before the leases. A backup takes its lease before it writes, so this order finds the lease of
     // every running backup that wrote a listed file.
-    let listing = StoredObjects::of(store).await?;
+    let listing = BackupDataFileListing::of(store).await?;
     let mut searches = 0;
     let UnusedFileScan { unused, running, present, gone } = loop {
         let doubt = match search(store, &listing, lease).await {
             Ok(found) => break found,
-            Err(UnusedScanError::Fatal(error)) => return Err(error),
-            Err(UnusedScanError::MissingFromListing(key)) => {
+            Err(UnusedFileScanError::Fatal(error)) => return Err(error),
+            Err(UnusedFileScanError::MissingFromListing(key)) => {
                 StoreError::unlisted(store.name(&key)).into()
             }
-            Err(UnusedScanError::BackupsChanged) => interrupted(
+            Err(UnusedFileScanError::BackupsChanged) => interrupted(
                 "no unused file was removed: the store's listings are incomplete, or backups are \
                  being created or deleted continuously",
             ),
@@ -140,7 +140,7 @@ struct UnusedFileScan<'l> {
 }
 
 /// The reason why a search for unused files has no result.
-enum UnusedScanError {
+enum UnusedFileScanError {
     /// Backups were created or deleted during the search.
     BackupsChanged,
     /// A listing lacked the object with this key.
@@ -148,7 +148,7 @@ enum UnusedScanError {
     Fatal(BackupError),
 }
 
-impl<E: Into<BackupError>> From<E> for UnusedScanError {
+impl<E: Into<BackupError>> From<E> for UnusedFileScanError {
     fn from(error: E) -> Self {
         Self::Fatal(error.into())
     }
@@ -156,18 +156,18 @@ impl<E: Into<BackupError>> From<E> for UnusedScanError {
 
 async fn search<'l>(
     store: &Store,
-    listing: &'l StoredObjects,
+    listing: &'l BackupDataFileListing,
     lease: Duration,
-) -> Result<UnusedFileScan<'l>, UnusedScanError> {
+) -> Result<UnusedFileScan<'l>, UnusedFileScanError> {
     let backups = listed_names(store).await?;
     let progress_notes = unfinished::list_notes(store).await?;
-    let Leases { running, leased } = leases(store, &backups, lease).await?;
+    let BackupLeaseListing { running, leased } = leases(store, &backups, lease).await?;
     // List again to detect backups that ended during the search, which leave a manifest or progress notes. A backup
     // that starts later is safe, because it can only build on the backups that were listed.
     if listed_names(store).await? != backups
         || !unfinished::list_notes(store).await?.keys().eq(progress_notes.keys())
     {
-        return Err(UnusedScanError::BackupsChanged);
+        return Err(UnusedFileScanError::BackupsChanged);
     }
     let failed: Vec<_> =
         progress_notes.into_iter().filter(|(name, _)| !running.contains(name)).collect();
@@ -176,16 +176,16 @@ async fn search<'l>(
             // Expired leases have been removed by now, so a lease that exists was omitted from the listing.
             let lease_key = format!("{LEASES}/{name}");
             if store.has(&lease_key).await? {
-                return Err(UnusedScanError::MissingFromListing(lease_key));
+                return Err(UnusedFileScanError::MissingFromListing(lease_key));
             }
             unfinished::remove(store, &name, numbers.into_iter()).await?;
         }
         // A new backup may have started to build on the failed backups, so search again.
-        return Err(UnusedScanError::BackupsChanged);
+        return Err(UnusedFileScanError::BackupsChanged);
     }
     let is_needed = mark_needed_files(store, &backups, listing)
         .await?
-        .ok_or(UnusedScanError::BackupsChanged)?;
+        .ok_or(UnusedFileScanError::BackupsChanged)?;
     let mut unused = Vec::new();
     let mut gone = index::read(store).await?;
     for (object, _) in listing.0.iter().zip(is_needed).filter(|(_, is_needed)| !is_needed) {
@@ -199,7 +199,7 @@ async fn search<'l>(
         // Check the lease first, because a running backup removes its lease last.
         for key in [format!("{LEASES}/{name}"), manifest_key(name), note_key(name, 0)] {
             if store.has(&key).await? {
-                return Err(UnusedScanError::MissingFromListing(key));
+                return Err(UnusedFileScanError::MissingFromListing(key));
             }
         }
     }
@@ -211,7 +211,7 @@ async fn search<'l>(
             .filter_map(|it| name_in(&it.key, MANIFESTS))
             .eq(backups.iter().map(String::as_str))
         {
-            return Err(UnusedScanError::BackupsChanged);
+            return Err(UnusedFileScanError::BackupsChanged);
         }
     }
     let count = running.len() as u64;
@@ -225,14 +225,14 @@ async fn list_with_probe(
     store: &Store,
     prefix: &str,
     name: &str,
-) -> Result<(Vec<Object>, i64), UnusedScanError> {
+) -> Result<(Vec<Object>, i64), UnusedFileScanError> {
     let key = format!("{prefix}/{name}");
     store.put(&key, Bytes::new()).await?;
     let listed = store.list(prefix).await?;
     store.delete(&key).await?;
     match listed.iter().find(|object| object.key == key).map(|object| object.modified_ms) {
         Some(now_ms) => Ok((listed, now_ms)),
-        None => Err(UnusedScanError::MissingFromListing(key)),
+        None => Err(UnusedFileScanError::MissingFromListing(key)),
     }
 }
 
@@ -241,7 +241,7 @@ async fn list_with_probe(
 async fn mark_needed_files(
     store: &Store,
     backups: &[String],
-    listing: &StoredObjects,
+    listing: &BackupDataFileListing,
 ) -> Result<Option<Vec<bool>>, BackupError> {
     let mut is_needed = vec![false; listing.0.len()];
     for name in backups {
@@ -257,7 +257,7 @@ async fn mark_needed_files(
 }
 
 #[derive(Default)]
-struct Leases {
+struct BackupLeaseListing {
     running: BTreeSet<String>,
     /// The names of the backups whose files the running backups need.
     leased: BTreeSet<String>,
@@ -268,8 +268,8 @@ async fn leases(
     store: &Store,
     complete: &[String],
     lease: Duration,
-) -> Result<Leases, UnusedScanError> {
-    let mut found = Leases::default();
+) -> Result<BackupLeaseListing, UnusedFileScanError> {
+    let mut found = BackupLeaseListing::default();
     if store.list(LEASES).await?.is_empty() {
         return Ok(found);
     }

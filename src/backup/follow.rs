@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 
 /// Maintains a local copy of the newest backup in a remote store.
 #[derive(Debug)]
-pub struct BackupFollower {
+pub struct LatestBackupDownloader {
     local: Store,
     local_manifest: Option<Manifest>,
     /// The cluster to follow, once it has been chosen.
@@ -26,7 +26,7 @@ pub struct BackupFollower {
     next_file_to_verify: usize,
 }
 
-impl BackupFollower {
+impl LatestBackupDownloader {
     /// Opens the local store, and resumes from the backup that it contains.
     ///
     /// # Errors

@@ -2,7 +2,7 @@
 //! disks has the same id, but may have different records at the same offsets.
 
 use super::copy::ReplicaBatchReader;
-use super::cut::PartitionAtCut;
+use super::cut::PartitionBackupBounds;
 use super::reuse::{files_to_compare, reusable};
 use super::run::BackupDestination;
 use super::{BackupError, Partition, StoredFile, load};
@@ -22,7 +22,7 @@ const READ_BYTES: usize = 1 << 20;
 pub(super) async fn matching_files(
     to: BackupDestination<'_>,
     admin: &Admin,
-    at: &PartitionAtCut,
+    at: &PartitionBackupBounds,
     earlier: Option<Partition>,
 ) -> Result<Vec<StoredFile>, BackupError> {
     let Some(earlier) = earlier else { return Ok(Vec::new()) };
@@ -64,7 +64,7 @@ pub(super) fn checksum_at(batches: Bytes, end: Offset) -> Option<u32> {
 async fn has_same_records(
     to: BackupDestination<'_>,
     admin: &Admin,
-    at: &PartitionAtCut,
+    at: &PartitionBackupBounds,
     earlier: &Partition,
     file: &StoredFile,
     from: Offset,

@@ -43,8 +43,10 @@ pub use create::create;
 pub use delete::{GarbageCollectionStats, collect, delete, surplus_backups};
 pub use duramen_frontends::http::serve_metrics;
 pub use error::BackupError;
-pub use follow::BackupFollower;
-pub use into_cluster::{ClusterTarget, RestoredTopic, RestoredTopics, restore_into_cluster};
+pub use follow::LatestBackupDownloader;
+pub use into_cluster::{
+    ClusterRestoreOptions, RestoredTopic, RestoredTopics, restore_into_cluster,
+};
 pub use layout::{names, open, unfinished_after};
 pub use lease::LEASE;
 pub use manifest::{LoweredPosition, Manifest, Partition, SettingsAccess, StoredFile, Unreadable};

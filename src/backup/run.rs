@@ -5,7 +5,7 @@ use super::base::IncrementalBase;
 use super::error::failed;
 use super::layout::{manifest_key, names, new_name};
 use super::lease::{BackupLease, CLEANUP_TIMEOUT, now_ms};
-use super::unfinished::{self, ProgressNoteWriter, StoredPartitions};
+use super::unfinished::{self, StoredPartitions, UploadCheckpointWriter};
 use super::{BackupError, Manifest, Partition, ProgressReporter, index};
 use bytes::Bytes;
 use duramen_store::{READ_BYTES_MAX, Store};
@@ -21,7 +21,7 @@ pub(super) struct BackupDestination<'a> {
     pub store: &'a Store,
     pub name: &'a str,
     pub progress: &'a ProgressReporter,
-    pub notes: &'a Arc<ProgressNoteWriter>,
+    pub notes: &'a Arc<UploadCheckpointWriter>,
     pub is_full: bool,
 }
 
@@ -67,7 +67,7 @@ pub(super) async fn run_with_lease<T>(
     let mut base =
         Box::pin(IncrementalBase::find(store, &known, cluster_id, is_full, progress)).await?;
     let lease = BackupLease::acquire(store, &name, base.writers()).await?;
-    let notes = Arc::new(ProgressNoteWriter::new(store, &name, cluster_id, is_full));
+    let notes = Arc::new(UploadCheckpointWriter::new(store, &name, cluster_id, is_full));
     let to = BackupDestination { store, name: &name, progress, notes: &notes, is_full };
     known.push(name.clone());
     let copying = async {

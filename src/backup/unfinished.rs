@@ -27,22 +27,22 @@ pub(super) type StoredPartitions = BTreeMap<(TopicId, u32), Partition>;
 
 /// A progress note, which lists the uploads since the previous note.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ProgressNote {
+pub struct UploadCheckpoint {
     pub cluster_id: String,
     pub is_full: bool,
-    pub changes: Vec<PartitionUploadDelta>,
+    pub changes: Vec<NewlyUploadedPartitionFiles>,
 }
 
 /// Newly uploaded files of one partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PartitionUploadDelta {
+pub struct NewlyUploadedPartitionFiles {
     /// The number of previously recorded files of this partition to keep. The files in `partition` are appended to
     /// them.
     pub kept: usize,
     pub partition: Partition,
 }
 
-impl ProgressNote {
+impl UploadCheckpoint {
     pub fn encode(&self) -> Bytes {
         let json = serde_json::to_vec(self).expect("plain values with text keys");
         Self::with_header(&json).into()
@@ -61,7 +61,9 @@ impl ProgressNote {
 
     /// Returns the partitions that result from applying these changes. The names in the result are safe to use as path
     /// components.
-    pub fn replay(changes: Vec<PartitionUploadDelta>) -> BTreeMap<(TopicId, u32), Partition> {
+    pub fn replay(
+        changes: Vec<NewlyUploadedPartitionFiles>,
+    ) -> BTreeMap<(TopicId, u32), Partition> {
         let mut stored = StoredPartitions::new();
         changes.into_iter().for_each(|change| change.apply(&mut stored));
         stored.retain(|_, partition| partition.is_valid());
@@ -69,7 +71,7 @@ impl ProgressNote {
     }
 }
 
-impl PartitionUploadDelta {
+impl NewlyUploadedPartitionFiles {
     fn apply(self, stored: &mut StoredPartitions) {
         let Self { kept, mut partition } = self;
         let place = (partition.topic, partition.partition);
@@ -127,7 +129,7 @@ impl UnfinishedBackup {
     pub async fn read(
         store: &Store,
         name: &str,
-        fits: impl Fn(&ProgressNote) -> bool,
+        fits: impl Fn(&UploadCheckpoint) -> bool,
     ) -> Result<Option<Self>, BackupError> {
         let mut changes = Vec::new();
         let mut notes = 0;
@@ -136,7 +138,7 @@ impl UnfinishedBackup {
                 Err(error) if error.is_not_found() || error.is_denied() || error.is_archived() => {
                     None
                 }
-                read => ProgressNote::decode(&read?),
+                read => UploadCheckpoint::decode(&read?),
             };
             let Some(note) = note.filter(&fits) else { break };
             changes.extend(note.changes);
@@ -145,24 +147,24 @@ impl UnfinishedBackup {
         Ok((notes > 0).then(|| Self {
             name: name.into(),
             notes,
-            partitions: ProgressNote::replay(changes),
+            partitions: UploadCheckpoint::replay(changes),
         }))
     }
 }
 
 /// Writes the progress notes of a running backup.
-pub(super) struct ProgressNoteWriter {
+pub(super) struct UploadCheckpointWriter {
     store: Store,
     name: String,
     /// The next progress note, and the partitions that result from all changes so far.
-    state: Mutex<(ProgressNote, StoredPartitions)>,
+    state: Mutex<(UploadCheckpoint, StoredPartitions)>,
     /// The number of notes written, and the time of the last write. Locked while a note is written.
     written: tokio::sync::Mutex<(u32, Instant)>,
 }
 
-impl ProgressNoteWriter {
+impl UploadCheckpointWriter {
     pub fn new(store: &Store, name: &str, cluster_id: &str, is_full: bool) -> Self {
-        let note = ProgressNote { cluster_id: cluster_id.into(), is_full, changes: Vec::new() };
+        let note = UploadCheckpoint { cluster_id: cluster_id.into(), is_full, changes: Vec::new() };
         Self {
             store: store.clone(),
             name: name.into(),
@@ -172,7 +174,7 @@ impl ProgressNoteWriter {
     }
 
     /// Adds a change to the next progress note.
-    pub fn add(&self, change: PartitionUploadDelta) {
+    pub fn add(&self, change: NewlyUploadedPartitionFiles) {
         let (note, stored) = &mut *self.state.lock();
         note.changes.push(change.clone());
         change.apply(stored);

@@ -5,7 +5,7 @@ use super::history::checksum_at;
 use super::lease::now_ms;
 use super::reuse::FILE_BYTES;
 use super::run::BackupDestination;
-use super::unfinished::PartitionUploadDelta;
+use super::unfinished::NewlyUploadedPartitionFiles;
 use super::{BackupError, Partition, StoredFile};
 use crate::log::batch;
 use crate::log::cold::ColdEncoder;
@@ -107,7 +107,7 @@ impl<'a> PartitionFileWriter<'a> {
         let notes = Arc::clone(self.destination.notes);
         self.upload.spawn(async move {
             store.put(&key, bytes.clone()).await?;
-            notes.add(PartitionUploadDelta { kept, partition });
+            notes.add(NewlyUploadedPartitionFiles { kept, partition });
             notes.write(false).await.map(|()| bytes)
         });
         Ok(())

@@ -171,7 +171,7 @@ enum Command {
     /// Limit a user's read and write rates, in bytes per second.
     Quota(quota::QuotaArgs),
     /// Create access tokens, and the keys that sign and verify them.
-    Token(token::TokenCommands),
+    Token(token::TokenCommandArgs),
     /// Show and verify the audit log of denials and admin actions.
     Audit(audit::AuditArgs),
     /// List the nodes of a cluster, remove one, or replace a dead one.

@@ -22,7 +22,7 @@ use crate::actors::replicator::{OutboxLimits, Peers, PeersParts, ReplicatorOptio
 use crate::partition::groups::Groups;
 use crate::partition::handle::PartitionHandle;
 use crate::replicas::files::CONTROLLER;
-use crate::replicas::partition::{PartitionPlan, RunningReplica, SharedReplicaContext};
+use crate::replicas::partition::{ReplicaStartSpec, RunningReplica, SharedReplicaDeps};
 use crate::tree::{supervisor, task};
 use calls::ControllerPeerClient;
 use duramen_api::addresses::{Addresses, LocalIdentity, NodeLocation};
@@ -66,16 +66,16 @@ impl ClusterComponents {
     /// Adds the controller, the replicators and gossip under the root supervisor.
     pub fn spawn(
         root: &Supervisor,
-        context: &SharedReplicaContext,
+        context: &SharedReplicaDeps,
         data_dir: &Arc<DataDir>,
         peers: Arc<Peers>,
         rpc_addr: SocketAddr,
     ) -> Self {
-        let SharedReplicaContext { settings, clock, logger, groups, leadership, .. } = context;
+        let SharedReplicaDeps { settings, clock, logger, groups, leadership, .. } = context;
         let presence = PresenceBoard::default();
         let meter = Arc::<OnceLock<PartitionUsageMeter>>::default();
         let replica_control: Arc<dyn ReplicaControl> =
-            Arc::new(LocalReplicaControl(Arc::clone(groups), Arc::clone(&meter)));
+            Arc::new(LocalRaftGroupAdmin(Arc::clone(groups), Arc::clone(&meter)));
         let control = Control::new(ControlParts {
             leadership: Arc::clone(leadership),
             presence: presence.clone(),
@@ -95,7 +95,7 @@ impl ClusterComponents {
             Exhausted::Quarantine,
             settings,
         ));
-        let replicators = ReplicatorSpawnContext {
+        let replicators = ReplicatorSpawnDeps {
             peers,
             root: root.clone(),
             parent: spawn_replicators(root),
@@ -143,12 +143,12 @@ impl ClusterComponents {
     }
 
     /// Creates the components for a node outside any cluster, whose catalogue comes from `control`.
-    pub fn none(context: &SharedReplicaContext, control: Arc<dyn ControlApi>) -> Self {
+    pub fn none(context: &SharedReplicaDeps, control: Arc<dyn ControlApi>) -> Self {
         context.leadership.names().follow(control.watch());
         let presence = PresenceBoard::default();
         let addresses = Arc::new(Addresses::new(Arc::clone(&control), presence.clone()));
         let replica_control: Arc<dyn ReplicaControl> =
-            Arc::new(LocalReplicaControl(Arc::clone(&context.groups), Arc::default()));
+            Arc::new(LocalRaftGroupAdmin(Arc::clone(&context.groups), Arc::default()));
         let (identity, meter, controller) = Default::default();
         Self {
             control,
@@ -195,17 +195,17 @@ fn own_node_report(settings: &Settings, me: &LocalNodeInfo) -> NodeReport {
 /// Performs the local steps of becoming a cluster member, such as starting the controller's replica and the
 /// replicators.
 pub(crate) struct NodeFormationHost {
-    context: SharedReplicaContext,
+    context: SharedReplicaDeps,
     data_dir: Arc<DataDir>,
     parent: Supervisor,
     pub(crate) group: Mutex<Option<RunningReplica>>,
     /// The partition handle of the controller's replica in `group`, for code that only needs to read from it.
     pub(crate) controller: Arc<OnceLock<PartitionHandle>>,
     identity: Arc<OnceLock<LocalIdentity>>,
-    replicators: ReplicatorSpawnContext,
+    replicators: ReplicatorSpawnDeps,
 }
 
-struct ReplicatorSpawnContext {
+struct ReplicatorSpawnDeps {
     pub(crate) peers: Arc<Peers>,
     root: Supervisor,
     parent: Supervisor,
@@ -251,9 +251,9 @@ impl NodeFormationHost {
         if self.identity.set(me.clone()).is_err() {
             return;
         }
-        let SharedReplicaContext { settings, logger, leadership, groups, shard, seed, tls, .. } =
+        let SharedReplicaDeps { settings, logger, leadership, groups, shard, seed, tls, .. } =
             &self.context;
-        let ReplicatorSpawnContext { peers, root, parent, addresses, known_members: known } =
+        let ReplicatorSpawnDeps { peers, root, parent, addresses, known_members: known } =
             &self.replicators;
         let logger = logger.new(o!("actor" => parent.path().to_string()));
         match known.load() {
@@ -324,7 +324,7 @@ impl FormationHost for NodeFormationHost {
         if let Some(started) = &*group {
             return started.handle.clone();
         }
-        let plan = PartitionPlan {
+        let plan = ReplicaStartSpec {
             group: GroupId::CONTROLLER,
             topic_partition: None,
             replica_id: me,
@@ -347,9 +347,9 @@ impl FormationHost for NodeFormationHost {
 
 /// Changes the membership and leadership of Raft groups through their Raft actors on this node.
 #[derive(Debug)]
-struct LocalReplicaControl(Arc<Groups>, Arc<OnceLock<PartitionUsageMeter>>);
+struct LocalRaftGroupAdmin(Arc<Groups>, Arc<OnceLock<PartitionUsageMeter>>);
 
-impl LocalReplicaControl {
+impl LocalRaftGroupAdmin {
     pub(crate) fn local_replica(
         &self,
         group: GroupId,
@@ -358,7 +358,7 @@ impl LocalReplicaControl {
     }
 }
 
-impl ReplicaControl for LocalReplicaControl {
+impl ReplicaControl for LocalRaftGroupAdmin {
     fn desire(&self, group: GroupId, replicas: Vec<ReplicaId>) -> Result<(), String> {
         self.local_replica(group)?.desire(replicas);
         Ok(())

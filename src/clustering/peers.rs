@@ -3,7 +3,7 @@
 use crate::actors::raft::{PeerFound, PeerLost};
 use crate::actors::replicator::{PeerEvents, Peers, PeersParts};
 use crate::partition::groups::Groups;
-use crate::tree::task::{TaskStep, blocking};
+use crate::tree::task::{TracedTaskStep, blocking};
 use duramen_api::addresses::{Addresses, NodeLocation};
 use duramen_model::NodeId;
 use duramen_ops::data_dir::write_atomically;
@@ -116,7 +116,7 @@ pub async fn follow_members(
                 saved.clone_from(&members);
             }
             let others: BTreeSet<NodeId> = members.into_keys().filter(|node| *node != me).collect();
-            let step = TaskStep::named("FollowMembers");
+            let step = TracedTaskStep::named("FollowMembers");
             let followed = peers.set(&others, &parent, &place, &parts).await;
             step.end(followed.is_ok());
             match followed {

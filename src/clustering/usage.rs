@@ -3,7 +3,7 @@
 
 use crate::replicas::LocalReplicaRegistry;
 use duramen_api::control::ControlApi;
-use duramen_api::end_offsets::{EndOffsetsApi, PartitionExtent};
+use duramen_api::end_offsets::{EndOffsetsApi, PartitionOffsetBounds};
 use duramen_api::groups::TopicPartition;
 use duramen_api::partition::PartitionApi;
 use duramen_metadata::cluster::Usage;
@@ -57,6 +57,6 @@ impl PartitionUsageMeter {
     }
 }
 
-fn records(extent: &PartitionExtent) -> u64 {
+fn records(extent: &PartitionOffsetBounds) -> u64 {
     extent.end.0.saturating_sub(extent.start.map_or(0, |start| start.0))
 }

@@ -1,8 +1,8 @@
 //! Implements `duramen log` and `duramen explain` on a node: changes its log levels, and gathers the state from which
 //! explanations are derived.
 
-use crate::actors::log::{IoPool, SizeLimitExcess};
-use crate::actors::tiering::StoreAccess;
+use crate::actors::log::{IoPool, OversizedReplicaReport};
+use crate::actors::tiering::SharedObjectStoreHandle;
 use crate::backup::node::LastBackup;
 use crate::clustering::advertise::is_loopback;
 use crate::diagnosis::explain::{
@@ -22,11 +22,11 @@ use crate::replicas::group_health::{RaftGroupHealth, name_of};
 use crate::replicas::shards::ShardThreadsView;
 use crate::security::certificates::NodeCertificates;
 use crate::transactions::metrics::TransactionMetrics;
-use duramen_api::observe::{Explainer, LogLevelControl, ShardsReport, Usage};
+use duramen_api::observe::{LogLevelControl, ShardsReport, Usage, WaitReasonExplainer};
 use duramen_api::partition::PartitionState;
 use duramen_frontends::cluster::describe_handover;
 use duramen_frontends::kafka::{KAFKA_ADVERTISED_LABEL, KAFKA_LABEL, listener_label};
-use duramen_frontends::net::quota::{QuotaClient, Quotas, ThrottledClient};
+use duramen_frontends::net::quota::{ClientQuotaIdentity, Quotas, ThrottledClient};
 use duramen_metadata::cluster::{Catalogue, INTERNAL, NodeState};
 use duramen_model::GroupId;
 use duramen_observe::alerts::Symptom;
@@ -59,7 +59,7 @@ impl LogLevelControl for NodeLogLevelControl {
 }
 
 /// Gathers the facts that explanations are made from.
-pub(crate) struct NodeExplainer {
+pub(crate) struct NodeDiagnosticsCollector {
     pub tree: TreeHandle,
     pub hub: Arc<Hub>,
     pub partitions: LocalReplicaRegistry,
@@ -68,7 +68,7 @@ pub(crate) struct NodeExplainer {
     pub consumer_groups: Arc<GroupMetrics>,
     pub history: Arc<HistoryContext>,
     /// The node's access to the object store, or `None` if it has no store.
-    pub store: Option<Arc<StoreAccess>>,
+    pub store: Option<Arc<SharedObjectStoreHandle>>,
     pub result_failures: Arc<ResultAppendFailures>,
     pub transactions: Arc<TransactionMetrics>,
     pub invalid_requests: Arc<InvalidRequestLog>,
@@ -83,7 +83,7 @@ pub(crate) struct NodeExplainer {
     pub certificates: Option<Arc<NodeCertificates>>,
 }
 
-impl NodeExplainer {
+impl NodeDiagnosticsCollector {
     /// Collects the state of each local replica, including that of the controller's Raft group.
     fn local_partition_facts(&self) -> Vec<PartitionFacts> {
         let mut all = self.partitions.all();
@@ -103,7 +103,7 @@ impl NodeExplainer {
         facts.collect()
     }
 
-    fn oversized_replicas(&self) -> BTreeMap<String, SizeLimitExcess> {
+    fn oversized_replicas(&self) -> BTreeMap<String, OversizedReplicaReport> {
         let all = self.partitions.all().into_iter();
         all.filter_map(|(_, _, local)| Some((local.plan.name(), local.started()?.plan.excess()?)))
             .collect()
@@ -173,8 +173,8 @@ fn throttled_client_info(
     ThrottledClient { client, quota, per_second, throttled_for: lasts }: ThrottledClient,
 ) -> ThrottledClientInfo {
     let client = match client {
-        QuotaClient::Subject(name) => format!("the user {name}"),
-        QuotaClient::Address(address) => format!("the client at {address}"),
+        ClientQuotaIdentity::Subject(name) => format!("the user {name}"),
+        ClientQuotaIdentity::Address(address) => format!("the client at {address}"),
     };
     ThrottledClientInfo {
         client,
@@ -199,7 +199,7 @@ fn missing_listeners(catalogue: &Catalogue) -> BTreeMap<String, Vec<String>> {
     missing.collect()
 }
 
-impl NodeExplainer {
+impl NodeDiagnosticsCollector {
     /// Returns the problems that `cluster health` currently reports, followed by the more detailed ones that
     /// `explain node` reports.
     pub fn symptoms(&self) -> Vec<Symptom> {
@@ -255,7 +255,7 @@ impl NodeExplainer {
     }
 }
 
-impl Explainer for NodeExplainer {
+impl WaitReasonExplainer for NodeDiagnosticsCollector {
     fn explain(&self, subject: &Subject) -> Option<Explanation> {
         explain(subject, &self.facts())
     }

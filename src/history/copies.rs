@@ -14,27 +14,27 @@ const STALE_COPY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Identifies the cold files to copy, and the replica on another node that has them.
 #[derive(PartialEq, Eq)]
-pub struct ColdCopySource {
+pub struct ColdFileCopySource {
     pub node: NodeId,
     pub group: GroupId,
     pub list: ColdList,
 }
 
-impl ColdCopySource {
+impl ColdFileCopySource {
     /// A special read position that tells the sender that a cold file arrived damaged, so that it checks its own copy.
     pub const ARRIVED_DAMAGED: u64 = u64::MAX;
 }
 
-impl fmt::Debug for ColdCopySource {
+impl fmt::Debug for ColdFileCopySource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} cold files of node {}", self.list.files.len(), self.node)
     }
 }
 
 #[derive(Debug)]
-pub enum CopyOutcome {
+pub enum ColdFileCopyOutcome {
     /// All cold files of this source have been copied to this replica and synced to disk.
-    Copied(Arc<ColdCopySource>),
+    Copied(Arc<ColdFileCopySource>),
     Cancelled,
     /// The other node did not send a part of a file, for the given reason.
     Unsent(String),
@@ -42,8 +42,8 @@ pub enum CopyOutcome {
 }
 
 #[derive(Debug, Clone)]
-pub(super) struct PendingColdCopy {
-    source: Arc<ColdCopySource>,
+pub(super) struct PendingColdFileCopy {
+    source: Arc<ColdFileCopySource>,
     pub is_copied: bool,
     /// The last time that the leader sent a snapshot that lists these cold files.
     offered_at: Duration,
@@ -61,13 +61,13 @@ impl HistoryStateMachine {
 
     pub(super) fn on_snapshot_offered(
         &mut self,
-        source: Arc<ColdCopySource>,
+        source: Arc<ColdFileCopySource>,
         inputs: &HistoryInputs<'_>,
         out: &mut Vec<HistoryCommand>,
     ) {
         let is_copied = self.has_copied(&source.list);
         let is_known = self.pending_copy.as_ref().is_some_and(|wanted| wanted.source == source);
-        let wanted = Some(PendingColdCopy {
+        let wanted = Some(PendingColdFileCopy {
             source: Arc::clone(&source),
             is_copied,
             offered_at: inputs.now,
@@ -94,7 +94,7 @@ impl HistoryStateMachine {
     /// about to be replaced.
     pub(super) fn set_pending_copy(
         &mut self,
-        wanted: Option<PendingColdCopy>,
+        wanted: Option<PendingColdFileCopy>,
         out: &mut Vec<HistoryCommand>,
     ) {
         self.pending_copy = wanted;
@@ -102,14 +102,18 @@ impl HistoryStateMachine {
         out.extend(self.is_copying.then_some(HistoryCommand::Cancel));
     }
 
-    pub(super) fn on_copy_ended(&mut self, outcome: CopyOutcome, inputs: &HistoryInputs<'_>) {
+    pub(super) fn on_copy_ended(
+        &mut self,
+        outcome: ColdFileCopyOutcome,
+        inputs: &HistoryInputs<'_>,
+    ) {
         self.is_copying = false;
         match (outcome, &mut self.pending_copy) {
-            (CopyOutcome::Failed(trouble), _) => self.record_failure(trouble, inputs.now),
-            (CopyOutcome::Copied(source), Some(wanted)) => {
+            (ColdFileCopyOutcome::Failed(trouble), _) => self.record_failure(trouble, inputs.now),
+            (ColdFileCopyOutcome::Copied(source), Some(wanted)) => {
                 wanted.is_copied = wanted.source.list == source.list;
             }
-            (CopyOutcome::Unsent(why), Some(PendingColdCopy { source, .. })) => {
+            (ColdFileCopyOutcome::Unsent(why), Some(PendingColdFileCopy { source, .. })) => {
                 let reason = format!(
                     "the copy of cold files waits for {}: {why}",
                     inputs.names.of(source.node)
@@ -125,7 +129,7 @@ impl HistoryStateMachine {
     pub(super) fn forget_stale_copies(&mut self, now: Duration) -> bool {
         let is_quiet = !self.is_copying && self.compaction.is_none();
         let is_stale =
-            |it: &mut PendingColdCopy| now.saturating_sub(it.offered_at) >= STALE_COPY_TIMEOUT;
+            |it: &mut PendingColdFileCopy| now.saturating_sub(it.offered_at) >= STALE_COPY_TIMEOUT;
         self.pending_copy.take_if(|wanted| is_quiet && is_stale(wanted)).is_some()
     }
 }

@@ -1,12 +1,12 @@
 //! The inputs (events and external state) and outputs (commands) of the state machine for a replica's old records.
 
 use super::{
-    ColdCopySource, CompactionRunOutcome, CopyOutcome, HistoryPolicy, HousekeepingOutcome,
-    TombstoneExpiryLimit,
+    ColdFileCopyOutcome, ColdFileCopySource, CompactionRunOutcome, HousekeepingOutcome,
+    TombstoneExpiryLimit, TopicCompactionPolicy,
 };
 use crate::log::cold::ColdList;
 use crate::log::{Local, LogError};
-use crate::tiering::{ObjectStoreResponse, StoreRequest, TierSettings, TieringLogEvent};
+use crate::tiering::{ObjectStoreResponse, StoreRequest, TierSettings, TieringDiagnosticEvent};
 use duramen_api::compaction::CompactionState;
 use duramen_api::names::NodeNameLookup;
 use duramen_model::{Offset, ReplicaId, Term, Timestamp, with_causes};
@@ -21,7 +21,7 @@ pub enum Event {
     },
     /// The topic's settings have changed.
     SettingsChanged {
-        policy: HistoryPolicy,
+        policy: TopicCompactionPolicy,
         /// The tiering settings, or `None` if the topic is not tiered.
         tier: Option<TierSettings>,
         /// Whether compaction would now keep or remove different records than before.
@@ -35,8 +35,8 @@ pub enum Event {
     PassBegan,
     PassEnded(CompactionRunOutcome),
     /// The leader has sent a snapshot that lists these cold files.
-    Offered(Arc<ColdCopySource>),
-    CopyEnded(CopyOutcome),
+    Offered(Arc<ColdFileCopySource>),
+    CopyEnded(ColdFileCopyOutcome),
     /// The log is about to be reset to a snapshot.
     Resetting,
     /// The log has been reset to a snapshot, and the snapshot's cold files have replaced the replica's own.
@@ -103,7 +103,7 @@ pub enum HistoryCommand {
         until: Offset,
         keep_tombstones_from: Offset,
     },
-    Copy(Arc<ColdCopySource>),
+    Copy(Arc<ColdFileCopySource>),
     /// Cancel the current compaction run or copy of cold files. The cancelled work still reports its end with
     /// [`Event::PassEnded`] or [`Event::CopyEnded`].
     Cancel,
@@ -119,7 +119,7 @@ pub enum HistoryCommand {
     /// Wake the readers that are waiting for the object store, and those waiting at the partition's start offset.
     WakeReaders,
     /// Write a line to the node's log.
-    Log(TieringLogEvent),
+    Log(TieringDiagnosticEvent),
 }
 
 /// The external state at the time of an event.
@@ -148,7 +148,7 @@ pub struct HistoryInputs<'f> {
     pub wants_purge: bool,
     pub cold: &'f ColdList,
     /// The records on the replica's disk, or `None` before the log's first recovery.
-    pub local: Option<&'f dyn LocalRecords>,
+    pub local: Option<&'f dyn LocalLogExtent>,
     /// The last stable offset, below which no transaction is open.
     pub stable: Offset,
     /// The offset up to which a table topic's key index has read the log, or the maximum offset if there is no index.
@@ -160,13 +160,13 @@ pub struct HistoryInputs<'f> {
 }
 
 /// The records on the replica's own disk, as [`Local`] describes them.
-pub trait LocalRecords {
+pub trait LocalLogExtent {
     fn start(&self) -> Offset;
     fn closed_end(&self) -> Offset;
     fn bytes_from(&self, from: Offset) -> u64;
 }
 
-impl LocalRecords for Local {
+impl LocalLogExtent for Local {
     fn start(&self) -> Offset {
         self.start()
     }

@@ -22,15 +22,15 @@ pub struct HousekeepingPlan {
     /// Whether to remove the cold files that are not in the replica's list, such as copies for an abandoned snapshot.
     pub discards_copies: bool,
     /// The constraints on removing old records, or `None` if nothing may be removed because a backup is reading.
-    pub removal: Option<RemovalConstraints>,
+    pub removal: Option<RecordRemovalConstraints>,
     /// Whether to close the active segment, so that a compaction requested by a client includes the newest records.
     pub closes_segment: bool,
-    pub measure: Option<BacklogMeasurementPlan>,
+    pub measure: Option<CompactionBacklogQuery>,
 }
 
 /// The constraints on the removal of old records.
 #[derive(Debug, Clone, Copy)]
-pub struct RemovalConstraints {
+pub struct RecordRemovalConstraints {
     /// Whether the list of cold files must stay unchanged, because the replica is copying its leader's cold files.
     pub keeps_list: bool,
     /// Whether a compaction run is active, or is queued and could start during housekeeping.
@@ -47,7 +47,7 @@ pub struct RemovalConstraints {
 
 /// The parameters for measuring the compaction backlog.
 #[derive(Debug, Clone, Copy)]
-pub struct BacklogMeasurementPlan {
+pub struct CompactionBacklogQuery {
     /// The offset from which all tombstones are kept.
     pub keep_tombstones_from: Offset,
     /// The follower that is furthest behind, and its last entry.
@@ -64,18 +64,18 @@ pub struct HousekeepingOutcome {
     /// The offset at which the active segment was closed, if a client's request for compaction required that.
     pub closed_at: Option<Offset>,
     /// The measured backlog, or `None` if the replica needs no compaction at all.
-    pub measurement: Option<Box<BacklogMeasurement>>,
+    pub measurement: Option<Box<MeasuredCompactionBacklog>>,
     pub failure: Option<CompactionFailure>,
 }
 
 #[derive(Debug)]
-pub struct BacklogMeasurement {
+pub struct MeasuredCompactionBacklog {
     pub backlog: Backlog,
     pub verdict: Verdict,
     pub stable: Offset,
     pub committed: Offset,
     pub log_end: Offset,
-    /// The slowest follower, from [`BacklogMeasurementPlan`], and its log end offset. The offset is `None` if the
+    /// The slowest follower, from [`CompactionBacklogQuery`], and its log end offset. The offset is `None` if the
     /// follower is so far behind that it must copy the cold files.
     pub follower: Option<(NodeId, Option<Offset>)>,
 }
@@ -142,7 +142,7 @@ impl HistoryStateMachine {
         // A tiered replica need not wait for current settings, because it removes only local copies of records that are
         // in the object store.
         self.awaits_settings = !inputs.has_current_settings && self.tier.is_none();
-        plan.removal = Some(RemovalConstraints {
+        plan.removal = Some(RecordRemovalConstraints {
             applies_limits: !self.awaits_settings,
             keeps_list: self.pending_copy.is_some() || self.is_copying,
             is_compacting: self.compaction.is_some(),
@@ -202,7 +202,7 @@ impl HistoryStateMachine {
         followers: &FollowerTracker,
         inputs: &HistoryInputs<'_>,
         out: &mut Vec<HistoryCommand>,
-    ) -> Option<BacklogMeasurementPlan> {
+    ) -> Option<CompactionBacklogQuery> {
         if !matches!(
             self.request,
             CompactionRequestState::New | CompactionRequestState::SegmentClosedAt(_)
@@ -230,7 +230,7 @@ impl HistoryStateMachine {
         }
         let follower =
             followers.furthest_behind(self.request != CompactionRequestState::None, inputs.now);
-        Some(BacklogMeasurementPlan {
+        Some(CompactionBacklogQuery {
             keep_tombstones_from: self.measuring.insert(measuring).keep_tombstones_from,
             follower,
         })
@@ -302,7 +302,7 @@ impl HistoryStateMachine {
     /// run. Otherwise returns the state and the reason to show in the compaction status.
     fn decide(
         &mut self,
-        it: &BacklogMeasurement,
+        it: &MeasuredCompactionBacklog,
         inputs: &HistoryInputs<'_>,
     ) -> Result<(Offset, bool), (State, String)> {
         let backlog = &it.backlog;

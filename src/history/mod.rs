@@ -15,18 +15,18 @@ pub(crate) mod runner;
 #[cfg(test)]
 mod tests;
 
-pub use copies::{ColdCopySource, CopyOutcome};
-pub use events::{CompactionFailure, Event, HistoryCommand, HistoryInputs, LocalRecords};
+pub use copies::{ColdFileCopyOutcome, ColdFileCopySource};
+pub use events::{CompactionFailure, Event, HistoryCommand, HistoryInputs, LocalLogExtent};
 pub use expiry::{TombstoneExpiryLimit, TombstoneExpiryState};
 pub use followers::FollowerTracker;
 pub use housekeeping_plan::{
-    BacklogMeasurement, BacklogMeasurementPlan, CompactionRunOutcome, HousekeepingOutcome,
-    HousekeepingPlan, RemovalConstraints,
+    CompactionBacklogQuery, CompactionRunOutcome, HousekeepingOutcome, HousekeepingPlan,
+    MeasuredCompactionBacklog, RecordRemovalConstraints,
 };
 
 use crate::log::cold::ColdList;
 use crate::tiering::{TierSettings, TierState};
-use copies::PendingColdCopy;
+use copies::PendingColdFileCopy;
 use duramen_api::compaction::{CompactionState, CompactionStatus};
 use duramen_metadata::injected;
 use housekeeping_plan::{CompactionRequestState, CompactionRunState, PendingBacklogMeasurement};
@@ -37,7 +37,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(30);
 
 /// The topic's settings that concern compaction.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct HistoryPolicy {
+pub struct TopicCompactionPolicy {
     /// Whether compaction regularly rewrites closed segments as cold files. If `false`, compaction runs only when the
     /// log has too many aborted transactions.
     pub is_compaction_enabled: bool,
@@ -50,7 +50,7 @@ pub struct HistoryPolicy {
 /// The state machine that manages one replica's old records. Its times come from the monotonic clock.
 #[derive(Debug, Clone, Default)]
 pub struct HistoryStateMachine {
-    policy: HistoryPolicy,
+    policy: TopicCompactionPolicy,
     /// The compaction status, without the fields that come from the list of cold files.
     status: CompactionStatus,
     /// The measurement of the compaction backlog that housekeeping is taking. It is cleared if an event makes the
@@ -62,7 +62,7 @@ pub struct HistoryStateMachine {
     accepted_requests: u64,
     /// The leader's cold files that this replica must copy to install a snapshot. While this is set, the replica must
     /// not change its own cold files, because the snapshot may include some of them.
-    pending_copy: Option<PendingColdCopy>,
+    pending_copy: Option<PendingColdFileCopy>,
     is_copying: bool,
     /// The earliest time to retry after a failure.
     retry_at: Duration,
@@ -80,7 +80,7 @@ pub struct HistoryStateMachine {
 }
 
 impl HistoryStateMachine {
-    pub fn new(policy: HistoryPolicy, tier: Option<TierState>) -> Self {
+    pub fn new(policy: TopicCompactionPolicy, tier: Option<TierState>) -> Self {
         Self { policy, tier, ..Self::default() }
     }
 
@@ -98,7 +98,7 @@ impl HistoryStateMachine {
 
     /// Applies a topic's settings without cancelling any work. If work may be running, use [`Event::SettingsChanged`]
     /// instead. Tiering is never turned off, because the object store may have the only copy of the old records.
-    pub fn set_settings(&mut self, policy: HistoryPolicy, tier: Option<TierSettings>) {
+    pub fn set_settings(&mut self, policy: TopicCompactionPolicy, tier: Option<TierSettings>) {
         self.policy = policy;
         let Some(settings) = tier else { return };
         match &mut self.tier {
@@ -218,7 +218,7 @@ impl HistoryStateMachine {
         self.enter_state(state, reason);
     }
 
-    pub fn policy(&self) -> HistoryPolicy {
+    pub fn policy(&self) -> TopicCompactionPolicy {
         self.policy
     }
 

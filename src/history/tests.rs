@@ -15,12 +15,12 @@ use std::time::Instant;
 /// The number of records in a segment, and in an object.
 const SEGMENT: u64 = 10;
 
-struct FakeLocalRecords {
+struct FakeLocalLogExtent {
     start: Offset,
     closed_end: Offset,
 }
 
-impl LocalRecords for FakeLocalRecords {
+impl LocalLogExtent for FakeLocalLogExtent {
     fn start(&self) -> Offset {
         self.start
     }
@@ -39,7 +39,7 @@ impl LocalRecords for FakeLocalRecords {
 struct PendingHistoryTasks {
     housekeeping: Option<HousekeepingPlan>,
     pass: bool,
-    copy: Option<Arc<ColdCopySource>>,
+    copy: Option<Arc<ColdFileCopySource>>,
     turns: Vec<bool>,
     request: Option<StoreRequest>,
 }
@@ -47,7 +47,7 @@ struct PendingHistoryTasks {
 struct HistorySimulation {
     history: HistoryStateMachine,
     running: PendingHistoryTasks,
-    disk: FakeLocalRecords,
+    disk: FakeLocalLogExtent,
     store: PartitionObjectListing,
     is_held: bool,
     has_current_settings: bool,
@@ -63,15 +63,17 @@ struct HistorySimulation {
 impl HistorySimulation {
     fn new(seed: u64, is_tiered: bool) -> Self {
         let retention = TieredRetentionLimits { age_max: None, bytes_max: Some(5 * SEGMENT) };
-        let policy =
-            HistoryPolicy { is_compaction_enabled: !is_tiered, ..HistoryPolicy::default() };
+        let policy = TopicCompactionPolicy {
+            is_compaction_enabled: !is_tiered,
+            ..TopicCompactionPolicy::default()
+        };
         let mut world = Self {
             history: HistoryStateMachine::new(
                 policy,
                 is_tiered.then(|| TierState::new(retention, true)),
             ),
             running: PendingHistoryTasks::default(),
-            disk: FakeLocalRecords { start: Offset(0), closed_end: Offset(0) },
+            disk: FakeLocalLogExtent { start: Offset(0), closed_end: Offset(0) },
             store: PartitionObjectListing::default(),
             is_held: false,
             has_current_settings: true,
@@ -149,8 +151,10 @@ impl HistorySimulation {
     }
 
     fn change_settings(&mut self, has_passes: bool) {
-        let policy =
-            HistoryPolicy { is_compaction_enabled: has_passes, ..HistoryPolicy::default() };
+        let policy = TopicCompactionPolicy {
+            is_compaction_enabled: has_passes,
+            ..TopicCompactionPolicy::default()
+        };
         let retention = TieredRetentionLimits { age_max: None, bytes_max: Some(5 * SEGMENT) };
         let tier = self.history.tier().map(|_| TierSettings { retention, has_store: true });
         self.tell(Event::SettingsChanged { policy, tier, has_new_rules: true });
@@ -166,7 +170,8 @@ impl HistorySimulation {
             3 if self.fault(4) => {
                 let mut list = ColdList::default();
                 list.end = Offset(1 + self.chance.below(2));
-                let source = ColdCopySource { node: NodeId(2), group: GroupId::CONTROLLER, list };
+                let source =
+                    ColdFileCopySource { node: NodeId(2), group: GroupId::CONTROLLER, list };
                 self.tell(Event::Offered(Arc::new(source)));
             }
             4 if self.fault(2) => self.tell(Event::Resetting),
@@ -193,9 +198,9 @@ impl HistorySimulation {
                 .then(|| Event::PassEnded(self.pass_outcome())),
             2 => self.running.copy.take().map(|source| {
                 if self.fault(3) {
-                    Event::CopyEnded(CopyOutcome::Failed(Self::trouble()))
+                    Event::CopyEnded(ColdFileCopyOutcome::Failed(Self::trouble()))
                 } else {
-                    Event::CopyEnded(CopyOutcome::Copied(source))
+                    Event::CopyEnded(ColdFileCopyOutcome::Copied(source))
                 }
             }),
             3 => self.running.turns.pop().map(|may_upload| Event::StoreTurn { may_upload }),
@@ -242,7 +247,7 @@ impl HistorySimulation {
         let verdict = if self.fault(2) { Verdict::Due } else { Verdict::Wait(Wait::NothingNew) };
         let backlog = Backlog::default();
         let follower = None;
-        let measured = BacklogMeasurement {
+        let measured = MeasuredCompactionBacklog {
             backlog,
             verdict,
             stable: end,

@@ -1,16 +1,16 @@
 //! Hosts the directory of user-registered services on this node. The registrations are stored in an internal topic, of
 //! which most nodes have a replica.
 
-use super::hosts::{ServiceHostPlacement, ServiceHosts, ServiceTopicError};
-use super::leader_wait::LeaderWait;
-use crate::replicas::topics::NodeTopics;
+use super::hosts::{PerPartitionServiceActors, ServiceActorPlacement, ServiceTopicError};
+use super::leader_wait::LeaderChangeWaiter;
+use crate::replicas::topics::NodeTopicService;
 use crate::tree::task;
 use duramen_api::directory::{
     DIRECTORY_TOPIC, DirectoryApi, DirectoryError, DirectoryRequest, DirectoryResult, Registration,
 };
 use duramen_api::topics::TopicsApi;
 use duramen_model::{Clock, GroupId, TopicId, TopicName};
-use duramen_services::directory::{Directory, Registrations};
+use duramen_services::directory::{Registrations, ServiceDirectoryState};
 use duramen_supervision::Supervisor;
 use std::fmt;
 use std::net::SocketAddr;
@@ -30,8 +30,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// A handle to this node's service directory. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct NodeServiceDirectory {
-    topics: NodeTopics,
-    hosts: Arc<ServiceHosts<Directory>>,
+    topics: NodeTopicService,
+    hosts: Arc<PerPartitionServiceActors<ServiceDirectoryState>>,
     registrations: Registrations,
     clock: Arc<dyn Clock>,
 }
@@ -43,16 +43,17 @@ impl fmt::Debug for NodeServiceDirectory {
 }
 
 impl NodeServiceDirectory {
-    pub fn new(topics: NodeTopics, clock: Arc<dyn Clock>) -> Self {
+    pub fn new(topics: NodeTopicService, clock: Arc<dyn Clock>) -> Self {
         let known = Registrations::default();
         let of_host = known.clone();
-        let create = move |_, _| Directory::new(of_host.clone());
-        let hosts = ServiceHosts::new(SERVICE, topics.clone(), Arc::clone(&clock), create);
+        let create = move |_, _| ServiceDirectoryState::new(of_host.clone());
+        let hosts =
+            PerPartitionServiceActors::new(SERVICE, topics.clone(), Arc::clone(&clock), create);
         Self { topics, hosts, registrations: known, clock }
     }
 
     /// Starts the task that runs the service directory, as a child of `root`.
-    pub fn spawn(&self, root: &Supervisor, place: ServiceHostPlacement) {
+    pub fn spawn(&self, root: &Supervisor, place: ServiceActorPlacement) {
         let hosts = Arc::clone(&self.hosts);
         task::spawn(root, "directory", move || Arc::clone(&hosts).run(place.clone()));
     }
@@ -94,7 +95,7 @@ impl NodeServiceDirectory {
                 }
             }
         }
-        let mut wait = LeaderWait::new(&self.topics);
+        let mut wait = LeaderChangeWaiter::new(&self.topics);
         loop {
             let leader = self.topics.leader(DIRECTORY_TOPIC, PARTITION);
             let me = self.topics.control().node();

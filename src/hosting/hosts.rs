@@ -5,8 +5,8 @@
 //! task runs, so taking the task out of service stops all its hosts.
 
 use crate::actors::task::recorder;
-use crate::replicas::topics::NodeTopics;
-use crate::tree::task::{self, TaskStep};
+use crate::replicas::topics::NodeTopicService;
+use crate::tree::task::{self, TracedTaskStep};
 use arc_swap::ArcSwap;
 use duramen_api::control::{ControlError, until_complete};
 use duramen_api::partition::Partition;
@@ -52,14 +52,14 @@ type RunningServiceHandles<S> = BTreeMap<HostedPartition, ServiceHandle<S>>;
 
 /// The supervisor and the thread on which a service's hosts run.
 #[derive(Debug, Clone)]
-pub(crate) struct ServiceHostPlacement {
+pub(crate) struct ServiceActorPlacement {
     parent: Supervisor,
     /// The shard thread, or `None` for the control thread. The reference is weak because a task on that thread holds
     /// this value, so a strong reference would keep the thread running for ever.
     shard: Option<Weak<Shard>>,
 }
 
-impl ServiceHostPlacement {
+impl ServiceActorPlacement {
     pub fn new(parent: Supervisor, thread: &ActorThread) -> Self {
         let shard = match thread {
             ActorThread::Control => None,
@@ -84,10 +84,10 @@ impl<F: FnMut()> Drop for OnDrop<F> {
     }
 }
 
-pub(crate) struct ServiceHosts<S: Service> {
+pub(crate) struct PerPartitionServiceActors<S: Service> {
     /// The name by which the catalogue identifies this service's internal topics.
     service: &'static str,
-    topics: NodeTopics,
+    topics: NodeTopicService,
     clock: Arc<dyn Clock>,
     /// Creates an empty state machine. It is called each time the service starts on a partition.
     create: Box<dyn Fn(TopicId, u32) -> S + Send + Sync>,
@@ -100,10 +100,10 @@ pub(crate) struct ServiceHosts<S: Service> {
     task_starts: AtomicU64,
 }
 
-impl<S: Service> ServiceHosts<S> {
+impl<S: Service> PerPartitionServiceActors<S> {
     pub fn new(
         service: &'static str,
-        topics: NodeTopics,
+        topics: NodeTopicService,
         clock: Arc<dyn Clock>,
         create: impl Fn(TopicId, u32) -> S + Send + Sync + 'static,
     ) -> Arc<Self> {
@@ -211,7 +211,7 @@ impl<S: Service> ServiceHosts<S> {
         let names = names.iter().map(|name| (*name).to_owned()).chain(numbered);
         let mut names = names.filter_map(|name| TopicName::new(&name).ok());
         let Some(name) = names.find(|name| !catalogue.topics.contains_key(name)) else { return };
-        let step = TaskStep::begin("CreateTopic", || format!("CreateTopic({name})"));
+        let step = TracedTaskStep::begin("CreateTopic", || format!("CreateTopic({name})"));
         let created =
             self.create_topic(name, partitions, catalogue.shared_replication_factor(), None).await;
         step.end(created.is_ok());
@@ -222,7 +222,7 @@ impl<S: Service> ServiceHosts<S> {
     }
 
     /// Keeps the service running on each local replica of its internal topics, until the node stops.
-    pub async fn run(self: Arc<Self>, placement: ServiceHostPlacement) {
+    pub async fn run(self: Arc<Self>, placement: ServiceActorPlacement) {
         let start = self.task_starts.fetch_add(1, Ordering::Relaxed);
         self.task_incarnation.send_replace(Some(start));
         // On exit, mark the task as stopped only if it has not been restarted. A task on a hung thread may exit long
@@ -247,7 +247,7 @@ impl<S: Service> ServiceHosts<S> {
     async fn reconcile_hosts(
         self: &Arc<Self>,
         catalogue: &Catalogue,
-        placement: &ServiceHostPlacement,
+        placement: &ServiceActorPlacement,
     ) -> bool {
         let parent = &placement.parent;
         let me = self.topics.control().node();

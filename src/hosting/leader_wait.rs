@@ -1,6 +1,6 @@
 //! Waits between the attempts of a request that needs the leader of a service's partition.
 
-use crate::replicas::topics::NodeTopics;
+use crate::replicas::topics::NodeTopicService;
 use duramen_api::leadership::Leadership;
 use duramen_guards::Backoff;
 use duramen_metadata::cluster::Catalogue;
@@ -15,7 +15,7 @@ use tokio::time::timeout;
 const BACKOFF: Backoff = Backoff::doubling(Duration::from_millis(2), Duration::from_millis(100));
 
 /// Wakes a request as soon as its topic exists or its partition has a new leader.
-pub(crate) struct LeaderWait<'t> {
+pub(crate) struct LeaderChangeWaiter<'t> {
     leadership: &'t Leadership,
     catalogues: watch::Receiver<Arc<Catalogue>>,
     /// The leader for which the request was last woken.
@@ -23,8 +23,8 @@ pub(crate) struct LeaderWait<'t> {
     backoff: Backoff,
 }
 
-impl<'t> LeaderWait<'t> {
-    pub fn new(topics: &'t NodeTopics) -> Self {
+impl<'t> LeaderChangeWaiter<'t> {
+    pub fn new(topics: &'t NodeTopicService) -> Self {
         Self::watching(&topics.groups.view.leadership, topics.control().watch())
     }
 
@@ -75,7 +75,7 @@ mod tests {
         let leadership = Leadership::default();
         let (_catalogue, catalogues) = watch::channel(Arc::default());
         let group = GroupId::partition_of(TopicId(7), 0);
-        let mut wait = LeaderWait::watching(&leadership, catalogues);
+        let mut wait = LeaderChangeWaiter::watching(&leadership, catalogues);
         leadership.learn(group, Term(1), Some(ReplicaId::FIRST));
         assert_eq!(wait.until_changed(Some(group)).now_or_never(), Some(()));
 
@@ -92,7 +92,7 @@ mod tests {
     fn a_new_catalogue_wakes_a_request_that_has_no_topic_yet() {
         let leadership = Leadership::default();
         let (catalogue, catalogues) = watch::channel(Arc::default());
-        let mut wait = LeaderWait::watching(&leadership, catalogues);
+        let mut wait = LeaderChangeWaiter::watching(&leadership, catalogues);
         assert_eq!(wait.until_changed(None).now_or_never(), None);
         catalogue.send_replace(Arc::default());
         assert_eq!(wait.until_changed(None).now_or_never(), Some(()));

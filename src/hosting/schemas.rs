@@ -1,7 +1,7 @@
 //! Hosts the schema registry on this node. Its internal topic is created at the first write to the registry.
 
-use super::hosts::{ServiceHostPlacement, ServiceHosts, ServiceTopicError};
-use crate::replicas::topics::NodeTopics;
+use super::hosts::{PerPartitionServiceActors, ServiceActorPlacement, ServiceTopicError};
+use crate::replicas::topics::NodeTopicService;
 use crate::tree::task;
 use duramen_api::control::ControlError;
 use duramen_api::schemas::{
@@ -27,8 +27,8 @@ const REPLICATION_FACTOR: u32 = 7;
 /// A handle to this node's schema registry. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct NodeSchemaRegistry {
-    topics: NodeTopics,
-    hosts: Arc<ServiceHosts<SchemaStoreService>>,
+    topics: NodeTopicService,
+    hosts: Arc<PerPartitionServiceActors<SchemaStoreService>>,
 }
 
 impl fmt::Debug for NodeSchemaRegistry {
@@ -41,12 +41,13 @@ impl NodeSchemaRegistry {
     /// Starts the task that runs the schema registry, as a child of `root`.
     pub fn spawn(
         root: &Supervisor,
-        place: ServiceHostPlacement,
-        topics: NodeTopics,
+        place: ServiceActorPlacement,
+        topics: NodeTopicService,
         clock: Arc<dyn Clock>,
     ) -> Self {
-        let hosts =
-            ServiceHosts::new(SERVICE, topics.clone(), clock, |_, _| SchemaStoreService::default());
+        let hosts = PerPartitionServiceActors::new(SERVICE, topics.clone(), clock, |_, _| {
+            SchemaStoreService::default()
+        });
         let of_task = Arc::clone(&hosts);
         task::spawn(root, "schemas", move || Arc::clone(&of_task).run(place.clone()));
         Self { topics, hosts }

@@ -1,7 +1,7 @@
 //! Serves requests from clients and other nodes to start integrity checks and to report their results.
 
 use super::{CheckRequestState, IntegrityCheckTarget, IntegrityChecker};
-use crate::replicas::topics::NodeTopics;
+use crate::replicas::topics::NodeTopicService;
 use duramen_api::partition::{PartitionApi, PartitionState};
 use duramen_api::topics::TopicsApi;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -21,14 +21,14 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Debug)]
 pub(crate) struct NodeIntegrityService {
     checker: Arc<IntegrityChecker>,
-    topics: NodeTopics,
+    topics: NodeTopicService,
     links: PeerConnectionPool,
 }
 
 impl NodeIntegrityService {
     pub fn new(
         checker: Arc<IntegrityChecker>,
-        topics: NodeTopics,
+        topics: NodeTopicService,
         links: PeerConnectionPool,
     ) -> Self {
         Self { checker, topics, links }

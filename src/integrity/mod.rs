@@ -16,7 +16,7 @@ use crate::actors::log::RunRetention;
 use crate::log::disk::Disk;
 use crate::log::scrub::{ReplicaFileSet, SuspectFiles};
 use crate::partition::handle::PartitionHandle;
-use crate::replicas::partition::SharedReplicaContext;
+use crate::replicas::partition::SharedReplicaDeps;
 use crate::replicas::{LocalReplica, LocalReplicaRegistry};
 use crate::tree::task;
 use duramen_api::partition::PartitionState;
@@ -121,7 +121,7 @@ impl IntegrityChecker {
     /// Loads the results of earlier checks and spawns the task below `root`. Blocks on disk I/O.
     pub fn spawn(
         root: &Supervisor,
-        context: &SharedReplicaContext,
+        context: &SharedReplicaDeps,
         partitions: LocalReplicaRegistry,
         controller: Arc<OnceLock<PartitionHandle>>,
     ) -> Arc<Self> {

@@ -49,7 +49,7 @@ impl IntegrityChecker {
         count: &'a dyn Fn(u64),
     ) -> LocalBoxFuture<'a, Result<(), String>> {
         Box::pin(async move {
-            let step = task::TaskStep::begin("CheckFile", || {
+            let step = task::TracedTaskStep::begin("CheckFile", || {
                 format!("CheckFile({}, {})", target.name(), file.name)
             });
             let started = target.local.as_ref().and_then(|local| local.started());

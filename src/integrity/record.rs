@@ -26,14 +26,14 @@ pub(super) struct PersistedCheckState {
     /// The end of the last background scan that could read all files, or 0 if there was none.
     pub finished_ms: i64,
     /// The position of the background scan in progress, if any.
-    pub cursor: Option<CheckRoundCursor>,
+    pub cursor: Option<IntegrityScanCursor>,
     pub findings: Vec<FileDamageRecord>,
 }
 
 /// The position of a background scan. The scan has checked all Raft groups before `group`, and those files of `group`
 /// that end at or before `offset`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct CheckRoundCursor {
+pub(super) struct IntegrityScanCursor {
     pub group: u64,
     pub offset: Offset,
     /// Whether this scan has skipped a file that it could not read.

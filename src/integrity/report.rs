@@ -6,7 +6,7 @@ use duramen_api::partition::PartitionState;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::cluster::{Catalogue, Placement, damaged_label};
 use duramen_model::{GroupId, ReplicaId};
-use duramen_observe::alerts::{Condition, Culprit, DAMAGE};
+use duramen_observe::alerts::{AlertSubject, Condition, DAMAGE};
 use duramen_observe::metrics::Snapshot;
 use duramen_observe::metrics::catalogue as of;
 
@@ -76,7 +76,7 @@ impl IntegrityChecker {
         let condition =
             |DamagedReplicaInfo { partition, description: sentence, advice, .. }| Condition {
                 kind: DAMAGE,
-                culprits: Culprit::topic_of(&partition).into_iter().collect(),
+                culprits: AlertSubject::topic_of(&partition).into_iter().collect(),
                 subject: partition,
                 sentence,
                 advice,

@@ -1,7 +1,7 @@
 //! Scans the files of all replicas for damage in the background, once per `check.interval`. A scan that a restart
 //! interrupts resumes from its saved position.
 
-use super::record::{CheckRoundCursor, PersistedCheckState};
+use super::record::{IntegrityScanCursor, PersistedCheckState};
 use super::{IntegrityCheckTarget, IntegrityChecker};
 use crate::log::scrub::FileToCheck;
 use duramen_model::{Offset, Timestamp};
@@ -61,7 +61,7 @@ impl IntegrityChecker {
         self.save().await;
     }
 
-    fn skip(&self, target: &IntegrityCheckTarget, reason: &str, cursor: &mut CheckRoundCursor) {
+    fn skip(&self, target: &IntegrityCheckTarget, reason: &str, cursor: &mut IntegrityScanCursor) {
         warn!(self.logger, "files were not checked"; "partition" => target.name(), "reason" => reason);
         cursor.has_skipped = true;
     }
@@ -101,7 +101,7 @@ fn time_until_next_round(
 }
 
 /// Returns whether a background scan that was resumed at `cursor` has yet to check this file of `group`.
-fn is_ahead(cursor: CheckRoundCursor, group: u64, file: &FileToCheck) -> bool {
+fn is_ahead(cursor: IntegrityScanCursor, group: u64, file: &FileToCheck) -> bool {
     group > cursor.group || cursor.offset == Offset(0) || file.offsets.end > cursor.offset
 }
 
@@ -121,7 +121,7 @@ mod tests {
             )
             .as_secs()
         };
-        let cursor = CheckRoundCursor { group: 7, offset: Offset(20), has_skipped: false };
+        let cursor = IntegrityScanCursor { group: 7, offset: Offset(20), has_skipped: false };
         assert_eq!([due(0, None), due(97_000, None), due(50_000, None)], [0, 7, 0]);
         assert_eq!(due(900_000, None), 10, "the clock was set back");
         assert_eq!(due(97_000, Some(cursor)), 0);

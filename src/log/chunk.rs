@@ -11,7 +11,7 @@ use duramen_model::{Offset, RaftIndex, Timestamp};
 
 /// The range of offsets to extract from a buffer of frames, and the Raft index at which the buffer must begin.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct BatchExtractionRange {
+pub(super) struct OffsetRangeToRead {
     /// The Raft index of the first frame.
     pub index: RaftIndex,
     /// The offset at which the read begins.
@@ -38,7 +38,7 @@ pub(super) struct ExtractedBatches {
 /// buffer to close the gaps that the frame headers leave.
 pub(super) fn extract_batches(
     mut run: PooledReadBuffer,
-    wanted: BatchExtractionRange,
+    wanted: OffsetRangeToRead,
 ) -> ExtractedBatches {
     let mut source = 0;
     let mut shown = 0..0;

@@ -13,7 +13,7 @@ use super::entry::{Appended, Entry, EntryPayload, Placed, Recovered, Synced, Wri
 use super::error::{LogError, is_full};
 use super::frame::{self, FrameEncoder};
 use super::index::IndexEntry;
-use super::journal::JournalMembership;
+use super::journal::PerLogJournalHandle;
 use super::options::LogOptions;
 use super::recovery;
 use super::segment::{Segment, SegmentExtent};
@@ -90,7 +90,7 @@ pub struct Log {
     pub(super) spare: Option<SpareSegmentFile>,
     pub(super) encoder: FrameEncoder,
     /// The log's membership in a journal, if it has joined one.
-    pub(super) journal_membership: Option<JournalMembership>,
+    pub(super) journal_membership: Option<PerLogJournalHandle>,
     /// The last entry that may be removed from the front of the log.
     pub(super) removable_index: RaftIndex,
     poison_reason: Option<String>,
@@ -244,7 +244,7 @@ impl Log {
         if self.durable != self.active.mark() {
             self.sync_active().map_err(|error| self.poison(error))?;
         }
-        self.journal_membership.iter_mut().for_each(JournalMembership::segment_synced);
+        self.journal_membership.iter_mut().for_each(PerLogJournalHandle::segment_synced);
         Ok(Synced::new(self.durable.index, self.durable.next))
     }
 
@@ -497,7 +497,7 @@ impl Log {
         segment.store.sync_data().map_err(|source| sync_failed(&segment.path, source))?;
         self.durable = mark;
         self.active.has_unsynced_truncation = false;
-        self.journal_membership.iter_mut().for_each(JournalMembership::segment_synced);
+        self.journal_membership.iter_mut().for_each(PerLogJournalHandle::segment_synced);
         Ok(())
     }
 

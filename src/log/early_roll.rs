@@ -19,7 +19,7 @@ pub(crate) fn segment_bytes_for(retention_bytes: u64) -> u64 {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(super) struct EarlyRollLimit {
+pub(super) struct EarlySegmentRollThreshold {
     bytes: u64,
     /// The base of the segment that was already larger than `bytes` when the limit was set.
     exempt_segment: Option<Offset>,
@@ -34,7 +34,7 @@ impl Log {
         let except = self.has_outgrown(bytes).then_some(self.active.segment.base);
         self.view
             .early_roll
-            .store(Some(Arc::new(EarlyRollLimit { bytes, exempt_segment: except })));
+            .store(Some(Arc::new(EarlySegmentRollThreshold { bytes, exempt_segment: except })));
     }
 
     /// The size at which the active segment is closed.
@@ -76,7 +76,7 @@ impl LogView {
         })
     }
 
-    fn early_roll(&self) -> Option<EarlyRollLimit> {
+    fn early_roll(&self) -> Option<EarlySegmentRollThreshold> {
         self.early_roll.load().as_deref().copied()
     }
 

@@ -46,7 +46,7 @@ impl ReadPositionCache {
 }
 
 /// The reason why a partial read was abandoned.
-enum PartialReadAbort {
+enum PartialReadAbortReason {
     NeedsBlocking,
     ReadWhole,
 }
@@ -84,20 +84,21 @@ pub(super) fn read(
             && header.base == segment.base.plus(entry.relative_offset.into())
             && header.next_offset() <= until
     };
-    let header =
-        frame.header().and_then(|it| Some(it).filter(is_wanted).ok_or(PartialReadAbort::ReadWhole));
+    let header = frame
+        .header()
+        .and_then(|it| Some(it).filter(is_wanted).ok_or(PartialReadAbortReason::ReadWhole));
     match header.and_then(|header| frame.read(&header, from, max_bytes)) {
         Ok(chunk) => Some(ReadOutcome::Chunk(chunk)),
-        Err(PartialReadAbort::NeedsBlocking) => Some(ReadOutcome::NeedsBlocking),
-        Err(PartialReadAbort::ReadWhole) => None,
+        Err(PartialReadAbortReason::NeedsBlocking) => Some(ReadOutcome::NeedsBlocking),
+        Err(PartialReadAbortReason::ReadWhole) => None,
     }
 }
 
 impl PartialFrameReader<'_> {
-    fn header(&self) -> Result<FrameHeader, PartialReadAbort> {
+    fn header(&self) -> Result<FrameHeader, PartialReadAbortReason> {
         let mut bytes = [0; HEADER_BYTES];
         self.fill(&mut bytes, 0)?;
-        FrameHeader::parse(&bytes).map_err(|_| PartialReadAbort::ReadWhole)
+        FrameHeader::parse(&bytes).map_err(|_| PartialReadAbortReason::ReadWhole)
     }
 
     fn read(
@@ -105,15 +106,15 @@ impl PartialFrameReader<'_> {
         header: &FrameHeader,
         from: Offset,
         max_bytes: usize,
-    ) -> Result<Chunk, PartialReadAbort> {
+    ) -> Result<Chunk, PartialReadAbortReason> {
         let (start, first) = self.find(header, from)?;
         let left = self.bytes - start;
         let first_bytes = first.length_bytes;
         if first_bytes > left || HEADER_BYTES + first_bytes == self.bytes {
-            return Err(PartialReadAbort::ReadWhole);
+            return Err(PartialReadAbortReason::ReadWhole);
         }
         if self.mode == ReadMode::Cached && first_bytes as u64 > TRUSTED_BYTES_MAX {
-            return Err(PartialReadAbort::NeedsBlocking);
+            return Err(PartialReadAbortReason::NeedsBlocking);
         }
         // Read a multiple of the first batch's size. Batches tend to have similar sizes, so few bytes are then wasted
         // on an incomplete batch at the end of the buffer.
@@ -133,7 +134,7 @@ impl PartialFrameReader<'_> {
             next = batch.next_offset();
         }
         if next <= from {
-            return Err(PartialReadAbort::ReadWhole);
+            return Err(PartialReadAbortReason::ReadWhole);
         }
         if end < left {
             self.segment.read_ends.record_end(next.0 - self.segment.base.0, start + end);
@@ -146,7 +147,7 @@ impl PartialFrameReader<'_> {
         &self,
         header: &FrameHeader,
         from: Offset,
-    ) -> Result<(usize, BatchHeader), PartialReadAbort> {
+    ) -> Result<(usize, BatchHeader), PartialReadAbortReason> {
         let Segment { base, read_ends, .. } = self.segment;
         let known = read_ends.before(from.0 - base.0).map(|(offset, at)| (base.plus(offset), at));
         let known = known.filter(|(offset, _)| *offset > header.base);
@@ -159,22 +160,23 @@ impl PartialFrameReader<'_> {
                 self.fill(&mut window[..buffered.len()], at)?;
             }
             let batch = BatchHeader::parse(&window[at - buffered.start..]).ok();
-            let batch =
-                batch.filter(|it| it.base_offset == offset).ok_or(PartialReadAbort::ReadWhole)?;
+            let batch = batch
+                .filter(|it| it.base_offset == offset)
+                .ok_or(PartialReadAbortReason::ReadWhole)?;
             if batch.next_offset() > from {
                 return Ok((at, batch));
             }
             offset = batch.next_offset();
             at += batch.length_bytes;
         }
-        Err(PartialReadAbort::ReadWhole)
+        Err(PartialReadAbortReason::ReadWhole)
     }
 
-    fn fill(&self, bytes: &mut [u8], at: usize) -> Result<(), PartialReadAbort> {
+    fn fill(&self, bytes: &mut [u8], at: usize) -> Result<(), PartialReadAbortReason> {
         match fill(self.segment, bytes, self.position + at as u64, self.mode) {
             Ok(true) => Ok(()),
-            Ok(false) => Err(PartialReadAbort::NeedsBlocking),
-            Err(_) => Err(PartialReadAbort::ReadWhole),
+            Ok(false) => Err(PartialReadAbortReason::NeedsBlocking),
+            Err(_) => Err(PartialReadAbortReason::ReadWhole),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Reads the records on a replica's own disk. This is the only module that decides whether an offset is read from the
 //! log or from the cold files that precede it.
 //!
-//! Background work reads a fixed list of cold files, with `LocalRecordReader`. Clients read with `LiveRecordReader`,
+//! Background work reads a fixed list of cold files, with `LocalRecordReader`. Clients read with `LogAndColdFileReader`,
 //! which follows changes of the list and of the log's start.
 
 use super::batch::{self, BatchHeader};
@@ -66,7 +66,7 @@ pub(crate) struct LocalRecordReader<'l> {
 }
 
 /// Batches that were read, and the offsets that they cover.
-pub(crate) struct LocalBatchRange {
+pub(crate) struct LocallyReadBatches {
     pub offsets: Range<Offset>,
     pub bytes: Bytes,
 }
@@ -74,7 +74,11 @@ pub(crate) struct LocalBatchRange {
 impl LocalRecordReader<'_> {
     /// Reads about `bytes_max` of batches, starting at the one that holds `from`. The result is empty if it covers only
     /// a gap in the offsets, and `None` at the end of the log.
-    pub fn read(self, from: Offset, bytes_max: usize) -> Result<Option<LocalBatchRange>, LogError> {
+    pub fn read(
+        self,
+        from: Offset,
+        bytes_max: usize,
+    ) -> Result<Option<LocallyReadBatches>, LogError> {
         // The log is read without an end offset, because an end offset inside a frame would exclude that whole frame.
         let outcome = if from < self.cold.end() {
             self.cold.read(from, self.cold.end(), bytes_max, ReadMode::Blocking)
@@ -82,7 +86,7 @@ impl LocalRecordReader<'_> {
             self.log.read(from, Offset(u64::MAX), bytes_max, ReadMode::Blocking)
         };
         let ReadOutcome::Chunk(chunk) = outcome? else { return Ok(None) };
-        Ok(Some(LocalBatchRange { offsets: chunk.base..chunk.next, bytes: chunk.batches }))
+        Ok(Some(LocallyReadBatches { offsets: chunk.base..chunk.next, bytes: chunk.batches }))
     }
 
     /// Estimates the number of bytes that the log has in `range`.
@@ -110,15 +114,15 @@ impl LocalRecordReader<'_> {
 /// A reader of a replica's local records that always uses the current cold files. It accesses them only for offsets
 /// below the log's start offset.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct LiveRecordReader<'l> {
+pub(crate) struct LogAndColdFileReader<'l> {
     pub log: &'l LogView,
     /// The cold files, which are `None` until the log's first recovery.
     pub cold: &'l ArcSwapOption<ColdStore>,
 }
 
-/// The reason why a [`LiveRecordReader`] returned no records.
+/// The reason why a [`LogAndColdFileReader`] returned no records.
 #[derive(Debug)]
-pub(crate) enum LiveReadError {
+pub(crate) enum LogOrColdFileReadError {
     /// The log's start has passed the offset during the read. The records may be elsewhere now, so read again.
     Moved,
     /// There is a gap between the cold files and the log, as happens during a reset. This does not prove that the
@@ -130,7 +134,7 @@ pub(crate) enum LiveReadError {
     Log(LogError),
 }
 
-impl LiveRecordReader<'_> {
+impl LogAndColdFileReader<'_> {
     /// Reads batches up to `until`, starting at the one that holds `from`. The result exceeds `max_bytes` only if its
     /// first batch alone does. The chunk is empty if it covers only a gap in the offsets.
     pub fn read(
@@ -139,22 +143,22 @@ impl LiveRecordReader<'_> {
         until: Offset,
         max_bytes: usize,
         mode: ReadMode,
-    ) -> Result<ReadOutcome, LiveReadError> {
+    ) -> Result<ReadOutcome, LogOrColdFileReadError> {
         let log_start = self.log.start();
         if from >= log_start {
             return self.log.read_within(from, until, max_bytes, mode).map_err(
                 |error| match error {
                     LogError::OffsetOutOfRange { .. } if from < self.log.start() => {
-                        LiveReadError::Moved
+                        LogOrColdFileReadError::Moved
                     }
-                    error => LiveReadError::Log(error),
+                    error => LogOrColdFileReadError::Log(error),
                 },
             );
         }
-        let store = self.cold.load_full().ok_or(LiveReadError::Gap)?;
+        let store = self.cold.load_full().ok_or(LogOrColdFileReadError::Gap)?;
         let until = until.min(log_start);
-        match store.read(from, until, max_bytes, mode).map_err(LiveReadError::Cold)? {
-            ReadOutcome::AtEnd if from < until => Err(LiveReadError::Gap),
+        match store.read(from, until, max_bytes, mode).map_err(LogOrColdFileReadError::Cold)? {
+            ReadOutcome::AtEnd if from < until => Err(LogOrColdFileReadError::Gap),
             outcome => Ok(outcome),
         }
     }
@@ -180,7 +184,7 @@ impl LiveRecordReader<'_> {
     }
 }
 
-impl LocalBatchRange {
+impl LocallyReadBatches {
     /// Returns an iterator over the batches and their headers.
     pub fn each(&self) -> impl Iterator<Item = Result<(BatchHeader, Bytes), LogError>> {
         let mut offset = self.offsets.start;

@@ -88,7 +88,7 @@ pub use entry::{
 };
 pub use error::LogError;
 pub use local::Local;
-pub(crate) use local::{LiveReadError, LiveRecordReader, LocalRecordReader};
+pub(crate) use local::{LocalRecordReader, LogAndColdFileReader, LogOrColdFileReadError};
 pub use options::LogOptions;
 #[doc(hidden)]
 pub(crate) use space::FreeSpaceWaiter;

@@ -11,7 +11,7 @@ use super::index::{IndexEntry, SegmentIndex};
 use super::options::LogOptions;
 use super::producers;
 use super::recovery_plan::{LogDirectoryInspector, LogRecoveryPlan, SegmentInspection};
-use super::roll::{self, BLOCK_BYTES, SegmentStart};
+use super::roll::{self, BLOCK_BYTES, NewSegmentMetadata};
 use super::segment::{Segment, SegmentFileKind};
 use duramen_model::{Clock, Offset, RaftIndex, Term};
 use std::io;
@@ -38,7 +38,7 @@ pub(super) fn recover(
         identity: None,
     };
     let survey = surveyor.survey()?;
-    let recovery = Recovery { disk, directory, options };
+    let recovery = LogRecoveryRunner { disk, directory, options };
     recovery.remove(&survey.leftovers)?;
     if survey.segments.is_empty() {
         return recovery.begin(clock, survey);
@@ -46,13 +46,13 @@ pub(super) fn recover(
     recovery.restore(clock, survey)
 }
 
-struct Recovery<'a> {
+struct LogRecoveryRunner<'a> {
     disk: &'a dyn Disk,
     directory: &'a Path,
     options: &'a LogOptions,
 }
 
-impl Recovery<'_> {
+impl LogRecoveryRunner<'_> {
     fn remove(&self, leftovers: &[std::path::PathBuf]) -> Result<(), LogError> {
         for path in leftovers {
             self.disk.remove(path).map_err(|source| write_failed("removal", path, source))?;
@@ -78,7 +78,7 @@ impl Recovery<'_> {
             producers::install_snapshot_table(self.disk, self.directory)?;
             super::cold::install_snapshot_list(self.disk, self.directory)?;
         }
-        let start = SegmentStart { base, first_index, created_at: clock.wall() };
+        let start = NewSegmentMetadata { base, first_index, created_at: clock.wall() };
         let active = roll::create(self.disk, self.directory, self.options, start, None)
             .map_err(|source| self.io_error("creation", self.directory, source))?;
         let mut persisted = survey.checkpoint.unwrap_or_default();

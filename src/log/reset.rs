@@ -15,7 +15,7 @@ use super::control::{InjectedBug, is_injected};
 use super::entry::ResetTo;
 use super::error::LogError;
 use super::producers;
-use super::roll::{self, SegmentStart};
+use super::roll::{self, NewSegmentMetadata};
 use super::segment::{Segment, SegmentFileKind};
 use std::sync::Arc;
 
@@ -82,8 +82,11 @@ impl Log {
             .sync_dir(&self.directory)
             .map_err(|source| sync_failed(&self.directory, source))?;
         let since = self.persisted.segment_created_at;
-        let begin =
-            SegmentStart { base: start.offset, first_index: start.index.next(), created_at: since };
+        let begin = NewSegmentMetadata {
+            base: start.offset,
+            first_index: start.index.next(),
+            created_at: since,
+        };
         let active = roll::create(self.disk.as_ref(), &self.directory, &self.options, begin, None)
             .map_err(|source| {
                 let path = SegmentFileKind::Store.path(&self.directory, begin.base);

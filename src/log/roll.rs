@@ -26,7 +26,7 @@ pub(super) const BLOCK_BYTES: u64 = 4096;
 
 /// The first offset, first Raft index and creation time of a new segment.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct SegmentStart {
+pub(super) struct NewSegmentMetadata {
     pub base: Offset,
     pub first_index: RaftIndex,
     pub created_at: Timestamp,
@@ -45,7 +45,7 @@ impl Log {
         self.sync_active()?;
         let old = self.active.segment.clone();
         let since = self.clock.wall();
-        let start = SegmentStart {
+        let start = NewSegmentMetadata {
             base: self.next_offset(),
             first_index: self.last_index().next(),
             created_at: since,
@@ -123,7 +123,7 @@ pub(super) fn create(
     disk: &dyn Disk,
     directory: &Path,
     options: &LogOptions,
-    start: SegmentStart,
+    start: NewSegmentMetadata,
     spare: Option<SpareSegmentFile>,
 ) -> io::Result<ActiveSegment> {
     let path = SegmentFileKind::Store.path(directory, start.base);

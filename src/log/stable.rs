@@ -33,28 +33,28 @@ pub(super) fn decode(
     magic: [u8; 4],
     version_max: u32,
     bytes: &[u8],
-) -> Result<(u32, Vec<u8>), StableFileDecodeError> {
+) -> Result<(u32, Vec<u8>), ChecksummedFileDecodeError> {
     if bytes.len() < HEADER_BYTES {
-        return Err(StableFileDecodeError::Reason("it is too short"));
+        return Err(ChecksummedFileDecodeError::Reason("it is too short"));
     }
     let word = |at: usize| u32::from_be_bytes(bytes[at..at + 4].try_into().expect("4 bytes"));
     if bytes[..4] != magic {
-        return Err(StableFileDecodeError::Reason("it is a file of another kind"));
+        return Err(ChecksummedFileDecodeError::Reason("it is a file of another kind"));
     }
     if word(16) != checksum(bytes) {
-        return Err(StableFileDecodeError::Reason("its checksum does not match"));
+        return Err(ChecksummedFileDecodeError::Reason("its checksum does not match"));
     }
     let length = u64::from_be_bytes(bytes[8..16].try_into().expect("8 bytes"));
     if length != (bytes.len() - HEADER_BYTES) as u64 || word(20) != 0 {
-        return Err(StableFileDecodeError::Reason("its length does not match"));
+        return Err(ChecksummedFileDecodeError::Reason("its length does not match"));
     }
     if word(4) > version_max || word(4) == 0 {
-        return Err(StableFileDecodeError::Version(word(4)));
+        return Err(ChecksummedFileDecodeError::Version(word(4)));
     }
     Ok((word(4), bytes[HEADER_BYTES..].to_vec()))
 }
 
-pub(super) enum StableFileDecodeError {
+pub(super) enum ChecksummedFileDecodeError {
     Reason(&'static str),
     Version(u32),
 }
@@ -156,10 +156,10 @@ pub fn read(
     let mut bytes = vec![0; length as usize];
     handle.read_at(&mut bytes, 0).map_err(failed)?;
     decode(magic, version_max, &bytes).map_err(|damage| match damage {
-        StableFileDecodeError::Reason(reason) => {
+        ChecksummedFileDecodeError::Reason(reason) => {
             LogError::FileDamaged { file, reason: reason.into() }
         }
-        StableFileDecodeError::Version(found) => {
+        ChecksummedFileDecodeError::Version(found) => {
             LogError::UnknownVersion { file, found, supported: version_max }
         }
     })

@@ -5,9 +5,9 @@
 
 use super::batch::BatchLimits;
 use super::buffer::PooledReadBuffer;
-use super::chunk::{BatchExtractionRange, ExtractedBatches, extract_batches, truncate_chunk};
+use super::chunk::{ExtractedBatches, OffsetRangeToRead, extract_batches, truncate_chunk};
 use super::disk::Disk;
-use super::early_roll::EarlyRollLimit;
+use super::early_roll::EarlySegmentRollThreshold;
 use super::entry::{ReadMode, ReadOutcome};
 use super::error::LogError;
 use super::frame_part;
@@ -26,7 +26,7 @@ pub struct LogView {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) directory: PathBuf,
     pub(super) limits: BatchLimits,
-    pub(super) early_roll: ArcSwapOption<EarlyRollLimit>,
+    pub(super) early_roll: ArcSwapOption<EarlySegmentRollThreshold>,
     start: AtomicU64,
     damage: DamageSink,
 }
@@ -205,7 +205,7 @@ fn read_segment(
         }
         let index = RaftIndex(segment.first_index.0 + run.first);
         let ExtractedBatches { chunk, frames, fault, reached_limit: bounded } =
-            extract_batches(bytes, BatchExtractionRange { index, from, until });
+            extract_batches(bytes, OffsetRangeToRead { index, from, until });
         if let Some(chunk) = chunk {
             return Ok(ReadOutcome::Chunk(chunk));
         }

@@ -18,7 +18,7 @@ use crate::actors::replicator::Peers;
 use crate::hosting::groups::metrics::GroupMetrics;
 use crate::hosting::queues::metrics::QueueMetrics;
 use crate::mirror::MirrorProgressTracker;
-use crate::ports::limits::SharedLimits;
+use crate::ports::limits::NodeWideRequestLimits;
 use crate::ports::{PortState, Ports};
 use crate::replicas::shards::ShardThreadsView;
 use crate::replicas::topics::status_of;
@@ -65,7 +65,7 @@ pub(crate) struct NodeMetrics {
     pub log_control: Option<LogControl>,
     pub ports: Ports,
     pub shards: ShardThreadsView,
-    pub limits: SharedLimits,
+    pub limits: NodeWideRequestLimits,
     pub started_at: Timestamp,
     pub io_pool: Arc<IoPool>,
     pub crashes: Arc<CrashStore>,
@@ -314,22 +314,22 @@ fn last_path_segment(path: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replicas::ReplicaSlot;
-    use crate::replicas::partition::PartitionPlan;
+    use crate::replicas::RunningOrAbsentReplica;
+    use crate::replicas::partition::ReplicaStartSpec;
     use duramen_metadata::cluster::TopicSettings;
     use duramen_model::{GroupId, NodeId, ReplicaId, TopicId};
     use duramen_observe::metrics::Value;
 
     fn absent(partition: u32) -> (TopicName, u32, Arc<LocalReplica>) {
         let topic = TopicName::new("orders").unwrap();
-        let plan = PartitionPlan {
+        let plan = ReplicaStartSpec {
             group: GroupId::partition_of(TopicId(2), partition),
             topic_partition: Some((topic.clone(), partition)),
             replica_id: ReplicaId::new(NodeId(1), partition + 2),
             initial_voters: Vec::new(),
             settings: TopicSettings::default(),
         };
-        let slot = ReplicaSlot::Absent("node/partitions".into(), "gone".into());
+        let slot = RunningOrAbsentReplica::Absent("node/partitions".into(), "gone".into());
         (topic, partition, Arc::new(LocalReplica { plan, slot }))
     }
 

@@ -1,10 +1,10 @@
 //! Measures the free space of the node's disk, also while nobody appends.
 
 use crate::log::disk::Disk;
-use crate::replicas::partition::SharedReplicaContext;
+use crate::replicas::partition::SharedReplicaDeps;
 use crate::tree::task;
 use duramen_api::observe::DiskUsage;
-use duramen_observe::alerts::SpaceTrend;
+use duramen_observe::alerts::FreeDiskSpaceHistory;
 use duramen_observe::metrics::{Snapshot, catalogue};
 use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
@@ -16,13 +16,13 @@ pub(crate) struct DiskSpaceMonitor {
     directory: PathBuf,
     reserve_bytes: u64,
     /// The free bytes at the last measurement, and their trend.
-    last_measurement: Mutex<Option<(u64, SpaceTrend)>>,
+    last_measurement: Mutex<Option<(u64, FreeDiskSpaceHistory)>>,
     /// The size of the file system at the last measurement.
     total_bytes: Mutex<Option<u64>>,
 }
 
 impl DiskSpaceMonitor {
-    pub fn new(SharedReplicaContext { settings, disk, .. }: &SharedReplicaContext) -> Arc<Self> {
+    pub fn new(SharedReplicaDeps { settings, disk, .. }: &SharedReplicaDeps) -> Arc<Self> {
         Arc::new(Self {
             disk: Arc::clone(disk),
             directory: settings.data_dir.clone(),
@@ -48,7 +48,7 @@ impl DiskSpaceMonitor {
     }
 
     /// Returns the last measured free bytes and their trend.
-    pub fn last_measurement(&self) -> (u64, SpaceTrend) {
+    pub fn last_measurement(&self) -> (u64, FreeDiskSpaceHistory) {
         self.last_measurement.lock().clone().unwrap_or_default()
     }
 

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 /// A number of records and their stored size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct RecordVolume {
+pub(crate) struct RecordAndByteCounts {
     pub records: u64,
     pub bytes: u64,
 }
@@ -22,21 +22,21 @@ pub(crate) struct AppendThroughputCounter(Mutex<ThroughputTotals>);
 
 #[derive(Debug, Default)]
 struct ThroughputTotals {
-    total: RecordVolume,
+    total: RecordAndByteCounts,
     /// The counters of each replica at the last reading.
-    replicas: BTreeMap<ReplicaId, RecordVolume>,
+    replicas: BTreeMap<ReplicaId, RecordAndByteCounts>,
 }
 
 /// The counters of a replica at one moment.
-struct ReplicaSample {
+struct ReplicaThroughputSample {
     replica: ReplicaId,
     is_leader: bool,
-    appended: RecordVolume,
+    appended: RecordAndByteCounts,
 }
 
 impl AppendThroughputCounter {
     /// Returns the running total, which never decreases.
-    pub fn read(&self, partitions: &LocalReplicaRegistry) -> RecordVolume {
+    pub fn read(&self, partitions: &LocalReplicaRegistry) -> RecordAndByteCounts {
         // Take the lock before sampling, so that concurrent callers cannot apply an older sample after a newer one.
         let mut state = self.0.lock();
         let samples = partitions.all().into_iter().filter_map(|(_, _, local)| {
@@ -44,10 +44,10 @@ impl AppendThroughputCounter {
                 return None;
             }
             let partition = local.started()?;
-            Some(ReplicaSample {
+            Some(ReplicaThroughputSample {
                 replica: local.plan.replica_id,
                 is_leader: partition.handle.published().leads().is_some(),
-                appended: RecordVolume {
+                appended: RecordAndByteCounts {
                     records: partition.metrics.appended_records.get(),
                     bytes: partition.metrics.appended_bytes.get(),
                 },
@@ -58,9 +58,12 @@ impl AppendThroughputCounter {
 }
 
 impl ThroughputTotals {
-    fn advance(&mut self, samples: impl IntoIterator<Item = ReplicaSample>) -> RecordVolume {
+    fn advance(
+        &mut self,
+        samples: impl IntoIterator<Item = ReplicaThroughputSample>,
+    ) -> RecordAndByteCounts {
         let before = std::mem::take(&mut self.replicas);
-        for ReplicaSample { replica, is_leader, appended } in samples {
+        for ReplicaThroughputSample { replica, is_leader, appended } in samples {
             if is_leader {
                 let known = before.get(&replica).copied().unwrap_or_default();
                 self.total.records += appended.records.saturating_sub(known.records);
@@ -81,13 +84,13 @@ mod tests {
     fn only_what_a_replica_appends_as_leader_counts() {
         let mut state = ThroughputTotals::default();
         let mut read = |is_leader, records| {
-            let appended = RecordVolume { records, bytes: 10 * records };
+            let appended = RecordAndByteCounts { records, bytes: 10 * records };
             let replica = ReplicaId::new(NodeId(1), 2);
-            state.advance([ReplicaSample { replica, is_leader, appended }])
+            state.advance([ReplicaThroughputSample { replica, is_leader, appended }])
         };
-        assert_eq!(read(false, 100), RecordVolume::default());
-        assert_eq!(read(true, 130), RecordVolume { records: 30, bytes: 300 });
-        assert_eq!(read(false, 500), RecordVolume { records: 30, bytes: 300 });
+        assert_eq!(read(false, 100), RecordAndByteCounts::default());
+        assert_eq!(read(true, 130), RecordAndByteCounts { records: 30, bytes: 300 });
+        assert_eq!(read(false, 500), RecordAndByteCounts { records: 30, bytes: 300 });
         assert_eq!(state.advance([]).records, 30, "a deleted topic takes nothing away");
     }
 }

@@ -14,7 +14,7 @@ pub(crate) use control::MirrorControl;
 use crate::actors::task::{self as task_actor, TaskActor, TaskFactory};
 use crate::log::{Log, ResetTo};
 use crate::replicas::files::{self, ReplicaDirectoryMarker};
-use crate::replicas::partition::{PartitionPlan, SharedReplicaContext, log_options};
+use crate::replicas::partition::{ReplicaStartSpec, SharedReplicaDeps, log_options};
 use crate::replicas::{LocalReplicaRegistry, plan_from};
 use crate::tree::task::{blocking, until_stopped};
 use crate::tree::{CLOSE_GRACE, supervisor};
@@ -168,7 +168,7 @@ impl MirrorProgressTracker {
 #[derive(Debug)]
 pub(crate) struct Mirror {
     pub plan: MirrorPlan,
-    pub context: SharedReplicaContext,
+    pub context: SharedReplicaDeps,
     pub data_dir: Arc<DataDir>,
     pub registry: LocalReplicaRegistry,
     pub control: Arc<MirrorControl>,
@@ -179,7 +179,7 @@ pub(crate) struct Mirror {
 impl Mirror {
     pub fn new(
         plan: MirrorPlan,
-        context: SharedReplicaContext,
+        context: SharedReplicaDeps,
         data_dir: Arc<DataDir>,
         registry: LocalReplicaRegistry,
         control: Arc<MirrorControl>,
@@ -480,8 +480,8 @@ struct SourceTopicDescription {
 ///
 /// The file that marks the replica as created is written last, so that a half-created log is created again.
 fn begin_at(
-    context: &SharedReplicaContext,
-    plan: &PartitionPlan,
+    context: &SharedReplicaDeps,
+    plan: &ReplicaStartSpec,
     start: Offset,
 ) -> Result<(), String> {
     let disk = &*context.disk;

@@ -1,16 +1,16 @@
 //! The components of a node that its front ends are built from.
 
-use super::limits::SharedLimits;
+use super::limits::NodeWideRequestLimits;
 use super::readiness::NodeReadiness;
 use crate::metrics::NodeMetrics;
-use crate::replicas::topics::NodeTopics;
+use crate::replicas::topics::NodeTopicService;
 use arc_swap::ArcSwapOption;
 use duramen_admin::grpc::AdminService;
 use duramen_api::observe::ObserveApi;
 use duramen_api::queue::QueueApi;
 use duramen_api::readiness::NodeInfo;
 use duramen_api::topics::Topics;
-use duramen_frontends::backend::Backend;
+use duramen_frontends::backend::FrontendDependencies;
 use duramen_frontends::dns::DnsFaults;
 use duramen_frontends::grpc::{GroupsServiceDeps, PeerService};
 use duramen_frontends::kafka::KafkaFaults;
@@ -26,10 +26,10 @@ use slog::{Logger, o};
 use std::sync::Arc;
 
 /// The dependencies of all front ends.
-pub struct FrontendContext {
+pub struct FrontendDeps {
     pub(crate) root: Supervisor,
     pub(crate) logger: Logger,
-    pub(crate) topics: NodeTopics,
+    pub(crate) topics: NodeTopicService,
     pub(crate) groups: GroupsServiceDeps,
     pub(crate) queue: Option<Arc<dyn QueueApi>>,
     pub(crate) peer: PeerService,
@@ -42,8 +42,8 @@ pub struct FrontendContext {
     pub(crate) authenticator: Arc<Authenticator>,
     pub(crate) instruments: Instruments,
     pub(crate) metrics: Arc<NodeMetrics>,
-    pub(crate) limits: SharedLimits,
-    pub(crate) faults: RequestedFaults,
+    pub(crate) limits: NodeWideRequestLimits,
+    pub(crate) faults: InjectedFrontendFaults,
     pub(crate) tls: Option<Arc<Tls>>,
     pub(crate) links: PeerConnectionPool,
     /// The address that is advertised to Kafka clients. With `None`, each client is given the address that it connected
@@ -55,12 +55,12 @@ pub struct FrontendContext {
 
 /// The faults that tests have asked the DNS and Kafka ports to inject. All ports share this value, because a fault is
 /// requested on a different port than the one that injects it.
-pub(crate) struct RequestedFaults {
+pub(crate) struct InjectedFrontendFaults {
     pub dns: DnsFaults,
     pub kafka: KafkaFaults,
 }
 
-impl FrontendContext {
+impl FrontendDeps {
     /// Raises a port's connection limit once a queue namespace exists, because each queue worker may hold a connection.
     pub(super) fn raise_limit_for_queue_workers(&self, counters: &ConnectionCounters) {
         let Some(queue) = self.queue.as_ref().map(Arc::downgrade) else { return };
@@ -76,10 +76,14 @@ impl FrontendContext {
     }
 
     /// Builds the backend for the front end with the given name and counters.
-    pub(super) fn backend(&self, name: &str, counters: &Arc<ConnectionCounters>) -> Backend {
+    pub(super) fn backend(
+        &self,
+        name: &str,
+        counters: &Arc<ConnectionCounters>,
+    ) -> FrontendDependencies {
         let partitions = self.topics.partitions.clone();
         let groups = self.topics.groups.clone();
-        Backend {
+        FrontendDependencies {
             topics: Topics::new(self.topics.clone()),
             node: Arc::clone(&self.info),
             readiness: Arc::new(NodeReadiness::new(partitions, groups, self.root.handle())),

@@ -1,6 +1,6 @@
 //! The DNS port and its file of DNS records. The file is read at startup, and again whenever it changes.
 
-use super::{FrontendContext, NodeBackend, NodeError, Port, Socket};
+use super::{FrontendDeps, NodeBackend, NodeError, Port, Socket};
 use crate::tree::task;
 use arc_swap::ArcSwap;
 use duramen_frontends::dns::{DnsFrontend, DnsLimits, DnsRecordFile, PROTOCOL};
@@ -36,7 +36,7 @@ fn open(settings: &Settings) -> Result<Option<Socket>, NodeError> {
     let file = settings.dns.records.clone().map(|path| (FileStamp::of(&path), path));
     let records = Arc::new(ArcSwap::from_pointee(load_records(&settings.dns)?));
     let (tcp, udp) = bind_sockets(addr).map_err(|source| PORT.cannot_listen(addr, source))?;
-    let build = |context: &FrontendContext, backend| {
+    let build = |context: &FrontendDeps, backend| {
         if let Some((seen, path)) = file {
             let records = Arc::clone(&records);
             let logger = context.logger.new(o!("actor" => "node/dns-records"));
@@ -53,7 +53,7 @@ fn open(settings: &Settings) -> Result<Option<Socket>, NodeError> {
 }
 
 fn frontend(
-    context: &FrontendContext,
+    context: &FrontendDeps,
     backend: NodeBackend,
     records: Arc<ArcSwap<DnsRecordFile>>,
 ) -> DnsFrontend {
@@ -93,7 +93,7 @@ async fn watch(
             continue;
         }
         seen = now;
-        let step = task::TaskStep::named("LoadRecords");
+        let step = task::TracedTaskStep::named("LoadRecords");
         let loaded = read(&path);
         step.end(loaded.is_ok());
         match loaded {

@@ -1,6 +1,6 @@
 //! The gRPC port, for clients and other nodes.
 
-use super::{FrontendContext, NodeBackend, NodeError, Port, Socket, port_limits};
+use super::{FrontendDeps, NodeBackend, NodeError, Port, Socket, port_limits};
 use duramen_admin::grpc::GrpcServices;
 use duramen_frontends::grpc::{GrpcClusterDeps, GrpcFrontend, PROTOCOL, RpcLimits};
 use duramen_ops::settings::Settings;
@@ -19,7 +19,7 @@ fn open(settings: &Settings) -> Result<Option<Socket>, NodeError> {
     Ok(Some(Socket::new(PORT.listen(settings.rpc.addr)?, frontend, GrpcFrontend::serve)))
 }
 
-pub(super) fn frontend(context: &FrontendContext, backend: NodeBackend) -> GrpcFrontend {
+pub(super) fn frontend(context: &FrontendDeps, backend: NodeBackend) -> GrpcFrontend {
     context.raise_limit_for_queue_workers(&backend.counters);
     let limits = RpcLimits {
         calls: context.limits.calls.clone(),

@@ -1,9 +1,9 @@
 //! The HTTP port, for clients, probes and the console.
 
-use super::reports::NodeReports;
-use super::{FrontendContext, NodeBackend, NodeError, Port, Socket, grpc, port_limits};
+use super::reports::NodeJsonReportSource;
+use super::{FrontendDeps, NodeBackend, NodeError, Port, Socket, grpc, port_limits};
 use duramen_admin::http::HttpRoutes;
-use duramen_frontends::http::{HostNames, HttpFrontend, HttpLimits, PROTOCOL};
+use duramen_frontends::http::{AllowedHostNames, HttpFrontend, HttpLimits, PROTOCOL};
 use duramen_observe::metrics::MetricsSource;
 use duramen_ops::settings::Settings;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ fn open(settings: &Settings) -> Result<Option<Socket>, NodeError> {
     Ok(Some(Socket::new(PORT.listen(settings.http.addr)?, frontend, HttpFrontend::serve)))
 }
 
-fn frontend(context: &FrontendContext, backend: NodeBackend) -> HttpFrontend {
+fn frontend(context: &FrontendDeps, backend: NodeBackend) -> HttpFrontend {
     context.raise_limit_for_queue_workers(&backend.counters);
     let limits = HttpLimits {
         request_budget: context.limits.request_budget.clone(),
@@ -32,7 +32,7 @@ fn frontend(context: &FrontendContext, backend: NodeBackend) -> HttpFrontend {
     let queue = context.queue.clone();
     let directory = context.admin.directory.clone();
     let grpc = Some(grpc::frontend(context, backend.clone()));
-    let reports = Some(Arc::new(NodeReports {
+    let reports = Some(Arc::new(NodeJsonReportSource {
         settings: Arc::clone(&context.settings),
         loaded_settings: Arc::clone(&context.loaded_settings),
         directory: directory.clone(),
@@ -44,10 +44,10 @@ fn frontend(context: &FrontendContext, backend: NodeBackend) -> HttpFrontend {
 
 /// Returns every host name for this node that appears in its settings. The join addresses are included, because they
 /// often use one DNS name that stands for all nodes, including this one.
-fn host_names(context: &FrontendContext) -> HostNames {
+fn host_names(context: &FrontendDeps) -> AllowedHostNames {
     let Settings { node, http, cluster, gossip, .. } = &*context.settings;
     let addresses = cluster.advertise_rpc.iter().chain(&gossip.join).map(ToString::to_string);
     let names = http.host_names.iter().cloned().chain([node.shown_name()]);
     let kafka_advertised = Arc::clone(&context.kafka_advertised);
-    HostNames { configured: names.chain(addresses).collect(), kafka_advertised }
+    AllowedHostNames { configured: names.chain(addresses).collect(), kafka_advertised }
 }

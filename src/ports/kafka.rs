@@ -1,6 +1,6 @@
 //! The port for Kafka's clients.
 
-use super::{FrontendContext, NodeBackend, NodeError, Port, Socket, port_limits};
+use super::{FrontendDeps, NodeBackend, NodeError, Port, Socket, port_limits};
 use duramen_frontends::kafka::{
     KafkaFrontend, KafkaLimits, NamedListener, PROTOCOL, listener_label,
 };
@@ -32,7 +32,7 @@ fn open(settings: &Settings) -> Result<Option<Socket>, NodeError> {
     };
     let addresses = listeners.iter().map(|named| (named.label.clone(), named.addr)).collect();
     let bound: Vec<_> = listeners.iter().map(|named| Arc::downgrade(&named.socket)).collect();
-    let build = |context: &FrontendContext, backend| frontend(context, backend, listeners);
+    let build = |context: &FrontendDeps, backend| frontend(context, backend, listeners);
     let mut socket = Socket::new(socket, build, KafkaFrontend::serve);
     socket.listeners = addresses;
     socket.bound.extend(bound);
@@ -48,7 +48,7 @@ fn listen(wanted: &KafkaListener) -> Result<Arc<NamedListener>, NodeError> {
 }
 
 fn frontend(
-    context: &FrontendContext,
+    context: &FrontendDeps,
     backend: NodeBackend,
     listeners: Vec<Arc<NamedListener>>,
 ) -> KafkaFrontend {

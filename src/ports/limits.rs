@@ -2,28 +2,28 @@
 
 use duramen_frontends::net::call_limit::CallLimit;
 use duramen_frontends::net::quota::{QuotaLimits, Quotas};
-use duramen_frontends::net::request_body::RequestBudget;
+use duramen_frontends::net::request_body::BodyMemoryBudget;
 use duramen_model::Clock;
 use duramen_ops::settings::Settings;
 use std::sync::Arc;
 
 /// The node-wide limits. Clones share the same counters.
 #[derive(Clone)]
-pub(crate) struct SharedLimits {
+pub(crate) struct NodeWideRequestLimits {
     /// The memory budget for partially received requests.
-    pub request_budget: RequestBudget,
+    pub request_budget: BodyMemoryBudget,
     /// The per-client quotas for appending and reading.
     pub quotas: Quotas,
     /// The limit on concurrent gRPC calls.
     pub calls: CallLimit,
 }
 
-impl SharedLimits {
+impl NodeWideRequestLimits {
     pub fn new(Settings { admission, quota, rpc, .. }: &Settings, clock: &Arc<dyn Clock>) -> Self {
         let bytes = quota.bytes_per_second.map(|bytes| u32::try_from(bytes.0).unwrap_or(u32::MAX));
         let quota = QuotaLimits { requests: quota.requests_per_second, bytes };
         Self {
-            request_budget: RequestBudget::new(admission.incoming_bytes_max.len()),
+            request_budget: BodyMemoryBudget::new(admission.incoming_bytes_max.len()),
             quotas: Quotas::new(quota, Arc::clone(clock)),
             calls: CallLimit::new(rpc.calls_max as usize),
         }

@@ -13,15 +13,15 @@ pub mod port_limits;
 pub(crate) mod readiness;
 mod reports;
 
-pub use context::FrontendContext;
-pub(crate) use context::RequestedFaults;
+pub use context::FrontendDeps;
+pub(crate) use context::InjectedFrontendFaults;
 
 use crate::actors::task::{self as task_actor, TaskActor, TaskFactory};
 use crate::replicas::shards::NodeShardThreads;
 use crate::tree::{CLOSE_GRACE, NodeError};
-use duramen_frontends::backend::Backend;
+use duramen_frontends::backend::FrontendDependencies;
 use duramen_frontends::net::bound_socket::BoundSocket;
-use duramen_frontends::net::drain::DrainWatch;
+use duramen_frontends::net::drain::GracefulShutdownSignal;
 use duramen_frontends::net::listener::{self, ConnectionCounters};
 use duramen_guards::OpenFiles;
 use duramen_observe::metrics::Protocol;
@@ -69,7 +69,7 @@ impl Port {
 }
 
 /// The node's APIs and shared state, on which a front end is built.
-pub type NodeBackend = Backend;
+pub type NodeBackend = FrontendDependencies;
 
 /// A listening socket that nothing serves yet.
 pub struct Socket {
@@ -81,15 +81,15 @@ pub struct Socket {
     build: Box<BuildFrontendFn>,
 }
 
-type BuildFrontendFn = dyn FnOnce(&FrontendContext, NodeBackend) -> TaskFactory;
+type BuildFrontendFn = dyn FnOnce(&FrontendDeps, NodeBackend) -> TaskFactory;
 
 impl Socket {
     /// Wraps a listener. `build` is called once to create the front end. Each time the port's actor starts, it calls
     /// `serve` with a clone of that front end.
     pub fn new<F, S>(
         socket: TcpListener,
-        build: impl FnOnce(&FrontendContext, NodeBackend) -> F + 'static,
-        serve: fn(F, TcpListener, DrainWatch) -> S,
+        build: impl FnOnce(&FrontendDeps, NodeBackend) -> F + 'static,
+        serve: fn(F, TcpListener, GracefulShutdownSignal) -> S,
     ) -> Self
     where
         F: Clone + Send + Sync + 'static,
@@ -98,7 +98,7 @@ impl Socket {
         let addr = socket.local_addr().ok();
         let socket = Arc::new(BoundSocket::new(socket));
         let bound = vec![Arc::downgrade(&socket)];
-        let build = move |context: &FrontendContext, backend| {
+        let build = move |context: &FrontendDeps, backend| {
             let frontend = build(context, backend);
             TaskFactory::new(move |draining| {
                 let frontend = frontend.clone();
@@ -126,7 +126,7 @@ pub(crate) struct PortState {
 pub struct Ports(pub(super) Vec<PortState>);
 
 /// The sockets of [`Ports`], in the same order.
-pub(crate) struct UnservedPortSockets(Vec<Option<Socket>>);
+pub(crate) struct BoundListenerSockets(Vec<Option<Socket>>);
 
 impl Ports {
     /// Opens the sockets of [`PORTS`], then those of `more`.
@@ -134,7 +134,7 @@ impl Ports {
         settings: &Settings,
         more: &[&'static Port],
         files: &Arc<OpenFiles>,
-    ) -> Result<(Self, UnservedPortSockets), NodeError> {
+    ) -> Result<(Self, BoundListenerSockets), NodeError> {
         let open = |&port: &&'static Port| {
             let socket = (port.open)(settings)?;
             let addr = socket.as_ref().and_then(|socket| socket.addr);
@@ -145,7 +145,7 @@ impl Ports {
             Ok((PortState { port, addr, listeners, bound, counters }, socket))
         };
         let opened: Result<_, NodeError> = PORTS.iter().chain(more).map(open).collect();
-        opened.map(|(ports, sockets)| (Self(ports), UnservedPortSockets(sockets)))
+        opened.map(|(ports, sockets)| (Self(ports), BoundListenerSockets(sockets)))
     }
 
     /// Iterates over the enabled ports and their addresses.
@@ -186,8 +186,8 @@ impl Ports {
     /// Adds an actor for each socket below `frontends`.
     pub(crate) fn serve(
         &self,
-        UnservedPortSockets(sockets): UnservedPortSockets,
-        context: &FrontendContext,
+        BoundListenerSockets(sockets): BoundListenerSockets,
+        context: &FrontendDeps,
         frontends: &Supervisor,
         shards: &NodeShardThreads,
     ) {
@@ -222,11 +222,11 @@ impl slog::KV for Ports {
 fn serve_until<F: Future<Output = io::Result<()>> + 'static>(
     mut draining: task_actor::DrainSignal,
     bound: Arc<BoundSocket>,
-    serve: impl FnOnce(TcpListener, DrainWatch) -> F + 'static,
+    serve: impl FnOnce(TcpListener, GracefulShutdownSignal) -> F + 'static,
 ) -> task_actor::ServeFuture {
     Box::pin(async move {
         let mut stopping = draining.clone();
-        let (switch, drain) = DrainWatch::channel();
+        let (switch, drain) = GracefulShutdownSignal::channel();
         let forward = async move {
             // The wait fails only if the actor is gone, and then this future is dropped too.
             let _ = draining.wait_for(|wanted| *wanted).await;

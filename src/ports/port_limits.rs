@@ -2,11 +2,11 @@
 //! values that all its ports share. Tests of a single front end use the limits unchanged.
 
 use duramen_frontends::grpc::RpcLimits;
-use duramen_frontends::http::{HEADER_READ_MAX, HostNames, HttpLimits};
+use duramen_frontends::http::{AllowedHostNames, HEADER_READ_MAX, HttpLimits};
 use duramen_frontends::kafka::{KafkaLimits, TopicDefaults};
 use duramen_frontends::net::call_limit::CallLimit;
 use duramen_frontends::net::handshake::HANDSHAKE_MAX;
-use duramen_frontends::net::request_body::RequestBudget;
+use duramen_frontends::net::request_body::BodyMemoryBudget;
 use duramen_ops::settings::{ByteSize, Settings};
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ pub fn rpc(settings: &Settings) -> RpcLimits {
         cancelled_max: 8 * rpc.streams_max as usize,
         calls: CallLimit::new(rpc.calls_max as usize),
         workers_max: admission.workers_max as usize,
-        request_budget: RequestBudget::new(admission.incoming_bytes_max.len()),
+        request_budget: BodyMemoryBudget::new(admission.incoming_bytes_max.len()),
         message_bytes_max: rpc.message_bytes_max.len(),
         outstanding_batches_max: rpc.outstanding_batches_max as usize,
         request_deadline: rpc.request_deadline,
@@ -37,14 +37,14 @@ pub fn http(settings: &Settings) -> HttpLimits {
     HttpLimits {
         connections_max: http.connections_max as usize,
         workers_max: admission.workers_max as usize,
-        request_budget: RequestBudget::new(admission.incoming_bytes_max.len()),
+        request_budget: BodyMemoryBudget::new(admission.incoming_bytes_max.len()),
         body_bytes_max: http.body_bytes_max.len(),
         header_read_max: HEADER_READ_MAX,
         request_deadline: rpc.request_deadline,
         forward: rpc.forward,
         rotation_grace: tls.rotation_grace,
         grace: shutdown.grace,
-        host_names: HostNames::default(),
+        host_names: AllowedHostNames::default(),
     }
 }
 
@@ -53,7 +53,7 @@ pub fn kafka(settings: &Settings) -> KafkaLimits {
     let Settings { kafka, rpc, admission, tls, shutdown, cluster, log, .. } = settings;
     KafkaLimits {
         connections_max: kafka.connections_max as usize,
-        request_budget: RequestBudget::new(admission.incoming_bytes_max.len()),
+        request_budget: BodyMemoryBudget::new(admission.incoming_bytes_max.len()),
         request_bytes_max: request_bytes_max(settings).len(),
         outstanding_max: rpc.outstanding_batches_max as usize,
         request_deadline: rpc.request_deadline,

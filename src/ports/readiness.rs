@@ -3,7 +3,7 @@
 use crate::replicas::group_health::RaftGroupHealth;
 use crate::replicas::{LocalReplica, LocalReplicaRegistry};
 use duramen_api::partition::PartitionState;
-use duramen_api::readiness::{Readiness, SubsystemCondition, SubsystemStatus};
+use duramen_api::readiness::{ReadinessReporter, SubsystemReadiness, SubsystemStatus};
 use duramen_metadata::cluster::NodeState;
 use duramen_model::GroupId;
 use duramen_supervision::{State, TreeHandle, TreeStatus};
@@ -38,25 +38,25 @@ impl NodeReadiness {
     /// all partitions. This is `NotReady` during startup or if no partition works, and otherwise only `Degraded`.
     fn worst_allowed(
         &self,
-        conditions: impl Iterator<Item = SubsystemCondition>,
-    ) -> SubsystemCondition {
+        conditions: impl Iterator<Item = SubsystemReadiness>,
+    ) -> SubsystemReadiness {
         // With no partition there is nothing to wait for.
-        let best = conditions.min().unwrap_or(SubsystemCondition::Ready);
-        let serves = best != SubsystemCondition::NotReady && self.partitions.has_recovered();
-        if serves { SubsystemCondition::Degraded } else { SubsystemCondition::NotReady }
+        let best = conditions.min().unwrap_or(SubsystemReadiness::Ready);
+        let serves = best != SubsystemReadiness::NotReady && self.partitions.has_recovered();
+        if serves { SubsystemReadiness::Degraded } else { SubsystemReadiness::NotReady }
     }
 
     /// Returns the node's readiness, judged only by whether its catalogue is current.
-    fn catalogue_condition(&self) -> SubsystemCondition {
+    fn catalogue_condition(&self) -> SubsystemReadiness {
         let control = &self.groups.view.control;
         if self.groups.is_new || control.is_current() && control.catalogue().is_founded() {
-            return SubsystemCondition::Ready;
+            return SubsystemReadiness::Ready;
         }
         let since = self.groups.clock.monotonic().saturating_sub(self.started);
         if since < CATALOGUE_TIMEOUT {
-            SubsystemCondition::NotReady
+            SubsystemReadiness::NotReady
         } else {
-            SubsystemCondition::Degraded
+            SubsystemReadiness::Degraded
         }
     }
 
@@ -74,15 +74,15 @@ impl NodeReadiness {
 
     /// Returns a partition's condition and the reason for it. A leaderless partition accepts no records, but does not
     /// make its node unready, because no other node could serve it either, and a rolling restart would wait forever.
-    fn of_partition(&self, local: &LocalReplica) -> (SubsystemCondition, String) {
+    fn of_partition(&self, local: &LocalReplica) -> (SubsystemReadiness, String) {
         let (state, reason) = local.state();
         let condition = condition_of(local, state, &reason);
         if !reason.is_empty() {
             return (condition, format!("{}: {reason}", state.name()));
         }
         match self.groups.problem_of(local) {
-            Some(problem) if condition == SubsystemCondition::Ready => (
-                SubsystemCondition::Degraded,
+            Some(problem) if condition == SubsystemReadiness::Ready => (
+                SubsystemReadiness::Degraded,
                 format!("{}: {}", problem.reason.code(), problem.sentence),
             ),
             _ => (condition, String::new()),
@@ -96,9 +96,9 @@ impl NodeReadiness {
         let problem = problem.map(|known| format!("{}: {}", known.reason.code(), known.sentence));
         let subsystem = "controller".into();
         match (self.catalogue_condition(), problem) {
-            (SubsystemCondition::Ready, None) => None,
-            (SubsystemCondition::Ready, Some(reason)) => {
-                Some(SubsystemStatus { subsystem, condition: SubsystemCondition::Degraded, reason })
+            (SubsystemReadiness::Ready, None) => None,
+            (SubsystemReadiness::Ready, Some(reason)) => {
+                Some(SubsystemStatus { subsystem, condition: SubsystemReadiness::Degraded, reason })
             }
             (condition, problem) => {
                 let behind =
@@ -110,7 +110,7 @@ impl NodeReadiness {
     }
 }
 
-impl Readiness for NodeReadiness {
+impl ReadinessReporter for NodeReadiness {
     fn readiness(&self) -> Vec<SubsystemStatus> {
         let all = self.partitions.all();
         let mut parts: Vec<SubsystemStatus> = all
@@ -133,7 +133,7 @@ impl Readiness for NodeReadiness {
         }
         parts.extend(self.non_member_reason().map(|reason| SubsystemStatus {
             subsystem: "membership".into(),
-            condition: SubsystemCondition::NotReady,
+            condition: SubsystemReadiness::NotReady,
             reason: reason.into(),
         }));
         parts
@@ -145,8 +145,8 @@ impl Readiness for NodeReadiness {
             let (state, reason) = local.state();
             condition_of(local, state, &reason)
         });
-        self.worst_allowed(conditions) != SubsystemCondition::NotReady
-            && self.catalogue_condition() != SubsystemCondition::NotReady
+        self.worst_allowed(conditions) != SubsystemReadiness::NotReady
+            && self.catalogue_condition() != SubsystemReadiness::NotReady
             && self.non_member_reason().is_none()
     }
 }
@@ -159,19 +159,19 @@ fn collect_quarantined(part: &TreeStatus, found: &mut Vec<SubsystemStatus>) {
     let path = part.path.as_str();
     found.push(SubsystemStatus {
         subsystem: path.split_once('/').map_or(path, |(_, below_root)| below_root).into(),
-        condition: SubsystemCondition::Degraded,
+        condition: SubsystemReadiness::Degraded,
         reason: format!("quarantined: {reason}"),
     });
 }
 
-fn condition_of(local: &LocalReplica, state: PartitionState, reason: &str) -> SubsystemCondition {
+fn condition_of(local: &LocalReplica, state: PartitionState, reason: &str) -> SubsystemReadiness {
     match state {
         // A log may stay unopened for a long time, and other partitions keep working meanwhile.
-        _ if local.is_unopened() => SubsystemCondition::Degraded,
-        PartitionState::Serving if reason.is_empty() => SubsystemCondition::Ready,
-        PartitionState::Serving | PartitionState::Quarantined => SubsystemCondition::Degraded,
+        _ if local.is_unopened() => SubsystemReadiness::Degraded,
+        PartitionState::Serving if reason.is_empty() => SubsystemReadiness::Ready,
+        PartitionState::Serving | PartitionState::Quarantined => SubsystemReadiness::Degraded,
         PartitionState::Recovering | PartitionState::Restarting | PartitionState::Stopped => {
-            SubsystemCondition::NotReady
+            SubsystemReadiness::NotReady
         }
     }
 }

@@ -11,14 +11,14 @@ use serde_json::{Value, json};
 use std::io;
 use std::sync::Arc;
 
-pub(crate) struct NodeReports {
+pub(crate) struct NodeJsonReportSource {
     pub settings: Arc<Settings>,
     /// The current settings with their origins, once `Node::show_settings` has been called.
     pub loaded_settings: Arc<ArcSwapOption<Loaded>>,
     pub directory: Option<Arc<dyn DirectoryApi>>,
 }
 
-impl NodeReports {
+impl NodeJsonReportSource {
     fn settings(&self) -> Value {
         let loaded = self.loaded_settings.load_full();
         let defaults = Settings::default();
@@ -44,7 +44,7 @@ impl NodeReports {
     }
 }
 
-impl NodeReportSource for NodeReports {
+impl NodeReportSource for NodeJsonReportSource {
     fn json(&self, report: NodeReportKind) -> io::Result<String> {
         let crashes = crash::directory(&self.settings.data_dir);
         let value = match report {

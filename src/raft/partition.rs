@@ -18,7 +18,7 @@ use super::followers::FollowerSendTracker;
 use super::hard_state::HardState;
 use super::membership::RaftMembership;
 use super::membership::{ChangeError, MemberStep, Membership, MembershipChange};
-use super::messages::{self, InvalidPeerMessage, MessageValidationContext};
+use super::messages::{self, InvalidPeerMessage, ReceivingReplicaState};
 use super::outbox::RaftMessageOutbox;
 use super::storage::{RaftStorageState, SharedRaftStorage};
 use super::suspicion::LeaderFailureSuspicion;
@@ -219,7 +219,7 @@ impl PartitionRaft {
         let term_of = |index| raft.raft_log.term(index).ok().filter(|term| *term > 0);
         messages::to_engine_message(
             message,
-            &MessageValidationContext {
+            &ReceivingReplicaState {
                 group: self.config.group,
                 me: self.config.me,
                 term: raft.term,

@@ -4,11 +4,11 @@
 
 use super::LocalReplicaRegistry;
 use super::files::ReplicaDirectoryMarker;
-use super::partition::{PartitionPlan, SharedReplicaContext};
+use super::partition::{ReplicaStartSpec, SharedReplicaDeps};
 use duramen_model::TopicName;
 
 /// Returns whether one of `names` differs from the name of the replica's topic only in case.
-pub(super) fn has_case_collision(plan: &PartitionPlan, names: &[TopicName]) -> bool {
+pub(super) fn has_case_collision(plan: &ReplicaStartSpec, names: &[TopicName]) -> bool {
     plan.topic_partition
         .as_ref()
         .is_some_and(|(own, _)| names.iter().any(|name| differ_only_in_case(own, name)))
@@ -17,12 +17,12 @@ pub(super) fn has_case_collision(plan: &PartitionPlan, names: &[TopicName]) -> b
 /// Returns the plans whose directories are safe to use. A plan is left out if its directory belongs to a local replica
 /// of another topic whose name differs only in case. Blocks on disk I/O.
 pub(super) fn with_own_directory(
-    plans: &[PartitionPlan],
+    plans: &[ReplicaStartSpec],
     registry: &LocalReplicaRegistry,
-    context: &SharedReplicaContext,
-) -> Vec<PartitionPlan> {
+    context: &SharedReplicaDeps,
+) -> Vec<ReplicaStartSpec> {
     let names = registry.topics();
-    let belongs_to_twin = |plan: &PartitionPlan| {
+    let belongs_to_twin = |plan: &ReplicaStartSpec| {
         let Some((own, partition)) = &plan.topic_partition else { return false };
         let twins = names.iter().filter(|name| differ_only_in_case(own, name));
         twins.filter_map(|name| registry.local(name.as_str(), *partition)).any(|twin| {

@@ -1,9 +1,9 @@
 //! Derives a replica's log configuration from its topic's settings: the handling of old records, and the sizes of
 //! files.
 
-use super::partition::{PartitionPlan, SharedReplicaContext, frame_bytes_max, log_options};
+use super::partition::{ReplicaStartSpec, SharedReplicaDeps, frame_bytes_max, log_options};
 use crate::actors::log::LogConfig;
-use crate::history::HistoryPolicy;
+use crate::history::TopicCompactionPolicy;
 use crate::log::compact::{Mode, Rules};
 use crate::log::{FILES_PER_RETENTION, LogOptions, segment_bytes_for};
 use crate::tiering::{TierConfig, TieredRetentionLimits};
@@ -25,9 +25,9 @@ const SHORT_PERIOD_THRESHOLD: Duration = Duration::from_secs(600);
 /// Returns the configuration of a replica's log. In a tiered topic, the log gets the local retention limits. If all
 /// segments become cold files, as in a compacted topic, segments get a maximum age.
 pub(super) fn log_config(
-    plan: &PartitionPlan,
+    plan: &ReplicaStartSpec,
     settings: &LogSettings,
-    context: &SharedReplicaContext,
+    context: &SharedReplicaDeps,
 ) -> LogConfig {
     let mut options = log_options(settings);
     let early_roll_bytes = early_roll_bytes(&plan.settings, &options);
@@ -42,7 +42,7 @@ pub(super) fn log_config(
     let tombstones = Some(rules.tombstone_retention);
     let times =
         [lag_min, rules.lag_max, tombstones, options.segment_age_max, rules.retention_age_max];
-    let policy = HistoryPolicy {
+    let policy = TopicCompactionPolicy {
         is_compaction_enabled: has_passes,
         tombstone_retention: (rules.mode == Mode::ByKey).then_some(rules.tombstone_retention),
         has_short_deadlines: has_passes
@@ -67,9 +67,9 @@ fn early_roll_bytes(topic: &TopicSettings, options: &LogOptions) -> Option<u64> 
 }
 
 fn tier(
-    PartitionPlan { group, topic_partition: place, settings, .. }: &PartitionPlan,
+    ReplicaStartSpec { group, topic_partition: place, settings, .. }: &ReplicaStartSpec,
     options: &mut LogOptions,
-    context: &SharedReplicaContext,
+    context: &SharedReplicaDeps,
 ) -> Option<Arc<TierConfig>> {
     if !settings.is_tiered() {
         return None;

@@ -1,10 +1,10 @@
 //! Compaction across nodes: requests for compaction runs and their status, and the copying of cold files.
 
-use super::topics::NodeTopics;
-use super::{LocalReplica, ReplicaSlot, tombstones};
+use super::topics::NodeTopicService;
+use super::{LocalReplica, RunningOrAbsentReplica, tombstones};
 use crate::actors::log::RunRetention;
-use crate::history::ColdCopySource;
-use crate::history::runner::ColdFileClusterAccess;
+use crate::history::ColdFileCopySource;
+use crate::history::runner::ColdFilePeerClient;
 use crate::tree::task::blocking;
 use bytes::Bytes;
 use duramen_api::partition::PartitionState;
@@ -26,14 +26,14 @@ const PARTS_MAX: usize = 4;
 
 #[derive(Debug)]
 pub(crate) struct NodeCompactionService {
-    topics: NodeTopics,
+    topics: NodeTopicService,
     links: PeerConnectionPool,
     request_permits: Semaphore,
     read_permits: Semaphore,
 }
 
 impl NodeCompactionService {
-    pub fn new(topics: NodeTopics, links: PeerConnectionPool) -> Self {
+    pub fn new(topics: NodeTopicService, links: PeerConnectionPool) -> Self {
         Self {
             topics,
             links,
@@ -62,7 +62,7 @@ impl NodeCompactionService {
 /// compaction run first.
 fn report(local: &LocalReplica, start: bool) -> Result<Option<pb::Compaction>, String> {
     let (state, reason) = local.state();
-    let (ReplicaSlot::Started(started), false) =
+    let (RunningOrAbsentReplica::Started(started), false) =
         (&local.slot, matches!(state, PartitionState::Quarantined | PartitionState::Stopped))
     else {
         return Err(format!("the replica is {}: {reason}", state.name()));
@@ -142,7 +142,9 @@ impl CompactionApi for NodeCompactionService {
             let _permit = self.read_permits.acquire().await;
             let part = blocking(move || store.read_raw(&file, position_bytes, PART_BYTES)).await;
             match &part {
-                Ok(_) if position_bytes == ColdCopySource::ARRIVED_DAMAGED => damage.suspect(path),
+                Ok(_) if position_bytes == ColdFileCopySource::ARRIVED_DAMAGED => {
+                    damage.suspect(path)
+                }
                 Ok(_) => {}
                 Err(error) => damage.note(error),
             }
@@ -151,7 +153,7 @@ impl CompactionApi for NodeCompactionService {
     }
 }
 
-impl ColdFileClusterAccess for NodeCompactionService {
+impl ColdFilePeerClient for NodeCompactionService {
     fn is_current(&self) -> bool {
         self.topics.is_current()
     }

@@ -42,11 +42,13 @@ use duramen_supervision::{
 };
 use files::ReplicaDirectoryMarker;
 use futures_util::future::join_all;
-use partition::{PartitionPlan, SharedReplicaContext};
+use partition::{ReplicaStartSpec, SharedReplicaDeps};
 pub(crate) use plans::plan_from;
 use plans::{plan_of, record_of};
 use reconfigure::ReplicaSettingsChange;
-pub(crate) use registry::{LocalReplica, LocalReplicaRegistry, RegistryEntry, ReplicaSlot};
+pub(crate) use registry::{
+    LocalReplica, LocalReplicaRegistry, RegistryEntry, RunningOrAbsentReplica,
+};
 use slog::{Logger, info, o};
 use slots::{recover, start};
 use std::collections::BTreeMap;
@@ -104,7 +106,7 @@ pub struct Partitions(Arc<PartitionsInner>);
 
 #[derive(Debug)]
 struct PartitionsInner {
-    context: SharedReplicaContext,
+    context: SharedReplicaDeps,
     data_dir: Arc<DataDir>,
     parent: Supervisor,
     registry: LocalReplicaRegistry,
@@ -121,7 +123,7 @@ impl Partitions {
     /// Fails if `replicas.json` cannot be read.
     pub(crate) fn start_recorded(
         root: &Supervisor,
-        context: SharedReplicaContext,
+        context: SharedReplicaDeps,
         data_dir: Arc<DataDir>,
     ) -> Result<Self, DataDirError> {
         let record = data_dir.replicas()?;
@@ -279,12 +281,12 @@ impl Partitions {
         let reconfigured = self.reconfigure(changed).await;
         let mut failed = dropped.and(reconfigured);
         let is_new = |hosted: &&Hosted<'_>| hosted.replica.id.incarnation() > *seen;
-        let new: Vec<PartitionPlan> =
+        let new: Vec<ReplicaStartSpec> =
             wanted.values().filter(is_new).map(|hosted| plan_from(hosted, catalogue)).collect();
         // An old replica that failed to close keeps its files, and so blocks a new replica of the same partition. In
         // that case, add no replica at all. `add` records all incarnations so far as seen, so the blocked replica
         // would never be created.
-        let is_taken = |plan: &PartitionPlan| {
+        let is_taken = |plan: &ReplicaStartSpec| {
             let place = plan.topic_partition.as_ref();
             place.is_some_and(|(topic, n)| self.0.registry.local(topic.as_str(), *n).is_some())
         };
@@ -327,7 +329,7 @@ impl Partitions {
         &self,
         seen: &mut u32,
         seen_incarnation: u32,
-        new: Vec<PartitionPlan>,
+        new: Vec<ReplicaStartSpec>,
     ) -> Result<(), ReconcileError> {
         let put = new.iter().filter_map(record_of).collect();
         let change = ReplicasChange { seen_incarnation, put, removed: Vec::new() };
@@ -391,7 +393,7 @@ impl Partitions {
     async fn record(
         &self,
         recorded: ReplicasChange,
-        new: Vec<PartitionPlan>,
+        new: Vec<ReplicaStartSpec>,
     ) -> Result<(), ReconcileError> {
         let context = self.0.context.clone();
         let data_dir = Arc::clone(&self.0.data_dir);
@@ -447,8 +449,8 @@ impl Partitions {
     ) -> Result<(), ReconcileError> {
         let PartitionsInner { context, parent, .. } = &*self.0;
         let (path, plan) = match &local.slot {
-            ReplicaSlot::Started(started) => (&started.path, Some(&started.plan)),
-            ReplicaSlot::Absent(path, _) => (path, None),
+            RunningOrAbsentReplica::Started(started) => (&started.path, Some(&started.plan)),
+            RunningOrAbsentReplica::Absent(path, _) => (path, None),
         };
         readers::end(local, None);
         context.groups.remove(local.plan.group);
@@ -485,9 +487,9 @@ impl Partitions {
 /// Deletes closed replicas and their entries in `replicas.json`. The files are deleted first, which makes room on a
 /// full disk. Blocks on disk I/O.
 fn delete(
-    plans: &[PartitionPlan],
+    plans: &[ReplicaStartSpec],
     registry: &LocalReplicaRegistry,
-    context: &SharedReplicaContext,
+    context: &SharedReplicaDeps,
     data_dir: &DataDir,
 ) -> Result<(), ReconcileError> {
     let with_files = case_conflicts::with_own_directory(plans, registry, context);
@@ -507,10 +509,10 @@ fn delete(
 /// Applies `change` to the directories of several replicas in parallel. This is faster because most of the time goes
 /// into fsyncs, and concurrent fsyncs are merged. Blocks on disk I/O.
 fn change_in_parallel(
-    plans: &[PartitionPlan],
-    change: impl Fn(&PartitionPlan) -> io::Result<()> + Sync,
+    plans: &[ReplicaStartSpec],
+    change: impl Fn(&ReplicaStartSpec) -> io::Result<()> + Sync,
 ) -> Result<(), ReconcileError> {
-    let change = |plan: &PartitionPlan| {
+    let change = |plan: &ReplicaStartSpec| {
         change(plan).map_err(|source| ReconcileError::Directory { replica: plan.name(), source })
     };
     let share = plans.len().div_ceil(CONCURRENT_DIRECTORY_CHANGES_MAX).max(1);

@@ -1,16 +1,16 @@
 //! Looks up the start and end offsets of partitions and the timestamps of records. Uses the local replica if it leads,
 //! and otherwise queries the leader's node.
 
-use super::topics::NodeTopics;
+use super::topics::NodeTopicService;
 use duramen_api::control::ControlApi;
 use duramen_api::current_topic::partition_by_id;
 use duramen_api::end_offsets::{
-    EndOffsetsApi, EndOffsetsFuture, ExtentQuery, PartitionExtent, PartitionExtentsFuture,
+    EndOffsetsApi, EndOffsetsFuture, ExtentQuery, PartitionExtentsFuture, PartitionOffsetBounds,
     TIMES_MAX,
 };
 use duramen_api::groups::TopicPartition;
 use duramen_api::partition::{Partition, PartitionApi};
-use duramen_api::topics::{PartitionLookup, Topics};
+use duramen_api::topics::{LocalOrRemotePartition, Topics};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::wire::peer::ENDS_MAX;
 use duramen_frontends::peers::connection_pool::{ON_OWN_BEHALF, PeerConnectionPool};
@@ -40,7 +40,7 @@ pub(crate) struct PartitionOffsetLookup {
 type RemoteOffsetQueries = Vec<(usize, ExtentQuery)>;
 
 impl PartitionOffsetLookup {
-    pub fn new(topics: NodeTopics, links: PeerConnectionPool) -> Self {
+    pub fn new(topics: NodeTopicService, links: PeerConnectionPool) -> Self {
         let control = Arc::clone(&topics.groups.view.control);
         Self { topics: Topics::new(topics), control, links }
     }
@@ -54,13 +54,13 @@ impl PartitionOffsetLookup {
             None => self.topics.partition(name, at.partition).ok()?,
         };
         match found {
-            PartitionLookup::Here(replica) => Some(replica),
-            PartitionLookup::Elsewhere(_) => None,
+            LocalOrRemotePartition::Here(replica) => Some(replica),
+            LocalOrRemotePartition::Elsewhere(_) => None,
         }
     }
 
     /// Returns the offsets that the local replica knows, whether it leads or not.
-    fn extent_here(&self, at: &TopicPartition) -> Option<PartitionExtent> {
+    fn extent_here(&self, at: &TopicPartition) -> Option<PartitionOffsetBounds> {
         let replica = self.replica(at)?;
         replica.readable().ok()?;
         // Read the high watermark before the stable offset, so that an append in between is not mistaken for an open
@@ -68,7 +68,7 @@ impl PartitionOffsetLookup {
         let high_watermark = replica.high_watermark();
         let end = replica.stable_offset();
         let failing = replica.tiering().filter(|status| status.state.is_trouble());
-        Some(PartitionExtent {
+        Some(PartitionOffsetBounds {
             start: replica.known_start().ok(),
             end,
             time: None,
@@ -87,7 +87,10 @@ impl PartitionOffsetLookup {
 
     /// Returns the offsets of those requested partitions that this node leads. The records whose timestamps are
     /// requested are read one at a time, so that only one batch is in memory.
-    async fn local_leader_offsets(&self, queries: &[ExtentQuery]) -> Vec<Option<PartitionExtent>> {
+    async fn local_leader_offsets(
+        &self,
+        queries: &[ExtentQuery],
+    ) -> Vec<Option<PartitionOffsetBounds>> {
         let led = |(at, _): &ExtentQuery| self.extent_here(at).filter(|extent| extent.is_led);
         let mut extents: Vec<_> = queries.iter().map(led).collect();
         let until = Instant::now() + TIMESTAMP_READ_TIMEOUT;
@@ -112,7 +115,7 @@ impl PartitionOffsetLookup {
         &self,
         node: NodeId,
         remote_queries: &RemoteOffsetQueries,
-    ) -> Option<Vec<Option<PartitionExtent>>> {
+    ) -> Option<Vec<Option<PartitionOffsetBounds>>> {
         let address = self.topics.address_of(node);
         let mut extents = Vec::with_capacity(remote_queries.len());
         for chunk in remote_queries.chunks(ENDS_MAX) {
@@ -146,10 +149,10 @@ impl PartitionOffsetLookup {
     }
 }
 
-fn extent_in(response: &pb::EndsResponse, index: usize) -> Option<PartitionExtent> {
+fn extent_in(response: &pb::EndsResponse, index: usize) -> Option<PartitionOffsetBounds> {
     let offset = |all: &[i64]| u64::try_from(*all.get(index)?).ok().map(Offset);
     let time = response.times_ms.get(index).copied().filter(|ms| *ms >= 0).map(Timestamp);
-    Some(PartitionExtent {
+    Some(PartitionOffsetBounds {
         start: offset(&response.starts),
         end: offset(&response.ends)?,
         time,
@@ -205,7 +208,7 @@ impl EndOffsetsApi for PartitionOffsetLookup {
                 {
                     let Some(reported) = reported else { continue };
                     let start = reported.start.or(extents[*position].and_then(|own| own.start));
-                    extents[*position] = Some(PartitionExtent { start, ..reported });
+                    extents[*position] = Some(PartitionOffsetBounds { start, ..reported });
                 }
             }
             extents

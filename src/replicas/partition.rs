@@ -10,8 +10,8 @@ use crate::actors::log::{
 };
 use crate::actors::plugins::Plugins;
 use crate::actors::raft::{self as raft_actor, EntryLimits, RaftActor, RaftOptions, RaftPlan};
-use crate::actors::tiering::StoreAccess;
-use crate::backup::restore::uploads::RestoreUploads;
+use crate::actors::tiering::SharedObjectStoreHandle;
+use crate::backup::restore::uploads::UploadedBackupFiles;
 use crate::history::HistoryStateMachine;
 use crate::history::runner::HistoryContext;
 use crate::log::batch::BatchLimits;
@@ -60,7 +60,7 @@ const TAIL_BYTES_MAX: u64 = 2 << 20;
 
 /// The dependencies that all replicas of a node share.
 #[derive(Debug, Clone)]
-pub(crate) struct SharedReplicaContext {
+pub(crate) struct SharedReplicaDeps {
     pub settings: Arc<Settings>,
     pub disk: Arc<dyn Disk>,
     pub space: Arc<SpaceAccount>,
@@ -74,9 +74,9 @@ pub(crate) struct SharedReplicaContext {
     pub history: Arc<HistoryContext>,
     pub index_memory: Arc<IndexMemory>,
     /// The node's access to the object store, or `None` if it has no store.
-    pub store: Option<Arc<StoreAccess>>,
+    pub store: Option<Arc<SharedObjectStoreHandle>>,
     pub suspect_files: Arc<SuspectFiles>,
-    pub(crate) uploads: Arc<RestoreUploads>,
+    pub(crate) uploads: Arc<UploadedBackupFiles>,
     pub groups: Arc<Groups>,
     pub leadership: Arc<Leadership>,
     pub peer_sender: Arc<dyn PeerPost>,
@@ -88,7 +88,7 @@ pub(crate) struct SharedReplicaContext {
 
 /// The description from which a replica is started.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct PartitionPlan {
+pub(crate) struct ReplicaStartSpec {
     pub group: GroupId,
     /// The topic and partition number, or `None` for the controller's Raft group.
     pub topic_partition: Option<(TopicName, u32)>,
@@ -99,7 +99,7 @@ pub(crate) struct PartitionPlan {
     pub settings: TopicSettings,
 }
 
-impl PartitionPlan {
+impl ReplicaStartSpec {
     /// Returns the replica's name under its parent in the supervision tree.
     pub fn name(&self) -> String {
         match &self.topic_partition {
@@ -155,7 +155,7 @@ impl PartitionPlan {
 
     /// Writes a new replica's marker file into its directory, after deleting any files that another replica left there.
     /// Blocks on disk I/O.
-    pub fn prepare(&self, context: &SharedReplicaContext) -> io::Result<()> {
+    pub fn prepare(&self, context: &SharedReplicaDeps) -> io::Result<()> {
         let disk = &*context.disk;
         let directory = self.directory(&context.settings);
         files::reject_symlinks(&context.settings.data_dir, &directory)?;
@@ -172,7 +172,7 @@ impl PartitionPlan {
 
     /// Deletes the files of a replica that leaves this node, before the removal is recorded in `replicas.json`. Blocks
     /// on disk I/O.
-    pub fn drop_files(&self, context: &SharedReplicaContext) -> io::Result<()> {
+    pub fn drop_files(&self, context: &SharedReplicaDeps) -> io::Result<()> {
         let directory = self.directory(&context.settings);
         files::reject_symlinks(&context.settings.data_dir, &directory)?;
         files::drop_files(&*context.disk, &directory)?;
@@ -183,14 +183,14 @@ impl PartitionPlan {
 
     /// Deletes the replica's directory, after its removal is recorded in `replicas.json`. A leftover marker file does
     /// no harm. Blocks on disk I/O.
-    pub fn remove_directory(&self, context: &SharedReplicaContext) {
+    pub fn remove_directory(&self, context: &SharedReplicaDeps) {
         let directory = self.directory(&context.settings);
         let _ = files::wipe(&*context.disk, &directory);
         remove_empty(&directory);
     }
 
-    /// Returns whether [`PartitionPlan::drop_files`] was begun before the node's last restart. Blocks on disk I/O.
-    pub fn is_dropped(&self, context: &SharedReplicaContext) -> bool {
+    /// Returns whether [`ReplicaStartSpec::drop_files`] was begun before the node's last restart. Blocks on disk I/O.
+    pub fn is_dropped(&self, context: &SharedReplicaDeps) -> bool {
         let directory = self.directory(&context.settings);
         ReplicaDirectoryMarker::new(self.group, self.replica_id)
             .is_dropped(&*context.disk, &directory)
@@ -217,11 +217,10 @@ impl RunningReplica {
     /// messages from peers.
     pub fn start(
         parent: &Supervisor,
-        context: &SharedReplicaContext,
-        partition_plan: &PartitionPlan,
+        context: &SharedReplicaDeps,
+        partition_plan: &ReplicaStartSpec,
     ) -> Result<Self, TreeError> {
-        let SharedReplicaContext { settings, disk, clock, logger, instruments, shards, .. } =
-            context;
+        let SharedReplicaDeps { settings, disk, clock, logger, instruments, shards, .. } = context;
         // Restart all of the replica's actors together (one-for-all), because the Raft state machine must never restart
         // on a log that was not recovered with it.
         let spec = supervisor("", Strategy::OneForAll, Exhausted::Quarantine, settings);
@@ -313,8 +312,8 @@ impl RunningReplica {
     /// Gives the running replica new settings. No actor restarts, and nothing has to be written first.
     pub async fn reconfigure(
         &self,
-        context: &SharedReplicaContext,
-        partition_plan: &PartitionPlan,
+        context: &SharedReplicaDeps,
+        partition_plan: &ReplicaStartSpec,
     ) -> Result<(), TreeError> {
         let log_settings = partition_plan.log_settings(&context.settings, &self.plan.logger);
         let config = log_config(partition_plan, &log_settings, context);
@@ -334,8 +333,8 @@ impl RunningReplica {
     /// the size limits and, in a table, the key index.
     fn configure_appends(
         &self,
-        context: &SharedReplicaContext,
-        partition_plan: &PartitionPlan,
+        context: &SharedReplicaDeps,
+        partition_plan: &ReplicaStartSpec,
         log: &LogSettings,
     ) -> Result<(), TreeError> {
         let options = raft_options(&context.settings, log, context.seed);
@@ -349,7 +348,7 @@ impl RunningReplica {
 
 fn spawn_log(
     supervisor: &Supervisor,
-    context: &SharedReplicaContext,
+    context: &SharedReplicaDeps,
     plan: &Arc<LogPlan>,
     shard: ActorThread,
 ) -> Result<ActorRef<LogActor>, TreeError> {

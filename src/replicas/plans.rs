@@ -1,12 +1,12 @@
 //! Converts between a replica's plan, its record in the data directory, and its entry in the catalogue.
 
-use super::partition::PartitionPlan;
+use super::partition::ReplicaStartSpec;
 use duramen_metadata::cluster::{Catalogue, Hosted, ReplicaState, TopicSettings};
 use duramen_ops::data_dir::ReplicaRecord;
 
 /// Returns the plan from which a replica in `replicas.json` is restarted.
-pub(super) fn plan_of(known: &ReplicaRecord) -> PartitionPlan {
-    PartitionPlan {
+pub(super) fn plan_of(known: &ReplicaRecord) -> ReplicaStartSpec {
+    ReplicaStartSpec {
         group: known.group,
         topic_partition: Some((known.topic.clone(), known.partition)),
         replica_id: known.replica,
@@ -15,7 +15,7 @@ pub(super) fn plan_of(known: &ReplicaRecord) -> PartitionPlan {
     }
 }
 
-pub(super) fn record_of(plan: &PartitionPlan) -> Option<ReplicaRecord> {
+pub(super) fn record_of(plan: &ReplicaStartSpec) -> Option<ReplicaRecord> {
     let (topic, partition) = plan.topic_partition.clone()?;
     Some(ReplicaRecord {
         group: plan.group,
@@ -27,7 +27,7 @@ pub(super) fn record_of(plan: &PartitionPlan) -> Option<ReplicaRecord> {
     })
 }
 
-pub(crate) fn plan_from(hosted: &Hosted<'_>, catalogue: &Catalogue) -> PartitionPlan {
+pub(crate) fn plan_from(hosted: &Hosted<'_>, catalogue: &Catalogue) -> ReplicaStartSpec {
     let id = hosted.replica.id;
     let topic = catalogue.topics.get(hosted.topic);
     let founders = match topic.and_then(|topic| topic.partitions.get(hosted.partition as usize)) {
@@ -41,7 +41,7 @@ pub(crate) fn plan_from(hosted: &Hosted<'_>, catalogue: &Catalogue) -> Partition
         }
         _ => Vec::new(),
     };
-    PartitionPlan {
+    ReplicaStartSpec {
         group: hosted.group,
         topic_partition: Some((hosted.topic.clone(), hosted.partition)),
         replica_id: id,

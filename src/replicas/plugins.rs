@@ -1,7 +1,7 @@
 //! Adds plugins to the supervision tree. Each configured plugin gets an actor, as does each partition that uses
 //! plugins.
 
-use super::partition::{PartitionPlan, SharedReplicaContext, admission, batch_limits};
+use super::partition::{ReplicaStartSpec, SharedReplicaDeps, admission, batch_limits};
 use crate::actors::plugins::{Chain, PluginProgram, PluginQueue, Plugins};
 use crate::actors::task::{self as task_actor, TaskActor, TaskFactory};
 use crate::partition::handle::PartitionHandle;
@@ -60,8 +60,8 @@ pub(crate) fn spawn(root: &Supervisor, settings: &Settings, logger: &Logger) -> 
 pub(crate) fn attach_plugins(
     partition: &PartitionHandle,
     parent: &Supervisor,
-    context: &SharedReplicaContext,
-    plan: &PartitionPlan,
+    context: &SharedReplicaDeps,
+    plan: &ReplicaStartSpec,
     log: &LogSettings,
 ) -> Result<(), TreeError> {
     let place = plan.topic_partition.as_ref().filter(|(topic, _)| topic.as_str() != AUDIT_TOPIC);

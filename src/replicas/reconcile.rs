@@ -45,7 +45,7 @@ async fn follow(partitions: Partitions, control: Arc<dyn ControlApi>, logger: Lo
         }
         let catalogue = catalogues.borrow().clone();
         let me = control.node();
-        let step = task::TaskStep::named("FollowCatalogue");
+        let step = task::TracedTaskStep::named("FollowCatalogue");
         let followed = match me {
             Some(me) => {
                 partitions.follow_since(before.as_deref(), &catalogue, is_current, me).await

@@ -1,8 +1,8 @@
 //! Gives running replicas the new settings of their topics. No setting restarts a replica, so clients notice nothing.
 
-use super::partition::{PartitionPlan, RunningReplica};
+use super::partition::{ReplicaStartSpec, RunningReplica};
 use super::plans::record_of;
-use super::{LocalReplica, Partitions, ReconcileError, RegistryEntry, ReplicaSlot};
+use super::{LocalReplica, Partitions, ReconcileError, RegistryEntry, RunningOrAbsentReplica};
 use duramen_metadata::cluster::{LOCAL_RETENTION, LOCAL_RETENTION_BYTES, TopicSettings};
 use duramen_ops::data_dir::ReplicasChange;
 use slog::info;
@@ -11,7 +11,7 @@ use std::sync::Arc;
 /// A running replica, and the plan that it should have.
 pub(super) struct ReplicaSettingsChange {
     replica: RunningReplica,
-    plan: PartitionPlan,
+    plan: ReplicaStartSpec,
 }
 
 impl ReplicaSettingsChange {
@@ -25,14 +25,14 @@ impl ReplicaSettingsChange {
         if is_known || is_outdated {
             return None;
         }
-        let plan = PartitionPlan { settings, ..local.plan.clone() };
+        let plan = ReplicaStartSpec { settings, ..local.plan.clone() };
         Some(Self { replica: replica.clone(), plan })
     }
 
     /// Returns the plan to apply if the change could not be saved in `replicas.json`. This plan never turns tiering on.
     /// After a restart, the replica would not know that it had moved records to the object store, and would tell
     /// readers that those records are gone.
-    fn unrecorded_plan(&self) -> PartitionPlan {
+    fn unrecorded_plan(&self) -> ReplicaStartSpec {
         let mut plan = self.plan.clone();
         if !self.replica.is_tiered() {
             plan.settings.0.remove(LOCAL_RETENTION);
@@ -43,7 +43,8 @@ impl ReplicaSettingsChange {
 
     fn into_entry(self) -> Option<RegistryEntry> {
         let (topic, partition) = self.plan.topic_partition.clone()?;
-        let local = LocalReplica { plan: self.plan, slot: ReplicaSlot::Started(self.replica) };
+        let local =
+            LocalReplica { plan: self.plan, slot: RunningOrAbsentReplica::Started(self.replica) };
         Some((topic, partition, Arc::new(local)))
     }
 }

@@ -1,6 +1,6 @@
 //! The registry in which other components look up this node's replicas.
 
-use super::partition::{PartitionPlan, RunningReplica};
+use super::partition::{ReplicaStartSpec, RunningReplica};
 use crate::partition::handle::PartitionHandle;
 use arc_swap::ArcSwap;
 use duramen_api::partition::{Partition as PartitionObject, PartitionState};
@@ -40,13 +40,13 @@ pub(crate) type RegistryEntry = (TopicName, u32, Arc<LocalReplica>);
 /// A replica that was assigned to this node.
 #[derive(Debug)]
 pub(crate) struct LocalReplica {
-    pub plan: PartitionPlan,
-    pub slot: ReplicaSlot,
+    pub plan: ReplicaStartSpec,
+    pub slot: RunningOrAbsentReplica,
 }
 
 /// A running replica, or the reason why there is none.
 #[derive(Debug)]
-pub(crate) enum ReplicaSlot {
+pub(crate) enum RunningOrAbsentReplica {
     Started(RunningReplica),
     /// The replica was not started. Holds its path in the supervision tree, and the reason.
     Absent(ActorPath, String),
@@ -56,8 +56,8 @@ impl LocalReplica {
     /// Returns the running replica, if it was started.
     pub fn started(&self) -> Option<&RunningReplica> {
         match &self.slot {
-            ReplicaSlot::Started(partition) => Some(partition),
-            ReplicaSlot::Absent(..) => None,
+            RunningOrAbsentReplica::Started(partition) => Some(partition),
+            RunningOrAbsentReplica::Absent(..) => None,
         }
     }
 
@@ -84,8 +84,10 @@ impl LocalReplica {
     /// Returns the replica's state, and the reason if something is wrong.
     pub fn state(&self) -> (PartitionState, String) {
         match &self.slot {
-            ReplicaSlot::Started(partition) => partition.handle.state(),
-            ReplicaSlot::Absent(_, reason) => (PartitionState::Quarantined, reason.clone()),
+            RunningOrAbsentReplica::Started(partition) => partition.handle.state(),
+            RunningOrAbsentReplica::Absent(_, reason) => {
+                (PartitionState::Quarantined, reason.clone())
+            }
         }
     }
 }

@@ -2,7 +2,7 @@
 //! partition or connection.
 
 use super::LocalReplicaRegistry;
-use super::partition::PartitionPlan;
+use super::partition::ReplicaStartSpec;
 use crate::actors::task::{self as task_actor, TaskActor, TaskFactory};
 use crate::tree::task::until_stopped;
 use crate::tree::{CLOSE_GRACE, supervisor};
@@ -65,7 +65,7 @@ impl NodeShardThreads {
     }
 
     /// Returns the shard thread on which a replica's actors run.
-    pub fn of_replica(&self, plan: &PartitionPlan) -> ActorThread {
+    pub fn of_replica(&self, plan: &ReplicaStartSpec) -> ActorThread {
         self.thread(shard_of(plan, self.all.len()))
     }
 
@@ -129,7 +129,7 @@ fn thread_name(number: usize) -> String {
 /// Returns the number of the shard thread that runs a replica. A topic's partitions are assigned round-robin, and each
 /// topic starts one thread later than the previous topic. The controller and the internal topics stay on thread 0, with
 /// the services that use them. So does `log/0`, which every node has.
-fn shard_of(plan: &PartitionPlan, count: usize) -> usize {
+fn shard_of(plan: &ReplicaStartSpec, count: usize) -> usize {
     let is_audit =
         plan.topic_partition.as_ref().is_some_and(|(topic, _)| topic.as_str() == AUDIT_TOPIC);
     let is_own = is_audit || plan.settings.0.contains_key(INTERNAL);

@@ -1,8 +1,8 @@
 //! Starts a replica, or a placeholder actor that reports why the replica was not started.
 
 use super::files::{self, ReplicaDirectoryMarker};
-use super::partition::{PartitionPlan, RunningReplica, SharedReplicaContext};
-use super::{LocalReplica, ReplicaSlot};
+use super::partition::{ReplicaStartSpec, RunningReplica, SharedReplicaDeps};
+use super::{LocalReplica, RunningOrAbsentReplica};
 use crate::actors::placeholder::{self, ReplicaPlaceholderActor};
 use crate::tree::supervisor;
 use duramen_supervision::{ActorPath, ActorThread, Exhausted, Strategy, Supervisor};
@@ -15,8 +15,8 @@ const DROPPED_REASON: &str =
 /// Starts a replica that `replicas.json` lists, or a placeholder if its files are missing. Blocks on disk I/O.
 pub(super) fn recover(
     parent: &Supervisor,
-    context: &SharedReplicaContext,
-    plan: PartitionPlan,
+    context: &SharedReplicaDeps,
+    plan: ReplicaStartSpec,
 ) -> Arc<LocalReplica> {
     let directory = plan.directory(&context.settings);
     let wanted = ReplicaDirectoryMarker::new(plan.group, plan.replica_id);
@@ -32,7 +32,10 @@ pub(super) fn recover(
         Ok(None) if plan.is_dropped(context) => {
             let path = parent.path().child(&plan.name());
             let reason = DROPPED_REASON.into();
-            return Arc::new(LocalReplica { slot: ReplicaSlot::Absent(path, reason), plan });
+            return Arc::new(LocalReplica {
+                slot: RunningOrAbsentReplica::Absent(path, reason),
+                plan,
+            });
         }
         Ok(None) => format!("its files are gone ({})", directory.display()),
         Err(error) => format!("{} cannot be read: {error}", directory.display()),
@@ -44,13 +47,13 @@ pub(super) fn recover(
     );
     warn!(context.logger, "a replica is not started"; "partition" => plan.name(), "reason" => &reason);
     let path = spawn_absent(parent, context, &plan, reason.clone());
-    Arc::new(LocalReplica { slot: ReplicaSlot::Absent(path, reason), plan })
+    Arc::new(LocalReplica { slot: RunningOrAbsentReplica::Absent(path, reason), plan })
 }
 
 fn spawn_absent(
     parent: &Supervisor,
-    context: &SharedReplicaContext,
-    plan: &PartitionPlan,
+    context: &SharedReplicaDeps,
+    plan: &ReplicaStartSpec,
     reason: String,
 ) -> ActorPath {
     let spec = supervisor("", Strategy::OneForAll, Exhausted::Quarantine, &context.settings);
@@ -65,16 +68,16 @@ fn spawn_absent(
 
 pub(super) fn start(
     parent: &Supervisor,
-    context: &SharedReplicaContext,
-    plan: PartitionPlan,
+    context: &SharedReplicaDeps,
+    plan: ReplicaStartSpec,
 ) -> Arc<LocalReplica> {
     let slot = match RunningReplica::start(parent, context, &plan) {
-        Ok(partition) => ReplicaSlot::Started(partition),
+        Ok(partition) => RunningOrAbsentReplica::Started(partition),
         Err(error) => {
             let path = parent.path().child(&plan.name());
             warn!(context.logger, "a replica is not started"; "partition" => plan.name(),
                 "error" => %error);
-            ReplicaSlot::Absent(
+            RunningOrAbsentReplica::Absent(
                 path,
                 format!("it cannot be added to the supervision tree: {error}"),
             )

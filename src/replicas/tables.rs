@@ -1,6 +1,6 @@
 //! The actor that keeps the index of a table's replica.
 
-use super::partition::{PartitionPlan, SharedReplicaContext};
+use super::partition::{ReplicaStartSpec, SharedReplicaDeps};
 use crate::partition::handle::PartitionHandle;
 use crate::partition::table::{Placement, Table, follow};
 use crate::tree::task::try_spawn;
@@ -13,8 +13,8 @@ const ACTOR: &str = "index";
 pub(super) fn begin(
     partition: &PartitionHandle,
     parent: &Supervisor,
-    context: &SharedReplicaContext,
-    plan: &PartitionPlan,
+    context: &SharedReplicaDeps,
+    plan: &ReplicaStartSpec,
 ) -> Result<(), TreeError> {
     let Some(placement) = placement_of(plan) else { return Ok(()) };
     if partition.published().table().is_some() {
@@ -33,7 +33,7 @@ pub(super) fn begin(
 pub(super) async fn end(
     partition: &PartitionHandle,
     parent: &Supervisor,
-    plan: &PartitionPlan,
+    plan: &ReplicaStartSpec,
 ) -> Result<(), TreeError> {
     let Some(table) = partition.published().table() else { return Ok(()) };
     if plan.settings.is_table() {
@@ -47,7 +47,7 @@ pub(super) async fn end(
     Ok(())
 }
 
-fn placement_of(plan: &PartitionPlan) -> Option<Placement> {
+fn placement_of(plan: &ReplicaStartSpec) -> Option<Placement> {
     let partition = plan.topic_partition.as_ref()?.1;
     Some(Placement { partition, partitions: plan.settings.table_partitions()? })
 }

@@ -2,8 +2,8 @@
 //! compacted.
 
 use super::partition::RunningReplica;
-use super::topics::NodeTopics;
-use crate::actors::task::TaskStep;
+use super::topics::NodeTopicService;
+use crate::actors::task::TracedTaskStep;
 use crate::history::runner::HistoryContext;
 use crate::history::{Event, TombstoneExpiryLimit};
 use crate::replicas::group_health::name_of;
@@ -27,7 +27,7 @@ const TOPICS_MAX: usize = 8;
 /// Spawns the task that coordinates the expiry of tombstones between replicas, as a child of `root`.
 pub(crate) fn spawn(
     root: &Supervisor,
-    topics: NodeTopics,
+    topics: NodeTopicService,
     compaction: Arc<dyn CompactionApi>,
     history: Arc<HistoryContext>,
 ) {
@@ -45,7 +45,11 @@ pub(super) fn due_before(replica: &RunningReplica) -> Offset {
     store.map_or(Offset(0), |store| store.view().list().tombstones_due_before(retention, now))
 }
 
-async fn run(topics: NodeTopics, compaction: Arc<dyn CompactionApi>, history: Arc<HistoryContext>) {
+async fn run(
+    topics: NodeTopicService,
+    compaction: Arc<dyn CompactionApi>,
+    history: Arc<HistoryContext>,
+) {
     let mut catalogues = topics.control().watch();
     loop {
         catalogues.mark_unchanged();
@@ -69,7 +73,7 @@ async fn run(topics: NodeTopics, compaction: Arc<dyn CompactionApi>, history: Ar
 
 /// Tells the local replicas of a topic up to which offset they may remove tombstones, if they have requested that.
 async fn send_expiry_limits(
-    topics: &NodeTopics,
+    topics: &NodeTopicService,
     compaction: &dyn CompactionApi,
     catalogue: &Catalogue,
     name: &TopicName,
@@ -96,7 +100,7 @@ async fn send_expiry_limits(
     if requesters.is_empty() {
         return;
     }
-    let step = TaskStep::begin("AskReplicas", || format!("AskReplicas({name})"));
+    let step = TracedTaskStep::begin("AskReplicas", || format!("AskReplicas({name})"));
     let reports = compaction.cluster_status(name, topic, false).await;
     step.end(true);
     for (number, replica, replicas) in requesters {

@@ -1,18 +1,18 @@
 //! The view of all topics that front ends use. Partitions with a replica on this node are looked up in the replica
 //! registry. Other partitions are looked up in the catalogue and among the known leaders.
 
-use super::{LocalReplica, LocalReplicaRegistry, ReplicaSlot};
+use super::{LocalReplica, LocalReplicaRegistry, RunningOrAbsentReplica};
 use crate::replicas::group_health::RaftGroupHealth;
 use duramen_api::compaction::CompactionStatus;
-use duramen_api::conditions::NodeCondition;
+use duramen_api::conditions::NodeSelfReportedHealth;
 use duramen_api::control::{Answering, ControlApi};
-use duramen_api::keys::KeyedTopic;
+use duramen_api::keys::KeyValueTopicMetadata;
 use duramen_api::partition::{
     LeaderHint, PartitionApi, PartitionState, PartitionStatus, ReplicaRole,
 };
 use duramen_api::presence::Seen;
 use duramen_api::topics::{
-    ClusterTopology, NodeEndpoint, PartitionLookup, PartitionView, RemotePartitionLocation,
+    ClusterTopology, LocalOrRemotePartition, NodeEndpoint, PartitionView, RemotePartitionLocation,
     TopicError, TopicView, TopicsApi,
 };
 use duramen_frontends::peers::RemoteNodeClient;
@@ -24,14 +24,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 #[derive(Debug, Clone)]
-pub struct NodeTopics {
+pub struct NodeTopicService {
     pub(crate) partitions: LocalReplicaRegistry,
     pub(crate) groups: RaftGroupHealth,
     /// The error message for producers if this node accepts no records. It says where to produce instead.
     pub read_only: Option<Arc<str>>,
 }
 
-impl NodeTopics {
+impl NodeTopicService {
     pub fn control(&self) -> &dyn ControlApi {
         &*self.groups.view.control
     }
@@ -133,8 +133,8 @@ impl NodeTopics {
 /// The status of a replica, whether it was started or not.
 pub(crate) fn status_of(local: &LocalReplica) -> PartitionStatus {
     match &local.slot {
-        ReplicaSlot::Started(started) => started.handle.describe(),
-        ReplicaSlot::Absent(_, reason) => PartitionStatus {
+        RunningOrAbsentReplica::Started(started) => started.handle.describe(),
+        RunningOrAbsentReplica::Absent(_, reason) => PartitionStatus {
             state: PartitionState::Quarantined,
             reason: reason.clone(),
             start: Offset(0),
@@ -154,11 +154,13 @@ pub(crate) fn status_of(local: &LocalReplica) -> PartitionStatus {
     }
 }
 
-impl TopicsApi for NodeTopics {
-    fn partition(&self, topic: &str, partition: u32) -> Result<PartitionLookup, TopicError> {
+impl TopicsApi for NodeTopicService {
+    fn partition(&self, topic: &str, partition: u32) -> Result<LocalOrRemotePartition, TopicError> {
         match self.partitions.get_for_clients(topic, partition, self.read_only.as_ref()) {
-            Some(here) => Ok(PartitionLookup::Here(here)),
-            None => self.locate_remote_partition(topic, partition).map(PartitionLookup::Elsewhere),
+            Some(here) => Ok(LocalOrRemotePartition::Here(here)),
+            None => self
+                .locate_remote_partition(topic, partition)
+                .map(LocalOrRemotePartition::Elsewhere),
         }
     }
 
@@ -258,7 +260,7 @@ impl TopicsApi for NodeTopics {
         Some(self.groups.clock.monotonic().saturating_sub(since))
     }
 
-    fn condition_of(&self, node: NodeId) -> Arc<NodeCondition> {
+    fn condition_of(&self, node: NodeId) -> Arc<NodeSelfReportedHealth> {
         self.groups.view.leadership.conditions().of(node)
     }
 
@@ -268,12 +270,12 @@ impl TopicsApi for NodeTopics {
         Some(self.view_of(name, topic))
     }
 
-    fn keyed_topic(&self, name: &str) -> Option<KeyedTopic> {
+    fn keyed_topic(&self, name: &str) -> Option<KeyValueTopicMetadata> {
         let catalogue = self.control().catalogue();
         let Topic { id, partitions, settings, .. } = catalogue.topics.get(name)?;
         let count = partitions.len() as u32;
         let is_table = settings.is_table();
-        Some(KeyedTopic::new(&catalogue.cluster_id, id.0, count, is_table))
+        Some(KeyValueTopicMetadata::new(&catalogue.cluster_id, id.0, count, is_table))
     }
 
     fn cluster(&self) -> ClusterTopology {

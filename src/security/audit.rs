@@ -5,12 +5,12 @@
 use crate::tree::task;
 use duramen_api::control::ControlApi;
 use duramen_api::topics::TopicError;
-use duramen_frontends::route::{AppendPayload, PartitionRouter, RouteAppendError};
+use duramen_frontends::route::{AppendPayload, PartitionRouter, RoutedAppendError};
 use duramen_guards::RetryPolicy;
-use duramen_metadata::access::{AUDIT_TOPIC, AuditNote, AuditSink, Gate};
+use duramen_metadata::access::{AUDIT_TOPIC, AuditEvent, AuditSink, Gate};
 use duramen_metadata::cluster::{Command, TopicSettings};
 use duramen_model::{Clock, NodeId, Payload, Record, TopicName, with_causes};
-use duramen_ops::audit::{AuditLog, AuditTail, end, last_copied_line, set_copied};
+use duramen_ops::audit::{AuditLog, AuditLogTailer, end, last_copied_line, set_copied};
 use duramen_supervision::Supervisor;
 use slog::{Logger, error, warn};
 use std::path::Path;
@@ -55,7 +55,7 @@ impl AuditLogCopier {
             let copied = match self.control.node() {
                 // While the policy is unknown, access control may be off, in which case the topic must not be created.
                 Some(me) if !self.gate.is_open() && self.gate.waits_for().is_none() => {
-                    let step = task::TaskStep::named("CopyAudit");
+                    let step = task::TracedTaskStep::named("CopyAudit");
                     let copied = self.copy(me, &mut tail).await;
                     step.end(copied.is_ok());
                     copied
@@ -90,7 +90,7 @@ impl AuditLogCopier {
     }
 
     /// Copies the next lines. Returns `false` if there are none.
-    async fn copy(&self, me: NodeId, tail: &mut Option<AuditTail>) -> Result<bool, String> {
+    async fn copy(&self, me: NodeId, tail: &mut Option<AuditLogTailer>) -> Result<bool, String> {
         let directory = self.audit.directory();
         let tail = tail.get_or_insert_with(|| self.audit.tail(last_copied_line(directory)));
         let lines = tail.read(COPY_BYTES).map_err(|error| error.to_string())?;
@@ -105,7 +105,7 @@ impl AuditLogCopier {
         let records = AppendPayload::Records(lines.into_iter().map(record).collect());
         match self.route.append(AUDIT_TOPIC, 0, records, Some(""), None) {
             Ok(pending) => pending.await.map_err(|error| error.to_string())?,
-            Err(RouteAppendError::Topic(TopicError::UnknownTopic { .. })) => {
+            Err(RoutedAppendError::Topic(TopicError::UnknownTopic { .. })) => {
                 self.make_topic().await?;
                 return Err("its topic is new".into());
             }
@@ -142,10 +142,10 @@ pub(crate) fn report_truncated_log(audit: &AuditLog, data_dir: &Path, logger: &L
         error!(logger, "the audit log ends before its last copied line: lines were removed, or an \
             older copy was restored; `duramen audit verify --cluster --data-dir {}` compares",
             data_dir.display(); "last_line" => end, "copied_line" => copied);
-        audit.record_event(AuditNote {
+        audit.record_event(AuditEvent {
             kind: "lost",
             what: format!("lines behind {end} are missing: line {copied} was copied before"),
-            ..AuditNote::default()
+            ..AuditEvent::default()
         });
         set_copied(directory, end)
     };
@@ -172,7 +172,7 @@ mod tests {
     }
 
     fn note(audit: &AuditLog, what: &str) {
-        audit.record_event(AuditNote { kind: "act", what: what.into(), ..AuditNote::default() });
+        audit.record_event(AuditEvent { kind: "act", what: what.into(), ..AuditEvent::default() });
     }
 
     fn whats(audit: &AuditLog) -> Vec<String> {

@@ -185,7 +185,7 @@ impl NodeCertificates {
             Ok(Reloaded::Changed) => None,
             Err(problem) => Some(problem),
         };
-        task::TaskStep::named("LoadCertificates").end(problem.is_none());
+        task::TracedTaskStep::named("LoadCertificates").end(problem.is_none());
         if let Some(problem) = problem {
             self.failures.one();
             error!(self.logger, "certificates have changed and cannot be used; the previous ones \

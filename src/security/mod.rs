@@ -220,7 +220,7 @@ impl NodeAccessControl {
             let stamps = self.stamps();
             // Reload the policy only if its inputs have changed. Other changes of the catalogue do not affect it.
             if known != Some((state, generation, stamps)) {
-                let step = task::TaskStep::named("LoadPolicy");
+                let step = task::TracedTaskStep::named("LoadPolicy");
                 // Read the keys in the first iteration too, because the files may have changed since startup.
                 if known.is_none_or(|(_, _, before)| before != stamps) {
                     // Warn here rather than in `new`, so that each warning is logged once.

@@ -124,7 +124,7 @@ impl TestNodeBuilder {
         settings.data_dir = directory.path().join("data");
         let story = NodeMessageLog::begin(seed);
         let is_alone = !settings.gossip.joins();
-        TestNodeInstallation {
+        PersistentTestNodeState {
             _directory: directory,
             settings,
             sim_disk,
@@ -141,7 +141,7 @@ impl TestNodeBuilder {
 
 /// The state of a node under test that survives its restarts.
 #[derive(Debug)]
-pub(super) struct TestNodeInstallation {
+pub(super) struct PersistentTestNodeState {
     pub(super) _directory: TempDir,
     pub(super) settings: Settings,
     pub(super) sim_disk: Option<SimDisk>,
@@ -155,7 +155,7 @@ pub(super) struct TestNodeInstallation {
     pub(super) is_alone: bool,
 }
 
-impl TestNodeInstallation {
+impl PersistentTestNodeState {
     pub(super) fn start(self, settles: bool) -> Result<TestNode, NodeError> {
         let disk: Arc<dyn Disk> = match &self.sim_disk {
             Some(disk) => Arc::new(disk.clone()),

@@ -1,6 +1,6 @@
 //! A node under test, which a test can start, inspect, inject faults into, stop and restart.
 
-use super::builder::{TestNodeBuilder, TestNodeInstallation};
+use super::builder::{PersistentTestNodeState, TestNodeBuilder};
 use super::control::{ControlThread, TestNodeHandles};
 use super::history::{EventLine, Mark, What};
 use super::leaks::NodeLeakChecker;
@@ -43,7 +43,7 @@ pub(super) struct TestNodeIncarnation {
 pub struct TestNode {
     /// The running node, which is `None` only while it is being stopped.
     pub(super) incarnation: Option<TestNodeIncarnation>,
-    pub(super) installation: Option<TestNodeInstallation>,
+    pub(super) installation: Option<PersistentTestNodeState>,
 }
 
 impl TestNode {
@@ -486,7 +486,7 @@ impl TestNode {
 
     /// Collects the resources to check for leaks after the node has stopped.
     pub(super) fn leak_checker(&self) -> NodeLeakChecker {
-        let TestNodeInstallation { settings, sim_disk, .. } = self.installation();
+        let PersistentTestNodeState { settings, sim_disk, .. } = self.installation();
         NodeLeakChecker::of(self.handles(), &settings.data_dir, sim_disk.clone())
     }
 
@@ -517,7 +517,7 @@ impl TestNode {
         &self.incarnation().handles
     }
 
-    fn installation(&self) -> &TestNodeInstallation {
+    fn installation(&self) -> &PersistentTestNodeState {
         self.installation.as_ref().expect("a node that is stopped is consumed")
     }
 }

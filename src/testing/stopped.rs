@@ -1,6 +1,6 @@
 //! A stopped node, which can be checked for leaks and started again.
 
-use super::builder::TestNodeInstallation;
+use super::builder::PersistentTestNodeState;
 use super::failure_output;
 use super::leaks::{Leak, NodeLeakChecker};
 use super::node::TestNode;
@@ -12,7 +12,7 @@ use std::path::Path;
 /// A node that has stopped. Its data directory or simulated disk still exists.
 #[derive(Debug)]
 pub struct Stopped {
-    pub(super) installation: Option<TestNodeInstallation>,
+    pub(super) installation: Option<PersistentTestNodeState>,
     pub(super) leak_checker: NodeLeakChecker,
 }
 
@@ -84,7 +84,7 @@ impl Stopped {
         started.unwrap_or_else(|error| panic!("the node does not start: {error}"))
     }
 
-    fn installation(&self) -> &TestNodeInstallation {
+    fn installation(&self) -> &PersistentTestNodeState {
         self.installation.as_ref().expect("a node that is started again is consumed")
     }
 }

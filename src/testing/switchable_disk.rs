@@ -148,17 +148,17 @@ impl DiskFile for SwitchableDiskFile {
     fn map(&self, len_bytes: usize) -> io::Result<Box<dyn Map>> {
         self.switch.check()?;
         let map = self.file.map(len_bytes)?;
-        Ok(Box::new(SwitchableDiskMap { map, switch: self.switch.clone() }))
+        Ok(Box::new(SwitchableMemoryMap { map, switch: self.switch.clone() }))
     }
 }
 
 #[derive(Debug)]
-struct SwitchableDiskMap {
+struct SwitchableMemoryMap {
     map: Box<dyn Map>,
     switch: DiskPowerSwitch,
 }
 
-impl Map for SwitchableDiskMap {
+impl Map for SwitchableMemoryMap {
     fn len(&self) -> usize {
         self.map.len()
     }

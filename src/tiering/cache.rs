@@ -39,7 +39,7 @@ pub(crate) struct CachedObjectRange {
 
 /// A reader's request to load a range of a tiered object.
 #[derive(Debug, Clone)]
-pub(crate) struct ObjectRangeLoad {
+pub(crate) struct ObjectRangeRequest {
     pub group: GroupId,
     pub object: TieredObject,
     pub from: Offset,
@@ -49,7 +49,7 @@ pub(crate) struct ObjectRangeLoad {
     pub published: Weak<Published>,
 }
 
-impl ObjectRangeLoad {
+impl ObjectRangeRequest {
     /// Returns the offset at which to start reading. This is `from`, unless a search by time can skip older blocks.
     pub fn offset(&self, index: &ColdIndex) -> Offset {
         self.at.map_or(self.from, |at| index.skip_older(at, self.from))
@@ -85,8 +85,8 @@ impl ObjectCacheEntry {
 struct ObjectCacheState {
     entries: Vec<ObjectCacheEntry>,
     /// The queued loads. Each object has at most one queued or running load.
-    waiting: VecDeque<ObjectRangeLoad>,
-    running: Vec<ObjectRangeLoad>,
+    waiting: VecDeque<ObjectRangeRequest>,
+    running: Vec<ObjectRangeRequest>,
     failures: VecDeque<(ObjectCacheKey, Instant, ReadError)>,
 }
 
@@ -103,7 +103,7 @@ impl TieredObjectCache {
     /// Returns the cached range and the offset at which to read in it, or `None` while the range is being fetched.
     pub fn get(
         &self,
-        wanted: ObjectRangeLoad,
+        wanted: ObjectRangeRequest,
     ) -> Result<Option<(Arc<CachedObjectRange>, Offset)>, ReadError> {
         let mut content = self.content.lock();
         let key = wanted.key();
@@ -145,7 +145,7 @@ impl TieredObjectCache {
 
     /// Starts the next queued load if the cache has room for it. Returns the load, and its object's block index if that
     /// is already cached.
-    pub fn begin(&self) -> Option<(ObjectRangeLoad, Option<Arc<ColdIndex>>)> {
+    pub fn begin(&self) -> Option<(ObjectRangeRequest, Option<Arc<ColdIndex>>)> {
         let mut content = self.content.lock();
         let now = Instant::now();
         content.entries.retain(|entry| now - entry.used_at < UNUSED_MAX);
@@ -153,7 +153,7 @@ impl TieredObjectCache {
         let same = content.entries.iter().find(|entry| entry.key == load.key());
         let index = same.map(|entry| Arc::clone(&entry.range.index));
         let reserved =
-            load.bytes() + content.running.iter().map(ObjectRangeLoad::bytes).sum::<u64>();
+            load.bytes() + content.running.iter().map(ObjectRangeRequest::bytes).sum::<u64>();
         while reserved + content.entries.iter().map(ObjectCacheEntry::bytes).sum::<u64>()
             > CACHE_BYTES_MAX
         {
@@ -169,7 +169,7 @@ impl TieredObjectCache {
     }
 
     /// Completes a load, and wakes its readers.
-    pub fn end(&self, load: &ObjectRangeLoad, outcome: Result<CachedObjectRange, ReadError>) {
+    pub fn end(&self, load: &ObjectRangeRequest, outcome: Result<CachedObjectRange, ReadError>) {
         let mut content = self.content.lock();
         let key = load.key();
         content.running.retain(|running| running.key() != key);

@@ -23,12 +23,12 @@ mod sync_cycle;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use cache::{CachedObjectRange, ObjectRangeLoad, PART_BYTES, TieredObjectCache};
+pub(crate) use cache::{CachedObjectRange, ObjectRangeRequest, PART_BYTES, TieredObjectCache};
 pub use floor::{read_floor, save_floor};
 pub use listing::{PartitionObjectListing, TieredRetentionLimits};
 pub(crate) use marker::StoreIdentityMarker;
 pub use object::{TieredObject, conflict_name, partition_prefix, start_name};
 pub use objects::{copy_partition, list_again, list_objects, stored_end};
 pub(crate) use replica::{TierConfig, TieredReplica};
-pub use state::{TierSettings, TierState, TieringLogEvent};
+pub use state::{TierSettings, TierState, TieringDiagnosticEvent};
 pub use sync_cycle::{ObjectStoreResponse, StoreRequest};

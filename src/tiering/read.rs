@@ -5,7 +5,7 @@ use crate::log::cold::first_since;
 use crate::log::{LogView, ReadMode, ReadOutcome};
 use crate::partition::handle::PartitionHandle;
 use crate::tiering::{
-    CachedObjectRange, ObjectRangeLoad, TieredObject, TieredObjectCache, TieredReplica,
+    CachedObjectRange, ObjectRangeRequest, TieredObject, TieredObjectCache, TieredReplica,
 };
 use bytes::Bytes;
 use duramen_api::partition::{Chunk, PartitionApi, ReadError};
@@ -133,8 +133,8 @@ impl PartitionHandle {
         object: TieredObject,
         from: Offset,
         at: Option<Timestamp>,
-    ) -> ObjectRangeLoad {
-        ObjectRangeLoad {
+    ) -> ObjectRangeRequest {
+        ObjectRangeRequest {
             group: tier.group,
             object,
             from,
@@ -155,7 +155,7 @@ fn cache_of(tier: &TieredReplica) -> Result<&TieredObjectCache, ReadError> {
 /// Waits until the cache has the wanted range of an object.
 async fn wait_for_cached_range(
     tier: &TieredReplica,
-    wanted: ObjectRangeLoad,
+    wanted: ObjectRangeRequest,
 ) -> Result<(Arc<CachedObjectRange>, Offset), ReadError> {
     let cache = cache_of(tier)?;
     let until = Instant::now() + WAIT_MAX;

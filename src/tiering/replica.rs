@@ -1,7 +1,7 @@
 //! A tiered replica as its readers and the tiering actor see it.
 
-use crate::actors::tiering::StoreAccess;
-use crate::history::{Event, LocalRecords};
+use crate::actors::tiering::SharedObjectStoreHandle;
+use crate::history::{Event, LocalLogExtent};
 use crate::partition::published::Published;
 use crate::tiering::{TieredObject, TieredRetentionLimits};
 use arc_swap::ArcSwap;
@@ -32,7 +32,7 @@ pub(crate) struct TierConfig {
     pub retention: TieredRetentionLimits,
     pub segment_bytes_max: u64,
     /// The node's access to the object store, or `None` if it has no store.
-    pub access: Option<Arc<StoreAccess>>,
+    pub access: Option<Arc<SharedObjectStoreHandle>>,
 }
 
 impl TierConfig {
@@ -49,7 +49,7 @@ pub(crate) struct TieredReplica {
     /// The version of the configuration that the log actor has adopted.
     pub config: ArcSwap<TierConfig>,
     /// The node's access to the object store, or `None` if it has no store.
-    pub access: Option<Arc<StoreAccess>>,
+    pub access: Option<Arc<SharedObjectStoreHandle>>,
     pub(crate) uploaded_bytes: AtomicU64,
     pub(crate) downloaded_bytes: AtomicU64,
     /// The start offset, copied from the published state because every read needs it.
@@ -93,7 +93,7 @@ impl Published {
         let local = self.local();
         let local = local.as_ref();
         let now = tokio::time::Instant::now().into_std();
-        let local = local.map(|local| local as &dyn LocalRecords);
+        let local = local.map(|local| local as &dyn LocalLogExtent);
         let mut status = state.tier()?.status(local, self.deleted_before(), now);
         status.uploaded_bytes = tier.uploaded_bytes.load(Ordering::Relaxed);
         status.downloaded_bytes = tier.downloaded_bytes.load(Ordering::Relaxed);

@@ -16,7 +16,7 @@ const POLL_MAX: Duration = Duration::from_secs(60);
 
 /// An event that is written to the node's log for operators.
 #[derive(Debug)]
-pub enum TieringLogEvent {
+pub enum TieringDiagnosticEvent {
     /// Requests to the store have begun to fail.
     Failing(String),
     Working,
@@ -197,7 +197,7 @@ impl TierState {
         if self.load_failure.is_none()
             && let Some(reason) = &failure
         {
-            out.push(HistoryCommand::Log(TieringLogEvent::LoadFailed(reason.clone())));
+            out.push(HistoryCommand::Log(TieringDiagnosticEvent::LoadFailed(reason.clone())));
         }
         self.is_listing_stale |= failure.is_some();
         self.load_failure = failure.map(|failure| (inputs.instant, failure));
@@ -215,7 +215,7 @@ impl TierState {
             return;
         };
         if self.damage.replace((at, damage.clone())).is_none() {
-            out.push(HistoryCommand::Log(TieringLogEvent::ObjectDamaged(damage)));
+            out.push(HistoryCommand::Log(TieringDiagnosticEvent::ObjectDamaged(damage)));
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The status of a replica's objects, for readers, `describe`, `explain` and metrics.
 
 use super::TierState;
-use crate::history::{Event, LocalRecords};
+use crate::history::{Event, LocalLogExtent};
 use crate::tiering::TieredObject;
 use duramen_api::tiering::{TieringState as State, TieringStatus};
 use duramen_model::Offset;
@@ -75,7 +75,7 @@ impl TierState {
     /// Returns the tiering status, without the counters of uploaded and downloaded bytes.
     pub fn status(
         &self,
-        local: Option<&dyn LocalRecords>,
+        local: Option<&dyn LocalLogExtent>,
         deleted: Offset,
         now: Instant,
     ) -> TieringStatus {

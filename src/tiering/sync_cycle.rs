@@ -2,7 +2,7 @@
 //! start offset, deletes expired objects, and uploads one object.
 
 use super::TierState;
-use super::state::{PAUSE_MIN, TieringLogEvent};
+use super::state::{PAUSE_MIN, TieringDiagnosticEvent};
 use crate::history::{HistoryCommand, HistoryInputs};
 use crate::tiering::{PartitionObjectListing, TieredObject};
 use duramen_guards::RetryPolicy;
@@ -195,7 +195,7 @@ impl TierState {
                 self.set_listing(self.listing.starting_at(start));
                 out.extend([
                     HistoryCommand::WakeReaders,
-                    HistoryCommand::Log(TieringLogEvent::StartAdvanced(start)),
+                    HistoryCommand::Log(TieringDiagnosticEvent::StartAdvanced(start)),
                 ]);
                 self.delete(inputs)
             }
@@ -256,7 +256,7 @@ impl TierState {
                 .then_some(HistoryCommand::RunHousekeeping),
         );
         if was_whole && let Some(reason) = self.damage_in_store(inputs.deleted_before) {
-            out.push(HistoryCommand::Log(TieringLogEvent::Damaged(reason)));
+            out.push(HistoryCommand::Log(TieringDiagnosticEvent::Damaged(reason)));
         }
         out.push(HistoryCommand::WakeReaders);
         Ok(())
@@ -306,7 +306,9 @@ impl TierState {
     ) {
         if failure.is_some() != self.failure.is_some() {
             out.push(HistoryCommand::Log(
-                failure.clone().map_or(TieringLogEvent::Working, TieringLogEvent::Failing),
+                failure
+                    .clone()
+                    .map_or(TieringDiagnosticEvent::Working, TieringDiagnosticEvent::Failing),
             ));
         }
         self.retry_at =

@@ -1,18 +1,18 @@
 //! Hosts the transaction coordinators on this node. Each transactional id maps to a partition of an internal topic, and
 //! the leader of that partition is its coordinator. The topic is created when a client first looks up a coordinator.
 
-use crate::hosting::hosts::ServiceHosts;
-use crate::hosting::leader_wait::LeaderWait;
+use crate::hosting::hosts::PerPartitionServiceActors;
+use crate::hosting::leader_wait::LeaderChangeWaiter;
 use crate::log::batch::Marker;
-use crate::replicas::topics::NodeTopics;
+use crate::replicas::topics::NodeTopicService;
 use crate::transactions::metrics::TransactionMetrics;
 use duramen_api::groups::GroupsApi;
 use duramen_api::leadership::ELECTION_WAIT_MAX;
 use duramen_api::topics::TopicsApi;
 use duramen_api::transactions::{
-    CoordinatorScope, EnlistParticipants, TransactionCaller, TransactionDescription,
-    TransactionError, TransactionFilter, TransactionFuture, TransactionGrant,
-    TransactionParticipant, TransactionRequest, TransactionsApi, WriteMarkersFuture,
+    AddTxnParticipantsRequest, CoordinatorQueryScope, TransactionCaller, TransactionDescription,
+    TransactionError, TransactionFilter, TransactionFuture, TransactionParticipant,
+    TransactionRequest, TransactionsApi, TxnCoordinatorResponse, WriteMarkersFuture,
 };
 use duramen_frontends::peers::RemoteNodeClient;
 use duramen_frontends::peers::connection_pool::PeerConnectionPool;
@@ -44,11 +44,11 @@ const MARKER_DELIVERY_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) struct NodeTransactionCoordinators(pub(super) Arc<TransactionCoordinatorsInner>);
 
 pub(super) struct TransactionCoordinatorsInner {
-    pub(super) topics: NodeTopics,
+    pub(super) topics: NodeTopicService,
     pub(super) groups: Arc<dyn GroupsApi>,
     links: PeerConnectionPool,
     /// The coordinators on this node.
-    pub(super) hosts: Arc<ServiceHosts<TransactionCoordinatorState>>,
+    pub(super) hosts: Arc<PerPartitionServiceActors<TransactionCoordinatorState>>,
     /// Notified when a client looks up a coordinator while the internal topic does not exist.
     pub(super) topic_requested: Notify,
     /// The lock with which a backup pauses commits. A coordinator holds a read lock while it decides a commit, and a
@@ -70,7 +70,7 @@ impl fmt::Debug for NodeTransactionCoordinators {
 
 impl NodeTransactionCoordinators {
     pub fn new(
-        topics: NodeTopics,
+        topics: NodeTopicService,
         groups: Arc<dyn GroupsApi>,
         links: PeerConnectionPool,
         metrics: Arc<TransactionMetrics>,
@@ -84,7 +84,8 @@ impl NodeTransactionCoordinators {
         let create = move |_, _| {
             TransactionCoordinatorState::new(seeds.lock().next_u64(), Arc::clone(&outcomes))
         };
-        let hosts = ServiceHosts::new(SERVICE, topics.clone(), Arc::clone(&clock), create);
+        let hosts =
+            PerPartitionServiceActors::new(SERVICE, topics.clone(), Arc::clone(&clock), create);
         let wanted = Notify::new();
         let commits = Arc::default();
         Self(Arc::new(TransactionCoordinatorsInner {
@@ -185,7 +186,7 @@ impl NodeTransactionCoordinators {
         id: &str,
         request: TransactionRequest,
         by: TransactionCaller,
-    ) -> Result<TransactionGrant, TransactionError> {
+    ) -> Result<TxnCoordinatorResponse, TransactionError> {
         let shard = self.coordinator_partition_of(id)?;
         // Try the request up to twice, because the first attempt may only finish this id's previous transaction.
         for _ in 0..2 {
@@ -218,7 +219,7 @@ impl NodeTransactionCoordinators {
     async fn enlist_once(
         &self,
         id: &str,
-        enlist: EnlistParticipants,
+        enlist: AddTxnParticipantsRequest,
         by: TransactionCaller,
     ) -> Result<u32, TransactionError> {
         match self.remote_leader(self.coordinator_partition_of(id)?)? {
@@ -230,24 +231,24 @@ impl NodeTransactionCoordinators {
         }
     }
 
-    /// Lists the transactional ids in one partition of the internal topic. With `CoordinatorScope::Here`, the result is
+    /// Lists the transactional ids in one partition of the internal topic. With `CoordinatorQueryScope::Here`, the result is
     /// empty if another node leads the partition.
     async fn list_in_partition(
         &self,
         shard: CoordinatorPartitionKey,
         filter: &TransactionFilter,
-        scope: CoordinatorScope,
+        scope: CoordinatorQueryScope,
     ) -> Result<Vec<TransactionDescription>, TransactionError> {
         let is_needed = filter.id.is_some() || filter.coordinator.is_some();
         let until = Instant::now() + ELECTION_TIMEOUT;
-        let mut wait = LeaderWait::new(&self.0.topics);
+        let mut wait = LeaderChangeWaiter::new(&self.0.topics);
         loop {
             let listed = match (self.remote_leader(shard), scope) {
-                (Ok(Some(_)), CoordinatorScope::Here) if is_needed => {
+                (Ok(Some(_)), CoordinatorQueryScope::Here) if is_needed => {
                     return Err(TransactionError::NotCoordinator);
                 }
-                (Ok(Some(_)), CoordinatorScope::Here) => Ok(Vec::new()),
-                (Ok(Some(node)), CoordinatorScope::Cluster) => {
+                (Ok(Some(_)), CoordinatorQueryScope::Here) => Ok(Vec::new()),
+                (Ok(Some(node)), CoordinatorQueryScope::Cluster) => {
                     self.client_for_node(node).list(shard.1, filter).await
                 }
                 (Ok(None), _) => match self
@@ -269,7 +270,7 @@ impl NodeTransactionCoordinators {
     async fn collect_transactions(
         self,
         filter: TransactionFilter,
-        scope: CoordinatorScope,
+        scope: CoordinatorQueryScope,
     ) -> Result<Vec<TransactionDescription>, TransactionError> {
         let Some(topic) = self.confirmed_topic().await? else { return Ok(Vec::new()) };
         let only = filter.coordinator.or(filter.id.as_deref().map(partition_of));
@@ -292,7 +293,7 @@ impl TransactionsApi for NodeTransactionCoordinators {
         let partition = partition_of(id);
         Box::pin(async move {
             let until = Instant::now() + ELECTION_TIMEOUT;
-            let mut wait = LeaderWait::new(&this.0.topics);
+            let mut wait = LeaderChangeWaiter::new(&this.0.topics);
             loop {
                 match this.usable_topic().map(|topic| this.leader((topic, partition))) {
                     Ok(Some(node)) => return Ok(node),
@@ -313,7 +314,7 @@ impl TransactionsApi for NodeTransactionCoordinators {
         id: &str,
         request: TransactionRequest,
         by: TransactionCaller,
-    ) -> TransactionFuture<TransactionGrant> {
+    ) -> TransactionFuture<TxnCoordinatorResponse> {
         let this = self.clone();
         let id = id.to_owned();
         Box::pin(async move {
@@ -330,7 +331,7 @@ impl TransactionsApi for NodeTransactionCoordinators {
     fn enlist(
         &self,
         id: &str,
-        enlist: EnlistParticipants,
+        enlist: AddTxnParticipantsRequest,
         by: TransactionCaller,
     ) -> TransactionFuture<u32> {
         let this = self.clone();
@@ -339,7 +340,7 @@ impl TransactionsApi for NodeTransactionCoordinators {
             // If the coordinator has moved, retry at the new one from here. A produce response has no way to redirect
             // the producer to another coordinator.
             let mut until = None;
-            let mut wait = LeaderWait::new(&this.0.topics);
+            let mut wait = LeaderChangeWaiter::new(&this.0.topics);
             loop {
                 match this.enlist_once(&id, enlist.clone(), by.clone()).await {
                     Err(TransactionError::NotCoordinator | TransactionError::Loading)
@@ -365,7 +366,7 @@ impl TransactionsApi for NodeTransactionCoordinators {
     fn list(
         &self,
         filter: TransactionFilter,
-        scope: CoordinatorScope,
+        scope: CoordinatorQueryScope,
     ) -> TransactionFuture<Vec<TransactionDescription>> {
         Box::pin(self.clone().collect_transactions(filter, scope))
     }
@@ -374,7 +375,7 @@ impl TransactionsApi for NodeTransactionCoordinators {
         &self,
         id: &str,
         number: Option<u32>,
-        scope: CoordinatorScope,
+        scope: CoordinatorQueryScope,
     ) -> TransactionFuture<()> {
         let this = self.clone();
         let id = id.to_owned();
@@ -382,7 +383,7 @@ impl TransactionsApi for NodeTransactionCoordinators {
             let topic = this.confirmed_topic().await?.ok_or(TransactionError::UnknownId)?;
             let request = TransactionRequest::Abort(number);
             match this.remote_leader((topic, partition_of(&id)))? {
-                Some(node) if scope == CoordinatorScope::Cluster => {
+                Some(node) if scope == CoordinatorQueryScope::Cluster => {
                     this.client_for_node(node).abort(id, number).await
                 }
                 _ => this.send_request(&id, request, TransactionCaller::default()).await.map(drop),

@@ -9,7 +9,7 @@ use duramen_guards::RetryPolicy;
 use duramen_model::{GroupId, NodeId, TRANSACTIONS_SINCE};
 use duramen_services::host::ServiceHandle;
 use duramen_services::transactions::{
-    MarkerDelivery, TransactionCoordinatorRequest, TransactionCoordinatorState,
+    PendingTransactionMarker, TransactionCoordinatorRequest, TransactionCoordinatorState,
 };
 use futures_util::FutureExt;
 use futures_util::future::join_all;
@@ -32,7 +32,7 @@ impl NodeTransactionCoordinators {
     pub(super) async fn finish(
         &self,
         host: &ServiceHandle<TransactionCoordinatorState>,
-        delivery: MarkerDelivery,
+        delivery: PendingTransactionMarker,
     ) {
         self.finish_reporting(host, delivery, &mut |_| true).await;
     }
@@ -42,7 +42,7 @@ impl NodeTransactionCoordinators {
     pub(super) async fn finish_reporting(
         &self,
         host: &ServiceHandle<TransactionCoordinatorState>,
-        MarkerDelivery { id, marker, mut participants }: MarkerDelivery,
+        PendingTransactionMarker { id, marker, mut participants }: PendingTransactionMarker,
         failed: &mut (dyn FnMut(&UndeliveredMarkers) -> bool + Send),
     ) {
         for failures in 0..u32::MAX {

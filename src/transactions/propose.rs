@@ -1,6 +1,6 @@
 //! Proposes transactional batches and markers, and reports a partition's transactions and producers.
 
-use crate::actors::raft::{BatchTransactionContext, ListProducers, ProposalBody};
+use crate::actors::raft::{BatchTransactionInfo, ListProducers, ProposalBody};
 use crate::log::batch::validate_transactional;
 use crate::partition::handle::check::{check_request, invalid};
 use crate::partition::handle::{PartitionHandle, RETRY_AFTER};
@@ -14,7 +14,7 @@ impl PartitionHandle {
     pub(crate) fn propose_claimed(
         &self,
         raw: Bytes,
-        claim: BatchTransactionContext,
+        claim: BatchTransactionInfo,
     ) -> Result<PendingAck, AppendError> {
         let bytes = raw.len();
         check_request(&self.inner.limits, bytes)?;

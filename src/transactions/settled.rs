@@ -1,6 +1,6 @@
 //! The transaction state that a partition publishes to readers, including its last stable offset.
 
-use crate::log::producers::{Aborted, TransactionView};
+use crate::log::producers::{Aborted, PartitionTransactionsSnapshot};
 use crate::partition::published::Published;
 use duramen_model::Offset;
 use parking_lot::RwLock;
@@ -15,7 +15,7 @@ const ABORTED_PURGE_THRESHOLD: usize = 10_000;
 pub struct PublishedTransactions {
     /// Whether the partition has ever seen a transaction. Until then, readers take no lock.
     is_used: AtomicBool,
-    view: RwLock<Option<Arc<TransactionView>>>,
+    view: RwLock<Option<Arc<PartitionTransactionsSnapshot>>>,
     /// The offset below which all records are covered by the saved producer table.
     saved_end: AtomicU64,
     needs_housekeeping: AtomicBool,
@@ -37,13 +37,13 @@ pub struct Settled {
 
 impl PublishedTransactions {
     /// Returns the published open and aborted transactions, or `None` if the partition has never seen a transaction.
-    pub(crate) fn view(&self) -> Option<Arc<TransactionView>> {
+    pub(crate) fn view(&self) -> Option<Arc<PartitionTransactionsSnapshot>> {
         self.is_used.load(Ordering::Acquire).then(|| self.view.read().clone()).flatten()
     }
 
     /// Publishes a new view of the transactions. A view that is older than the current one is ignored. A restarted
     /// partition can produce such a view when it reloads its saved producer table.
-    pub(crate) fn publish(&self, new: TransactionView) {
+    pub(crate) fn publish(&self, new: PartitionTransactionsSnapshot) {
         let new = Arc::new(new);
         let mut view = self.view.write();
         if view.as_ref().is_none_or(|known| known.applied <= new.applied) {
@@ -119,8 +119,8 @@ impl Published {
 mod tests {
     use super::*;
 
-    fn view(applied: u64, first_open: Option<u64>) -> TransactionView {
-        TransactionView {
+    fn view(applied: u64, first_open: Option<u64>) -> PartitionTransactionsSnapshot {
+        PartitionTransactionsSnapshot {
             applied: Offset(applied),
             first_open: first_open.map(Offset),
             ..Default::default()

@@ -4,17 +4,18 @@
 use super::coordinator::{CoordinatorPartitionKey, NodeTransactionCoordinators, PARTITIONS};
 use super::markers::UndeliveredMarkers;
 use crate::diagnosis::explain::StuckTransactionMarker;
-use crate::hosting::hosts::ServiceHostPlacement;
-use crate::tree::task::{self, TaskStep};
+use crate::hosting::hosts::ServiceActorPlacement;
+use crate::tree::task::{self, TracedTaskStep};
 use duramen_api::partition::PartitionApi;
 use duramen_api::transactions::{
-    CoordinatorScope, TransactionFilter, TransactionParticipant, TransactionPhase, TransactionsApi,
+    CoordinatorQueryScope, TransactionFilter, TransactionParticipant, TransactionPhase,
+    TransactionsApi,
 };
 use duramen_model::LogThrottle;
 use duramen_model::escape::one_line;
 use duramen_services::host::ServiceHandle;
 use duramen_services::transactions::{
-    MarkerDelivery, TransactionCoordinatorRequest, TransactionCoordinatorResponse,
+    PendingTransactionMarker, TransactionCoordinatorRequest, TransactionCoordinatorResponse,
     TransactionCoordinatorState, TransactionStats,
 };
 use duramen_supervision::Supervisor;
@@ -46,7 +47,7 @@ const ID_LOOKUPS_MAX: usize = 100;
 
 impl NodeTransactionCoordinators {
     /// Spawns the task that runs the transaction coordinators, as a child of `root` and on the Kafka port's thread.
-    pub fn spawn(&self, root: &Supervisor, place: ServiceHostPlacement) {
+    pub fn spawn(&self, root: &Supervisor, place: ServiceActorPlacement) {
         let this = self.clone();
         task::spawn_on(root, "transactions", place.thread(), move || {
             let this = this.clone();
@@ -114,7 +115,7 @@ impl NodeTransactionCoordinators {
                 all.oldest = all.oldest.max(summary.oldest);
                 for delivery in overdue {
                     if running.len() < FINISHING_MAX && running.insert(Arc::clone(&delivery.id)) {
-                        TaskStep::named("FinishOverdue").end(true);
+                        TracedTaskStep::named("FinishOverdue").end(true);
                         tasks.spawn(self.clone().finish_while_leading(
                             shard,
                             host.clone(),
@@ -134,7 +135,7 @@ impl NodeTransactionCoordinators {
         self,
         shard: CoordinatorPartitionKey,
         host: ServiceHandle<TransactionCoordinatorState>,
-        delivery: MarkerDelivery,
+        delivery: PendingTransactionMarker,
     ) -> Arc<str> {
         let id = Arc::clone(&delivery.id);
         let clock = &self.0.clock;
@@ -205,7 +206,9 @@ impl NodeTransactionCoordinators {
                     phases: TransactionPhase::UNFINISHED.into(),
                     ..TransactionFilter::default()
                 };
-                for one in self.list(filter, CoordinatorScope::Cluster).await.unwrap_or_default() {
+                for one in
+                    self.list(filter, CoordinatorQueryScope::Cluster).await.unwrap_or_default()
+                {
                     let id = one_line(&one.id).into();
                     let client = one_line(&one.client);
                     names.insert(one.producer.id, (id, format!("{client} at {}", one.host)));

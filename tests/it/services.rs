@@ -7,7 +7,9 @@ use duramen::api::partition::{Partition, PartitionApi, ProduceError};
 use duramen::model::{Record, SystemClock, Timestamp};
 use duramen::ops::settings::ByteSize;
 use duramen::services::host::{self, ServiceHandle, ServiceUnavailable};
-use duramen::services::state_machine::{KeyChange, RequestTicket, Service, ServiceStep, StepTime};
+use duramen::services::state_machine::{
+    KeyValueUpdate, MonotonicAndWallTime, PendingRequestId, Service, StateChangesAndResponses,
+};
 use duramen::testing::{Cluster, TestNode, block_on, until_async, until_ok};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,30 +39,33 @@ impl Service for Counters {
         self.0.get(key).map(|count| count.to_be_bytes().to_vec().into())
     }
 
-    fn become_leader(&mut self, _: StepTime) {}
+    fn become_leader(&mut self, _: MonotonicAndWallTime) {}
 
     fn handle(
         &mut self,
-        ticket: RequestTicket,
+        ticket: PendingRequestId,
         Add { counter, by }: Add,
-        _: StepTime,
-    ) -> ServiceStep<u64> {
+        _: MonotonicAndWallTime,
+    ) -> StateChangesAndResponses<u64> {
         let count = self.0.entry(counter.into()).or_default();
         *count += by;
         let answers = vec![(ticket, *count)];
         if by == 0 {
-            return ServiceStep { changes: Vec::new(), responses: answers };
+            return StateChangesAndResponses { changes: Vec::new(), responses: answers };
         }
         let value = Some(count.to_be_bytes().to_vec().into());
-        ServiceStep { changes: vec![KeyChange { key: counter.into(), value }], responses: answers }
+        StateChangesAndResponses {
+            changes: vec![KeyValueUpdate { key: counter.into(), value }],
+            responses: answers,
+        }
     }
 
     fn next_tick(&self) -> Option<Duration> {
         None
     }
 
-    fn tick(&mut self, _: StepTime) -> ServiceStep<u64> {
-        ServiceStep::default()
+    fn tick(&mut self, _: MonotonicAndWallTime) -> StateChangesAndResponses<u64> {
+        StateChangesAndResponses::default()
     }
 }
 

@@ -5,7 +5,7 @@ use crate::options::Options;
 use crate::workloads::{self, Kind};
 use duramen::ops::settings::{ByteSize, Settings};
 use duramen::testing::Chance;
-use duramen_sim::SimulatedTiming;
+use duramen_sim::LatencyAndFaultConfig;
 use std::time::Duration;
 
 /// For how many seconds new faults begin, and how many. Short seeds try more shapes for the same processor time.
@@ -34,7 +34,7 @@ pub struct Shape {
 
 pub struct Plan {
     pub shape: Shape,
-    pub timing: SimulatedTiming,
+    pub timing: LatencyAndFaultConfig,
     /// Each with a seed of its own.
     pub workloads: Vec<(&'static Kind, u64)>,
     pub faults: Vec<Fault>,
@@ -144,15 +144,15 @@ impl Shape {
     }
 }
 
-fn draw_timing(chance: &mut Chance) -> SimulatedTiming {
-    SimulatedTiming {
+fn draw_timing(chance: &mut Chance) -> LatencyAndFaultConfig {
+    LatencyAndFaultConfig {
         latency_max: Duration::from_micros(pick(chance, &[100, 1_000, 10_000])),
         sync_max: Duration::from_micros(pick(chance, &[200, 2_000, 20_000])),
         switch_one_in: pick(chance, &[0, 50, 5]),
         stall_one_in: pick(chance, &[0, 20_000, 1_000]),
         datagram_loss_one_in: pick(chance, &[0, 20]),
         split_one_in: pick(chance, &[0, 10]),
-        ..SimulatedTiming::default()
+        ..LatencyAndFaultConfig::default()
     }
 }
 

@@ -4,7 +4,7 @@ use crate::options::Options;
 use crate::plan::Plan;
 use crate::story::{BROKEN, COUNTED};
 use crate::{bugs, counters, workloads};
-use duramen_sim::{SeedLauncher, SeedOutcome};
+use duramen_sim::{SimulationLauncher, SimulationRunResult};
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::sync::Mutex;
@@ -35,17 +35,17 @@ pub fn run(options: &Options) -> ExitCode {
     if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn launch(seed: u64, options: &Options) -> SeedLauncher {
-    let launch = SeedLauncher::new(seed, options.of_process());
-    options.job.into_iter().fold(launch, SeedLauncher::on_processor)
+fn launch(seed: u64, options: &Options) -> SimulationLauncher {
+    let launch = SimulationLauncher::new(seed, options.of_process());
+    options.job.into_iter().fold(launch, SimulationLauncher::on_processor)
 }
 
-fn finish(launch: SeedLauncher) -> SeedOutcome {
+fn finish(launch: SimulationLauncher) -> SimulationRunResult {
     launch.run().expect("this program starts again")
 }
 
 /// Why a run failed, as `RULE: DETAIL`.
-fn failure(run: &SeedOutcome) -> Option<String> {
+fn failure(run: &SimulationRunResult) -> Option<String> {
     if run.status.success() && run.hash.is_some() {
         return None;
     }
@@ -88,8 +88,12 @@ fn tell(seed: u64, options: &Options) -> bool {
 }
 
 /// Adds to `options.without` whatever the failure does not need, and returns the last run that failed.
-fn shrink(seed: u64, options: &mut Options, mut failed: SeedOutcome) -> SeedOutcome {
-    let rule = |run: &SeedOutcome| Some(failure(run)?.split(':').next()?.to_owned());
+fn shrink(
+    seed: u64,
+    options: &mut Options,
+    mut failed: SimulationRunResult,
+) -> SimulationRunResult {
+    let rule = |run: &SimulationRunResult| Some(failure(run)?.split(':').next()?.to_owned());
     let Some(broken) = rule(&failed) else { return failed };
     let plan = Plan::draw(seed, options);
     let faults = plan.faults.iter().rev().map(|fault| fault.number.to_string());
@@ -107,7 +111,7 @@ fn shrink(seed: u64, options: &mut Options, mut failed: SeedOutcome) -> SeedOutc
 }
 
 /// Runs a seed again, with logging. If the hash differs, looks for the first call that does.
-fn difference(seed: u64, options: &Options, first: &SeedOutcome) -> Option<String> {
+fn difference(seed: u64, options: &Options, first: &SimulationRunResult) -> Option<String> {
     let logging = Options { log: Some(slog::Level::Debug), ..options.clone() };
     if finish(launch(seed, &logging)).hash == first.hash {
         return None;
@@ -203,7 +207,7 @@ impl Totals {
         failed.is_empty()
     }
 
-    fn add(&mut self, run: &SeedOutcome, is_repeated: bool, failed: Option<u64>) {
+    fn add(&mut self, run: &SimulationRunResult, is_repeated: bool, failed: Option<u64>) {
         self.seeds += 1;
         self.repeated += u64::from(is_repeated);
         self.failed.extend(failed);

@@ -3,7 +3,7 @@
 
 use duramen_api::control::{Answering, ControlApi, ControlError};
 use duramen_frontends::cluster::await_and_audit;
-use duramen_frontends::net::authenticator::AuthContext;
+use duramen_frontends::net::authenticator::CallerAuthorizer;
 use duramen_metadata::cluster::{Outcome, QuotaChange, UserChange, Users};
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(250);
 /// mechanisms, but never the keys.
 pub(crate) async fn change(
     control: &dyn ControlApi,
-    auth: &AuthContext,
+    auth: &CallerAuthorizer,
     change: UserChange,
     time: Duration,
 ) -> Result<(), ControlError> {
@@ -37,7 +37,7 @@ pub(crate) async fn change(
 /// Changes a quota on a client's behalf, with `time` as the timeout.
 pub(crate) async fn change_quota(
     control: &dyn ControlApi,
-    auth: &AuthContext,
+    auth: &CallerAuthorizer,
     change: QuotaChange,
     time: Duration,
 ) -> Result<(), ControlError> {
@@ -57,7 +57,7 @@ pub(crate) async fn change_quota(
 /// Records a change to a user or quota in the audit log, and waits until the change takes effect on this node.
 async fn audit_and_await_change(
     control: &dyn ControlApi,
-    auth: &AuthContext,
+    auth: &CallerAuthorizer,
     what: String,
     response: Answering<Outcome>,
     time: Duration,

@@ -11,13 +11,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::watch;
 
-/// The name of Kafka's port in [`NodeCondition::ports_out_of_service`].
+/// The name of Kafka's port in [`NodeSelfReportedHealth::ports_out_of_service`].
 const KAFKA_PORT: &str = "kafka";
 
 /// A node's report about its own health. The default value describes a healthy node, or a node whose release sends no
 /// report.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct NodeCondition {
+pub struct NodeSelfReportedHealth {
     /// Whether a disk write or sync has been pending for at least `cluster.disk_stall_after`.
     pub is_disk_stalled: bool,
     /// Whether the disk may be about to stall. This is set if a current or recent write or sync has taken at least half
@@ -42,7 +42,7 @@ pub enum NodeImpairment {
     None,
     /// The node has only recently recovered. It keeps the partitions that it leads, but does not take any back yet.
     Probation,
-    /// The node's disk is slow; see [`NodeCondition::is_disk_slow`].
+    /// The node's disk is slow; see [`NodeSelfReportedHealth::is_disk_slow`].
     SlowDisk,
     /// Kafka clients cannot reach the partitions that the node leads.
     KafkaPort,
@@ -50,7 +50,7 @@ pub enum NodeImpairment {
     StalledDisk,
 }
 
-impl NodeCondition {
+impl NodeSelfReportedHealth {
     /// Returns the most serious handicap of the node.
     pub fn handicap(&self) -> NodeImpairment {
         if self.is_disk_stalled {
@@ -110,35 +110,35 @@ impl NodeCondition {
 
 /// The conditions of all nodes, as far as this node knows. Callable from any thread.
 #[derive(Debug, Default)]
-pub struct NodeConditions {
-    local: watch::Sender<Arc<NodeCondition>>,
+pub struct NodeHealthTable {
+    local: watch::Sender<Arc<NodeSelfReportedHealth>>,
     /// A lock-free copy of this node's `is_disk_stalled`, which replicas read for each message.
     is_local_disk_stalled: AtomicBool,
     /// Whether any node in `unwell` has a full disk. The flag is cached here because leaders read it for each proposal.
     is_any_disk_full: AtomicBool,
     /// The conditions of all unhealthy nodes, including this one.
-    unhealthy: RwLock<BTreeMap<NodeId, Arc<NodeCondition>>>,
-    healthy: Arc<NodeCondition>,
+    unhealthy: RwLock<BTreeMap<NodeId, Arc<NodeSelfReportedHealth>>>,
+    healthy: Arc<NodeSelfReportedHealth>,
 }
 
-impl NodeConditions {
+impl NodeHealthTable {
     /// Returns the condition of this node.
-    pub fn own(&self) -> Arc<NodeCondition> {
+    pub fn own(&self) -> Arc<NodeSelfReportedHealth> {
         Arc::clone(&self.local.borrow())
     }
 
-    /// Returns this node's [`NodeCondition::is_disk_stalled`] without taking a lock.
+    /// Returns this node's [`NodeSelfReportedHealth::is_disk_stalled`] without taking a lock.
     pub fn is_own_disk_stalled(&self) -> bool {
         self.is_local_disk_stalled.load(Ordering::Relaxed)
     }
 
     /// Subscribes to changes of this node's condition.
-    pub fn watch_own(&self) -> watch::Receiver<Arc<NodeCondition>> {
+    pub fn watch_own(&self) -> watch::Receiver<Arc<NodeSelfReportedHealth>> {
         self.local.subscribe()
     }
 
     /// Publishes the condition of this node. `me` is `None` until the node is a member of a cluster.
-    pub fn set_own(&self, me: Option<NodeId>, condition: NodeCondition) {
+    pub fn set_own(&self, me: Option<NodeId>, condition: NodeSelfReportedHealth) {
         if let Some(me) = me {
             self.learn(me, condition.clone());
         }
@@ -149,12 +149,12 @@ impl NodeConditions {
     }
 
     /// Returns the last condition that a member reported, even if the member is now unreachable.
-    pub fn of(&self, node: NodeId) -> Arc<NodeCondition> {
+    pub fn of(&self, node: NodeId) -> Arc<NodeSelfReportedHealth> {
         Arc::clone(self.unhealthy.read().get(&node).unwrap_or(&self.healthy))
     }
 
     /// Records the condition that a cluster member has reported about itself.
-    pub fn learn(&self, node: NodeId, condition: NodeCondition) {
+    pub fn learn(&self, node: NodeId, condition: NodeSelfReportedHealth) {
         let mut unwell = self.unhealthy.write();
         if condition == *self.healthy {
             unwell.remove(&node);
@@ -171,7 +171,7 @@ impl NodeConditions {
     }
 
     /// Returns the conditions of all nodes that currently report a problem.
-    pub fn unwell(&self) -> BTreeMap<NodeId, Arc<NodeCondition>> {
+    pub fn unwell(&self) -> BTreeMap<NodeId, Arc<NodeSelfReportedHealth>> {
         self.unhealthy.read().clone()
     }
 }
@@ -182,8 +182,11 @@ mod tests {
 
     const GROUP: GroupId = GroupId::LOG;
 
-    fn without_port(name: &str) -> NodeCondition {
-        NodeCondition { ports_out_of_service: [name.to_owned()].into(), ..Default::default() }
+    fn without_port(name: &str) -> NodeSelfReportedHealth {
+        NodeSelfReportedHealth {
+            ports_out_of_service: [name.to_owned()].into(),
+            ..Default::default()
+        }
     }
 
     #[test]
@@ -196,20 +199,21 @@ mod tests {
 
     #[test]
     fn a_failed_replica_concerns_its_group_and_a_full_disk_all_groups() {
-        let failed = NodeCondition { failed_replicas: [GROUP].into(), ..Default::default() };
+        let failed =
+            NodeSelfReportedHealth { failed_replicas: [GROUP].into(), ..Default::default() };
         assert!(!failed.is_in_sync(GROUP));
         assert!(failed.is_in_sync(GroupId::CONTROLLER));
-        let full = NodeCondition { is_disk_full: true, ..Default::default() };
+        let full = NodeSelfReportedHealth { is_disk_full: true, ..Default::default() };
         assert!(!full.is_in_sync(GROUP));
         assert!(!full.must_hand_over());
     }
 
     #[test]
     fn a_shared_handicap_prevents_no_transfer_unless_it_is_a_stall() {
-        let on_probation = NodeCondition { is_on_probation: true, ..Default::default() };
+        let on_probation = NodeSelfReportedHealth { is_on_probation: true, ..Default::default() };
         assert!(on_probation.why_not_leader(GROUP).is_some());
         assert_eq!(on_probation.why_not_successor_of(&on_probation, GROUP), None);
-        let stalled = NodeCondition { is_disk_stalled: true, ..Default::default() };
+        let stalled = NodeSelfReportedHealth { is_disk_stalled: true, ..Default::default() };
         assert!(stalled.why_not_successor_of(&stalled, GROUP).is_some());
     }
 }

@@ -3,31 +3,31 @@
 //!
 //! A node's catalogue can be out of date, so the node may not know that a topic was deleted and recreated under the
 //! same name. Confirming a partition's leadership is not enough to detect this. If the deleted topic had one replica,
-//! that replica still forms a majority of its Raft group. Such responses therefore need a [`CurrentTopic`], which can
+//! that replica still forms a majority of its Raft group. Such responses therefore need a [`FreshlyResolvedTopic`], which can
 //! only be obtained after the controller has confirmed that the catalogue is up to date.
 
 use super::confirm::{catch_up_if_unknown, is_confirmed};
-use super::keys::KeyedTopic;
-use super::topics::{PartitionLookup, TopicError, Topics};
+use super::keys::KeyValueTopicMetadata;
+use super::topics::{LocalOrRemotePartition, TopicError, Topics};
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::TopicName;
 
 /// Proof that a topic name referred to this topic at some moment after the request arrived.
 #[derive(Debug, Clone, Copy)]
-pub struct CurrentTopic(KeyedTopic);
+pub struct FreshlyResolvedTopic(KeyValueTopicMetadata);
 
 /// The topic in which a key is to be read. The variant says whether the result may be stale.
 #[derive(Debug, Clone, Copy)]
-pub enum TopicToRead {
+pub enum FreshOrStaleTopic {
     /// The read sees every write that was acknowledged before it.
-    Current(CurrentTopic),
+    Current(FreshlyResolvedTopic),
     /// The client accepts old values, including those of a topic that has since been deleted.
-    Stale(KeyedTopic),
+    Stale(KeyValueTopicMetadata),
 }
 
-/// The reason why a topic name could not be resolved. All errors except [`ResolveError::Topic`] are retriable.
+/// The reason why a topic name could not be resolved. All errors except [`ResolveTopicError::Topic`] are retriable.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum ResolveError {
+pub enum ResolveTopicError {
     /// The name is invalid, or there is no such topic or partition.
     #[error(transparent)]
     Topic(#[from] TopicError),
@@ -60,18 +60,18 @@ pub enum ResolveError {
     },
 }
 
-impl CurrentTopic {
+impl FreshlyResolvedTopic {
     /// Looks up a topic name after this node has applied every catalogue change that was committed before the call. The
     /// result is valid only for requests that arrived before the call.
     ///
     /// # Errors
-    /// Returns a [`ResolveError`] if the name is invalid or unknown, or the catalogue cannot be confirmed as current.
-    pub async fn confirm(topics: &Topics, name: &str) -> Result<Self, ResolveError> {
+    /// Returns a [`ResolveTopicError`] if the name is invalid or unknown, or the catalogue cannot be confirmed as current.
+    pub async fn confirm(topics: &Topics, name: &str) -> Result<Self, ResolveTopicError> {
         TopicName::new(name).map_err(TopicError::from)?;
         if is_injected(InjectedBug::CatalogueNotConfirmed) {
             catch_up_if_unknown(topics, name, 0).await?;
         } else if !is_confirmed(topics.confirm_catalogue()).await {
-            return Err(ResolveError::Unconfirmed { topic: name.into() });
+            return Err(ResolveTopicError::Unconfirmed { topic: name.into() });
         }
         Ok(Self(look_up_keyed_topic(topics, name)?))
     }
@@ -81,8 +81,12 @@ impl CurrentTopic {
     /// own catalogue entry for the topic may be stale.
     ///
     /// # Errors
-    /// Returns a [`ResolveError`] if `confirm` fails, or if the name now belongs to a topic with another id.
-    pub async fn forwarded(topics: &Topics, name: &str, id: u32) -> Result<Self, ResolveError> {
+    /// Returns a [`ResolveTopicError`] if `confirm` fails, or if the name now belongs to a topic with another id.
+    pub async fn forwarded(
+        topics: &Topics,
+        name: &str,
+        id: u32,
+    ) -> Result<Self, ResolveTopicError> {
         // If the topic is a key-value table, this node's catalogue entry cannot be stale, because a table's partition
         // count never changes. Other topics can gain partitions or become tables.
         if let Some(table) =
@@ -92,34 +96,38 @@ impl CurrentTopic {
         }
         let current = Self::confirm(topics, name).await?;
         if current.0.id != id && !is_injected(InjectedBug::CatalogueNotConfirmed) {
-            return Err(ResolveError::Recreated { topic: name.into() });
+            return Err(ResolveTopicError::Recreated { topic: name.into() });
         }
         Ok(current)
     }
 
     /// The topic's id and partitioning.
-    pub fn layout(self) -> KeyedTopic {
+    pub fn layout(self) -> KeyValueTopicMetadata {
         self.0
     }
 }
 
-impl TopicToRead {
+impl FreshOrStaleTopic {
     /// Looks the name up in this node's catalogue, which may be arbitrarily stale.
     ///
     /// # Errors
     /// Fails if the topic does not exist, or if this node does not know yet whether it exists.
-    pub async fn stale(topics: &Topics, name: &str, partition: u32) -> Result<Self, ResolveError> {
+    pub async fn stale(
+        topics: &Topics,
+        name: &str,
+        partition: u32,
+    ) -> Result<Self, ResolveTopicError> {
         catch_up_if_unknown(topics, name, partition).await?;
         match look_up_keyed_topic(topics, name) {
             Err(TopicError::NotKnownYet { topic }) if !topics.is_current() => {
-                Err(ResolveError::NotCaughtUp { topic })
+                Err(ResolveTopicError::NotCaughtUp { topic })
             }
             listed => Ok(Self::Stale(listed?)),
         }
     }
 
     /// The topic's id and partitioning.
-    pub fn layout(self) -> KeyedTopic {
+    pub fn layout(self) -> KeyValueTopicMetadata {
         match self {
             Self::Current(topic) => topic.layout(),
             Self::Stale(topic) => topic,
@@ -127,7 +135,7 @@ impl TopicToRead {
     }
 }
 
-fn look_up_keyed_topic(topics: &Topics, name: &str) -> Result<KeyedTopic, TopicError> {
+fn look_up_keyed_topic(topics: &Topics, name: &str) -> Result<KeyValueTopicMetadata, TopicError> {
     match topics.keyed_topic(name) {
         Some(topic) => Ok(topic),
         None => {
@@ -143,13 +151,13 @@ fn look_up_keyed_topic(topics: &Topics, name: &str) -> Result<KeyedTopic, TopicE
 /// topic with the same name.
 ///
 /// # Errors
-/// Returns a [`ResolveError`] if the partition is not found, or if the name belongs to a topic with another id.
+/// Returns a [`ResolveTopicError`] if the partition is not found, or if the name belongs to a topic with another id.
 pub fn partition_by_id(
     topics: &Topics,
     name: &str,
     id: u32,
     partition: u32,
-) -> Result<PartitionLookup, ResolveError> {
+) -> Result<LocalOrRemotePartition, ResolveTopicError> {
     // Replicas start and stop on another thread, so the topic id is checked both before and after the lookup.
     let has_other_replica = || ![0, id].contains(&topics.topic_id(name, partition));
     let had_other_replica = has_other_replica();
@@ -159,7 +167,7 @@ pub fn partition_by_id(
         Err(_) => topics.keyed_topic(name).is_some_and(|listed| listed.id != id),
     };
     if is_recreated {
-        return Err(ResolveError::Recreated { topic: name.into() });
+        return Err(ResolveTopicError::Recreated { topic: name.into() });
     }
     Ok(found?)
 }

@@ -18,14 +18,14 @@ pub type EndOffsetsFuture = Pin<Box<dyn Future<Output = Vec<Option<Offset>>> + S
 
 /// A future for the offset ranges of partitions, in request order. An entry is `None` if its range is unknown.
 pub type PartitionExtentsFuture =
-    Pin<Box<dyn Future<Output = Vec<Option<PartitionExtent>>> + Send>>;
+    Pin<Box<dyn Future<Output = Vec<Option<PartitionOffsetBounds>>> + Send>>;
 
 /// A partition whose offset range is requested, and optionally the offset of a record whose timestamp is wanted too.
 pub type ExtentQuery = (TopicPartition, Option<Offset>);
 
 /// The range of offsets that a partition holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct PartitionExtent {
+pub struct PartitionOffsetBounds {
     /// The oldest readable offset. Nodes of older releases do not report it.
     pub start: Option<Offset>,
     /// The last stable offset. As an exception, if the query asked for the timestamp at some offset and no record
@@ -42,7 +42,7 @@ pub struct PartitionExtent {
     pub unreadable_before: Option<Offset>,
 }
 
-impl PartitionExtent {
+impl PartitionOffsetBounds {
     /// Creates the extent for a leader that reports only the end offset.
     pub fn from_end_offset(end: Offset) -> Self {
         Self {
@@ -94,6 +94,6 @@ pub trait EndOffsetsApi: Send + Sync + fmt::Debug {
     }
 }
 
-fn extents_from_ends(ends: Vec<Option<Offset>>) -> Vec<Option<PartitionExtent>> {
-    ends.into_iter().map(|end| end.map(PartitionExtent::from_end_offset)).collect()
+fn extents_from_ends(ends: Vec<Option<Offset>>) -> Vec<Option<PartitionOffsetBounds>> {
+    ends.into_iter().map(|end| end.map(PartitionOffsetBounds::from_end_offset)).collect()
 }

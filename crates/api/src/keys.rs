@@ -11,7 +11,7 @@ pub const ANSWER_BYTES_MAX: usize = 32 << 20;
 /// The properties of a topic that a request by key needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct KeyedTopic {
+pub struct KeyValueTopicMetadata {
     /// A checksum of the cluster's id.
     cluster: u32,
     /// The topic's id.
@@ -22,7 +22,7 @@ pub struct KeyedTopic {
     pub is_table: bool,
 }
 
-impl KeyedTopic {
+impl KeyValueTopicMetadata {
     /// Describes a topic of the cluster `cluster_id`.
     pub fn new(cluster_id: &str, id: u32, partitions: u32, is_table: bool) -> Self {
         Self { cluster: crc32c::crc32c(cluster_id.as_bytes()), id, partitions, is_table }
@@ -92,7 +92,7 @@ pub enum KeyWriteOutcome {
 
 /// The reason why a request by key failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum KeyError {
+pub enum KeyValueRequestError {
     /// The partition cannot be read.
     #[error(transparent)]
     Read(#[from] ReadError),
@@ -118,13 +118,13 @@ pub enum KeyError {
 pub const IN_TRANSACTION: &str = "a transaction has written the key, and it or an older one is still open \
                                   (`duramen transaction list` shows them)";
 
-impl From<AppendError> for KeyError {
+impl From<AppendError> for KeyValueRequestError {
     fn from(error: AppendError) -> Self {
         Self::Produce(error.into())
     }
 }
 
-impl KeyError {
+impl KeyValueRequestError {
     pub(super) fn unsupported() -> Self {
         ProduceError::Invalid { message: "this partition does not support requests by key".into() }
             .into()
@@ -138,7 +138,7 @@ mod tests {
 
     #[test]
     fn a_version_names_only_its_own_record() {
-        let topic = KeyedTopic::new("first", 5, 3, true);
+        let topic = KeyValueTopicMetadata::new("first", 5, 3, true);
         for seed in 0..1000 {
             let mut rng = Chance::new(seed);
             let offset = Offset(rng.next_u64() >> rng.below(64));
@@ -146,8 +146,8 @@ mod tests {
             assert_eq!(topic.if_version(1, &version), Condition::At(offset));
             for (other, partition) in [
                 (topic, 2),
-                (KeyedTopic::new("first", 6, 3, true), 1),
-                (KeyedTopic::new("restored", 5, 3, true), 1),
+                (KeyValueTopicMetadata::new("first", 6, 3, true), 1),
+                (KeyValueTopicMetadata::new("restored", 5, 3, true), 1),
             ] {
                 assert_eq!(other.if_version(partition, &version), Condition::Never);
             }

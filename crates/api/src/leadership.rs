@@ -1,7 +1,7 @@
 //! The leader of each Raft group, as far as this node knows. Local replicas report on their own groups. For other
 //! groups, the node relies on reports from the nodes that lead them.
 
-use super::conditions::NodeConditions;
+use super::conditions::NodeHealthTable;
 use super::names::NodeNameLookup;
 use duramen_model::{Clock, GroupId, Membership, ReplicaId, SystemClock, Term};
 use parking_lot::{Mutex, MutexGuard};
@@ -43,7 +43,7 @@ pub struct Leadership {
     /// one of the node's timers fires late.
     starved_until_ms: AtomicU64,
     names: NodeNameLookup,
-    conditions: NodeConditions,
+    conditions: NodeHealthTable,
 }
 
 /// A permit to stand for election, which is released when dropped.
@@ -79,7 +79,7 @@ impl Leadership {
         let (known, leaderless, elections, election_permits_in_use, starved_until_ms, names) =
             Default::default();
         let changes = watch::channel(0).0;
-        let conditions = NodeConditions::default();
+        let conditions = NodeHealthTable::default();
         Self {
             known,
             leaderless,
@@ -95,7 +95,7 @@ impl Leadership {
 
     /// Returns the health that each node has reported, which determines the nodes that should lead.
     #[doc(hidden)]
-    pub fn conditions(&self) -> &NodeConditions {
+    pub fn conditions(&self) -> &NodeHealthTable {
         &self.conditions
     }
 

@@ -169,7 +169,7 @@ pub trait LogLevelControl: Send + Sync + 'static {
 }
 
 /// Explains why a node's components are waiting.
-pub trait Explainer: Send + Sync + 'static {
+pub trait WaitReasonExplainer: Send + Sync + 'static {
     /// Returns the explanation for a subject, or `None` if the subject does not exist. An actor is given by its full
     /// path.
     fn explain(&self, subject: &Subject) -> Option<Explanation>;

@@ -3,8 +3,8 @@
 //! Front ends call [`PartitionApi`] on a [`Partition`], and know neither actors, mailboxes nor files.
 
 use super::append::{AppendError, AppendRequest};
-use super::current_topic::{CurrentTopic, TopicToRead};
-use super::keys::{KeyError, KeyWrite, KeyWriteOutcome};
+use super::current_topic::{FreshOrStaleTopic, FreshlyResolvedTopic};
+use super::keys::{KeyValueRequestError, KeyWrite, KeyWriteOutcome};
 pub use super::partition_errors::{ProduceError, ReadError, SequenceFault};
 pub use super::partition_object::Partition;
 use super::producers::{Marker, OpenTransaction, ProducerState, unsupported};
@@ -217,14 +217,15 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
     }
 
     /// Returns the newest committed record of each key, which may be a tombstone. The read sees every write
-    /// acknowledged before this call, unless the topic is [`TopicToRead::Stale`].
+    /// acknowledged before this call, unless the topic is [`FreshOrStaleTopic::Stale`].
     #[doc(hidden)]
     fn read_keys(
         &self,
         _keys: &[Bytes],
-        _topic: TopicToRead,
-    ) -> impl Future<Output = Result<Vec<Option<(Offset, Record)>>, KeyError>> + Send {
-        std::future::ready(Err(KeyError::unsupported()))
+        _topic: FreshOrStaleTopic,
+    ) -> impl Future<Output = Result<Vec<Option<(Offset, Record)>>, KeyValueRequestError>> + Send
+    {
+        std::future::ready(Err(KeyValueRequestError::unsupported()))
     }
 
     /// Appends one keyed record, provided that the write's precondition holds.
@@ -232,9 +233,9 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
     fn write_key(
         &self,
         _write: KeyWrite,
-        _topic: CurrentTopic,
-    ) -> impl Future<Output = Result<KeyWriteOutcome, KeyError>> + Send {
-        std::future::ready(Err(KeyError::unsupported()))
+        _topic: FreshlyResolvedTopic,
+    ) -> impl Future<Output = Result<KeyWriteOutcome, KeyValueRequestError>> + Send {
+        std::future::ready(Err(KeyValueRequestError::unsupported()))
     }
 
     /// Returns the offset of the first record whose timestamp is at or after `at`, or the high watermark if there is no

@@ -15,7 +15,7 @@ pub struct NodeInfo {
 
 /// The condition of a subsystem.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum SubsystemCondition {
+pub enum SubsystemReadiness {
     /// The subsystem is fully working.
     Ready,
     /// The subsystem is partly working, for example because a quarantined partition is read-only. The node stays in
@@ -25,7 +25,7 @@ pub enum SubsystemCondition {
     NotReady,
 }
 
-impl SubsystemCondition {
+impl SubsystemReadiness {
     /// Returns the name used in API responses.
     #[must_use]
     pub const fn name(self) -> &'static str {
@@ -43,19 +43,19 @@ pub struct SubsystemStatus {
     /// The subsystem's name, as in the supervision tree.
     pub subsystem: String,
     /// The subsystem's condition.
-    pub condition: SubsystemCondition,
+    pub condition: SubsystemReadiness,
     /// The reason why the subsystem is degraded or not ready. Empty otherwise.
     pub reason: String,
 }
 
 /// Reports the node's condition to front ends. Implementations never block and never call an actor, so that they still
 /// respond while a shard thread hangs.
-pub trait Readiness: Send + Sync + 'static {
+pub trait ReadinessReporter: Send + Sync + 'static {
     /// The condition of every subsystem.
     fn readiness(&self) -> Vec<SubsystemStatus>;
 
     /// Returns whether the node can serve requests at all. Called many times per second.
     fn is_ready(&self) -> bool {
-        self.readiness().iter().all(|part| part.condition != SubsystemCondition::NotReady)
+        self.readiness().iter().all(|part| part.condition != SubsystemReadiness::NotReady)
     }
 }

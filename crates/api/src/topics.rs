@@ -2,8 +2,8 @@
 //! partition or, if there is none, the nodes that have a replica.
 
 use super::compaction::CompactionStatus;
-use super::conditions::NodeCondition;
-use super::keys::KeyedTopic;
+use super::conditions::NodeSelfReportedHealth;
+use super::keys::KeyValueTopicMetadata;
 use super::partition::{LeaderHint, Partition, PartitionStatus};
 use duramen_model::released_texts::NO_TOPIC;
 use duramen_model::{NodeId, Term};
@@ -48,7 +48,7 @@ pub trait TopicsApi: Send + Sync + 'static {
     ///
     /// # Errors
     /// Fails if the topic name is invalid, the topic is unknown, or the partition is unknown, checked in this order.
-    fn partition(&self, topic: &str, partition: u32) -> Result<PartitionLookup, TopicError>;
+    fn partition(&self, topic: &str, partition: u32) -> Result<LocalOrRemotePartition, TopicError>;
 
     /// The partitions of a topic on this node, with their status. Includes those that could not be started.
     ///
@@ -119,7 +119,7 @@ pub trait TopicsApi: Send + Sync + 'static {
 
     /// Returns the health of a node's disk, ports and replicas, as that node last reported it.
     #[doc(hidden)]
-    fn condition_of(&self, node: NodeId) -> Arc<NodeCondition>;
+    fn condition_of(&self, node: NodeId) -> Arc<NodeSelfReportedHealth>;
 
     /// Returns one topic of the cluster view.
     fn topic(&self, name: &str) -> Option<TopicView> {
@@ -128,7 +128,7 @@ pub trait TopicsApi: Send + Sync + 'static {
 
     /// Returns the topic properties that are needed to read or write by key.
     #[doc(hidden)]
-    fn keyed_topic(&self, name: &str) -> Option<KeyedTopic>;
+    fn keyed_topic(&self, name: &str) -> Option<KeyValueTopicMetadata>;
 
     /// Returns whether the cluster view includes every change that was committed before this node started.
     fn is_current(&self) -> bool;
@@ -149,7 +149,7 @@ fn is_minority(nodes: &[NodeEndpoint]) -> bool {
 
 /// The result of a partition lookup.
 #[derive(Debug, Clone)]
-pub enum PartitionLookup {
+pub enum LocalOrRemotePartition {
     /// This node has a replica.
     Here(Partition),
     /// Only other nodes have replicas.

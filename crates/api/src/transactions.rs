@@ -41,14 +41,14 @@ pub trait TransactionsApi: Send + Sync + fmt::Debug {
         id: &str,
         request: TransactionRequest,
         by: TransactionCaller,
-    ) -> TransactionFuture<TransactionGrant>;
+    ) -> TransactionFuture<TxnCoordinatorResponse>;
 
     /// Adds partitions or consumer groups to a transaction, whichever node coordinates it. Returns the transaction's
     /// number.
     fn enlist(
         &self,
         id: &str,
-        enlist: EnlistParticipants,
+        enlist: AddTxnParticipantsRequest,
         by: TransactionCaller,
     ) -> TransactionFuture<u32>;
 
@@ -63,7 +63,7 @@ pub trait TransactionsApi: Send + Sync + fmt::Debug {
     fn list(
         &self,
         filter: TransactionFilter,
-        scope: CoordinatorScope,
+        scope: CoordinatorQueryScope,
     ) -> TransactionFuture<Vec<TransactionDescription>>;
 
     /// Aborts the open transaction of a transactional id on behalf of an operator. If `number` is given, the
@@ -72,13 +72,13 @@ pub trait TransactionsApi: Send + Sync + fmt::Debug {
         &self,
         id: &str,
         number: Option<u32>,
-        scope: CoordinatorScope,
+        scope: CoordinatorQueryScope,
     ) -> TransactionFuture<()>;
 }
 
 /// The set of coordinators that a request goes to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum CoordinatorScope {
+pub enum CoordinatorQueryScope {
     /// The coordinators on this node.
     Here,
     /// The coordinators on all nodes.
@@ -124,7 +124,7 @@ pub enum TransactionRequest {
         /// The client's current producer id and epoch. It is set if the client only wants to bump its epoch.
         current: Option<ProducerIdAndEpoch>,
     },
-    Enlist(EnlistParticipants),
+    Enlist(AddTxnParticipantsRequest),
     End(EndTransaction),
     /// Aborts the open transaction as if it had timed out. If a number is given, the transaction is aborted only if it
     /// has that number.
@@ -133,7 +133,7 @@ pub enum TransactionRequest {
 
 /// A request to add participants to a producer's transaction, or to verify that they were added.
 #[derive(Debug, Clone)]
-pub struct EnlistParticipants {
+pub struct AddTxnParticipantsRequest {
     pub producer: ProducerIdAndEpoch,
     pub participants: Vec<TransactionParticipant>,
     /// If `true`, the participants are added, and a transaction is opened if necessary. If `false`, the request only
@@ -146,18 +146,18 @@ pub struct EnlistParticipants {
 pub struct EndTransaction {
     pub producer: ProducerIdAndEpoch,
     pub is_commit: bool,
-    pub guard: EndTransactionGuard,
+    pub guard: EndTxnFencingMode,
 }
 
 /// The mechanism that prevents a delayed request from ending a later transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum EndTransactionGuard {
+pub enum EndTxnFencingMode {
     /// The producer gets a new epoch each time a transaction ends.
     NewEpoch,
     /// The request may end only the transaction with this number. That is the latest transaction for which the client
     /// has used the request's connection.
     Number(u32),
-    /// Like [`EndTransactionGuard::Number`], but the request may also end a transaction that was already open at the
+    /// Like [`EndTxnFencingMode::Number`], but the request may also end a transaction that was already open at the
     /// given monotonic time. The client was still using the connection at that time, so the request cannot be a
     /// leftover from a connection that the client abandoned before the transaction began.
     NumberOrTime(u32, Duration),
@@ -167,7 +167,7 @@ pub enum EndTransactionGuard {
 
 /// The response to a [`TransactionRequest`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct TransactionGrant {
+pub struct TxnCoordinatorResponse {
     /// The producer that owns the transactional id from now on.
     pub producer: ProducerIdAndEpoch,
     /// The number of the open transaction, or of the last one.

@@ -19,7 +19,7 @@ pub struct BackupHoldCall {
 }
 
 impl Admin {
-    /// Makes the node retain all its records until the returned `BackupHoldCall` is dropped or its call ends.
+    /// Makes the node retain all its records until the returned `Hold` is dropped or its call ends.
     ///
     /// # Errors
     /// Fails if the node refused the request, or cannot be reached.
@@ -46,11 +46,11 @@ impl Admin {
 }
 
 impl BackupHoldCall {
-    /// Sends one backup step on the open `BackupHoldCall` stream, and returns the node's response. If the future is dropped
+    /// Sends one backup step on the open `Hold` stream, and returns the node's response. If the future is dropped
     /// before the response arrives, the next call to `step` discards that response.
     ///
     /// # Errors
-    /// Fails if the `BackupHoldCall` call was closed, so the node may be deleting records again.
+    /// Fails if the `Hold` call was closed, so the node may be deleting records again.
     pub async fn step(&mut self, step: pb::HoldRequest) -> Result<pb::HoldResponse, ClientError> {
         // Ignore a failed send. It means that the call has ended, and the response stream will report why.
         let _ = self.requests.send(step).await;

@@ -90,7 +90,7 @@ pub struct Chunks {
 
 /// The offset that a start position was resolved to, with the id of the topic that it belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct ResolvedPosition {
+pub(super) struct ResolvedStartOffset {
     pub offset: Offset,
     /// The topic id, or 0 if the node is too old to send it.
     pub topic_id: u32,
@@ -161,7 +161,7 @@ pub(super) async fn locate(
     target: &Target,
     position: Position,
     consistency: Consistency,
-) -> Result<ResolvedPosition, ClientError> {
+) -> Result<ResolvedStartOffset, ClientError> {
     let message = pb::FetchRequest {
         topic: target.topic.clone(),
         partition: target.partition,
@@ -176,7 +176,7 @@ pub(super) async fn locate(
     let result = client.grpc.fetch_once(request(client, message)).await;
     let response = result.map_err(|status| ClientError::of(status, &client.address))?;
     let response = response.into_inner();
-    Ok(ResolvedPosition { offset: Offset(response.base_offset), topic_id: response.topic_id })
+    Ok(ResolvedStartOffset { offset: Offset(response.base_offset), topic_id: response.topic_id })
 }
 
 impl Chunk {

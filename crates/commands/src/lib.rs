@@ -45,7 +45,7 @@ pub mod transaction;
 pub mod user;
 pub mod version;
 
-pub use support::address::{ClusterAddress, NodeAddress, NodeDirectory, RPC_ADDR_DEFAULT};
+pub use support::address::{ClusterAddress, DataDirectoryArgs, NodeAddress, RPC_ADDR_DEFAULT};
 pub use support::exit::{Failure, FailureClass};
 
 use std::pin::Pin;

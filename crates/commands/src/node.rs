@@ -2,7 +2,7 @@
 
 use crate::cluster::nodes_table;
 use crate::support::admin::ClusterCommonArgs;
-use crate::support::consent::Consent;
+use crate::support::consent::UserConfirmation;
 use crate::{Failure, FailureClass};
 use clap::{Args, Subcommand};
 use duramen_client::wire::pb::duramen::v1::{
@@ -163,8 +163,11 @@ impl NodeKeepArgs {
         })?;
         let surplus = nodes_to_remove(&status, names)?;
         for node in surplus.iter().filter(|node| node.state == "active") {
-            let consent =
-                Consent::obtain(&confirmation_prompt(node, LEAVE_CONSEQUENCE), &node.name, *yes)?;
+            let consent = UserConfirmation::obtain(
+                &confirmation_prompt(node, LEAVE_CONSEQUENCE),
+                &node.name,
+                *yes,
+            )?;
             let request = LeaveNodeRequest { node: node.uuid.clone() };
             let done = common.request_blocking(async |admin| admin.leave_node(request).await)?;
             consent.print_note(&done.message);
@@ -207,8 +210,8 @@ fn as_text(done: &NodeActionResponse) -> String {
 }
 
 /// The user's confirmation, and the node that it applies to.
-struct NodeActionConsent {
-    consent: Consent,
+struct UserConfirmationForNode {
+    consent: UserConfirmation,
     /// Identifies the node in the request. This is the UUID if it is known, because two nodes may have the same name.
     /// Otherwise it is the name that the user typed.
     node: String,
@@ -220,23 +223,23 @@ fn confirm_node_action(
     node: String,
     is_sure: bool,
     what: &str,
-) -> Result<NodeActionConsent, Failure> {
-    if let Some(consent) = Consent::without_asking(is_sure) {
-        return Ok(NodeActionConsent { consent, node });
+) -> Result<UserConfirmationForNode, Failure> {
+    if let Some(consent) = UserConfirmation::without_asking(is_sure) {
+        return Ok(UserConfirmationForNode { consent, node });
     }
     let status =
         common.request_blocking(async |admin| admin.cluster_status(ClusterStatusRequest {}).await);
     let status = match status {
         // The user may not read the cluster status, so the prompt can only show the node's name as it was typed.
         Err(Failure { class: FailureClass::Permission, .. }) if !node.is_empty() => {
-            let consent = Consent::ask(&format!("node {node} {what}"), &node)?;
-            return Ok(NodeActionConsent { consent, node });
+            let consent = UserConfirmation::ask(&format!("node {node} {what}"), &node)?;
+            return Ok(UserConfirmationForNode { consent, node });
         }
         status => status?,
     };
     let meant = find(&status, &node)?;
-    let consent = Consent::ask(&confirmation_prompt(meant, what), &meant.name)?;
-    Ok(NodeActionConsent { consent, node: meant.uuid.clone() })
+    let consent = UserConfirmation::ask(&confirmation_prompt(meant, what), &meant.name)?;
+    Ok(UserConfirmationForNode { consent, node: meant.uuid.clone() })
 }
 
 fn find<'s>(status: &'s ClusterStatus, name_or_id: &str) -> Result<&'s NodeStatus, Failure> {

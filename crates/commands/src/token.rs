@@ -15,7 +15,7 @@ use std::time::Duration;
 
 /// Arguments of `duramen token`.
 #[derive(Debug, Args)]
-pub struct TokenCommands {
+pub struct TokenCommandArgs {
     #[command(subcommand)]
     command: TokenSubcommand,
 }
@@ -76,7 +76,7 @@ fn bad_input(error: impl Into<String>) -> Failure {
 }
 
 /// Runs the subcommand.
-pub fn run(commands: TokenCommands) -> Result<(), Failure> {
+pub fn run(commands: TokenCommandArgs) -> Result<(), Failure> {
     match commands.command {
         TokenSubcommand::New(new) => token(&new),
         TokenSubcommand::Keys(TokenKeysArgs { new: Some(file), kid, kind, .. }) => {

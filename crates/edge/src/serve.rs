@@ -1,7 +1,7 @@
 //! Accepts and serves an edge's client connections.
 
 use super::EdgeCache;
-use duramen_frontends::net::drain::DrainWatch;
+use duramen_frontends::net::drain::GracefulShutdownSignal;
 use duramen_frontends::net::listener::{AcceptedConnection, Listener};
 use http_body_util::BodyExt;
 use hyper::server::conn::http1;
@@ -29,7 +29,11 @@ impl EdgeCache {
     ///
     /// # Errors
     /// Fails if the socket cannot be used.
-    pub async fn serve(self: Arc<Self>, socket: TcpListener, drain: DrainWatch) -> io::Result<()> {
+    pub async fn serve(
+        self: Arc<Self>,
+        socket: TcpListener,
+        drain: GracefulShutdownSignal,
+    ) -> io::Result<()> {
         let listener = Listener {
             sockets: vec![socket],
             connections_max: CONNECTIONS_MAX,

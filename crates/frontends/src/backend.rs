@@ -1,11 +1,11 @@
-//! The node's components, as seen by the front ends. Every protocol is served from a `Backend`.
+//! The node's components, as seen by the front ends. Every protocol is served from a `FrontendDependencies`.
 
 use super::kafka::KafkaFaults;
-use super::keys::KeyRequestHandler;
+use super::keys::KeyValueRequestHandler;
 use super::queue::QueueRouter;
 use super::route::PartitionRouter;
 use crate::net::authenticator::Authenticator;
-use crate::net::drain::DrainWatch;
+use crate::net::drain::GracefulShutdownSignal;
 use crate::net::handshake::PortTlsConfig;
 use crate::net::listener::{ConnectionCounters, Listener};
 use crate::net::quota::Quotas;
@@ -13,7 +13,7 @@ use crate::peers::connection_pool::PeerConnectionPool;
 use crate::peers::forward::ProduceForwarder;
 use duramen_api::observe::ObserveApi;
 use duramen_api::queue::QueueApi;
-use duramen_api::readiness::{NodeInfo, Readiness};
+use duramen_api::readiness::{NodeInfo, ReadinessReporter};
 use duramen_api::topics::Topics;
 use duramen_guards::tls::Tls;
 use duramen_model::Clock;
@@ -25,13 +25,13 @@ use std::time::Duration;
 
 /// The components of a node that a front end uses. Cheap to clone.
 #[derive(Clone)]
-pub struct Backend {
+pub struct FrontendDependencies {
     /// Finds the partitions that requests name.
     pub topics: Topics,
     /// The node's identity, address and version.
     pub node: Arc<NodeInfo>,
     /// The readiness of the node's components.
-    pub readiness: Arc<dyn Readiness>,
+    pub readiness: Arc<dyn ReadinessReporter>,
     /// The clock that supplies timestamps for records that have none.
     pub clock: Arc<dyn Clock>,
     /// Counts the connections of the port.
@@ -56,7 +56,7 @@ pub struct Backend {
     pub logger: Logger,
 }
 
-impl Backend {
+impl FrontendDependencies {
     /// Creates the router that sends requests to partitions. If `forward` is set, appends of at most `bytes_max` bytes
     /// are forwarded to leaders on other nodes.
     pub(super) fn partition_router(&self, forward: bool, bytes_max: usize) -> PartitionRouter {
@@ -65,8 +65,8 @@ impl Backend {
     }
 
     /// Creates the handler of requests that get or put a record by its key.
-    pub(super) fn key_handler(&self, route: PartitionRouter) -> KeyRequestHandler {
-        KeyRequestHandler { route, links: self.links.clone(), clock: Arc::clone(&self.clock) }
+    pub(super) fn key_handler(&self, route: PartitionRouter) -> KeyValueRequestHandler {
+        KeyValueRequestHandler { route, links: self.links.clone(), clock: Arc::clone(&self.clock) }
     }
 
     /// Creates the router for work queue requests. If `forward` is set, requests are forwarded to leaders on other
@@ -76,7 +76,7 @@ impl Backend {
         queue: Arc<dyn QueueApi>,
         forward: bool,
         wait_max: Duration,
-        drain: &DrainWatch,
+        drain: &GracefulShutdownSignal,
     ) -> QueueRouter {
         let links = forward.then(|| self.links.clone());
         let quotas = self.quotas.clone();
@@ -102,7 +102,7 @@ impl Backend {
         socket: TcpListener,
         tls_config: Option<Arc<PortTlsConfig>>,
         connections_max: usize,
-        drain: &DrainWatch,
+        drain: &GracefulShutdownSignal,
         grace: Duration,
     ) -> Listener {
         let counters = Arc::clone(&self.counters);

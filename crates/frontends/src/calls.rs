@@ -5,14 +5,15 @@ use crate::net::authenticator::{Credentials, is_basic};
 use duramen_client::wire::peer::PeerProof;
 use duramen_observe::metrics::{Outcome, Protocol, ProtocolMetrics};
 use duramen_observe::{
-    Begun, Call, Instruments, PathId, ScopeGuard, TraceContext, WorkScope, enter as enter_scope,
+    Begun, Call, CurrentActorMessage, CurrentActorMessageGuard, Instruments, PathId, TraceContext,
+    enter as enter_scope,
 };
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, HeaderValue};
 use std::sync::Arc;
 
 #[derive(Debug)]
-pub struct CallRecorder {
+pub struct RequestMetricsRecorder {
     instruments: Instruments,
     metrics: Arc<ProtocolMetrics>,
     frontend: PathId,
@@ -46,7 +47,7 @@ pub fn basic_auth_header(headers: &HeaderMap) -> Option<HeaderValue> {
     headers.get(AUTHORIZATION).filter(|value| is_basic(value.as_bytes())).cloned()
 }
 
-impl CallRecorder {
+impl RequestMetricsRecorder {
     /// Creates the instrumentation for the front end of `protocol`.
     pub fn new(instruments: Instruments, protocol: &'static Protocol) -> Self {
         let frontend = PathId::of(&format!("node/frontends/{}", protocol.name));
@@ -67,8 +68,8 @@ impl CallRecorder {
 
     /// Attributes the actor messages that this thread sends to the request `call`, until the returned guard is dropped.
     /// The guard is thread-local, so it must not be held across an `await`.
-    pub fn enter(&self, call: Call) -> ScopeGuard {
-        enter_scope(WorkScope::of_call(self.frontend, call))
+    pub fn enter(&self, call: Call) -> CurrentActorMessageGuard {
+        enter_scope(CurrentActorMessage::of_call(self.frontend, call))
     }
 
     /// Records a completed request. `error_text` builds the error text, which is only needed if a traced request failed.
@@ -89,7 +90,7 @@ impl CallRecorder {
 pub struct InFlightCallGuard {
     started_call: Begun,
     /// The recorder to which the outcome is reported, or `None` once the request has finished.
-    recorder: Option<Arc<CallRecorder>>,
+    recorder: Option<Arc<RequestMetricsRecorder>>,
 }
 
 impl InFlightCallGuard {
@@ -121,7 +122,7 @@ mod tests {
     #[test]
     fn a_request_counts_once_whether_it_is_answered_or_dropped() {
         static MAIL: Protocol = Protocol { name: "mail", methods: &[("send", "SEND")] };
-        let calls = Arc::new(CallRecorder::new(Instruments::default(), &MAIL));
+        let calls = Arc::new(RequestMetricsRecorder::new(Instruments::default(), &MAIL));
         drop(calls.open(CallLabels::default()));
         calls.open(CallLabels::default()).finish(Outcome::Ok, String::new);
         let count = |outcome| calls.metrics.requests(0, outcome).get();

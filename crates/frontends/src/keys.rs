@@ -1,18 +1,21 @@
 //! Reads and writes by key, for gRPC and HTTP. A read queries a local or remote replica of each partition that may hold
-//! the key. A write goes to the leader of the key's partition. Start reading at `KeyRequestHandler::get` and
-//! `KeyRequestHandler::put`.
+//! the key. A write goes to the leader of the key's partition. Start reading at `KeyValueRequestHandler::get` and
+//! `KeyValueRequestHandler::put`.
 
-use crate::net::authenticator::AuthContext;
+use crate::net::authenticator::CallerAuthorizer;
 use crate::peers::connection_pool::{PeerCallError, PeerConnectionPool, with_topic_id};
 use crate::refusal::Refusal;
 use crate::route::PartitionRouter;
 use bytes::Bytes;
-use duramen_api::current_topic::{CurrentTopic, ResolveError, TopicToRead, partition_by_id};
+use duramen_api::current_topic::{
+    FreshOrStaleTopic, FreshlyResolvedTopic, ResolveTopicError, partition_by_id,
+};
 use duramen_api::keys::{
-    ANSWER_BYTES_MAX, Condition, KeyError, KeyWrite, KeyWriteOutcome, KeyedTopic,
+    ANSWER_BYTES_MAX, Condition, KeyValueRequestError, KeyValueTopicMetadata, KeyWrite,
+    KeyWriteOutcome,
 };
 use duramen_api::partition::{PartitionApi, ProduceError};
-use duramen_api::topics::PartitionLookup;
+use duramen_api::topics::LocalOrRemotePartition;
 use duramen_client::KEYS_MAX;
 use duramen_client::wire::convert::{record_from_duramen, record_to_duramen};
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -32,8 +35,8 @@ use tonic::Code;
 const PARTITIONS_AT_ONCE: usize = 8;
 
 /// The caller of a request, and the request's context.
-pub struct KeyRequestContext<'a> {
-    pub auth: &'a AuthContext,
+pub struct KeyValueCaller<'a> {
+    pub auth: &'a CallerAuthorizer,
     /// How long the request may take.
     pub timeout: Duration,
     /// Whether another node forwarded the request, in which case it is not forwarded again.
@@ -42,25 +45,25 @@ pub struct KeyRequestContext<'a> {
     pub topic_id: Option<u32>,
 }
 
-impl KeyRequestContext<'_> {
+impl KeyValueCaller<'_> {
     /// Returns the client whose quota to charge, or `None` if the forwarding node has already charged it.
-    fn client_to_charge(&self) -> Option<&AuthContext> {
+    fn client_to_charge(&self) -> Option<&CallerAuthorizer> {
         (!self.auth.is_relayed()).then_some(self.auth)
     }
 }
 
 #[derive(Clone)]
-pub struct KeyRequestHandler {
+pub struct KeyValueRequestHandler {
     pub route: PartitionRouter,
     pub links: PeerConnectionPool,
     pub clock: Arc<dyn Clock>,
 }
 
-impl KeyRequestHandler {
+impl KeyValueRequestHandler {
     /// Returns the state of each key in the request.
     pub async fn get(
         &self,
-        by: &KeyRequestContext<'_>,
+        by: &KeyValueCaller<'_>,
         request: pb::GetKeysRequest,
     ) -> Result<Vec<pb::KeyState>, Refusal> {
         by.auth.check(Action::Consume, &request.topic)?;
@@ -80,14 +83,14 @@ impl KeyRequestHandler {
 
     async fn find(
         &self,
-        by: &KeyRequestContext<'_>,
+        by: &KeyValueCaller<'_>,
         request: &pb::GetKeysRequest,
     ) -> Result<Vec<pb::KeyState>, Refusal> {
         let to_read = if request.stale {
             let partition = request.partition.unwrap_or(0);
-            TopicToRead::stale(&self.route.topics, &request.topic, partition).await?
+            FreshOrStaleTopic::stale(&self.route.topics, &request.topic, partition).await?
         } else {
-            TopicToRead::Current(self.current_topic(by, &request.topic).await?)
+            FreshOrStaleTopic::Current(self.current_topic(by, &request.topic).await?)
         };
         let topic = to_read.layout();
         let all = || (0..request.keys.len()).collect::<Vec<_>>();
@@ -113,7 +116,7 @@ impl KeyRequestHandler {
             if found.len() > 1
                 && found.iter().map(Message::encoded_len).sum::<usize>() > ANSWER_BYTES_MAX
             {
-                return Err(KeyError::TooLarge.into());
+                return Err(KeyValueRequestError::TooLarge.into());
             }
         }
         // Do not report a key as missing from a stale read while this node is catching up. Its replicas may hold the
@@ -122,7 +125,7 @@ impl KeyRequestHandler {
             && !self.route.topics.is_current()
             && found.iter().any(|state| state.record.is_none())
         {
-            return Err(ResolveError::NotCaughtUp { topic: request.topic.clone() }.into());
+            return Err(ResolveTopicError::NotCaughtUp { topic: request.topic.clone() }.into());
         }
         Ok(found)
     }
@@ -131,9 +134,9 @@ impl KeyRequestHandler {
     /// other replicas.
     async fn find_in(
         &self,
-        by: &KeyRequestContext<'_>,
+        by: &KeyValueCaller<'_>,
         args: &pb::GetKeysRequest,
-        to_read: TopicToRead,
+        to_read: FreshOrStaleTopic,
         partition: u32,
         keys: Vec<Bytes>,
     ) -> Result<Vec<pb::KeyState>, Refusal> {
@@ -143,14 +146,16 @@ impl KeyRequestHandler {
         let id = by.topic_id.unwrap_or(topic.id);
         let found = partition_by_id(&self.route.topics, &args.topic, id, partition)?;
         let (mut refusal, mut others) = match found {
-            PartitionLookup::Here(here) => match here.read_keys(&keys, to_read).await {
+            LocalOrRemotePartition::Here(here) => match here.read_keys(&keys, to_read).await {
                 Ok(records) => {
                     return Ok(records.into_iter().map(|it| state(topic, partition, it)).collect());
                 }
-                Err(KeyError::Read(error)) if here.leads().is_none() => (error.into(), Vec::new()),
+                Err(KeyValueRequestError::Read(error)) if here.leads().is_none() => {
+                    (error.into(), Vec::new())
+                }
                 Err(error) => return Err(error.into()),
             },
-            PartitionLookup::Elsewhere(mut there) => {
+            LocalOrRemotePartition::Elsewhere(mut there) => {
                 there.nodes.sort_by_key(|node| !node.is_there);
                 (
                     Refusal::unavailable(there.sentence()),
@@ -202,7 +207,7 @@ impl KeyRequestHandler {
 
     pub async fn put(
         &self,
-        by: &KeyRequestContext<'_>,
+        by: &KeyValueCaller<'_>,
         request: pb::PutKeyRequest,
     ) -> Result<pb::PutKeyResponse, Refusal> {
         let name = &request.topic;
@@ -235,7 +240,7 @@ impl KeyRequestHandler {
         self.route.quotas.admit_write(by.client_to_charge(), || record.len_bytes())?;
         self.route.admit_flood(name, partition, by.client_to_charge(), || record.len_bytes())?;
         let here = match partition_by_id(&self.route.topics, name, topic.id, partition)? {
-            PartitionLookup::Here(here) if !here.is_follower() => here,
+            LocalOrRemotePartition::Here(here) if !here.is_follower() => here,
             _ => return self.forward(by, request, current, partition).await,
         };
         let has_value = record.value.is_some();
@@ -261,16 +266,16 @@ impl KeyRequestHandler {
                 partition,
                 ..Default::default()
             }),
-            Err(KeyError::Produce(error)) => Err(self.route.with_address(error).into()),
+            Err(KeyValueRequestError::Produce(error)) => Err(self.route.with_address(error).into()),
             Err(error) => Err(error.into()),
         }
     }
 
     async fn forward(
         &self,
-        by: &KeyRequestContext<'_>,
+        by: &KeyValueCaller<'_>,
         args: pb::PutKeyRequest,
-        topic: CurrentTopic,
+        topic: FreshlyResolvedTopic,
         partition: u32,
     ) -> Result<pb::PutKeyResponse, Refusal> {
         let leader =
@@ -297,13 +302,13 @@ impl KeyRequestHandler {
 
     async fn current_topic(
         &self,
-        by: &KeyRequestContext<'_>,
+        by: &KeyValueCaller<'_>,
         name: &str,
-    ) -> Result<CurrentTopic, Refusal> {
+    ) -> Result<FreshlyResolvedTopic, Refusal> {
         let topics = &self.route.topics;
         Ok(match by.topic_id {
-            Some(id) => CurrentTopic::forwarded(topics, name, id).await?,
-            None => CurrentTopic::confirm(topics, name).await?,
+            Some(id) => FreshlyResolvedTopic::forwarded(topics, name, id).await?,
+            None => FreshlyResolvedTopic::confirm(topics, name).await?,
         })
     }
 }
@@ -311,7 +316,7 @@ impl KeyRequestHandler {
 fn condition(
     request: &pb::put_key_request::Condition,
     name: &str,
-    topic: KeyedTopic,
+    topic: KeyValueTopicMetadata,
     partition: u32,
 ) -> Result<Condition, Refusal> {
     match request {
@@ -328,7 +333,11 @@ fn condition(
     }
 }
 
-fn state(topic: KeyedTopic, partition: u32, newest: Option<(Offset, Record)>) -> pb::KeyState {
+fn state(
+    topic: KeyValueTopicMetadata,
+    partition: u32,
+    newest: Option<(Offset, Record)>,
+) -> pb::KeyState {
     let Some((offset, record)) = newest else { return pb::KeyState::default() };
     let found = record.value.is_some();
     pb::KeyState {
@@ -376,7 +385,7 @@ mod tests {
 
     #[test]
     fn the_newest_timestamp_wins_and_the_other_partitions_are_named() {
-        let topic = KeyedTopic::new("c", 1, 5, false);
+        let topic = KeyValueTopicMetadata::new("c", 1, 5, false);
         let mut known = pb::KeyState::default();
         for (partition, time, value) in [
             (0, None, None),

@@ -1,17 +1,17 @@
 //! Routes a request to the partition on this node or to its leader on another node, or rejects it with the reason.
 //! Start reading at `PartitionRouter::append` and `PartitionRouter::readable`.
 
-use crate::net::authenticator::AuthContext;
+use crate::net::authenticator::CallerAuthorizer;
 use crate::net::quota::{OverQuota, Quotas};
 use crate::peers::forward::ProduceForwarder;
 use crate::refusal::Refusal;
 use bytes::Bytes;
 use duramen_api::append::{AppendError, AppendRequest};
-use duramen_api::current_topic::{CurrentTopic, partition_by_id};
+use duramen_api::current_topic::{FreshlyResolvedTopic, partition_by_id};
 use duramen_api::partition::{
     LeaderHint, Partition, PartitionApi, PendingAck, ProduceError, ReadError, until_stable,
 };
-use duramen_api::topics::{PartitionLookup, TopicError, Topics};
+use duramen_api::topics::{LocalOrRemotePartition, TopicError, Topics};
 use duramen_client::wire::convert::record_to_duramen;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{Offset, Record};
@@ -51,7 +51,7 @@ impl AppendPayload {
 
 /// The error of an append that stored nothing.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum RouteAppendError {
+pub enum RoutedAppendError {
     /// The client is over its quota.
     #[error(transparent)]
     Quota(#[from] OverQuota),
@@ -63,7 +63,7 @@ pub enum RouteAppendError {
     Produce(#[from] AppendError),
 }
 
-impl From<ProduceError> for RouteAppendError {
+impl From<ProduceError> for RoutedAppendError {
     fn from(error: ProduceError) -> Self {
         Self::Produce(error.into())
     }
@@ -71,7 +71,7 @@ impl From<ProduceError> for RouteAppendError {
 
 /// The error of a read that cannot be served.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum RouteReadError {
+pub enum RoutedReadError {
     /// The client is over its quota.
     #[error(transparent)]
     Quota(#[from] OverQuota),
@@ -89,15 +89,15 @@ impl PartitionRouter {
     /// `None`, such an append is rejected instead.
     ///
     /// # Errors
-    /// Returns a [`RouteAppendError`] if the append is rejected. No record is stored in that case.
+    /// Returns a [`RoutedAppendError`] if the append is rejected. No record is stored in that case.
     pub fn append(
         &self,
         topic: &str,
         partition: u32,
         what: AppendPayload,
         forward_for: Option<&str>,
-        client: Option<&AuthContext>,
-    ) -> Result<PendingAck, RouteAppendError> {
+        client: Option<&CallerAuthorizer>,
+    ) -> Result<PendingAck, RoutedAppendError> {
         self.quotas.admit_write(client, || what.len_bytes())?;
         self.append_admitted(topic, partition, what, forward_for, client)
     }
@@ -106,26 +106,26 @@ impl PartitionRouter {
     /// a request that has already been charged as a whole.
     ///
     /// # Errors
-    /// Returns a [`RouteAppendError`] if the append is rejected. No record is stored in that case.
+    /// Returns a [`RoutedAppendError`] if the append is rejected. No record is stored in that case.
     pub fn append_admitted(
         &self,
         topic: &str,
         partition: u32,
         what: AppendPayload,
         forward_for: Option<&str>,
-        client: Option<&AuthContext>,
-    ) -> Result<PendingAck, RouteAppendError> {
+        client: Option<&CallerAuthorizer>,
+    ) -> Result<PendingAck, RoutedAppendError> {
         self.admit_flood(topic, partition, client, || what.len_bytes())?;
         let leader = match self.topics.partition(topic, partition)? {
-            PartitionLookup::Here(here) if !here.is_follower() => {
+            LocalOrRemotePartition::Here(here) if !here.is_follower() => {
                 let request = match what {
                     AppendPayload::Records(records) => AppendRequest::Records(records),
                     AppendPayload::Batches(batches) => AppendRequest::Batches(batches),
                 };
                 return Ok(here.propose_append(request)?);
             }
-            PartitionLookup::Here(_) => self.topics.leader(topic, partition),
-            PartitionLookup::Elsewhere(there) => there.leader,
+            LocalOrRemotePartition::Here(_) => self.topics.leader(topic, partition),
+            LocalOrRemotePartition::Elsewhere(there) => there.leader,
         };
         let leader = leader.filter(|leader| !leader.rpc_addr.is_empty());
         match (&self.forwarder, leader, forward_for) {
@@ -149,7 +149,7 @@ impl PartitionRouter {
         &self,
         topic: &str,
         partition: u32,
-        client: Option<&AuthContext>,
+        client: Option<&CallerAuthorizer>,
         bytes: impl FnOnce() -> usize,
     ) -> Result<(), ProduceError> {
         let Some((flood, client)) = self.quotas.floods().find(topic, partition).zip(client) else {
@@ -168,24 +168,24 @@ impl PartitionRouter {
     /// counts the bytes that were read, with [`Quotas::count_read`].
     ///
     /// # Errors
-    /// Returns [`RouteReadError`] if this node has no replica, or the client is over its quota.
+    /// Returns [`RoutedReadError`] if this node has no replica, or the client is over its quota.
     pub fn readable(
         &self,
         topic: &str,
         partition: u32,
-        client: &AuthContext,
-    ) -> Result<Partition, RouteReadError> {
+        client: &CallerAuthorizer,
+    ) -> Result<Partition, RoutedReadError> {
         self.quotas.admit_read(Some(client))?;
         match self.topics.partition(topic, partition)? {
-            PartitionLookup::Here(here) => Ok(here),
+            LocalOrRemotePartition::Here(here) => Ok(here),
             // The only replica is assigned to this node, which has not created it yet.
-            PartitionLookup::Elsewhere(there)
+            LocalOrRemotePartition::Elsewhere(there)
                 if there.nodes.is_empty() && self.topics.topic_id(topic, partition) == 0 =>
             {
                 let message = format!("{topic}/{partition} is being created: retry the request");
                 Err(ReadError::Unavailable { message, retry_after: RETRY_AFTER }.into())
             }
-            PartitionLookup::Elsewhere(there) => {
+            LocalOrRemotePartition::Elsewhere(there) => {
                 Err(ReadError::Elsewhere { message: there.sentence() }.into())
             }
         }
@@ -201,10 +201,10 @@ impl PartitionRouter {
         &self,
         topic: &str,
         partition: u32,
-        client: &AuthContext,
+        client: &CallerAuthorizer,
         time: Duration,
     ) -> Result<Partition, Refusal> {
-        let current = CurrentTopic::confirm(&self.topics, topic).await?;
+        let current = FreshlyResolvedTopic::confirm(&self.topics, topic).await?;
         partition_by_id(&self.topics, topic, current.layout().id, partition)?;
         let replica = self.readable(topic, partition, client)?;
         catch_up(&replica, time).await?;

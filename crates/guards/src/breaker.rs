@@ -65,7 +65,7 @@ pub struct Admission {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum BreakerMode {
+enum BreakerStateWithCounters {
     Closed { failures: u32 },
     Open { until: Duration },
     HalfOpen { successes: u32, is_probing: bool },
@@ -75,22 +75,26 @@ enum BreakerMode {
 #[derive(Debug, Clone)]
 pub struct CircuitBreaker {
     options: BreakerOptions,
-    mode: BreakerMode,
+    mode: BreakerStateWithCounters,
     transition_count: u64,
 }
 
 impl CircuitBreaker {
     /// Creates a closed breaker.
     pub const fn new(options: BreakerOptions) -> Self {
-        Self { options, mode: BreakerMode::Closed { failures: 0 }, transition_count: 0 }
+        Self {
+            options,
+            mode: BreakerStateWithCounters::Closed { failures: 0 },
+            transition_count: 0,
+        }
     }
 
     /// Returns the current state. An open breaker stays open until a probe call is admitted.
     pub const fn state(&self) -> BreakerState {
         match self.mode {
-            BreakerMode::Closed { .. } => BreakerState::Closed,
-            BreakerMode::Open { .. } => BreakerState::Open,
-            BreakerMode::HalfOpen { .. } => BreakerState::HalfOpen,
+            BreakerStateWithCounters::Closed { .. } => BreakerState::Closed,
+            BreakerStateWithCounters::Open { .. } => BreakerState::Open,
+            BreakerStateWithCounters::HalfOpen { .. } => BreakerState::HalfOpen,
         }
     }
 
@@ -98,18 +102,20 @@ impl CircuitBreaker {
     pub fn admit(&mut self, now: Duration) -> (Result<Admission, BreakerOpen>, Option<Transition>) {
         let mut transition = None;
         match &mut self.mode {
-            BreakerMode::Closed { .. } => {}
-            BreakerMode::Open { until } if now < *until => {
+            BreakerStateWithCounters::Closed { .. } => {}
+            BreakerStateWithCounters::Open { until } if now < *until => {
                 return (Err(BreakerOpen { retry_after: *until - now }), None);
             }
-            BreakerMode::Open { .. } => {
-                transition =
-                    self.transition_to(BreakerMode::HalfOpen { successes: 0, is_probing: true });
+            BreakerStateWithCounters::Open { .. } => {
+                transition = self.transition_to(BreakerStateWithCounters::HalfOpen {
+                    successes: 0,
+                    is_probing: true,
+                });
             }
-            BreakerMode::HalfOpen { is_probing: true, .. } => {
+            BreakerStateWithCounters::HalfOpen { is_probing: true, .. } => {
                 return (Err(BreakerOpen { retry_after: Duration::ZERO }), None);
             }
-            BreakerMode::HalfOpen { is_probing: is_trying, .. } => *is_trying = true,
+            BreakerStateWithCounters::HalfOpen { is_probing: is_trying, .. } => *is_trying = true,
         }
         (Ok(Admission { since_transition: self.transition_count }), transition)
     }
@@ -120,13 +126,13 @@ impl CircuitBreaker {
             return None;
         }
         match &mut self.mode {
-            BreakerMode::Closed { failures } => *failures = 0,
-            BreakerMode::Open { .. } => {}
-            BreakerMode::HalfOpen { successes, is_probing: is_trying } => {
+            BreakerStateWithCounters::Closed { failures } => *failures = 0,
+            BreakerStateWithCounters::Open { .. } => {}
+            BreakerStateWithCounters::HalfOpen { successes, is_probing: is_trying } => {
                 *is_trying = false;
                 *successes += 1;
                 if *successes >= self.options.successes_to_close {
-                    return self.transition_to(BreakerMode::Closed { failures: 0 });
+                    return self.transition_to(BreakerStateWithCounters::Closed { failures: 0 });
                 }
             }
         }
@@ -138,27 +144,27 @@ impl CircuitBreaker {
         if call.since_transition != self.transition_count {
             return None;
         }
-        let open = BreakerMode::Open { until: now + self.options.open_for };
+        let open = BreakerStateWithCounters::Open { until: now + self.options.open_for };
         match &mut self.mode {
-            BreakerMode::Closed { failures } => {
+            BreakerStateWithCounters::Closed { failures } => {
                 *failures += 1;
                 if *failures < self.options.failures_max { None } else { self.transition_to(open) }
             }
-            BreakerMode::Open { .. } => None,
-            BreakerMode::HalfOpen { .. } => self.transition_to(open),
+            BreakerStateWithCounters::Open { .. } => None,
+            BreakerStateWithCounters::HalfOpen { .. } => self.transition_to(open),
         }
     }
 
     /// Records that the caller abandoned an admitted call, which counts as neither success nor failure.
     pub fn abandoned(&mut self, call: Admission) {
         if call.since_transition == self.transition_count
-            && let BreakerMode::HalfOpen { is_probing: is_trying, .. } = &mut self.mode
+            && let BreakerStateWithCounters::HalfOpen { is_probing: is_trying, .. } = &mut self.mode
         {
             *is_trying = false;
         }
     }
 
-    fn transition_to(&mut self, to: BreakerMode) -> Option<Transition> {
+    fn transition_to(&mut self, to: BreakerStateWithCounters) -> Option<Transition> {
         let from = self.state();
         self.mode = to;
         self.transition_count += 1;
@@ -336,19 +342,19 @@ mod tests {
     }
 
     #[derive(Debug, Clone)]
-    enum BreakerOperation {
+    enum BreakerTestAction {
         Begin,
         End { which: usize, well: bool },
         Abandon { which: usize },
         Wait(u64),
     }
 
-    fn step() -> impl Strategy<Value = BreakerOperation> {
+    fn step() -> impl Strategy<Value = BreakerTestAction> {
         prop_oneof![
-            4 => Just(BreakerOperation::Begin),
-            4 => (any::<usize>(), any::<bool>()).prop_map(|(which, well)| BreakerOperation::End { which, well }),
-            1 => any::<usize>().prop_map(|which| BreakerOperation::Abandon { which }),
-            2 => (0u64..20).prop_map(BreakerOperation::Wait),
+            4 => Just(BreakerTestAction::Begin),
+            4 => (any::<usize>(), any::<bool>()).prop_map(|(which, well)| BreakerTestAction::End { which, well }),
+            1 => any::<usize>().prop_map(|which| BreakerTestAction::Abandon { which }),
+            2 => (0u64..20).prop_map(BreakerTestAction::Wait),
         ]
     }
 
@@ -367,7 +373,7 @@ mod tests {
             for step in steps {
                 let before = breaker.state();
                 let turn = match step {
-                    BreakerOperation::Begin => {
+                    BreakerTestAction::Begin => {
                         let (admitted, turn) = breaker.admit(now);
                         if before == Open && let Some(at) = opened_at {
                             prop_assert_eq!(admitted.is_ok(), now >= at + Duration::from_secs(10));
@@ -380,7 +386,7 @@ mod tests {
                         prop_assert!(before != Closed || admitted.is_ok());
                         turn
                     }
-                    BreakerOperation::End { which, well } if !calls.is_empty() => {
+                    BreakerTestAction::End { which, well } if !calls.is_empty() => {
                         let call = calls.swap_remove(which % calls.len());
                         let is_current = call.since_transition == breaker.transition_count;
                         let turn =
@@ -388,13 +394,13 @@ mod tests {
                         if is_current { trials = trials.saturating_sub(1); }
                         turn
                     }
-                    BreakerOperation::Abandon { which } if !calls.is_empty() => {
+                    BreakerTestAction::Abandon { which } if !calls.is_empty() => {
                         let call = calls.swap_remove(which % calls.len());
                         if call.since_transition == breaker.transition_count { trials = trials.saturating_sub(1); }
                         breaker.abandoned(call);
                         None
                     }
-                    BreakerOperation::Wait(seconds) => { now += Duration::from_secs(seconds); None }
+                    BreakerTestAction::Wait(seconds) => { now += Duration::from_secs(seconds); None }
                     _ => None,
                 };
                 prop_assert!(breaker.state() != HalfOpen || trials <= 1, "one trial at a time");

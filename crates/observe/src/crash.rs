@@ -170,12 +170,12 @@ impl Serialize for RecorderDump {
         struct SerializedRecorderDump<'a> {
             path: &'a str,
             #[serde(skip_serializing_if = "Option::is_none")]
-            wait: Option<SerializedWait>,
+            wait: Option<SerializedWaitReason>,
             messages: Vec<SerializedRecorderEntry>,
         }
         let wait = self.wait.map(|(wait, since)| {
             let since_ns = u64::try_from(since.as_nanos()).unwrap_or(u64::MAX);
-            SerializedWait { what: wait.name(), since: self.wall(since_ns), since_ns }
+            SerializedWaitReason { what: wait.name(), since: self.wall(since_ns), since_ns }
         });
         let message = |entry| SerializedRecorderEntry::of(entry, self.origin);
         let messages = self.entries.iter().map(message).collect();
@@ -185,7 +185,7 @@ impl Serialize for RecorderDump {
 
 /// The serialized form of a [`Wait`].
 #[derive(Serialize)]
-struct SerializedWait {
+struct SerializedWaitReason {
     #[serde(rename = "for")]
     what: &'static str,
     since: String,

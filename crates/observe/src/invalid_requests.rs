@@ -22,7 +22,7 @@ const REASON_CHARS_MAX: usize = 200;
 
 /// The invalid requests of one client.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct InvalidRequests {
+pub struct ClientInvalidRequestStats {
     /// The client's address, with the port of its last connection. Clients are distinguished by IP address only.
     pub peer: SocketAddr,
     /// The number of the client's requests that were rejected as invalid.
@@ -36,16 +36,16 @@ pub struct InvalidRequests {
 }
 
 #[derive(Debug)]
-struct ClientEntry {
-    invalid: InvalidRequests,
+struct MisbehavingClient {
+    invalid: ClientInvalidRequestStats,
     /// Limits the rate of log lines about this client.
     last_logged: LogThrottle,
     unlogged: u64,
 }
 
 #[derive(Debug, Default)]
-struct InvalidRequestClients {
-    known: HashMap<IpAddr, ClientEntry>,
+struct MisbehavingClientTable {
+    known: HashMap<IpAddr, MisbehavingClient>,
     /// Limits the rate of log lines about all clients together.
     last_logged: LogThrottle,
     /// The number of invalid requests of all clients since the last log line.
@@ -56,7 +56,7 @@ struct InvalidRequestClients {
 pub struct InvalidRequestLog {
     clock: Arc<dyn Clock>,
     logger: Logger,
-    clients: Mutex<InvalidRequestClients>,
+    clients: Mutex<MisbehavingClientTable>,
 }
 
 impl InvalidRequestLog {
@@ -72,7 +72,7 @@ impl InvalidRequestLog {
         let reason = one_line(&reason).into_owned();
         debug!(self.logger, "invalid request"; "peer" => %peer, "reason" => &reason);
         let mut clients = self.clients.lock();
-        let InvalidRequestClients { known, last_logged, unlogged } = &mut *clients;
+        let MisbehavingClientTable { known, last_logged, unlogged } = &mut *clients;
         let client = peer.ip().to_canonical();
         if known.len() >= CLIENTS_MAX && !known.contains_key(&client) {
             let quiet = known.iter().min_by_key(|(_, known)| known.invalid.last);
@@ -80,8 +80,8 @@ impl InvalidRequestLog {
                 known.remove(&quiet);
             }
         }
-        let entry = known.entry(client).or_insert_with(|| ClientEntry {
-            invalid: InvalidRequests {
+        let entry = known.entry(client).or_insert_with(|| MisbehavingClient {
+            invalid: ClientInvalidRequestStats {
                 peer,
                 requests: 0,
                 since: now,
@@ -109,7 +109,7 @@ impl InvalidRequestLog {
     }
 
     /// Returns all tracked clients, the most recent first.
-    pub fn list(&self) -> Vec<InvalidRequests> {
+    pub fn list(&self) -> Vec<ClientInvalidRequestStats> {
         let clients = self.clients.lock();
         let mut list: Vec<_> = clients.known.values().map(|known| known.invalid.clone()).collect();
         list.sort_unstable_by_key(|invalid| std::cmp::Reverse(invalid.last));

@@ -28,7 +28,7 @@ pub use crash::{
     CrashEvent, CrashReason, CrashReport, CrashSink, Frames, InHand, PastExit, REPORT_EXITS_MAX,
     REPORT_MESSAGES_MAX, REPORT_RECORDERS_MAX, RecorderDump,
 };
-pub use invalid_requests::{InvalidRequestLog, InvalidRequests};
+pub use invalid_requests::{ClientInvalidRequestStats, InvalidRequestLog};
 pub use mailbox::{Mailbox, QueuedMessageGuard};
 pub use message::{Mail, MailLoad, MessageId, Stamp};
 pub use path::PathId;
@@ -36,7 +36,7 @@ pub use pattern::Pattern;
 pub use recorder::{
     Answer, Entry, Handled, KindStats, MessageFault, Outcome, Reading, Receipt, Recorder,
 };
-pub use scope::{ScopeGuard, WorkScope, current, enter};
+pub use scope::{CurrentActorMessage, CurrentActorMessageGuard, current, enter};
 pub use span::{Attribute, Begun, Instruments, SpanKind, SpanRecord, SpanSink, Tracer};
 pub use tap::{
     Attention, Hub, HubLimits, MessageFilter, Tap, TapFilter, TappedMessage, TooManyTaps,

@@ -15,12 +15,12 @@ const BATCH_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The queue that feeds the logging thread. Dropping it waits until the queued messages have been logged.
 #[derive(Debug)]
-pub(super) struct MessageLog {
+pub(super) struct ActorMessageLogger {
     messages: Option<SyncSender<TappedMessage>>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl MessageLog {
+impl ActorMessageLogger {
     pub fn start(logger: Logger) -> io::Result<Self> {
         let (messages, waiting) = sync_channel(WAITING_MAX);
         let write = move || write_all(&logger, &waiting);
@@ -34,7 +34,7 @@ impl MessageLog {
     }
 }
 
-impl Drop for MessageLog {
+impl Drop for ActorMessageLogger {
     fn drop(&mut self) {
         self.messages = None;
         // The queue is now closed, so the logging thread exits soon. Ignore a panic there, which loses only log lines.

@@ -2,10 +2,11 @@
 //!
 //! It is always on and survives restarts of the actor. The actor's thread writes it; any thread may read it.
 
-use super::ring::{PackedEntry, RecorderState};
-use super::tap::{Hub, TapInterest, TappedMessage};
+use super::ring::{PackedRecorderEntry, RecorderState};
+use super::tap::{Hub, MessageSubscriberMask, TappedMessage};
 use super::{
-    MailLoad, MessageId, PathId, ScopeGuard, Stamp, Wait, WaitCell, WorkScope, current, enter,
+    CurrentActorMessage, CurrentActorMessageGuard, MailLoad, MessageId, PathId, Stamp, Wait,
+    WaitCell, current, enter,
 };
 use duramen_model::Clock;
 use parking_lot::Mutex;
@@ -136,7 +137,7 @@ pub enum MessageFault {
 }
 
 #[derive(Debug)]
-struct PlannedFault {
+struct PendingFaultInjection {
     message: Option<String>,
     fault: MessageFault,
     times: u32,
@@ -186,7 +187,7 @@ pub struct Recorder {
     mailbox: Mutex<Arc<AtomicI64>>,
     wait: OnceLock<Arc<WaitCell>>,
     has_planned: AtomicBool,
-    planned: Mutex<Vec<PlannedFault>>,
+    planned: Mutex<Vec<PendingFaultInjection>>,
     state: Mutex<RecorderState>,
 }
 
@@ -264,7 +265,7 @@ impl Recorder {
             let mut state = self.state.lock();
             state.handling = Some((message, stamp.id, taken_ns));
             let (kind, interest) = state.kind(message, &self.hub, &self.text);
-            let packed = PackedEntry {
+            let packed = PackedRecorderEntry {
                 id: stamp.id,
                 cause: stamp.cause,
                 request: stamp.call.request,
@@ -284,15 +285,21 @@ impl Recorder {
         };
         let (interest, is_shown) = self.hub.apply_sampling(self.hub.admit(interest, taken_ns));
         let shown = is_shown.then(show);
-        let scope = enter(WorkScope {
+        let scope = enter(CurrentActorMessage {
             actor: self.path,
             message: stamp.id,
             name: message,
             slot: slot as u32,
             call: stamp.call,
         });
-        let at =
-            Some(ActiveHandler { slot, kind, id: stamp.id, taken_ns, interest, debug_text: shown });
+        let at = Some(MessageBeingHandled {
+            slot,
+            kind,
+            id: stamp.id,
+            taken_ns,
+            interest,
+            debug_text: shown,
+        });
         Handled { at, recorder: self, _scope: scope }
     }
 
@@ -381,17 +388,22 @@ impl Recorder {
 
     /// Injects a fault into the next `times` messages named `message`, for tests. `None` matches every message.
     pub fn plan(&self, message: Option<&str>, fault: MessageFault, times: u32) {
-        self.schedule(PlannedFault { message: message.map(str::to_owned), fault, times, skip: 0 });
+        self.schedule(PendingFaultInjection {
+            message: message.map(str::to_owned),
+            fault,
+            times,
+            skip: 0,
+        });
     }
 
     /// Like [`Recorder::plan`], but only for the `n`-th matching message from now on, counted from 1.
     pub fn plan_nth(&self, message: Option<&str>, fault: MessageFault, n: u32) {
         let message = message.map(str::to_owned);
         let skip = n.saturating_sub(1);
-        self.schedule(PlannedFault { message, fault, times: 1, skip });
+        self.schedule(PendingFaultInjection { message, fault, times: 1, skip });
     }
 
-    fn schedule(&self, planned: PlannedFault) {
+    fn schedule(&self, planned: PendingFaultInjection) {
         self.planned.lock().push(planned);
         self.has_planned.store(true, Ordering::Release);
     }
@@ -422,9 +434,9 @@ impl Recorder {
         Some(fault)
     }
 
-    fn record_handler_end(&self, at: ActiveHandler, outcome: Outcome) {
+    fn record_handler_end(&self, at: MessageBeingHandled, outcome: Outcome) {
         let now_ns = self.now_ns();
-        let ActiveHandler { slot, kind, id, taken_ns, interest, debug_text: shown } = at;
+        let MessageBeingHandled { slot, kind, id, taken_ns, interest, debug_text: shown } = at;
         let handled_ns = now_ns.saturating_sub(taken_ns);
         let mut state = self.state.lock();
         // Clear the current message only if it is still this one. A hung thread may get here long after the actor has
@@ -471,12 +483,12 @@ impl fmt::Debug for Recorder {
     }
 }
 
-struct ActiveHandler {
+struct MessageBeingHandled {
     slot: usize,
     kind: usize,
     id: MessageId,
     taken_ns: u64,
-    interest: TapInterest,
+    interest: MessageSubscriberMask,
     /// The message's `Debug` output, if a tap or the log needs it.
     debug_text: Option<String>,
 }
@@ -484,9 +496,9 @@ struct ActiveHandler {
 /// A guard that is held while a message is handled. Dropping it records whether the handler returned or panicked.
 #[must_use = "the message counts as handled when this is dropped"]
 pub struct Handled<'a> {
-    at: Option<ActiveHandler>,
+    at: Option<MessageBeingHandled>,
     recorder: &'a Recorder,
-    _scope: ScopeGuard,
+    _scope: CurrentActorMessageGuard,
 }
 
 impl Handled<'_> {

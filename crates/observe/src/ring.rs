@@ -1,7 +1,7 @@
 //! The data of a recorder: the latest messages of an actor, and totals over all of them.
 
 use super::recorder::{Answer, Entry, KindStats, Outcome};
-use super::tap::{Hub, TapInterest};
+use super::tap::{Hub, MessageSubscriberMask};
 use super::{MessageId, PathId};
 
 /// The window over which messages per second are counted.
@@ -15,7 +15,7 @@ pub(super) struct MessageKind {
     pub stats: KindStats,
     /// The cached set of outputs (taps and the log) that want messages of this name. The cache is valid while the hub's
     /// epoch equals `epoch`.
-    pub interest: TapInterest,
+    pub interest: MessageSubscriberMask,
     pub epoch: u64,
 }
 
@@ -72,7 +72,7 @@ impl SlowestMessageTracker {
 
 /// A compact form of [`Entry`]. It saves memory, because a node can have thousands of recorders.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct PackedEntry {
+pub(super) struct PackedRecorderEntry {
     pub id: MessageId,
     pub cause: MessageId,
     pub request: u64,
@@ -92,7 +92,7 @@ pub(super) struct PackedEntry {
 
 #[derive(Debug, Default)]
 pub(super) struct RecorderState {
-    pub ring: Vec<PackedEntry>,
+    pub ring: Vec<PackedRecorderEntry>,
     pub next: usize,
     pub handled: u64,
     pub kinds: Vec<MessageKind>,
@@ -102,7 +102,7 @@ pub(super) struct RecorderState {
 }
 
 impl RecorderState {
-    pub fn entry(&self, packed: &PackedEntry) -> Entry {
+    pub fn entry(&self, packed: &PackedRecorderEntry) -> Entry {
         Entry {
             id: packed.id,
             cause: packed.cause,
@@ -119,7 +119,7 @@ impl RecorderState {
         }
     }
 
-    pub fn keep(&mut self, entry: PackedEntry, entries_max: usize) -> usize {
+    pub fn keep(&mut self, entry: PackedRecorderEntry, entries_max: usize) -> usize {
         if self.ring.len() != entries_max && self.next > 0 || self.ring.len() > entries_max {
             // The ring's size limit has changed, so reorder the entries oldest first and drop those that no longer fit.
             self.ring.rotate_left(self.next);
@@ -144,7 +144,12 @@ impl RecorderState {
         slot
     }
 
-    pub fn kind(&mut self, message: &'static str, hub: &Hub, path: &str) -> (usize, TapInterest) {
+    pub fn kind(
+        &mut self,
+        message: &'static str,
+        hub: &Hub,
+        path: &str,
+    ) -> (usize, MessageSubscriberMask) {
         let epoch = hub.epoch();
         let known = self.kinds.iter().position(|kind| kind.stats.message == message);
         let known = known.unwrap_or_else(|| {
@@ -152,7 +157,7 @@ impl RecorderState {
             self.kinds.reserve_exact(1); // there are few, and thousands of recorders
             self.kinds.push(MessageKind {
                 stats,
-                interest: TapInterest::default(),
+                interest: MessageSubscriberMask::default(),
                 epoch: u64::MAX,
             });
             self.kinds.len() - 1

@@ -6,7 +6,7 @@ use std::cell::Cell;
 
 /// The actor, message and request that a thread works for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct WorkScope {
+pub struct CurrentActorMessage {
     /// The actor that is working.
     pub actor: PathId,
     /// The id of the message that the actor is handling.
@@ -19,7 +19,7 @@ pub struct WorkScope {
     pub call: Call,
 }
 
-impl WorkScope {
+impl CurrentActorMessage {
     /// Returns the scope for an actor's work outside any message, such as its start, its timers and its futures.
     pub fn of_actor(actor: PathId) -> Self {
         Self { actor, ..Self::default() }
@@ -32,8 +32,8 @@ impl WorkScope {
 }
 
 thread_local! {
-    static CURRENT: Cell<WorkScope> = const {
-        Cell::new(WorkScope {
+    static CURRENT: Cell<CurrentActorMessage> = const {
+        Cell::new(CurrentActorMessage {
             actor: PathId::NOBODY,
             message: MessageId(0),
             name: "",
@@ -44,26 +44,26 @@ thread_local! {
 }
 
 /// Returns the calling thread's scope.
-pub fn current() -> WorkScope {
+pub fn current() -> CurrentActorMessage {
     CURRENT.get()
 }
 
 /// Makes `scope` the calling thread's scope until the guard is dropped. Do not hold the guard across an `await`,
 /// because the work of the thread's other tasks would be attributed to this scope.
 #[must_use = "the scope ends when the guard is dropped"]
-pub fn enter(scope: WorkScope) -> ScopeGuard {
-    ScopeGuard { before: CURRENT.replace(scope), _here: std::marker::PhantomData }
+pub fn enter(scope: CurrentActorMessage) -> CurrentActorMessageGuard {
+    CurrentActorMessageGuard { before: CURRENT.replace(scope), _here: std::marker::PhantomData }
 }
 
 /// A guard that restores the thread's previous scope when it is dropped; see [`enter`].
 #[derive(Debug)]
-pub struct ScopeGuard {
-    before: WorkScope,
+pub struct CurrentActorMessageGuard {
+    before: CurrentActorMessage,
     /// Makes the guard `!Send`, because it must be dropped on the thread whose scope it restores.
     _here: std::marker::PhantomData<*const ()>,
 }
 
-impl Drop for ScopeGuard {
+impl Drop for CurrentActorMessageGuard {
     fn drop(&mut self) {
         CURRENT.set(self.before);
     }
@@ -75,15 +75,15 @@ mod tests {
 
     #[test]
     fn scopes_nest_and_end_with_their_guard() {
-        assert_eq!(current(), WorkScope::default());
+        assert_eq!(current(), CurrentActorMessage::default());
         let call = Call { request: 7, trace: None };
-        let outer = enter(WorkScope::of_call(PathId::of("node/frontends/grpc"), call));
+        let outer = enter(CurrentActorMessage::of_call(PathId::of("node/frontends/grpc"), call));
         {
-            let _inner = enter(WorkScope { name: "Append", ..current() });
+            let _inner = enter(CurrentActorMessage { name: "Append", ..current() });
             assert_eq!((current().name, current().call.request), ("Append", 7));
         }
         assert_eq!(current().name, "");
         drop(outer);
-        assert_eq!(current(), WorkScope::default());
+        assert_eq!(current(), CurrentActorMessage::default());
     }
 }

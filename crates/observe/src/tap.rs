@@ -3,7 +3,7 @@
 //!
 //! A tap never slows the node down: messages that do not fit its queue are dropped and counted.
 
-use super::message_log::MessageLog;
+use super::message_log::ActorMessageLogger;
 use super::{Entry, Pattern, Recorder};
 use duramen_model::Clock;
 use parking_lot::Mutex;
@@ -87,16 +87,16 @@ impl TapFilter {
     }
 }
 
-struct TapSender {
+struct MessageTapSubscriber {
     number: u64,
-    /// The tap's bit in [`TapInterest::taps`].
+    /// The tap's bit in [`MessageSubscriberMask::taps`].
     bit: u16,
     filter: TapFilter,
     queue: mpsc::Sender<Arc<TappedMessage>>,
     counts: Arc<TapCounters>,
 }
 
-impl TapSender {
+impl MessageTapSubscriber {
     /// Whether the next matching message belongs to the tap's sample.
     fn samples(&self) -> bool {
         let number = self.counts.seen.fetch_add(1, Ordering::Relaxed);
@@ -209,16 +209,16 @@ pub struct Hub {
     limits: HubLimits,
     rate: LogLineLimiter,
     /// The logging thread, which is started for the first logged message.
-    message_log: OnceLock<io::Result<MessageLog>>,
+    message_log: OnceLock<io::Result<ActorMessageLogger>>,
     recorders: Mutex<BTreeMap<Arc<str>, Weak<Recorder>>>,
     /// The maximum number of messages that each recorder keeps, given the current number of recorders.
     entries_each: AtomicUsize,
-    taps: Mutex<Vec<TapSender>>,
+    taps: Mutex<Vec<MessageTapSubscriber>>,
     taps_opened: AtomicU64,
     dropped: AtomicU64,
 }
 
-/// The maximum number of open taps. Each tap needs a bit of [`TapInterest::taps`].
+/// The maximum number of open taps. Each tap needs a bit of [`MessageSubscriberMask::taps`].
 const TAPS_MAX: usize = u16::BITS as usize;
 
 /// The limit of open taps is reached.
@@ -266,7 +266,13 @@ impl Hub {
         }
         let taken = senders.iter().fold(0_u16, |taken, tap| taken | tap.bit);
         let bit = 1 << taken.trailing_ones();
-        senders.push(TapSender { number, bit, filter, queue: sender, counts: Arc::clone(&counts) });
+        senders.push(MessageTapSubscriber {
+            number,
+            bit,
+            filter,
+            queue: sender,
+            counts: Arc::clone(&counts),
+        });
         drop(senders);
         self.filter_epoch.changed();
         Ok(Tap { number, queue, counts, hub: Arc::clone(self) })
@@ -331,20 +337,23 @@ impl Hub {
     }
 
     /// Returns which outputs (taps and the log) want the messages named `message` of the actor at `path`.
-    pub(super) fn interest(&self, path: &str, message: &str) -> TapInterest {
+    pub(super) fn interest(&self, path: &str, message: &str) -> MessageSubscriberMask {
         let log = match &self.filter {
             Some(filter) => filter.wants(path, message),
             None => self.logger.is_trace_enabled(),
         };
         let senders = self.taps.lock();
         let wanting = senders.iter().filter(|tap| tap.filter.wants(path, message));
-        TapInterest { log, taps: wanting.fold(0, |taps, tap| taps | tap.bit) }
+        MessageSubscriberMask { log, taps: wanting.fold(0, |taps, tap| taps | tap.bit) }
     }
 
     /// Applies each tap's sampling rate to a message. Returns the taps that still want the message, and whether its
     /// `Debug` output must be rendered. Taps with a `slower_than` filter are sampled later, once the handler's duration
     /// is known, and never require the `Debug` output.
-    pub(super) fn apply_sampling(&self, interest: TapInterest) -> (TapInterest, bool) {
+    pub(super) fn apply_sampling(
+        &self,
+        interest: MessageSubscriberMask,
+    ) -> (MessageSubscriberMask, bool) {
         let mut taps = 0;
         let mut is_shown = interest.log;
         if interest.taps != 0 {
@@ -357,17 +366,21 @@ impl Hub {
                 }
             }
         }
-        (TapInterest { taps, ..interest }, is_shown)
+        (MessageSubscriberMask { taps, ..interest }, is_shown)
     }
 
     /// Applies the log's rate limit. Returns `interest` with its `log` flag cleared if the limit has been reached.
-    pub(super) fn admit(&self, interest: TapInterest, now_ns: u64) -> TapInterest {
+    pub(super) fn admit(
+        &self,
+        interest: MessageSubscriberMask,
+        now_ns: u64,
+    ) -> MessageSubscriberMask {
         if !interest.log {
             return interest;
         }
         let (is_admitted, unreported) = self.rate.admit(self.limits.lines_per_second_max, now_ns);
         self.warn_of_unlogged(unreported);
-        TapInterest { log: is_admitted, ..interest }
+        MessageSubscriberMask { log: is_admitted, ..interest }
     }
 
     fn warn_of_unlogged(&self, unreported: u64) {
@@ -390,7 +403,7 @@ impl Hub {
     }
 
     /// Passes a message to the log and to the taps in `interest`. Call [`Hub::apply_sampling`] first.
-    pub(super) fn publish(&self, interest: TapInterest, seen: TappedMessage) {
+    pub(super) fn publish(&self, interest: MessageSubscriberMask, seen: TappedMessage) {
         match (interest.log, interest.taps) {
             (true, 0) => return self.log(seen),
             (false, 0) => return,
@@ -416,7 +429,8 @@ impl Hub {
     }
 
     fn log(&self, seen: TappedMessage) {
-        let started = self.message_log.get_or_init(|| MessageLog::start(self.logger.clone()));
+        let started =
+            self.message_log.get_or_init(|| ActorMessageLogger::start(self.logger.clone()));
         if !started.as_ref().is_ok_and(|message_log| message_log.try_enqueue(seen)) {
             self.rate.refuse();
         }
@@ -431,13 +445,13 @@ impl fmt::Debug for Hub {
 
 /// The set of outputs (the log and individual taps) that want one type of message from one actor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) struct TapInterest {
+pub(super) struct MessageSubscriberMask {
     pub(super) log: bool,
     /// A bit mask of the taps that want the messages.
     pub(super) taps: u16,
 }
 
-impl TapInterest {
+impl MessageSubscriberMask {
     pub(super) fn any(self) -> bool {
         self.log || self.taps != 0
     }

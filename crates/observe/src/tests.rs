@@ -62,13 +62,13 @@ fn a_message_sent_while_another_is_handled_is_caused_by_it_and_of_the_same_call(
     let grpc = PathId::of("node/frontends/grpc");
     let mut inner = Stamp::default();
     let outer = {
-        let _call = enter(WorkScope::of_call(grpc, call));
+        let _call = enter(CurrentActorMessage::of_call(grpc, call));
         fixture.pass("Propose", 1, || inner = Stamp::now(&*fixture.clock))
     };
     assert_eq!((outer.sender, outer.cause), (grpc, MessageId(0)));
     assert_eq!((inner.cause, inner.sender), (outer.id, fixture.raft.path()));
     assert_eq!((outer.call.request, inner.call.request), (42, 42));
-    assert!(outer.id < inner.id && current() == WorkScope::default());
+    assert!(outer.id < inner.id && current() == CurrentActorMessage::default());
 }
 
 #[test]
@@ -112,7 +112,10 @@ fn a_handler_that_panics_leaves_its_message_as_the_last() {
     std::panic::catch_unwind(panicking).unwrap_err();
     let last = *fixture.raft.ring().last().unwrap();
     assert_eq!((last.message, last.outcome), ("bad", Outcome::Panicked));
-    assert_eq!((fixture.raft.reading().handling, current()), (None, WorkScope::default()));
+    assert_eq!(
+        (fixture.raft.reading().handling, current()),
+        (None, CurrentActorMessage::default())
+    );
 }
 
 #[test]

@@ -7,13 +7,13 @@ use std::fmt;
 
 /// The JSON types that a schema allows at the top level of a record.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct TopLevelTypes {
+pub struct AllowedRootJsonTypes {
     pub strings: bool,
     pub arrays: bool,
     pub objects: bool,
 }
 
-impl TopLevelTypes {
+impl AllowedRootJsonTypes {
     /// Returns whether `line` may be interpreted as an unquoted string. If the schema accepts arrays or objects and the
     /// line starts like one, this returns `false`, so that malformed JSON is reported instead of being stored as text.
     fn accepts_bare_string(self, line: &str) -> bool {
@@ -26,7 +26,7 @@ impl TopLevelTypes {
 }
 
 impl Schema {
-    pub fn top_level(&self) -> TopLevelTypes {
+    pub fn top_level(&self) -> AllowedRootJsonTypes {
         match &self.parsed {
             ParsedSchemaBody::Avro(schema) => schema.top_level(),
             ParsedSchemaBody::Json(schema) => schema.top_level(),

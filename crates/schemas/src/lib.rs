@@ -22,7 +22,7 @@ pub use decoder::{DecodedPayload, Decoder, schema_id};
 pub use duramen_model::schema::{CompatibilityLevel, Definition, Format, Reference};
 pub use error::Error;
 pub use imports::{Import, imports};
-pub use input::TopLevelTypes;
+pub use input::AllowedRootJsonTypes;
 pub use limits::SchemaWorkBudget;
 
 use limits::{INCOMPATIBILITIES_MAX, RECORD_BYTES_MAX, SCHEMA_BYTES_MAX};

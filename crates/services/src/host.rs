@@ -7,7 +7,10 @@
 //! Requests, and rounds that store something, appear as messages in the flight recorder of the actor that runs the
 //! service, so that `duramen tap` shows them.
 
-use super::state_machine::{KeyChange, LiveRecords, RequestTicket, Service, ServiceStep, StepTime};
+use super::state_machine::{
+    KeyValueUpdate, LatestOffsetByKey, MonotonicAndWallTime, PendingRequestId, Service,
+    StateChangesAndResponses,
+};
 use bytes::Bytes;
 use duramen_api::confirm::{ConfirmLeadershipError, confirm_leadership};
 use duramen_api::partition::{Partition, PartitionApi, ProduceError, ReadError};
@@ -50,7 +53,7 @@ pub enum ServiceUnavailable {
     Busy,
 }
 
-enum HostRequest<S: Service> {
+enum ServiceReplicaRequest<S: Service> {
     /// A request for the service.
     Call(S::Request, Stamp, oneshot::Sender<S::Response>),
     /// A request for the service, whose response needs no leadership confirmation.
@@ -60,7 +63,10 @@ enum HostRequest<S: Service> {
 }
 
 /// Sends requests to a service on this node. Callable from any thread.
-pub struct ServiceHandle<S: Service>(mpsc::Sender<HostRequest<S>>, ServiceRecorder);
+pub struct ServiceHandle<S: Service>(
+    mpsc::Sender<ServiceReplicaRequest<S>>,
+    ServiceMessageRecorder,
+);
 
 impl<S: Service> Clone for ServiceHandle<S> {
     fn clone(&self) -> Self {
@@ -81,7 +87,7 @@ impl<S: Service> ServiceHandle<S> {
     /// [`ServiceUnavailable`].
     pub async fn request(&self, request: S::Request) -> Result<S::Response, ServiceUnavailable> {
         let (sender, receiver) = oneshot::channel();
-        self.send(HostRequest::Call(request, self.1.stamp(), sender))?;
+        self.send(ServiceReplicaRequest::Call(request, self.1.stamp(), sender))?;
         receiver.await.map_err(|_| ServiceUnavailable::NotLeader)
     }
 
@@ -96,7 +102,7 @@ impl<S: Service> ServiceHandle<S> {
         request: S::Request,
     ) -> Result<S::Response, ServiceUnavailable> {
         let (sender, receiver) = oneshot::channel();
-        self.send(HostRequest::Hint(request, self.1.stamp(), sender))?;
+        self.send(ServiceReplicaRequest::Hint(request, self.1.stamp(), sender))?;
         receiver.await.map_err(|_| ServiceUnavailable::NotLeader)
     }
 
@@ -110,11 +116,11 @@ impl<S: Service> ServiceHandle<S> {
         keys: Vec<S::Key>,
     ) -> Result<Vec<Option<Offset>>, ServiceUnavailable> {
         let (sender, receiver) = oneshot::channel();
-        self.send(HostRequest::Locate(keys, sender))?;
+        self.send(ServiceReplicaRequest::Locate(keys, sender))?;
         receiver.await.map_err(|_| ServiceUnavailable::NotLeader)
     }
 
-    fn send(&self, request: HostRequest<S>) -> Result<(), ServiceUnavailable> {
+    fn send(&self, request: ServiceReplicaRequest<S>) -> Result<(), ServiceUnavailable> {
         self.0.try_send(request).map_err(|refused| match refused {
             mpsc::error::TrySendError::Full(_) => ServiceUnavailable::Busy,
             mpsc::error::TrySendError::Closed(_) => ServiceUnavailable::NotLeader,
@@ -123,7 +129,10 @@ impl<S: Service> ServiceHandle<S> {
 }
 
 /// The receiving end of a [`ServiceHandle`].
-pub struct ServiceRequestReceiver<S: Service>(mpsc::Receiver<HostRequest<S>>, ServiceRecorder);
+pub struct ServiceRequestReceiver<S: Service>(
+    mpsc::Receiver<ServiceReplicaRequest<S>>,
+    ServiceMessageRecorder,
+);
 
 /// Creates the channel that connects front ends with a service.
 #[must_use]
@@ -131,7 +140,7 @@ pub fn channel<S: Service>(
     recorder: Option<Arc<Recorder>>,
 ) -> (ServiceHandle<S>, ServiceRequestReceiver<S>) {
     let (sender, receiver) = mpsc::channel(QUEUED_REQUESTS_MAX);
-    let recording = ServiceRecorder(recorder);
+    let recording = ServiceMessageRecorder(recorder);
     (ServiceHandle(sender, recording.clone()), ServiceRequestReceiver(receiver, recording))
 }
 
@@ -147,7 +156,7 @@ pub async fn run<S: Service>(
     loop {
         let mut replica = ServiceReplica {
             service: create(),
-            live: LiveRecords::from(partition.start_offset()),
+            live: LatestOffsetByKey::from(partition.start_offset()),
             reader: partition.reader(None, partition.start_offset()),
             committed: partition.watch(),
             partition: partition.clone(),
@@ -156,24 +165,24 @@ pub async fn run<S: Service>(
             round: None,
         };
         match replica.follow(&mut requests, first.take()).await {
-            FollowOutcome::ToLead(term, request) => {
+            FollowerLoopExitReason::ToLead(term, request) => {
                 replica.lead(term, request, &mut requests).await;
                 // Without this pause, a persistent failure such as a full disk would make every request trigger a
                 // replay of the log.
                 tokio::time::sleep(RETRY_AFTER).await;
             }
-            FollowOutcome::LogTruncated(request) => first = request,
-            FollowOutcome::Gone => return,
+            FollowerLoopExitReason::LogTruncated(request) => first = request,
+            FollowerLoopExitReason::Gone => return,
         }
     }
 }
 
 /// The reason why a replica stopped following the log.
-enum FollowOutcome<S: Service> {
+enum FollowerLoopExitReason<S: Service> {
     /// A request arrived, and this replica is the leader.
-    ToLead(Term, HostRequest<S>),
+    ToLead(Term, ServiceReplicaRequest<S>),
     /// The next record is no longer in the log, so the state must be rebuilt.
-    LogTruncated(Option<HostRequest<S>>),
+    LogTruncated(Option<ServiceReplicaRequest<S>>),
     /// The partition left this node, or all handles were dropped.
     Gone,
 }
@@ -192,12 +201,12 @@ enum LogApplyOutcome {
 struct ServiceReplica<S: Service> {
     partition: Partition,
     service: S,
-    live: LiveRecords<S::Key>,
+    live: LatestOffsetByKey<S::Key>,
     /// Lists the service among the partition's readers, and detects when the partition is gone.
     reader: Option<Reader>,
     committed: watch::Receiver<Offset>,
     clock: Arc<dyn Clock>,
-    recorder: ServiceRecorder,
+    recorder: ServiceMessageRecorder,
     /// Identifies the current round in the flight recorder, so that its completion can be recorded. It is set only if
     /// the round stored changes and its responses have not been sent yet.
     round: Option<Receipt>,
@@ -208,12 +217,12 @@ impl<S: Service> ServiceReplica<S> {
     async fn follow(
         &mut self,
         requests: &mut ServiceRequestReceiver<S>,
-        mut next: Option<HostRequest<S>>,
-    ) -> FollowOutcome<S> {
+        mut next: Option<ServiceReplicaRequest<S>>,
+    ) -> FollowerLoopExitReason<S> {
         loop {
             let end = *self.committed.borrow_and_update();
             if self.reader.as_ref().is_some_and(|reader| reader.gone().is_some()) {
-                return FollowOutcome::Gone;
+                return FollowerLoopExitReason::Gone;
             }
             let mut folded = self.apply_up_to(end).await;
             if folded == LogApplyOutcome::Done
@@ -224,13 +233,13 @@ impl<S: Service> ServiceReplica<S> {
                 let Ok(end) = confirm_leadership(&self.partition, term).await else { continue };
                 folded = self.apply_up_to(end).await;
                 if folded == LogApplyOutcome::Done {
-                    return FollowOutcome::ToLead(term, request);
+                    return FollowerLoopExitReason::ToLead(term, request);
                 }
                 next = Some(request);
             }
             match folded {
                 LogApplyOutcome::Done => {}
-                LogApplyOutcome::LogTruncated => return FollowOutcome::LogTruncated(next),
+                LogApplyOutcome::LogTruncated => return FollowerLoopExitReason::LogTruncated(next),
                 LogApplyOutcome::Failed(pause) => {
                     // The failure may last a while, so drop the queued requests, which makes their clients retry.
                     next = None;
@@ -240,10 +249,10 @@ impl<S: Service> ServiceReplica<S> {
                 }
             }
             tokio::select! {
-                moved = self.committed.changed() => if moved.is_err() { return FollowOutcome::Gone },
+                moved = self.committed.changed() => if moved.is_err() { return FollowerLoopExitReason::Gone },
                 request = requests.0.recv() => match request {
                     Some(request) => next = Some(request),
-                    None => return FollowOutcome::Gone,
+                    None => return FollowerLoopExitReason::Gone,
                 },
             }
         }
@@ -304,7 +313,7 @@ impl<S: Service> ServiceReplica<S> {
     async fn lead(
         &mut self,
         term: Term,
-        first: HostRequest<S>,
+        first: ServiceReplicaRequest<S>,
         requests: &mut ServiceRequestReceiver<S>,
     ) {
         self.service.become_leader(self.now());
@@ -314,22 +323,22 @@ impl<S: Service> ServiceReplica<S> {
             recorder: self.recorder.clone(),
         };
         let mut next = Some(first);
-        let mut round = ServiceStep::default();
+        let mut round = StateChangesAndResponses::default();
         loop {
             let mut taken = 0;
             let mut bytes = round.bytes();
             let mut hints = Vec::new();
             while let Some(request) = next.take() {
-                let is_hint = matches!(request, HostRequest::Hint(..));
+                let is_hint = matches!(request, ServiceReplicaRequest::Hint(..));
                 match request {
-                    HostRequest::Call(request, stamp, sender)
-                    | HostRequest::Hint(request, stamp, sender) => {
+                    ServiceReplicaRequest::Call(request, stamp, sender)
+                    | ServiceReplicaRequest::Hint(request, stamp, sender) => {
                         let (ticket, step) = self.handle(request, &stamp, sender, &mut waiting);
                         hints.extend(is_hint.then_some(ticket));
                         bytes += step.bytes();
                         round.add(step);
                     }
-                    HostRequest::Locate(keys, sender) => {
+                    ServiceReplicaRequest::Locate(keys, sender) => {
                         let offsets = keys.iter().map(|key| self.live.offset_of(key));
                         // The client may have stopped waiting for the response.
                         let _ = sender.send(offsets.collect());
@@ -347,14 +356,14 @@ impl<S: Service> ServiceReplica<S> {
             if is_due && !is_tick_deferred {
                 round.add(self.service.tick(now));
             }
-            let ServiceStep { changes, responses } = round;
+            let StateChangesAndResponses { changes, responses } = round;
             let needs_confirmation = !responses
                 .iter()
                 .all(|(ticket, sender)| S::is_hint(sender) || hints.contains(ticket));
             if !self.finish(term, changes, needs_confirmation).await {
                 return;
             }
-            round = ServiceStep::default();
+            round = StateChangesAndResponses::default();
             for sender in waiting.send_responses(responses, self.round.take()) {
                 round.add(self.service.undo_undelivered(sender, self.now()));
             }
@@ -384,7 +393,7 @@ impl<S: Service> ServiceReplica<S> {
         stamp: &Stamp,
         response: oneshot::Sender<S::Response>,
         waiting: &mut PendingServiceResponses<S::Response>,
-    ) -> (RequestTicket, ServiceStep<S::Response>) {
+    ) -> (PendingRequestId, StateChangesAndResponses<S::Response>) {
         let handled = S::describe(&request).and_then(|(name, subject)| {
             let show =
                 || if subject.is_empty() { name.into() } else { format!("{name}({subject:?})") };
@@ -394,8 +403,8 @@ impl<S: Service> ServiceReplica<S> {
         (ticket, self.service.handle(ticket, request, self.now()))
     }
 
-    fn now(&self) -> StepTime {
-        StepTime { monotonic: self.clock.monotonic(), wall: self.clock.wall() }
+    fn now(&self) -> MonotonicAndWallTime {
+        MonotonicAndWallTime { monotonic: self.clock.monotonic(), wall: self.clock.wall() }
     }
 
     /// Stores the changes of a round, or confirms leadership if there are none. Returns whether the round's responses
@@ -403,7 +412,7 @@ impl<S: Service> ServiceReplica<S> {
     async fn finish(
         &mut self,
         term: Term,
-        changes: Vec<KeyChange>,
+        changes: Vec<KeyValueUpdate>,
         needs_confirmation: bool,
     ) -> bool {
         if self.partition.leads() != Some(term) {
@@ -415,12 +424,13 @@ impl<S: Service> ServiceReplica<S> {
 
     /// Stores `changes` in the log, and returns whether that succeeded. If the log has grown long, also appends the
     /// oldest live records again, so that the beginning of the log can be deleted.
-    async fn store(&mut self, mut changes: Vec<KeyChange>) -> bool {
+    async fn store(&mut self, mut changes: Vec<KeyValueUpdate>) -> bool {
         if self.live.needs_rewrite() {
             let wanted = REWRITTEN_RECORDS_MAX.max(2 * changes.len());
             // Append large changes separately, because together with the rewritten old records they could exceed the
             // size limit of an append.
-            let is_large = changes.iter().map(KeyChange::bytes).sum::<usize>() >= ROUND_BYTES_MAX;
+            let is_large =
+                changes.iter().map(KeyValueUpdate::bytes).sum::<usize>() >= ROUND_BYTES_MAX;
             if is_large && !self.append(std::mem::take(&mut changes)).await {
                 return false;
             }
@@ -431,14 +441,14 @@ impl<S: Service> ServiceReplica<S> {
         self.append(changes).await
     }
 
-    async fn append(&mut self, changes: Vec<KeyChange>) -> bool {
+    async fn append(&mut self, changes: Vec<KeyValueUpdate>) -> bool {
         if changes.is_empty() {
             return true;
         }
         let at = self.clock.wall();
         let records = changes.iter().map(|change| change.record(at)).collect();
         let (round, proposed) = {
-            let bytes = changes.iter().map(KeyChange::bytes).sum::<usize>() as u64;
+            let bytes = changes.iter().map(KeyValueUpdate::bytes).sum::<usize>() as u64;
             let load = MailLoad { items: changes.len() as u32, bytes };
             let show = || format!("Round({} changes, {bytes}B)", changes.len());
             let handled = self.recorder.begin(&self.recorder.stamp(), "Round", load, show);
@@ -476,7 +486,11 @@ impl<S: Service> ServiceReplica<S> {
     /// Adds the oldest live records to `changes`, with the current state of their keys, so that the beginning of the
     /// log can be deleted. `wanted` is the number of old records to examine. For the log to shrink, it must exceed the
     /// number of new changes in the round.
-    async fn add_rewritten_records(&mut self, changes: &mut Vec<KeyChange>, wanted: usize) -> bool {
+    async fn add_rewritten_records(
+        &mut self,
+        changes: &mut Vec<KeyValueUpdate>,
+        wanted: usize,
+    ) -> bool {
         let changed: HashSet<Bytes> = changes.iter().map(|change| change.key.clone()).collect();
         let mut next = self.live.needed_from();
         let mut left = wanted;
@@ -495,7 +509,7 @@ impl<S: Service> ServiceReplica<S> {
                 if is_live && !changed.contains(&key) {
                     let value = self.service.encoded(&key, &record.value.unwrap_or_default().0);
                     bytes += value.as_ref().map_or(0, Bytes::len);
-                    changes.push(KeyChange { key, value });
+                    changes.push(KeyValueUpdate { key, value });
                 }
             }
         }
@@ -503,18 +517,18 @@ impl<S: Service> ServiceReplica<S> {
     }
 }
 
-impl<A> ServiceStep<A> {
+impl<A> StateChangesAndResponses<A> {
     fn add(&mut self, other: Self) {
         self.changes.extend(other.changes);
         self.responses.extend(other.responses);
     }
 
     fn bytes(&self) -> usize {
-        self.changes.iter().map(KeyChange::bytes).sum()
+        self.changes.iter().map(KeyValueUpdate::bytes).sum()
     }
 }
 
-impl KeyChange {
+impl KeyValueUpdate {
     fn bytes(&self) -> usize {
         self.key.len() + self.value.as_ref().map_or(0, Bytes::len)
     }
@@ -522,9 +536,9 @@ impl KeyChange {
 
 /// The recorder for a service's messages, if there is one.
 #[derive(Clone)]
-struct ServiceRecorder(Option<Arc<Recorder>>);
+struct ServiceMessageRecorder(Option<Arc<Recorder>>);
 
-impl ServiceRecorder {
+impl ServiceMessageRecorder {
     fn stamp(&self) -> Stamp {
         self.0.as_ref().map(|recorder| Stamp::now(&**recorder.clock())).unwrap_or_default()
     }
@@ -554,21 +568,21 @@ impl ServiceRecorder {
 /// The requests that a service has received but not yet responded to.
 struct PendingServiceResponses<A> {
     next: u64,
-    senders: HashMap<RequestTicket, (oneshot::Sender<A>, Option<Receipt>)>,
-    recorder: ServiceRecorder,
+    senders: HashMap<PendingRequestId, (oneshot::Sender<A>, Option<Receipt>)>,
+    recorder: ServiceMessageRecorder,
 }
 
 impl<A> PendingServiceResponses<A> {
-    fn add(&mut self, sender: oneshot::Sender<A>, receipt: Option<Receipt>) -> RequestTicket {
+    fn add(&mut self, sender: oneshot::Sender<A>, receipt: Option<Receipt>) -> PendingRequestId {
         self.next += 1;
-        self.senders.insert(RequestTicket(self.next), (sender, receipt));
-        RequestTicket(self.next)
+        self.senders.insert(PendingRequestId(self.next), (sender, receipt));
+        PendingRequestId(self.next)
     }
 
     /// Sends the responses, and returns those whose clients have stopped waiting.
     fn send_responses(
         &mut self,
-        responses: Vec<(RequestTicket, A)>,
+        responses: Vec<(PendingRequestId, A)>,
         round: Option<Receipt>,
     ) -> Vec<A> {
         let receipts = responses.iter().filter_map(|(ticket, _)| self.senders.get(ticket)?.1);

@@ -1,7 +1,9 @@
 //! The schema registry's storage as a replicated service. The front ends decide what to change, and
 //! `SchemaStoreService` stores it in the format of `docs/formats/schemas.md`.
 
-use super::state_machine::{KeyChange, RequestTicket, Service, ServiceStep, StepTime};
+use super::state_machine::{
+    KeyValueUpdate, MonotonicAndWallTime, PendingRequestId, Service, StateChangesAndResponses,
+};
 use bytes::Bytes;
 use duramen_api::schemas::{RegistryEdit, RegistryState};
 use duramen_metadata::injected::{InjectedBug, is_injected};
@@ -54,14 +56,14 @@ impl Service for SchemaStoreService {
         Some(stored.clone())
     }
 
-    fn become_leader(&mut self, _: StepTime) {}
+    fn become_leader(&mut self, _: MonotonicAndWallTime) {}
 
     fn handle(
         &mut self,
-        ticket: RequestTicket,
+        ticket: PendingRequestId,
         request: SchemaStoreRequest,
-        _: StepTime,
-    ) -> ServiceStep<SchemaStoreResponse> {
+        _: MonotonicAndWallTime,
+    ) -> StateChangesAndResponses<SchemaStoreResponse> {
         let is_ignored = is_injected(InjectedBug::IgnoreSchemaConflicts);
         let (changes, response) = match request {
             SchemaStoreRequest::Read => {
@@ -76,19 +78,19 @@ impl Service for SchemaStoreService {
             }
             SchemaStoreRequest::Write(..) => (Vec::new(), SchemaStoreResponse::Conflict),
         };
-        ServiceStep { changes, responses: vec![(ticket, response)] }
+        StateChangesAndResponses { changes, responses: vec![(ticket, response)] }
     }
 
     fn next_tick(&self) -> Option<Duration> {
         None
     }
 
-    fn tick(&mut self, _: StepTime) -> ServiceStep<SchemaStoreResponse> {
-        ServiceStep::default()
+    fn tick(&mut self, _: MonotonicAndWallTime) -> StateChangesAndResponses<SchemaStoreResponse> {
+        StateChangesAndResponses::default()
     }
 }
 
-fn change_of(edit: &RegistryEdit) -> KeyChange {
+fn change_of(edit: &RegistryEdit) -> KeyValueUpdate {
     fn json(value: impl Serialize) -> Bytes {
         serde_json::to_vec(&value).expect("all map keys are strings").into()
     }
@@ -100,7 +102,7 @@ fn change_of(edit: &RegistryEdit) -> KeyChange {
         RegistryEdit::Config(subject, config) => (format!("config/{subject}"), config.map(json)),
         RegistryEdit::Counter(counter) => ("counter/".into(), Some(json(counter))),
     };
-    KeyChange { key: key.into(), value }
+    KeyValueUpdate { key: key.into(), value }
 }
 
 /// Decodes a record of the registry's topic. Returns `None` for a record that this version does not know.
@@ -127,7 +129,8 @@ mod tests {
     use duramen_model::Timestamp;
     use duramen_model::schema::CompatibilityLevel;
 
-    const NOW: StepTime = StepTime { monotonic: Duration::ZERO, wall: Timestamp(0) };
+    const NOW: MonotonicAndWallTime =
+        MonotonicAndWallTime { monotonic: Duration::ZERO, wall: Timestamp(0) };
 
     /// Stored records that later versions must still be able to read.
     const RECORDS: [(&str, &str); 4] = [
@@ -145,7 +148,7 @@ mod tests {
         let mut service = SchemaStoreService::default();
         for (key, value) in RECORDS {
             let change = change_of(&edit_of(key.as_bytes(), Some(value.as_bytes())).unwrap());
-            assert_eq!(change, KeyChange { key: key.into(), value: Some(value.into()) });
+            assert_eq!(change, KeyValueUpdate { key: key.into(), value: Some(value.into()) });
             service.apply(key.as_bytes(), Some(value.as_bytes()));
         }
         let registry = Arc::clone(&service.0);
@@ -169,7 +172,11 @@ mod tests {
         let mut write = |last_id| {
             let edits = vec![RegistryEdit::Counter(SchemaIdCounter { last_id, restores: 0 })];
             service
-                .handle(RequestTicket(1), SchemaStoreRequest::Write(Arc::clone(&seen), edits), NOW)
+                .handle(
+                    PendingRequestId(1),
+                    SchemaStoreRequest::Write(Arc::clone(&seen), edits),
+                    NOW,
+                )
                 .changes
                 .len()
         };

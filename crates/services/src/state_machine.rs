@@ -22,7 +22,7 @@ const LOG_SLACK: u64 = 1_000;
 /// A change with an empty key is a special event that updates several other keys at once, for example to lease several
 /// queue messages. Its record stays in the log for as long as the earlier records of those keys do.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct KeyChange {
+pub struct KeyValueUpdate {
     pub key: Bytes,
     /// The key's encoded state.
     pub value: Option<Bytes>,
@@ -30,19 +30,19 @@ pub struct KeyChange {
 
 /// Identifies a request until its response is sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct RequestTicket(pub u64);
+pub struct PendingRequestId(pub u64);
 
 /// The result of handling a request or a timer.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ServiceStep<A> {
+pub struct StateChangesAndResponses<A> {
     /// Changes to store. The service has already applied them to its in-memory state.
-    pub changes: Vec<KeyChange>,
+    pub changes: Vec<KeyValueUpdate>,
     /// Responses to this request and to earlier ones. They are sent once the changes of this step, and of all earlier
     /// steps, are committed. If the changes cannot be stored, the clients are told to retry instead.
-    pub responses: Vec<(RequestTicket, A)>,
+    pub responses: Vec<(PendingRequestId, A)>,
 }
 
-impl<A> Default for ServiceStep<A> {
+impl<A> Default for StateChangesAndResponses<A> {
     fn default() -> Self {
         Self { changes: Vec::new(), responses: Vec::new() }
     }
@@ -60,28 +60,28 @@ pub trait Service: Send + Sync + 'static {
     /// is the leader, because a leader updates its state when it handles each request.
     fn apply(&mut self, key: &[u8], value: Option<&[u8]>);
 
-    /// Returns the current state of a key, encoded as for a [`KeyChange`], or `None` if there is no such key. `stored`
+    /// Returns the current state of a key, encoded as for a [`KeyValueUpdate`], or `None` if there is no such key. `stored`
     /// is the value of the key's newest record.
     fn encoded(&self, key: &[u8], stored: &Bytes) -> Option<Bytes>;
 
     /// Called when this replica becomes the leader and has applied all previously committed records. State that is not
     /// in the log (sessions, waiting requests) starts afresh.
-    fn become_leader(&mut self, now: StepTime);
+    fn become_leader(&mut self, now: MonotonicAndWallTime);
 
     /// Handles a request. Its response may come in a later step.
     fn handle(
         &mut self,
-        ticket: RequestTicket,
+        ticket: PendingRequestId,
         request: Self::Request,
-        now: StepTime,
-    ) -> ServiceStep<Self::Response>;
+        now: MonotonicAndWallTime,
+    ) -> StateChangesAndResponses<Self::Response>;
 
     /// Returns the monotonic time at which [`Service::tick`] is next needed, or `None` if it is not needed before the
     /// next request.
     fn next_tick(&self) -> Option<Duration>;
 
     /// Performs the work that is due at `now`.
-    fn tick(&mut self, now: StepTime) -> ServiceStep<Self::Response>;
+    fn tick(&mut self, now: MonotonicAndWallTime) -> StateChangesAndResponses<Self::Response>;
 
     /// Returns a request's name and subject for `duramen tap`, or `None` for a request that only polls.
     fn describe(_request: &Self::Request) -> Option<(&'static str, &str)> {
@@ -99,15 +99,15 @@ pub trait Service: Send + Sync + 'static {
     fn undo_undelivered(
         &mut self,
         _response: Self::Response,
-        _now: StepTime,
-    ) -> ServiceStep<Self::Response> {
-        ServiceStep::default()
+        _now: MonotonicAndWallTime,
+    ) -> StateChangesAndResponses<Self::Response> {
+        StateChangesAndResponses::default()
     }
 }
 
 /// The monotonic and wall-clock time at which a request or timer is handled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct StepTime {
+pub struct MonotonicAndWallTime {
     /// Monotonic time of this node, for sessions and timeouts.
     pub monotonic: Duration,
     /// The wall-clock time, for stored timestamps.
@@ -116,10 +116,10 @@ pub struct StepTime {
 
 /// Tracks the offset of each key's newest record, and therefore how much of the log is still needed.
 #[derive(Debug)]
-pub(crate) struct LiveRecords<K> {
+pub(crate) struct LatestOffsetByKey<K> {
     /// The tracked records in offset order. The first entry is always live. Entries for superseded records are removed
     /// lazily, when they reach the front or become too numerous.
-    records: VecDeque<LiveRecord<K>>,
+    records: VecDeque<KeyOffsetEntry<K>>,
     /// The sequence number of the first entry in `records`. Sequence numbers wrap around.
     first: u32,
     /// The sequence numbers of the live entries, hashed by key.
@@ -129,7 +129,7 @@ pub(crate) struct LiveRecords<K> {
 }
 
 #[derive(Debug)]
-struct LiveRecord<K> {
+struct KeyOffsetEntry<K> {
     key: K,
     /// The offset, stored as bytes to avoid alignment padding.
     offset: [u8; 8],
@@ -138,13 +138,13 @@ struct LiveRecord<K> {
 /// The sentinel offset of a record whose key has a newer record.
 const OUTDATED: [u8; 8] = [0xff; 8];
 
-impl<K> LiveRecord<K> {
+impl<K> KeyOffsetEntry<K> {
     fn offset(&self) -> Offset {
         Offset(u64::from_ne_bytes(self.offset))
     }
 }
 
-impl<K: Eq + Hash + for<'a> From<&'a [u8]>> LiveRecords<K> {
+impl<K: Eq + Hash + for<'a> From<&'a [u8]>> LatestOffsetByKey<K> {
     /// Creates the tracker for an empty log that begins at `start`.
     pub fn from(start: Offset) -> Self {
         let (records, first, by_key, hasher) = Default::default();
@@ -158,7 +158,7 @@ impl<K: Eq + Hash + for<'a> From<&'a [u8]>> LiveRecords<K> {
 
     /// Returns the offset from which the log is still needed.
     pub fn needed_from(&self) -> Offset {
-        self.records.front().map_or(self.next, LiveRecord::offset)
+        self.records.front().map_or(self.next, KeyOffsetEntry::offset)
     }
 
     /// Returns the offset of a key's newest record.
@@ -188,7 +188,7 @@ impl<K: Eq + Hash + for<'a> From<&'a [u8]>> LiveRecords<K> {
         }
         if !is_removed {
             let number = first.wrapping_add(records.len() as u32);
-            records.push_back(LiveRecord { key, offset: offset.0.to_ne_bytes() });
+            records.push_back(KeyOffsetEntry { key, offset: offset.0.to_ne_bytes() });
             by_key.insert_unique(hash, number, |at| hasher.hash_one(&records[index(at)].key));
         }
         self.drop_outdated();
@@ -228,7 +228,7 @@ impl<K: Eq + Hash + for<'a> From<&'a [u8]>> LiveRecords<K> {
     }
 }
 
-impl KeyChange {
+impl KeyValueUpdate {
     /// Returns the record that stores this change.
     pub fn record(&self, at: Timestamp) -> Record {
         let key = Some(self.key.clone().into());
@@ -242,7 +242,7 @@ mod tests {
     use super::*;
 
     /// Tracks one record for each key, in order. An upper-case key stands for a removal.
-    fn note(live: &mut LiveRecords<Box<[u8]>>, keys: &[&str]) {
+    fn note(live: &mut LatestOffsetByKey<Box<[u8]>>, keys: &[&str]) {
         for key in keys {
             let is_removed = !key.is_empty() && key.chars().all(char::is_uppercase);
             live.track_record(live.next(), key.to_lowercase().as_bytes(), is_removed);
@@ -251,7 +251,7 @@ mod tests {
 
     #[test]
     fn the_log_is_needed_from_the_oldest_record_that_still_counts() {
-        let mut live = LiveRecords::from(Offset(5));
+        let mut live = LatestOffsetByKey::from(Offset(5));
         note(&mut live, &["a", "b", "a", ""]);
         assert_eq!((live.needed_from(), live.next()), (Offset(6), Offset(9)));
         note(&mut live, &["B"]);
@@ -264,7 +264,7 @@ mod tests {
 
     #[test]
     fn an_old_record_that_holds_a_long_log_is_to_be_moved_to_its_end() {
-        let mut live = LiveRecords::from(Offset(0));
+        let mut live = LatestOffsetByKey::from(Offset(0));
         note(&mut live, &["old"]);
         for _ in 0..LOG_SLACK {
             note(&mut live, &["busy"]);
@@ -279,7 +279,7 @@ mod tests {
     #[test]
     fn it_agrees_with_a_plain_list_of_records() {
         let mut rng = duramen_model::Chance::new(3);
-        let mut live = LiveRecords::<Box<[u8]>>::from(Offset(0));
+        let mut live = LatestOffsetByKey::<Box<[u8]>>::from(Offset(0));
         live.first = u32::MAX - 100;
         let mut plain = std::collections::BTreeMap::new();
         for offset in (0..20_000).map(Offset) {

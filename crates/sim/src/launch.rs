@@ -44,7 +44,7 @@ pub fn simulate(test: impl FnOnce() + Send + 'static) {
     let seeds = parse_seeds(&seeds)
         .unwrap_or_else(|| panic!("{SEEDS_VARIABLE}=\"{seeds}\" names no seeds; try 7 or 1-10"));
     for seed in seeds {
-        let run = SeedLauncher::this_test(seed).run().expect("the test program starts again");
+        let run = SimulationLauncher::this_test(seed).run().expect("the test program starts again");
         assert!(
             run.status.success() && run.hash.is_some(),
             "{}\nseed {seed} failed ({}); repeat it with {SEEDS_VARIABLE}={seed}",
@@ -60,14 +60,14 @@ pub fn parse_seeds(text: &str) -> Option<RangeInclusive<u64>> {
     Some(first.parse().ok()?..=last.parse().ok()?).filter(|seeds| !seeds.is_empty())
 }
 
-/// The seed of this process, if a [`SeedLauncher`] has started it.
+/// The seed of this process, if a [`SimulationLauncher`] has started it.
 pub fn launched_seed() -> Option<u64> {
     std::env::var(SEED_VARIABLE).ok()?.parse().ok()
 }
 
 /// Switches this process to the simulated kernel, runs `test`, and exits. The exit status is 0 if `test` returns true.
 ///
-/// Call this only in a process that a [`SeedLauncher`] has started. Other threads that already exist are not simulated,
+/// Call this only in a process that a [`SimulationLauncher`] has started. Other threads that already exist are not simulated,
 /// so they must stay idle from now on.
 pub fn enter(seed: u64, test: impl FnOnce() -> bool + Send + 'static) -> ! {
     let is_traced = std::env::var(TRACE_VARIABLE).is_ok_and(|it| it == "1");
@@ -87,13 +87,13 @@ pub fn enter(seed: u64, test: impl FnOnce() -> bool + Send + 'static) -> ! {
 
 /// Configures and starts a child process of this test binary, which runs the simulation for one seed.
 #[derive(Debug)]
-pub struct SeedLauncher {
+pub struct SimulationLauncher {
     command: Command,
 }
 
 /// The result of a simulated process that has exited.
 #[derive(Debug)]
-pub struct SeedOutcome {
+pub struct SimulationRunResult {
     /// The exit status.
     pub status: ExitStatus,
     /// The standard output, followed by the standard error.
@@ -106,7 +106,7 @@ pub struct SeedOutcome {
     pub directory: TempDir,
 }
 
-impl SeedLauncher {
+impl SimulationLauncher {
     /// Prepares to run this program with these arguments. The program must call [`enter`] if there is a
     /// [`launched_seed`].
     pub fn new(seed: u64, arguments: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Self {
@@ -158,14 +158,14 @@ impl SeedLauncher {
     ///
     /// # Errors
     /// If the directory or the process cannot be created.
-    pub fn run(mut self) -> io::Result<SeedOutcome> {
+    pub fn run(mut self) -> io::Result<SimulationRunResult> {
         let directory = TempDir::with_prefix("duramen-sim-")?;
         std::fs::create_dir(directory.path().join("tmp"))?;
         let ended = self.command.current_dir(directory.path()).output()?;
         let output = String::from_utf8_lossy(&[ended.stdout, ended.stderr].concat()).into_owned();
         let (hash, simulated_seconds) = output.lines().find_map(parse_summary).unzip();
         let simulated_seconds = simulated_seconds.unwrap_or_default();
-        Ok(SeedOutcome { status: ended.status, output, hash, simulated_seconds, directory })
+        Ok(SimulationRunResult { status: ended.status, output, hash, simulated_seconds, directory })
     }
 }
 

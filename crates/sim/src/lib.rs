@@ -28,11 +28,11 @@ mod machine;
 pub use {
     boundary::unobserved,
     kernel::files::{PowerCut, SimulatedDiskFault},
-    kernel::net::{DelayedDirection, MessageDelay},
-    kernel::{SimulatedTiming, elapsed, set_timing},
+    kernel::net::{DelayedMessageKind, MessageDelay},
+    kernel::{LatencyAndFaultConfig, elapsed, set_timing},
     launch::{
-        SEEDS_VARIABLE, SeedLauncher, SeedOutcome, TRACE_FILE, enter, launched_seed, parse_seeds,
-        simulate,
+        SEEDS_VARIABLE, SimulationLauncher, SimulationRunResult, TRACE_FILE, enter, launched_seed,
+        parse_seeds, simulate,
     },
     machine::Machine,
 };

@@ -124,7 +124,7 @@ impl Backend for DirectoryBackend {
         let to = to.to_owned();
         self.run(move |root| {
             let mut source = File::open(root.join(from))?;
-            let mut target = UploadFile::create(root)?;
+            let mut target = UploadTempFile::create(root)?;
             io::copy(&mut source, &mut target.file)?;
             target.publish(root, &to)
         })
@@ -135,7 +135,7 @@ impl Backend for DirectoryBackend {
 struct FileWriter {
     directory: Arc<DirectoryBackend>,
     key: String,
-    file: Option<UploadFile>,
+    file: Option<UploadTempFile>,
 }
 
 #[async_trait]
@@ -158,12 +158,12 @@ impl Writer for FileWriter {
 }
 
 /// The locked temporary file of an upload in progress. Dropping the value removes the file from `.uploads`.
-struct UploadFile {
+struct UploadTempFile {
     file: File,
     path: PathBuf,
 }
 
-impl UploadFile {
+impl UploadTempFile {
     fn create(root: &Path) -> io::Result<Self> {
         create_folder(&root.join(UPLOADS))?;
         remove_abandoned_uploads(root);
@@ -191,14 +191,18 @@ impl UploadFile {
     }
 }
 
-impl Drop for UploadFile {
+impl Drop for UploadTempFile {
     fn drop(&mut self) {
         let _ = fs::remove_file(&self.path);
     }
 }
 
-fn append(root: &Path, upload: Option<UploadFile>, part: &[Bytes]) -> io::Result<UploadFile> {
-    let upload = upload.map_or_else(|| UploadFile::create(root), Ok)?;
+fn append(
+    root: &Path,
+    upload: Option<UploadTempFile>,
+    part: &[Bytes],
+) -> io::Result<UploadTempFile> {
+    let upload = upload.map_or_else(|| UploadTempFile::create(root), Ok)?;
     let mut writer = BufWriter::with_capacity(64 << 10, &upload.file);
     part.iter().try_for_each(|bytes| writer.write_all(bytes))?;
     writer.flush()?;

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 /// Allows only the newest generation of a partition's writer to modify the disk. It is kept across restarts.
 #[derive(Debug, Default)]
-pub struct Fence {
+pub struct DiskWriterFence {
     state: Mutex<FenceState>,
     released: Condvar,
 }
@@ -52,7 +52,7 @@ pub enum FenceError {
     },
 }
 
-impl Fence {
+impl DiskWriterFence {
     /// Creates a fence that no generation has advanced yet.
     pub fn new() -> Arc<Self> {
         Arc::new(Self::default())
@@ -114,7 +114,7 @@ impl Fence {
 /// Proves that a generation has advanced the fence. The writer uses it to acquire a guard for each disk write.
 #[derive(Debug, Clone)]
 pub struct FenceToken {
-    fence: Arc<Fence>,
+    fence: Arc<DiskWriterFence>,
     generation: u64,
 }
 
@@ -127,7 +127,7 @@ impl FenceToken {
     /// Acquires a guard for one call that modifies the disk.
     ///
     /// # Errors
-    /// See [`Fence::enter`].
+    /// See [`DiskWriterFence::enter`].
     pub fn enter(&self) -> Result<FenceGuard<'_>, FenceError> {
         self.fence.enter(self.generation)
     }
@@ -137,7 +137,7 @@ impl FenceToken {
 #[must_use = "the call must happen while the guard is held"]
 #[derive(Debug)]
 pub struct FenceGuard<'a> {
-    fence: &'a Fence,
+    fence: &'a DiskWriterFence,
 }
 
 impl Drop for FenceGuard<'_> {
@@ -163,7 +163,7 @@ mod tests {
 
     #[test]
     fn only_the_last_generation_to_advance_may_enter() {
-        let fence = Fence::new();
+        let fence = DiskWriterFence::new();
         assert!(matches!(fence.enter(1), Err(FenceError::Fenced { current: 0, .. })));
         let old = fence.advance(1, LONG).unwrap();
         drop((old.enter().unwrap(), old.enter().unwrap()));
@@ -176,7 +176,7 @@ mod tests {
 
     #[test]
     fn a_new_generation_waits_until_the_old_one_is_out_of_its_disk_call() {
-        let fence = Fence::new();
+        let fence = DiskWriterFence::new();
         let old = fence.advance(1, LONG).unwrap();
         let (entered, has_entered) = mpsc::channel();
         let (leave, may_leave) = mpsc::channel::<()>();
@@ -201,7 +201,7 @@ mod tests {
     /// that advances the fence and writes its number until it is rejected.
     #[test]
     fn writes_of_many_threads_never_go_back_in_generation() {
-        let fence = Fence::new();
+        let fence = DiskWriterFence::new();
         let disk = AtomicU64::new(0);
         std::thread::scope(|scope| {
             for generation in 1..=8 {
@@ -228,7 +228,7 @@ mod tests {
         fn no_interleaving_lets_an_old_generation_in(
             calls in prop::collection::vec((0..3u8, 1..6u64), 0..60),
         ) {
-            let fence = Fence::new();
+            let fence = DiskWriterFence::new();
             let mut current = 0;
             let mut inside = Vec::<(u64, FenceGuard<'_>)>::new();
             for (call, generation) in calls {

@@ -13,7 +13,7 @@ use super::{ActorRef, Admission, ExitReason, Load};
 use actix::dev::ContextFut;
 use actix::fut::{ActorStreamExt, wrap_stream};
 use actix::{ActorContext, AsyncContext, Context};
-use duramen_observe::{Mailbox, Reading, Recorder, WorkScope};
+use duramen_observe::{CurrentActorMessage, Mailbox, Reading, Recorder};
 use futures_channel::mpsc;
 use parking_lot::Mutex;
 use slog::{Logger, o};
@@ -46,7 +46,7 @@ pub enum Fault {
 
 /// A control message from the supervision tree to an actor instance. The channel needs no capacity limit, because it
 /// holds at most one stop, one ping, and the faults that tests inject.
-pub(super) enum InstanceControl {
+pub(super) enum InstanceControlMessage {
     Stop,
     Ping(u64),
     Inject(Fault),
@@ -122,7 +122,7 @@ impl Drop for PollGuard<'_> {
 /// The handle through which the tree controls an instance.
 pub(super) struct InstanceHandle {
     pub(super) generation: u64,
-    pub(super) control: mpsc::UnboundedSender<InstanceControl>,
+    pub(super) control: mpsc::UnboundedSender<InstanceControlMessage>,
     pub(super) kill: Option<oneshot::Sender<()>>,
     pub(super) state: Arc<InstanceState>,
     pub(super) progress: Arc<ProgressCounters>,
@@ -142,14 +142,14 @@ pub(super) trait ChildRunner: Send {
 type Factory<A> = dyn Fn(&mut Context<A>, ActorEnv<A>) -> A + Send + Sync;
 
 /// The `ChildRunner` for actors of type `A`.
-pub(super) struct TypedRunner<A: Child> {
+pub(super) struct TypedChildRunner<A: Child> {
     pub(super) slot: Arc<ActorSlot<A>>,
     pub(super) mailbox_len_max: usize,
     pub(super) thread: ActorThread,
     pub(super) factory: Arc<Factory<A>>,
 }
 
-impl<A: Child> ChildRunner for TypedRunner<A> {
+impl<A: Child> ChildRunner for TypedChildRunner<A> {
     #[allow(clippy::disallowed_methods, reason = "an actor, whose exit the tree is told")]
     fn start(
         &self,
@@ -176,7 +176,7 @@ impl<A: Child> ChildRunner for TypedRunner<A> {
         // Avoid tokio's channel here. It preallocates room for 32 messages, which wastes memory with many idle actors.
         let (control, received) = mpsc::unbounded();
         let (kill, killed) = oneshot::channel();
-        let init = Box::new(InstanceInit {
+        let init = Box::new(ActorInstanceStartArgs {
             exit_guard: ExitGuard {
                 id,
                 generation,
@@ -236,10 +236,10 @@ impl<A: Child> Drop for ExitGuard<A> {
 }
 
 /// Everything that an instance needs to start. It is sent to the instance's thread.
-struct InstanceInit<A: Child> {
+struct ActorInstanceStartArgs<A: Child> {
     exit_guard: ExitGuard<A>,
     mailbox: Arc<Mailbox>,
-    control: mpsc::UnboundedReceiver<InstanceControl>,
+    control: mpsc::UnboundedReceiver<InstanceControlMessage>,
     killed: oneshot::Receiver<()>,
     progress: Arc<ProgressCounters>,
     factory: Arc<Factory<A>>,
@@ -247,7 +247,7 @@ struct InstanceInit<A: Child> {
     logger: Logger,
 }
 
-impl<A: Child> InstanceInit<A> {
+impl<A: Child> ActorInstanceStartArgs<A> {
     /// Runs the actor instance. To save memory, `self` is boxed and consumed before the first `await`. The future of an
     /// `async fn` reserves space for its arguments for as long as it exists.
     async fn run(self: Box<Self>) {
@@ -286,7 +286,7 @@ impl<A: Child> InstanceInit<A> {
         };
         let built = contain(|| {
             let _run = run_as(state.account.instance_id());
-            let _scope = duramen_observe::enter(WorkScope::of_actor(
+            let _scope = duramen_observe::enter(CurrentActorMessage::of_actor(
                 exit_guard.slot.state.recorder().path(),
             ));
             let _in = progress.enter();
@@ -353,17 +353,19 @@ impl InstanceLimits {
 }
 
 fn apply<A: Child>(
-    control: InstanceControl,
+    control: InstanceControlMessage,
     ctx: &mut Context<A>,
     progress: &ProgressCounters,
     bounds: &InstanceLimits,
 ) {
     match control {
-        InstanceControl::Stop | InstanceControl::Inject(Fault::Exit) => ctx.stop(),
-        InstanceControl::Ping(number) => progress.last_acked_ping.store(number, Ordering::Release),
-        InstanceControl::Inject(Fault::Panic(text)) => panic!("{text}"),
-        InstanceControl::Inject(Fault::Hang(time)) => std::thread::sleep(time),
-        InstanceControl::Inject(Fault::Fill { what, time }) => {
+        InstanceControlMessage::Stop | InstanceControlMessage::Inject(Fault::Exit) => ctx.stop(),
+        InstanceControlMessage::Ping(number) => {
+            progress.last_acked_ping.store(number, Ordering::Release)
+        }
+        InstanceControlMessage::Inject(Fault::Panic(text)) => panic!("{text}"),
+        InstanceControlMessage::Inject(Fault::Hang(time)) => std::thread::sleep(time),
+        InstanceControlMessage::Inject(Fault::Fill { what, time }) => {
             bounds.inject_overload(what, time, ctx)
         }
     }
@@ -424,7 +426,7 @@ impl<A: Child> Future for ActorInstanceFuture<A> {
     fn poll(mut self: Pin<&mut Self>, cx: &mut std::task::Context<'_>) -> Poll<()> {
         let this = &mut *self;
         let _run = run_as(this.exit_guard.state.account.instance_id());
-        let _scope = duramen_observe::enter(WorkScope::of_actor(
+        let _scope = duramen_observe::enter(CurrentActorMessage::of_actor(
             this.exit_guard.slot.state.recorder().path(),
         ));
         let progress = Arc::clone(&this.progress);

@@ -29,16 +29,16 @@ thread_local! {
 }
 
 /// Records that the calling thread is running the actor instance `instance_id`, until the returned guard is dropped.
-pub(super) fn run_as(instance_id: u64) -> RunningGuard {
-    RunningGuard { before: RUNNING.replace(instance_id) }
+pub(super) fn run_as(instance_id: u64) -> CurrentInstanceGuard {
+    CurrentInstanceGuard { before: RUNNING.replace(instance_id) }
 }
 
 /// A guard that restores the thread's previous instance id when it is dropped; see [`run_as`].
-pub(super) struct RunningGuard {
+pub(super) struct CurrentInstanceGuard {
     before: u64,
 }
 
-impl Drop for RunningGuard {
+impl Drop for CurrentInstanceGuard {
     fn drop(&mut self) {
         RUNNING.set(self.before);
     }
@@ -86,10 +86,14 @@ impl InFlightRequests {
     }
 
     /// Simulates load by counting extra `messages` and `bytes` as in progress, until the returned guard is dropped.
-    pub(super) fn inject_load(self: &Arc<Self>, messages: usize, bytes: usize) -> InjectedLoad {
+    pub(super) fn inject_load(
+        self: &Arc<Self>,
+        messages: usize,
+        bytes: usize,
+    ) -> InjectedLoadGuard {
         self.messages.fetch_add(messages, Ordering::AcqRel);
         self.bytes.fetch_add(bytes, Ordering::AcqRel);
-        InjectedLoad { account: Arc::clone(self), messages, bytes }
+        InjectedLoadGuard { account: Arc::clone(self), messages, bytes }
     }
 
     pub(super) fn in_flight(&self) -> usize {
@@ -136,13 +140,13 @@ impl InFlightRequests {
 }
 
 /// A guard that removes simulated load when it is dropped; see [`InFlightRequests::inject_load`].
-pub(super) struct InjectedLoad {
+pub(super) struct InjectedLoadGuard {
     account: Arc<InFlightRequests>,
     messages: usize,
     bytes: usize,
 }
 
-impl Drop for InjectedLoad {
+impl Drop for InjectedLoadGuard {
     fn drop(&mut self) {
         self.account.messages.fetch_sub(self.messages, Ordering::AcqRel);
         self.account.bytes.fetch_sub(self.bytes, Ordering::AcqRel);
@@ -225,7 +229,7 @@ pub(super) struct ActorLifecycle {
 }
 
 /// The part of an actor's slot that does not depend on the actor's type. Supervisors have only this part.
-pub(super) struct SlotState {
+pub(super) struct UntypedActorSlot {
     pub(super) path: ActorPath,
     pub(super) clock: Arc<dyn Clock>,
     /// The number of the actor's shard. Unset for supervisors and for actors on the control thread.
@@ -238,7 +242,7 @@ pub(super) struct SlotState {
     account: ArcSwapOption<InFlightRequests>,
 }
 
-impl SlotState {
+impl UntypedActorSlot {
     pub(super) fn new(path: ActorPath, clock: Arc<dyn Clock>, hub: &Arc<Hub>) -> Arc<Self> {
         let hub = Arc::clone(hub);
         let lifecycle = ActorLifecycle {
@@ -319,13 +323,13 @@ pub(super) struct LiveInstance<A: Child> {
 
 /// The state that all references to an actor share.
 pub(super) struct ActorSlot<A: Child> {
-    pub(super) state: Arc<SlotState>,
+    pub(super) state: Arc<UntypedActorSlot>,
     pub(super) admission: Admission,
     live: ArcSwapOption<LiveInstance<A>>,
 }
 
 impl<A: Child> ActorSlot<A> {
-    pub(super) fn new(state: Arc<SlotState>, admission: Admission) -> Arc<Self> {
+    pub(super) fn new(state: Arc<UntypedActorSlot>, admission: Admission) -> Arc<Self> {
         Arc::new(Self { state, admission, live: ArcSwapOption::empty() })
     }
 

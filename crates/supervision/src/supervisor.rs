@@ -1,7 +1,7 @@
 //! Builds the tree: supervisors and their children.
 
 use super::exit::install_hook;
-use super::instance::TypedRunner;
+use super::instance::TypedChildRunner;
 use super::run::{SupervisionTree, TreeCommand, TreeInput};
 use super::slot::ActorSlot;
 use super::tree::SharedTreeState;
@@ -135,7 +135,7 @@ impl Supervisor {
         let actor = ActorRef::new(Arc::clone(&slot));
         let mailbox_len_max = spec.mailbox_len_max;
         let factory = Arc::new(factory);
-        let runner = TypedRunner { slot, mailbox_len_max, thread, factory };
+        let runner = TypedChildRunner { slot, mailbox_len_max, thread, factory };
         let spec = Box::new(spec);
         let runner = Box::new(runner);
         let is_vital = self.adds_vital;

@@ -1,7 +1,7 @@
 //! The handle that inspects and controls a running tree, and waits for it to stop.
 
 use super::run::{TreeCommand, TreeInbox, TreeInput};
-use super::slot::SlotState;
+use super::slot::UntypedActorSlot;
 use super::{
     ActorPath, Environment, Escalation, Event, EventKind, Fault, Kind, State, Supervisor, Tally,
     TreeError, TreeStatus,
@@ -31,7 +31,7 @@ pub(super) struct SharedTreeState {
     pub(super) inbox: TreeInbox,
     /// The receiving end of the tree's input channel, until the tree takes it at its start.
     pub(super) inbox_receiver: Mutex<Option<mpsc::UnboundedReceiver<TreeInput>>>,
-    pub(super) registry: Mutex<TreeRegistry>,
+    pub(super) registry: Mutex<TreeMemberRegistry>,
     pub(super) events: broadcast::Sender<Event>,
     pub(super) tally: Mutex<Tally>,
     pub(super) phase: watch::Sender<TreePhase>,
@@ -42,7 +42,7 @@ pub(super) struct SharedTreeState {
 
 /// All actors and supervisors. A member is registered as soon as it is added, so that its name is reserved immediately.
 #[derive(Default)]
-pub(super) struct TreeRegistry {
+pub(super) struct TreeMemberRegistry {
     members: BTreeMap<u64, TreeMember>,
     by_path: HashMap<ActorPath, u64>,
 }
@@ -52,17 +52,17 @@ pub(super) struct TreeMember {
     kind: Kind,
     /// Whether this member is a supervisor whose children are quarantined together.
     is_one_domain: bool,
-    slot_state: Arc<SlotState>,
+    slot_state: Arc<UntypedActorSlot>,
 }
 
-impl TreeRegistry {
+impl TreeMemberRegistry {
     pub(super) fn remove(&mut self, id: u64) {
         if let Some(member) = self.members.remove(&id) {
             self.by_path.remove(&member.slot_state.path);
         }
     }
 
-    pub(super) fn all(&self) -> impl Iterator<Item = &Arc<SlotState>> {
+    pub(super) fn all(&self) -> impl Iterator<Item = &Arc<UntypedActorSlot>> {
         self.members.values().map(|member| &member.slot_state)
     }
 }
@@ -92,7 +92,7 @@ impl SharedTreeState {
         parent: Option<u64>,
         kind: Kind,
         is_one_domain: bool,
-    ) -> Result<(u64, Arc<SlotState>), TreeError> {
+    ) -> Result<(u64, Arc<UntypedActorSlot>), TreeError> {
         let mut registry = self.registry.lock();
         if registry.by_path.contains_key(path) {
             return Err(TreeError::Exists { path: path.clone() });
@@ -100,7 +100,7 @@ impl SharedTreeState {
         let id = self.ids.fetch_add(1, Ordering::Relaxed);
         let slot_state = {
             let Environment { clock, hub, .. } = &self.environment;
-            SlotState::new(path.clone(), Arc::clone(clock), hub)
+            UntypedActorSlot::new(path.clone(), Arc::clone(clock), hub)
         };
         registry.by_path.insert(path.clone(), id);
         let member =
@@ -182,7 +182,7 @@ impl TreeHandle {
     /// Returns each actor's shard number by path. Actors on the control thread are omitted.
     pub fn shards(&self) -> HashMap<String, u32> {
         let registry = self.shared.registry.lock();
-        let on_shard = |slot: &Arc<SlotState>| Some((*slot.shard.get()?, slot.path.clone()));
+        let on_shard = |slot: &Arc<UntypedActorSlot>| Some((*slot.shard.get()?, slot.path.clone()));
         registry.all().filter_map(on_shard).map(|(shard, path)| (path.to_string(), shard)).collect()
     }
 

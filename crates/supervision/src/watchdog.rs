@@ -54,13 +54,13 @@ pub(super) enum WatchdogDecision {
 
 /// Tracks how long a value that should keep changing has stayed the same.
 #[derive(Debug)]
-struct StalenessTracker<T> {
+struct UnchangedValueTimer<T> {
     value: Option<T>,
     since: Duration,
     checks: u32,
 }
 
-impl<T: PartialEq> StalenessTracker<T> {
+impl<T: PartialEq> UnchangedValueTimer<T> {
     const UNSEEN: Self = Self { value: None, since: Duration::ZERO, checks: 0 };
 
     /// Returns for how long, and over how many checks, the value has not changed.
@@ -82,9 +82,9 @@ pub(super) struct InstanceWatchdog {
     polls_at_last_ping: u64,
     /// A counter of checks. When it reaches `IDLE_CHECKS`, the actor is pinged even if it is idle.
     idle_checks: u64,
-    reply_staleness: StalenessTracker<(u64, u64)>,
-    call_staleness: StalenessTracker<(bool, u64)>,
-    thread_staleness: StalenessTracker<u64>,
+    reply_staleness: UnchangedValueTimer<(u64, u64)>,
+    call_staleness: UnchangedValueTimer<(bool, u64)>,
+    thread_staleness: UnchangedValueTimer<u64>,
 }
 
 impl InstanceWatchdog {
@@ -95,9 +95,9 @@ impl InstanceWatchdog {
             last_sent_ping: 0,
             polls_at_last_ping: 0,
             idle_checks: id % IDLE_CHECKS,
-            reply_staleness: StalenessTracker::UNSEEN,
-            call_staleness: StalenessTracker::UNSEEN,
-            thread_staleness: StalenessTracker::UNSEEN,
+            reply_staleness: UnchangedValueTimer::UNSEEN,
+            call_staleness: UnchangedValueTimer::UNSEEN,
+            thread_staleness: UnchangedValueTimer::UNSEEN,
         }
     }
 
@@ -120,7 +120,7 @@ impl InstanceWatchdog {
             self.last_sent_ping = snapshot.last_acked_ping + 1;
             self.polls_at_last_ping = snapshot.polls;
             // The reply timeout starts now, even if the last ping was long ago.
-            self.reply_staleness = StalenessTracker {
+            self.reply_staleness = UnchangedValueTimer {
                 since: now,
                 checks: 0,
                 value: self.reply_staleness.value.take(),

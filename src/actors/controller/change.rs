@@ -2,7 +2,7 @@
 //! through this module.
 
 use super::calls::{PeerCalls, ReplicaControl};
-use super::confirmations::ConfirmationBatcher;
+use super::confirmations::FreshnessCheckBatcher;
 use crate::partition::handle::PartitionHandle;
 use bytes::Bytes;
 use duramen_api::control::{
@@ -79,7 +79,7 @@ struct ControllerHandleState {
     /// The reason why applying records has stopped, or `None` while it continues.
     halt_reason: Mutex<Option<String>>,
     in_flight_permits: Semaphore,
-    confirmations: ConfirmationBatcher,
+    confirmations: FreshnessCheckBatcher,
     join_state: Mutex<Option<Joining>>,
 }
 
@@ -109,7 +109,7 @@ impl Control {
             is_removed: AtomicBool::new(false),
             halt_reason: Mutex::default(),
             in_flight_permits: Semaphore::new(IN_FLIGHT_MAX),
-            confirmations: ConfirmationBatcher::default(),
+            confirmations: FreshnessCheckBatcher::default(),
             join_state: Mutex::default(),
         }))
     }

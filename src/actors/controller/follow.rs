@@ -3,7 +3,7 @@
 use super::change::Control;
 use crate::partition::handle::PartitionHandle;
 use duramen_api::partition::{PartitionApi, ReadError};
-use duramen_metadata::cluster::{CatalogueReplay, ReplayError, ReplayOutcome};
+use duramen_metadata::cluster::{CatalogueReplay, RecordReplayOutcome, ReplayError};
 use duramen_model::{Offset, Record};
 use std::time::Duration;
 
@@ -79,8 +79,8 @@ fn apply_records(
     for (offset, record) in records {
         let value = record.value.unwrap_or_default();
         match replay.apply_record(offset, &value) {
-            Ok(ReplayOutcome::Applied(outcome)) => outcomes.push((offset, outcome)),
-            Ok(ReplayOutcome::Skipped) => {}
+            Ok(RecordReplayOutcome::Applied(outcome)) => outcomes.push((offset, outcome)),
+            Ok(RecordReplayOutcome::Skipped) => {}
             Err(error) => {
                 stopped = Err(error);
                 break;

@@ -359,7 +359,7 @@ impl FormationTask {
         loop {
             let known = catalogue.borrow_and_update().clone();
             match node_entry_status(&known, &self.options.me) {
-                NodeEntryStatus::Removed => {
+                NodeRegistrationStatus::Removed => {
                     if self.is_log_due() {
                         warn!(
                             self.logger,
@@ -368,7 +368,7 @@ impl FormationTask {
                         );
                     }
                 }
-                NodeEntryStatus::Differs => {
+                NodeRegistrationStatus::Differs => {
                     match self.control.change(Command::Register(self.options.me.clone())).await {
                         Ok(_) => backoff.reset(),
                         Err(error) => {
@@ -381,7 +381,7 @@ impl FormationTask {
                         }
                     }
                 }
-                NodeEntryStatus::Matches => {}
+                NodeRegistrationStatus::Matches => {}
             }
             if catalogue.changed().await.is_err() {
                 std::future::pending::<()>().await;
@@ -403,19 +403,19 @@ fn next_to_join<'a>(earlier: &'a [String], presence: &Presence) -> Option<&'a St
     })
 }
 
-enum NodeEntryStatus {
+enum NodeRegistrationStatus {
     /// The node's catalogue entry is up to date, or the catalogue has no entry for the node yet.
     Matches,
     Differs,
     Removed,
 }
 
-fn node_entry_status(catalogue: &Catalogue, me: &NodeReport) -> NodeEntryStatus {
+fn node_entry_status(catalogue: &Catalogue, me: &NodeReport) -> NodeRegistrationStatus {
     let Some(node) = catalogue.nodes.values().find(|node| node.uuid == me.uuid) else {
-        return NodeEntryStatus::Matches;
+        return NodeRegistrationStatus::Matches;
     };
     if node.state == NodeState::Removed {
-        return NodeEntryStatus::Removed;
+        return NodeRegistrationStatus::Removed;
     }
     let is_current = node.name == me.name
         && node.rpc_addr == me.rpc_addr
@@ -427,7 +427,7 @@ fn node_entry_status(catalogue: &Catalogue, me: &NodeReport) -> NodeEntryStatus 
             .iter()
             .filter(|(key, _)| ![SLOW_DISK_LABEL, DAMAGED_LABEL].contains(&key.as_str()))
             .eq(&me.labels);
-    if is_current { NodeEntryStatus::Matches } else { NodeEntryStatus::Differs }
+    if is_current { NodeRegistrationStatus::Matches } else { NodeRegistrationStatus::Differs }
 }
 
 #[cfg(test)]

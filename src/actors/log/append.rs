@@ -32,7 +32,7 @@ pub(super) struct UnreportedAppend {
 }
 
 /// An append whose entries are written, but are not durable until the journal's next group commit (sync round).
-pub(super) struct StagedAppend(UnreportedAppend, Appended);
+pub(super) struct AppendAwaitingJournalSync(UnreportedAppend, Appended);
 
 impl OpenLog {
     /// Executes an append, and reports the result to the raft actor. If `pending_guard` is set, the append may use the
@@ -76,34 +76,36 @@ impl OpenLog {
             self.mark_used();
         }
         if durability < Durability::Fsync {
-            let receipt = DurabilityReceipt::weaker(self.log.written(), durability);
+            let receipt = DurabilityProof::weaker(self.log.written(), durability);
             return self.finish(append, appended, Ok(receipt));
         }
         if is_injected(InjectedBug::FollowerNotSynced) && self.plan.published.leads().is_none() {
-            return self.finish(append, appended, Ok(DurabilityReceipt { durability }));
+            return self.finish(append, appended, Ok(DurabilityProof { durability }));
         }
         self.set_wait_reason(Wait::Sync);
         if is_staged {
-            self.staged = Some(StagedAppend(append, appended));
+            self.staged = Some(AppendAwaitingJournalSync(append, appended));
             return Ok(());
         }
         slot.may_block();
-        let receipt = self.log.sync().map(DurabilityReceipt::from);
+        let receipt = self.log.sync().map(DurabilityProof::from);
         self.finish(append, appended, receipt)
     }
 
     /// Completes the append that was waiting for a journal sync round, and reports its result to the raft actor. This
     /// blocks on the disk only if that round has failed.
     pub fn finish_staged(&mut self) -> Result<(), LogWorkerFailure> {
-        let Some(StagedAppend(append, appended)) = self.staged.take() else { return Ok(()) };
+        let Some(AppendAwaitingJournalSync(append, appended)) = self.staged.take() else {
+            return Ok(());
+        };
         let fence = self.fence.clone();
         let _fenced = fence.enter()?;
-        let receipt = self.log.sync_staged().map(DurabilityReceipt::from);
+        let receipt = self.log.sync_staged().map(DurabilityProof::from);
         self.finish(append, appended, receipt)
     }
 
     pub fn staged_bytes(&self) -> u64 {
-        self.staged.as_ref().map_or(0, |StagedAppend(_, appended)| appended.bytes)
+        self.staged.as_ref().map_or(0, |AppendAwaitingJournalSync(_, appended)| appended.bytes)
     }
 
     /// Writes the hard state, installs the snapshot and appends the entries. Returns `None` if there are no entries.
@@ -143,9 +145,9 @@ impl OpenLog {
         &mut self,
         append: UnreportedAppend,
         appended: Appended,
-        receipt: Result<DurabilityReceipt, LogError>,
+        receipt: Result<DurabilityProof, LogError>,
     ) -> Result<(), LogWorkerFailure> {
-        let outcome = receipt.map(|DurabilityReceipt { durability }| {
+        let outcome = receipt.map(|DurabilityProof { durability }| {
             if durability == Durability::Interval {
                 self.dirty_since.get_or_insert_with(|| self.plan.clock.monotonic());
             }
@@ -199,17 +201,17 @@ fn to_append_rejection(error: &LogError) -> AppendRejection {
 
 /// Proof of the durability level that the log has reached for an append. An [`AppendResult`] with entries can be built
 /// only from a receipt, so that it cannot claim more durability than the log has confirmed.
-struct DurabilityReceipt {
+struct DurabilityProof {
     durability: Durability,
 }
 
-impl From<Synced> for DurabilityReceipt {
+impl From<Synced> for DurabilityProof {
     fn from(_: Synced) -> Self {
         Self { durability: Durability::Fsync }
     }
 }
 
-impl DurabilityReceipt {
+impl DurabilityProof {
     fn weaker(_: Written, durability: Durability) -> Self {
         assert!(durability < Durability::Fsync, "fsync durability requires a synced log");
         Self { durability }

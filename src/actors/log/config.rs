@@ -8,7 +8,7 @@ use super::jobs::LogJob;
 use super::open_log::OpenLog;
 use super::worker::LogWorkerFailure;
 use super::{LogActor, LogPlan};
-use crate::history::{Event, HistoryPolicy};
+use crate::history::{Event, TopicCompactionPolicy};
 use crate::log::LogOptions;
 use crate::log::compact::{Mode, Rules};
 use crate::tiering::{TierConfig, TierSettings};
@@ -32,7 +32,7 @@ pub(crate) struct LogConfig {
     /// The compaction rules. An ordinary topic uses [`Mode::DropAborted`], and is compacted only if it has too many
     /// aborted transactions.
     pub rules: Rules,
-    pub policy: HistoryPolicy,
+    pub policy: TopicCompactionPolicy,
     /// The tiering configuration, or `None` if the topic is not tiered.
     pub tier: Option<Arc<TierConfig>>,
 }
@@ -46,7 +46,7 @@ impl LogConfig {
             durability,
             early_roll_bytes: None,
             rules: Rules::new(Mode::DropAborted),
-            policy: HistoryPolicy::default(),
+            policy: TopicCompactionPolicy::default(),
             tier: None,
         }
     }

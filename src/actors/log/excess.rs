@@ -4,7 +4,7 @@ use super::plan::LogPlan;
 
 /// A replica that is larger than `retention_bytes` or `local_retention_bytes` allows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct SizeLimitExcess {
+pub struct OversizedReplicaReport {
     /// The total size of the replica's segments and cold files.
     pub size_bytes: u64,
     /// The lower of `retention_bytes` and `local_retention_bytes`.
@@ -25,7 +25,7 @@ pub struct SizeLimitExcess {
 
 impl LogPlan {
     /// Returns how far the replica exceeds its size limit, or `None` if it is within the limit or is not recovered yet.
-    pub(crate) fn excess(&self) -> Option<SizeLimitExcess> {
+    pub(crate) fn excess(&self) -> Option<OversizedReplicaReport> {
         let config = self.config();
         let limit_bytes = config.options.retention_bytes_max?;
         let log = self.published.view()?;
@@ -34,7 +34,7 @@ impl LogPlan {
         let (open_bytes, open_bytes_max) = log.open_segment(config.options.segment_bytes_max);
         let total = config.tier.as_ref().map_or(Some(limit_bytes), |it| it.retention.bytes_max);
         let total_bytes = total.unwrap_or(u64::MAX);
-        (size_bytes > limit_bytes).then_some(SizeLimitExcess {
+        (size_bytes > limit_bytes).then_some(OversizedReplicaReport {
             size_bytes,
             limit_bytes,
             is_local_limit: limit_bytes < total_bytes,

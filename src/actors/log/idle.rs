@@ -26,7 +26,7 @@ const PREPARE_BYTES: u64 = 1 << 20;
 
 /// The next thing that a log does if it stays idle: preallocate disk blocks, or free its buffers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum IdleStep {
+pub(super) enum IdleLogAction {
     Preallocate,
     FreeBuffers,
 }
@@ -38,8 +38,8 @@ impl OpenLog {
         match (self.awaiting_space, &self.in_use) {
             (Some(_), _) => Some(sync_in.unwrap_or(SPACE_POLL).min(SPACE_POLL)),
             _ if sync_in.is_some() => sync_in,
-            (None, Some((IdleStep::Preallocate, _))) => Some(PREPARE_AFTER),
-            (None, Some((IdleStep::FreeBuffers, _))) => Some(FREE_BUFFERS_AFTER),
+            (None, Some((IdleLogAction::Preallocate, _))) => Some(PREPARE_AFTER),
+            (None, Some((IdleLogAction::FreeBuffers, _))) => Some(FREE_BUFFERS_AFTER),
             (None, None) => None,
         }
     }
@@ -50,14 +50,18 @@ impl OpenLog {
             self.poll_free_space(enough);
         } else if self.dirty_since.is_none() {
             self.in_use = match self.in_use.take() {
-                Some((IdleStep::Preallocate, guard)) => {
+                Some((IdleLogAction::Preallocate, guard)) => {
                     let has_more = self.prepare()?;
                     Some((
-                        if has_more { IdleStep::Preallocate } else { IdleStep::FreeBuffers },
+                        if has_more {
+                            IdleLogAction::Preallocate
+                        } else {
+                            IdleLogAction::FreeBuffers
+                        },
                         guard,
                     ))
                 }
-                Some((IdleStep::FreeBuffers, _)) | None => None,
+                Some((IdleLogAction::FreeBuffers, _)) | None => None,
             };
         }
         Ok(())
@@ -67,8 +71,11 @@ impl OpenLog {
     pub fn mark_used(&mut self) {
         // Preallocating blocks speeds up segment syncs. Skip it if the log uses the journal, because such a log seldom
         // syncs its segment.
-        let step =
-            if self.log.needs_journal() { IdleStep::FreeBuffers } else { IdleStep::Preallocate };
+        let step = if self.log.needs_journal() {
+            IdleLogAction::FreeBuffers
+        } else {
+            IdleLogAction::Preallocate
+        };
         let guard = self.in_use.take().map_or_else(|| self.plan.count_in_use(), |(_, guard)| guard);
         self.in_use = Some((step, guard));
     }

@@ -3,7 +3,7 @@
 use super::plan::CounterGuard;
 use super::{Append, LogConfig, timers};
 use crate::actors::raft::LogReady;
-use crate::history::runner::{ColdCopyTask, HistorySession, PendingColdListChange};
+use crate::history::runner::{ColdFileCopyTask, ColdFileListChangeRequest, HistorySession};
 use crate::history::{HousekeepingOutcome, HousekeepingPlan};
 use crate::log::producers::ProducerTable;
 use crate::log::{Entry, EntryPayload};
@@ -31,9 +31,9 @@ pub(crate) enum LogJob {
     /// Run housekeeping, after saving the producer table if one is given.
     RunRetention(Option<(RaftIndex, ProducerTable)>, HousekeepingPlan),
     /// Add the file that a compaction run has written to the list of cold files.
-    SwitchCold(PendingColdListChange),
+    SwitchCold(ColdFileListChangeRequest),
     /// Copy the leader's cold files, using the given tokio runtime.
-    CopyCold(Box<ColdCopyTask>, Handle),
+    CopyCold(Box<ColdFileCopyTask>, Handle),
 }
 
 /// A report from the open log to its actor.
@@ -45,7 +45,7 @@ pub(crate) enum Report {
     /// Housekeeping is done.
     RetentionDone(RetentionDone, HousekeepingOutcome),
     /// A compaction run has written a file, and waits for the file to be added to the list of cold files.
-    ColdFileWritten(PendingColdListChange),
+    ColdFileWritten(ColdFileListChangeRequest),
     /// The log has failed and cannot continue.
     Failed {
         reason: String,

@@ -26,11 +26,11 @@ pub(crate) mod worker;
 
 pub use background::{Background, SlowFlush, Work};
 pub(crate) use config::LogConfig;
-pub use excess::SizeLimitExcess;
+pub use excess::OversizedReplicaReport;
 pub use jobs::RetentionDone;
 pub use plan::{LogPlan, SharedLogState};
 pub use pool::IoPool;
-pub(crate) use rounds::JournalHost;
+pub(crate) use rounds::JournalActorLink;
 
 // These aliases keep the names under which the released API of `node::controller` exposed the types.
 #[doc(hidden)]
@@ -54,7 +54,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use worker::ReportRecipients;
+use worker::LogWorkerReplyAddrs;
 
 /// The interval at which the actor checks again whether a requested compaction run can start.
 const REQUEST_POLL: Duration = Duration::from_millis(250);
@@ -177,8 +177,11 @@ impl LogActor {
         let raft = AttachedRaftAddr::default();
         let log = env.addr(context);
         let is_stopped = Arc::<AtomicBool>::default();
-        let reports =
-            ReportRecipients { log, raft: Arc::clone(&raft), is_stopped: Arc::clone(&is_stopped) };
+        let reports = LogWorkerReplyAddrs {
+            log,
+            raft: Arc::clone(&raft),
+            is_stopped: Arc::clone(&is_stopped),
+        };
         let config = plan.config();
         let history = HistoryRunner::new(&plan, &config, &env);
         let jobs = opening::start(Arc::clone(&plan), Arc::clone(&config), &env, reports);

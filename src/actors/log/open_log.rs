@@ -6,14 +6,14 @@
 //! Every disk write is made while holding the log's write fence. A restarted actor invalidates the old fence token, so
 //! a hung thread of the previous incarnation can no longer write.
 
-use super::append::StagedAppend;
+use super::append::AppendAwaitingJournalSync;
 use super::config::LogConfig;
-use super::idle::IdleStep;
+use super::idle::IdleLogAction;
 use super::jobs::{LogJob, QueuedJob, Report};
 use super::plan::{CounterGuard, LogPlan};
 use super::pool::PoolThreadHandle;
-use super::queue::{LogJobQueue, NextLogStep};
-use super::rounds::JournalRoundWaiter;
+use super::queue::{JobQueuePollResult, LogJobQueue};
+use super::rounds::LogAwaitingJournalSync;
 use super::saved_state::{read_hard_state, recover_producers};
 use super::worker::{LogWorker, LogWorkerFailure};
 use crate::actors::raft::{LogReady, WaitOver};
@@ -44,14 +44,14 @@ pub(crate) struct OpenLog {
     pub log: Log,
     pub cold: Arc<HistorySession>,
     /// The append that is waiting for the journal's next sync round. No other job begins until its result is reported.
-    pub(super) staged: Option<StagedAppend>,
+    pub(super) staged: Option<AppendAwaitingJournalSync>,
     /// The time of the oldest unsynced write, if the durability is `interval`.
     pub dirty_since: Option<Duration>,
     /// While the disk is full, the number of free bytes at which appends resume, and the time at which the wait began.
     pub awaiting_space: Option<(u64, Duration)>,
     /// The work to do when the log next becomes idle, and a guard that counts the log as recently written. An append of
     /// records sets this field, and it is cleared once the log has been idle for a while.
-    pub(super) in_use: Option<(IdleStep, CounterGuard)>,
+    pub(super) in_use: Option<(IdleLogAction, CounterGuard)>,
     /// Throttles log messages about slow flushes.
     pub last_slow_logged: LogThrottle,
     _open: CounterGuard,
@@ -91,14 +91,14 @@ impl OpenLog {
                 self.sync_periodically()?;
             }
             match queue.next() {
-                NextLogStep::Job(queued, is_overtaken) => {
+                JobQueuePollResult::Job(queued, is_overtaken) => {
                     self.execute_job(queued, is_overtaken, slot)?
                 }
-                NextLogStep::Nothing => {
+                JobQueuePollResult::Nothing => {
                     self.park(queue);
                     return Ok(());
                 }
-                NextLogStep::Close => {
+                JobQueuePollResult::Close => {
                     slot.may_block();
                     self.close();
                     return Ok(());
@@ -107,7 +107,11 @@ impl OpenLog {
         }
         let pool = Arc::clone(&self.plan.io_pool);
         let thread_guard = self.plan.count_thread();
-        pool.join_round(JournalRoundWaiter { log: self, queue: Arc::clone(queue), thread_guard });
+        pool.join_round(LogAwaitingJournalSync {
+            log: self,
+            queue: Arc::clone(queue),
+            thread_guard,
+        });
         Ok(())
     }
 

@@ -4,7 +4,7 @@ use super::open_log::OpenLog;
 use super::plan::{CounterGuard, LogPlan};
 use super::pool::{IoTask, PoolThreadHandle};
 use super::queue::{self, LogJobQueue, LogJobSender};
-use super::worker::{LogWorker, ReportRecipients, ResourceShortage};
+use super::worker::{LogWorker, LogWorkerReplyAddrs, ResourceShortage};
 use super::{LogActor, LogConfig};
 use crate::partition::published::Phase;
 use duramen_guards::OpenFiles;
@@ -23,7 +23,7 @@ pub(super) fn start(
     plan: Arc<LogPlan>,
     config: Arc<LogConfig>,
     env: &ActorEnv<LogActor>,
-    reports: ReportRecipients,
+    reports: LogWorkerReplyAddrs,
 ) -> LogJobSender {
     let recorder = plan.flush_recorder(env.recorder());
     let waits = plan.published.flush_wait();

@@ -12,7 +12,7 @@ use arc_swap::ArcSwap;
 use duramen_model::{Clock, Durability, ReplicaId};
 use duramen_observe::metrics::LogMetrics;
 use duramen_observe::{Instruments, Recorder};
-use duramen_supervision::Fence;
+use duramen_supervision::DiskWriterFence;
 use slog::Logger;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -52,7 +52,7 @@ pub struct LogPlan {
 #[derive(Debug, Default)]
 pub struct SharedLogState {
     /// Keeps threads of earlier incarnations from writing.
-    pub(crate) fence: Arc<Fence>,
+    pub(crate) fence: Arc<DiskWriterFence>,
     /// The node-wide accounting of free disk space, or `None` if the log tracks free space itself.
     pub(super) space: Option<Arc<SpaceAccount>>,
     /// Determines how much of the disk reserve the log's records may use.

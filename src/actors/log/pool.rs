@@ -1,16 +1,17 @@
 //! The thread pool that does the disk I/O for all logs of a node. It starts up to 32 threads on demand, and idle
 //! threads exit.
 //!
-//! [`Scheduler`] decides what each thread does.
+//! [`IoPoolScheduler`] decides what each thread does.
 
 use super::background::Background;
 use super::opening::OpenLogTask;
 use super::queue::LogJobQueue;
-use super::rounds::{JournalHost, JournalRoundWaiter, JournalRounds};
+use super::rounds::{JournalActorLink, JournalGroupCommitter, LogAwaitingJournalSync};
 use super::scheduler::{
-    IoTaskPriority, LINGER, PoolWorkItem, RunningEpoch, Scheduler, SchedulerAction, WakeupAction,
+    IoPoolScheduler, IoTaskPriority, LINGER, PoolWorkItem, SchedulerAction, SchedulerEpochStamp,
+    WokenThreadAction,
 };
-use super::timers::{self, AlarmTarget, Timers};
+use super::timers::{self, TimerRecipient, Timers};
 use crate::log::journal::Journal;
 use duramen_guards::OpenFiles;
 use parking_lot::{Mutex, MutexGuard};
@@ -19,7 +20,7 @@ use std::io;
 use std::sync::Arc;
 use std::thread::Thread;
 
-type PoolState = Scheduler<IoTask, JournalRoundWaiter, Thread>;
+type PoolState = IoPoolScheduler<IoTask, LogAwaitingJournalSync, Thread>;
 
 /// The thread pool for the disk work of logs. There is one per node.
 #[derive(Default)]
@@ -28,7 +29,7 @@ pub struct IoPool {
     files: Arc<OpenFiles>,
     background: Arc<Background>,
     pub(super) timers: Arc<Timers>,
-    pub(super) rounds: JournalRounds,
+    pub(super) rounds: JournalGroupCommitter,
 }
 
 /// A task for one of the threads.
@@ -55,7 +56,7 @@ impl IoTask {
 /// A worker thread's handle to the pool, through which it declares that it may block.
 pub(super) struct PoolThreadHandle<'a> {
     pool: &'a Arc<IoPool>,
-    epoch: RunningEpoch,
+    epoch: SchedulerEpochStamp,
 }
 
 impl PoolThreadHandle<'_> {
@@ -87,7 +88,7 @@ impl IoPool {
     /// Creates a pool. It uses `files` to postpone opening logs while the process is at its open file limit.
     pub fn new(files: Arc<OpenFiles>, journal: Arc<Journal>) -> Self {
         let (state, background, timers) = Default::default();
-        Self { state, files, background, timers, rounds: JournalRounds::of(journal) }
+        Self { state, files, background, timers, rounds: JournalGroupCommitter::of(journal) }
     }
 
     /// Returns the tracker of the node's background disk work.
@@ -107,12 +108,12 @@ impl IoPool {
 
     /// Connects the journal actor to the pool, which records the journal's sync rounds and reports to the actor through
     /// `host`. The actor disconnects itself when it stops.
-    pub(crate) fn set_journal_host(&self, host: &Arc<JournalHost>) {
+    pub(crate) fn set_journal_host(&self, host: &Arc<JournalActorLink>) {
         self.rounds.host.store(Some(Arc::clone(host)));
         self.rounds.resume();
     }
 
-    pub(crate) fn remove_journal_host(&self, host: &Arc<JournalHost>) {
+    pub(crate) fn remove_journal_host(&self, host: &Arc<JournalActorLink>) {
         drop(self.rounds.host.compare_and_swap(&Some(Arc::clone(host)), None));
     }
 
@@ -140,7 +141,7 @@ impl IoPool {
     }
 
     /// Adds a log to the journal's next group commit (sync round). Only a thread of the pool calls this.
-    pub(super) fn join_round(&self, log: JournalRoundWaiter) {
+    pub(super) fn join_round(&self, log: LogAwaitingJournalSync) {
         self.state.lock().join_round(log, timers::now);
     }
 
@@ -166,7 +167,7 @@ impl IoPool {
             }
             SchedulerAction::Alarm(at) => {
                 drop(state);
-                self.timers.set(at, AlarmTarget::Pool(Arc::downgrade(self)));
+                self.timers.set(at, TimerRecipient::Pool(Arc::downgrade(self)));
             }
             SchedulerAction::Start(epoch) => {
                 let pool = Arc::clone(self);
@@ -185,7 +186,7 @@ impl IoPool {
         Ok(())
     }
 
-    fn work(self: Arc<Self>, epoch: RunningEpoch) {
+    fn work(self: Arc<Self>, epoch: SchedulerEpochStamp) {
         let mut slot = PoolThreadHandle { pool: &self, epoch };
         while let Some(work) = self.next(&mut slot.epoch) {
             match work {
@@ -202,7 +203,7 @@ impl IoPool {
                 PoolWorkItem::Round(logs) => {
                     self.rounds.sync(&logs, &self.background);
                     self.state.lock().round_ended();
-                    logs.into_iter().for_each(JournalRoundWaiter::finish);
+                    logs.into_iter().for_each(LogAwaitingJournalSync::finish);
                 }
             }
         }
@@ -211,8 +212,8 @@ impl IoPool {
     /// Waits for the next unit of work. Returns `None` if the thread should exit.
     fn next(
         self: &Arc<Self>,
-        epoch: &mut RunningEpoch,
-    ) -> Option<PoolWorkItem<IoTask, JournalRoundWaiter>> {
+        epoch: &mut SchedulerEpochStamp,
+    ) -> Option<PoolWorkItem<IoTask, LogAwaitingJournalSync>> {
         let mut state = self.state.lock();
         loop {
             let mut now = timers::now();
@@ -227,9 +228,9 @@ impl IoPool {
                 MutexGuard::unlocked(&mut state, || std::thread::park_timeout(until - now));
                 now = timers::now();
                 match state.on_wakeup(epoch, |idle| idle.id() == me, until <= now) {
-                    WakeupAction::Sleep => {}
-                    WakeupAction::Work => break,
-                    WakeupAction::Exit => return None,
+                    WokenThreadAction::Sleep => {}
+                    WokenThreadAction::Work => break,
+                    WokenThreadAction::Exit => return None,
                 }
             }
         }

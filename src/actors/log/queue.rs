@@ -6,7 +6,7 @@ use super::open_log::OpenLog;
 use super::plan::LogPlan;
 use super::pool::{IoPool, IoTask, PoolThreadHandle};
 use super::scheduler::IoTaskPriority;
-use super::timers::{self, AlarmTarget};
+use super::timers::{self, TimerRecipient};
 use duramen_model::Durability;
 use duramen_observe::{Mailbox, Recorder};
 use parking_lot::{Mutex, MutexGuard};
@@ -54,7 +54,7 @@ struct LogJobQueueState {
     clippy::large_enum_variant,
     reason = "it is never stored, and a box would cost each append an allocation"
 )]
-pub(super) enum NextLogStep {
+pub(super) enum JobQueuePollResult {
     /// Execute this job. The flag says whether an append is queued next, which makes a reply to a `Wait` job needless.
     Job(QueuedJob, bool),
     Nothing,
@@ -100,15 +100,15 @@ impl LogJobQueueState {
 }
 
 impl LogJobQueue {
-    pub fn next(&self) -> NextLogStep {
+    pub fn next(&self) -> JobQueuePollResult {
         let mut state = self.state.lock();
         let job = if state.has_job() { state.jobs.pop_front() } else { None };
         match job {
             Some(job) => {
-                NextLogStep::Job(job, state.jobs.front().is_some_and(QueuedJob::is_append))
+                JobQueuePollResult::Job(job, state.jobs.front().is_some_and(QueuedJob::is_append))
             }
-            None if state.is_closed => NextLogStep::Close,
-            None => NextLogStep::Nothing,
+            None if state.is_closed => JobQueuePollResult::Close,
+            None => JobQueuePollResult::Nothing,
         }
     }
 
@@ -180,7 +180,7 @@ impl LogJobQueue {
         if let Some(until) = until.filter(|until| state.alarm_at.is_none_or(|at| *until < at)) {
             state.alarm_at = Some(until);
             drop(state);
-            self.io_pool.timers.set(until, AlarmTarget::Log(Arc::downgrade(self)));
+            self.io_pool.timers.set(until, TimerRecipient::Log(Arc::downgrade(self)));
         }
         Ok(())
     }

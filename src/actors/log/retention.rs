@@ -4,7 +4,7 @@ use super::background::Work;
 use super::jobs::{Report, RetentionDone};
 use super::open_log::OpenLog;
 use super::worker::LogWorkerFailure;
-use crate::history::{HousekeepingOutcome, HousekeepingPlan, RemovalConstraints};
+use crate::history::{HousekeepingOutcome, HousekeepingPlan, RecordRemovalConstraints};
 use crate::log::cold::ColdList;
 use crate::log::producers::ProducerTable;
 use crate::log::{LogError, Priority, Removed};
@@ -66,7 +66,10 @@ impl OpenLog {
 
     /// Removes old records. A tiered replica keeps expired records until the object store has them, so for such a
     /// replica this returns the offset up to which retention wants to remove records.
-    fn remove_old(&mut self, mut removal: RemovalConstraints) -> Result<Option<Offset>, LogError> {
+    fn remove_old(
+        &mut self,
+        mut removal: RecordRemovalConstraints,
+    ) -> Result<Option<Offset>, LogError> {
         // When disk space is short, apply the retention limits even if they may be out of date. A node with a full disk
         // may be unable to learn newer settings until retention has made room.
         removal.applies_limits = removal.applies_limits || self.is_short_of_space();

@@ -25,15 +25,15 @@ const STICKY_APPENDS: u32 = 32;
 
 /// The pool's link to the journal actor: the actor's address, and the flight recorder for the journal's sync rounds.
 #[derive(Debug)]
-pub(crate) struct JournalHost {
+pub(crate) struct JournalActorLink {
     pub actor: InstanceAddr<JournalActor>,
     pub recorder: Arc<Recorder>,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct JournalRounds {
+pub(super) struct JournalGroupCommitter {
     pub journal: Option<Arc<Journal>>,
-    pub host: ArcSwapOption<JournalHost>,
+    pub host: ArcSwapOption<JournalActorLink>,
     /// The number of queued or running appends, across all logs, that could use the journal.
     appends: Arc<AtomicUsize>,
     sticky_appends_left: AtomicU32,
@@ -41,7 +41,7 @@ pub(super) struct JournalRounds {
     has_panicked: AtomicBool,
 }
 
-impl JournalRounds {
+impl JournalGroupCommitter {
     pub fn of(journal: Arc<Journal>) -> Self {
         Self { journal: Some(journal), ..Self::default() }
     }
@@ -71,7 +71,7 @@ impl JournalRounds {
     }
 
     /// Writes the staged appends of `logs` to the journal, and makes them durable with one sync. Blocks on the disk.
-    pub fn sync(&self, logs: &[JournalRoundWaiter], background: &Background) {
+    pub fn sync(&self, logs: &[LogAwaitingJournalSync], background: &Background) {
         let (Some(journal), host) = (&self.journal, self.host.load_full()) else { return };
         let bytes = logs.iter().map(|waiting| waiting.log.staged_bytes()).sum();
         let load = MailLoad { items: logs.len() as u32, bytes };
@@ -100,7 +100,7 @@ impl JournalRounds {
 
     /// Reports a panic in a journal sync round to the journal actor, which then crashes. If the actor is not running,
     /// the panic is only logged.
-    fn report_panic(&self, exit: ExitReason, logs: &[JournalRoundWaiter]) {
+    fn report_panic(&self, exit: ExitReason, logs: &[LogAwaitingJournalSync]) {
         self.has_panicked.store(true, Ordering::SeqCst);
         if let Some(host) = self.host.load_full() {
             host.actor.complete(RoundPanicked { exit });
@@ -112,14 +112,14 @@ impl JournalRounds {
 }
 
 /// A log whose append is waiting for the journal's next round, which syncs the appends of several logs together.
-pub(super) struct JournalRoundWaiter {
+pub(super) struct LogAwaitingJournalSync {
     pub log: Box<OpenLog>,
     pub queue: Arc<LogJobQueue>,
     /// A guard that counts a thread as working on the log. It must be dropped after `log`.
     pub thread_guard: CounterGuard,
 }
 
-impl JournalRoundWaiter {
+impl LogAwaitingJournalSync {
     /// Completes the log's append after the journal's sync round. If the round made the append durable, reports that to
     /// the raft actor. Otherwise schedules the log on a pool thread, to sync its own segment.
     pub fn finish(self) {

@@ -33,7 +33,7 @@ pub(super) enum IoTaskPriority {
 
 /// The scheduling state of the I/O pool. `T` is a task, `L` is a log that waits for a journal round, and `W` is a
 /// handle that wakes a thread.
-pub(super) struct Scheduler<T, L, W> {
+pub(super) struct IoPoolScheduler<T, L, W> {
     /// One queue per [`IoTaskPriority`], with each task's arrival time.
     tasks: [VecDeque<(Instant, T)>; 3],
     /// The logs that could not be opened. They are retried at `retry_at`.
@@ -58,7 +58,7 @@ pub(super) struct Scheduler<T, L, W> {
 /// The scheduler epoch in which a thread was counted as running, or `None` if it is not counted. The thread stops
 /// counting as running when the scheduler begins a new epoch.
 #[derive(Debug)]
-pub(super) struct RunningEpoch(Option<u64>);
+pub(super) struct SchedulerEpochStamp(Option<u64>);
 
 pub(super) enum PoolWorkItem<T, L> {
     Task(T),
@@ -70,21 +70,21 @@ pub(super) enum PoolWorkItem<T, L> {
 pub(super) enum SchedulerAction<W> {
     Nothing,
     Wake(W),
-    /// Start a new thread. If that fails, call [`Scheduler::on_spawn_failed`].
-    Start(RunningEpoch),
-    /// Call [`Scheduler::alarm`] at this time.
+    /// Start a new thread. If that fails, call [`IoPoolScheduler::on_spawn_failed`].
+    Start(SchedulerEpochStamp),
+    /// Call [`IoPoolScheduler::alarm`] at this time.
     Alarm(Instant),
 }
 
 /// The next step of a thread that has woken up.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum WakeupAction {
+pub(super) enum WokenThreadAction {
     Sleep,
     Work,
     Exit,
 }
 
-impl<T, L, W> Default for Scheduler<T, L, W> {
+impl<T, L, W> Default for IoPoolScheduler<T, L, W> {
     fn default() -> Self {
         Self {
             tasks: Default::default(),
@@ -102,13 +102,13 @@ impl<T, L, W> Default for Scheduler<T, L, W> {
     }
 }
 
-impl RunningEpoch {
+impl SchedulerEpochStamp {
     pub fn is_running(&self) -> bool {
         self.0.is_some()
     }
 }
 
-impl<T, L, W> Scheduler<T, L, W> {
+impl<T, L, W> IoPoolScheduler<T, L, W> {
     pub fn threads(&self) -> usize {
         self.threads
     }
@@ -151,7 +151,11 @@ impl<T, L, W> Scheduler<T, L, W> {
     }
 
     /// Records that a thread may block on the disk, and returns the action that hands waiting work to another thread.
-    pub fn may_block(&mut self, thread: &mut RunningEpoch, now: Instant) -> SchedulerAction<W> {
+    pub fn may_block(
+        &mut self,
+        thread: &mut SchedulerEpochStamp,
+        now: Instant,
+    ) -> SchedulerAction<W> {
         self.leave(thread);
         self.dispatch(now)
     }
@@ -179,7 +183,7 @@ impl<T, L, W> Scheduler<T, L, W> {
     /// Returns the next work for a thread. If there is none, the thread counts as asleep.
     pub fn next(
         &mut self,
-        thread: &mut RunningEpoch,
+        thread: &mut SchedulerEpochStamp,
         waker: impl FnOnce() -> W,
         now: Instant,
     ) -> Option<(PoolWorkItem<T, L>, SchedulerAction<W>)> {
@@ -202,29 +206,29 @@ impl<T, L, W> Scheduler<T, L, W> {
     /// `has_lingered` means that the thread has been idle for [`LINGER`].
     pub fn on_wakeup(
         &mut self,
-        thread: &mut RunningEpoch,
+        thread: &mut SchedulerEpochStamp,
         is_mine: impl FnMut(&W) -> bool,
         has_lingered: bool,
-    ) -> WakeupAction {
+    ) -> WokenThreadAction {
         let next = match self.idle.iter().rposition(is_mine) {
             None => {
                 // Waking the thread has already removed it from `idle` and counted it in `running`.
                 thread.0 = (self.running > 0).then_some(self.epoch);
-                WakeupAction::Work
+                WokenThreadAction::Work
             }
-            Some(_) if !has_lingered => WakeupAction::Sleep,
+            Some(_) if !has_lingered => WokenThreadAction::Sleep,
             Some(place) => {
                 self.idle.remove(place);
                 let is_spare = self.deferred.is_empty() && self.waiting_since().is_none();
                 self.threads -= usize::from(is_spare);
-                if is_spare { WakeupAction::Exit } else { WakeupAction::Work }
+                if is_spare { WokenThreadAction::Exit } else { WokenThreadAction::Work }
             }
         };
         self.check();
         next
     }
 
-    fn leave(&mut self, thread: &mut RunningEpoch) {
+    fn leave(&mut self, thread: &mut SchedulerEpochStamp) {
         if thread.0.take() == Some(self.epoch) {
             self.running = self.running.saturating_sub(1);
         }
@@ -270,7 +274,7 @@ impl<T, L, W> Scheduler<T, L, W> {
         } else if self.threads < THREADS_MAX {
             self.threads += 1;
             self.running = 1;
-            SchedulerAction::Start(RunningEpoch(Some(self.epoch)))
+            SchedulerAction::Start(SchedulerEpochStamp(Some(self.epoch)))
         } else {
             SchedulerAction::Nothing
         };

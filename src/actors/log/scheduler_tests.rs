@@ -15,8 +15,8 @@ enum ThreadActivity {
 }
 
 struct PoolModel {
-    pool: Scheduler<u32, u32, usize>,
-    threads: BTreeMap<usize, (RunningEpoch, ThreadActivity)>,
+    pool: IoPoolScheduler<u32, u32, usize>,
+    threads: BTreeMap<usize, (SchedulerEpochStamp, ThreadActivity)>,
     started: usize,
     alarm: Option<Instant>,
     unfinished: BTreeSet<u32>,
@@ -29,7 +29,7 @@ struct PoolModel {
 impl PoolModel {
     fn new(seed: u64) -> Self {
         Self {
-            pool: Scheduler::default(),
+            pool: IoPoolScheduler::default(),
             threads: BTreeMap::new(),
             started: 0,
             alarm: None,
@@ -88,7 +88,7 @@ impl PoolModel {
     fn advance(
         &mut self,
         id: usize,
-        epoch: &mut RunningEpoch,
+        epoch: &mut SchedulerEpochStamp,
         activity: ThreadActivity,
     ) -> Option<ThreadActivity> {
         Some(match activity {
@@ -116,16 +116,16 @@ impl PoolModel {
             }
             ThreadActivity::Asleep(until) => {
                 match self.pool.on_wakeup(epoch, |it| *it == id, until <= self.now) {
-                    WakeupAction::Sleep => ThreadActivity::Asleep(until),
-                    WakeupAction::Work => ThreadActivity::RequestingWork,
-                    WakeupAction::Exit => return None,
+                    WokenThreadAction::Sleep => ThreadActivity::Asleep(until),
+                    WokenThreadAction::Work => ThreadActivity::RequestingWork,
+                    WokenThreadAction::Exit => return None,
                 }
             }
             ThreadActivity::Hung => ThreadActivity::Hung,
         })
     }
 
-    fn work_on(&mut self, task: u32, epoch: &mut RunningEpoch) -> ThreadActivity {
+    fn work_on(&mut self, task: u32, epoch: &mut SchedulerEpochStamp) -> ThreadActivity {
         if self.rng.below(4) == 0 {
             let action = self.pool.may_block(epoch, self.now);
             self.act(action);
@@ -179,7 +179,7 @@ fn no_task_is_left_without_a_thread_and_no_idle_thread_stays() {
 
 #[test]
 fn votes_of_partitions_do_not_overtake_the_controllers_log() {
-    let mut pool = Scheduler::<_, (), ()>::default();
+    let mut pool = IoPoolScheduler::<_, (), ()>::default();
     let now = super::timers::now();
     let SchedulerAction::Start(mut thread) = pool.submit(IoTaskPriority::Other, "open", now) else {
         panic!()

@@ -19,7 +19,7 @@ pub(super) fn now() -> Instant {
 }
 
 /// The recipient of an alarm.
-pub(super) enum AlarmTarget {
+pub(super) enum TimerRecipient {
     Log(Weak<LogJobQueue>),
     Pool(Weak<IoPool>),
 }
@@ -34,7 +34,7 @@ pub(super) struct Timers {
 #[derive(Default)]
 struct LogTimerState {
     /// The pending alarms. A log sets an alarm only if it has no earlier one, which bounds their number.
-    alarms: BTreeMap<(Instant, u64), AlarmTarget>,
+    alarms: BTreeMap<(Instant, u64), TimerRecipient>,
     count: u64,
     has_thread: bool,
     /// The time at which the thread wakes without being notified.
@@ -44,7 +44,7 @@ struct LogTimerState {
 
 impl Timers {
     /// Sets an alarm. If the timer thread cannot be started, the next call retries.
-    pub fn set(self: &Arc<Self>, at: Instant, alarm: AlarmTarget) {
+    pub fn set(self: &Arc<Self>, at: Instant, alarm: TimerRecipient) {
         let mut state = self.state.lock();
         state.count += 1;
         let key = (at, state.count);
@@ -88,7 +88,7 @@ impl Timers {
     }
 }
 
-impl AlarmTarget {
+impl TimerRecipient {
     fn fire(&self, at: Instant) {
         match self {
             Self::Log(queue) => queue.upgrade().into_iter().for_each(|queue| queue.alarm(at)),

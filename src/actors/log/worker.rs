@@ -6,7 +6,7 @@ use super::{AttachedRaftAddr, LogActor, LogConfig};
 use crate::actors::raft::RaftActor;
 use crate::log::LogError;
 use duramen_model::{Disposition, with_causes};
-use duramen_observe::{Mail, Recorder, WorkScope};
+use duramen_observe::{CurrentActorMessage, Mail, Recorder};
 use duramen_supervision::{ActorEnv, FenceError, InstanceAddr, Receives};
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 impl LogWorker {
     /// Runs work for the log actor, and reports to the actor if it fails.
     pub fn run(&self, work: impl FnOnce() -> Result<(), LogWorkerFailure>) {
-        let _scope = duramen_observe::enter(WorkScope::of_actor(self.recorder.path()));
+        let _scope = duramen_observe::enter(CurrentActorMessage::of_actor(self.recorder.path()));
         let result = duramen_supervision::contain(work).unwrap_or_else(|exit| {
             let reason = format!("thread of the pool {exit}");
             // Pass the panic's location and backtrace to the supervisor now, because the report below has only text.
@@ -78,19 +78,19 @@ pub(crate) struct LogWorker {
     /// The version of the configuration with which this incarnation opens the log.
     pub first_config: Arc<LogConfig>,
     pub env: ActorEnv<LogActor>,
-    pub reports: ReportRecipients,
+    pub reports: LogWorkerReplyAddrs,
     pub recorder: Arc<Recorder>,
 }
 
 /// The recipients of a thread's reports: completed writes go to the raft actor, and everything else to the log actor.
 #[derive(Clone)]
-pub(crate) struct ReportRecipients {
+pub(crate) struct LogWorkerReplyAddrs {
     pub log: InstanceAddr<LogActor>,
     pub raft: AttachedRaftAddr,
     pub is_stopped: Arc<AtomicBool>,
 }
 
-impl ReportRecipients {
+impl LogWorkerReplyAddrs {
     /// Whether the log actor has stopped.
     pub fn is_actor_stopped(&self) -> bool {
         self.is_stopped.load(Ordering::SeqCst)

@@ -29,7 +29,7 @@ pub struct AddressConflict {
 
 /// The results of probing a conflict.
 #[derive(Debug, Default)]
-struct ConflictProbeCounts {
+struct AddressConflictProbeCounts {
     responded: u32,
     missed_in_a_row: u32,
 }
@@ -37,7 +37,7 @@ struct ConflictProbeCounts {
 /// Probes the nodes that gossip reports at two addresses, with `pause` between rounds. A node that responds at both is
 /// logged, and published on `board`, as a duplicate.
 pub async fn watch(gossip: Arc<Gossip>, board: PresenceBoard, pause: Duration, logger: Logger) {
-    let mut conflicts: BTreeMap<AddressConflict, ConflictProbeCounts> = BTreeMap::new();
+    let mut conflicts: BTreeMap<AddressConflict, AddressConflictProbeCounts> = BTreeMap::new();
     let duplicate = |AddressConflict { uuid, gossip_addrs }: &AddressConflict| {
         let name = board.now().get(uuid).map(|present| present.name.clone());
         let name = name.unwrap_or_else(|| uuid.escape_debug().to_string());
@@ -60,7 +60,7 @@ pub async fn watch(gossip: Arc<Gossip>, board: PresenceBoard, pause: Duration, l
                 error!(logger, "{}", duplicate(conflict); "advice" => Duplicate::ADVICE);
                 notify_duplicate(&gossip, conflict).await;
             }
-            *rounds = ConflictProbeCounts {
+            *rounds = AddressConflictProbeCounts {
                 responded: rounds.responded.saturating_add(1),
                 missed_in_a_row: 0,
             };

@@ -84,7 +84,7 @@ pub struct MembershipActor {
     /// Whether no other node is seen. Read by the task that announces this node.
     is_alone: Arc<AtomicBool>,
     discovered: Vec<DiscoveredNode>,
-    attempt: ContactAttempts,
+    attempt: GossipJoinRetryState,
     /// The nodes whose gossip metadata is ignored, and about which a message has already been logged.
     ignored: BTreeSet<String>,
     panics_before: u64,
@@ -93,7 +93,7 @@ pub struct MembershipActor {
 
 /// The attempts to reach other nodes, or to start gossip.
 #[derive(Debug, Default)]
-struct ContactAttempts {
+struct GossipJoinRetryState {
     is_in_progress: bool,
     /// The earliest time of the next attempt, on the tree's clock.
     not_before: Duration,
@@ -139,7 +139,7 @@ impl MembershipActor {
             is_change_pending: Arc::default(),
             is_alone: Arc::new(AtomicBool::new(true)),
             discovered: Vec::new(),
-            attempt: ContactAttempts::default(),
+            attempt: GossipJoinRetryState::default(),
             ignored: BTreeSet::new(),
             panics_before: (options.panics)(),
             options,

@@ -1,7 +1,7 @@
 //! Searches for the nodes that gossip does not see, with backoff.
 
 use super::discovery::DiscoveredNode;
-use super::{Announced, ContactAttempts, LeavePhase, MembershipActor, discovery};
+use super::{Announced, GossipJoinRetryState, LeavePhase, MembershipActor, discovery};
 use actix::prelude::*;
 use duramen_api::presence::Seen;
 use duramen_guards::RetryPolicy;
@@ -165,6 +165,6 @@ impl MembershipActor {
         let salt = crc32c::crc32c_append(count as u32, self.me.uuid.as_bytes());
         let wait = pause.mul_f64(0.75 + f64::from(salt % 512) / 1024.0);
         let not_before = self.now() + wait;
-        self.attempt = ContactAttempts { is_in_progress: false, not_before, failures, count };
+        self.attempt = GossipJoinRetryState { is_in_progress: false, not_before, failures, count };
     }
 }

@@ -6,7 +6,7 @@
 //! milliseconds.
 
 use super::MembershipOptions;
-use super::gate::{GossipChannel, GossipFilter, GossipNodeId};
+use super::gate::{GossipFilter, GossipNodeId, GossipTransportKind};
 use super::rounds::MulticastSocket;
 use duramen_observe::metrics::GossipRefused;
 use futures_util::future::OptionFuture;
@@ -76,9 +76,9 @@ async fn forward_packets(
     loop {
         let round = OptionFuture::from(rounds.as_deref().map(MulticastSocket::receive));
         let (packet, channel) = tokio::select! {
-            Some(packet) = round => (packet, GossipChannel::Multicast),
+            Some(packet) = round => (packet, GossipTransportKind::Multicast),
             come = come.recv() => match come {
-                Ok(packet) => (packet, GossipChannel::Packet),
+                Ok(packet) => (packet, GossipTransportKind::Packet),
                 Err(_) => return,
             },
         };
@@ -226,7 +226,11 @@ impl Transport for FilteredTransport {
         packet: Payload,
     ) -> Result<(usize, Instant), GossipTransportError> {
         if let Some(rounds) = &self.rounds
-            && self.filter.validate_bytes(packet.as_slice(), GossipChannel::Multicast).await.is_ok()
+            && self
+                .filter
+                .validate_bytes(packet.as_slice(), GossipTransportKind::Multicast)
+                .await
+                .is_ok()
         {
             return Ok((rounds.send(packet.as_slice()).await?, Instant::now()));
         }
@@ -321,7 +325,7 @@ impl FilteredReader {
             }
         };
         bytes.truncate(len);
-        filter.validate_bytes(&bytes, GossipChannel::Stream).await?;
+        filter.validate_bytes(&bytes, GossipTransportKind::Stream).await?;
         self.message = bytes.freeze();
         self.is_filled = true;
         Ok(())

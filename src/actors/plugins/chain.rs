@@ -1,7 +1,7 @@
 //! Passes the records of a produce request through each of the topic's plugins, in the configured order.
 
 use super::{Plugin, Plugins};
-use crate::actors::raft::{BatchTransactionContext, ProposalBody};
+use crate::actors::raft::{BatchTransactionInfo, ProposalBody};
 use crate::log::batch::{self, BatchBuilder, BatchError, BatchLimits, ValidBatches};
 use crate::partition::handle::invalid;
 use duramen_api::partition::ProduceError;
@@ -62,8 +62,8 @@ impl Chain {
         if self.names.is_empty() {
             return Ok(body);
         }
-        let mut claim = BatchTransactionContext::default();
-        let (batches, as_body): (_, fn(ValidBatches, BatchTransactionContext) -> ProposalBody) =
+        let mut claim = BatchTransactionInfo::default();
+        let (batches, as_body): (_, fn(ValidBatches, BatchTransactionInfo) -> ProposalBody) =
             match body {
                 ProposalBody::Records(mut records) => {
                     self.transform(&mut records, arrived_at).await?;

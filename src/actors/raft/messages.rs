@@ -4,7 +4,7 @@ use crate::log::batch::ValidBatches;
 use crate::log::{LogView, Placed};
 use crate::partition::table::{KeyHash, KeyLookupResult};
 use crate::raft::{HardState, RunLengthTerms};
-use crate::transactions::sequences::{BatchTransactionContext, RecoveredProducerState};
+use crate::transactions::sequences::{BatchTransactionInfo, RecoveredProducerState};
 use actix::Message;
 use duramen_api::keys::Condition;
 use duramen_api::partition::{AckSender, ReadError};
@@ -30,7 +30,7 @@ pub enum ProposalBody {
     /// Whole batches copied from another cluster, which has already checked their producer sequence numbers.
     Copied(ValidBatches),
     /// One batch of a transaction.
-    Transactional(ValidBatches, BatchTransactionContext),
+    Transactional(ValidBatches, BatchTransactionInfo),
     /// One transaction marker.
     Marker(ValidBatches),
 }
@@ -108,7 +108,7 @@ pub struct PeerFound {
 #[rtype(result = "()")]
 pub struct TargetMembersChanged;
 
-/// The health (`NodeCondition`) of this node or of another one has changed.
+/// The health (`NodeSelfReportedHealth`) of this node or of another one has changed.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct ConditionsChanged;

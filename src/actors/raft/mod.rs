@@ -27,7 +27,7 @@ mod traces;
 mod unhealthy_node;
 mod writes;
 
-pub use crate::transactions::sequences::{BatchTransactionContext, RecoveredProducerState};
+pub use crate::transactions::sequences::{BatchTransactionInfo, RecoveredProducerState};
 use messages::Pump;
 pub use messages::{
     AppendRejection, AppendResult, FlushOutcome, FromPeer, ListProducers, LogReady, PeerFound,
@@ -56,7 +56,7 @@ use duramen_api::leadership::ElectionPermit;
 use duramen_model::{Disposition, Durability, RaftIndex, ReplicaId, Term};
 use duramen_observe::{Mail, Wait};
 use duramen_supervision::{ActorEnv, ActorRef, ChildSpec, Receives};
-use proposals::{GatheredEntry, ProposalOutcomes, ProposalQueue};
+use proposals::{BatchedProposalsEntry, ProposalOutcomes, ProposalQueue};
 use reads::PendingReadQueue;
 use replica::PublishedRole;
 use slog::{debug, info, warn};
@@ -135,8 +135,8 @@ pub struct RaftActor {
     election_permit: Option<(ElectionPermit, u64)>,
     /// Whether this replica has stopped ticking because its Raft group is idle.
     is_quiesced: bool,
-    hand_over: Option<Box<send::DeferredHandOver>>,
-    hand_over_attempts: unhealthy_node::HandOverAttempts,
+    hand_over: Option<Box<send::DeferredLeadershipTransfer>>,
+    hand_over_attempts: unhealthy_node::LeadershipTransferAttempts,
     /// The progress of followers, tracked only while the replica has or creates cold files.
     followers: FollowerTracker,
     pump_queued: bool,
@@ -184,7 +184,7 @@ impl RaftActor {
             election_permit: None,
             is_quiesced: false,
             hand_over: None,
-            hand_over_attempts: unhealthy_node::HandOverAttempts::default(),
+            hand_over_attempts: unhealthy_node::LeadershipTransferAttempts::default(),
             pump_queued: false,
             is_linger_requested: false,
             has_lingered: false,
@@ -245,7 +245,8 @@ impl RaftActor {
         self.evaluate_conditions();
         let (gathered, outcomes) = self.proposals.gather(&mut self.sequences);
         self.record_outcomes(outcomes);
-        let Some(GatheredEntry { payload, requesters, placeholder: handle }) = gathered else {
+        let Some(BatchedProposalsEntry { payload, requesters, placeholder: handle }) = gathered
+        else {
             return Ok(());
         };
         let Some(raft) = &mut self.raft else { return Ok(()) };

@@ -15,13 +15,13 @@ pub(super) struct PendingLogResets {
     terms_before_snapshot: RunLengthTerms,
     /// The resets that are not on disk yet, oldest first. There is more than one only if snapshots arrive during an
     /// append.
-    unpersisted: VecDeque<UnpersistedReset>,
+    unpersisted: VecDeque<UnpersistedLogReset>,
     /// The terms of the old log, which remains in use because the append that would have reset it was rejected.
     restored_terms: Option<RunLengthTerms>,
 }
 
 #[derive(Debug)]
-struct UnpersistedReset {
+struct UnpersistedLogReset {
     /// The entry after which the new log starts.
     index: RaftIndex,
     old_terms: RunLengthTerms,
@@ -37,7 +37,7 @@ impl PendingLogResets {
     /// Records that the state machine has accepted the offered snapshot.
     pub fn begin(&mut self, index: RaftIndex, old_sequences: ProducerSequenceTracker) {
         let old_terms = std::mem::take(&mut self.terms_before_snapshot);
-        self.unpersisted.push_back(UnpersistedReset { index, old_terms, old_sequences });
+        self.unpersisted.push_back(UnpersistedLogReset { index, old_terms, old_sequences });
     }
 
     /// Records a completed append, which reset the log to `installed` and then added `entries`.

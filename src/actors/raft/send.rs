@@ -12,7 +12,7 @@ const TRANSFER_DELAY_TICKS_MAX: u64 = 2;
 /// The final message of a leadership transfer, which tells the successor to start an election. The leader delays it
 /// while entries are uncommitted, because their producers would otherwise get an unknown outcome.
 #[derive(Debug)]
-pub(super) struct DeferredHandOver {
+pub(super) struct DeferredLeadershipTransfer {
     message: PeerMessage,
     since_tick: u64,
 }
@@ -23,16 +23,16 @@ impl RaftActor {
             if message.kind == PeerKind::TimeoutNow {
                 let since_tick =
                     self.hand_over.as_ref().map_or(self.ticks, |deferred| deferred.since_tick);
-                self.hand_over = Some(Box::new(DeferredHandOver { message, since_tick }));
+                self.hand_over = Some(Box::new(DeferredLeadershipTransfer { message, since_tick }));
             } else {
                 self.post(message);
             }
         }
     }
 
-    /// Sends the [`DeferredHandOver`] once the entries in flight are committed, or after `TRANSFER_DELAY_TICKS_MAX` ticks.
+    /// Sends the [`DeferredLeadershipTransfer`] once the entries in flight are committed, or after `TRANSFER_DELAY_TICKS_MAX` ticks.
     pub(super) fn release_hand_over(&mut self) {
-        let is_due = |deferred: &mut Box<DeferredHandOver>| {
+        let is_due = |deferred: &mut Box<DeferredLeadershipTransfer>| {
             !self.proposals.has_in_flight()
                 || self.ticks >= deferred.since_tick + TRANSFER_DELAY_TICKS_MAX
         };

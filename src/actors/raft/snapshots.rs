@@ -3,7 +3,7 @@
 
 use super::RaftActor;
 use crate::history::runner::HistoryEvent;
-use crate::history::{ColdCopySource, Event};
+use crate::history::{ColdFileCopySource, Event};
 use crate::log::cold::ColdList;
 use crate::log::producers::{ProducerTable, read_snapshot_state};
 use bytes::{Buf, BufMut, Bytes};
@@ -50,7 +50,7 @@ impl RaftActor {
             return Ok(true);
         }
         let is_copied = self.plan.published.history().state().has_copied(&list);
-        let source = ColdCopySource { node: message.from.node(), group: self.plan.group, list };
+        let source = ColdFileCopySource { node: message.from.node(), group: self.plan.group, list };
         self.send_to_log(HistoryEvent(Event::Offered(Arc::new(source))));
         Ok(is_copied)
     }

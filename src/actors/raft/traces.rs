@@ -12,7 +12,7 @@ const TRACES_PER_FLUSH_MAX: usize = 16;
 
 /// The `queue` span of a sampled proposal that is waiting to become part of an entry.
 #[derive(Debug, Clone, Copy)]
-pub struct QueueSpan {
+pub struct QueuedProposalSpan {
     /// The front end's span.
     request: TraceContext,
     since: Duration,
@@ -40,13 +40,16 @@ impl ProposalTracer {
     }
 
     /// Starts the `queue` span of the current message, if it is sampled.
-    pub fn queued(&self) -> Option<QueueSpan> {
+    pub fn queued(&self) -> Option<QueuedProposalSpan> {
         let request = current().call.trace?;
-        Some(QueueSpan { request, since: self.tracer.now() })
+        Some(QueuedProposalSpan { request, since: self.tracer.now() })
     }
 
     /// Records that the proposal has become part of an entry.
-    pub fn gathered(&self, QueueSpan { request, since }: QueueSpan) -> AppendSpan {
+    pub fn gathered(
+        &self,
+        QueuedProposalSpan { request, since }: QueuedProposalSpan,
+    ) -> AppendSpan {
         let now = self.tracer.now();
         let place = self.tracer.below(request);
         self.tracer.internal("queue", place, request.span_id, (since, now), Vec::new(), None);

@@ -6,7 +6,7 @@
 
 use super::{ConditionsChanged, RaftActor};
 use crate::raft::{Membership, ReplicaProgress, Role};
-use duramen_api::conditions::NodeCondition;
+use duramen_api::conditions::NodeSelfReportedHealth;
 use duramen_model::{GroupId, RaftIndex, ReplicaId};
 use duramen_supervision::receives;
 use slog::info;
@@ -25,7 +25,7 @@ const SUCCESSOR_LAG_MAX: u64 = 64;
 
 /// The attempts of a leader on an unhealthy node to transfer leadership.
 #[derive(Debug, Default)]
-pub(super) struct HandOverAttempts {
+pub(super) struct LeadershipTransferAttempts {
     count: u32,
     next_tick: u64,
 }
@@ -34,15 +34,15 @@ pub(super) struct HandOverAttempts {
 #[derive(Debug)]
 struct PeerHealth {
     progress: ReplicaProgress,
-    condition: Arc<NodeCondition>,
+    condition: Arc<NodeSelfReportedHealth>,
 }
 
 /// A group whose leader is on an unhealthy node.
 #[derive(Debug)]
-struct UnhealthyLeaderGroup<'a> {
+struct GroupWithUnhealthyLeader<'a> {
     group: GroupId,
     leader: ReplicaId,
-    condition: &'a NodeCondition,
+    condition: &'a NodeSelfReportedHealth,
     members: &'a Membership,
     last_index: RaftIndex,
     /// The replicas in order of preference.
@@ -51,7 +51,7 @@ struct UnhealthyLeaderGroup<'a> {
     peers: Vec<PeerHealth>,
 }
 
-impl UnhealthyLeaderGroup<'_> {
+impl GroupWithUnhealthyLeader<'_> {
     /// Returns the voter that should lead instead; `None` if the group would work no better with another leader.
     fn successor(&self) -> Option<ReplicaId> {
         // Exclude peers whose disks are merely delayed, to avoid a useless transfer when all disks stall together. The
@@ -95,7 +95,7 @@ impl UnhealthyLeaderGroup<'_> {
 
 impl RaftActor {
     /// Returns the condition of the node that has `replica`.
-    pub(super) fn condition_of(&self, replica: ReplicaId) -> Arc<NodeCondition> {
+    pub(super) fn condition_of(&self, replica: ReplicaId) -> Arc<NodeSelfReportedHealth> {
         self.plan.leadership.conditions().of(replica.node())
     }
 
@@ -114,7 +114,7 @@ impl RaftActor {
     /// Transfers leadership if this node is unhealthy and another replica can do better. Called at each tick.
     pub(super) fn hand_over_if_sick(&mut self) {
         if !self.is_sick_leader() {
-            self.hand_over_attempts = HandOverAttempts::default();
+            self.hand_over_attempts = LeadershipTransferAttempts::default();
             return;
         }
         if self.ticks < self.hand_over_attempts.next_tick {
@@ -123,7 +123,7 @@ impl RaftActor {
         let Some(successor) = self.successor_of_sick_leader() else { return };
         let must_resign = self.hand_over_attempts.count >= ATTEMPTS_MAX && self.is_disk_stalled();
         let pause_ticks = ATTEMPT_ELECTIONS * self.plan.options.election_ticks as u64;
-        self.hand_over_attempts = HandOverAttempts {
+        self.hand_over_attempts = LeadershipTransferAttempts {
             count: self.hand_over_attempts.count.saturating_add(1),
             next_tick: self.ticks + pause_ticks,
         };
@@ -156,7 +156,7 @@ impl RaftActor {
         let condition = self.plan.leadership.conditions().own();
         let members = raft.membership();
         let wanted = self.plan.wanted.load();
-        let group = UnhealthyLeaderGroup {
+        let group = GroupWithUnhealthyLeader {
             group: self.plan.group,
             leader: self.plan.me,
             condition: &condition,
@@ -205,19 +205,19 @@ mod tests {
         ReplicaId::new(NodeId(node), node)
     }
 
-    fn well() -> NodeCondition {
-        NodeCondition::default()
+    fn well() -> NodeSelfReportedHealth {
+        NodeSelfReportedHealth::default()
     }
 
-    fn stalled() -> NodeCondition {
-        NodeCondition { is_disk_stalled: true, is_disk_delayed: true, ..well() }
+    fn stalled() -> NodeSelfReportedHealth {
+        NodeSelfReportedHealth { is_disk_stalled: true, is_disk_delayed: true, ..well() }
     }
 
-    fn without_kafka() -> NodeCondition {
-        NodeCondition { ports_out_of_service: ["kafka".to_owned()].into(), ..well() }
+    fn without_kafka() -> NodeSelfReportedHealth {
+        NodeSelfReportedHealth { ports_out_of_service: ["kafka".to_owned()].into(), ..well() }
     }
 
-    fn peer(node: u32, condition: NodeCondition, matched: u64) -> PeerHealth {
+    fn peer(node: u32, condition: NodeSelfReportedHealth, matched: u64) -> PeerHealth {
         let progress = ReplicaProgress {
             replica: replica(node),
             is_learner: false,
@@ -229,20 +229,24 @@ mod tests {
     }
 
     /// Returns the successor that node 1 chooses as the leader of a group on the nodes from 1 to `voters`.
-    fn successor(voters: u32, condition: &NodeCondition, peers: Vec<PeerHealth>) -> Option<u32> {
+    fn successor(
+        voters: u32,
+        condition: &NodeSelfReportedHealth,
+        peers: Vec<PeerHealth>,
+    ) -> Option<u32> {
         successor_in(GroupId::LOG, voters, condition, peers)
     }
 
     fn successor_in(
         group: GroupId,
         voters: u32,
-        condition: &NodeCondition,
+        condition: &NodeSelfReportedHealth,
         peers: Vec<PeerHealth>,
     ) -> Option<u32> {
         let wanted: Vec<_> = (1..=voters).map(replica).collect();
         let members =
             Membership { voters: wanted.iter().copied().collect(), ..Membership::default() };
-        let group = UnhealthyLeaderGroup {
+        let group = GroupWithUnhealthyLeader {
             group,
             leader: replica(1),
             condition,
@@ -261,15 +265,15 @@ mod tests {
         assert_eq!(with_third(well()), Some(2));
         assert_eq!(with_third(without_kafka()), Some(2), "that node still votes");
         assert_eq!(with_third(stalled()), None);
-        assert_eq!(with_third(NodeCondition { is_disk_delayed: true, ..well() }), None);
-        assert_eq!(with_third(NodeCondition { is_disk_full: true, ..well() }), None);
+        assert_eq!(with_third(NodeSelfReportedHealth { is_disk_delayed: true, ..well() }), None);
+        assert_eq!(with_third(NodeSelfReportedHealth { is_disk_full: true, ..well() }), None);
         assert_eq!(successor(3, &stalled(), vec![peer(2, well(), LAST)]), None, "one is down");
         assert_eq!(successor(2, &stalled(), vec![peer(2, well(), LAST)]), None);
     }
 
     #[test]
     fn a_full_disk_counts_for_the_controllers_majority() {
-        let full = NodeCondition { is_disk_full: true, ..well() };
+        let full = NodeSelfReportedHealth { is_disk_full: true, ..well() };
         let peers = vec![peer(2, full, LAST), peer(3, well(), LAST)];
         assert_eq!(successor_in(GroupId::CONTROLLER, 3, &stalled(), peers), Some(3));
     }
@@ -284,7 +288,8 @@ mod tests {
 
     #[test]
     fn a_node_on_probation_is_the_last_choice_among_those_that_have_caught_up() {
-        let on_probation = || peer(2, NodeCondition { is_on_probation: true, ..well() }, LAST);
+        let on_probation =
+            || peer(2, NodeSelfReportedHealth { is_on_probation: true, ..well() }, LAST);
         let beside = |third| successor(3, &stalled(), vec![on_probation(), third]);
         assert_eq!(beside(peer(3, well(), LAST - 1)), Some(3));
         assert_eq!(beside(peer(3, well(), 1)), Some(2));

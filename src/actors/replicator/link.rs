@@ -6,7 +6,7 @@ use super::outbox::Outbox;
 use super::payload_loader::{DequeuedMessage, PayloadLoader, UnreadableMessage};
 use super::{Connected, ConnectionLost, PeersParts, ReplicatorActor};
 use duramen_api::addresses::NodeLocation;
-use duramen_api::conditions::NodeCondition;
+use duramen_api::conditions::NodeSelfReportedHealth;
 use duramen_api::leadership::Leadership;
 use duramen_client::ClientError;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -73,7 +73,7 @@ struct SendQueue {
     /// Whether this node's condition, or the set of Raft groups that it leads, may have changed since the last report.
     is_report_due: bool,
     /// The condition of this node, as last reported to the peer.
-    condition: Arc<NodeCondition>,
+    condition: Arc<NodeSelfReportedHealth>,
     commits: BTreeMap<GroupId, CommitNotice>,
 }
 
@@ -99,7 +99,7 @@ impl ReportedLeaderships {
     }
 }
 
-fn condition_to_pb(condition: &NodeCondition) -> pb::NodeCondition {
+fn condition_to_pb(condition: &NodeSelfReportedHealth) -> pb::NodeCondition {
     let failed_replicas = condition.failed_replicas.iter().take(CONDITION_REPLICAS_MAX);
     pb::NodeCondition {
         disk_stalled: condition.is_disk_stalled,
@@ -230,7 +230,7 @@ impl PeerLink {
     ) -> Result<std::convert::Infallible, DisconnectReason> {
         let PeersParts { options, addresses, leadership, .. } = &*self.parts;
         let mut queue = SendQueue { is_report_due: true, ..SendQueue::default() };
-        let mut drop_log = DropLog { last_logged: None, unlogged: 0 };
+        let mut drop_log = DroppedMessageLogger { last_logged: None, unlogged: 0 };
         let mut led = leadership.changes();
         let mut condition = leadership.conditions().watch_own();
         let mut changes = addresses.changes();
@@ -310,7 +310,7 @@ impl PeerLink {
         &self,
         queue: &mut SendQueue,
         peer: &FrameAckStream,
-        drop_log: &mut DropLog,
+        drop_log: &mut DroppedMessageLogger,
     ) -> Option<pb::PeerFrame> {
         let counters = &self.outbox.counters;
         let mut frame = pb::PeerFrame::default();
@@ -364,7 +364,7 @@ impl PeerLink {
         Some(frame)
     }
 
-    fn drop_unreadable(&self, unreadable: UnreadableMessage, drop_log: &mut DropLog) {
+    fn drop_unreadable(&self, unreadable: UnreadableMessage, drop_log: &mut DroppedMessageLogger) {
         self.outbox.gone(1, unreadable.counted_bytes);
         self.outbox.counters.dropped.one();
         drop_log.log(self, unreadable.group, &unreadable.reason);
@@ -379,12 +379,12 @@ impl SendQueue {
 }
 
 /// A rate-limited logger for dropped Raft messages.
-struct DropLog {
+struct DroppedMessageLogger {
     last_logged: Option<Duration>,
     unlogged: u64,
 }
 
-impl DropLog {
+impl DroppedMessageLogger {
     fn log(&mut self, link: &PeerLink, group: GroupId, reason: &str) {
         self.unlogged += 1;
         let now = link.clock.monotonic();

@@ -13,7 +13,7 @@ const MAINTENANCE_MAX: usize = 8;
 
 /// Access to the object store. There is one per node with a store, and it outlives restarts of the tiering actor.
 #[derive(Debug)]
-pub(crate) struct StoreAccess {
+pub(crate) struct SharedObjectStoreHandle {
     pub cache: TieredObjectCache,
     pub activities: ActiveStoreRequests,
     /// The tiering actor. It needs the registry of partitions, so this field is set after the partitions are built,
@@ -23,7 +23,7 @@ pub(crate) struct StoreAccess {
     uploads: Arc<Semaphore>,
 }
 
-impl Default for StoreAccess {
+impl Default for SharedObjectStoreHandle {
     fn default() -> Self {
         Self {
             cache: TieredObjectCache::default(),
@@ -35,7 +35,7 @@ impl Default for StoreAccess {
     }
 }
 
-impl StoreAccess {
+impl SharedObjectStoreHandle {
     pub fn connect(&self, actor: ActorRef<TieringActor>) {
         self.actor.get_or_init(|| actor);
     }

@@ -16,16 +16,16 @@ pub(crate) struct ActiveStoreRequests {
 
 /// A guard that removes a request from the list of active requests when the guard is dropped.
 #[derive(Debug)]
-pub(crate) struct ActivityGuard<'a> {
+pub(crate) struct ActiveStoreRequestGuard<'a> {
     activities: &'a ActiveStoreRequests,
     id: u64,
 }
 
 impl ActiveStoreRequests {
-    pub fn begin(&self, description: String) -> ActivityGuard<'_> {
+    pub fn begin(&self, description: String) -> ActiveStoreRequestGuard<'_> {
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         self.descriptions.lock().insert(id, description);
-        ActivityGuard { activities: self, id }
+        ActiveStoreRequestGuard { activities: self, id }
     }
 
     pub fn clear(&self) {
@@ -46,7 +46,7 @@ impl ActiveStoreRequests {
     }
 }
 
-impl Drop for ActivityGuard<'_> {
+impl Drop for ActiveStoreRequestGuard<'_> {
     fn drop(&mut self) {
         self.activities.descriptions.lock().remove(&self.id);
     }

@@ -1,8 +1,8 @@
 //! The dependencies of the tiering actor, and its background work.
 
-use super::StoreAccess;
-use super::store_marker::ProposedMarkerId;
-use crate::history::runner::BackupHoldCounter;
+use super::SharedObjectStoreHandle;
+use super::store_marker::ProposedObjectStoreId;
+use crate::history::runner::RetentionHoldCounter;
 use crate::partition::handle::PartitionHandle;
 use duramen_api::control::ControlApi;
 use duramen_model::{Clock, with_causes};
@@ -18,20 +18,20 @@ pub(super) const LONG_REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone)]
-pub(crate) struct TieringContext {
+pub(crate) struct TieringActorDeps {
     pub store: Store,
     pub is_directory: bool,
-    pub proposed_marker: Arc<ProposedMarkerId>,
-    pub access: Arc<StoreAccess>,
+    pub proposed_marker: Arc<ProposedObjectStoreId>,
+    pub access: Arc<SharedObjectStoreHandle>,
     /// Lists the replicas that run on this node.
     pub replicas: Arc<dyn Fn() -> Vec<PartitionHandle> + Send + Sync>,
     pub control: Arc<dyn ControlApi>,
-    pub backup_holds: BackupHoldCounter,
+    pub backup_holds: RetentionHoldCounter,
     pub clock: Arc<dyn Clock>,
     pub logger: Logger,
 }
 
-impl TieringContext {
+impl TieringActorDeps {
     /// Waits until requests to the store may be made, and returns the cluster's id. Returns `None` if the node stops.
     pub(super) async fn wait_for_cluster(&self) -> Option<String> {
         let mut catalogues = self.control.watch();

@@ -1,7 +1,7 @@
 //! Removes the tiered objects of deleted topics. The controller's leader does so a week after first finding them.
 
-use super::context::{LONG_REQUEST_TIMEOUT, REQUEST_TIMEOUT, TieringContext, request};
-use crate::actors::task::TaskStep;
+use super::context::{LONG_REQUEST_TIMEOUT, REQUEST_TIMEOUT, TieringActorDeps, request};
+use crate::actors::task::TracedTaskStep;
 use bytes::Bytes;
 use duramen_metadata::cluster::Catalogue;
 use duramen_model::Timestamp;
@@ -17,7 +17,7 @@ const SEARCH_INTERVAL: Duration = Duration::from_secs(3600);
 /// The interval at which a node checks whether it leads the controller.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
-impl TieringContext {
+impl TieringActorDeps {
     pub(super) async fn remove_deleted_topics(&self, cluster: &str) {
         let mut due = Instant::now();
         loop {
@@ -37,7 +37,7 @@ impl TieringContext {
                 )
                 .await
             };
-            let step = TaskStep::named("SweepDeletedTopics");
+            let step = TracedTaskStep::named("SweepDeletedTopics");
             let swept = swept.await;
             step.end(swept.is_ok());
             match swept {

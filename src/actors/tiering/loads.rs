@@ -1,13 +1,14 @@
 //! Downloads the parts of tiered objects that readers are waiting for into the cache.
 
-use super::context::{REQUEST_TIMEOUT, TieringContext, request};
-use crate::actors::task::TaskStep;
+use super::context::{REQUEST_TIMEOUT, TieringActorDeps, request};
+use crate::actors::task::TracedTaskStep;
 use crate::history::Event;
 use crate::log::LogError;
 use crate::log::cold::ColdIndex;
 use crate::partition::published::Published;
 use crate::tiering::{
-    CachedObjectRange, ObjectRangeLoad, PART_BYTES, TieredObject, TieredReplica, partition_prefix,
+    CachedObjectRange, ObjectRangeRequest, PART_BYTES, TieredObject, TieredReplica,
+    partition_prefix,
 };
 use bytes::Bytes;
 use duramen_api::partition::ReadError;
@@ -37,7 +38,7 @@ impl From<LogError> for ObjectLoadError {
     }
 }
 
-impl TieringContext {
+impl TieringActorDeps {
     pub(super) async fn serve_loads(&self, cluster: &str) {
         self.access.cache.restart();
         let mut running = FuturesUnordered::new();
@@ -57,10 +58,10 @@ impl TieringContext {
         }
     }
 
-    async fn load(&self, cluster: &str, load: ObjectRangeLoad, index: Option<Arc<ColdIndex>>) {
+    async fn load(&self, cluster: &str, load: ObjectRangeRequest, index: Option<Arc<ColdIndex>>) {
         let key = format!("{}/{}", partition_prefix(cluster, load.group), load.object.name());
         let description = format!("LoadObject({key}, from {})", load.from);
-        let step = TaskStep::begin("LoadObject", || description.clone());
+        let step = TracedTaskStep::begin("LoadObject", || description.clone());
         let activity = self.access.activities.begin(description);
         let outcome = self.fetch(&key, &load, index).await;
         drop(activity);
@@ -79,7 +80,7 @@ impl TieringContext {
     async fn fetch(
         &self,
         key: &str,
-        load: &ObjectRangeLoad,
+        load: &ObjectRangeRequest,
         index: Option<Arc<ColdIndex>>,
     ) -> Result<CachedObjectRange, ObjectLoadError> {
         let index = match index {
@@ -119,7 +120,7 @@ impl TieringContext {
 
 fn report(
     published: &Published,
-    load: &ObjectRangeLoad,
+    load: &ObjectRangeRequest,
     outcome: &Result<CachedObjectRange, ObjectLoadError>,
 ) {
     if let Some((tier, CachedObjectRange { part, .. })) =

@@ -12,10 +12,10 @@ mod loads;
 mod requests;
 mod store_marker;
 
-pub(crate) use access::StoreAccess;
-pub(crate) use context::TieringContext;
+pub(crate) use access::SharedObjectStoreHandle;
+pub(crate) use context::TieringActorDeps;
 
-use super::task::{self, TaskStep, with_recorder};
+use super::task::{self, TracedTaskStep, with_recorder};
 use crate::partition::published::Published;
 use crate::tiering::{ObjectStoreResponse, StoreRequest};
 use actix::prelude::*;
@@ -76,7 +76,7 @@ pub(crate) struct TieringActor {
 
 /// The state shared by the actor's futures. It is created anew when the actor restarts.
 struct TieringActorState {
-    tiering: TieringContext,
+    tiering: TieringActorDeps,
     /// The cluster id, which is set once store requests may be made. An inner `None` means that the node is stopping.
     cluster_id: OnceCell<Option<String>>,
     /// Limits concurrent uploads. The replicas' store permits are not enough for this, because a log actor that stops
@@ -85,7 +85,7 @@ struct TieringActorState {
 }
 
 impl TieringActor {
-    pub fn new(env: ActorEnv<Self>, tiering: TieringContext) -> Self {
+    pub fn new(env: ActorEnv<Self>, tiering: TieringActorDeps) -> Self {
         // Clear the list of active requests, because a thread that hung before the restart may have left entries in it.
         tiering.access.activities.clear();
         let state = TieringActorState {
@@ -143,7 +143,7 @@ impl Handler<CallStore> for TieringActor {
     fn handle(&mut self, message: CallStore, context: &mut Self::Context) {
         let description = format!("{message:?}");
         let CallStore { request, replica, reply } = message;
-        let step = TaskStep::of_current_message(self.env.recorder());
+        let step = TracedTaskStep::of_current_message(self.env.recorder());
         let state = Rc::clone(&self.state);
         let work = async move {
             let activity = state.tiering.access.activities.begin(description);

@@ -1,6 +1,6 @@
 //! Carries out the replicas' requests to the store.
 
-use super::context::{LONG_REQUEST_TIMEOUT, REQUEST_TIMEOUT, TieringContext, request};
+use super::context::{LONG_REQUEST_TIMEOUT, REQUEST_TIMEOUT, TieringActorDeps, request};
 use crate::actors::task::blocking;
 use crate::partition::published::Published;
 use crate::tiering::{
@@ -19,7 +19,7 @@ use tokio::time::timeout;
 /// The timeout for a confirmation by the controller or by a majority.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 
-impl TieringContext {
+impl TieringActorDeps {
     pub(super) async fn execute(
         &self,
         cluster: &str,
@@ -33,7 +33,7 @@ impl TieringContext {
 }
 
 struct StoreRequestExecutor<'w> {
-    node: &'w TieringContext,
+    node: &'w TieringActorDeps,
     cluster: &'w str,
     published: &'w Arc<Published>,
     tier: &'w TieredReplica,

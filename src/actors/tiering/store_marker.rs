@@ -3,7 +3,7 @@
 //!
 //! The marker is uploaded before its id is added to the catalogue, so a store without that marker is the wrong store.
 
-use super::context::{LONG_REQUEST_TIMEOUT, REQUEST_TIMEOUT, TieringContext, request};
+use super::context::{LONG_REQUEST_TIMEOUT, REQUEST_TIMEOUT, TieringActorDeps, request};
 use crate::tiering::{PartitionObjectListing, StoreIdentityMarker, TierState, list_objects};
 use bytes::Bytes;
 use duramen_api::control::until_catalogue;
@@ -22,15 +22,15 @@ const RETRIES: RetryPolicy = RetryPolicy::doubling(POLL_INTERVAL, Duration::from
 
 /// The id that this node proposes for the store's marker. The lock is held while the proposal is in progress.
 #[derive(Debug)]
-pub(crate) struct ProposedMarkerId(tokio::sync::Mutex<String>);
+pub(crate) struct ProposedObjectStoreId(tokio::sync::Mutex<String>);
 
-impl Default for ProposedMarkerId {
+impl Default for ProposedObjectStoreId {
     fn default() -> Self {
         Self(uuid::Uuid::new_v4().to_string().into())
     }
 }
 
-impl TieringContext {
+impl TieringActorDeps {
     /// Waits until this node knows whether the cluster has a store marker. A catalogue without one may be stale after a
     /// restart, so it counts only once it is confirmed as current.
     pub(super) async fn until_marker_is_known(&self) {

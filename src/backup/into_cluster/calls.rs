@@ -1,6 +1,6 @@
 //! Manages a restore's connections to the nodes, and decides which errors the restore retries.
 
-use super::ClusterTarget;
+use super::ClusterRestoreOptions;
 use crate::backup::BackupError;
 use crate::backup::error::{failed, interrupted};
 use crate::backup::nodes::{classify_client_error, timeout_error};
@@ -28,7 +28,7 @@ pub(super) struct RestoreConnection {
 
 /// A restore's connections to the nodes of the target cluster.
 pub(super) struct RestoreConnections<'t> {
-    target: &'t ClusterTarget,
+    target: &'t ClusterRestoreOptions,
     /// The addresses that the user gave, and those learned from the nodes.
     addresses: Vec<String>,
     /// The node that responded most recently.
@@ -53,7 +53,7 @@ impl RestoreConnection {
     /// Connects to a node, and returns the connection with the restore state that the node reports.
     async fn connect(
         address: &str,
-        target: &ClusterTarget,
+        target: &ClusterRestoreOptions,
         topics: Vec<String>,
     ) -> Result<(Self, pb::RestoreState), BackupError> {
         let client = Client::connect(address, target.options.clone()).await;
@@ -105,7 +105,7 @@ impl RestoreConnection {
 }
 
 impl<'t> RestoreConnections<'t> {
-    pub fn new(target: &'t ClusterTarget) -> Self {
+    pub fn new(target: &'t ClusterRestoreOptions) -> Self {
         Self { target, addresses: target.addresses.clone(), current: None, has_reached_node: false }
     }
 

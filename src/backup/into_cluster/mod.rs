@@ -37,7 +37,7 @@ const FAILED_ROUNDS_BEFORE_REASSIGNMENT: usize = 6;
 
 /// The cluster to restore into, and the options of the restore.
 #[derive(Debug, Clone)]
-pub struct ClusterTarget {
+pub struct ClusterRestoreOptions {
     /// The addresses of some of the cluster's nodes. The others are discovered through them.
     pub addresses: Vec<String>,
     /// The client options for all connections.
@@ -93,7 +93,7 @@ struct TopicToRestore<'m> {
 struct ClusterRestoreRun<'r> {
     store: &'r Store,
     progress: &'r ProgressReporter,
-    target: &'r ClusterTarget,
+    target: &'r ClusterRestoreOptions,
     backup: &'r str,
     topics: Vec<TopicToRestore<'r>>,
     nodes: RestoreConnections<'r>,
@@ -118,7 +118,7 @@ struct ClusterRestoreRun<'r> {
 pub async fn restore_into_cluster(
     store: &Store,
     manifest: &Manifest,
-    target: &ClusterTarget,
+    target: &ClusterRestoreOptions,
     progress: &ProgressReporter,
 ) -> Result<RestoredTopics, BackupError> {
     let (catalogue, _) = manifest.snapshot().map_err(failed)?;
@@ -206,7 +206,11 @@ impl<'m> TopicToRestore<'m> {
         Err(BackupError::NotRestorable { topic: from.clone(), why: reason })
     }
 
-    fn begin_request(&self, backup: &str, target: &ClusterTarget) -> pb::BeginRestoreRequest {
+    fn begin_request(
+        &self,
+        backup: &str,
+        target: &ClusterRestoreOptions,
+    ) -> pb::BeginRestoreRequest {
         let mut settings = self.old.settings.clone();
         let mut origin = format!("--backup {backup} --topic {}", self.from);
         if target.disables_retention {

@@ -11,7 +11,7 @@ use crate::backup::error::{failed, interrupted};
 use crate::backup::run::COPIES_MAX;
 use crate::backup::{BackupError, Manifest};
 use duramen_api::schemas::{
-    BackupVersion, RESTORE_PATH, RegistryState, RestoreRequest, RestoreResponse, SERVICE,
+    BackedUpSubjectVersion, RESTORE_PATH, RegistryState, RestoreRequest, RestoreResponse, SERVICE,
 };
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::cluster::Catalogue;
@@ -254,7 +254,7 @@ impl ClusterRestoreRun<'_> {
         let names = self.subject_names();
         let describe = |(subject, number): VersionKey| {
             let version = registry.version(&subject, number)?;
-            Some(BackupVersion {
+            Some(BackedUpSubjectVersion {
                 subject: subject.to_string(),
                 new_subject: names.get(&*subject).cloned().unwrap_or_else(|| subject.to_string()),
                 number,

@@ -4,7 +4,7 @@
 use super::connection::{BrokerConnection, CLIENT_ID};
 use super::error::check;
 use super::selection::unmatched;
-use super::throttle::{FetchSize, ThrottleTime};
+use super::throttle::{HasThrottleTime, SharedFetchMaxBytes};
 use super::{KafkaError, KafkaFault, KafkaSource};
 use crate::backup::ProgressReporter;
 use duramen_model::TopicName;
@@ -36,7 +36,7 @@ pub(super) struct SourceBrokers<'s> {
     pub source: &'s KafkaSource,
     /// The cluster id under which backups of this Kafka cluster are stored.
     pub cluster_id: String,
-    pub fetch_size: FetchSize,
+    pub fetch_size: SharedFetchMaxBytes,
     progress: &'s ProgressReporter,
     /// The addresses that the user gave, and those learned from the brokers, in the order in which they are tried.
     addresses: RefCell<Vec<String>>,
@@ -52,7 +52,7 @@ pub(super) struct SourceTopicListing {
     pub topics: BTreeMap<TopicName, SourceTopic>,
     /// The partition leaders of `__consumer_offsets`. Empty if that topic does not exist or the client may not describe
     /// it.
-    pub coordinators: Vec<SourceLeader>,
+    pub coordinators: Vec<SourcePartitionLeader>,
     pub not_copied: Vec<String>,
     /// The patterns of the selection that match no topic.
     pub unmatched_inclusions: Vec<String>,
@@ -65,11 +65,11 @@ pub(super) struct SourceTopic {
     pub uuid: u128,
     pub replicas: usize,
     /// The leaders, indexed by partition.
-    pub leaders: Vec<SourceLeader>,
+    pub leaders: Vec<SourcePartitionLeader>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct SourceLeader {
+pub(super) struct SourcePartitionLeader {
     pub address: String,
     /// The leader epoch, or -1 before Kafka 2.1.
     pub epoch: i32,
@@ -127,7 +127,7 @@ impl SourceTopic {
             topic.partitions.iter().map(|it| (it.partition_index, it)).collect();
         let leaders = (0..topic.partitions.len().max(1) as i32).map(|number| {
             let leader = by_number.get(&number).and_then(|it| {
-                Some(SourceLeader {
+                Some(SourcePartitionLeader {
                     address: brokers.get(&it.leader_id.0)?.clone(),
                     epoch: it.leader_epoch,
                 })
@@ -155,7 +155,7 @@ impl<'s> SourceBrokers<'s> {
         let mut brokers = Self {
             source,
             cluster_id: String::new(),
-            fetch_size: FetchSize::default(),
+            fetch_size: SharedFetchMaxBytes::default(),
             progress,
             addresses: RefCell::new(source.addresses.clone()),
             idle: RefCell::default(),
@@ -191,7 +191,7 @@ impl<'s> SourceBrokers<'s> {
 
     /// Sends a request in the newest of `versions` that the broker supports, and waits for the response's throttle time
     /// before returning.
-    pub async fn send_request<R: Request<Response: ThrottleTime>>(
+    pub async fn send_request<R: Request<Response: HasThrottleTime>>(
         &self,
         address: &str,
         versions: RangeInclusive<i16>,
@@ -201,7 +201,7 @@ impl<'s> SourceBrokers<'s> {
     }
 
     /// Sends a request like `send_request`, with `bytes_max` as the maximum response size.
-    pub async fn send_request_with_limit<R: Request<Response: ThrottleTime>>(
+    pub async fn send_request_with_limit<R: Request<Response: HasThrottleTime>>(
         &self,
         address: &str,
         versions: RangeInclusive<i16>,

@@ -3,7 +3,7 @@
 
 use super::brokers::{SourceBrokers, SourceTopic};
 use super::error::check;
-use super::source_snapshot::SourceSnapshot;
+use super::source_snapshot::SourceMetadataSnapshot;
 use super::{KafkaError, KafkaFault};
 use crate::backup::error::failed;
 use crate::backup::lease::now_ms;
@@ -49,14 +49,14 @@ const FINAL_LABEL: &str = "final";
 
 /// The kind of a backup of Kafka: final or preliminary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum CopyKind {
+pub enum KafkaBackupKind {
     /// Kafka was verified not to change during the copy.
     Final,
     /// Kafka's clients may have been running, or the backup is from an older version that did not record its kind.
     Preliminary,
 }
 
-impl CopyKind {
+impl KafkaBackupKind {
     /// Returns the kind of a backup of Kafka, or `None` for a backup of a duramen cluster.
     pub fn of(manifest: &Manifest) -> Option<Self> {
         let (catalogue, _) = manifest.snapshot().ok()?;
@@ -65,7 +65,7 @@ impl CopyKind {
     }
 }
 
-pub(super) struct KafkaCopyLayout<'s> {
+pub(super) struct KafkaBackupCatalogue<'s> {
     catalogue: Catalogue,
     pub topics: Vec<CopiedTopic<'s>>,
 }
@@ -90,12 +90,12 @@ fn identity(name: &TopicName, source: &SourceTopic, is_compacted: bool) -> u64 {
     digest.as_ref()[..8].iter().fold(0, |all, byte| all << 8 | u64::from(*byte))
 }
 
-impl<'s> KafkaCopyLayout<'s> {
+impl<'s> KafkaBackupCatalogue<'s> {
     /// Assigns ids to the topics and builds the catalogue. `stored` holds the partitions of earlier backups of this
     /// Kafka cluster.
     pub async fn of(
         brokers: &SourceBrokers<'_>,
-        survey: &'s SourceSnapshot,
+        survey: &'s SourceMetadataSnapshot,
         stored: &StoredPartitions,
         not_copied: &mut Vec<String>,
     ) -> Result<Self, KafkaError> {
@@ -157,7 +157,7 @@ impl<'s> KafkaCopyLayout<'s> {
     pub async fn write_other_partitions(
         &self,
         to: BackupDestination<'_>,
-        survey: &SourceSnapshot,
+        survey: &SourceMetadataSnapshot,
     ) -> Result<Vec<Partition>, BackupError> {
         let empty = |topic, partition| {
             let (start, end, stable, files) = Default::default();

@@ -2,7 +2,7 @@
 
 use super::brokers::SourceBrokers;
 use super::catalogue::CopiedTopic;
-use super::reader::{FetchAmount, FetchOutcome, PartitionReader};
+use super::reader::{FetchOutcome, FetchSizeMode, PartitionReader};
 use super::source_snapshot::SourceOffsetBounds;
 use super::{KafkaError, KafkaFault};
 use crate::backup::history::checksum_at;
@@ -119,7 +119,7 @@ impl<'c> KafkaPartitionCopier<'c> {
         // Check that Kafka still has the last record that was backed up. Its offset may have been reused after an
         // unclean leader election, or after the topic was recreated on an old broker that has no topic ids.
         let FetchOutcome::Batches(found, _) =
-            self.reader.read(Offset(last.end.0 - 1)..last.end, FetchAmount::OneBatch).await?
+            self.reader.read(Offset(last.end.0 - 1)..last.end, FetchSizeMode::OneBatch).await?
         else {
             return Ok(Vec::new());
         };
@@ -154,7 +154,7 @@ impl<'c> KafkaPartitionCopier<'c> {
         let mut records = 0;
         let mut extensions = self.topic.delete_retention.map_or(0, |_| EXTENSIONS_MAX);
         while next < end {
-            let (found, stable) = match self.reader.read(next..end, FetchAmount::Bulk).await? {
+            let (found, stable) = match self.reader.read(next..end, FetchSizeMode::Bulk).await? {
                 FetchOutcome::Batches(found, stable) => (found, stable),
                 FetchOutcome::Removed(start) => return Ok(Err(start)),
             };
@@ -194,7 +194,7 @@ impl<'c> KafkaPartitionCopier<'c> {
     ) -> Result<Result<u64, Offset>, KafkaError> {
         let mut records = 0;
         while !offsets.is_empty() {
-            match self.reader.read(offsets.clone(), FetchAmount::Bulk).await? {
+            match self.reader.read(offsets.clone(), FetchSizeMode::Bulk).await? {
                 FetchOutcome::Batches(found, _) => {
                     offsets.start = found.next;
                     records += found.records;

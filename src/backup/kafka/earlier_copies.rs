@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 
 /// The selected topics that earlier backups of Kafka contain, and the groups with committed offsets for those topics.
 #[derive(Default)]
-pub(super) struct EarlierCopies {
+pub(super) struct EarlierKafkaBackupContents {
     pub topics: BTreeSet<TopicName>,
     pub groups: BTreeSet<String>,
     /// The consumer groups in the backups that `--keep` would delete.
@@ -24,7 +24,7 @@ pub(super) struct EarlierCopies {
     pub abandoned_topics: BTreeSet<TopicName>,
 }
 
-impl EarlierCopies {
+impl EarlierKafkaBackupContents {
     /// Reads the topics and groups of this Kafka cluster's newest backup. With `keep`, also reads those of the older
     /// backups that will be deleted once the new backup is complete.
     pub async fn read(

@@ -1,7 +1,7 @@
 //! Reads the committed offsets of Kafka's groups for the selected topics.
 
 use super::brokers::{SourceBrokers, SourceTopicListing, kafka_name};
-use super::earlier_copies::EarlierCopies;
+use super::earlier_copies::EarlierKafkaBackupContents;
 use super::error::check;
 use super::{KafkaError, KafkaFault};
 use duramen_api::groups::{
@@ -40,7 +40,7 @@ impl SourceGroupOffsets {
     pub async fn read(
         brokers: &SourceBrokers<'_>,
         listing: &SourceTopicListing,
-        earlier: &EarlierCopies,
+        earlier: &EarlierKafkaBackupContents,
     ) -> Result<Self, KafkaError> {
         let mut groups = Self::default();
         let mut unlisted: BTreeSet<&str> = earlier.groups.iter().map(String::as_str).collect();
@@ -89,7 +89,7 @@ impl SourceGroupOffsets {
         brokers: &SourceBrokers<'_>,
         name: &str,
         listing: &SourceTopicListing,
-        earlier: &EarlierCopies,
+        earlier: &EarlierKafkaBackupContents,
     ) -> Result<(), KafkaError> {
         for address in &listing.brokers {
             let offsets = self.fetch_offsets(brokers, address, name, listing).await?;
@@ -207,7 +207,7 @@ fn is_share_group(group: &ListedGroup) -> bool {
 fn check_not_hidden(
     name: &str,
     offsets: &OffsetFetchResponse,
-    earlier: &EarlierCopies,
+    earlier: &EarlierKafkaBackupContents,
 ) -> Result<(), KafkaError> {
     if !earlier.endangered_groups.contains(name) {
         return Ok(());

@@ -22,7 +22,7 @@ mod source_snapshot;
 mod tests;
 mod throttle;
 
-pub use catalogue::CopyKind;
+pub use catalogue::KafkaBackupKind;
 pub use error::{KafkaError, KafkaFault};
 pub use security::KafkaSecurityConfig;
 pub use selection::TopicSelection;
@@ -34,12 +34,12 @@ use super::unfinished::StoredPartitions;
 use super::{BackupError, Manifest, ProgressReporter, SettingsAccess};
 use crate::log::batch::BatchLimits;
 use brokers::SourceBrokers;
-use catalogue::KafkaCopyLayout;
+use catalogue::KafkaBackupCatalogue;
 use copy::{CopyProgress, KafkaPartitionCopier};
 use duramen_store::Store;
-use earlier_copies::EarlierCopies;
+use earlier_copies::EarlierKafkaBackupContents;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use source_snapshot::SourceSnapshot;
+use source_snapshot::SourceMetadataSnapshot;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
@@ -108,7 +108,12 @@ async fn copy_all(
     not_copied: &mut Vec<String>,
 ) -> Result<Manifest, BackupError> {
     let source = brokers.source;
-    let earlier = EarlierCopies::read(to.store, &brokers.cluster_id, &source.topics, source.keep);
+    let earlier = EarlierKafkaBackupContents::read(
+        to.store,
+        &brokers.cluster_id,
+        &source.topics,
+        source.keep,
+    );
     let earlier = Box::pin(earlier).await?;
     for topic in &earlier.abandoned_topics {
         to.progress.add_warning(format!(
@@ -134,13 +139,13 @@ async fn copy_all(
 async fn attempt(
     to: BackupDestination<'_>,
     brokers: &SourceBrokers<'_>,
-    earlier: &EarlierCopies,
+    earlier: &EarlierKafkaBackupContents,
     stored: &StoredPartitions,
     not_copied: &mut Vec<String>,
 ) -> Result<Manifest, BackupError> {
     let source = brokers.source;
     let taken_ms = now_ms();
-    let survey = SourceSnapshot::take(brokers, earlier).await?;
+    let survey = SourceMetadataSnapshot::take(brokers, earlier).await?;
     for pattern in &survey.unmatched_exclusions {
         to.progress
             .add_warning(format!("--exclude-topic {pattern} matches no topic that Kafka shows"));
@@ -149,7 +154,7 @@ async fn attempt(
     if source.is_final {
         survey.check_no_transaction()?;
     }
-    let layout = KafkaCopyLayout::of(brokers, &survey, stored, not_copied).await?;
+    let layout = KafkaBackupCatalogue::of(brokers, &survey, stored, not_copied).await?;
     not_copied.extend(survey.not_copied.iter().cloned());
     let progress = CopyProgress::new(to.progress, survey.offset_count());
     let all = layout
@@ -167,7 +172,7 @@ async fn attempt(
     partitions.extend(layout.write_other_partitions(to, &survey).await?);
     if source.is_final {
         sleep_until(surveyed_at + UNCHANGED_TIME_MIN).await;
-        let after = SourceSnapshot::take(brokers, earlier).await?;
+        let after = SourceMetadataSnapshot::take(brokers, earlier).await?;
         after.check_no_transaction()?;
         survey.check_same(&after)?;
         for group in &after.active_groups {

@@ -9,7 +9,7 @@ use super::catalogue::CopiedTopic;
 use super::committed::{CommittedBatches, extract_committed};
 use super::error::check;
 use super::source_snapshot::{stable_end_of, start_of};
-use super::throttle::ThrottleTime;
+use super::throttle::HasThrottleTime;
 use super::{KafkaError, KafkaFault};
 use crate::backup::history::checksum_at;
 use crate::log::batch::{BatchError, BatchHeader};
@@ -44,7 +44,7 @@ pub(super) enum FetchOutcome {
 }
 
 #[derive(Clone, Copy)]
-pub(super) enum FetchAmount {
+pub(super) enum FetchSizeMode {
     OneBatch,
     /// A fetch of as many bytes as the quota allows.
     Bulk,
@@ -68,7 +68,7 @@ impl<'r> PartitionReader<'r> {
     pub async fn read(
         &mut self,
         offsets: Range<Offset>,
-        amount: FetchAmount,
+        amount: FetchSizeMode,
     ) -> Result<FetchOutcome, KafkaError> {
         let from = offsets.start;
         let previous = self.last_batch.take();
@@ -95,7 +95,7 @@ impl<'r> PartitionReader<'r> {
         end: Offset,
     ) -> Result<Option<Offset>, KafkaError> {
         let last_offset = Offset(end.0 - 1);
-        let current = match self.fetch(last_offset..end, FetchAmount::OneBatch).await? {
+        let current = match self.fetch(last_offset..end, FetchSizeMode::OneBatch).await? {
             FetchOutcome::Batches(found, _) => found.last,
             FetchOutcome::Removed(start) => return Ok(Some(start)),
         };
@@ -114,7 +114,7 @@ impl<'r> PartitionReader<'r> {
     async fn fetch(
         &mut self,
         offsets: Range<Offset>,
-        amount: FetchAmount,
+        amount: FetchSizeMode,
     ) -> Result<FetchOutcome, KafkaError> {
         let brokers = self.brokers;
         loop {
@@ -143,7 +143,7 @@ impl<'r> PartitionReader<'r> {
         &self,
         leader: &str,
         offsets: Range<Offset>,
-        amount: FetchAmount,
+        amount: FetchSizeMode,
     ) -> Result<Option<FetchOutcome>, KafkaError> {
         let from = offsets.start;
         let response = self.request(leader, from, amount).await?;
@@ -182,11 +182,11 @@ impl<'r> PartitionReader<'r> {
         &self,
         leader: &str,
         from: Offset,
-        amount: FetchAmount,
+        amount: FetchSizeMode,
     ) -> Result<FetchResponse, KafkaError> {
         let bytes = match amount {
-            FetchAmount::OneBatch => 1,
-            FetchAmount::Bulk => self.brokers.fetch_size.bytes(),
+            FetchSizeMode::OneBatch => 1,
+            FetchSizeMode::Bulk => self.brokers.fetch_size.bytes(),
         };
         let partition = FetchPartition::default()
             .with_partition(self.partition as i32)

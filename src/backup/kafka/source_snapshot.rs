@@ -2,7 +2,7 @@
 //! partitions' offsets.
 
 use super::brokers::{SourceBrokers, SourceTopic, SourceTopicListing, kafka_name};
-use super::earlier_copies::EarlierCopies;
+use super::earlier_copies::EarlierKafkaBackupContents;
 use super::error::check;
 use super::groups::SourceGroupOffsets;
 use super::{KafkaError, KafkaFault};
@@ -20,7 +20,7 @@ const LATEST: i64 = -1;
 /// The topic in which Confluent's Schema Registry stores its schemas.
 pub const SCHEMAS_TOPIC: &str = "_schemas";
 
-pub(super) struct SourceSnapshot {
+pub(super) struct SourceMetadataSnapshot {
     pub topics: BTreeMap<TopicName, SourceTopic>,
     pub committed_offsets: BTreeMap<(String, TopicPartition), CommittedOffset>,
     pub ends: BTreeMap<TopicName, Vec<SourceOffsetBounds>>,
@@ -42,12 +42,12 @@ fn fail_as_changed(what: String) -> Result<(), KafkaError> {
     Err(KafkaFault::Changed.with_reason(what))
 }
 
-impl SourceSnapshot {
+impl SourceMetadataSnapshot {
     /// Reads the state of the source cluster. Fails if a topic or group of the `earlier` backups is missing although it
     /// is not known to have been deleted.
     pub async fn take(
         brokers: &SourceBrokers<'_>,
-        earlier: &EarlierCopies,
+        earlier: &EarlierKafkaBackupContents,
     ) -> Result<Self, KafkaError> {
         let attempt = async || {
             let listing = brokers.listing().await?;
@@ -145,7 +145,7 @@ impl SourceSnapshot {
 async fn check_complete(
     brokers: &SourceBrokers<'_>,
     listing: &SourceTopicListing,
-    earlier: &EarlierCopies,
+    earlier: &EarlierKafkaBackupContents,
 ) -> Result<(), KafkaError> {
     if let Some(pattern) = listing.unmatched_inclusions.first() {
         return Err(KafkaFault::UnknownTopic

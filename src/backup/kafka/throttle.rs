@@ -14,14 +14,14 @@ const FETCH_BYTES_MAX: i32 = 4 << 20;
 const FETCH_BYTES_MIN: i32 = 16 << 10;
 
 /// A response that can ask the client to pause.
-pub(super) trait ThrottleTime {
+pub(super) trait HasThrottleTime {
     /// Returns the throttle time, which is zero unless the client has exceeded a quota.
     fn throttle_time(&self) -> Duration;
 }
 
 macro_rules! impl_throttle_time {
     ($($response:ty),*) => {$(
-        impl ThrottleTime for $response {
+        impl HasThrottleTime for $response {
             fn throttle_time(&self) -> Duration {
                 Duration::from_millis(self.throttle_time_ms.try_into().unwrap_or(0))
             }
@@ -41,15 +41,15 @@ impl_throttle_time!(
 
 /// The number of bytes that a fetch requests. All partitions use the same size because they share one quota. A
 /// partition with larger fetches than the others might never fit into the remaining quota.
-pub(super) struct FetchSize(Cell<i32>);
+pub(super) struct SharedFetchMaxBytes(Cell<i32>);
 
-impl Default for FetchSize {
+impl Default for SharedFetchMaxBytes {
     fn default() -> Self {
         Self(Cell::new(FETCH_BYTES_MAX))
     }
 }
 
-impl FetchSize {
+impl SharedFetchMaxBytes {
     pub fn bytes(&self) -> i32 {
         self.0.get()
     }

@@ -1,9 +1,9 @@
 //! Tracks the time of the last backup. The backup command reports this time to every node, which saves it on disk.
 
-use crate::history::runner::BackupHoldCounter;
+use crate::history::runner::RetentionHoldCounter;
 use crate::log::disk::Disk;
 use crate::log::{LogError, stable};
-use crate::replicas::partition::SharedReplicaContext;
+use crate::replicas::partition::SharedReplicaDeps;
 use duramen_model::{Clock, Timestamp};
 use duramen_observe::metrics::Snapshot;
 use duramen_observe::metrics::catalogue as of;
@@ -19,14 +19,14 @@ pub(crate) struct LastBackup {
     disk: Arc<dyn Disk>,
     path: PathBuf,
     clock: Arc<dyn Clock>,
-    holds: BackupHoldCounter,
+    holds: RetentionHoldCounter,
     taken_at: Mutex<Option<Timestamp>>,
     write_lock: Mutex<()>,
 }
 
 impl LastBackup {
     /// Loads the time of the last backup. An unreadable file counts as no backup. This function blocks.
-    pub fn load(context: &SharedReplicaContext, clock: &Arc<dyn Clock>) -> Arc<Self> {
+    pub fn load(context: &SharedReplicaDeps, clock: &Arc<dyn Clock>) -> Arc<Self> {
         let disk = Arc::clone(&context.disk);
         let path = context.settings.data_dir.join(NAME);
         let read = stable::read(&*disk, &path, MAGIC, VERSION).ok();

@@ -6,14 +6,14 @@ mod last_backup;
 mod restores;
 
 pub(crate) use last_backup::LastBackup;
-pub(crate) use restores::NodeRestores;
+pub(crate) use restores::NodeRestoreService;
 
 use crate::actors::log::Work;
-use crate::history::runner::{BackupHoldCounter, BackupHoldGuard};
+use crate::history::runner::{RetentionHoldCounter, RetentionHoldGuard};
 use crate::log::disk::Disk;
 use crate::partition::handle::PartitionHandle;
-use crate::replicas::partition::SharedReplicaContext;
-use crate::replicas::topics::NodeTopics;
+use crate::replicas::partition::SharedReplicaDeps;
+use crate::replicas::topics::NodeTopicService;
 use crate::transactions::coordinator::NodeTransactionCoordinators;
 use crate::transactions::pause::CommitPauseGuard;
 use crate::tree::task::blocking;
@@ -50,9 +50,9 @@ const ACTIVE_AFTER_READ: Duration = Duration::from_secs(1);
 pub(crate) struct NodeBackups(Arc<NodeBackupsInner>);
 
 struct NodeBackupsInner {
-    topics: NodeTopics,
+    topics: NodeTopicService,
     transactions: NodeTransactionCoordinators,
-    holds: BackupHoldCounter,
+    holds: RetentionHoldCounter,
     last: Arc<LastBackup>,
     cut_history: BackupCutHistory,
     access: pb::AccessSetting,
@@ -72,8 +72,8 @@ impl fmt::Debug for NodeBackups {
 
 impl NodeBackups {
     pub fn new(
-        SharedReplicaContext { settings, disk, history, .. }: &SharedReplicaContext,
-        topics: NodeTopics,
+        SharedReplicaDeps { settings, disk, history, .. }: &SharedReplicaDeps,
+        topics: NodeTopicService,
         transactions: NodeTransactionCoordinators,
         last: Arc<LastBackup>,
         logger: Logger,
@@ -237,7 +237,7 @@ async fn cut_of(
 
 impl BackupApi for NodeBackups {
     fn hold(&self) -> Box<dyn BackupHoldHandle> {
-        Box::new(BackupHoldSession {
+        Box::new(RetentionHoldSession {
             node: self.clone(),
             _records: self.0.holds.acquire(),
             pause: None,
@@ -256,13 +256,13 @@ impl BackupApi for NodeBackups {
     }
 }
 
-struct BackupHoldSession {
+struct RetentionHoldSession {
     node: NodeBackups,
-    _records: BackupHoldGuard,
+    _records: RetentionHoldGuard,
     pause: Option<CommitPauseGuard>,
 }
 
-impl BackupHoldSession {
+impl RetentionHoldSession {
     /// Performs one step of choosing a backup's end offsets, such as pausing transaction commits. After an error, the
     /// backup command must start again from the first step.
     async fn run_cut_step(
@@ -296,7 +296,7 @@ impl BackupHoldSession {
     }
 }
 
-impl BackupHoldHandle for BackupHoldSession {
+impl BackupHoldHandle for RetentionHoldSession {
     fn step(
         &mut self,
         request: pb::HoldRequest,

@@ -1,6 +1,6 @@
 //! The node's side of restoring a topic into its cluster: it accepts the files of partitions that no node has yet.
 
-use crate::backup::restore::uploads::{PartitionUploads, RestoreUploads, UploadError};
+use crate::backup::restore::uploads::{LockedPartitionUploadDir, UploadError, UploadedBackupFiles};
 use crate::tree::task::blocking;
 use duramen_admin::backup::RestoreApi;
 use duramen_api::control::ControlApi;
@@ -12,19 +12,19 @@ use std::sync::Arc;
 
 /// Serves the restore requests of one node. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct NodeRestores {
-    pub uploads: Arc<RestoreUploads>,
+pub(crate) struct NodeRestoreService {
+    pub uploads: Arc<UploadedBackupFiles>,
     pub control: Arc<dyn ControlApi>,
 }
 
-impl NodeRestores {
+impl NodeRestoreService {
     /// Calls `work` with the partition's uploaded files, its topic's name and its initial Raft term. Skips the call if
     /// some node has already restored the partition. This function blocks.
     fn unless_filled<T: Default>(
         &self,
         topic: u32,
         partition: u32,
-        work: impl FnOnce(&PartitionUploads<'_>, &TopicName, Term) -> Result<T, UploadError>,
+        work: impl FnOnce(&LockedPartitionUploadDir<'_>, &TopicName, Term) -> Result<T, UploadError>,
     ) -> Result<T, Refusal> {
         let unknown = || Refusal::unavailable("this node knows of no restore of the partition");
         let group = (topic > 0).then(|| GroupId::partition_of(TopicId(topic), partition));
@@ -46,7 +46,7 @@ impl NodeRestores {
     }
 }
 
-impl RestoreApi for NodeRestores {
+impl RestoreApi for NodeRestoreService {
     fn upload(&self, request: pb::UploadPartRequest) -> BoxFuture<'_, Result<(), Refusal>> {
         let node = self.clone();
         Box::pin(blocking(move || {

@@ -3,8 +3,8 @@
 
 use super::catalogue::keeps_records;
 use super::node::{DataDirBuilder, OldClusterState};
-use super::offset_corrections::{OffsetCorrections, TopicEndOffsets};
-use super::old_log::SurvivorLog;
+use super::offset_corrections::{CommittedOffsetCorrections, TopicEndOffsets};
+use super::old_log::SurvivingReplicaLog;
 use super::overlay::OverlayDisk;
 use super::parallel::{WAITING_THREADS, in_parallel};
 use super::replica::ReplicaBuilder;
@@ -239,7 +239,7 @@ impl<'s> Survivor<'s> {
             let Some(log) = self.log(examined.group, &examined.topic, examined.partition)? else {
                 continue;
             };
-            let mut corrections = OffsetCorrections::default();
+            let mut corrections = CommittedOffsetCorrections::default();
             let read = log.read_all(&mut |batches| corrections.scan_batches(batches, &ends));
             read.map_err(|source| unreadable(&self.catalogue.name_of(examined.group), source))?;
             lowered_positions.extend(corrections.finish().1);
@@ -281,8 +281,8 @@ impl<'s> Survivor<'s> {
             start: offsets.start.0,
             end: offsets.end.max(tiered_end.unwrap_or_default()).0,
             tiered_end: tiered_end.map(|end| end.0),
-            open_transactions: log.as_ref().map_or(0, SurvivorLog::open_transactions),
-            bytes: log.as_ref().map_or(0, SurvivorLog::size_bytes),
+            open_transactions: log.as_ref().map_or(0, SurvivingReplicaLog::open_transactions),
+            bytes: log.as_ref().map_or(0, SurvivingReplicaLog::size_bytes),
             group,
         })
     }
@@ -298,13 +298,13 @@ impl<'s> Survivor<'s> {
         group: GroupId,
         topic: &TopicName,
         partition: u32,
-    ) -> Result<Option<SurvivorLog>, RestoreError> {
+    ) -> Result<Option<SurvivingReplicaLog>, RestoreError> {
         let Some(replica) = self.replicas.get(&group) else { return Ok(None) };
         let name = format!("{topic}/{partition}");
         let deleted = self.catalogue.topics[topic].partitions[partition as usize].start;
         let directory = self.path.join(PARTITIONS).join(&name);
         let key = LogKey::new(group, *replica);
-        let log = SurvivorLog::open(&directory, &self.journal, key, deleted);
+        let log = SurvivingReplicaLog::open(&directory, &self.journal, key, deleted);
         let log = log.map_err(|source| unreadable(&name, source))?;
         let mut highest = self.highest_term.lock();
         *highest = log.last_term.max(*highest);
@@ -339,7 +339,7 @@ impl<'s> Survivor<'s> {
 }
 
 fn copy_records(
-    log: &SurvivorLog,
+    log: &SurvivingReplicaLog,
     replica: &ReplicaBuilder,
     node: &DataDirBuilder<'_>,
 ) -> Result<(), RestoreError> {
@@ -374,7 +374,8 @@ fn read_catalogue(
     let key = LogKey::new(GroupId::CONTROLLER, ReplicaId::new(node, 1));
     let failed = |source| unreadable("the catalogue", source);
     let invalid = |reason: &dyn ToString| RestoreError::Catalogue { reason: reason.to_string() };
-    let log = SurvivorLog::open(&path.join(CONTROLLER), journal, key, Offset(0)).map_err(failed)?;
+    let log = SurvivingReplicaLog::open(&path.join(CONTROLLER), journal, key, Offset(0))
+        .map_err(failed)?;
     let mut from = log.offsets.start;
     let mut replay = CatalogueReplay::from(log.offsets.start);
     let most = usize::MAX;

@@ -2,7 +2,7 @@
 //! replicas, and writing its directory in the right order.
 
 use super::catalogue::{NODE, build_new_catalogue, first_term};
-use super::offset_corrections::{OffsetCorrections, TopicEndOffsets};
+use super::offset_corrections::{CommittedOffsetCorrections, TopicEndOffsets};
 use super::parallel::{WAITING_THREADS, in_parallel};
 use super::replica::{ReplicaBuilder, new_log, write_log};
 use super::target::{TargetDirectory, io_error_at};
@@ -156,7 +156,7 @@ impl<'n> DataDirBuilder<'n> {
         let lowered = Mutex::new(Vec::new());
         in_parallel(WAITING_THREADS, all.len(), &|number| {
             let replica = all[number];
-            let mut corrections = OffsetCorrections::default();
+            let mut corrections = CommittedOffsetCorrections::default();
             let service = replica.record.settings.get(INTERNAL);
             if service.is_some_and(|service| service == groups::SERVICE) {
                 replica.read(&mut |batches| corrections.scan_batches(batches, &ends))?;

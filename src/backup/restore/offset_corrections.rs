@@ -6,8 +6,8 @@ use crate::log::LogError;
 use crate::log::batch::{self, BatchLimits};
 use bytes::Bytes;
 use duramen_model::{Clock, Offset, Record, SystemClock, TopicId, TopicName};
-use duramen_services::groups::{RestoredRecordCorrection, correction};
-use duramen_services::state_machine::KeyChange;
+use duramen_services::groups::{CorrectedGroupRecord, correction};
+use duramen_services::state_machine::KeyValueUpdate;
 use std::collections::BTreeMap;
 
 /// The id of each topic, and the end offsets of its partitions.
@@ -16,9 +16,9 @@ pub(super) type TopicEndOffsets = BTreeMap<TopicName, (TopicId, Vec<Offset>)>;
 /// The corrections for one partition of the consumer groups' internal topic, by record key. Only the newest record of
 /// each key is considered.
 #[derive(Debug, Default)]
-pub(super) struct OffsetCorrections(BTreeMap<Bytes, RestoredRecordCorrection>);
+pub(super) struct CommittedOffsetCorrections(BTreeMap<Bytes, CorrectedGroupRecord>);
 
-impl OffsetCorrections {
+impl CommittedOffsetCorrections {
     /// Scans the partition's next batches for records that need a correction.
     pub fn scan_batches(
         &mut self,
@@ -49,13 +49,13 @@ impl OffsetCorrections {
         let now = SystemClock::new().wall();
         let mut records = Vec::new();
         let mut lowered = Vec::new();
-        for (key, RestoredRecordCorrection { value, lowered: position }) in self.0 {
+        for (key, CorrectedGroupRecord { value, lowered: position }) in self.0 {
             if let Some((group, at, from, Offset(to))) = position {
                 let topic = at.topic;
                 let partition = at.partition;
                 lowered.push(LoweredPosition { group, topic, partition, from, to });
             }
-            records.push(KeyChange { key, value }.record(now));
+            records.push(KeyValueUpdate { key, value }.record(now));
         }
         (records, lowered)
     }

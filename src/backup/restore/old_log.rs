@@ -5,7 +5,7 @@ use super::replica::{BatchCallback, STEP_BYTES};
 use crate::log::batch::{BatchHeader, producer_batches};
 use crate::log::cold::{ColdFile, ColdStore};
 use crate::log::journal::{JournalFiles, LogKey};
-use crate::log::producers::{self, TransactionView};
+use crate::log::producers::{self, PartitionTransactionsSnapshot};
 use crate::log::{Local, Log, LogError, LogOptions, LogView};
 use bytes::Bytes;
 use duramen_model::{Offset, SystemClock, Term};
@@ -19,16 +19,16 @@ const FRAME_BYTES_MAX: u64 = 1 << 30;
 const ENTRIES_MAX: u64 = 4096;
 
 #[derive(Debug)]
-pub(super) struct SurvivorLog {
+pub(super) struct SurvivingReplicaLog {
     pub cold: ColdStore,
     /// The offset range of the records that are not deleted.
     pub offsets: Range<Offset>,
     pub last_term: Term,
     view: Arc<LogView>,
-    transactions: TransactionView,
+    transactions: PartitionTransactionsSnapshot,
 }
 
-impl SurvivorLog {
+impl SurvivingReplicaLog {
     /// Opens the log, and runs crash recovery without changing its files. Records before offset `deleted` are ignored.
     pub fn open(
         directory: &Path,
@@ -78,7 +78,7 @@ impl SurvivorLog {
         self.cold.view().size_bytes() + self.view.size_bytes()
     }
 
-    /// Returns the cold files that overlap [`SurvivorLog::offsets`].
+    /// Returns the cold files that overlap [`SurvivingReplicaLog::offsets`].
     pub fn cold_files(&self) -> Vec<ColdFile> {
         let mut files = self.cold.view().list().files.clone();
         files.retain(|file| file.end > self.offsets.start);
@@ -121,7 +121,7 @@ impl SurvivorLog {
             return Ok(None);
         }
         let Some(batches) = self.local().reader().read(*from, STEP_BYTES)? else { return Ok(None) };
-        let TransactionView { open, aborted, .. } = &self.transactions;
+        let PartitionTransactionsSnapshot { open, aborted, .. } = &self.transactions;
         let aborted = aborted.within(batches.offsets.clone());
         let mut kept = Vec::new();
         for read in batches.each() {

@@ -33,7 +33,7 @@ const SPARE_BYTES: u64 = 48 << 20;
 
 /// The backup files that restores have uploaded to this node. All methods block unless documented otherwise.
 #[derive(Debug)]
-pub(crate) struct RestoreUploads {
+pub(crate) struct UploadedBackupFiles {
     disk: Arc<dyn Disk>,
     space: Arc<SpaceAccount>,
     root: PathBuf,
@@ -44,8 +44,8 @@ pub(crate) struct RestoreUploads {
 }
 
 /// The locked upload directory of one partition.
-pub(crate) struct PartitionUploads<'u> {
-    uploads: &'u RestoreUploads,
+pub(crate) struct LockedPartitionUploadDir<'u> {
+    uploads: &'u UploadedBackupFiles,
     group: GroupId,
     directory: PathBuf,
     _directory_guard: MutexGuard<'u, ()>,
@@ -84,7 +84,7 @@ fn directories(root: &Path) -> io::Result<Vec<String>> {
     names.collect::<io::Result<BTreeSet<_>>>().map(Vec::from_iter)
 }
 
-impl RestoreUploads {
+impl UploadedBackupFiles {
     /// Creates the upload state without blocking.
     pub fn new(disk: Arc<dyn Disk>, space: Arc<SpaceAccount>, settings: &Settings) -> Self {
         let root = settings.data_dir.join(DIRECTORY);
@@ -101,12 +101,12 @@ impl RestoreUploads {
 
     /// Locks a partition's upload directory. Check in the catalogue that the restore is still running only after taking
     /// this lock. Otherwise a file could be written after `sweep` has removed the directory.
-    pub fn lock_partition(&self, group: GroupId) -> PartitionUploads<'_> {
+    pub fn lock_partition(&self, group: GroupId) -> LockedPartitionUploadDir<'_> {
         let (topic, partition) = group.partition().unwrap_or((TopicId(0), 0));
         let directory = self.root.join(format!("{}-{partition}", topic.0));
         let _directory_guard = self.directory_lock.lock();
         self.may_have_any.store(true, Relaxed);
-        PartitionUploads { uploads: self, group, directory, _directory_guard }
+        LockedPartitionUploadDir { uploads: self, group, directory, _directory_guard }
     }
 
     /// Returns whether there may be upload directories for `sweep` to remove. Does not block.
@@ -140,7 +140,7 @@ impl RestoreUploads {
     }
 }
 
-impl PartitionUploads<'_> {
+impl LockedPartitionUploadDir<'_> {
     fn disk(&self) -> &dyn Disk {
         &*self.uploads.disk
     }
@@ -324,9 +324,9 @@ mod tests {
     use super::*;
     use crate::log::disk::RealDisk;
 
-    fn uploads(settings: &Settings) -> RestoreUploads {
+    fn uploads(settings: &Settings) -> UploadedBackupFiles {
         let space = SpaceAccount::new(Arc::new(RealDisk), &settings.data_dir, 0);
-        RestoreUploads::new(Arc::new(RealDisk), Arc::new(space), settings)
+        UploadedBackupFiles::new(Arc::new(RealDisk), Arc::new(space), settings)
     }
 
     #[test]

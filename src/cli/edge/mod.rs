@@ -10,7 +10,7 @@ use duramen_commands::support::shape::OutputFormatArgs;
 use duramen_commands::support::table::{align, time_ms};
 use duramen_commands::{Failure, FailureClass, block_on};
 use duramen_edge::{CacheListing, EdgeCache, LIST_PATH};
-use duramen_frontends::net::drain::DrainWatch;
+use duramen_frontends::net::drain::GracefulShutdownSignal;
 use duramen_frontends::net::listener::listen;
 use duramen_http_client::{OriginClient, OriginError};
 use duramen_model::{SystemClock, with_causes};
@@ -19,7 +19,7 @@ use duramen_ops::settings::{ByteSize, LoggerSettings};
 use duramen_ops::signals::{SignalAction as Asked, Signals};
 use http::{Request, Uri};
 use http_body_util::{BodyExt, Empty};
-use purges::{PurgeArgs, PurgeFollower, PurgeTopic};
+use purges::{CachePurgeConsumer, CachePurgeTopicArgs, PurgeArgs};
 use slog::{Logger, info};
 use std::error::Error;
 use std::io::ErrorKind;
@@ -54,7 +54,7 @@ pub struct EdgeArgs {
     #[arg(long, value_name = "SIZE", default_value = "256MiB")]
     capacity: ByteSize,
     #[command(flatten)]
-    purges: PurgeTopic,
+    purges: CachePurgeTopicArgs,
 }
 
 #[derive(Debug, Subcommand)]
@@ -123,10 +123,10 @@ async fn serve_clients(args: EdgeArgs, logger: &Logger) -> Result<(), Failure> {
     let edge = Arc::new(EdgeCache::new(origin, capacity.bytes(), clock, logger.clone()));
     // Start following the purge topic before the first response is cached, so that no purge of a cached response is
     // missed.
-    let follower = PurgeFollower::begin(purges, logger.clone()).await;
+    let follower = CachePurgeConsumer::begin(purges, logger.clone()).await;
     tokio::spawn(follower.follow(Arc::clone(&edge)));
     info!(logger, "ready"; "listen" => %address, "origin" => %address_of_origin);
-    let (switch, drain) = DrainWatch::channel();
+    let (switch, drain) = GracefulShutdownSignal::channel();
     let mut serving = pin!(edge.serve(socket, drain));
     loop {
         tokio::select! {

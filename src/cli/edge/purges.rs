@@ -32,7 +32,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(250);
 
 /// The topic and cluster that distribute purge requests.
 #[derive(Debug, Args)]
-pub struct PurgeTopic {
+pub struct CachePurgeTopicArgs {
     /// The topic that carries purge requests; it is created if it does not exist.
     #[arg(long, value_name = "TOPIC", default_value = "edge-purges", value_parser = topic)]
     purge_topic: TopicName,
@@ -47,7 +47,7 @@ pub struct PurgeArgs {
     #[arg(value_parser = parse_purge_path)]
     url: String,
     #[command(flatten)]
-    topic: PurgeTopic,
+    topic: CachePurgeTopicArgs,
 }
 
 fn topic(text: &str) -> Result<TopicName, String> {
@@ -67,7 +67,7 @@ fn parse_purge_path(text: &str) -> Result<String, &'static str> {
     path.ok_or("expected a path, such as /news?page=2, or a whole URL with http:// or https://")
 }
 
-impl PurgeTopic {
+impl CachePurgeTopicArgs {
     /// Connects to the cluster, and creates the topic if it does not exist.
     async fn connect(&self) -> Result<ClusterClient, Failure> {
         let cluster = self.cluster.connect(None).await?;
@@ -117,8 +117,8 @@ pub async fn purge(PurgeArgs { url, topic }: PurgeArgs) -> Result<(), Failure> {
 }
 
 /// Reads the purge topic, and removes the purged URLs from an edge cache.
-pub struct PurgeFollower {
-    topic: PurgeTopic,
+pub struct CachePurgeConsumer {
+    topic: CachePurgeTopicArgs,
     logger: Logger,
     stream: Option<ClusterChunks>,
     /// The offset at which to resume after an outage, or `None` if it is unknown.
@@ -127,9 +127,9 @@ pub struct PurgeFollower {
     is_disconnected: bool,
 }
 
-impl PurgeFollower {
-    /// Starts reading at the end of the topic. If no node is reachable, [`PurgeFollower::follow`] retries.
-    pub async fn begin(topic: PurgeTopic, logger: Logger) -> Self {
+impl CachePurgeConsumer {
+    /// Starts reading at the end of the topic. If no node is reachable, [`CachePurgeConsumer::follow`] retries.
+    pub async fn begin(topic: CachePurgeTopicArgs, logger: Logger) -> Self {
         let mut new = Self { topic, logger, stream: None, next: None, is_disconnected: false };
         let opened = tokio::time::timeout(STARTUP_TIMEOUT, new.topic.open(None)).await;
         match opened

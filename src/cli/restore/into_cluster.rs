@@ -6,7 +6,7 @@ use crate::cli::backup::report::format_size;
 use crate::cli::backup::with_progress;
 use crate::cli::store_flags::note;
 use duramen::backup::{
-    ClusterTarget, Manifest, ProgressReporter, RestoredTopic, restore_into_cluster,
+    ClusterRestoreOptions, Manifest, ProgressReporter, RestoredTopic, restore_into_cluster,
 };
 use duramen_api::schemas;
 use duramen_commands::support::stdout;
@@ -49,7 +49,7 @@ pub(super) async fn run(args: &RestoreArgs, store: &Store) -> Result<(), Failure
         note_retention(&manifest, &topics);
         super::retention::note_over_limit(&manifest, &topics);
     }
-    let target = ClusterTarget {
+    let target = ClusterRestoreOptions {
         addresses,
         options,
         topics,

@@ -3,7 +3,7 @@
 use super::{lowered_text, note_access, outcome_text, print_json, restore_failure, run_blocking};
 use crate::cli::store_flags::StoreFlags;
 use duramen::backup::restore::{Findings, FoundPartition, Survivor, check_target};
-use duramen_commands::support::consent::Consent;
+use duramen_commands::support::consent::UserConfirmation;
 use duramen_commands::support::progress::ProgressLine;
 use duramen_commands::support::{path, stdout, table};
 use duramen_commands::{Failure, FailureClass};
@@ -61,7 +61,7 @@ pub fn run_recover(args: RecoverArgs) -> Result<(), Failure> {
             return Err(Failure::new(FailureClass::BadInput, error).advice("add --yes to continue"));
         }
         if !args.yes {
-            let _ = Consent::ask("A new cluster is built from these records.", "yes")?;
+            let _ = UserConfirmation::ask("A new cluster is built from these records.", "yes")?;
         }
         let progress = ProgressLine::begin(Some(0));
         let show = |done, total| progress.show(done, total, "recovering".into());

@@ -7,7 +7,7 @@ use crate::cli::backup::with_progress;
 use crate::cli::store_flags::note;
 use duramen::backup::restore::Standby;
 use duramen::backup::{
-    self, BackupError, BackupFollower, Manifest, ProgressReporter, serve_metrics,
+    self, BackupError, LatestBackupDownloader, Manifest, ProgressReporter, serve_metrics,
 };
 use duramen_commands::support::stdout;
 use duramen_commands::{Failure, FailureClass};
@@ -74,7 +74,8 @@ pub(super) async fn follow(
     directory: &Path,
 ) -> Result<(), Failure> {
     let standby = Standby::follow(directory).map_err(restore_failure)?;
-    let mut follower = BackupFollower::open(standby.store.clone()).await.map_err(backup_failure)?;
+    let mut follower =
+        LatestBackupDownloader::open(standby.store.clone()).await.map_err(backup_failure)?;
     let figures = StandbyMetrics::default();
     figures.set_backup(follower.local_manifest());
     let mut socket = None;
@@ -116,7 +117,7 @@ async fn keep_current(
     args: &RestoreArgs,
     store: &Store,
     standby: &Standby,
-    follower: &mut BackupFollower,
+    follower: &mut LatestBackupDownloader,
     figures: &StandbyMetrics,
 ) -> Result<(), Failure> {
     match (
@@ -201,7 +202,7 @@ async fn backup_named(
 async fn catch_up(
     store: &Store,
     standby: &Standby,
-    follower: &mut BackupFollower,
+    follower: &mut LatestBackupDownloader,
 ) -> Result<bool, BackupError> {
     let progress = ProgressReporter::default();
     with_progress(
@@ -235,7 +236,7 @@ pub(super) fn finish(
     let standby = Standby::stop_following(&directory).map_err(restore_failure)?;
     run_blocking(Box::new(move |runtime| {
         let mut follower = runtime
-            .block_on(BackupFollower::open(standby.store.clone()))
+            .block_on(LatestBackupDownloader::open(standby.store.clone()))
             .map_err(backup_failure)?;
         if let Some(store) = &store {
             runtime.block_on(catch_up(store, &standby, &mut follower)).map_err(|error| {

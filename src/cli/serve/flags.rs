@@ -2,14 +2,14 @@
 
 use super::ServeArgs;
 use duramen_commands::Failure;
-use duramen_ops::settings::SettingFlag;
+use duramen_ops::settings::CommandLineSetting;
 use std::path::Path;
 
 /// The multicast group of --discover.
 const MULTICAST_GROUP: &str = "239.255.84.0:8402";
 
 impl ServeArgs {
-    pub(super) fn flags(&self) -> Result<Vec<SettingFlag>, Failure> {
+    pub(super) fn flags(&self) -> Result<Vec<CommandLineSetting>, Failure> {
         let insecure = self.insecure_listen.then(|| "true".to_owned());
         let faults = self.allow_faults.then(|| "true".to_owned());
         let debug_dir = self.debug.then(|| std::env::temp_dir().display().to_string());
@@ -58,7 +58,9 @@ impl ServeArgs {
         ];
         let given = flags.into_iter();
         Ok(given
-            .filter_map(|(name, key, value)| Some(SettingFlag { name, key, value: value.clone()? }))
+            .filter_map(|(name, key, value)| {
+                Some(CommandLineSetting { name, key, value: value.clone()? })
+            })
             .collect())
     }
 }
@@ -85,7 +87,7 @@ mod tests {
         serve: ServeArgs,
     }
 
-    fn flags(line: &[&str]) -> Result<Vec<SettingFlag>, Failure> {
+    fn flags(line: &[&str]) -> Result<Vec<CommandLineSetting>, Failure> {
         let line = ["duramen"].iter().chain(line);
         TestCli::try_parse_from(line).unwrap().serve.flags()
     }

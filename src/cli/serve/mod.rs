@@ -22,7 +22,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use slog::{Logger, error, info, warn};
 use std::path::PathBuf;
 use std::sync::Arc;
-use temporary::{StdinWatcher, TemporaryArgs, TemporaryNodeStartup};
+use temporary::{StdinWatcher, TemporaryNodeArgs, TemporaryNodeStartup};
 
 /// Arguments of `duramen serve`. Most are also a setting: see `duramen config sample`.
 #[derive(Debug, Default, Args)]
@@ -136,7 +136,7 @@ pub struct ServeArgs {
     #[arg(long, help_heading = "For tests")]
     pub(super) allow_faults: bool,
     #[command(flatten)]
-    pub(super) temporary: TemporaryArgs,
+    pub(super) temporary: TemporaryNodeArgs,
 }
 
 /// Runs a node until it receives a signal or hits a fatal failure. This function blocks.

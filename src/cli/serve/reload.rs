@@ -3,21 +3,21 @@
 
 use duramen_ops::logger::LoggerHandle;
 use duramen_ops::settings::fields::{self, Applies};
-use duramen_ops::settings::{Loaded, SettingFlag, SettingSources, Settings, SettingsError};
+use duramen_ops::settings::{CommandLineSetting, Loaded, SettingSources, Settings, SettingsError};
 use slog::{Logger, error, info, warn};
 use std::path::PathBuf;
 
 /// Reloads the configuration from the same sources as at startup.
 #[derive(Debug)]
 pub struct ConfigReloader {
-    flags: Vec<SettingFlag>,
+    flags: Vec<CommandLineSetting>,
     config: Option<PathBuf>,
     running: Loaded,
 }
 
 impl ConfigReloader {
     /// Creates a reloader from the configuration's sources and the configuration in use.
-    pub fn new(flags: Vec<SettingFlag>, config: Option<PathBuf>, running: Loaded) -> Self {
+    pub fn new(flags: Vec<CommandLineSetting>, config: Option<PathBuf>, running: Loaded) -> Self {
         Self { flags, config, running }
     }
 

@@ -6,7 +6,7 @@
 
 mod reactions;
 
-use super::explainer::NodeExplainer;
+use super::explainer::NodeDiagnosticsCollector;
 use crate::diagnosis::health::HealthCheck;
 use crate::metrics::NodeMetrics;
 use crate::replicas::partition::RunningReplica;
@@ -21,7 +21,7 @@ use duramen_observe::alerts::{
 };
 use duramen_ops::settings::AlertSettings;
 use duramen_supervision::Supervisor;
-use reactions::{AlertReaction, HandOverLeadership, ThrottleFloods};
+use reactions::{AlertReaction, HandOverLeadership, ThrottleFloodingClients};
 use slog::{Logger, info, warn};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -37,7 +37,7 @@ const SYMPTOM_CHECK_INTERVAL_MAX: Duration = Duration::from_secs(10);
 pub(crate) struct AlertEvaluator {
     pub settings: AlertSettings,
     pub metrics: Arc<NodeMetrics>,
-    pub explainer: Arc<NodeExplainer>,
+    pub explainer: Arc<NodeDiagnosticsCollector>,
     pub health: Arc<HealthCheck>,
     pub control: Arc<dyn ControlApi>,
     pub clock: Arc<dyn Clock>,
@@ -59,7 +59,7 @@ impl AlertEvaluator {
                 Arc::clone(&self.control),
                 Arc::clone(&self.metrics.checker),
             )),
-            Box::new(ThrottleFloods {
+            Box::new(ThrottleFloodingClients {
                 is_enabled: throttle_floods,
                 quotas,
                 clock: Arc::clone(&self.clock),
@@ -110,7 +110,7 @@ impl AlertEvaluator {
         let mut stops = PlannedStops::default();
         loop {
             tokio::time::sleep(self.settings.interval).await;
-            let step = task::TaskStep::named("JudgeAlerts");
+            let step = task::TracedTaskStep::named("JudgeAlerts");
             stops.observe(self.explainer.groups.view.stopped(), self.clock.monotonic());
             let mut alerts = Alerts::clone(&self.metrics.alerts.load());
             let mut changed =

@@ -85,14 +85,14 @@ impl AlertReaction for HandOverLeadership {
 
 /// Finds the busiest client of each partition with a `flood` alert, which reports an unusually high append rate, and
 /// throttles that client to the alert's threshold.
-pub(super) struct ThrottleFloods {
+pub(super) struct ThrottleFloodingClients {
     /// Whether to throttle. If not, the alert only names the client.
     pub is_enabled: bool,
     pub quotas: Quotas,
     pub clock: Arc<dyn Clock>,
 }
 
-impl AlertReaction for ThrottleFloods {
+impl AlertReaction for ThrottleFloodingClients {
     fn react(&mut self, active: &mut BTreeMap<Cause, Alert>) {
         let floods = self.quotas.floods();
         let mut lasting = Vec::new();

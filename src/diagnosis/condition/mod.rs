@@ -1,4 +1,4 @@
-//! The task that measures this node's [`NodeCondition`], and notifies the replicas when any node's condition changes.
+//! The task that measures this node's [`NodeSelfReportedHealth`], and notifies the replicas when any node's condition changes.
 //!
 //! The task reads only in-memory state, so it keeps working while the disk or a shard thread hangs.
 
@@ -9,16 +9,16 @@ use crate::log::disk::PendingWrites;
 use crate::metrics::NodeMetrics;
 use crate::partition::handle::PartitionHandle;
 use crate::partition::published::Phase;
-use crate::replicas::partition::SharedReplicaContext;
-use crate::tree::task::{self, TaskStep};
-use duramen_api::conditions::{NodeCondition, NodeConditions, NodeImpairment};
+use crate::replicas::partition::SharedReplicaDeps;
+use crate::tree::task::{self, TracedTaskStep};
+use duramen_api::conditions::{NodeHealthTable, NodeImpairment, NodeSelfReportedHealth};
 use duramen_api::control::ControlApi;
 use duramen_api::partition::PartitionState;
 use duramen_model::{GroupId, NodeId};
 use duramen_observe::alerts::Cause;
 use duramen_supervision::{ActorPath, State, Supervisor, TreeHandle};
 use slog::{Logger, info, warn};
-use stall::{LeadershipProbation, StallDetector};
+use stall::{LeaderEligibilityBackoff, StallDetector};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -33,7 +33,7 @@ const ROUNDS_PER_REPLICA_SCAN: u64 = 4;
 
 #[derive(Clone)]
 pub(crate) struct NodeConditionMonitor {
-    pub context: SharedReplicaContext,
+    pub context: SharedReplicaDeps,
     pub pending_writes: Arc<PendingWrites>,
     pub metrics: Arc<NodeMetrics>,
     pub control: Arc<dyn ControlApi>,
@@ -44,11 +44,11 @@ pub(crate) struct NodeConditionMonitor {
 
 /// Resets the node's reported condition when the monitor task exits, because nothing would update the report
 /// afterwards.
-struct ConditionResetGuard<'a>(&'a NodeConditionMonitor);
+struct NodeConditionResetGuard<'a>(&'a NodeConditionMonitor);
 
-impl Drop for ConditionResetGuard<'_> {
+impl Drop for NodeConditionResetGuard<'_> {
     fn drop(&mut self) {
-        self.0.conditions().set_own(self.0.control.node(), NodeCondition::default());
+        self.0.conditions().set_own(self.0.control.node(), NodeSelfReportedHealth::default());
     }
 }
 
@@ -59,20 +59,20 @@ impl NodeConditionMonitor {
         let ports = self.metrics.ports.listening().map(|(port, _)| port.protocol.name);
         let ports: Vec<_> = ports.map(|name| (name, frontends.child(name))).collect();
         task::spawn(root, "condition", move || {
-            self.clone().run(PortActors { tree: tree.clone(), paths: ports.clone() })
+            self.clone().run(FrontendActorPaths { tree: tree.clone(), paths: ports.clone() })
         });
     }
 
-    fn conditions(&self) -> &NodeConditions {
+    fn conditions(&self) -> &NodeHealthTable {
         self.context.leadership.conditions()
     }
 
-    async fn run(self, ports: PortActors) {
-        let _withdrawal = ConditionResetGuard(&self);
+    async fn run(self, ports: FrontendActorPaths) {
+        let _withdrawal = NodeConditionResetGuard(&self);
         let stall_after = self.context.settings.cluster.disk_stall_after;
         let mut detector = StallDetector::new(stall_after);
-        let mut probation = LeadershipProbation::new(stall_after);
-        let mut condition = NodeCondition::default();
+        let mut probation = LeaderEligibilityBackoff::new(stall_after);
+        let mut condition = NodeSelfReportedHealth::default();
         let mut announced = BTreeMap::new();
         let mut now = Duration::ZERO;
         let mut rounds = tokio::time::interval_at(
@@ -107,7 +107,7 @@ impl NodeConditionMonitor {
     }
 
     /// Sets the fields of `condition` that depend on the state of each replica.
-    fn scan_replicas(&self, condition: &mut NodeCondition) {
+    fn scan_replicas(&self, condition: &mut NodeSelfReportedHealth) {
         let partitions = self.metrics.partitions.all();
         let partitions = partitions.iter().map(|(_, _, local)| {
             (local.plan.group, local.started().map(|started| &started.handle))
@@ -126,20 +126,21 @@ impl NodeConditionMonitor {
 
     /// Notifies the local replicas when any node's condition has changed, because leadership may have to move. Replicas
     /// of idle Raft groups do not tick, so they would not notice the change by themselves.
-    fn announce_changes(&self, announced: &mut BTreeMap<NodeId, NodeCondition>) {
+    fn announce_changes(&self, announced: &mut BTreeMap<NodeId, NodeSelfReportedHealth>) {
         let mut current = BTreeMap::new();
         for (node, condition) in self.conditions().unwell() {
             // Do not wake the replicas for `is_disk_delayed`, which changes often. Only leaders on unhealthy nodes use
             // it, and they are awake anyway.
-            let condition = NodeCondition { is_disk_delayed: false, ..(*condition).clone() };
-            if condition != NodeCondition::default() {
+            let condition =
+                NodeSelfReportedHealth { is_disk_delayed: false, ..(*condition).clone() };
+            if condition != NodeSelfReportedHealth::default() {
                 current.insert(node, condition);
             }
         }
         if current == *announced {
             return;
         }
-        let step = TaskStep::named("AnnounceConditions");
+        let step = TracedTaskStep::named("AnnounceConditions");
         for (_, replica) in self.context.groups.all() {
             // Ignore a failure to send. Such a replica is busy or restarting, so it does not need to be woken.
             let _ = replica.raft.tell(ConditionsChanged);
@@ -172,12 +173,12 @@ fn has_failed(replica: &PartitionHandle) -> bool {
 }
 
 /// The actors that serve the node's client ports.
-struct PortActors {
+struct FrontendActorPaths {
     tree: TreeHandle,
     paths: Vec<(&'static str, ActorPath)>,
 }
 
-impl PortActors {
+impl FrontendActorPaths {
     fn out_of_service(&self) -> BTreeSet<String> {
         let quarantined = self
             .paths

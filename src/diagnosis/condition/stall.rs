@@ -27,7 +27,7 @@ pub(super) struct StallDetector {
 
 /// The state of the disk at one measurement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct DiskState {
+pub(super) struct DiskStallStatus {
     pub is_stalled: bool,
     pub is_delayed: bool,
 }
@@ -37,11 +37,11 @@ impl StallDetector {
         Self { stall_after, delayed_until: Duration::ZERO }
     }
 
-    pub fn observe(&mut self, pending_for: Duration, now: Duration) -> DiskState {
+    pub fn observe(&mut self, pending_for: Duration, now: Duration) -> DiskStallStatus {
         if pending_for >= self.stall_after / 2 {
             self.delayed_until = now + DELAY_LINGERS;
         }
-        DiskState {
+        DiskStallStatus {
             is_stalled: pending_for >= self.stall_after,
             is_delayed: now < self.delayed_until,
         }
@@ -50,7 +50,7 @@ impl StallDetector {
 
 /// Tracks the time for which a node must be healthy before it regains leadership.
 #[derive(Debug)]
-pub(super) struct LeadershipProbation {
+pub(super) struct LeaderEligibilityBackoff {
     initial_length: Duration,
     /// The last time at which the node was unhealthy.
     last_unhealthy_at: Option<Duration>,
@@ -58,7 +58,7 @@ pub(super) struct LeadershipProbation {
     relapses: u32,
 }
 
-impl LeadershipProbation {
+impl LeaderEligibilityBackoff {
     pub fn new(stall_after: Duration) -> Self {
         let first = FIRST_PROBATION_MAX.min(stall_after * PROBATION_FACTOR);
         Self { initial_length: first, last_unhealthy_at: None, is_unhealthy: false, relapses: 0 }
@@ -93,7 +93,7 @@ mod tests {
 
     /// Simulates a node for `seconds`, and returns the times at which it became unhealthy while it was allowed to lead.
     fn outages(seconds: u64, is_unhealthy: impl Fn(u64) -> bool) -> Vec<u64> {
-        let mut probation = LeadershipProbation::new(STALL_AFTER);
+        let mut probation = LeaderEligibilityBackoff::new(STALL_AFTER);
         let mut may_lead = true;
         let mut outages = Vec::new();
         for second in 0..seconds {
@@ -114,7 +114,7 @@ mod tests {
 
     #[test]
     fn the_probation_doubles_up_to_a_limit_and_an_hour_of_health_resets_it() {
-        let mut probation = LeadershipProbation::new(STALL_AFTER);
+        let mut probation = LeaderEligibilityBackoff::new(STALL_AFTER);
         let mut now = Duration::ZERO;
         let mut lengths = Vec::new();
         for well_seconds in [1, 1, 1, 1, 1, 1, 1, 1, 3600] {

@@ -3,8 +3,8 @@
 
 use super::wording::blank_explanation;
 use super::{
-    Explanation, NodeObservations, PortConnectionUsage, Reason, RemotePartitionInfo,
-    ResultAppendFailure,
+    Explanation, NodeObservations, PortConnectionUsage, QueueResultAppendFailure, Reason,
+    RemotePartitionInfo,
 };
 use duramen_api::control::Joining;
 use duramen_api::presence::Duplicate;
@@ -93,7 +93,7 @@ pub(super) fn removed(facts: &NodeObservations) -> Explanation {
 }
 
 fn explain_result_failure(
-    ResultAppendFailure { partition, error, failing_for: lasts }: &ResultAppendFailure,
+    QueueResultAppendFailure { partition, error, failing_for: lasts }: &QueueResultAppendFailure,
     facts: &NodeObservations,
 ) -> Explanation {
     Explanation {

@@ -7,7 +7,7 @@ use duramen_api::partition::PartitionStatus;
 use duramen_api::presence::Duplicate;
 use duramen_api::readers::ReaderStatus;
 use duramen_model::{NodeId, Offset, Timestamp};
-use duramen_observe::{InvalidRequests, Reading, Wait};
+use duramen_observe::{ClientInvalidRequestStats, Reading, Wait};
 use duramen_supervision::{Load, TreeStatus};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -37,7 +37,7 @@ pub struct NodeObservations {
     pub slowest_flush: Option<crate::actors::log::SlowFlush>,
     pub early_warning_inputs: super::EarlyWarningInputs,
     /// Clients that sent invalid requests.
-    pub invalid_requests: Vec<InvalidRequests>,
+    pub invalid_requests: Vec<ClientInvalidRequestStats>,
     /// The time without progress after which an actor is replaced.
     pub hang_after: Duration,
 }
@@ -70,14 +70,14 @@ pub struct ClusterObservations {
     /// Partitions that this node has no replica of.
     pub remote_partitions: Vec<RemotePartitionInfo>,
     /// The partitions to which the work queue on this node keeps failing to append job results.
-    pub result_failures: Vec<ResultAppendFailure>,
+    pub result_failures: Vec<QueueResultAppendFailure>,
     /// The transactions that this node coordinates and whose commit or abort markers repeatedly fail to be written.
     pub stuck_markers: Vec<StuckTransactionMarker>,
     pub transactions: TransactionNames,
     /// The replicas on this node that are damaged.
     pub damage: Vec<DamagedReplicaInfo>,
     /// The replicas that exceed their size limit, by partition name.
-    pub oversized_replicas: BTreeMap<String, crate::actors::log::SizeLimitExcess>,
+    pub oversized_replicas: BTreeMap<String, crate::actors::log::OversizedReplicaReport>,
     /// The out-of-service partitions that prevent a journal file from being erased.
     pub journal_holders: Vec<String>,
 }
@@ -113,7 +113,7 @@ pub struct DamagedReplicaInfo {
 
 /// A partition to which results of the work queue cannot be appended.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ResultAppendFailure {
+pub struct QueueResultAppendFailure {
     /// The partition's name, for example `orders/3`.
     pub partition: String,
     /// The last error from appending a result.

@@ -27,7 +27,7 @@ pub use duramen_api::observe::{Explanation, Reason, Subject};
 pub use early_warnings::{CERTIFICATE_WARNING_PERIOD, EarlyWarningInputs};
 pub use facts::{
     ClusterObservations, DamagedReplicaInfo, GroupFacts, NodeObservations, OverloadFacts,
-    PartitionFacts, PortConnectionUsage, RemotePartitionInfo, ResultAppendFailure,
+    PartitionFacts, PortConnectionUsage, QueueResultAppendFailure, RemotePartitionInfo,
     StuckTransactionMarker, TransactionNames,
 };
 pub use group::{RaftGroupProblem, group_problem};

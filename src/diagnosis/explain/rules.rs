@@ -8,7 +8,7 @@ use super::shards::{unresponsive_shards, with_shard};
 use super::wording::{blank_explanation, format_duration, plural};
 use super::{Explanation, NodeObservations, Reason, Subject, damage, early_warnings, journal};
 use crate::actors::log::{SlowFlush, Work};
-use duramen_observe::InvalidRequests;
+use duramen_observe::ClientInvalidRequestStats;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -197,10 +197,10 @@ fn limit_replication_problems(found: &mut Vec<Explanation>) {
 }
 
 fn explain_invalid_requests(
-    known: &InvalidRequests,
+    known: &ClientInvalidRequestStats,
     facts: &NodeObservations,
 ) -> Option<Explanation> {
-    let InvalidRequests { peer, requests, since, last, reason } = known;
+    let ClientInvalidRequestStats { peer, requests, since, last, reason } = known;
     (facts.now.saturating_sub(*last) < INVALID_REQUEST_REPORT_PERIOD).then(|| Explanation {
         sentence: format!(
             "the client {peer} sent {} that the node rejected as invalid; the last: {reason}",

@@ -5,8 +5,8 @@ mod report;
 mod resolve;
 
 pub use duramen_api::observe::{
-    Acted, Acting, Action, Explainer, InHand, LogLevelControl, LogLevels, ObserveApi, ObserveError,
-    OpenTap, PartKind, PartReport, PlaceKind, PlaceReport, TreeReport,
+    Acted, Acting, Action, InHand, LogLevelControl, LogLevels, ObserveApi, ObserveError, OpenTap,
+    PartKind, PartReport, PlaceKind, PlaceReport, TreeReport, WaitReasonExplainer,
 };
 
 use crate::actors::plugins::Plugins;
@@ -38,7 +38,7 @@ pub struct NodeObserver {
     /// The control of the log levels, or `None` if the node does not control its logger.
     pub log_levels: Option<Arc<dyn LogLevelControl>>,
     /// Explains why the node, a partition or an actor makes no progress.
-    pub explainer: Arc<dyn Explainer>,
+    pub explainer: Arc<dyn WaitReasonExplainer>,
     /// The alerts as of their latest evaluation.
     pub alerts: Arc<ArcSwap<Alerts>>,
     pub plugins: Arc<Plugins>,

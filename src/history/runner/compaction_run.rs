@@ -25,7 +25,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A compaction run's request to change the list of cold files. The run waits until it gets a response or the request
 /// is dropped.
 #[derive(Debug)]
-pub(crate) struct PendingColdListChange {
+pub(crate) struct ColdFileListChangeRequest {
     /// The change to apply. It is shared so that the compaction run can take it back if it is not applied. Dropping a
     /// change deletes its file, which is allowed only while holding the log's write fence.
     pub(super) change: Arc<Mutex<Option<Change>>>,
@@ -148,7 +148,7 @@ impl CompactionRunTask {
     fn switch(&self, change: Change) -> Result<bool, LogError> {
         let change = Arc::new(Mutex::new(Some(change)));
         let (reply, response) = sync_channel(1);
-        let written = PendingColdListChange { change: Arc::clone(&change), reply };
+        let written = ColdFileListChangeRequest { change: Arc::clone(&change), reply };
         self.session.worker.reports.log.complete(Report::ColdFileWritten(written));
         let outcome = loop {
             match response.recv_timeout(POLL_INTERVAL) {

@@ -12,7 +12,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use tokio::sync::Notify;
 
 /// The cluster operations that cold files depend on.
-pub(crate) trait ColdFileClusterAccess: Send + Sync {
+pub(crate) trait ColdFilePeerClient: Send + Sync {
     /// Whether the node has caught up with the catalogue.
     fn is_current(&self) -> bool;
 
@@ -34,11 +34,11 @@ pub(crate) trait ColdFileClusterAccess: Send + Sync {
 pub(crate) struct HistoryContext {
     /// The node's compactor. It is `None` for a standalone log outside a node, which never requests compaction.
     pub compactor: Option<Compactor>,
-    pub backup_holds: BackupHoldCounter,
+    pub backup_holds: RetentionHoldCounter,
     pub names: NodeNameLookup,
     /// Access to the rest of the cluster. The reference is weak to avoid a cycle, because the cluster's components own
     /// the replicas, which own this context.
-    peers: OnceLock<Weak<dyn ColdFileClusterAccess>>,
+    peers: OnceLock<Weak<dyn ColdFilePeerClient>>,
     are_cold_files_allowed: AtomicBool,
     /// Whether the topics' settings have yet to be confirmed as current, after the node started or was disconnected.
     awaits_settings: AtomicBool,
@@ -57,7 +57,7 @@ impl HistoryContext {
         }
     }
 
-    pub fn connect(&self, peers: Weak<dyn ColdFileClusterAccess>) {
+    pub fn connect(&self, peers: Weak<dyn ColdFilePeerClient>) {
         self.peers.get_or_init(|| peers);
     }
 
@@ -91,7 +91,7 @@ impl HistoryContext {
     }
 
     /// Returns access to the other nodes, or `None` while this node is not yet allowed to write cold files.
-    pub(super) fn peers(&self) -> Option<Arc<dyn ColdFileClusterAccess>> {
+    pub(super) fn peers(&self) -> Option<Arc<dyn ColdFilePeerClient>> {
         let peers = self.peers.get()?;
         if self.are_cold_files_allowed.load(Ordering::Acquire) { peers.upgrade() } else { None }
     }
@@ -105,16 +105,16 @@ impl fmt::Debug for HistoryContext {
 
 /// Counts the running backups. While the count is above zero, no replica on this node removes or compacts records.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct BackupHoldCounter(Arc<AtomicUsize>);
+pub(crate) struct RetentionHoldCounter(Arc<AtomicUsize>);
 
 /// A guard that stops retention and compaction on the whole node until it is dropped.
 #[derive(Debug)]
-pub(crate) struct BackupHoldGuard(BackupHoldCounter);
+pub(crate) struct RetentionHoldGuard(RetentionHoldCounter);
 
-impl BackupHoldCounter {
-    pub fn acquire(&self) -> BackupHoldGuard {
+impl RetentionHoldCounter {
+    pub fn acquire(&self) -> RetentionHoldGuard {
         self.0.fetch_add(1, Ordering::SeqCst);
-        BackupHoldGuard(self.clone())
+        RetentionHoldGuard(self.clone())
     }
 
     pub fn count(&self) -> usize {
@@ -126,7 +126,7 @@ impl BackupHoldCounter {
     }
 }
 
-impl Drop for BackupHoldGuard {
+impl Drop for RetentionHoldGuard {
     fn drop(&mut self) {
         self.0.0.fetch_sub(1, Ordering::SeqCst);
     }

@@ -1,8 +1,8 @@
 //! Copies the cold files that a leader's snapshot names. An interrupted copy resumes where it stopped.
 
-use super::{ColdFileClusterAccess, HistorySession};
+use super::{ColdFilePeerClient, HistorySession};
 use crate::actors::log::Work;
-use crate::history::{ColdCopySource, CopyOutcome, Event};
+use crate::history::{ColdFileCopyOutcome, ColdFileCopySource, Event};
 use crate::log::LogError;
 use crate::log::cold::ColdFile;
 use crate::log::compact::CompactionRunProgress;
@@ -14,21 +14,21 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 
-pub(crate) struct ColdCopyTask {
+pub(crate) struct ColdFileCopyTask {
     pub(super) session: Arc<HistorySession>,
     pub(crate) cancel: Arc<AtomicBool>,
-    pub(super) peers: Arc<dyn ColdFileClusterAccess>,
-    pub(super) source: Arc<ColdCopySource>,
+    pub(super) peers: Arc<dyn ColdFilePeerClient>,
+    pub(super) source: Arc<ColdFileCopySource>,
 }
 
-impl fmt::Debug for ColdCopyTask {
+impl fmt::Debug for ColdFileCopyTask {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.source.fmt(f)
     }
 }
 
 /// The reason why copying cold files from another node stopped early.
-enum ColdCopyInterruption {
+enum ColdFileCopyInterruption {
     /// The files are no longer wanted, or the log actor has stopped.
     Cancelled,
     /// The other node failed to send a part of a file, for the given reason.
@@ -36,7 +36,7 @@ enum ColdCopyInterruption {
     Failed(LogError),
 }
 
-impl ColdCopyTask {
+impl ColdFileCopyTask {
     /// Copies the cold files on behalf of the log actor. A panic during the copy crashes that actor.
     pub async fn run(self) {
         let mut task = pin!(self.copy());
@@ -54,19 +54,19 @@ impl ColdCopyTask {
     async fn copy(&self) {
         let _running = self.session.worker.plan.begin_background_work(Work::Copy);
         let outcome = match self.copy_missing().await {
-            Ok(()) => CopyOutcome::Copied(Arc::clone(&self.source)),
-            Err(ColdCopyInterruption::Cancelled) => CopyOutcome::Cancelled,
-            Err(ColdCopyInterruption::FetchFailed(why)) => CopyOutcome::Unsent(why),
-            Err(ColdCopyInterruption::Failed(error)) => {
+            Ok(()) => ColdFileCopyOutcome::Copied(Arc::clone(&self.source)),
+            Err(ColdFileCopyInterruption::Cancelled) => ColdFileCopyOutcome::Cancelled,
+            Err(ColdFileCopyInterruption::FetchFailed(why)) => ColdFileCopyOutcome::Unsent(why),
+            Err(ColdFileCopyInterruption::Failed(error)) => {
                 let name = self.session.node().names.of(self.source.node);
                 let what = format!("the copy of cold files from {name}");
-                CopyOutcome::Failed(self.session.report_failure(&what, &error))
+                ColdFileCopyOutcome::Failed(self.session.report_failure(&what, &error))
             }
         };
         self.session.report(Event::CopyEnded(outcome));
     }
 
-    async fn copy_missing(&self) -> Result<(), ColdCopyInterruption> {
+    async fn copy_missing(&self) -> Result<(), ColdFileCopyInterruption> {
         let source = &self.source;
         let wanted = Arc::clone(&self.source);
         let missing = self.blocking(move |session| {
@@ -96,7 +96,7 @@ impl ColdCopyTask {
         &self,
         file: ColdFile,
         before: CompactionRunProgress,
-    ) -> Result<(), ColdCopyInterruption> {
+    ) -> Result<(), ColdFileCopyInterruption> {
         let read =
             |position| self.peers.read(self.source.node, self.source.group, file.name(), position);
         let mut incoming = self.blocking(move |session| session.store.receive(&file)).await?;
@@ -104,9 +104,9 @@ impl ColdCopyTask {
             let position_bytes = incoming.position_bytes();
             let done_bytes = before.done_bytes + position_bytes;
             self.session.published().set_progress(CompactionRunProgress { done_bytes, ..before });
-            let part = read(position_bytes).await.map_err(ColdCopyInterruption::FetchFailed)?;
+            let part = read(position_bytes).await.map_err(ColdFileCopyInterruption::FetchFailed)?;
             if part.is_empty() {
-                return Err(ColdCopyInterruption::FetchFailed(format!(
+                return Err(ColdFileCopyInterruption::FetchFailed(format!(
                     "its file {} ends early",
                     file.name()
                 )));
@@ -118,10 +118,10 @@ impl ColdCopyTask {
             incoming = written.await?;
         }
         let finished = self.blocking(move |_| incoming.finish()).await;
-        if matches!(finished, Err(ColdCopyInterruption::Failed(LogError::Corrupt { .. }))) {
+        if matches!(finished, Err(ColdFileCopyInterruption::Failed(LogError::Corrupt { .. }))) {
             // Ask the sender to check its copy, since it sends files without verifying them. A failure is ignored,
             // because the next attempt repeats this request.
-            let _ = read(ColdCopySource::ARRIVED_DAMAGED).await;
+            let _ = read(ColdFileCopySource::ARRIVED_DAMAGED).await;
         }
         finished
     }
@@ -130,23 +130,23 @@ impl ColdCopyTask {
     async fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce(&HistorySession) -> Result<T, LogError> + Send + 'static,
-    ) -> Result<T, ColdCopyInterruption> {
+    ) -> Result<T, ColdFileCopyInterruption> {
         if self.cancel.load(Ordering::SeqCst) {
-            return Err(ColdCopyInterruption::Cancelled);
+            return Err(ColdFileCopyInterruption::Cancelled);
         }
         let session = Arc::clone(&self.session);
         let done = tokio::task::spawn_blocking(move || {
             // If `work` panics, the log actor stops and the result stays `Cancelled`.
-            let mut done = Err(ColdCopyInterruption::Cancelled);
+            let mut done = Err(ColdFileCopyInterruption::Cancelled);
             session.worker.run(|| {
                 if let Some(_inside) = session.enter() {
-                    done = work(&session).map_err(ColdCopyInterruption::Failed);
+                    done = work(&session).map_err(ColdFileCopyInterruption::Failed);
                 }
                 Ok(())
             });
             done
         });
         // An error means that the runtime is shutting down.
-        done.await.unwrap_or(Err(ColdCopyInterruption::Cancelled))
+        done.await.unwrap_or(Err(ColdFileCopyInterruption::Cancelled))
     }
 }

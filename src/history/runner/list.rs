@@ -1,9 +1,9 @@
 //! Changes a replica's list of cold files. Every change runs as a job of the log, and holds the log's write fence.
 
-use super::PendingColdListChange;
+use super::ColdFileListChangeRequest;
 use crate::actors::log::open_log::OpenLog;
 use crate::actors::log::worker::LogWorkerFailure;
-use crate::history::{Event, RemovalConstraints};
+use crate::history::{Event, RecordRemovalConstraints};
 use crate::log::cold::{Change, ColdList};
 use crate::log::{Local, LogError, Removed, ResetTo};
 use duramen_model::{Disposition, Offset};
@@ -15,7 +15,7 @@ impl OpenLog {
     /// Adds the file that a compaction run has written to the list of cold files, unless a backup has begun.
     pub(crate) fn switch_cold(
         &self,
-        written: &PendingColdListChange,
+        written: &ColdFileListChangeRequest,
     ) -> Result<(), LogWorkerFailure> {
         let _fenced = self.fence.enter()?;
         self.set_wait_reason(Wait::Tend);
@@ -36,7 +36,7 @@ impl OpenLog {
     pub(crate) fn trim_cold(
         &self,
         deleted: Offset,
-        removal: RemovalConstraints,
+        removal: RecordRemovalConstraints,
     ) -> Result<Option<Offset>, LogError> {
         if removal.keeps_list || self.cold.store.view().is_empty() {
             return Ok(None);

@@ -2,19 +2,19 @@
 //! new state, and executes the resulting commands.
 
 use super::compaction_run::CompactionRunTask;
-use super::{ColdCopyTask, HistorySession, PendingColdListChange, calls};
+use super::{ColdFileCopyTask, ColdFileListChangeRequest, HistorySession, calls};
 use crate::actors::compactor::{CancelPass, CompactorActor};
 use crate::actors::log::jobs::LogJob;
 use crate::actors::log::{LogActor, LogConfig, LogPlan};
-use crate::actors::tiering::StoreAccess;
+use crate::actors::tiering::SharedObjectStoreHandle;
 use crate::history::{
-    ColdCopySource, CompactionRunOutcome, CopyOutcome, Event, FollowerTracker, HistoryCommand,
-    HistoryInputs, HistoryStateMachine, HousekeepingPlan, LocalRecords,
+    ColdFileCopyOutcome, ColdFileCopySource, CompactionRunOutcome, Event, FollowerTracker,
+    HistoryCommand, HistoryInputs, HistoryStateMachine, HousekeepingPlan, LocalLogExtent,
 };
 use crate::log::cold::ColdList;
 use crate::log::compact::CompactionRunProgress;
 use crate::partition::published::{Phase, Published};
-use crate::tiering::{StoreRequest, TierState, TieringLogEvent};
+use crate::tiering::{StoreRequest, TierState, TieringDiagnosticEvent};
 use actix::prelude::*;
 use duramen_model::{Offset, Term};
 use duramen_observe::Mail;
@@ -144,7 +144,7 @@ impl LogActor {
         self.history.state.has_waiting_request(self.plan.published.history().requests())
     }
 
-    pub(crate) fn cold_file_written(&mut self, written: PendingColdListChange) {
+    pub(crate) fn cold_file_written(&mut self, written: ColdFileListChangeRequest) {
         // If the run was cancelled, `written` is dropped, which tells the run that its cold file was not accepted.
         if self.history.state.may_list() {
             self.send(LogJob::SwitchCold(written));
@@ -174,7 +174,7 @@ impl LogActor {
             compaction_requests: published.history().requests(),
             wants_purge: published.wants_purge(&bounds),
             cold: local.as_ref().map_or(&no_files, |local| local.cold.list()),
-            local: local.as_ref().map(|local| local as &dyn LocalRecords),
+            local: local.as_ref().map(|local| local as &dyn LocalLogExtent),
             stable: bounds.stable,
             compactable: published.compactable(),
             deleted_before: published.deleted_before(),
@@ -284,14 +284,14 @@ impl LogActor {
     }
 
     /// Queues the copying of cold files as a log job, so that it starts after all earlier changes to the list of files.
-    fn queue_copy(&mut self, source: Arc<ColdCopySource>, context: &mut Context<Self>) {
+    fn queue_copy(&mut self, source: Arc<ColdFileCopySource>, context: &mut Context<Self>) {
         match self.begin_work().zip(self.plan.shared.history.peers()) {
             Some(((session, cancel), peers)) => {
-                let task = ColdCopyTask { session, cancel, peers, source };
+                let task = ColdFileCopyTask { session, cancel, peers, source };
                 self.send(LogJob::CopyCold(Box::new(task), Handle::current()));
             }
             None => {
-                let ended = Event::CopyEnded(CopyOutcome::Cancelled);
+                let ended = Event::CopyEnded(ColdFileCopyOutcome::Cancelled);
                 self.env.notify(context, HistoryEvent(ended));
             }
         }
@@ -324,7 +324,7 @@ impl LogActor {
         }
     }
 
-    fn store_access(&self) -> Option<&Arc<StoreAccess>> {
+    fn store_access(&self) -> Option<&Arc<SharedObjectStoreHandle>> {
         self.plan.published.tier()?.access.as_ref()
     }
 
@@ -344,28 +344,28 @@ impl LogActor {
         self.report_when_done(call, Event::Store, context);
     }
 
-    fn log_note(&self, note: TieringLogEvent) {
+    fn log_note(&self, note: TieringDiagnosticEvent) {
         let logger = &self.plan.logger;
         let partition = self.plan.published.tier().map_or("", |tier| &tier.name);
         match note {
-            TieringLogEvent::Failing(reason) => {
+            TieringDiagnosticEvent::Failing(reason) => {
                 warn!(logger, "tiering fails; no local record is removed meanwhile";
                 "partition" => partition, "error" => reason)
             }
-            TieringLogEvent::Working => {
+            TieringDiagnosticEvent::Working => {
                 info!(logger, "tiering works again"; "partition" => partition)
             }
-            TieringLogEvent::Damaged(reason) => {
+            TieringDiagnosticEvent::Damaged(reason) => {
                 error!(logger, "the store lacks records, or has wrong ones";
                 "partition" => partition, "error" => reason)
             }
-            TieringLogEvent::LoadFailed(reason) => {
+            TieringDiagnosticEvent::LoadFailed(reason) => {
                 warn!(logger, "old records cannot be fetched"; "error" => reason)
             }
-            TieringLogEvent::ObjectDamaged(reason) => {
+            TieringDiagnosticEvent::ObjectDamaged(reason) => {
                 error!(logger, "an object in the store is damaged"; "error" => reason);
             }
-            TieringLogEvent::StartAdvanced(start) => {
+            TieringDiagnosticEvent::StartAdvanced(start) => {
                 info!(logger, "the store's start offset advanced";
                 "partition" => partition, "log_start" => start.0)
             }

@@ -2,7 +2,7 @@
 
 use crate::actors::log::open_log::OpenLog;
 use crate::history::{
-    BacklogMeasurement, BacklogMeasurementPlan, HousekeepingOutcome, HousekeepingPlan,
+    CompactionBacklogQuery, HousekeepingOutcome, HousekeepingPlan, MeasuredCompactionBacklog,
 };
 use crate::log::LogError;
 use crate::log::compact::{Backlog, Verdict, Wait};
@@ -47,8 +47,8 @@ impl OpenLog {
 
     fn measure(
         &mut self,
-        BacklogMeasurementPlan { keep_tombstones_from, follower }: BacklogMeasurementPlan,
-    ) -> Result<BacklogMeasurement, LogError> {
+        CompactionBacklogQuery { keep_tombstones_from, follower }: CompactionBacklogQuery,
+    ) -> Result<MeasuredCompactionBacklog, LogError> {
         let config = &self.config;
         let bounds = self.plan.published.settled();
         let stable = bounds.stable;
@@ -78,6 +78,6 @@ impl OpenLog {
         }
         let verdict = backlog.verdict(&config.rules, now);
         let log_end = log.next_offset();
-        Ok(BacklogMeasurement { backlog, verdict, stable, committed, log_end, follower })
+        Ok(MeasuredCompactionBacklog { backlog, verdict, stable, committed, log_end, follower })
     }
 }

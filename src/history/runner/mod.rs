@@ -18,11 +18,11 @@ mod measure;
 mod published;
 mod session;
 
-pub(crate) use compaction_run::PendingColdListChange;
+pub(crate) use compaction_run::ColdFileListChangeRequest;
 pub(crate) use context::{
-    BackupHoldCounter, BackupHoldGuard, ColdFileClusterAccess, HistoryContext,
+    ColdFilePeerClient, HistoryContext, RetentionHoldCounter, RetentionHoldGuard,
 };
-pub(crate) use copy::ColdCopyTask;
+pub(crate) use copy::ColdFileCopyTask;
 pub(crate) use log_actor::HistoryEvent;
 pub(crate) use log_actor::HistoryRunner;
 pub(crate) use published::PublishedHistory;

@@ -5,7 +5,7 @@ use crate::actors::log::{LogActor, LogConfig};
 use crate::history::{Event, HistoryStateMachine};
 use crate::log::cold::{ColdStore, ColdView};
 use crate::log::compact::CompactionRunProgress;
-use crate::log::{LiveRecordReader, Local, LogView};
+use crate::log::{Local, LogAndColdFileReader, LogView};
 use crate::partition::published::Published;
 use arc_swap::ArcSwapOption;
 use duramen_api::compaction::{CompactionState, CompactionStatus};
@@ -56,8 +56,8 @@ impl PublishedHistory {
     }
 
     /// Returns a reader of this log and of the cold files before it.
-    pub fn reader<'a>(&'a self, log: &'a LogView) -> LiveRecordReader<'a> {
-        LiveRecordReader { log, cold: &self.store }
+    pub fn reader<'a>(&'a self, log: &'a LogView) -> LogAndColdFileReader<'a> {
+        LogAndColdFileReader { log, cold: &self.store }
     }
 
     /// Returns a view of the current cold files, or `None` if they cover no offsets.

@@ -4,7 +4,9 @@
 use crate::hosting::groups::stuck_group::{LastGroupActivity, StuckGroupAlert};
 use arc_swap::ArcSwap;
 use duramen_api::end_offsets::EndOffsetsApi;
-use duramen_api::groups::share::{PROTOCOL_TYPE, ShareGroup, ShareGroupResponse, ShareRequest};
+use duramen_api::groups::share::{
+    PROTOCOL_TYPE, ShareGroup, ShareGroupRequest, ShareGroupResponse,
+};
 use duramen_api::groups::{DescribedGroup, GroupResponse, GroupState, GroupsApi, ListedGroup};
 use duramen_api::lag::{
     self, GroupDiagnosis, GroupDiagnosisKind, GroupLagHistory, GroupPartitionProgress,
@@ -41,7 +43,7 @@ struct GroupMetricsSnapshot {
     commit_ages: BTreeMap<String, Duration>,
     states: [u64; 4],
     members: u64,
-    series: Vec<GroupTopicSeries>,
+    series: Vec<GroupTopicLagMetrics>,
     /// The number of groups that lack metric series because of `SERIES_MAX` or `GROUPS_IN_USE_MAX`.
     omitted: usize,
     histories: BTreeMap<String, GroupLagHistory>,
@@ -58,7 +60,7 @@ enum AnyGroupDescription {
 
 /// The metrics of one group for one topic.
 #[derive(Debug)]
-struct GroupTopicSeries {
+struct GroupTopicLagMetrics {
     group: String,
     topic: TopicName,
     lag: Option<u64>,
@@ -179,8 +181,14 @@ impl GroupMetrics {
         snapshot.number(&of::GROUP_MEMBERS, &[], latest.members as f64);
         snapshot.number(&of::GROUPS_OMITTED, &[], latest.omitted as f64);
         snapshot.counter(&of::GROUP_REBALANCES, &[], &self.rebalances);
-        for GroupTopicSeries { group, topic, lag, unread, oldest_unread_age: oldest, deliveries } in
-            &latest.series
+        for GroupTopicLagMetrics {
+            group,
+            topic,
+            lag,
+            unread,
+            oldest_unread_age: oldest,
+            deliveries,
+        } in &latest.series
         {
             let labels = [group, topic.as_str()];
             snapshot.number(&of::GROUP_UNREAD, &labels, *unread as f64);
@@ -220,7 +228,7 @@ impl GroupMetricsSnapshot {
             .filter_map(|same| {
                 let unread = lag::unread(same)?;
                 let is_read = same.iter().all(|one| one.unread() == Some(0));
-                Some(GroupTopicSeries {
+                Some(GroupTopicLagMetrics {
                     group: group.into(),
                     topic: same[0].topic_partition.topic.clone(),
                     lag: same
@@ -253,7 +261,7 @@ impl GroupMetricsSnapshot {
             let unread = counted().map(|(_, count)| count).reduce(u64::saturating_add)?;
             let waiting = counted().filter(|(_, count)| *count > 0).map(|(measured, _)| measured);
             let each = same.iter().map(|(one, _)| [one.in_flight(), one.redelivered, one.dropped]);
-            Some(GroupTopicSeries {
+            Some(GroupTopicLagMetrics {
                 group: name.into(),
                 topic: same[0].0.at.topic.clone(),
                 lag: Some(unread),
@@ -308,7 +316,7 @@ impl GroupMetricsSnapshot {
     }
 
     /// Adds the metric series of one consumer group, and drops any beyond a total of `SERIES_MAX`.
-    fn extend_series(&mut self, series: impl Iterator<Item = GroupTopicSeries>) {
+    fn extend_series(&mut self, series: impl Iterator<Item = GroupTopicLagMetrics>) {
         self.series.extend(series);
         if self.series.len() > SERIES_MAX {
             self.series.truncate(SERIES_MAX);
@@ -346,7 +354,7 @@ async fn describe(
     let name = &listed.group;
     if listed.protocol_type == PROTOCOL_TYPE
         && let Ok(ShareGroupResponse::Described(group)) =
-            groups.send_share_request(name, ShareRequest::DescribeHint, None).await
+            groups.send_share_request(name, ShareGroupRequest::DescribeHint, None).await
     {
         let partitions = lag::share::progress_of(&group);
         return Some((AnyGroupDescription::Share(group), partitions));
@@ -363,7 +371,7 @@ async fn describe(
 mod tests {
     use super::*;
     use crate::hosting::groups::stuck_group::ALERT_AFTER;
-    use duramen_api::end_offsets::{EndOffsetsFuture, PartitionExtent};
+    use duramen_api::end_offsets::{EndOffsetsFuture, PartitionOffsetBounds};
     use duramen_api::groups::{
         CallerPermissions, CommittedOffset, DescribedMember, GroupFuture, GroupRequest,
         TopicPartition, consumer,
@@ -499,9 +507,9 @@ mod tests {
         let mut before = GroupMetricsSnapshot::default();
         let mut raised = Vec::new();
         for (minute, end) in (0..).zip([5, 5, 5, 6, 6]) {
-            let extent = Some(PartitionExtent {
+            let extent = Some(PartitionOffsetBounds {
                 start: Some(Offset(0)),
-                ..PartitionExtent::from_end_offset(Offset(end))
+                ..PartitionOffsetBounds::from_end_offset(Offset(end))
             });
             let mut partitions =
                 lag::progress_of(&described(), Vec::new(), &FakeEndOffsets::default());

@@ -5,16 +5,16 @@ pub(crate) mod metrics;
 mod share;
 mod stuck_group;
 
-use super::hosts::{ServiceHostPlacement, ServiceHosts};
+use super::hosts::{PerPartitionServiceActors, ServiceActorPlacement};
 use crate::hosting::groups::metrics::GroupMetrics;
-use crate::replicas::topics::NodeTopics;
+use crate::replicas::topics::NodeTopicService;
 use crate::tree::task;
 use duramen_api::end_offsets::EndOffsetsApi;
 use duramen_api::groups::assigned::{
-    ConsumerError, ConsumerRequest, ConsumerResponseFuture, GroupType,
+    ConsumerGroupError, ConsumerGroupRequest, ConsumerResponseFuture, GroupType,
 };
 use duramen_api::groups::share::{
-    RelayedShareRequest, ShareRelayFuture, ShareRequest, ShareResponseFuture,
+    RelayedShareRequest, ShareGroupRequest, ShareRelayFuture, ShareResponseFuture,
 };
 use duramen_api::groups::{
     CallerPermissions, GroupError, GroupFuture, GroupRequest, GroupResponse, GroupsApi,
@@ -32,7 +32,7 @@ use duramen_model::{
 use duramen_services::groups::SERVICE;
 use duramen_services::groups::{
     GroupCoordinatorOptions, GroupCoordinatorRequest, GroupCoordinatorResponse,
-    GroupCoordinatorState, NAMES, PARTITIONS, TopicList, TopicLookup, TopicsVersion,
+    GroupCoordinatorState, NAMES, PARTITIONS, TopicList, TopicLookup, TopicMetadataVersion,
     partition_of_group,
 };
 use duramen_services::host::{ServiceHandle, ServiceUnavailable};
@@ -62,11 +62,11 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct NodeGroupCoordinators(Arc<GroupCoordinatorsInner>);
 
 struct GroupCoordinatorsInner {
-    topics: NodeTopics,
+    topics: NodeTopicService,
     links: PeerConnectionPool,
     logger: Logger,
     /// The coordinators on this node.
-    hosts: Arc<ServiceHosts<GroupCoordinatorState>>,
+    hosts: Arc<PerPartitionServiceActors<GroupCoordinatorState>>,
     /// Notified when a client requests a group while the internal topic does not exist.
     topic_requested: Notify,
     metrics: Arc<GroupMetrics>,
@@ -102,7 +102,7 @@ impl fmt::Debug for NodeGroupCoordinators {
 
 impl NodeGroupCoordinators {
     pub fn new(
-        topics: NodeTopics,
+        topics: NodeTopicService,
         links: PeerConnectionPool,
         clock: Arc<dyn Clock>,
         seed: u64,
@@ -118,7 +118,7 @@ impl NodeGroupCoordinators {
             let seed = seed ^ u64::from(partition) ^ wall.wall().0 as u64;
             GroupCoordinatorState::new(options, Arc::clone(&known), seed, Arc::clone(&rebalances))
         };
-        let hosts = ServiceHosts::new(SERVICE, topics.clone(), clock, create);
+        let hosts = PerPartitionServiceActors::new(SERVICE, topics.clone(), clock, create);
         Self(Arc::new(GroupCoordinatorsInner {
             topics,
             links,
@@ -133,7 +133,7 @@ impl NodeGroupCoordinators {
     pub fn spawn(
         &self,
         root: &Supervisor,
-        place: ServiceHostPlacement,
+        place: ServiceActorPlacement,
         ends: Arc<dyn EndOffsetsApi>,
     ) {
         let groups = self.clone();
@@ -163,7 +163,8 @@ impl NodeGroupCoordinators {
         loop {
             let catalogue = catalogues.borrow_and_update().clone();
             leaders.mark_unchanged();
-            let TopicsVersion { deleted, stores_topic_ids: stores_numbers, .. } = topics.version();
+            let TopicMetadataVersion { deleted, stores_topic_ids: stores_numbers, .. } =
+                topics.version();
             let now = (self.locally_led_partitions(&catalogue), deleted, stores_numbers);
             let is_clean = cleaned.as_ref() == Some(&now) || self.clean_up(&now.0).await;
             cleaned = is_clean.then_some(now);
@@ -418,10 +419,10 @@ impl GroupsApi for NodeGroupCoordinators {
     fn send_consumer_request(
         &self,
         group: &str,
-        request: ConsumerRequest,
+        request: ConsumerGroupRequest,
         by: CallerPermissions,
     ) -> ConsumerResponseFuture {
-        let is_heartbeat = matches!(request, ConsumerRequest::Heartbeat(_));
+        let is_heartbeat = matches!(request, ConsumerGroupRequest::Heartbeat(_));
         let action = if is_heartbeat { Action::Consume } else { Action::Describe };
         let permitted =
             by.as_ref().map_or(Ok(()), |by| by.check_named(action, Named::Group, group));
@@ -433,7 +434,7 @@ impl GroupsApi for NodeGroupCoordinators {
         Box::pin(async move {
             let coordinator = coordinator?;
             if is_early {
-                return Err(ConsumerError::NotUpgraded);
+                return Err(ConsumerGroupError::NotUpgraded);
             }
             match coordinator.request(request).await {
                 Ok(GroupCoordinatorResponse::Consumer(response)) => response,
@@ -448,7 +449,7 @@ impl GroupsApi for NodeGroupCoordinators {
     fn send_share_request(
         &self,
         group: &str,
-        request: ShareRequest,
+        request: ShareGroupRequest,
         by: CallerPermissions,
     ) -> ShareResponseFuture {
         Box::pin(self.clone().handle_share_request(group.into(), request, by))
@@ -498,7 +499,7 @@ fn without_types(listed: Vec<(ListedGroup, GroupType)>) -> Vec<ListedGroup> {
     listed.into_iter().map(|(group, _)| group).collect()
 }
 
-impl TopicLookup for NodeTopics {
+impl TopicLookup for NodeTopicService {
     fn list(&self, known: &TopicList) -> Option<TopicList> {
         known.rebuild_if_changed(&self.control().catalogue_with_restoring())
     }
@@ -507,9 +508,9 @@ impl TopicLookup for NodeTopics {
         self.control().catalogue_with_restoring().topics.get(name).map(|topic| topic.id)
     }
 
-    fn version(&self) -> TopicsVersion {
+    fn version(&self) -> TopicMetadataVersion {
         let catalogue = self.control().catalogue_with_restoring();
-        TopicsVersion {
+        TopicMetadataVersion {
             newest: TopicId(catalogue.last_topic),
             deleted: (catalogue.last_topic as usize).saturating_sub(catalogue.topics.len()),
             stores_topic_ids: catalogue.protocol >= TOPIC_IDS_SINCE_PROTOCOL,

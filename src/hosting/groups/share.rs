@@ -2,8 +2,8 @@
 
 use super::{GroupCoordinatorsInner, LeadershipCheckMode, NodeGroupCoordinators};
 use duramen_api::groups::share::{
-    RelayError, RelayedShareRequest, RelayedShareResponse, ShareError, ShareGroupResponse,
-    ShareRequest,
+    RelayError, RelayedShareRequest, RelayedShareResponse, ShareGroupError, ShareGroupRequest,
+    ShareGroupResponse,
 };
 use duramen_api::groups::{CallerPermissions, GroupError, GroupsApi};
 use duramen_api::topics::TopicsApi;
@@ -24,19 +24,19 @@ impl NodeGroupCoordinators {
     pub(super) async fn handle_share_request(
         self,
         group: String,
-        request: ShareRequest,
+        request: ShareGroupRequest,
         by: CallerPermissions,
-    ) -> Result<ShareGroupResponse, ShareError> {
+    ) -> Result<ShareGroupResponse, ShareGroupError> {
         let (action, confirmation) = match request {
-            ShareRequest::Describe => (Action::Describe, LeadershipCheckMode::Needed),
-            ShareRequest::DescribeHint => (Action::Describe, LeadershipCheckMode::Skipped),
-            ShareRequest::Forget(_) => (Action::Delete, LeadershipCheckMode::Needed),
+            ShareGroupRequest::Describe => (Action::Describe, LeadershipCheckMode::Needed),
+            ShareGroupRequest::DescribeHint => (Action::Describe, LeadershipCheckMode::Skipped),
+            ShareGroupRequest::Forget(_) => (Action::Delete, LeadershipCheckMode::Needed),
             _ => (Action::Consume, LeadershipCheckMode::Needed),
         };
         by.iter().try_for_each(|by| by.check_named(action, Named::Group, &group))?;
         let coordinator = self.host_of(&group)?;
         if action == Action::Consume && self.may_lack_share_support() {
-            return Err(ShareError::NotUpgraded);
+            return Err(ShareGroupError::NotUpgraded);
         }
         match confirmation
             .send_request(&coordinator, GroupCoordinatorRequest::Share(group, request, by))

@@ -1,8 +1,8 @@
 //! Decides when the `stuck_group` alert is raised and cleared. This module does no I/O.
 
-use duramen_api::groups::MemberExit;
+use duramen_api::groups::MemberDepartureReason;
 use duramen_api::lag::{self, GroupDiagnosis, GroupDiagnosisKind};
-use duramen_observe::alerts::{Condition, Culprit, STUCK_GROUP};
+use duramen_observe::alerts::{AlertSubject, Condition, STUCK_GROUP};
 use std::time::Duration;
 
 /// The time for which a member must be stuck before an alert is raised. Some clients commit only once a minute.
@@ -14,7 +14,7 @@ const TIMING_TOLERANCE: Duration = Duration::from_secs(15);
 /// The most recent activity of a group's members.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct LastGroupActivity {
-    pub exit: Option<MemberExit>,
+    pub exit: Option<MemberDepartureReason>,
     /// The time since the last commit.
     pub commit_age: Option<Duration>,
 }
@@ -58,7 +58,7 @@ impl StuckGroupAlert {
                 subject: format!("group/{name}"),
                 sentence: format!("group {name}: {}", diagnosis.sentence),
                 advice: format!("duramen explain group {}", lag::quoted(name)),
-                culprits: vec![Culprit::Group(name.into())],
+                culprits: vec![AlertSubject::Group(name.into())],
             };
             Some(Self {
                 condition,
@@ -74,7 +74,9 @@ impl StuckGroupAlert {
     /// consumer leaves `max.poll.interval.ms` after its last poll. That poll is taken to be either when records began
     /// to wait, or just before the last commit if the record being processed was committed automatically.
     fn was_closed(&self, activity: LastGroupActivity, now: Duration) -> bool {
-        let Some(MemberExit::Left { poll_interval }) = activity.exit else { return false };
+        let Some(MemberDepartureReason::Left { poll_interval }) = activity.exit else {
+            return false;
+        };
         let is_poll_interval = |age: Duration| age.abs_diff(poll_interval) <= TIMING_TOLERANCE;
         let has_hung = is_poll_interval(now.saturating_sub(self.stuck_since))
             || activity.commit_age.is_some_and(is_poll_interval);
@@ -87,7 +89,8 @@ mod tests {
     use super::*;
     use duramen_api::lag::Severity;
 
-    const LEFT: MemberExit = MemberExit::Left { poll_interval: Duration::from_secs(300) };
+    const LEFT: MemberDepartureReason =
+        MemberDepartureReason::Left { poll_interval: Duration::from_secs(300) };
 
     fn finding(kind: GroupDiagnosisKind, since: Option<Duration>) -> Vec<GroupDiagnosis> {
         vec![GroupDiagnosis {
@@ -102,7 +105,11 @@ mod tests {
     }
 
     /// Returns whether the alert is active at the first check after the member's exit, and an hour later.
-    fn is_active_after(exit: MemberExit, stuck_seconds: u64, commit_seconds: u64) -> [bool; 2] {
+    fn is_active_after(
+        exit: MemberDepartureReason,
+        stuck_seconds: u64,
+        commit_seconds: u64,
+    ) -> [bool; 2] {
         let stuck_for = Duration::from_secs(stuck_seconds);
         let stuck = finding(GroupDiagnosisKind::Stuck, Some(stuck_for));
         let mut alert =
@@ -126,7 +133,7 @@ mod tests {
 
     #[test]
     fn the_alert_stays_when_the_consumer_times_out_or_gives_up_at_its_poll_interval() {
-        assert_eq!(is_active_after(MemberExit::TimedOut, 70, 70), [true; 2]);
+        assert_eq!(is_active_after(MemberDepartureReason::TimedOut, 70, 70), [true; 2]);
         assert_eq!(is_active_after(LEFT, 295, 900), [true; 2]);
     }
 

@@ -3,7 +3,7 @@
 use duramen_api::lag::quoted;
 use duramen_api::queue::{DEAD_SUFFIX, QueueStatus};
 use duramen_model::TopicName;
-use duramen_observe::alerts::{Condition, Culprit, DEAD_LETTERS};
+use duramen_observe::alerts::{AlertSubject, Condition, DEAD_LETTERS};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -70,7 +70,7 @@ impl DeadLetterTracker {
                 "{queue} has new dead letters; the shards that this node leads hold {count}"
             ),
             advice: format!("duramen explain queue {}", quoted(queue)),
-            culprits: vec![Culprit::Queue(queue.into())],
+            culprits: vec![AlertSubject::Queue(queue.into())],
         });
         conditions.collect()
     }
@@ -126,6 +126,6 @@ mod tests {
         known.add(&DeadLetterTracker::default(), &namespace, &[Some(queues)], Duration::ZERO);
         let culprits: Vec<_> =
             known.conditions().into_iter().flat_map(|one| one.culprits).collect();
-        assert_eq!(culprits, [Culprit::Queue("n/young".into())]);
+        assert_eq!(culprits, [AlertSubject::Queue("n/young".into())]);
     }
 }

@@ -1,6 +1,6 @@
 //! Tracks the partitions to which the work queue repeatedly fails to append results, for the log and for `explain`.
 
-use crate::diagnosis::explain::ResultAppendFailure;
+use crate::diagnosis::explain::QueueResultAppendFailure;
 use duramen_model::LogThrottle;
 use duramen_services::queue::ResultPartition;
 use parking_lot::{Mutex, MutexGuard};
@@ -19,21 +19,25 @@ const LOG_INTERVAL: Duration = Duration::from_secs(30);
 type ResultFailureKey = (u32, ResultPartition);
 
 #[derive(Debug, Default)]
-pub(crate) struct ResultAppendFailures(Mutex<BTreeMap<ResultFailureKey, ResultAppendFailure>>);
+pub(crate) struct ResultAppendFailures(Mutex<BTreeMap<ResultFailureKey, QueueResultAppendFailure>>);
 
 impl ResultAppendFailures {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<ResultFailureKey, ResultAppendFailure>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<ResultFailureKey, QueueResultAppendFailure>> {
         self.0.lock()
     }
 
     /// Returns the failure series that are currently reported.
-    pub fn list(&self) -> Vec<ResultAppendFailure> {
+    pub fn list(&self) -> Vec<QueueResultAppendFailure> {
         self.lock().values().cloned().collect()
     }
 
     /// Begins a series of append failures at the monotonic time `since`.
-    pub fn begin(self: &Arc<Self>, key: ResultFailureKey, since: Duration) -> ResultFailureSeries {
-        ResultFailureSeries {
+    pub fn begin(
+        self: &Arc<Self>,
+        key: ResultFailureKey,
+        since: Duration,
+    ) -> ConsecutiveAppendFailures {
+        ConsecutiveAppendFailures {
             all: Arc::clone(self),
             key,
             since,
@@ -43,14 +47,14 @@ impl ResultAppendFailures {
 }
 
 /// A series of consecutive failures to append results to one partition. Dropping it clears the report.
-pub(crate) struct ResultFailureSeries {
+pub(crate) struct ConsecutiveAppendFailures {
     all: Arc<ResultAppendFailures>,
     key: ResultFailureKey,
     since: Duration,
     log_throttle: LogThrottle,
 }
 
-impl ResultFailureSeries {
+impl ConsecutiveAppendFailures {
     pub fn add(&mut self, partition: String, error: String, now: Duration, logger: &Logger) {
         let lasts = now.saturating_sub(self.since);
         if lasts < REPORTED_AFTER {
@@ -62,11 +66,11 @@ impl ResultFailureSeries {
         }
         self.all
             .lock()
-            .insert(self.key, ResultAppendFailure { partition, error, failing_for: lasts });
+            .insert(self.key, QueueResultAppendFailure { partition, error, failing_for: lasts });
     }
 }
 
-impl Drop for ResultFailureSeries {
+impl Drop for ConsecutiveAppendFailures {
     fn drop(&mut self) {
         self.all.lock().remove(&self.key);
     }

@@ -2,7 +2,7 @@
 //! queue that had used up all the space could never be emptied.
 
 use crate::log::disk::Disk;
-use crate::replicas::partition::SharedReplicaContext;
+use crate::replicas::partition::SharedReplicaDeps;
 use crate::tree::task;
 use duramen_api::queue::{NewMessage, QueueError};
 use std::path::PathBuf;
@@ -24,7 +24,7 @@ pub(crate) struct QueueDiskReserve {
 }
 
 impl QueueDiskReserve {
-    pub fn new(SharedReplicaContext { settings, disk, .. }: &SharedReplicaContext) -> Self {
+    pub fn new(SharedReplicaDeps { settings, disk, .. }: &SharedReplicaDeps) -> Self {
         Self {
             disk: Arc::clone(disk),
             directory: settings.data_dir.clone(),

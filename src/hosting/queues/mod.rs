@@ -10,18 +10,19 @@ mod reads;
 mod results;
 mod slow_shards;
 
-use super::hosts::{ServiceHostPlacement, ServiceHosts, ServiceTopicError};
-use super::leader_wait::LeaderWait;
+use super::hosts::{PerPartitionServiceActors, ServiceActorPlacement, ServiceTopicError};
+use super::leader_wait::LeaderChangeWaiter;
 use crate::hosting::queues::metrics::QueueMetrics;
-use crate::replicas::topics::NodeTopics;
+use crate::replicas::topics::NodeTopicService;
 use crate::tree::task;
 use duramen_api::confirm::is_confirmed;
 use duramen_api::control::{ControlError, until_complete};
 use duramen_api::partition::{LeaderHint, PartitionApi};
 use duramen_api::queue::{
-    Delivery, DeliveryPreviewRequest, EnqueueOutcome, LeaseMessagesRequest, ListCursor,
-    ListRequest, MessageId, MessageRef, Namespace, NewMessage, QueueApi, QueueError, QueueFuture,
-    QueueStatus, QueueSweepKind, SERVICE, SettleMessageRequest, ShardDeliveryPreview,
+    BulkQueueAction, Delivery, EnqueueOutcome, LeaseMessagesRequest, ListCursor, ListRequest,
+    MessageId, MessageRef, Namespace, NewMessage, PeekReadyMessagesRequest,
+    PeekReadyMessagesResponse, QueueApi, QueueError, QueueFuture, QueueStatus, SERVICE,
+    SettleMessageRequest,
 };
 use duramen_api::topics::TopicsApi;
 use duramen_frontends::route::PartitionRouter;
@@ -31,7 +32,7 @@ use duramen_metadata::cluster::{
 use duramen_model::{Clock, GroupId, TopicId, TopicName};
 use duramen_services::host::ServiceUnavailable;
 use duramen_services::queue::{
-    QueueShard, QueueShardRequest, QueueShardResponse, RecentMessageCache, SweepCursor,
+    PurgeOrRedriveCursor, QueueShard, QueueShardRequest, QueueShardResponse, RecentMessageCache,
 };
 use duramen_supervision::Supervisor;
 use headroom::QueueDiskReserve;
@@ -54,8 +55,8 @@ type QueueShardKey = (TopicId, u32);
 /// A handle to this node's work queue. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct NodeQueues {
-    topics: NodeTopics,
-    hosts: Arc<ServiceHosts<QueueShard>>,
+    topics: NodeTopicService,
+    hosts: Arc<PerPartitionServiceActors<QueueShard>>,
     disk_reserve: Arc<QueueDiskReserve>,
     /// The replication factor of new namespaces, if there are enough nodes.
     replication_factor: u32,
@@ -75,7 +76,7 @@ impl fmt::Debug for NodeQueues {
 impl NodeQueues {
     /// Creates the node's work queue. `replication_default` is the setting `cluster.replication_factor`.
     pub fn new(
-        topics: NodeTopics,
+        topics: NodeTopicService,
         headroom: QueueDiskReserve,
         replication_default: u32,
         metrics: Arc<QueueMetrics>,
@@ -88,7 +89,7 @@ impl NodeQueues {
             let number = MessageId::shard(topic.0, partition).unwrap_or_default();
             QueueShard::new(number, seed ^ u64::from(number) << 32 ^ wall.wall().0 as u64)
         };
-        let hosts = ServiceHosts::new(SERVICE, topics.clone(), clock, create);
+        let hosts = PerPartitionServiceActors::new(SERVICE, topics.clone(), clock, create);
         let headroom = Arc::new(headroom);
         Self {
             topics,
@@ -121,7 +122,7 @@ impl NodeQueues {
     pub fn spawn(
         &self,
         root: &Supervisor,
-        place: ServiceHostPlacement,
+        place: ServiceActorPlacement,
         results: QueueResultsTask,
         metrics: &Arc<QueueMetrics>,
     ) {
@@ -229,7 +230,7 @@ impl NodeQueues {
         let namespace = self.namespace(name.as_str())?;
         for shard in 0..namespace.shards.active {
             let group = GroupId::partition_of(TopicId(namespace.id), shard);
-            let mut wait = LeaderWait::new(&self.topics);
+            let mut wait = LeaderChangeWaiter::new(&self.topics);
             while self.remote_leader(&namespace, shard).is_none()
                 && self.queues(&namespace, shard).await.is_err()
             {
@@ -432,8 +433,8 @@ impl QueueApi for NodeQueues {
         &self,
         namespace: &Namespace,
         shard: u32,
-        preview: DeliveryPreviewRequest,
-    ) -> QueueFuture<ShardDeliveryPreview> {
+        preview: PeekReadyMessagesRequest,
+    ) -> QueueFuture<PeekReadyMessagesResponse> {
         let queues = self.clone();
         let at = (TopicId(namespace.id), shard);
         Box::pin(async move {
@@ -501,13 +502,13 @@ impl QueueApi for NodeQueues {
         namespace: &Namespace,
         shard: u32,
         queue: String,
-        sweep: QueueSweepKind,
+        sweep: BulkQueueAction,
     ) -> QueueFuture<usize> {
         let queues = self.clone();
         let at = (TopicId(namespace.id), shard);
         Box::pin(async move {
             let mut swept = 0;
-            let mut next = Some(SweepCursor::default());
+            let mut next = Some(PurgeOrRedriveCursor::default());
             while let Some(cursor) = next {
                 let step = queues
                     .call_shard(at, QueueShardRequest::Sweep(queue.clone(), sweep, cursor))
@@ -537,7 +538,7 @@ impl QueueApi for NodeQueues {
         })
     }
 
-    fn sweep_message(&self, message: MessageRef, sweep: QueueSweepKind) -> QueueFuture<()> {
+    fn sweep_message(&self, message: MessageRef, sweep: BulkQueueAction) -> QueueFuture<()> {
         let queues = self.clone();
         let at = shard_of(message.id);
         Box::pin(async move {

@@ -3,7 +3,7 @@
 use super::{NodeQueues, QueueShardKey, namespace_by_number};
 use bytes::Bytes;
 use duramen_api::partition::PartitionApi;
-use duramen_api::queue::{Delivery, QueueError, Xid};
+use duramen_api::queue::{Delivery, QueueError, TimeOrderedUniqueId};
 use duramen_services::queue::{QueueShardRequest, ShardLeasedMessage};
 
 /// The maximum number of messages, and the approximate number of bytes, in one read from the log.
@@ -42,7 +42,11 @@ impl NodeQueues {
     }
 
     /// Reads a message from the log, and caches the messages that follow it, because they are usually delivered next.
-    async fn read_stored_message(&self, at: QueueShardKey, id: Xid) -> Option<Bytes> {
+    async fn read_stored_message(
+        &self,
+        at: QueueShardKey,
+        id: TimeOrderedUniqueId,
+    ) -> Option<Bytes> {
         let ahead = || self.read_ahead_cache.lock();
         let found = ahead().take(id);
         if found.is_some() {
@@ -59,7 +63,7 @@ impl NodeQueues {
             let mut found = None;
             for (place, record) in read.unwrap_or_default() {
                 if let (Some(key), Some(value)) = (record.key, record.value) {
-                    match Xid::from(&key.0[..]) {
+                    match TimeOrderedUniqueId::from(&key.0[..]) {
                         known if known == id && place == offset => found = Some(value.0),
                         other => ahead().add(other, value.0),
                     }

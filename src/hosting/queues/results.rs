@@ -5,19 +5,19 @@
 //! While results are waiting, each pair of a shard and a target partition has its own task, so a hung partition does
 //! not delay the others.
 
-use super::failures::{ResultAppendFailures, ResultFailureSeries};
-use crate::hosting::hosts::ServiceHosts;
+use super::failures::{ConsecutiveAppendFailures, ResultAppendFailures};
+use crate::hosting::hosts::PerPartitionServiceActors;
 use crate::log::batch::BatchBuilder;
 use duramen_api::append::AppendError;
 use duramen_api::control::ControlApi;
 use duramen_api::partition::{PendingAck, ProduceError, SequenceFault};
-use duramen_api::queue::Xid;
-use duramen_frontends::route::{AppendPayload, PartitionRouter, RouteAppendError};
+use duramen_api::queue::TimeOrderedUniqueId;
+use duramen_frontends::route::{AppendPayload, PartitionRouter, RoutedAppendError};
 use duramen_metadata::cluster::Catalogue;
 use duramen_model::{Chance, Clock, Record, TopicName, with_causes};
 use duramen_services::host::ServiceHandle;
 use duramen_services::queue::{
-    OutboxProgress, OutgoingJobResult, QueueShard, QueueShardRequest, QueueShardResponse,
+    JobResultAppendReport, OutgoingJobResult, QueueShard, QueueShardRequest, QueueShardResponse,
     RejectedJobResult, ResultPartition, ResultRejectionCause,
 };
 use futures_util::future::join_all;
@@ -49,7 +49,7 @@ const NOT_UPGRADED: &str = "they need new sequence numbers, and too many wait fo
 
 #[derive(Clone)]
 pub(crate) struct QueueResultsTask {
-    pub hosts: Arc<ServiceHosts<QueueShard>>,
+    pub hosts: Arc<PerPartitionServiceActors<QueueShard>>,
     pub route: PartitionRouter,
     pub control: Arc<dyn ControlApi>,
     /// Notified when a message is finished with a result.
@@ -78,14 +78,14 @@ enum ResultAppendError {
     #[error("it is too large for a record")]
     TooLarge,
     #[error(transparent)]
-    Append(#[from] RouteAppendError),
+    Append(#[from] RoutedAppendError),
 }
 
 impl ResultAppendError {
     fn is_invalid_timestamp(&self) -> bool {
         matches!(
             self,
-            Self::Append(RouteAppendError::Produce(AppendError::InvalidTimestamp { .. }))
+            Self::Append(RoutedAppendError::Produce(AppendError::InvalidTimestamp { .. }))
         )
     }
 
@@ -95,10 +95,10 @@ impl ResultAppendError {
         match self {
             Self::TopicDeleted => Some(ResultRejectionCause::Deleted),
             Self::TooLarge => Some(ResultRejectionCause::Rejected),
-            Self::Append(RouteAppendError::Produce(AppendError::Transaction { .. })) => {
+            Self::Append(RoutedAppendError::Produce(AppendError::Transaction { .. })) => {
                 Some(ResultRejectionCause::Rejected)
             }
-            Self::Append(RouteAppendError::Produce(AppendError::Other(error))) => match error {
+            Self::Append(RoutedAppendError::Produce(AppendError::Other(error))) => match error {
                 Denied { .. } | Invalid { .. } | TooLarge { .. } => {
                     Some(ResultRejectionCause::Rejected)
                 }
@@ -160,7 +160,7 @@ impl QueueResultAppender {
         let QueueResultsTask { failures, clock, logger, .. } = &self.results;
         let mut appended = Vec::new();
         let mut refused = None;
-        let mut series = None::<ResultFailureSeries>;
+        let mut series = None::<ConsecutiveAppendFailures>;
         let mut is_renumbered = false;
         loop {
             let next = self.advance(std::mem::take(&mut appended), refused.take()).await;
@@ -216,13 +216,13 @@ impl QueueResultAppender {
     /// `None` if the shard does not respond.
     async fn advance(
         &self,
-        appended: Vec<Xid>,
+        appended: Vec<TimeOrderedUniqueId>,
         refused: Option<RejectedJobResult>,
     ) -> Option<Vec<OutgoingJobResult>> {
         let _permit = self.request_permits.acquire().await.ok()?;
         let is_upgraded = self.is_upgraded();
         let progress =
-            OutboxProgress { target: self.target, appended, rejected: refused, is_upgraded };
+            JobResultAppendReport { target: self.target, appended, rejected: refused, is_upgraded };
         match self.host.request(QueueShardRequest::Appended(progress)).await {
             Ok(QueueShardResponse::Outgoing(next)) => Some(next),
             _ => None,
@@ -275,7 +275,7 @@ impl QueueResultAppender {
         for response in join_all(pending).await {
             match response.unwrap_or(Err(AppendError::Other(ProduceError::Deadline))) {
                 Ok(_) => stored += 1,
-                Err(error) if stored == 0 => return Err(RouteAppendError::from(error).into()),
+                Err(error) if stored == 0 => return Err(RoutedAppendError::from(error).into()),
                 Err(_) => break,
             }
         }

@@ -29,7 +29,7 @@ pub use view::{ColdView, first_since};
 
 pub(crate) use list::is_older;
 pub(super) use list::{PENDING_LIST_NAME, install_snapshot_list};
-pub(super) use writer::{ColdFileWriter, ColdWriterLimits, UnlistedColdFile};
+pub(super) use writer::{ColdFileWriter, ColdWriterLimits, FinishedColdFile};
 
 use super::LogError;
 use super::commit_log::write_failed;

@@ -6,7 +6,7 @@ use super::list::{NAME, PENDING_LIST_NAME, names};
 use super::open_files::ColdFileHandle;
 use super::writer::TEMPORARY;
 use super::{
-    ColdFile, ColdFileWriter, ColdList, ColdView, ColdWriterLimits, UnlistedColdFile, remove,
+    ColdFile, ColdFileWriter, ColdList, ColdView, ColdWriterLimits, FinishedColdFile, remove,
 };
 use crate::log::commit_log::{sync_failed, write_failed};
 use crate::log::disk::Disk;
@@ -38,14 +38,14 @@ pub struct Change {
     /// The generation of the view that the change was made from.
     generation: u64,
     list: ColdList,
-    added: Option<Box<UnlistedColdFile>>,
+    added: Option<Box<FinishedColdFile>>,
 }
 
 impl Change {
     pub(in crate::log) fn new(
         from: &ColdView,
         list: ColdList,
-        added: Option<UnlistedColdFile>,
+        added: Option<FinishedColdFile>,
     ) -> Self {
         Self { generation: from.generation, list, added: added.map(Box::new) }
     }

@@ -50,7 +50,7 @@ impl Drop for TemporaryColdFile {
 
 /// A complete, synced cold file that has not been added to the replica's list yet.
 #[derive(Debug)]
-pub(in crate::log) struct UnlistedColdFile {
+pub(in crate::log) struct FinishedColdFile {
     pub file: ColdFile,
     pub(super) temporary: TemporaryColdFile,
 }
@@ -164,7 +164,7 @@ impl ColdFileWriter {
         mut self,
         end: Offset,
         now: Timestamp,
-    ) -> Result<Option<UnlistedColdFile>, LogError> {
+    ) -> Result<Option<FinishedColdFile>, LogError> {
         if self.records == 0 {
             return Ok(None);
         }
@@ -194,7 +194,7 @@ impl ColdFileWriter {
         let TemporaryColdFile { disk, path } = &self.temporary;
         let synced = handle.write_at(&[&header], 0).and_then(|()| handle.sync_data());
         synced.map_err(|source| write_error(disk.as_ref(), path, bytes, source))?;
-        Ok(Some(UnlistedColdFile { file, temporary: self.temporary }))
+        Ok(Some(FinishedColdFile { file, temporary: self.temporary }))
     }
 
     fn block_bytes(&self, most: u64) -> u64 {

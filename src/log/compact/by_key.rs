@@ -2,7 +2,7 @@
 //! memory. It then rewrites the cold files and those records, oldest first, and drops the superseded records.
 
 use super::Rules;
-use super::key_map::KeyMap;
+use super::key_map::CompactionOffsetMap;
 use super::run::RewrittenOffsetRange;
 use super::source::{CompactionBatchScanner, CompactionStopReason, undecodable};
 use crate::log::LogError;
@@ -13,7 +13,7 @@ use duramen_model::{Offset, Timestamp};
 use std::ops::Range;
 
 pub(super) struct KeyCompactionRound {
-    map: KeyMap,
+    map: CompactionOffsetMap,
     /// The offsets of the records whose keys are in the key map.
     dirty: Range<Offset>,
     /// Tombstones below this offset are removed.
@@ -48,7 +48,7 @@ impl KeyCompactionRound {
         let from = list.compacted;
         let is_aborted = source.is_aborted;
         let until = until.max(from);
-        let mut map = KeyMap::new(rules.map_bytes_max, until.0 - from.0, now.0 as u64);
+        let mut map = CompactionOffsetMap::new(rules.map_bytes_max, until.0 - from.0, now.0 as u64);
         let upto = source.scan(from..until, &mut |header, batch| {
             if header.is_control() || is_aborted(header) {
                 return Ok(true);

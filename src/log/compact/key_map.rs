@@ -15,7 +15,7 @@ const GROUP_KEYS: usize = 32;
 /// newest record, or zero if the slot is free.
 type KeyMapSlot = [u32; 5];
 
-pub(super) struct KeyMap {
+pub(super) struct CompactionOffsetMap {
     bytes_max: usize,
     /// The maximum number of offsets that the map may have to cover, which limits how much memory it allocates.
     span: u64,
@@ -29,7 +29,7 @@ pub(super) struct KeyMap {
     has_tombstones: bool,
 }
 
-impl KeyMap {
+impl CompactionOffsetMap {
     pub fn new(bytes_max: usize, span: u64, seed: u64) -> Self {
         Self {
             bytes_max: bytes_max.min(1 << 30),

@@ -5,7 +5,7 @@ use super::convert::convert;
 use super::source::{CompactionBatchScanner, CompactionStopReason};
 use super::{Mode, Rules};
 use crate::log::batch::BatchHeader;
-use crate::log::cold::{Change, ColdList, ColdStore, UnlistedColdFile, is_older};
+use crate::log::cold::{Change, ColdList, ColdStore, FinishedColdFile, is_older};
 use crate::log::{LocalRecordReader, LogError, LogView};
 use duramen_model::{Offset, Timestamp};
 use std::fmt;
@@ -55,13 +55,13 @@ pub struct CompactionRunProgress {
 /// A compacted range of offsets, and the file that holds its remaining records.
 pub(super) struct RewrittenOffsetRange {
     pub offsets: Range<Offset>,
-    pub added: Option<UnlistedColdFile>,
+    pub added: Option<FinishedColdFile>,
     pub read_bytes: u64,
     pub read_records: u64,
 }
 
 /// A new list of cold files, and the file that it adds.
-type NextColdList = Option<(ColdList, Option<UnlistedColdFile>)>;
+type NextColdList = Option<(ColdList, Option<FinishedColdFile>)>;
 
 impl CompactionRun {
     /// Creates a compaction run for the records below `until`, without touching the disk. Those records must be in
@@ -231,7 +231,7 @@ impl CompactionRun {
 
 impl RewrittenOffsetRange {
     /// Updates `list` so that the new file replaces the cold files that held the rewritten offsets.
-    fn apply(self, mut list: ColdList) -> (ColdList, Option<UnlistedColdFile>) {
+    fn apply(self, mut list: ColdList) -> (ColdList, Option<FinishedColdFile>) {
         let file = self.added.as_ref().map(|added| added.file);
         let first = list.files.partition_point(|old| old.end <= self.offsets.start);
         let last = list.files.partition_point(|old| old.base < self.offsets.end);

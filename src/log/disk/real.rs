@@ -194,7 +194,7 @@ impl DiskFile for RealFile {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "map is longer than the file"));
         }
         let map = memmap2::MmapOptions::new().len(len_bytes).map_raw(&self.file)?;
-        Ok(Box::new(RealMap { map }))
+        Ok(Box::new(RealMemoryMap { map }))
     }
 }
 
@@ -265,11 +265,11 @@ pub(in crate::log) fn write_all(
 }
 
 #[derive(Debug)]
-struct RealMap {
+struct RealMemoryMap {
     map: memmap2::MmapRaw,
 }
 
-impl RealMap {
+impl RealMemoryMap {
     /// Returns the bytes `[at, at + count)`.
     ///
     /// They are atomics because one thread stores while others load. A reader of an unpublished range gets meaningless
@@ -285,7 +285,7 @@ impl RealMap {
     }
 }
 
-impl Map for RealMap {
+impl Map for RealMemoryMap {
     fn len(&self) -> usize {
         self.map.len()
     }
@@ -390,7 +390,7 @@ mod tests {
         let file = RealFile::of(tempfile::tempfile().unwrap());
         file.allocate(3 * 4096).unwrap();
         let map = memmap2::MmapOptions::new().len(3 * 4096).map_raw(&file.file).unwrap();
-        let map = RealMap { map };
+        let map = RealMemoryMap { map };
         let resident_kib = || {
             let from = format!("{:x}-", map.map.as_ptr() as usize);
             let maps = std::fs::read_to_string("/proc/self/smaps").unwrap();

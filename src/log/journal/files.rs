@@ -3,8 +3,8 @@
 //! The journal is written in *rounds* (group commits), and each round is synced before the next is written. Only the
 //! last round can therefore be torn by a crash. An invalid round that is followed by a valid one is damage.
 
-use super::list::{JournalFileList, JournalListEntry};
-use super::round::{self, ALIGN_BYTES, HEADER_BYTES, JournalEntryCopy, RoundHeader};
+use super::list::{JournalFileList, JournalFileListEntry};
+use super::round::{self, ALIGN_BYTES, GroupCommitHeader, HEADER_BYTES, JournaledLogEntry};
 use super::{FILES_MAX, LogKey, file_path};
 use crate::log::disk::{Disk, DiskFile};
 use crate::log::{Entry, LogError};
@@ -29,7 +29,7 @@ pub(super) struct JournalEntryLocation {
 /// An open journal file that the `JOURNAL` list names.
 #[derive(Debug, Clone)]
 pub(super) struct OpenJournalFile {
-    pub listed: JournalListEntry,
+    pub listed: JournalFileListEntry,
     pub path: PathBuf,
     pub file: Arc<dyn DiskFile>,
 }
@@ -79,7 +79,7 @@ impl JournalFiles {
     ) -> Result<Self, LogError> {
         let mut places = HashMap::<LogKey, Vec<JournalEntryLocation>>::new();
         for file in &files {
-            let mut found = |position_bytes: u64, copy: JournalEntryCopy<'_>| {
+            let mut found = |position_bytes: u64, copy: JournaledLogEntry<'_>| {
                 if only.is_none_or(|key| key == copy.key) {
                     places.entry(copy.key).or_default().push(JournalEntryLocation {
                         slot: file.listed.slot as u8,
@@ -107,7 +107,7 @@ impl JournalFiles {
         let mut bytes = vec![0; location.len_bytes as usize];
         let at = u64::from(location.position_bytes);
         file.read_at(&mut bytes, at).map_err(|source| read_failed(path, at, source))?;
-        let entry = JournalEntryCopy::parse(&bytes).and_then(|copy| copy.entry());
+        let entry = JournaledLogEntry::parse(&bytes).and_then(|copy| copy.entry());
         let entry = entry.filter(|entry| entry.index == location.index);
         entry.ok_or_else(|| damaged(path, &format!("the entry at byte {at} is not readable")))
     }
@@ -142,12 +142,12 @@ impl<'a> JournalFileReader<'a> {
             [(at - self.buffer_position) as usize..(end - self.buffer_position) as usize])
     }
 
-    fn header(&mut self, at: u64) -> Result<Option<RoundHeader>, LogError> {
+    fn header(&mut self, at: u64) -> Result<Option<GroupCommitHeader>, LogError> {
         let salt = self.open.listed.salt;
-        Ok(RoundHeader::parse(self.bytes(at, HEADER_BYTES)?, salt, at))
+        Ok(GroupCommitHeader::parse(self.bytes(at, HEADER_BYTES)?, salt, at))
     }
 
-    fn scan(mut self, found: &mut dyn FnMut(u64, JournalEntryCopy<'_>)) -> Result<(), LogError> {
+    fn scan(mut self, found: &mut dyn FnMut(u64, JournaledLogEntry<'_>)) -> Result<(), LogError> {
         let open = self.open;
         let mut at = 0;
         let bad_round = |at: u64| damaged(&open.path, &format!("the round at byte {at} is bad"));

@@ -14,7 +14,7 @@ const OPEN: u64 = u64::MAX;
 
 /// An entry of the `JOURNAL` list, which describes one use of a reusable journal file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct JournalListEntry {
+pub(super) struct JournalFileListEntry {
     /// The number in the file's name.
     pub slot: usize,
     /// A value that changes each time the file is reused, so that leftover data is not mistaken for current data.
@@ -27,7 +27,7 @@ pub(super) struct JournalListEntry {
 pub(super) struct JournalFileList {
     /// The salt most recently assigned to a journal file, from which the next salt is derived.
     pub salt: u64,
-    pub files: Vec<JournalListEntry>,
+    pub files: Vec<JournalFileListEntry>,
 }
 
 impl JournalFileList {
@@ -55,7 +55,7 @@ impl JournalFileList {
             }
             let salt = bytes.try_get_u64().ok()?;
             let end = bytes.try_get_u64().ok()?;
-            list.files.push(JournalListEntry {
+            list.files.push(JournalFileListEntry {
                 slot,
                 salt,
                 end_bytes: (end != OPEN).then_some(end),

@@ -19,7 +19,7 @@ const REPLAYED_AT_ONCE: usize = 64;
 
 /// A log's membership in a journal.
 #[derive(Debug)]
-pub(in crate::log) struct JournalMembership {
+pub(in crate::log) struct PerLogJournalHandle {
     journal: Arc<Journal>,
     key: LogKey,
     truncations: u64,
@@ -28,7 +28,7 @@ pub(in crate::log) struct JournalMembership {
     staged: Option<(RaftIndex, JournalSyncedFlag)>,
 }
 
-impl JournalMembership {
+impl PerLogJournalHandle {
     /// Tells the journal that it need no longer keep this log's entries. Call this once the segment is synced.
     pub fn segment_synced(&mut self) {
         if self.staged.take().is_some() {
@@ -70,7 +70,7 @@ impl Log {
         }
         // The journal's copies are no longer needed, because recovery has synced all entries that it found.
         journal.release(key);
-        self.journal_membership = Some(JournalMembership {
+        self.journal_membership = Some(PerLogJournalHandle {
             journal: Arc::clone(journal),
             key,
             truncations,
@@ -118,7 +118,7 @@ impl Log {
     /// Returns whether the journal has made the log durable up to its last entry, so the segment needs no sync.
     #[doc(hidden)]
     pub fn is_covered(&self) -> bool {
-        self.journal_membership.as_ref().and_then(JournalMembership::last_durable_index)
+        self.journal_membership.as_ref().and_then(PerLogJournalHandle::last_durable_index)
             == Some(self.last_index())
     }
 

@@ -16,7 +16,7 @@ mod round;
 mod writer;
 
 pub use files::JournalFiles;
-pub(super) use member::JournalMembership;
+pub(super) use member::PerLogJournalHandle;
 pub use writer::{Journal, JournalStatus, JournalTrouble};
 
 use duramen_model::{GroupId, ReplicaId};

@@ -18,12 +18,12 @@ const INTERNAL: u8 = 2;
 
 /// The header of a journal round, after its checksum, salt and position have been verified.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct RoundHeader {
+pub(super) struct GroupCommitHeader {
     pub body_bytes: usize,
     body_crc: u32,
 }
 
-impl RoundHeader {
+impl GroupCommitHeader {
     pub fn encode(salt: u64, position_bytes: u64, body: &[u8]) -> [u8; HEADER_BYTES] {
         let mut bytes = [0; HEADER_BYTES];
         let mut rest = &mut bytes[..];
@@ -77,7 +77,7 @@ pub(super) fn push_copy(body: &mut Vec<u8>, key: LogKey, truncations: u64, entry
 
 /// A log entry as it is stored in the journal.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct JournalEntryCopy<'a> {
+pub(super) struct JournaledLogEntry<'a> {
     pub key: LogKey,
     /// The number of truncations and resets of the log before the entry was appended.
     pub truncations: u64,
@@ -87,7 +87,7 @@ pub(super) struct JournalEntryCopy<'a> {
     payload: &'a [u8],
 }
 
-impl<'a> JournalEntryCopy<'a> {
+impl<'a> JournaledLogEntry<'a> {
     /// Parses the journal entry at the start of `bytes`. Returns `None` if it is incomplete or invalid.
     pub fn parse(bytes: &'a [u8]) -> Option<Self> {
         let (mut header, rest) = bytes.split_at_checked(COPY_HEADER_BYTES)?;
@@ -137,10 +137,10 @@ impl<'a> JournalEntryCopy<'a> {
 
 /// Calls `visit` with the position and content of each entry in the body of a journal round. Returns false if an entry
 /// is incomplete or invalid.
-pub(super) fn each_copy(body: &[u8], mut visit: impl FnMut(usize, JournalEntryCopy<'_>)) -> bool {
+pub(super) fn each_copy(body: &[u8], mut visit: impl FnMut(usize, JournaledLogEntry<'_>)) -> bool {
     let mut at = 0;
     while at < body.len() {
-        let Some(copy) = JournalEntryCopy::parse(&body[at..]) else { return false };
+        let Some(copy) = JournaledLogEntry::parse(&body[at..]) else { return false };
         visit(at, copy);
         at += copy.len_bytes();
     }

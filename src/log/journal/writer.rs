@@ -3,9 +3,9 @@
 
 use super::ages::JournalFileAges;
 use super::files::{JournalFiles, OpenJournalFile};
-use super::list::{JournalFileList, JournalListEntry};
+use super::list::{JournalFileList, JournalFileListEntry};
 use super::pins::JournalFilePins;
-use super::round::{self, COPY_HEADER_BYTES, HEADER_BYTES, RoundHeader};
+use super::round::{self, COPY_HEADER_BYTES, GroupCommitHeader, HEADER_BYTES};
 use super::{FILES_MAX, FOLDER, JournalOptions, LogKey, file_path};
 use crate::log::commit_log::{sync_failed, write_failed};
 use crate::log::control::{InjectedBug, is_injected};
@@ -70,7 +70,7 @@ pub(super) type JournalSyncedFlag = Arc<AtomicBool>;
 
 /// Copies of log entries that wait to be written and synced in the journal's next round.
 #[derive(Debug, Default)]
-struct StagedJournalRound {
+struct PendingGroupCommit {
     body: Vec<u8>,
     logs: Vec<LogKey>,
     synced_flag: JournalSyncedFlag,
@@ -79,7 +79,7 @@ struct StagedJournalRound {
 /// The shared state. Its lock is never held during a disk call.
 #[derive(Debug, Default)]
 pub(super) struct JournalSharedState {
-    staged: StagedJournalRound,
+    staged: PendingGroupCommit,
     pub pins: JournalFilePins,
     pub ages: JournalFileAges,
     /// The files in the `JOURNAL` list, and the locations of the entries to replay into logs that are not open yet. The
@@ -231,15 +231,15 @@ impl Journal {
     /// If the write or sync fails, [`Journal::status`] reports why, and the affected logs sync their own segments.
     pub fn sync(&self) -> Vec<LogKey> {
         let mut writer = self.writer.lock();
-        let next = StagedJournalRound {
+        let next = PendingGroupCommit {
             body: std::mem::take(&mut writer.spare),
-            ..StagedJournalRound::default()
+            ..PendingGroupCommit::default()
         };
         let (staged, has_failed) = {
             let mut state = self.state.lock();
             (std::mem::replace(&mut state.staged, next), state.has_failed())
         };
-        let StagedJournalRound { mut body, logs, synced_flag } = staged;
+        let PendingGroupCommit { mut body, logs, synced_flag } = staged;
         let mut due = Vec::new();
         if !logs.is_empty() && !has_failed {
             let outcome = self.write_round(&mut writer, &body, &logs);
@@ -282,7 +282,7 @@ impl Journal {
         let claim =
             (upto > *len_bytes).then(|| self.space.claim(upto - *len_bytes, Priority::Optional));
         let _claim = claim.transpose().map_err(to_journal_failure)?;
-        let header = RoundHeader::encode(listed.salt, *end_bytes, body);
+        let header = GroupCommitHeader::encode(listed.salt, *end_bytes, body);
         zeros::write_after(&**file, &[&header, body], zeros, *end_bytes)
             .map_err(|source| to_journal_failure(write_failed("write", path, source)))?;
         if !is_injected(InjectedBug::JournalNotSynced) {
@@ -344,7 +344,7 @@ impl Journal {
         let len_bytes = file.len().map_err(failed)?;
         let salt = next_salt(last_salt.unwrap_or(0), self.options.seed);
         let open = OpenJournalFile {
-            listed: JournalListEntry { slot, salt, end_bytes: None },
+            listed: JournalFileListEntry { slot, salt, end_bytes: None },
             path,
             file,
         };

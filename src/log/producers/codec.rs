@@ -172,8 +172,8 @@ pub fn snapshot_state(offset: Offset, table: &ProducerTable) -> Bytes {
 pub fn read_snapshot_state(bytes: Bytes) -> Result<(Offset, ProducerTable), ProducersError> {
     let (version, content) =
         stable::decode(SNAPSHOT_MAGIC, VERSION, &bytes).map_err(|damage| match damage {
-            stable::StableFileDecodeError::Reason(reason) => damaged(reason),
-            stable::StableFileDecodeError::Version(found) => {
+            stable::ChecksummedFileDecodeError::Reason(reason) => damaged(reason),
+            stable::ChecksummedFileDecodeError::Version(found) => {
                 ProducersError::UnknownVersion { found, supported: VERSION }
             }
         })?;

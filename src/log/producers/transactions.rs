@@ -68,7 +68,7 @@ impl TransactionState {
 
 /// An immutable snapshot of a partition's transactions for readers, as of one offset.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct TransactionView {
+pub(crate) struct PartitionTransactionsSnapshot {
     /// All batches below this offset are accounted for.
     pub applied: Offset,
     /// The first offset of the oldest open transaction.
@@ -209,9 +209,9 @@ impl ProducerTable {
     }
 
     /// Returns a snapshot of the transactions for readers, without copying any list.
-    pub(crate) fn transaction_view(&self) -> TransactionView {
+    pub(crate) fn transaction_view(&self) -> PartitionTransactionsSnapshot {
         let PartitionTransactionTable { open, aborted, .. } = &self.transactions;
-        TransactionView {
+        PartitionTransactionsSnapshot {
             applied: self.applied,
             first_open: open.iter().map(|transaction| transaction.first_offset).min(),
             open: Arc::clone(open),

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 /// The fate of the remaining bytes after a short write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum ShortWriteRemainder {
+enum ShortWriteBehavior {
     /// The remaining bytes are written by the retry loop that the real disk uses.
     Written,
     /// The injected bug: a short write is taken for a complete one.
@@ -26,11 +26,11 @@ enum ShortWriteRemainder {
 struct ShortWriteDisk {
     disk: SimDisk,
     dice: Arc<Mutex<Chance>>,
-    rest: ShortWriteRemainder,
+    rest: ShortWriteBehavior,
 }
 
 impl ShortWriteDisk {
-    fn new(disk: &SimDisk, seed: u64, rest: ShortWriteRemainder) -> Self {
+    fn new(disk: &SimDisk, seed: u64, rest: ShortWriteBehavior) -> Self {
         Self { disk: disk.clone(), dice: Arc::new(Mutex::new(Chance::new(seed))), rest }
     }
 
@@ -81,7 +81,7 @@ impl Disk for ShortWriteDisk {
 struct ShortWriteFile {
     inner: Arc<dyn DiskFile>,
     dice: Arc<Mutex<Chance>>,
-    rest: ShortWriteRemainder,
+    rest: ShortWriteBehavior,
 }
 
 impl ShortWriteFile {
@@ -115,7 +115,7 @@ impl DiskFile for ShortWriteFile {
     fn write_at(&self, parts: &[&[u8]], position_bytes: u64) -> io::Result<()> {
         let mut is_first = true;
         write_all(parts, position_bytes, |slices, position| {
-            if self.rest == ShortWriteRemainder::Forgotten && !std::mem::take(&mut is_first) {
+            if self.rest == ShortWriteBehavior::Forgotten && !std::mem::take(&mut is_first) {
                 return Ok(slices.iter().map(|slice| slice.len()).sum());
             }
             self.take(slices, position)
@@ -155,12 +155,12 @@ fn run(disk: Arc<dyn Disk>, seed: u64) -> Result<ExpectedLogModel, String> {
 }
 
 /// Runs the same workload on a disk with short writes and on a normal disk, and compares the files byte by byte.
-fn effect_of_stutter(seed: u64, rest: ShortWriteRemainder) -> Result<(), String> {
+fn effect_of_stutter(seed: u64, rest: ShortWriteBehavior) -> Result<(), String> {
     let smooth = SimDisk::new();
     let rough = SimDisk::new();
     run(Arc::new(smooth.clone()), seed)?;
     let mut model = run(Arc::new(ShortWriteDisk::new(&rough, seed, rest)), seed)?;
-    if rest == ShortWriteRemainder::Written
+    if rest == ShortWriteBehavior::Written
         && rough.calls(DiskCall::Write) < 2 * smooth.calls(DiskCall::Write)
     {
         return Err("hardly a write was split".into());
@@ -179,7 +179,7 @@ fn effect_of_stutter(seed: u64, rest: ShortWriteRemainder) -> Result<(), String>
 #[test]
 fn short_and_interrupted_writes_leave_the_same_bytes_as_whole_ones() {
     for seed in 1..=20 {
-        effect_of_stutter(seed, ShortWriteRemainder::Written)
+        effect_of_stutter(seed, ShortWriteBehavior::Written)
             .unwrap_or_else(|error| panic!("seed {seed}: {error}"));
     }
 }
@@ -188,7 +188,7 @@ fn short_and_interrupted_writes_leave_the_same_bytes_as_whole_ones() {
 #[test]
 fn a_writer_that_leaves_half_a_frame_is_caught() {
     for seed in 1..=10 {
-        assert!(effect_of_stutter(seed, ShortWriteRemainder::Forgotten).is_err(), "seed {seed}");
+        assert!(effect_of_stutter(seed, ShortWriteBehavior::Forgotten).is_err(), "seed {seed}");
     }
 }
 
@@ -196,14 +196,13 @@ fn a_writer_that_leaves_half_a_frame_is_caught() {
 fn a_crash_between_two_pieces_of_a_write_loses_nothing_acknowledged() {
     for seed in 1..=2 {
         let disk = SimDisk::new();
-        run(Arc::new(ShortWriteDisk::new(&disk, seed, ShortWriteRemainder::Written)), seed)
-            .unwrap();
+        run(Arc::new(ShortWriteDisk::new(&disk, seed, ShortWriteBehavior::Written)), seed).unwrap();
         for stop in 1..=disk.mutations() {
             let mode = CrashMode::ALL[((stop + seed) % 3) as usize];
             let disk = SimDisk::new();
             disk.stop_after(stop);
             let mut model = ExpectedLogModel::default();
-            let rough = Arc::new(ShortWriteDisk::new(&disk, seed, ShortWriteRemainder::Written));
+            let rough = Arc::new(ShortWriteDisk::new(&disk, seed, ShortWriteBehavior::Written));
             if let Ok((mut log, _)) = open_on(rough, &small(), clock()) {
                 let ack_policy = AckPolicy::AcknowledgesAfterSync;
                 let _ = workload(&mut log, &mut model, seed, ack_policy);
@@ -239,7 +238,7 @@ fn a_disk_that_is_full_after_some_pieces_leaves_nothing_of_them() {
     for n in 3..=80 {
         let disk = SimDisk::new();
         let mut model = ExpectedLogModel { term: 1, ..ExpectedLogModel::default() };
-        let rough = Arc::new(ShortWriteDisk::new(&disk, n, ShortWriteRemainder::Written));
+        let rough = Arc::new(ShortWriteDisk::new(&disk, n, ShortWriteBehavior::Written));
         let (mut log, _) = open_on(rough, &small(), clock()).unwrap();
         disk.fail(Fault::every(DiskCall::Write).during(n..n + 2).with(Errno::NoSpace));
         refused += append_all(&mut log, &mut model);

@@ -1,16 +1,16 @@
 //! Builds the APIs that front ends call, and starts the front ends.
 
-use super::NodeStartContext;
+use super::NodeStartupDeps;
 use crate::clustering::ClusterComponents;
 use crate::clustering::membership::advertised_rpc;
 use crate::clustering::usage::PartitionUsageMeter;
 use crate::diagnosis::health::HealthCheck;
 use crate::integrity::NodeIntegrityService;
 use crate::metrics::NodeMetrics;
-use crate::ports::{FrontendContext, UnservedPortSockets};
+use crate::ports::{BoundListenerSockets, FrontendDeps};
 use crate::replicas::compaction::NodeCompactionService;
 use crate::replicas::offset_lookup::PartitionOffsetLookup;
-use crate::replicas::topics::NodeTopics;
+use crate::replicas::topics::NodeTopicService;
 use crate::replicas::{tombstones, topic_settings};
 use crate::transactions::coordinator::NodeTransactionCoordinators;
 use crate::tree::supervisor;
@@ -28,14 +28,14 @@ use duramen_supervision::{Exhausted, Order, Strategy, SupervisorSpec};
 use std::sync::Arc;
 
 /// The APIs that compact and check the files of replicas.
-pub(super) struct ReplicaFileApis {
+pub(super) struct CompactionAndIntegrityApis {
     pub compaction: Arc<dyn CompactionApi>,
     pub integrity: Arc<dyn IntegrityApi>,
 }
 
-impl NodeStartContext {
+impl NodeStartupDeps {
     /// Returns the router through which the node appends its own records to partitions.
-    pub(super) fn route(&self, topics: &NodeTopics) -> PartitionRouter {
+    pub(super) fn route(&self, topics: &NodeTopicService) -> PartitionRouter {
         let request_max = self.settings.rpc.message_bytes_max.len();
         let forwarder = ProduceForwarder::new(request_max, self.links.clone());
         let forwarder = self.settings.rpc.forward.then_some(forwarder);
@@ -51,7 +51,7 @@ impl NodeStartContext {
     pub(super) fn end_offsets_api(
         &self,
         cluster: &ClusterComponents,
-        topics: &NodeTopics,
+        topics: &NodeTopicService,
     ) -> Arc<dyn EndOffsetsApi> {
         let ends: Arc<dyn EndOffsetsApi> =
             Arc::new(PartitionOffsetLookup::new(topics.clone(), self.links.clone()));
@@ -68,16 +68,16 @@ impl NodeStartContext {
     /// replicas can start a compaction run or copy cold files only while it exists.
     pub(super) fn compaction_and_integrity_apis(
         &self,
-        topics: &NodeTopics,
+        topics: &NodeTopicService,
         metrics: &NodeMetrics,
-    ) -> ReplicaFileApis {
+    ) -> CompactionAndIntegrityApis {
         let compaction = Arc::new(NodeCompactionService::new(topics.clone(), self.links.clone()));
         let history = Arc::clone(&self.partition_context.history);
         history.connect(Arc::downgrade(&compaction) as _);
         tombstones::spawn(&self.root, topics.clone(), Arc::clone(&compaction) as _, history);
         let checker = Arc::clone(&metrics.checker);
         let integrity = NodeIntegrityService::new(checker, topics.clone(), self.links.clone());
-        ReplicaFileApis { compaction, integrity: Arc::new(integrity) }
+        CompactionAndIntegrityApis { compaction, integrity: Arc::new(integrity) }
     }
 
     pub(super) fn peer_service(
@@ -107,10 +107,10 @@ impl NodeStartContext {
     pub(super) fn admin_service(
         &self,
         cluster: &ClusterComponents,
-        files: ReplicaFileApis,
+        files: CompactionAndIntegrityApis,
         transactions: NodeTransactionCoordinators,
         health: &Arc<HealthCheck>,
-        topics: &NodeTopics,
+        topics: &NodeTopicService,
         metrics: &NodeMetrics,
     ) -> AdminService {
         AdminService {
@@ -143,7 +143,7 @@ impl NodeStartContext {
     }
 
     /// Serves each protocol on its socket.
-    pub(super) fn listen(&self, context: &FrontendContext, sockets: UnservedPortSockets) {
+    pub(super) fn listen(&self, context: &FrontendDeps, sockets: BoundListenerSockets) {
         // Stop the front ends together, so that none accepts requests while another drains.
         let frontends = self.root.vital().supervisor(SupervisorSpec {
             order: Order::Together,

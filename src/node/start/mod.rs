@@ -1,4 +1,4 @@
-//! Starts a node. All its components are built from one [`NodeStartContext`], in dependency order: partitions, the
+//! Starts a node. All its components are built from one [`NodeStartupDeps`], in dependency order: partitions, the
 //! cluster, the APIs of the front ends, and the listeners.
 
 mod dry_run;
@@ -12,13 +12,13 @@ use super::{ClusterView, MirrorPlan, Node, Surroundings, housekeeping};
 use crate::actors::compactor::Compactor;
 use crate::actors::log::IoPool;
 use crate::actors::replicator::Peers;
-use crate::backup::restore::uploads::RestoreUploads;
+use crate::backup::restore::uploads::UploadedBackupFiles;
 use crate::clustering::handover::ShutdownLeadershipTransfer;
 use crate::clustering::membership::advertised_rpc;
 use crate::clustering::{ClusterComponents, advertise, peer_proof};
 use crate::diagnosis::alerts::AlertEvaluator;
 use crate::diagnosis::condition::NodeConditionMonitor;
-use crate::diagnosis::explainer::{NodeExplainer, NodeLogLevelControl};
+use crate::diagnosis::explainer::{NodeDiagnosticsCollector, NodeLogLevelControl};
 use crate::diagnosis::health::HealthCheck;
 use crate::diagnosis::observer::NodeObserver;
 use crate::history::runner::HistoryContext;
@@ -33,12 +33,12 @@ use crate::mirror::{Mirror, MirrorControl, MirrorProgressTracker};
 use crate::partition::groups::Groups;
 use crate::partition::peers::PeerPost;
 use crate::partition::table::IndexMemory;
-use crate::ports::limits::SharedLimits;
-use crate::ports::{FrontendContext, Port, Ports, RequestedFaults, UnservedPortSockets};
+use crate::ports::limits::NodeWideRequestLimits;
+use crate::ports::{BoundListenerSockets, FrontendDeps, InjectedFrontendFaults, Port, Ports};
 use crate::replicas::group_health::RaftGroupHealth;
-use crate::replicas::partition::{SharedReplicaContext, log_options};
+use crate::replicas::partition::{SharedReplicaDeps, log_options};
 use crate::replicas::shards::NodeShardThreads;
-use crate::replicas::topics::NodeTopics;
+use crate::replicas::topics::NodeTopicService;
 use crate::replicas::{LocalReplicaRegistry, Partitions, journal, plugins, reconcile};
 use crate::security::NodeAccessControl;
 use crate::security::audit::{AuditLogCopier, report_truncated_log};
@@ -69,7 +69,7 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 /// The shared state from which all components of a node are built.
-struct NodeStartContext {
+struct NodeStartupDeps {
     settings: Arc<Settings>,
     data_dir: Arc<DataDir>,
     clock: Arc<dyn Clock>,
@@ -85,10 +85,10 @@ struct NodeStartContext {
     services: std::sync::OnceLock<Supervisor>,
     peers: Arc<Peers>,
     links: PeerConnectionPool,
-    partition_context: SharedReplicaContext,
+    partition_context: SharedReplicaDeps,
     pending_writes: Arc<PendingWrites>,
     ports: Ports,
-    limits: SharedLimits,
+    limits: NodeWideRequestLimits,
     rpc_addr: SocketAddr,
     kafka_advertised: Arc<ArcSwapOption<String>>,
     /// Whether the node is not a member of a cluster yet and is not configured to join one.
@@ -114,7 +114,7 @@ impl Node {
         let mirrored = surroundings.mirror.take();
         let store = services::open_store(settings)?;
         let (base, sockets) =
-            NodeStartContext::open(settings, surroundings, mirrored.as_ref(), more)?;
+            NodeStartupDeps::open(settings, surroundings, mirrored.as_ref(), more)?;
         let partitions = base.partitions(mirrored.is_some())?;
         let registry = partitions.registry();
         let (audit, access) = base.audit_and_access();
@@ -130,14 +130,14 @@ impl Node {
         let alerter = base.alerter(&metrics, &explainer, &health);
         base.spawn_maintenance(&partitions, &cluster, store, alerter);
         base.spawn_condition_monitor(&cluster, &metrics);
-        let topics = NodeTopics { partitions: registry.clone(), groups, read_only };
+        let topics = NodeTopicService { partitions: registry.clone(), groups, read_only };
         base.copy_audit(&audit, &topics, &access);
         let observer = base.observer(explainer, &metrics);
         let files = base.compaction_and_integrity_apis(&topics, &metrics);
         let groups =
             base.start_consumer_groups(&topics, base.end_offsets_api(&cluster, &topics), &metrics);
         let transactions = base.start_transactions(&topics, &groups, &metrics);
-        let context = FrontendContext {
+        let context = FrontendDeps {
             root: base.root.clone(),
             logger: base.logger.clone(),
             peer: base.peer_service(
@@ -193,14 +193,14 @@ impl Node {
     }
 }
 
-impl NodeStartContext {
+impl NodeStartupDeps {
     /// Checks the settings, locks the data directory and opens the ports.
     fn open(
         settings: &Settings,
         surroundings: Surroundings,
         mirrored: Option<&MirrorPlan>,
         more: &[&'static Port],
-    ) -> Result<(Self, UnservedPortSockets), NodeError> {
+    ) -> Result<(Self, BoundListenerSockets), NodeError> {
         log_options(&settings.log).validate()?;
         let data_dir = Arc::new(DataDir::open(&settings.data_dir)?);
         mirror::check(&data_dir, mirrored)?;
@@ -246,9 +246,9 @@ impl NodeStartContext {
         let peers = Arc::<Peers>::default();
         let leadership = Arc::new(Leadership::new(Arc::clone(&clock)));
         let compactor = Compactor::spawn(&root);
-        let partition_context = SharedReplicaContext {
+        let partition_context = SharedReplicaDeps {
             settings: Arc::clone(&settings),
-            uploads: Arc::new(RestoreUploads::new(
+            uploads: Arc::new(UploadedBackupFiles::new(
                 Arc::clone(&disk),
                 Arc::clone(&space),
                 &settings,
@@ -276,7 +276,7 @@ impl NodeStartContext {
         Ok(Self {
             links: node_links(&partition_context),
             kafka_advertised: Arc::new(ArcSwapOption::from_pointee(advertised)),
-            limits: SharedLimits::new(&settings, &clock),
+            limits: NodeWideRequestLimits::new(&settings, &clock),
             is_new: data_dir.cluster().is_none() && !settings.gossip.joins(),
             settings,
             data_dir,
@@ -302,13 +302,13 @@ impl NodeStartContext {
         self.logger.new(o!("actor" => actor))
     }
 
-    fn requested_faults(&self) -> RequestedFaults {
+    fn requested_faults(&self) -> InjectedFrontendFaults {
         let kafka = if self.settings.kafka.allow_faults {
             KafkaFaults::allowed(self.named_logger("node/frontends/kafka"))
         } else {
             KafkaFaults::default()
         };
-        RequestedFaults { dns: DnsFaults::new(chance_of_machine().next_u64()), kafka }
+        InjectedFrontendFaults { dns: DnsFaults::new(chance_of_machine().next_u64()), kafka }
     }
 
     fn tls(&self) -> Option<&Arc<Tls>> {
@@ -423,7 +423,7 @@ impl NodeStartContext {
     }
 
     /// Copies the audit log to its topic, unless `access.audit_topic` is off or the node is read-only.
-    fn copy_audit(&self, audit: &AuditLog, topics: &NodeTopics, access: &NodeAccessControl) {
+    fn copy_audit(&self, audit: &AuditLog, topics: &NodeTopicService, access: &NodeAccessControl) {
         if !self.settings.access.audit_topic || topics.read_only.is_some() {
             return;
         }
@@ -451,7 +451,7 @@ impl NodeStartContext {
     fn alerter(
         &self,
         metrics: &Arc<NodeMetrics>,
-        explainer: &Arc<NodeExplainer>,
+        explainer: &Arc<NodeDiagnosticsCollector>,
         health: &Arc<HealthCheck>,
     ) -> AlertEvaluator {
         AlertEvaluator {
@@ -529,8 +529,8 @@ impl NodeStartContext {
         groups: RaftGroupHealth,
         invalid_requests: &Arc<InvalidRequestLog>,
         metrics: &NodeMetrics,
-    ) -> Arc<NodeExplainer> {
-        Arc::new(NodeExplainer {
+    ) -> Arc<NodeDiagnosticsCollector> {
+        Arc::new(NodeDiagnosticsCollector {
             tree: self.root.handle(),
             hub: Arc::clone(&self.hub),
             partitions: metrics.partitions.clone(),
@@ -556,7 +556,7 @@ impl NodeStartContext {
 
     fn observer(
         &self,
-        explainer: Arc<NodeExplainer>,
+        explainer: Arc<NodeDiagnosticsCollector>,
         metrics: &NodeMetrics,
     ) -> Arc<dyn ObserveApi> {
         let own_logger = self.log_control.clone().map(NodeLogLevelControl);
@@ -584,9 +584,7 @@ impl NodeStartContext {
     }
 }
 
-fn node_links(
-    SharedReplicaContext { tls, settings, .. }: &SharedReplicaContext,
-) -> PeerConnectionPool {
+fn node_links(SharedReplicaDeps { tls, settings, .. }: &SharedReplicaDeps) -> PeerConnectionPool {
     PeerConnectionPool::new(tls.clone(), peer_proof(settings), settings.rpc.streams_max)
 }
 

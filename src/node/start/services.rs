@@ -1,22 +1,22 @@
 //! Starts the replicated services. Each service has one function here.
 
-use super::NodeStartContext;
-use crate::actors::tiering::{self, TieringActor, TieringContext};
-use crate::backup::node::{NodeBackups, NodeRestores};
+use super::NodeStartupDeps;
+use crate::actors::tiering::{self, TieringActor, TieringActorDeps};
+use crate::backup::node::{NodeBackups, NodeRestoreService};
 use crate::hosting::directory::NodeServiceDirectory;
 use crate::hosting::groups::NodeGroupCoordinators;
-use crate::hosting::hosts::ServiceHostPlacement;
+use crate::hosting::hosts::ServiceActorPlacement;
 use crate::hosting::queues::NodeQueues;
 use crate::hosting::queues::headroom::QueueDiskReserve;
 use crate::hosting::schemas::NodeSchemaRegistry;
 use crate::log::LogError;
 use crate::metrics::NodeMetrics;
 use crate::replicas::LocalReplicaRegistry;
-use crate::replicas::partition::SharedReplicaContext;
-use crate::replicas::topics::NodeTopics;
+use crate::replicas::partition::SharedReplicaDeps;
+use crate::replicas::topics::NodeTopicService;
 use crate::transactions::coordinator::NodeTransactionCoordinators;
 use crate::tree::{CLOSE_GRACE, supervisor};
-use duramen_admin::grpc::BackupBackends;
+use duramen_admin::grpc::BackupAndRestoreApis;
 use duramen_admin::schemas::SchemaRegistry;
 use duramen_api::control::ControlApi;
 use duramen_api::directory::DirectoryApi;
@@ -37,7 +37,7 @@ pub(super) fn open_store(settings: &Settings) -> Result<Option<Store>, LogError>
     settings.store().map_err(invalid)
 }
 
-impl NodeStartContext {
+impl NodeStartupDeps {
     /// Starts the actor that moves old records to the object store, if the node has a store.
     pub(super) fn spawn_tiering(
         &self,
@@ -45,14 +45,14 @@ impl NodeStartContext {
         partitions: &LocalReplicaRegistry,
         control: &Arc<dyn ControlApi>,
     ) {
-        let SharedReplicaContext { store: access, history, .. } = &self.partition_context;
+        let SharedReplicaDeps { store: access, history, .. } = &self.partition_context;
         let Some((store, access)) = store.zip(access.clone()) else { return };
         let partitions = partitions.clone();
         let replicas = move || {
             let all = partitions.all().into_iter();
             all.filter_map(|(_, _, local)| Some(local.started()?.handle.clone())).collect()
         };
-        let context = TieringContext {
+        let context = TieringActorDeps {
             store,
             is_directory: self.settings.store.url.as_ref().is_some_and(Location::is_directory),
             proposed_marker: Arc::default(),
@@ -72,25 +72,25 @@ impl NodeStartContext {
 
     /// Returns the supervisor and thread on which a service's host actors are to run. All services share that
     /// supervisor, which the first call creates.
-    fn host_placement(&self, thread: &ActorThread) -> ServiceHostPlacement {
+    fn host_placement(&self, thread: &ActorThread) -> ServiceActorPlacement {
         let parent = self.services.get_or_init(|| {
             let spec =
                 supervisor("services", Strategy::OneForOne, Exhausted::Quarantine, &self.settings);
             self.root.supervisor(SupervisorSpec { order: Order::Together, ..spec })
         });
-        ServiceHostPlacement::new(parent.clone(), thread)
+        ServiceActorPlacement::new(parent.clone(), thread)
     }
 
     /// Starts the work queue. Returns `None` on a mirror.
     pub(super) fn start_queue(
         &self,
-        topics: &NodeTopics,
+        topics: &NodeTopicService,
         metrics: &NodeMetrics,
     ) -> Option<Arc<dyn QueueApi>> {
         if topics.read_only.is_some() {
             return None;
         }
-        let SharedReplicaContext { seed, shard, .. } = &self.partition_context;
+        let SharedReplicaDeps { seed, shard, .. } = &self.partition_context;
         let headroom = QueueDiskReserve::new(&self.partition_context);
         let queue_metrics = Arc::clone(&metrics.queue);
         let queues = NodeQueues::new(
@@ -111,7 +111,7 @@ impl NodeStartContext {
 
     pub(super) fn start_consumer_groups(
         &self,
-        topics: &NodeTopics,
+        topics: &NodeTopicService,
         ends: Arc<dyn EndOffsetsApi>,
         metrics: &NodeMetrics,
     ) -> GroupsServiceDeps {
@@ -146,7 +146,7 @@ impl NodeStartContext {
     /// Creates the transaction coordinators, and starts them unless the node is a mirror.
     pub(super) fn start_transactions(
         &self,
-        topics: &NodeTopics,
+        topics: &NodeTopicService,
         groups: &GroupsServiceDeps,
         metrics: &NodeMetrics,
     ) -> NodeTransactionCoordinators {
@@ -167,17 +167,18 @@ impl NodeStartContext {
     /// Creates the node's backup and restore APIs. Returns `None` on a mirror.
     pub(super) fn backups(
         &self,
-        topics: &NodeTopics,
+        topics: &NodeTopicService,
         transactions: &NodeTransactionCoordinators,
         metrics: &NodeMetrics,
-    ) -> Option<BackupBackends> {
+    ) -> Option<BackupAndRestoreApis> {
         let context = &self.partition_context;
         let last = Arc::clone(&metrics.backup);
         let logger = self.named_logger("node/backups");
         let node = NodeBackups::new(context, topics.clone(), transactions.clone(), last, logger);
         let control = Arc::clone(&topics.groups.view.control);
-        let restores = Arc::new(NodeRestores { uploads: Arc::clone(&context.uploads), control });
-        topics.read_only.is_none().then(|| BackupBackends {
+        let restores =
+            Arc::new(NodeRestoreService { uploads: Arc::clone(&context.uploads), control });
+        topics.read_only.is_none().then(|| BackupAndRestoreApis {
             api: Arc::new(node),
             restores,
             drain: None,
@@ -185,7 +186,10 @@ impl NodeStartContext {
     }
 
     /// Starts the schema registry. Returns `None` on a mirror.
-    pub(super) fn start_schema_registry(&self, topics: &NodeTopics) -> Option<Arc<SchemaRegistry>> {
+    pub(super) fn start_schema_registry(
+        &self,
+        topics: &NodeTopicService,
+    ) -> Option<Arc<SchemaRegistry>> {
         if topics.read_only.is_some() {
             return None;
         }
@@ -199,7 +203,10 @@ impl NodeStartContext {
     }
 
     /// Starts the directory of user-registered services. Returns `None` on a mirror.
-    pub(super) fn start_directory(&self, topics: &NodeTopics) -> Option<Arc<dyn DirectoryApi>> {
+    pub(super) fn start_directory(
+        &self,
+        topics: &NodeTopicService,
+    ) -> Option<Arc<dyn DirectoryApi>> {
         if topics.read_only.is_some() {
             return None;
         }

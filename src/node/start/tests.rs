@@ -1,6 +1,6 @@
 //! Tests of the decisions that a starting node makes before any actor runs.
 
-use super::NodeStartContext;
+use super::NodeStartupDeps;
 use crate::node::Surroundings;
 use duramen_model::{ManualClock, Timestamp};
 use duramen_ops::settings::{KafkaAddr, Settings};
@@ -21,7 +21,7 @@ fn seed_of_start(data_dir: &Path, seed: Option<u64>) -> u64 {
     let usual = Surroundings::of(Logger::root(slog::Discard, o!()));
     actix_rt::System::new().block_on(async {
         let surroundings = Surroundings { clock, seed, ..usual };
-        let (base, _sockets) = NodeStartContext::open(&settings, surroundings, None, &[]).unwrap();
+        let (base, _sockets) = NodeStartupDeps::open(&settings, surroundings, None, &[]).unwrap();
         base.partition_context.seed
     })
 }

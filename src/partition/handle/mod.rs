@@ -15,7 +15,7 @@ pub(crate) use check::invalid;
 
 use super::published::{Phase, Published};
 use crate::actors::plugins::PluginQueue;
-use crate::actors::raft::{BatchTransactionContext, ProposalBody, Propose, RaftActor, ReadIndex};
+use crate::actors::raft::{BatchTransactionInfo, ProposalBody, Propose, RaftActor, ReadIndex};
 use crate::diagnosis::explain::{GroupFacts, OverloadFacts, PartitionFacts};
 use crate::diagnosis::service_failures::ServiceFailures;
 use crate::log::batch::{self, BatchBuilder, BatchLimits, Compression, ValidBatches};
@@ -24,8 +24,8 @@ use bytes::Bytes;
 use check::{check_batches, check_records, check_request};
 use decode::decode;
 use duramen_api::append::{AppendError, AppendRequest};
-use duramen_api::current_topic::{CurrentTopic, TopicToRead};
-use duramen_api::keys::{KeyError, KeyWrite, KeyWriteOutcome};
+use duramen_api::current_topic::{FreshOrStaleTopic, FreshlyResolvedTopic};
+use duramen_api::keys::{KeyValueRequestError, KeyWrite, KeyWriteOutcome};
 use duramen_api::partition::{
     AckSender, Chunk, Isolation, Page, PartitionApi, PartitionState, PartitionStatus, PendingAck,
     ProduceError, ReadError, RecordFault,
@@ -326,7 +326,7 @@ impl PartitionApi for PartitionHandle {
             AppendRequest::Batches(raw) => self.propose_raw(raw, ProposalBody::Batches),
             AppendRequest::Resumed(raw) => self.propose_raw(raw, ProposalBody::Resumed),
             AppendRequest::Transactional { raw, transaction_number: number, may_resume } => {
-                self.propose_claimed(raw, BatchTransactionContext { number, may_resume })
+                self.propose_claimed(raw, BatchTransactionInfo { number, may_resume })
             }
         }
     }
@@ -459,16 +459,16 @@ impl PartitionApi for PartitionHandle {
     async fn read_keys(
         &self,
         keys: &[Bytes],
-        topic: TopicToRead,
-    ) -> Result<Vec<Option<(Offset, Record)>>, KeyError> {
-        self.newest_of(keys, matches!(topic, TopicToRead::Stale(_))).await
+        topic: FreshOrStaleTopic,
+    ) -> Result<Vec<Option<(Offset, Record)>>, KeyValueRequestError> {
+        self.newest_of(keys, matches!(topic, FreshOrStaleTopic::Stale(_))).await
     }
 
     async fn write_key(
         &self,
         write: KeyWrite,
-        _: CurrentTopic,
-    ) -> Result<KeyWriteOutcome, KeyError> {
+        _: FreshlyResolvedTopic,
+    ) -> Result<KeyWriteOutcome, KeyValueRequestError> {
         self.write(write).await
     }
 

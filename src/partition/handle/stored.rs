@@ -2,7 +2,7 @@
 
 use super::{PartitionHandle, RETRY_AFTER};
 use crate::history::Event;
-use crate::log::{LiveReadError, LogError, LogView, ReadMode, ReadOutcome};
+use crate::log::{LogError, LogOrColdFileReadError, LogView, ReadMode, ReadOutcome};
 use bytes::Bytes;
 use duramen_api::compaction::CompactionStatus;
 use duramen_api::partition::{Chunk, PartitionApi, ReadError};
@@ -37,10 +37,10 @@ impl PartitionHandle {
             }
             let outcome = match self.read_local(&view, at, until, max_bytes).await? {
                 Ok(outcome) => outcome,
-                Err(LiveReadError::Moved) => continue,
-                Err(LiveReadError::Gap) => return Err(log_reset_error()),
+                Err(LogOrColdFileReadError::Moved) => continue,
+                Err(LogOrColdFileReadError::Gap) => return Err(log_reset_error()),
                 // The records have left the disk since the check above.
-                Err(LiveReadError::Cold(LogError::OffsetOutOfRange { .. }))
+                Err(LogOrColdFileReadError::Cold(LogError::OffsetOutOfRange { .. }))
                     if self.inner.published.tier().is_some() =>
                 {
                     if at < until && self.tier_for(at).is_some() {
@@ -48,10 +48,10 @@ impl PartitionHandle {
                     }
                     return Err(log_reset_error());
                 }
-                Err(LiveReadError::Cold(error)) => {
+                Err(LogOrColdFileReadError::Cold(error)) => {
                     return self.noting_damage(Err(self.to_read_error(error)));
                 }
-                Err(LiveReadError::Log(error)) => return Err(self.to_read_error(error)),
+                Err(LogOrColdFileReadError::Log(error)) => return Err(self.to_read_error(error)),
             };
             match outcome {
                 ReadOutcome::Chunk(chunk) if chunk.batches.is_empty() && chunk.next > at => {
@@ -103,7 +103,7 @@ impl PartitionHandle {
         from: Offset,
         until: Offset,
         max_bytes: usize,
-    ) -> Result<Result<ReadOutcome, LiveReadError>, ReadError> {
+    ) -> Result<Result<ReadOutcome, LogOrColdFileReadError>, ReadError> {
         let published = &self.inner.published;
         match published.history().reader(view).read(from, until, max_bytes, ReadMode::Cached) {
             Ok(ReadOutcome::NeedsBlocking) => {}

@@ -1,8 +1,8 @@
 //! The task that builds a table replica's key index. It reads the existing records, and then follows new commits.
 
-use super::index::{KeyIndexSection, keyed_records};
+use super::index::{RecordStability, keyed_records};
 use super::{IndexState, Table};
-use crate::actors::task::TaskStep;
+use crate::actors::task::TracedTaskStep;
 use crate::partition::handle::PartitionHandle;
 use duramen_api::partition::{Isolation, PartitionApi, ReadError};
 use duramen_guards::Backoff;
@@ -113,26 +113,27 @@ async fn step(
     let bounds = partition.published().settled();
     let start = partition.start_offset();
     let end_of = |section| table.indexed.read().index.end_of(section).max(start);
-    let (section, isolation) = if end_of(KeyIndexSection::Stable) < bounds.stable {
-        (KeyIndexSection::Stable, Isolation::Committed)
+    let (section, isolation) = if end_of(RecordStability::Stable) < bounds.stable {
+        (RecordStability::Stable, Isolation::Committed)
     } else {
-        (KeyIndexSection::Unstable, Isolation::Everything)
+        (RecordStability::Unstable, Isolation::Everything)
     };
     let from = end_of(section);
     let mut end = from;
     if from < bounds.high_watermark {
-        let step = TaskStep::begin("IndexKeys", || format!("IndexKeys({section:?}, from {from})"));
+        let step =
+            TracedTaskStep::begin("IndexKeys", || format!("IndexKeys({section:?}, from {from})"));
         let read = read(table, partition, generation, section, isolation, from).await;
         step.end(read.is_ok());
         end = read?;
-    } else if table.indexed.read().index.end_of(KeyIndexSection::Stable) < start {
-        table.add(generation, KeyIndexSection::Stable, &[], start);
+    } else if table.indexed.read().index.end_of(RecordStability::Stable) < start {
+        table.add(generation, RecordStability::Stable, &[], start);
     }
-    let is_at_end = end_of(KeyIndexSection::Unstable) >= bounds.high_watermark;
-    let is_stable = section == KeyIndexSection::Unstable || end >= bounds.stable;
-    if is_stable && (section == KeyIndexSection::Stable || is_at_end) {
+    let is_at_end = end_of(RecordStability::Unstable) >= bounds.high_watermark;
+    let is_stable = section == RecordStability::Unstable || end >= bounds.stable;
+    if is_stable && (section == RecordStability::Stable || is_at_end) {
         table.change(generation, |indexed| {
-            if section == KeyIndexSection::Stable {
+            if section == RecordStability::Stable {
                 indexed.index.prune();
                 table.recount(indexed);
             }
@@ -149,7 +150,7 @@ async fn read(
     table: &Arc<Table>,
     partition: &PartitionHandle,
     generation: u64,
-    section: KeyIndexSection,
+    section: RecordStability,
     isolation: Isolation,
     from: Offset,
 ) -> Result<Offset, ReadError> {

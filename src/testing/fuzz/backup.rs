@@ -4,7 +4,7 @@
 use super::{choice, of_kind};
 use crate::backup::kafka::committed::extract_committed;
 use crate::backup::kafka::properties;
-use crate::backup::unfinished::{PartitionUploadDelta, ProgressNote};
+use crate::backup::unfinished::{NewlyUploadedPartitionFiles, UploadCheckpoint};
 use crate::backup::{Manifest, Partition, StoredFile};
 use crate::log::batch::{self, BatchBuilder, BatchHeader, BatchLimits};
 use duramen_metadata::cluster::{
@@ -19,7 +19,7 @@ pub(super) fn run(bytes: &[u8]) {
     match choice(bytes, 6) {
         Some((0, rest)) => manifest(rest),
         Some((1, rest)) => manifest(&Manifest::with_header(rest)),
-        Some((2, rest)) => note(&ProgressNote::with_header(rest)),
+        Some((2, rest)) => note(&UploadCheckpoint::with_header(rest)),
         Some((3, rest)) => page(&String::from_utf8_lossy(rest)),
         Some((4, rest)) => kafka_properties(rest),
         Some((_, rest)) => kafka_records(rest),
@@ -66,13 +66,13 @@ fn kafka_records(bytes: &[u8]) {
 }
 
 fn note(bytes: &[u8]) {
-    let Some(note) = ProgressNote::decode(bytes) else { return };
+    let Some(note) = UploadCheckpoint::decode(bytes) else { return };
     assert_eq!(
-        ProgressNote::decode(&note.encode()).as_ref(),
+        UploadCheckpoint::decode(&note.encode()).as_ref(),
         Some(&note),
         "encoding must round-trip"
     );
-    ProgressNote::replay(note.changes).values().for_each(has_plain_keys);
+    UploadCheckpoint::replay(note.changes).values().for_each(has_plain_keys);
 }
 
 fn page(text: &str) {
@@ -105,9 +105,10 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     let changes = sample()
         .partitions
         .into_iter()
-        .map(|partition| PartitionUploadDelta { kept: 0, partition });
-    let note = ProgressNote { cluster_id: "c".into(), is_full: false, changes: changes.collect() }
-        .encode();
+        .map(|partition| NewlyUploadedPartitionFiles { kept: 0, partition });
+    let note =
+        UploadCheckpoint { cluster_id: "c".into(), is_full: false, changes: changes.collect() }
+            .encode();
     let note = note.splitn(2, |byte| *byte == b'\n').last().unwrap_or_default();
     let page = "<?xml?><ListBucketResult><Contents><Key>a/&#x1;&amp;</Key></Contents>\
         <CommonPrefixes><Prefix>b/</Prefix></CommonPrefixes></ListBucketResult>";

@@ -2,7 +2,7 @@
 
 use duramen_metadata::cluster::{
     Catalogue, CatalogueRecord, CatalogueReplay, Command, ForwardedCommandResponse, NodeLiveness,
-    NodeReport, PROTOCOL, PROTOCOL_MIN, ReplayOutcome, TopicSettings, plan,
+    NodeReport, PROTOCOL, PROTOCOL_MIN, RecordReplayOutcome, TopicSettings, plan,
 };
 use duramen_model::{NodeId, Offset, ReplicaId, Term, TopicName};
 use duramen_ops::settings::{ByteSize, Value};
@@ -31,7 +31,7 @@ pub(super) fn run(bytes: &[u8]) {
         assert_eq!(folded, other.apply_record(next, line), "both nodes must get the same result");
         assert_eq!(one.catalogue(), other.catalogue(), "both nodes must have the same catalogue");
         match folded {
-            Ok(ReplayOutcome::Applied(Err(_))) | Err(_) => {
+            Ok(RecordReplayOutcome::Applied(Err(_))) | Err(_) => {
                 assert_eq!(
                     one.catalogue(),
                     before.as_ref(),

@@ -3,19 +3,19 @@
 use crate::ports::port_limits;
 use bytes::Bytes;
 use duramen_api::compaction::CompactionStatus;
-use duramen_api::conditions::NodeCondition;
+use duramen_api::conditions::NodeSelfReportedHealth;
 use duramen_api::control::{
     Answered, Answering, ControlApi, ControlError, Joined, NodeJoinRequest,
 };
 use duramen_api::groups::{self, GroupError, GroupRequest, GroupResponse, GroupsApi, ListedGroup};
-use duramen_api::keys::KeyedTopic;
+use duramen_api::keys::KeyValueTopicMetadata;
 use duramen_api::partition::{
     Ack, Chunk, LeaderHint, Partition, PartitionApi, PartitionStatus, PendingAck, ProduceError,
     ReadError,
 };
 use duramen_api::topics::{
-    ClusterTopology, NodeEndpoint, PartitionLookup, PartitionView, TopicError, TopicView, Topics,
-    TopicsApi,
+    ClusterTopology, LocalOrRemotePartition, NodeEndpoint, PartitionView, TopicError, TopicView,
+    Topics, TopicsApi,
 };
 use duramen_frontends::kafka::fuzz::serve_stream;
 use duramen_metadata::cluster::{Catalogue, Command, OnBehalf, Outcome};
@@ -39,13 +39,13 @@ thread_local! {
 pub(super) fn run(bytes: &[u8]) {
     let mut responses = Vec::new();
     let stream = tokio::io::join(bytes, &mut responses);
-    let control = Arc::new(IdleServices);
-    let groups = Arc::new(IdleServices);
+    let control = Arc::new(StubControllerAndCoordinator);
+    let groups = Arc::new(StubControllerAndCoordinator);
     let limits = port_limits::kafka(&Settings::default());
     // Ignore the result. Most inputs end in an error, which only closes the connection.
     let _ = RUNTIME.with(|runtime| {
         runtime.block_on(serve_stream(
-            Topics::new(EmptyTopicNode),
+            Topics::new(SingleTopicStubNode),
             duramen_admin::kafka::serve,
             control,
             groups,
@@ -125,12 +125,12 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
 
 /// A node with one topic.
 #[derive(Clone)]
-struct EmptyTopicNode;
+struct SingleTopicStubNode;
 
-impl TopicsApi for EmptyTopicNode {
-    fn partition(&self, topic: &str, partition: u32) -> Result<PartitionLookup, TopicError> {
+impl TopicsApi for SingleTopicStubNode {
+    fn partition(&self, topic: &str, partition: u32) -> Result<LocalOrRemotePartition, TopicError> {
         match (topic, partition) {
-            (TOPIC, 0) => Ok(PartitionLookup::Here(Partition::new(self.clone()))),
+            (TOPIC, 0) => Ok(LocalOrRemotePartition::Here(Partition::new(self.clone()))),
             _ => Err(TopicError::unknown_topic(topic, [TOPIC].into_iter())),
         }
     }
@@ -183,13 +183,13 @@ impl TopicsApi for EmptyTopicNode {
         None
     }
 
-    fn condition_of(&self, _: NodeId) -> Arc<NodeCondition> {
+    fn condition_of(&self, _: NodeId) -> Arc<NodeSelfReportedHealth> {
         Arc::default()
     }
 
-    fn keyed_topic(&self, name: &str) -> Option<KeyedTopic> {
+    fn keyed_topic(&self, name: &str) -> Option<KeyValueTopicMetadata> {
         let topic = self.topic(name)?;
-        Some(KeyedTopic::new("", topic.id, topic.partitions.len() as u32, false))
+        Some(KeyValueTopicMetadata::new("", topic.id, topic.partitions.len() as u32, false))
     }
 
     fn is_current(&self) -> bool {
@@ -205,7 +205,7 @@ impl TopicsApi for EmptyTopicNode {
     }
 }
 
-impl PartitionApi for EmptyTopicNode {
+impl PartitionApi for SingleTopicStubNode {
     fn propose_records(&self, _: Vec<Record>) -> Result<PendingAck, ProduceError> {
         Err(ProduceError::Deadline)
     }
@@ -268,14 +268,14 @@ impl PartitionApi for EmptyTopicNode {
 
 /// A stub for the controller and the group coordinator. It applies no changes and has no consumer groups.
 #[derive(Debug)]
-struct IdleServices;
+struct StubControllerAndCoordinator;
 
 fn refused<T: Send + 'static>() -> Answering<T> {
     let message = "nothing changes here".into();
     Box::pin(std::future::ready(Err(ControlError::Invalid { message })))
 }
 
-impl ControlApi for IdleServices {
+impl ControlApi for StubControllerAndCoordinator {
     fn catalogue(&self) -> Arc<Catalogue> {
         Arc::default()
     }
@@ -305,7 +305,7 @@ impl ControlApi for IdleServices {
     }
 }
 
-impl GroupsApi for IdleServices {
+impl GroupsApi for StubControllerAndCoordinator {
     fn send_group_request(
         &self,
         _: &str,

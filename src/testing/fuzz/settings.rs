@@ -2,7 +2,7 @@
 
 use duramen_ops::settings::fields::FIELDS;
 use duramen_ops::settings::{
-    Loaded, SettingFlag, SettingSources, Settings, parse_duration, show_duration,
+    CommandLineSetting, Loaded, SettingSources, Settings, parse_duration, show_duration,
 };
 use std::path::PathBuf;
 
@@ -58,7 +58,7 @@ fn value(text: &str) {
     } else {
         assert!(one == other, "{key} was refused, and changed");
     }
-    let flags = vec![SettingFlag { name: "--it", key: field.key, value: value.to_owned() }];
+    let flags = vec![CommandLineSetting { name: "--it", key: field.key, value: value.to_owned() }];
     let environment = vec![(field.variable(), value.to_owned())];
     let by_flag = SettingSources { flags, ..SettingSources::default() }.merge_and_validate();
     let by_variable =

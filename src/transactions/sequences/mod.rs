@@ -9,7 +9,9 @@
 mod rules;
 
 use crate::log::batch::{BatchFacts, BatchKind, ProducerBatch, sequence_after};
-use crate::log::producers::{ProducerTable, TransactionState, TransactionView, Verdict};
+use crate::log::producers::{
+    PartitionTransactionsSnapshot, ProducerTable, TransactionState, Verdict,
+};
 use crate::log::{EntryPayload, Placed};
 use duramen_api::append::AppendError;
 use duramen_api::partition::{ProduceError, SequenceFault};
@@ -44,7 +46,7 @@ struct UncommittedEntry {
 
 /// The transaction information that a front end supplies with a batch.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct BatchTransactionContext {
+pub struct BatchTransactionInfo {
     /// The number of the transaction in which the coordinator has enlisted the partition.
     pub number: Option<u32>,
     /// Whether the front end knows that none of the producer's earlier batches is missing. If so, the batch is accepted
@@ -198,7 +200,10 @@ impl ProducerSequenceTracker {
     }
 
     /// Returns the view of transactions for readers, if it has changed since the last call.
-    pub fn take_unpublished(&mut self, now: impl FnOnce() -> Timestamp) -> Option<TransactionView> {
+    pub fn take_unpublished(
+        &mut self,
+        now: impl FnOnce() -> Timestamp,
+    ) -> Option<PartitionTransactionsSnapshot> {
         std::mem::take(&mut self.is_unpublished).then(|| {
             self.committed.stamp_open_transactions(now());
             self.committed.transaction_view()
@@ -256,7 +261,7 @@ impl ProducerSequenceTracker {
     pub fn decide_admission(
         &mut self,
         batch: &ProducerBatch,
-        claim: BatchTransactionContext,
+        claim: BatchTransactionInfo,
     ) -> BatchAdmissionDecision {
         let id = batch.facts.producer_id;
         let under_way = self.in_flight.get(&id).into_iter().flatten();
@@ -285,7 +290,7 @@ impl ProducerSequenceTracker {
     fn decide_records_admission(
         &self,
         batch: &ProducerBatch,
-        claim: BatchTransactionContext,
+        claim: BatchTransactionInfo,
         state: TransactionState,
     ) -> BatchAdmissionDecision {
         let facts = &batch.facts;

@@ -32,11 +32,11 @@ pub(super) fn store(
 
 impl ProducerSequenceTracker {
     fn plain(&mut self, batch: &ProducerBatch) -> BatchAdmissionDecision {
-        self.decide_admission(batch, BatchTransactionContext::default())
+        self.decide_admission(batch, BatchTransactionInfo::default())
     }
 
     fn resumed(&mut self, batch: &ProducerBatch) -> BatchAdmissionDecision {
-        self.decide_admission(batch, BatchTransactionContext { number: None, may_resume: true })
+        self.decide_admission(batch, BatchTransactionInfo { number: None, may_resume: true })
     }
 }
 

@@ -34,7 +34,7 @@ impl ModelPartitionLeader {
     fn propose(&mut self, batch: ValidBatches, number: Option<u32>) -> BatchAdmissionDecision {
         let decision = self
             .sequences
-            .decide_admission(&facts(&batch), BatchTransactionContext { number, may_resume: true });
+            .decide_admission(&facts(&batch), BatchTransactionInfo { number, may_resume: true });
         if decision == BatchAdmissionDecision::New {
             let offset = self.log.len() as u64;
             store(&mut self.sequences, offset + 1, offset, vec![batch.clone()]);

@@ -5,7 +5,7 @@ use crate::harness::binary::run;
 use crate::harness::bucket::{Bucket, Fault};
 use bytes::Bytes;
 use duramen::backup::{
-    self, BackupError, BackupFollower, BackupSource, LEASE, Manifest, ProgressReporter,
+    self, BackupError, BackupSource, LEASE, LatestBackupDownloader, Manifest, ProgressReporter,
 };
 use duramen::testing::{Cluster, block_on};
 use duramen_store::{Location, Store, StoreOptions};
@@ -93,7 +93,7 @@ fn a_standby_keeps_its_backup_until_a_newer_one_is_whole() {
     let (remote, _) = Store::in_memory();
     let (local, _) = Store::in_memory();
     let cluster = Cluster::start(1);
-    let mut follower = block_on(BackupFollower::open(local.clone())).unwrap();
+    let mut follower = block_on(LatestBackupDownloader::open(local.clone())).unwrap();
     let mut catch_up =
         || block_on(follower.catch_up(&remote, &|| u64::MAX, &ProgressReporter::default()));
     append(&cluster, "log", &["a"]);

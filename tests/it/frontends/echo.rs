@@ -4,11 +4,11 @@
 use crate::harness::{self, binary::http, on_a_system, silent};
 use duramen::access::Action;
 use duramen::api::partition::PartitionApi;
-use duramen::api::topics::PartitionLookup;
+use duramen::api::topics::LocalOrRemotePartition;
 use duramen::model::Record;
 use duramen::net::authenticator::Credentials;
 use duramen::net::counted::with_byte_counts;
-use duramen::net::drain::DrainWatch;
+use duramen::net::drain::GracefulShutdownSignal;
 use duramen::net::listener::AcceptedConnection;
 use duramen::node::{Node, Surroundings};
 use duramen::observe::metrics::{Outcome, Protocol};
@@ -38,7 +38,11 @@ static PORT: Port = Port {
     },
 };
 
-async fn serve(backend: NodeBackend, socket: TcpListener, drain: DrainWatch) -> io::Result<()> {
+async fn serve(
+    backend: NodeBackend,
+    socket: TcpListener,
+    drain: GracefulShutdownSignal,
+) -> io::Result<()> {
     let secured = backend.tls_config("", WAIT_MAX, WAIT_MAX);
     let listener = backend.listener(socket, secured, CONNECTIONS_MAX as usize, &drain, WAIT_MAX);
     let converse = |admitted| {
@@ -65,7 +69,7 @@ async fn converse(backend: NodeBackend, admitted: AcceptedConnection) -> io::Res
         }
         let _call = slot.call().authorized();
         let begun = instruments.begin(PROTOCOL.method("line"), None);
-        let Ok(PartitionLookup::Here(partition)) = topics.partition("log", 0) else {
+        let Ok(LocalOrRemotePartition::Here(partition)) = topics.partition("log", 0) else {
             return writing.write_all(b"not here\n").await;
         };
         let record = Record::of_value(line.clone().into_bytes(), clock.wall());

@@ -2,7 +2,7 @@
 
 use super::limits::rpc_limits;
 use super::server::Server;
-use duramen::api::readiness::SubsystemCondition;
+use duramen::api::readiness::SubsystemReadiness;
 use duramen::frontends::grpc::RpcLimits;
 use duramen::testing::{PATIENCE, until_async};
 use duramen::wire::pb::duramen::v1 as pb;
@@ -23,7 +23,7 @@ use tonic_reflection::pb::v1::server_reflection_response::MessageResponse;
 #[tokio::test]
 async fn health_knows_the_node_and_both_services_and_follows_their_readiness() {
     let server = Server::start().await;
-    server.readiness.report("partitions/log/0", SubsystemCondition::Degraded, "it is quarantined");
+    server.readiness.report("partitions/log/0", SubsystemReadiness::Degraded, "it is quarantined");
     let mut client = HealthClient::new(server.channel().await);
     let request = |service: &str| HealthCheckRequest { service: service.into() };
     for service in ["", "log.v1.Log", "duramen.v1.Log"] {
@@ -36,7 +36,7 @@ async fn health_knows_the_node_and_both_services_and_follows_their_readiness() {
     assert_eq!(told, ServingStatus::Serving);
     server.readiness.report(
         "partitions/log/0",
-        SubsystemCondition::NotReady,
+        SubsystemReadiness::NotReady,
         "it is being recovered",
     );
     let told = watching.message().await.unwrap().unwrap().status();

@@ -2,7 +2,7 @@
 
 use super::http_server::{HttpServer, read_answer};
 use super::limits::http_limits;
-use duramen::api::readiness::SubsystemCondition;
+use duramen::api::readiness::SubsystemReadiness;
 use duramen::frontends::http::HttpLimits;
 use duramen::testing::until_async;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use tokio::net::TcpStream;
 #[tokio::test]
 async fn a_well_node_is_alive_and_ready() {
     let server = HttpServer::start().await;
-    server.readiness.report("partitions/log/0", SubsystemCondition::Ready, "");
+    server.readiness.report("partitions/log/0", SubsystemReadiness::Ready, "");
     for path in ["/livez", "/readyz"] {
         let answer = server.send("GET", path, "").await;
         assert_eq!((answer.status, answer.body.as_str()), (200, "ok\n"), "{path}");
@@ -27,13 +27,13 @@ async fn a_well_node_is_alive_and_ready() {
 #[tokio::test]
 async fn a_degraded_node_stays_ready_and_says_why_and_a_broken_part_makes_it_unready() {
     let server = HttpServer::start().await;
-    server.readiness.report("partitions/log/0", SubsystemCondition::Degraded, "fdatasync failed");
+    server.readiness.report("partitions/log/0", SubsystemReadiness::Degraded, "fdatasync failed");
     let answer = server.send("GET", "/readyz", "").await;
     assert_eq!((answer.status, answer.body.as_str()), (200, "ok\n"));
     let answer = server.send("GET", "/readyz?verbose=1", "").await;
     assert_eq!(answer.status, 200);
     assert!(answer.body.contains("[~] partitions/log/0 degraded: fdatasync failed\n"));
-    server.readiness.report("grpc", SubsystemCondition::NotReady, "restarting");
+    server.readiness.report("grpc", SubsystemReadiness::NotReady, "restarting");
     let answer = server.send("GET", "/readyz", "").await;
     assert_eq!((answer.status, answer.body.as_str()), (503, "not ready\n"));
     assert_eq!(server.send("GET", "/livez", "").await.status, 200);

@@ -4,10 +4,10 @@ use super::limits::http_limits;
 use super::memory::MemoryPartition;
 use super::server::backend;
 use super::topics::MemoryTopics;
-use duramen::api::readiness::{Readiness, SubsystemCondition, SubsystemStatus};
-use duramen::frontends::backend::Backend;
+use duramen::api::readiness::{ReadinessReporter, SubsystemReadiness, SubsystemStatus};
+use duramen::frontends::backend::FrontendDependencies;
 use duramen::frontends::http::{HttpFrontend, HttpLimits, PROTOCOL};
-use duramen::net::drain::{DrainSwitch, DrainWatch};
+use duramen::net::drain::{GracefulShutdownSignal, GracefulShutdownTrigger};
 use duramen::net::listener::ConnectionCounters;
 use duramen::net::quota::Quotas;
 use duramen::observe::metrics::{Metrics, Outcome, ProtocolMetrics};
@@ -23,14 +23,14 @@ use tokio::task::JoinHandle;
 pub struct ReportedReadiness(Mutex<Vec<SubsystemStatus>>);
 
 impl ReportedReadiness {
-    pub fn report(&self, subsystem: &str, condition: SubsystemCondition, reason: &str) {
+    pub fn report(&self, subsystem: &str, condition: SubsystemReadiness, reason: &str) {
         let subsystem = subsystem.to_owned();
         let reason = reason.to_owned();
         self.0.lock().unwrap().push(SubsystemStatus { subsystem, condition, reason });
     }
 }
 
-impl Readiness for ReportedReadiness {
+impl ReadinessReporter for ReportedReadiness {
     fn readiness(&self) -> Vec<SubsystemStatus> {
         self.0.lock().unwrap().clone()
     }
@@ -43,7 +43,7 @@ pub struct HttpServer {
     pub readiness: Arc<ReportedReadiness>,
     pub counters: Arc<ConnectionCounters>,
     pub metrics: Arc<ProtocolMetrics>,
-    pub drain: DrainSwitch,
+    pub drain: GracefulShutdownTrigger,
     pub serving: JoinHandle<std::io::Result<()>>,
 }
 
@@ -89,9 +89,9 @@ impl HttpServer {
         let counters = Arc::clone(&backend.counters);
         let metrics = backend.instruments.metrics.protocol(&PROTOCOL);
         let readiness = Arc::<ReportedReadiness>::default();
-        let reported = Arc::clone(&readiness) as Arc<dyn Readiness>;
-        let backend = Backend { readiness: reported, quotas, ..backend };
-        let (drain_switch, drain) = DrainWatch::channel();
+        let reported = Arc::clone(&readiness) as Arc<dyn ReadinessReporter>;
+        let backend = FrontendDependencies { readiness: reported, quotas, ..backend };
+        let (drain_switch, drain) = GracefulShutdownSignal::channel();
         let measure = Arc::<Metrics>::default();
         let frontend = HttpFrontend {
             backend,

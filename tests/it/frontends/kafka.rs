@@ -10,10 +10,10 @@ use duramen::api::groups::{
     CallerPermissions, GroupError, GroupFuture, GroupRequest, GroupResponse, GroupsApi, ListedGroup,
 };
 use duramen::api::partition::{PartitionApi, ProduceError, SequenceFault};
-use duramen::frontends::backend::Backend;
+use duramen::frontends::backend::FrontendDependencies;
 use duramen::frontends::kafka::{KafkaFrontend, KafkaLimits};
 use duramen::model::{ManualClock, NodeId, Record, Timestamp};
-use duramen::net::drain::{DrainSwitch, DrainWatch};
+use duramen::net::drain::{GracefulShutdownSignal, GracefulShutdownTrigger};
 use duramen::net::quota::{QuotaLimits, Quotas};
 use duramen::observe::InvalidRequestLog;
 use duramen::testing::{PATIENCE, until_async};
@@ -67,7 +67,7 @@ struct Server {
     topics: MemoryTopics,
     address: SocketAddr,
     invalid_requests: Arc<InvalidRequestLog>,
-    drain: DrainSwitch,
+    drain: GracefulShutdownTrigger,
 }
 
 impl Server {
@@ -86,7 +86,7 @@ impl Server {
         let (backend, topics) = super::server::backend(&partition, address);
         let invalid_requests = Arc::clone(&backend.invalid_requests);
         let frontend = KafkaFrontend {
-            backend: Backend { quotas, ..backend },
+            backend: FrontendDependencies { quotas, ..backend },
             admin: duramen_admin::kafka::serve,
             control: Arc::new(Controller::of_nodes(&[N1])),
             groups: Arc::new(NoGroups::default()),
@@ -95,7 +95,7 @@ impl Server {
             limits: KafkaLimits { request_bytes_max: 10_000, ..limits },
             listeners: Vec::new(),
         };
-        let (switch, drain) = DrainWatch::channel();
+        let (switch, drain) = GracefulShutdownSignal::channel();
         tokio::spawn(frontend.serve(socket, drain));
         Self { partition, topics, address, invalid_requests, drain: switch }
     }

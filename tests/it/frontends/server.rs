@@ -4,14 +4,14 @@ use super::http_server::ReportedReadiness;
 use super::limits::rpc_limits;
 use super::memory::MemoryPartition;
 use super::topics::MemoryTopics;
-use duramen::api::readiness::{NodeInfo, Readiness};
+use duramen::api::readiness::{NodeInfo, ReadinessReporter};
 use duramen::api::topics::Topics;
-use duramen::frontends::backend::Backend;
+use duramen::frontends::backend::FrontendDependencies;
 use duramen::frontends::grpc::{GrpcFrontend, PROTOCOL, PeerService, RpcLimits};
 use duramen::frontends::peers::connection_pool::PeerConnectionPool;
 use duramen::model::{ManualClock, Timestamp};
 use duramen::net::authenticator::Authenticator;
-use duramen::net::drain::{DrainSwitch, DrainWatch};
+use duramen::net::drain::{GracefulShutdownSignal, GracefulShutdownTrigger};
 use duramen::net::listener::ConnectionCounters;
 use duramen::net::quota::Quotas;
 use duramen::observe::metrics::{Outcome, ProtocolMetrics};
@@ -34,7 +34,7 @@ pub struct Server {
     pub readiness: Arc<ReportedReadiness>,
     pub counters: Arc<ConnectionCounters>,
     pub metrics: Arc<ProtocolMetrics>,
-    pub drain: DrainSwitch,
+    pub drain: GracefulShutdownTrigger,
     pub serving: JoinHandle<std::io::Result<()>>,
 }
 
@@ -69,9 +69,9 @@ impl Server {
         let counters = Arc::clone(&backend.counters);
         let metrics = backend.instruments.metrics.protocol(&PROTOCOL);
         let readiness = Arc::<ReportedReadiness>::default();
-        let reported = Arc::clone(&readiness) as Arc<dyn Readiness>;
-        let backend = Backend { readiness: reported, quotas, ..backend };
-        let (drain_switch, drain) = DrainWatch::channel();
+        let reported = Arc::clone(&readiness) as Arc<dyn ReadinessReporter>;
+        let backend = FrontendDependencies { readiness: reported, quotas, ..backend };
+        let (drain_switch, drain) = GracefulShutdownSignal::channel();
         let frontend = GrpcFrontend {
             backend,
             limits,
@@ -106,13 +106,16 @@ impl Server {
 }
 
 /// A node that has this partition, for a front end at this address. The test changes the node through its topics.
-pub fn backend(partition: &MemoryPartition, address: SocketAddr) -> (Backend, MemoryTopics) {
+pub fn backend(
+    partition: &MemoryPartition,
+    address: SocketAddr,
+) -> (FrontendDependencies, MemoryTopics) {
     let clock = Arc::new(ManualClock::at(Timestamp(NOW_MS)));
     let logger = slog::Logger::root(slog::Discard, slog::o!());
     let node_id = "node-under-test".to_owned();
     let rpc_addr = address.to_string();
     let topics = MemoryTopics::of_one(partition, &node_id, &rpc_addr);
-    let backend = Backend {
+    let backend = FrontendDependencies {
         topics: Topics::new(topics.clone()),
         node: Arc::new(NodeInfo { node_id, name: "n1".into(), rpc_addr, version: "1.2.3".into() }),
         readiness: Arc::<ReportedReadiness>::default(),

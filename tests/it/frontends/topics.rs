@@ -2,12 +2,12 @@
 
 use super::memory::MemoryPartition;
 use duramen::api::compaction::CompactionStatus;
-use duramen::api::conditions::NodeCondition;
+use duramen::api::conditions::NodeSelfReportedHealth;
 use duramen::api::control::Answering;
-use duramen::api::keys::KeyedTopic;
+use duramen::api::keys::KeyValueTopicMetadata;
 use duramen::api::partition::{LeaderHint, Partition, PartitionApi, PartitionStatus};
 use duramen::api::topics::{
-    ClusterTopology, NodeEndpoint, PartitionLookup, PartitionView, RemotePartitionLocation,
+    ClusterTopology, LocalOrRemotePartition, NodeEndpoint, PartitionView, RemotePartitionLocation,
     TopicError, TopicView, TopicsApi,
 };
 use duramen::model::{NodeId, ReplicaId, Term, TopicName};
@@ -69,12 +69,12 @@ impl MemoryTopics {
 }
 
 impl TopicsApi for MemoryTopics {
-    fn partition(&self, topic: &str, partition: u32) -> Result<PartitionLookup, TopicError> {
+    fn partition(&self, topic: &str, partition: u32) -> Result<LocalOrRemotePartition, TopicError> {
         let place = (topic.to_owned(), partition);
         let state = self.0.lock().unwrap();
         match state.partitions.get(&place) {
-            Some(Some(here)) => Ok(PartitionLookup::Here(Partition::new(here.clone()))),
-            Some(None) => Ok(PartitionLookup::Elsewhere(RemotePartitionLocation {
+            Some(Some(here)) => Ok(LocalOrRemotePartition::Here(Partition::new(here.clone()))),
+            Some(None) => Ok(LocalOrRemotePartition::Elsewhere(RemotePartitionLocation {
                 leader: state.leaders.get(&place).cloned(),
                 nodes: state.nodes.iter().filter(|node| node.id.0 != 1).cloned().collect(),
                 place,
@@ -156,13 +156,13 @@ impl TopicsApi for MemoryTopics {
         None
     }
 
-    fn condition_of(&self, _: NodeId) -> Arc<NodeCondition> {
+    fn condition_of(&self, _: NodeId) -> Arc<NodeSelfReportedHealth> {
         Arc::default()
     }
 
-    fn keyed_topic(&self, name: &str) -> Option<KeyedTopic> {
+    fn keyed_topic(&self, name: &str) -> Option<KeyValueTopicMetadata> {
         let topic = self.topic(name)?;
-        Some(KeyedTopic::new("", topic.id, topic.partitions.len() as u32, false))
+        Some(KeyValueTopicMetadata::new("", topic.id, topic.partitions.len() as u32, false))
     }
 
     fn is_current(&self) -> bool {

@@ -8,7 +8,7 @@ use crate::harness::binary::{Binary, signal_to};
 use bytes::Bytes;
 use duramen::frontends::grpc::RpcLimits;
 use duramen::frontends::http::HttpLimits;
-use duramen::net::request_body::RequestBudget;
+use duramen::net::request_body::BodyMemoryBudget;
 use duramen::testing::{PATIENCE, until_async};
 use futures_channel::mpsc::{UnboundedSender, unbounded};
 use futures_util::StreamExt;
@@ -56,7 +56,7 @@ async fn incomplete_messages_share_a_budget_and_the_oldest_is_dropped() {
     // Room for twice the largest message of either interface: 8 MiB.
     let limits = RpcLimits {
         message_bytes_max: 4 * MIB,
-        request_budget: RequestBudget::new(8 * MIB),
+        request_budget: BodyMemoryBudget::new(8 * MIB),
         ..rpc_limits()
     };
     let server = Server::start_with(limits).await;
@@ -80,7 +80,7 @@ fn received(server: &Server) -> u64 {
 async fn incomplete_bodies_share_a_budget_and_the_oldest_is_dropped() {
     let limits = HttpLimits {
         body_bytes_max: 100_000,
-        request_budget: RequestBudget::new(200_000),
+        request_budget: BodyMemoryBudget::new(200_000),
         ..http_limits()
     };
     let server = HttpServer::start_with(limits).await;

@@ -7,7 +7,9 @@ use crate::plan::up_to;
 use crate::rights::client_options;
 use crate::{kafka, read, story};
 use bytes::Bytes;
-use duramen::backup::{self, BackupError, BackupSource, ClusterTarget, Manifest, ProgressReporter};
+use duramen::backup::{
+    self, BackupError, BackupSource, ClusterRestoreOptions, Manifest, ProgressReporter,
+};
 use duramen::log::batch::{self, BatchBuilder, BatchLimits};
 use duramen::model::{Clock, Record, SystemClock, TopicName};
 use duramen::testing::Chance;
@@ -196,7 +198,7 @@ impl Restores {
         let waiting = story::Waiting::new(format!("the restore of {name}"));
         let mut has_run = false;
         loop {
-            let target = ClusterTarget {
+            let target = ClusterRestoreOptions {
                 addresses: self.addresses(),
                 options: client_options(),
                 topics: vec![(TopicName::new(from).unwrap(), TopicName::new(name).unwrap())],

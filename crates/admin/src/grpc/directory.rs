@@ -2,7 +2,7 @@
 
 use duramen_api::directory::DIRECTORY_TOPIC;
 use duramen_frontends::grpc::deadline;
-use duramen_frontends::net::authenticator::AuthContext;
+use duramen_frontends::net::authenticator::CallerAuthorizer;
 use duramen_frontends::peers::connection_pool::{FORWARDED, on_behalf_of};
 use duramen_frontends::refusal::Refusal;
 use duramen_metadata::access::Action;
@@ -13,7 +13,7 @@ use tonic::{Response, Status};
 /// Runs a service directory request if the client is authorized. The request comes either from a gRPC client, or from
 /// another node that forwards it for an HTTP client.
 pub async fn run_if_authorized<T>(
-    auth: &AuthContext,
+    auth: &CallerAuthorizer,
     metadata: &MetadataMap,
     action: Action,
     wait_max: Duration,

@@ -7,7 +7,7 @@ mod observe;
 mod schemas;
 mod transactions;
 
-pub use admin::{AdminService, BackupBackends};
+pub use admin::{AdminService, BackupAndRestoreApis};
 
 use admin::RestoresService;
 use duramen_api::groups::GroupsApi;
@@ -16,10 +16,10 @@ use duramen_client::wire::pb::duramen::v1::observe_server::ObserveServer;
 use duramen_client::wire::pb::duramen::v1::restores_server::RestoresServer;
 use duramen_client::wire::pb::duramen::v1::schemas_server::SchemasServer;
 use duramen_client::wire::pb::duramen::v1::transactions_server::TransactionsServer;
-use duramen_frontends::backend::Backend;
+use duramen_frontends::backend::FrontendDependencies;
 use duramen_frontends::dns::DnsFaults;
 use duramen_frontends::grpc::{AdminServices, BoxedService, RpcLimits};
-use duramen_frontends::net::drain::DrainWatch;
+use duramen_frontends::net::drain::GracefulShutdownSignal;
 use observe::ObserveService;
 use schemas::SchemasService;
 use std::sync::Arc;
@@ -38,9 +38,9 @@ pub struct GrpcServices {
 impl AdminServices for GrpcServices {
     fn services(
         &self,
-        backend: &Backend,
+        backend: &FrontendDependencies,
         limits: &RpcLimits,
-        drain: &DrainWatch,
+        drain: &GracefulShutdownSignal,
     ) -> Vec<BoxedService> {
         let restores =
             RestoresService { admin: self.admin.clone(), groups: Arc::clone(&self.groups) };

@@ -11,8 +11,8 @@ use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::dns::DnsFaults;
 use duramen_frontends::grpc::{ConnectedClient, GrpcResponseStream, GrpcResult, deadline};
 use duramen_frontends::kafka::KafkaFaults;
-use duramen_frontends::net::authenticator::{AuthContext, CachedPermissions};
-use duramen_frontends::net::drain::DrainWatch;
+use duramen_frontends::net::authenticator::{CachedPermissions, CallerAuthorizer};
+use duramen_frontends::net::drain::GracefulShutdownSignal;
 use duramen_frontends::refusal::Refusal;
 use duramen_metadata::access::{ANYONE, Action as AclAction};
 use duramen_model::{Clock, Proof};
@@ -42,7 +42,7 @@ pub struct ObserveService {
     pub clock: Arc<dyn Clock>,
     /// The maximum time that a request waits for an operator's action, such as a restart, to start.
     pub wait_max: Duration,
-    pub drain: DrainWatch,
+    pub drain: GracefulShutdownSignal,
     /// The faults injected into DNS responses, or `None` if the node has no DNS port.
     pub dns_faults: Option<DnsFaults>,
     pub kafka_faults: KafkaFaults,
@@ -86,7 +86,7 @@ pub(super) fn check_text_length(text: String, what: &str) -> Result<String, Refu
 /// it comes from this process.
 pub(super) fn check_local_caller(extensions: &Extensions) -> Result<(), Refusal> {
     match extensions.get::<ConnectedClient>() {
-        _ if AuthContext::of(extensions).is_access_control_on() => Ok(()),
+        _ if CallerAuthorizer::of(extensions).is_access_control_on() => Ok(()),
         Some(ConnectedClient { peer, caller, .. })
             if caller.proof == Proof::None && !peer.ip().to_canonical().is_loopback() =>
         {
@@ -132,12 +132,12 @@ impl pb::observe_server::Observe for ObserveService {
     type TapStream = GrpcResponseStream<pb::TapResponse>;
 
     async fn tap(&self, request: Request<pb::TapRequest>) -> GrpcResult<Self::TapStream> {
-        let mut permissions = AuthContext::of(request.extensions()).cached_permissions(false);
+        let mut permissions = CallerAuthorizer::of(request.extensions()).cached_permissions(false);
         // Check the permission after subscribing to policy changes, so that no change is missed.
         permissions.check(AclAction::Observe, ANYONE).map_err(Refusal::from)?;
         let opened = self.observer.tap(filter(request.into_inner())?).map_err(Refusal::from)?;
         let clock = Arc::clone(&self.clock);
-        let tapping = TapResponses {
+        let tapping = MessageTapStream {
             tap: opened.tap,
             clock,
             drain: self.drain.clone(),
@@ -160,7 +160,7 @@ impl pb::observe_server::Observe for ObserveService {
     ) -> GrpcResult<pb::CommandResponse> {
         check_local_caller(request.extensions())?;
         let time = deadline::at_most(self.wait_max, request.metadata());
-        let auth = AuthContext::of(request.extensions());
+        let auth = CallerAuthorizer::of(request.extensions());
         let pb::CommandRequest { action, path, reason } = request.into_inner();
         let action = match pb::Action::try_from(action) {
             Ok(pb::Action::Restart) => Action::Restart,
@@ -196,7 +196,7 @@ impl pb::observe_server::Observe for ObserveService {
         request: Request<pb::SetLogLevelsRequest>,
     ) -> GrpcResult<pb::LogLevels> {
         check_local_caller(request.extensions())?;
-        let auth = AuthContext::of(request.extensions());
+        let auth = CallerAuthorizer::of(request.extensions());
         let spec = check_text_length(request.into_inner().spec, "specification")?;
         auth.audit_admin_action(format!("log levels {spec}"), "asked for".into());
         let levels = self.observer.set_log_levels(&spec).map_err(Refusal::from)?;
@@ -230,7 +230,7 @@ impl pb::observe_server::Observe for ObserveService {
         request: Request<pb::CallPluginRequest>,
     ) -> GrpcResult<pb::PluginText> {
         check_local_caller(request.extensions())?;
-        let auth = AuthContext::of(request.extensions());
+        let auth = CallerAuthorizer::of(request.extensions());
         let pb::CallPluginRequest { name, arguments } = request.into_inner();
         let name = check_text_length(name, "name")?;
         auth.audit_admin_action(format!("call of plugin {name}"), "asked for".into());
@@ -257,7 +257,7 @@ impl pb::observe_server::Observe for ObserveService {
 
     async fn add_dns_fault(&self, request: Request<pb::DnsFault>) -> GrpcResult<pb::DnsFaults> {
         check_local_caller(request.extensions())?;
-        let auth = AuthContext::of(request.extensions());
+        let auth = CallerAuthorizer::of(request.extensions());
         let fault = convert::dns_fault(&request.into_inner()).map_err(Refusal::invalid)?;
         let faults = self.dns_faults()?;
         faults.add(&fault).map_err(|error| Refusal::failed_precondition(error.to_string()))?;
@@ -272,7 +272,7 @@ impl pb::observe_server::Observe for ObserveService {
         check_local_caller(request.extensions())?;
         let faults = self.dns_faults()?;
         faults.clear();
-        AuthContext::of(request.extensions())
+        CallerAuthorizer::of(request.extensions())
             .audit_admin_action("no DNS faults".into(), "done".into());
         Ok(Response::new(convert::dns_faults(faults)))
     }
@@ -288,7 +288,7 @@ impl pb::observe_server::Observe for ObserveService {
         &self,
         request: Request<pb::KafkaFault>,
     ) -> GrpcResult<pb::KafkaFaults> {
-        let auth = AuthContext::of(request.extensions());
+        let auth = CallerAuthorizer::of(request.extensions());
         Ok(Response::new(self.kafka_faults.add(request.into_inner(), &auth)?))
     }
 
@@ -296,14 +296,14 @@ impl pb::observe_server::Observe for ObserveService {
         &self,
         request: Request<pb::ClearKafkaFaultsRequest>,
     ) -> GrpcResult<pb::KafkaFaults> {
-        Ok(Response::new(self.kafka_faults.clear(&AuthContext::of(request.extensions()))?))
+        Ok(Response::new(self.kafka_faults.clear(&CallerAuthorizer::of(request.extensions()))?))
     }
 }
 
-struct TapResponses {
+struct MessageTapStream {
     tap: Tap,
     clock: Arc<dyn Clock>,
-    drain: DrainWatch,
+    drain: GracefulShutdownSignal,
     /// The client's permission, checked again when the policy or the client's token changes.
     permissions: CachedPermissions,
     /// The warnings for the first response. `None` once they have been sent.
@@ -312,7 +312,7 @@ struct TapResponses {
     dropped_reported: u64,
 }
 
-impl TapResponses {
+impl MessageTapStream {
     fn into_stream(self) -> GrpcResponseStream<pb::TapResponse> {
         Box::pin(futures_util::stream::try_unfold(self, |mut tapping| async move {
             Ok(tapping.next().await?.map(|response| (response, tapping)))

@@ -5,7 +5,7 @@ use super::AdminService;
 use crate::schemas::{self, SchemaRegistry};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::grpc::{GrpcResult, deadline};
-use duramen_frontends::net::authenticator::AuthContext;
+use duramen_frontends::net::authenticator::CallerAuthorizer;
 use duramen_frontends::peers::connection_pool::FORWARDED;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +26,7 @@ impl SchemasService {
 #[tonic::async_trait]
 impl pb::schemas_server::Schemas for SchemasService {
     async fn send(&self, request: Request<pb::SchemaRequest>) -> GrpcResult<pb::SchemaResponse> {
-        let auth = AuthContext::of(request.extensions());
+        let auth = CallerAuthorizer::of(request.extensions());
         let metadata = request.metadata();
         let time = deadline::at_most(self.wait_max, metadata);
         let is_forwarded = metadata.contains_key(FORWARDED);

@@ -4,11 +4,11 @@ use super::AdminService;
 use super::observe::check_local_caller;
 use duramen_api::control::ControlApi;
 use duramen_api::transactions::{
-    CoordinatorScope, TransactionError, TransactionFilter, TransactionsApi,
+    CoordinatorQueryScope, TransactionError, TransactionFilter, TransactionsApi,
 };
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::grpc::{GrpcResult, deadline};
-use duramen_frontends::net::authenticator::{AuthContext, RequiredAccess};
+use duramen_frontends::net::authenticator::{CallerAuthorizer, RequiredAccess};
 use duramen_frontends::refusal::Refusal;
 use duramen_frontends::transactions::{description_to_pb, phase_named};
 use duramen_metadata::access::{ANYONE, Action};
@@ -41,17 +41,17 @@ impl TransactionsService {
 /// Authorizes the caller, and returns which transaction coordinators the request applies to. A client needs permission
 /// for `action`. A node that forwards a request does not, because it has already authorized its own client.
 fn scope(
-    auth: &AuthContext,
+    auth: &CallerAuthorizer,
     is_from_node: bool,
     action: Action,
-) -> Result<CoordinatorScope, Refusal> {
+) -> Result<CoordinatorQueryScope, Refusal> {
     if is_from_node {
         auth.check_required_access(RequiredAccess::Node)?;
-        return Ok(CoordinatorScope::Here);
+        return Ok(CoordinatorQueryScope::Here);
     }
     auth.check_is_client()?;
     auth.check_required_access(RequiredAccess::Cluster(action))?;
-    Ok(CoordinatorScope::Cluster)
+    Ok(CoordinatorQueryScope::Cluster)
 }
 
 #[tonic::async_trait]
@@ -61,7 +61,7 @@ impl pb::transactions_server::Transactions for TransactionsService {
         request: Request<pb::ListTransactionsRequest>,
     ) -> GrpcResult<pb::TransactionList> {
         let time = deadline::at_most(self.wait_max, request.metadata());
-        let auth = AuthContext::of(request.extensions());
+        let auth = CallerAuthorizer::of(request.extensions());
         let pb::ListTransactionsRequest { id, states, producer_ids, coordinator } =
             request.into_inner();
         // A client looks up a transaction before aborting it, so permission to abort also allows a lookup by id.
@@ -72,7 +72,8 @@ impl pb::transactions_server::Transactions for TransactionsService {
         let phases = phases.ok_or_else(|| {
             Refusal::invalid("the states are empty, open, committing, aborting, committed, aborted")
         })?;
-        let must_exist = scope == CoordinatorScope::Cluster && id.is_some() && states.is_empty();
+        let must_exist =
+            scope == CoordinatorQueryScope::Cluster && id.is_some() && states.is_empty();
         let limit = Some(LISTED_MAX + 1);
         let filter = TransactionFilter { id, phases, producers: producer_ids, limit, coordinator };
         let listing = async { Ok::<_, Refusal>(self.transactions.list(filter, scope).await?) };
@@ -82,7 +83,7 @@ impl pb::transactions_server::Transactions for TransactionsService {
         }
         let more = found.len() > LISTED_MAX;
         // If the caller is another node, send one entry more than the limit, so that it can detect the truncation.
-        found.truncate(LISTED_MAX + usize::from(scope == CoordinatorScope::Here));
+        found.truncate(LISTED_MAX + usize::from(scope == CoordinatorQueryScope::Here));
         let catalogue = self.control.catalogue();
         let transactions = found
             .into_iter()
@@ -96,16 +97,16 @@ impl pb::transactions_server::Transactions for TransactionsService {
         request: Request<pb::AbortTransactionRequest>,
     ) -> GrpcResult<pb::AbortTransactionResponse> {
         let time = deadline::at_most(self.wait_max, request.metadata());
-        let auth = AuthContext::of(request.extensions());
+        let auth = CallerAuthorizer::of(request.extensions());
         let scope = scope(&auth, request.get_ref().forwarded, Action::Admin)?;
-        if scope == CoordinatorScope::Cluster && !self.allows_anonymous_admin {
+        if scope == CoordinatorQueryScope::Cluster && !self.allows_anonymous_admin {
             check_local_caller(request.extensions())?;
         }
         let pb::AbortTransactionRequest { id, number, .. } = request.into_inner();
         let aborting =
             async { Ok::<_, Refusal>(self.transactions.abort(&id, number, scope).await?) };
         let aborted = deadline::within(time, aborting, Refusal::action_deadline).await;
-        if scope == CoordinatorScope::Cluster {
+        if scope == CoordinatorQueryScope::Cluster {
             duramen_frontends::transactions::audit_abort(&auth, &id, aborted.as_ref().err());
         }
         aborted?;

@@ -9,7 +9,7 @@ use duramen_api::directory::DIRECTORY_TOPIC;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::http::body;
 use duramen_frontends::http::error::HttpError;
-use duramen_frontends::net::authenticator::AuthContext;
+use duramen_frontends::net::authenticator::CallerAuthorizer;
 use duramen_frontends::refusal::Refusal;
 use duramen_metadata::access::Action;
 use pb::admin_client::AdminClient;
@@ -35,7 +35,7 @@ pub struct DeregisterServiceBody {
 /// Serves `POST /v1/services`.
 pub(super) async fn register(
     State(app): State<Arc<AdminHttpState>>,
-    Extension(auth): Extension<AuthContext>,
+    Extension(auth): Extension<CallerAuthorizer>,
     body: Body,
 ) -> Result<Json<Value>, HttpError> {
     let body = body::read(body, &app.limits).await?;
@@ -62,7 +62,7 @@ pub(super) async fn register(
 /// Serves `DELETE /v1/services`.
 pub(super) async fn deregister(
     State(app): State<Arc<AdminHttpState>>,
-    Extension(auth): Extension<AuthContext>,
+    Extension(auth): Extension<CallerAuthorizer>,
     body: Body,
 ) -> Result<Json<pb::ServiceRegistrations>, HttpError> {
     let body = body::read(body, &app.limits).await?;

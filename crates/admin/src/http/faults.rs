@@ -7,7 +7,7 @@ use axum::extract::{Extension, State};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::http::body;
 use duramen_frontends::http::error::HttpError;
-use duramen_frontends::net::authenticator::AuthContext;
+use duramen_frontends::net::authenticator::CallerAuthorizer;
 use serde::Deserialize;
 use serde_json::Value;
 use std::sync::Arc;
@@ -36,7 +36,7 @@ pub(super) async fn list(
 /// Serves `POST /v1/faults`.
 pub(super) async fn add(
     State(app): State<Arc<AdminHttpState>>,
-    Extension(auth): Extension<AuthContext>,
+    Extension(auth): Extension<CallerAuthorizer>,
     body: Body,
 ) -> Result<Json<pb::KafkaFaults>, HttpError> {
     let body = body::read(body, &app.limits).await?;
@@ -59,7 +59,7 @@ pub(super) async fn add(
 /// Serves `DELETE /v1/faults`.
 pub(super) async fn clear(
     State(app): State<Arc<AdminHttpState>>,
-    Extension(auth): Extension<AuthContext>,
+    Extension(auth): Extension<CallerAuthorizer>,
 ) -> Result<Json<pb::KafkaFaults>, HttpError> {
     Ok(Json(app.backend.kafka_faults.clear(&auth)?))
 }

@@ -16,7 +16,7 @@ use axum::extract::Request;
 use axum::response::Response;
 use axum::routing::{get, post};
 use duramen_api::directory::DirectoryApi;
-use duramen_frontends::backend::Backend;
+use duramen_frontends::backend::FrontendDependencies;
 use duramen_frontends::http::{AdminRoutes, HttpLimits};
 use std::sync::Arc;
 
@@ -33,7 +33,7 @@ pub struct HttpRoutes {
 
 /// The state that the handlers share.
 struct AdminHttpState {
-    backend: Backend,
+    backend: FrontendDependencies,
     limits: HttpLimits,
     directory: Option<Arc<dyn DirectoryApi>>,
     schemas: Option<Arc<SchemaRegistry>>,
@@ -41,7 +41,7 @@ struct AdminHttpState {
 }
 
 impl AdminRoutes for HttpRoutes {
-    fn router(&self, backend: &Backend, limits: &HttpLimits) -> Router {
+    fn router(&self, backend: &FrontendDependencies, limits: &HttpLimits) -> Router {
         let app = AdminHttpState {
             backend: backend.clone(),
             limits: limits.clone(),

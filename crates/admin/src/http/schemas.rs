@@ -8,7 +8,7 @@ use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::http::body;
 use duramen_frontends::http::error::no_such_path;
 use duramen_frontends::http::schemas::{rejection, response, serves};
-use duramen_frontends::net::authenticator::AuthContext;
+use duramen_frontends::net::authenticator::CallerAuthorizer;
 use http::StatusCode;
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ pub(super) async fn serve_or_reject(
         let body = body::read(stream, &app.limits).await?;
         let request =
             pb::SchemaRequest { method: head.method.to_string(), target: target.to_string(), body };
-        let auth = AuthContext::of(&head.extensions);
+        let auth = CallerAuthorizer::of(&head.extensions);
         let client =
             RegistryCaller { auth, timeout: app.limits.request_deadline, is_forwarded: false };
         Ok(schemas::serve(app.schemas.as_deref(), &client, request).await?)

@@ -2,7 +2,7 @@
 
 use super::topics::check_may_change;
 use duramen_api::partition::{Partition, PartitionApi};
-use duramen_api::topics::PartitionLookup;
+use duramen_api::topics::LocalOrRemotePartition;
 use duramen_frontends::cluster::wait_until;
 use duramen_frontends::kafka::admin::{
     Code, KafkaError, KafkaSession, OK, control_error_code, read_error_code, topic_error_code,
@@ -81,7 +81,7 @@ async fn resolve_delete_offset(
         u32::try_from(request.partition_index).map_err(|_| Code::UnknownTopicOrPartition)?;
     let found = session.app.topics.partition(topic.as_str(), number);
     let here = match found.map_err(|error| topic_error_code(&error))? {
-        PartitionLookup::Here(here) if here.leads().is_some() => here,
+        LocalOrRemotePartition::Here(here) if here.leads().is_some() => here,
         _ => return Err(Code::NotLeaderOrFollower),
     };
     let end = here.read_index().await.map_err(|error| read_error_code(&error))?;
@@ -103,7 +103,7 @@ async fn delete_before(
     deleted.map_err(|error| (control_error_code(&error), error.to_string()))?;
     let is_deleted = |(number, at): (&u32, &Offset)| {
         let found = session.app.topics.partition(name.as_str(), *number);
-        matches!(found, Ok(PartitionLookup::Here(here)) if here.start_offset() >= *at)
+        matches!(found, Ok(LocalOrRemotePartition::Here(here)) if here.start_offset() >= *at)
     };
     wait_until(|| before.iter().all(is_deleted)).await;
     Ok(())

@@ -3,10 +3,10 @@
 
 use crate::kafka::configs::{ConfigEdit, ConfigEdits, ConfigType, KafkaConfigEntry};
 use duramen_api::groups::share::{
-    RelayError, RelayedShareRequest, RelayedShareResponse, SHARE_SETTINGS, ShareSettings,
+    RelayError, RelayedShareRequest, RelayedShareResponse, SHARE_SETTINGS, ShareSettingOverrides,
 };
 use duramen_frontends::kafka::admin::{
-    Code, GroupRequestContext, KafkaError, KafkaSession, share_rejection, unexpected,
+    Code, GroupClientConnection, KafkaError, KafkaSession, share_rejection, unexpected,
 };
 use duramen_metadata::access::Action;
 use duramen_model::TopicName;
@@ -27,7 +27,7 @@ fn to_kafka_error(error: RelayError) -> KafkaError {
 async fn group_settings(
     session: &KafkaSession,
     group: &str,
-) -> Result<(ShareSettings, Vec<TopicName>), KafkaError> {
+) -> Result<(ShareSettingOverrides, Vec<TopicName>), KafkaError> {
     match session.relay(group, RelayedShareRequest::Settings).await.0.map_err(to_kafka_error)? {
         RelayedShareResponse::Settings(settings, topics) => Ok((settings, topics)),
         _ => Err(unexpected()),
@@ -40,7 +40,7 @@ pub async fn configs_of_group(
     group: &str,
 ) -> Result<Vec<KafkaConfigEntry>, KafkaError> {
     session.check_group(Action::Describe, group)?;
-    let (ShareSettings(own), _) = group_settings(session, group).await?;
+    let (ShareSettingOverrides(own), _) = group_settings(session, group).await?;
     let configs = SHARE_SETTINGS.iter().map(|setting| KafkaConfigEntry {
         name: setting.name,
         value: own.get(setting.name).map_or(setting.default, String::as_str).into(),

@@ -3,7 +3,7 @@
 use super::error::RegistryApiError;
 use super::register::is_blank;
 use super::request::{RegistrySettingKind, SubjectName};
-use super::work::{RegistryOutcome, RegistryRequestContext, RegistryResult};
+use super::work::{RegistryRequestHandler, RegistryResponseWithEdits, RegistryResult};
 use duramen_api::schemas::{GLOBAL, RegistryConfig, RegistryEdit, RegistryMode, SchemaIdCounter};
 use duramen_metadata::access::Action;
 use serde::de::DeserializeOwned;
@@ -15,7 +15,7 @@ fn parse_variant_name<T: DeserializeOwned>(name: Option<Value>) -> Option<T> {
     serde_json::from_value(name?.as_str()?.to_ascii_uppercase().into()).ok()
 }
 
-impl RegistryRequestContext<'_> {
+impl RegistryRequestHandler<'_> {
     pub fn setting(&self, setting: RegistrySettingKind, subject: &str) -> RegistryResult<Value> {
         if subject != GLOBAL {
             self.check_may_read_subject(subject)?;
@@ -155,7 +155,7 @@ fn config_change_outcome(
     config: RegistryConfig,
     what: String,
     response: Value,
-) -> RegistryOutcome {
+) -> RegistryResponseWithEdits {
     let edits = vec![RegistryEdit::Config(
         Arc::clone(subject),
         Some(config).filter(|it| *it != RegistryConfig::default()),
@@ -164,5 +164,5 @@ fn config_change_outcome(
         GLOBAL => format!("{what} for all subjects"),
         subject => format!("{what} for the subject {subject}"),
     };
-    RegistryOutcome { edits, change, ..response.into() }
+    RegistryResponseWithEdits { edits, change, ..response.into() }
 }

@@ -3,7 +3,7 @@
 
 use super::RESPONSE_BYTES_MAX;
 use super::error::RegistryApiError;
-use super::work::{RegistryRequestContext, RegistryResult, response_too_large};
+use super::work::{RegistryRequestHandler, RegistryResult, response_too_large};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use duramen_schemas::{DecodedPayload, Decoder, Error, SchemaWorkBudget};
@@ -14,7 +14,7 @@ const VALUES_MAX: usize = 5_000;
 /// because even a value of a few bytes can keep the decoder busy until it reaches its limits.
 const FAILURES_MAX: usize = 20;
 
-impl RegistryRequestContext<'_> {
+impl RegistryRequestHandler<'_> {
     pub fn decode(&self) -> RegistryResult<Value> {
         let values: Vec<String> = self.request.body()?;
         if values.len() > VALUES_MAX {

@@ -3,14 +3,14 @@
 
 use super::error::RegistryApiError;
 use super::request::{SubjectName, VersionSelector};
-use super::work::{RegistryOutcome, RegistryRequestContext, RegistryResult};
+use super::work::{RegistryRequestHandler, RegistryResponseWithEdits, RegistryResult};
 use duramen_api::schemas::{RegistryEdit, SubjectVersion};
 use duramen_metadata::access::Action;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-impl RegistryRequestContext<'_> {
+impl RegistryRequestHandler<'_> {
     pub fn delete_subject(&self, subject: &SubjectName) -> RegistryResult {
         self.check(Action::Delete, subject)?;
         self.find(subject, VersionSelector::Latest, true)?;
@@ -34,7 +34,7 @@ impl RegistryRequestContext<'_> {
         let numbers = json!(Vec::from_iter(versions.iter().map(|(number, _)| number)));
         let mut edits = self.remove(subject, &versions.into_iter().collect())?;
         edits.push(RegistryEdit::Config(Arc::clone(subject), None));
-        Ok(RegistryOutcome {
+        Ok(RegistryResponseWithEdits {
             edits,
             change: format!("{} the subject {subject}", self.deletion_verb()),
             ..numbers.into()
@@ -53,7 +53,7 @@ impl RegistryRequestContext<'_> {
                 let edits = self.remove(subject, &[(number, version)].into())?;
                 let change =
                     format!("{} version {number} of the subject {subject}", self.deletion_verb());
-                return Ok(RegistryOutcome { edits, change, ..json!(number).into() });
+                return Ok(RegistryResponseWithEdits { edits, change, ..json!(number).into() });
             }
         };
         Err(RegistryApiError::new(code, format!("Subject '{subject}' Version {number} {state}")))

@@ -5,7 +5,7 @@ use super::error::RegistryApiError;
 use super::indexes::{AMBIGUITY_CONFLICT, would_lose_ambiguity};
 use super::register::CandidateSchema;
 use super::request::SubjectName;
-use super::work::{RegistryRequestContext, RegistryResult};
+use super::work::{RegistryRequestHandler, RegistryResult};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use duramen_api::schemas::{SchemaIdCounter, StoredSchema, SubjectVersion};
@@ -27,7 +27,7 @@ pub fn stored_verbatim(definition: Definition) -> StoredSchema {
     StoredSchema { definition, digest }
 }
 
-impl RegistryRequestContext<'_> {
+impl RegistryRequestHandler<'_> {
     pub fn import(
         &self,
         subject: &SubjectName,

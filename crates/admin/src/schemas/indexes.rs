@@ -6,7 +6,7 @@
 //! When this release assigns an id to such a schema, it appends a suffix to the schema's digest. The suffix marks the
 //! id as unambiguous. It also keeps a leader of an earlier release from reusing the id for the schema's other form.
 
-use super::work::{RegistryRequestContext, RegistryResult};
+use super::work::{RegistryRequestHandler, RegistryResult};
 use duramen_api::schemas::StoredSchema;
 use duramen_schemas::{Schema, SchemaWorkBudget};
 use std::sync::Arc;
@@ -64,7 +64,7 @@ pub fn avoids_ambiguous_id(requested: &Schema, stored: &StoredSchema, known: &Sc
     is_ambiguous(stored, known) && !requested.has_message_after_map()
 }
 
-impl RegistryRequestContext<'_> {
+impl RegistryRequestHandler<'_> {
     /// Parses a stored schema so that it can decode the records that were written with its id.
     pub fn parse_for_records(
         &self,

@@ -8,7 +8,7 @@ use super::error::RegistryApiError;
 use super::indexes;
 use super::register::CandidateSchema;
 use super::request::RegistryOperation;
-use super::work::{RegistryRequestContext, RegistryResult};
+use super::work::{RegistryRequestHandler, RegistryResult};
 use duramen_api::schemas::{StoredSchema, SubjectVersion};
 use duramen_schemas::{Definition, Format, Schema, SchemaWorkBudget};
 use std::collections::BTreeSet;
@@ -46,7 +46,7 @@ impl SchemaSearchResult {
     }
 }
 
-impl RegistryRequestContext<'_> {
+impl RegistryRequestHandler<'_> {
     /// Returns whether the request's query or its subject's settings ask for Confluent's normalization.
     pub fn normalizes(&self) -> bool {
         use RegistryOperation::{Check, Lookup, Register};

@@ -1,5 +1,5 @@
 //! The schema registry: Confluent's HTTP API, served on both the HTTP and the gRPC port. Start with `serve`. Any node
-//! forwards a request to the registry's leader, where a `RegistryRequestContext` executes it against a snapshot, on a
+//! forwards a request to the registry's leader, where a `RegistryRequestHandler` executes it against a snapshot, on a
 //! thread that serves no connections.
 
 mod config;
@@ -21,7 +21,7 @@ mod tests;
 
 use duramen_api::schemas::{RegistryState, SchemasApi, SchemasError};
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_frontends::net::authenticator::AuthContext;
+use duramen_frontends::net::authenticator::CallerAuthorizer;
 use duramen_frontends::peers::connection_pool::{PeerCallError, PeerConnectionPool};
 use duramen_frontends::refusal::Refusal;
 use duramen_schemas::limits::STACK_BYTES;
@@ -33,7 +33,7 @@ use std::time::Duration;
 use tokio::sync::{Mutex, Semaphore, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::Code;
-use work::{RegistryOutcome, RegistryRequestContext};
+use work::{RegistryRequestHandler, RegistryResponseWithEdits};
 
 /// The maximum time that a request waits for the registry to have a leader.
 const LEADER_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -46,7 +46,7 @@ const RESPONSE_BYTES_MAX: usize = 48 << 20;
 
 /// The sender of a request.
 pub(crate) struct RegistryCaller {
-    pub auth: AuthContext,
+    pub auth: CallerAuthorizer,
     /// The time that the client waits for a response.
     pub timeout: Duration,
     /// Whether another node forwarded the request.
@@ -160,7 +160,7 @@ impl SchemaRegistry {
         loop {
             let read = tokio::time::timeout(LEADER_WAIT_MAX, self.api.read()).await;
             let snapshot = read.unwrap_or(Err(SchemasError::NoLeader))?;
-            let RegistryOutcome { body, edits, change } = match self
+            let RegistryResponseWithEdits { body, edits, change } = match self
                 .execute_on_snapshot(&snapshot, client, request)
                 .await
             {
@@ -181,7 +181,7 @@ impl SchemaRegistry {
         snapshot: &Arc<RegistryState>,
         client: &RegistryCaller,
         request: &Arc<RegistryRequest>,
-    ) -> Result<RegistryOutcome, RegistryApiError> {
+    ) -> Result<RegistryResponseWithEdits, RegistryApiError> {
         use RegistryOperation::{Check, Decode, Lookup, Register, Restore};
         let parses = request.query.is_serialized
             || request.query.check_indexes
@@ -200,7 +200,7 @@ impl SchemaRegistry {
         let work = move || {
             let _permit = permit;
             let is_abandoned = &|| done.is_closed();
-            let work = RegistryRequestContext {
+            let work = RegistryRequestHandler {
                 registry: &registry,
                 auth: &auth,
                 request: &request,

@@ -2,9 +2,9 @@
 
 use super::error::RegistryApiError;
 use super::request::{RegistryOperation, RegistrySettingKind};
-use super::work::RegistryRequestContext;
+use super::work::RegistryRequestHandler;
 use duramen_api::schemas::GLOBAL;
-use duramen_frontends::net::authenticator::AuthContext;
+use duramen_frontends::net::authenticator::CallerAuthorizer;
 use duramen_metadata::access::{ANYONE, Action, Denied};
 use std::collections::BTreeSet;
 
@@ -16,14 +16,14 @@ fn object(subject: &str) -> String {
     name.replace(|c: char| !c.is_ascii_alphanumeric() && !".-".contains(c), "_")
 }
 
-fn is_admin(auth: &AuthContext) -> Result<bool, Denied> {
+fn is_admin(auth: &CallerAuthorizer) -> Result<bool, Denied> {
     auth.permits(&[Action::Admin], ANYONE)
 }
 
 /// Checks that the client has the permission that `operation` needs on at least one subject. This preliminary check
 /// runs on the node that receives the request, whose access settings may differ from the leader's. `operation` is
 /// `None` for an invalid request.
-pub fn admit(auth: &AuthContext, operation: Option<&RegistryOperation>) -> Result<(), Denied> {
+pub fn admit(auth: &CallerAuthorizer, operation: Option<&RegistryOperation>) -> Result<(), Denied> {
     use RegistryOperation::{DeleteSubject, DeleteVersion, Register, Restore, Set, Unset};
     let actions: &[Action] = match operation {
         Some(
@@ -51,7 +51,7 @@ pub fn admit(auth: &AuthContext, operation: Option<&RegistryOperation>) -> Resul
     }
 }
 
-impl RegistryRequestContext<'_> {
+impl RegistryRequestHandler<'_> {
     pub fn check(&self, action: Action, subject: &str) -> Result<(), RegistryApiError> {
         if subject == GLOBAL || action == Action::Admin {
             return Ok(self.auth.check(Action::Admin, ANYONE)?);

@@ -3,7 +3,7 @@
 use super::RESPONSE_BYTES_MAX;
 use super::indexes::is_ambiguous;
 use super::request::{SubjectName, VersionSelector};
-use super::work::{RegistryRequestContext, RegistryResult, response_too_large};
+use super::work::{RegistryRequestHandler, RegistryResult, response_too_large};
 use duramen_api::schemas::SubjectVersion;
 use duramen_schemas::{Format, SchemaWorkBudget};
 use serde_json::{Value, json};
@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 /// The maximum number of schemas in one response, as in Confluent's registry.
 const LISTED_MAX: usize = 1_000;
 
-impl RegistryRequestContext<'_> {
+impl RegistryRequestHandler<'_> {
     fn definition(&self, id: u32, budget: &mut SchemaWorkBudget) -> RegistryResult<Value> {
         let query = &self.request.query;
         let stored = self.stored(id)?;

@@ -5,7 +5,9 @@ use super::import::stored_verbatim;
 use super::indexes::{marked_digest, would_lose_ambiguity};
 use super::lookup::SchemaSearchResult;
 use super::request::{SubjectName, VersionSelector, named_subject};
-use super::work::{RegistryOutcome, RegistryRequestContext, RegistryResult, VERSIONS_MAX};
+use super::work::{
+    RegistryRequestHandler, RegistryResponseWithEdits, RegistryResult, VERSIONS_MAX,
+};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use duramen_api::schemas::{
@@ -82,7 +84,7 @@ pub fn is_blank(value: &Value) -> bool {
     }
 }
 
-impl RegistryRequestContext<'_> {
+impl RegistryRequestHandler<'_> {
     fn candidate(&self, budget: &mut SchemaWorkBudget) -> RegistryResult<CandidateSchema> {
         let body: SchemaRequestBody = self.request.body()?;
         if !is_blank(&body.rule_set) {
@@ -394,6 +396,10 @@ impl RegistryRequestContext<'_> {
         }
         let change =
             format!("register version {number} of the subject {subject}, with the id {id}");
-        Ok(RegistryOutcome { edits, change, ..json!({"id": id, "version": number}).into() })
+        Ok(RegistryResponseWithEdits {
+            edits,
+            change,
+            ..json!({"id": id, "version": number}).into()
+        })
     }
 }

@@ -7,9 +7,11 @@ use super::error::RegistryApiError;
 use super::import::stored_verbatim;
 use super::indexes::{AMBIGUITY_CONFLICT, with_mark_of, would_lose_ambiguity};
 use super::request::{SubjectName, named_subject};
-use super::work::{RegistryOutcome, RegistryRequestContext, RegistryResult, VERSIONS_MAX};
+use super::work::{
+    RegistryRequestHandler, RegistryResponseWithEdits, RegistryResult, VERSIONS_MAX,
+};
 use duramen_api::schemas::{
-    BackupVersion, GLOBAL, RegistryConfig, RegistryEdit, RegistryState, RestoreRequest,
+    BackedUpSubjectVersion, GLOBAL, RegistryConfig, RegistryEdit, RegistryState, RestoreRequest,
     RestoreResponse, SchemaIdCounter, StoredSchema, SubjectVersion,
 };
 use duramen_metadata::access::Action;
@@ -27,7 +29,7 @@ type BackupVersionKey = (String, i32);
 /// The registry changes that one restore request makes.
 struct RestorePlan<'r> {
     request: &'r RestoreRequest,
-    versions: BTreeMap<BackupVersionKey, &'r BackupVersion>,
+    versions: BTreeMap<BackupVersionKey, &'r BackedUpSubjectVersion>,
     /// The registry before the request.
     before: &'r RegistryState,
     /// The schema ids that earlier restores reserved for the backup's cluster.
@@ -41,7 +43,7 @@ struct RestorePlan<'r> {
     response: RestoreResponse,
 }
 
-impl RegistryRequestContext<'_> {
+impl RegistryRequestHandler<'_> {
     pub fn restore(&self) -> RegistryResult {
         self.check(Action::Admin, GLOBAL)?;
         let request: RestoreRequest = self.request.body()?;
@@ -65,21 +67,21 @@ impl RegistryRequestContext<'_> {
             }
         }
         plan.raise_counter();
-        RegistryRequestContext { registry: &plan.after, ..*self }.check_capacity(0)?;
+        RegistryRequestHandler { registry: &plan.after, ..*self }.check_capacity(0)?;
         let subjects: Vec<&str> = plan.changed_subjects.iter().map(|name| &**name).collect();
         let change = format!(
             "restore versions of the subjects {:.1000} from a backup of the cluster {:.100}",
             subjects.join(", "),
             request.cluster_id
         );
-        Ok(RegistryOutcome { edits: plan.edits, change, ..response.into() })
+        Ok(RegistryResponseWithEdits { edits: plan.edits, change, ..response.into() })
     }
 }
 
 impl<'r> RestorePlan<'r> {
     fn new(request: &'r RestoreRequest, registry: &'r RegistryState) -> RegistryResult<Self> {
         let is_valid =
-            |it: &BackupVersion| (1..=request.last_id).contains(&it.id) && it.number >= 1;
+            |it: &BackedUpSubjectVersion| (1..=request.last_id).contains(&it.id) && it.number >= 1;
         if request.last_id > ID_MAX || !request.versions.iter().all(is_valid) {
             return Err(RegistryApiError::new(
                 422,
@@ -108,7 +110,7 @@ impl<'r> RestorePlan<'r> {
         self.edits.push(edit);
     }
 
-    fn add(&mut self, version: &BackupVersion) -> RegistryResult<()> {
+    fn add(&mut self, version: &BackedUpSubjectVersion) -> RegistryResult<()> {
         let subject = named_subject(&version.new_subject)?;
         match self.add_schema(version) {
             Ok(()) => {
@@ -124,7 +126,7 @@ impl<'r> RestorePlan<'r> {
     }
 
     /// Stores the backup's schema under its original id, or returns the reason why that is not possible.
-    fn add_schema(&mut self, version: &BackupVersion) -> Result<(), String> {
+    fn add_schema(&mut self, version: &BackedUpSubjectVersion) -> Result<(), String> {
         let id = version.id;
         if let Some(here) = self.after.schema(id) {
             if self.is_same_schema(id, version) {
@@ -193,7 +195,7 @@ impl<'r> RestorePlan<'r> {
 
     /// Returns whether the schema `id` in this registry equals the schema of the backup's `version`. Comparing digests
     /// is not enough, because a digest covers only the names of the referenced schemas, not their content.
-    fn is_same_schema(&self, id: u32, version: &BackupVersion) -> bool {
+    fn is_same_schema(&self, id: u32, version: &BackedUpSubjectVersion) -> bool {
         let Some(StoredSchema { definition: here, .. }) = self.after.schema(id) else {
             return false;
         };
@@ -223,7 +225,7 @@ impl<'r> RestorePlan<'r> {
     fn add_version(
         &mut self,
         subject: &SubjectName,
-        version: &BackupVersion,
+        version: &BackedUpSubjectVersion,
     ) -> RegistryResult<i32> {
         let id = version.id;
         let is_new_subject = self.before.versions(subject).next().is_none();
@@ -265,7 +267,7 @@ impl<'r> RestorePlan<'r> {
     /// Returns whether the subject's latest version was restored from the backup's cluster and is newer than `version`.
     /// This can happen because a large subject is restored in several requests. The result is always `false` in the
     /// cluster that made the backup, because a version that is missing there was deleted on purpose.
-    fn precedes_latest(&self, subject: &str, version: &BackupVersion) -> bool {
+    fn precedes_latest(&self, subject: &str, version: &BackedUpSubjectVersion) -> bool {
         let Some((number, latest)) = self.before.versions(subject).rfind(|(_, it)| !it.deleted)
         else {
             return false;

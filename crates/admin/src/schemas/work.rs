@@ -6,7 +6,7 @@ use super::request::{RegistryOperation, RegistryRequest, VersionSelector};
 use duramen_api::schemas::{
     RegistryEdit, RegistryMode, RegistryState, StoredSchema, SubjectVersion,
 };
-use duramen_frontends::net::authenticator::AuthContext;
+use duramen_frontends::net::authenticator::CallerAuthorizer;
 use duramen_schemas::{Definition, Format, Reference, Schema, SchemaWorkBudget};
 use serde_json::{Value, json};
 
@@ -18,9 +18,9 @@ const BYTES_MAX: usize = 256 << 20;
 /// The number of parsed schema bytes that count as one step of a request's work budget.
 const BYTES_PER_STEP: usize = 8;
 
-pub struct RegistryRequestContext<'w> {
+pub struct RegistryRequestHandler<'w> {
     pub registry: &'w RegistryState,
-    pub auth: &'w AuthContext,
+    pub auth: &'w CallerAuthorizer,
     pub request: &'w RegistryRequest,
     /// See [`duramen_api::schemas::SchemasApi::restores`].
     pub restores: u64,
@@ -30,25 +30,25 @@ pub struct RegistryRequestContext<'w> {
 
 /// The result of a registry request. The response `body` may be sent only after `edits` have been stored.
 #[derive(Debug, Default)]
-pub struct RegistryOutcome {
+pub struct RegistryResponseWithEdits {
     pub body: String,
     pub edits: Vec<RegistryEdit>,
     /// A description of the edits for the audit log.
     pub change: String,
 }
 
-pub type RegistryResult<T = RegistryOutcome> = Result<T, RegistryApiError>;
+pub type RegistryResult<T = RegistryResponseWithEdits> = Result<T, RegistryApiError>;
 
-impl From<Value> for RegistryOutcome {
+impl From<Value> for RegistryResponseWithEdits {
     fn from(body: Value) -> Self {
         Self { body: body.to_string(), ..Self::default() }
     }
 }
 
-impl RegistryRequestContext<'_> {
+impl RegistryRequestHandler<'_> {
     pub fn run(&self) -> RegistryResult {
         use RegistryOperation::*;
-        let outcome: RegistryOutcome = match &self.request.operation {
+        let outcome: RegistryResponseWithEdits = match &self.request.operation {
             Types => json!(Format::ALL).into(),
             Contexts => json!(["."]).into(),
             Schemas => self.schemas()?.into(),
@@ -158,9 +158,9 @@ pub fn response_too_large() -> RegistryApiError {
     )
 }
 
-fn text_of(body: &Value) -> RegistryOutcome {
-    RegistryOutcome {
+fn text_of(body: &Value) -> RegistryResponseWithEdits {
+    RegistryResponseWithEdits {
         body: body["schema"].as_str().unwrap_or_default().into(),
-        ..RegistryOutcome::default()
+        ..RegistryResponseWithEdits::default()
     }
 }

@@ -26,9 +26,9 @@ pub const SUBSCRIPTION_BYTES_MAX: usize = 512 << 10;
 /// The maximum total size of the subscriptions of a group's members, in bytes.
 pub const SUBSCRIPTIONS_BYTES_MAX: usize = 32 << 20;
 
-/// A pending response to a `ConsumerRequest`.
+/// A pending response to a `ConsumerGroupRequest`.
 pub type ConsumerResponseFuture =
-    Pin<Box<dyn Future<Output = Result<ConsumerResponse, ConsumerError>> + Send>>;
+    Pin<Box<dyn Future<Output = Result<ConsumerGroupResponse, ConsumerGroupError>> + Send>>;
 
 /// A set of partitions, each given as a topic id and a partition index.
 pub type TopicIdPartitionSet = BTreeSet<(TopicId, u32)>;
@@ -69,13 +69,13 @@ impl GroupType {
 
 /// The requests that a group accepts in addition to [`super::GroupRequest`].
 #[derive(Debug, Clone)]
-pub enum ConsumerRequest {
-    /// Joins, stays in or leaves the group. Returns [`ConsumerResponse::Assigned`].
+pub enum ConsumerGroupRequest {
+    /// Joins, stays in or leaves the group. Returns [`ConsumerGroupResponse::Assigned`].
     Heartbeat(Box<ConsumerHeartbeat>),
     /// Checks that a member may commit with this epoch. The check always succeeds in a classic group. Returns
-    /// [`ConsumerResponse::Checked`].
+    /// [`ConsumerGroupResponse::Checked`].
     CheckEpoch(GroupMemberIdentity),
-    /// Describes a group of either type. Returns [`ConsumerResponse::Described`].
+    /// Describes a group of either type. Returns [`ConsumerGroupResponse::Described`].
     Describe,
 }
 
@@ -109,10 +109,10 @@ pub struct ConsumerHeartbeat {
     pub newest_topic: u32,
 }
 
-/// The response to a [`ConsumerRequest`].
+/// The response to a [`ConsumerGroupRequest`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum ConsumerResponse {
+pub enum ConsumerGroupResponse {
     Assigned(HeartbeatAssignment),
     Checked,
     /// The group's description and, unless the group is classic, the details specific to its type.
@@ -161,10 +161,10 @@ pub struct ConsumerMember {
 /// A topic's id and name, and the indexes of some of its partitions.
 pub type TopicPartitions = (TopicId, TopicName, Vec<u32>);
 
-/// The reason why a [`ConsumerRequest`] failed.
+/// The reason why a [`ConsumerGroupRequest`] failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-pub enum ConsumerError {
+pub enum ConsumerGroupError {
     /// An error that also occurs in classic groups.
     #[error(transparent)]
     Group(#[from] GroupError),
@@ -213,18 +213,22 @@ pub(super) fn all_classic(
 
 /// Handles a request for implementations that have only classic groups.
 pub(super) fn handle_as_classic(
-    request: &ConsumerRequest,
+    request: &ConsumerGroupRequest,
     describe: impl FnOnce() -> GroupFuture<GroupResponse>,
 ) -> ConsumerResponseFuture {
     let described = match request {
-        ConsumerRequest::Heartbeat(_) => return Box::pin(ready(Err(ConsumerError::Classic))),
-        ConsumerRequest::CheckEpoch(_) => return Box::pin(ready(Ok(ConsumerResponse::Checked))),
-        ConsumerRequest::Describe => describe(),
+        ConsumerGroupRequest::Heartbeat(_) => {
+            return Box::pin(ready(Err(ConsumerGroupError::Classic)));
+        }
+        ConsumerGroupRequest::CheckEpoch(_) => {
+            return Box::pin(ready(Ok(ConsumerGroupResponse::Checked)));
+        }
+        ConsumerGroupRequest::Describe => describe(),
     };
     Box::pin(async move {
         match described.await? {
             GroupResponse::Described(group) => {
-                Ok(ConsumerResponse::Described(Box::new((group, None))))
+                Ok(ConsumerGroupResponse::Described(Box::new((group, None))))
             }
             _ => Err(GroupError::Loading.into()),
         }

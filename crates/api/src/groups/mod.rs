@@ -11,11 +11,13 @@ mod denial;
 pub mod share;
 
 use super::transactions::TxnOffsetsRequest;
-use assigned::{ConsumerRequest, ConsumerResponseFuture, GroupType};
+use assigned::{ConsumerGroupRequest, ConsumerResponseFuture, GroupType};
 use duramen_metadata::access::{Action, Named};
 use duramen_model::released_texts::{GROUP_HAS_MEMBERS, NO_GROUP};
 use duramen_model::{NodeId, Payload, Timestamp, TopicId, TopicName};
-use share::{RelayError, RelayedShareRequest, ShareRelayFuture, ShareRequest, ShareResponseFuture};
+use share::{
+    RelayError, RelayedShareRequest, ShareGroupRequest, ShareRelayFuture, ShareResponseFuture,
+};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::pin::Pin;
@@ -74,11 +76,11 @@ pub trait GroupsApi: Send + Sync + fmt::Debug {
         assigned::all_classic(self.list())
     }
 
-    /// Like [`GroupsApi::send_group_request`], for a `ConsumerRequest`. The default implementation treats all groups as classic.
+    /// Like [`GroupsApi::send_group_request`], for a `ConsumerGroupRequest`. The default implementation treats all groups as classic.
     fn send_consumer_request(
         &self,
         group: &str,
-        request: ConsumerRequest,
+        request: ConsumerGroupRequest,
         by: CallerPermissions,
     ) -> ConsumerResponseFuture {
         assigned::handle_as_classic(&request, || {
@@ -118,7 +120,7 @@ pub trait GroupsApi: Send + Sync + fmt::Debug {
     fn send_share_request(
         &self,
         _group: &str,
-        _: ShareRequest,
+        _: ShareGroupRequest,
         _by: CallerPermissions,
     ) -> ShareResponseFuture {
         Box::pin(std::future::ready(Err(GroupError::UnknownGroup.into())))
@@ -147,11 +149,11 @@ pub trait GroupsApi: Send + Sync + fmt::Debug {
 
 /// The permissions of the client that sent a group request. `None` for the node's own requests, and while access
 /// control is off.
-pub type CallerPermissions = Option<Arc<dyn Permissions>>;
+pub type CallerPermissions = Option<Arc<dyn GroupClientPermissions>>;
 
 /// A client's permissions. The group coordinator checks them for every request that changes a group, regardless of
 /// which port received the request.
-pub trait Permissions: Send + Sync + fmt::Debug {
+pub trait GroupClientPermissions: Send + Sync + fmt::Debug {
     /// Returns the client's authenticated name.
     fn name(&self) -> &str;
 
@@ -172,7 +174,7 @@ pub trait Permissions: Send + Sync + fmt::Debug {
     /// Checks that the ACLs let the client perform an action on the named group or transactional id.
     ///
     /// # Errors
-    /// Returns the same errors as [`Permissions::check_consume`].
+    /// Returns the same errors as [`GroupClientPermissions::check_consume`].
     fn check_named(&self, _: Action, _: Named, _name: &str) -> Result<(), GroupError> {
         Ok(())
     }
@@ -311,7 +313,7 @@ pub struct RestoredGroupOffsets {
     pub offsets: Vec<(u32, CommittedOffset)>,
     /// The settings to restore for a share group. The caller must have validated them. They are applied only if the
     /// coordinator has no state for the group yet.
-    pub settings: share::ShareSettings,
+    pub settings: share::ShareSettingOverrides,
 }
 
 /// A partition of a topic.
@@ -438,7 +440,7 @@ pub struct ListedGroup {
 
 /// The way in which a member left its group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum MemberExit {
+pub enum MemberDepartureReason {
     /// The member sent a leave request. Kafka clients do so when they are closed, and also when their application has
     /// not polled for `poll_interval`.
     Left { poll_interval: Duration },
@@ -462,7 +464,7 @@ pub struct DescribedGroup {
     /// The duration of the current rebalance, or `None` if the group is not rebalancing.
     pub rebalances_for: Option<Duration>,
     /// How the most recent member to leave the group did so, as far as this coordinator has seen.
-    pub last_exit: Option<MemberExit>,
+    pub last_exit: Option<MemberDepartureReason>,
     pub members: Vec<DescribedMember>,
 }
 

@@ -1,6 +1,6 @@
 //! A snapshot of a group's progress in each partition.
 
-use crate::end_offsets::{EndOffsetsApi, PartitionExtent, TIMES_MAX};
+use crate::end_offsets::{EndOffsetsApi, PartitionOffsetBounds, TIMES_MAX};
 use crate::groups::{CommittedOffset, DescribedGroup, TopicPartition, consumer};
 use duramen_model::{Offset, Timestamp, TopicId, TopicName};
 use std::cmp::Reverse;
@@ -25,7 +25,7 @@ pub struct GroupPartitionProgress {
     /// The id of the member that reads the partition.
     pub member: Option<String>,
     /// The offsets that the partition holds, if known.
-    pub extent: Option<PartitionExtent>,
+    pub extent: Option<PartitionOffsetBounds>,
     /// The timestamp of the first record that the group has not read, if `measure` has looked it up.
     pub oldest: Option<Timestamp>,
 }
@@ -164,12 +164,12 @@ pub fn progress_of(
 /// is read again only if the committed offset has moved or the topic has been recreated.
 #[derive(Debug, Default)]
 pub struct OffsetTimestampCache(
-    HashMap<(TopicPartition, Offset), (ContentAtOffset, Option<TopicId>)>,
+    HashMap<(TopicPartition, Offset), (RecordTimestampOrGap, Option<TopicId>)>,
 );
 
 /// The content of a partition at a committed offset.
 #[derive(Debug, Clone, Copy)]
-enum ContentAtOffset {
+enum RecordTimestampOrGap {
     /// A record with this timestamp.
     Record(Timestamp),
     /// Only transaction markers and aborted records, up to this end offset.
@@ -197,14 +197,14 @@ pub async fn measure(
     let mut missing = BTreeSet::new();
     for progress in groups.iter_mut().flatten() {
         progress.extent = extents.get(&progress.topic_partition).copied().flatten();
-        let (Some(first), Some(PartitionExtent { end, .. })) =
+        let (Some(first), Some(PartitionOffsetBounds { end, .. })) =
             (progress.first_unread(), progress.extent)
         else {
             continue;
         };
-        let still_holds = |(content, id): &&(ContentAtOffset, _)| {
+        let still_holds = |(content, id): &&(RecordTimestampOrGap, _)| {
             *id == id_of(&first.0)
-                && !matches!(content, ContentAtOffset::Gap(until) if *until < end)
+                && !matches!(content, RecordTimestampOrGap::Gap(until) if *until < end)
         };
         if let Some(known) = before.get(&first).filter(still_holds) {
             times.0.insert(first, *known);
@@ -219,9 +219,11 @@ pub async fn measure(
         let queries = chunk.iter().map(|(_, (at, next), _)| (at.clone(), Some(*next))).collect();
         for ((_, first, end), extent) in chunk.iter().zip(api.extents(queries).await) {
             let content = match extent {
-                Some(PartitionExtent { time: Some(time), .. }) => ContentAtOffset::Record(time),
+                Some(PartitionOffsetBounds { time: Some(time), .. }) => {
+                    RecordTimestampOrGap::Record(time)
+                }
                 Some(reported) if reported.is_led && reported.end == first.1 => {
-                    ContentAtOffset::Gap(*end)
+                    RecordTimestampOrGap::Gap(*end)
                 }
                 _ => continue,
             };
@@ -232,8 +234,8 @@ pub async fn measure(
         progress.oldest = None;
         let Some(first) = progress.first_unread() else { continue };
         match (times.0.get(&first), &mut progress.extent) {
-            (Some((ContentAtOffset::Record(time), _)), _) => progress.oldest = Some(*time),
-            (Some((ContentAtOffset::Gap(_), _)), Some(extent)) => extent.end = first.1,
+            (Some((RecordTimestampOrGap::Record(time), _)), _) => progress.oldest = Some(*time),
+            (Some((RecordTimestampOrGap::Gap(_), _)), Some(extent)) => extent.end = first.1,
             _ => {}
         }
     }

@@ -1,7 +1,7 @@
 //! Tests the lag diagnoses by simulating a consumer group for a few minutes, one second at a time.
 
 use super::*;
-use crate::end_offsets::PartitionExtent;
+use crate::end_offsets::PartitionOffsetBounds;
 use crate::groups::{DescribedGroup, DescribedMember, GroupState, TopicPartition};
 use duramen_model::{Offset, Payload, TopicName};
 
@@ -39,9 +39,9 @@ impl SimulatedGroup {
             (0..).zip(partitions).map(|(partition, &(position, end))| GroupPartitionProgress {
                 committed_offset: position,
                 member: Some("m".into()),
-                extent: Some(PartitionExtent {
+                extent: Some(PartitionOffsetBounds {
                     start: Some(Offset(0)),
-                    ..PartitionExtent::from_end_offset(Offset(end))
+                    ..PartitionOffsetBounds::from_end_offset(Offset(end))
                 }),
                 ..GroupPartitionProgress::new(TopicPartition {
                     topic: TopicName::new("t").unwrap(),
@@ -56,7 +56,7 @@ impl SimulatedGroup {
         }
     }
 
-    fn extent(&mut self, partition: usize) -> &mut PartitionExtent {
+    fn extent(&mut self, partition: usize) -> &mut PartitionOffsetBounds {
         self.partitions[partition].extent.as_mut().unwrap()
     }
 
@@ -246,9 +246,9 @@ fn a_name_in_advice_is_one_word() {
 
 /// A test double whose partitions have their last record at the given offset, followed by one transaction marker.
 #[derive(Debug)]
-struct EndsWithMarker(u64);
+struct FakeEndOffsetsWithTxnMarker(u64);
 
-impl crate::end_offsets::EndOffsetsApi for EndsWithMarker {
+impl crate::end_offsets::EndOffsetsApi for FakeEndOffsetsWithTxnMarker {
     fn local_end_offsets(&self, _: &[TopicPartition]) -> Vec<Option<Offset>> {
         Vec::new()
     }
@@ -262,10 +262,12 @@ impl crate::end_offsets::EndOffsetsApi for EndsWithMarker {
         sought: Vec<crate::end_offsets::ExtentQuery>,
     ) -> crate::end_offsets::PartitionExtentsFuture {
         let extent = |(_, offset): (_, Option<Offset>)| match offset {
-            Some(offset) if offset.0 > self.0 => Some(PartitionExtent::from_end_offset(offset)),
-            _ => Some(PartitionExtent {
+            Some(offset) if offset.0 > self.0 => {
+                Some(PartitionOffsetBounds::from_end_offset(offset))
+            }
+            _ => Some(PartitionOffsetBounds {
                 time: offset.map(|_| Timestamp(1)),
-                ..PartitionExtent::from_end_offset(Offset(self.0 + 2))
+                ..PartitionOffsetBounds::from_end_offset(Offset(self.0 + 2))
             }),
         };
         Box::pin(std::future::ready(sought.into_iter().map(extent).collect()))
@@ -277,7 +279,7 @@ async fn a_group_with_only_markers_left_has_no_lag_until_another_record_comes() 
     let mut groups = [SimulatedGroup::of(&[(Some(9), 0); 300]).partitions];
     let mut times = OffsetTimestampCache::default();
     for (last_record, expected) in [(8, 0), (8, 0), (10, 3 * 300)] {
-        measure(&EndsWithMarker(last_record), &mut groups, &mut times).await;
+        measure(&FakeEndOffsetsWithTxnMarker(last_record), &mut groups, &mut times).await;
         assert_eq!(unread(&groups[0]), Some(expected));
     }
 }

@@ -11,7 +11,7 @@ pub struct MessageId {
     /// The queue shard. The upper three bytes hold the namespace id, and the lowest byte holds the shard's index.
     pub shard: u32,
     /// The part of the id that is unique within the shard.
-    pub xid: Xid,
+    pub xid: TimeOrderedUniqueId,
 }
 
 /// The maximum number of queue shards in a namespace.
@@ -38,11 +38,11 @@ impl MessageId {
 
 /// A twelve-byte id: four bytes of Unix time in seconds, five random bytes, and a three-byte counter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
-pub struct Xid(pub [u8; 12]);
+pub struct TimeOrderedUniqueId(pub [u8; 12]);
 
 /// Converts a record's twelve-byte key to an id. A key of any other length yields the all-zero id, which no message
 /// has.
-impl From<&[u8]> for Xid {
+impl From<&[u8]> for TimeOrderedUniqueId {
     fn from(key: &[u8]) -> Self {
         Self(key.try_into().unwrap_or_default())
     }
@@ -66,29 +66,33 @@ impl fmt::Display for MessageId {
 /// The error for a string that is not a valid message id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("not the id of a message: use the id that was returned when the message was enqueued")]
-pub struct InvalidId;
+pub struct ParseMessageIdError;
 
 impl FromStr for MessageId {
-    type Err = InvalidId;
+    type Err = ParseMessageIdError;
 
-    fn from_str(text: &str) -> Result<Self, InvalidId> {
-        let (shard, xid) = text.split_once('-').ok_or(InvalidId)?;
-        let shard = shard.parse().map_err(|_| InvalidId)?;
+    fn from_str(text: &str) -> Result<Self, ParseMessageIdError> {
+        let (shard, xid) = text.split_once('-').ok_or(ParseMessageIdError)?;
+        let shard = shard.parse().map_err(|_| ParseMessageIdError)?;
         if xid.len() != XID_LENGTH {
-            return Err(InvalidId);
+            return Err(ParseMessageIdError);
         }
         let mut bits = 0u128;
         for (place, letter) in xid.bytes().enumerate() {
             let digit = match letter {
                 b'0'..=b'9' => letter - b'0',
                 b'a'..=b'v' => letter - b'a' + 10,
-                _ => return Err(InvalidId),
+                _ => return Err(ParseMessageIdError),
             };
             bits |= u128::from(digit) << (123 - 5 * place);
         }
         let bytes = bits.to_be_bytes();
-        let (xid, rest) = bytes.split_first_chunk().ok_or(InvalidId)?;
-        if rest == [0; 4] { Ok(Self { shard, xid: Xid(*xid) }) } else { Err(InvalidId) }
+        let (xid, rest) = bytes.split_first_chunk().ok_or(ParseMessageIdError)?;
+        if rest == [0; 4] {
+            Ok(Self { shard, xid: TimeOrderedUniqueId(*xid) })
+        } else {
+            Err(ParseMessageIdError)
+        }
     }
 }
 
@@ -100,7 +104,7 @@ mod tests {
     proptest! {
         #[test]
         fn an_id_survives_as_text_and_sorts_by_time(a: (u32, [u8; 12]), b: [u8; 12]) {
-            let id = |xid| MessageId { shard: a.0, xid: Xid(xid) };
+            let id = |xid| MessageId { shard: a.0, xid: TimeOrderedUniqueId(xid) };
             let first = id(a.1);
             let second = id(b);
             prop_assert_eq!(first.to_string().parse(), Ok(first));
@@ -111,7 +115,7 @@ mod tests {
     #[test]
     fn other_texts_are_no_ids() {
         for text in ["", "1", "1-", "-1-00000000000000000000", "1-0000000000000000000w"] {
-            assert_eq!(text.parse::<MessageId>(), Err(InvalidId), "{text}");
+            assert_eq!(text.parse::<MessageId>(), Err(ParseMessageIdError), "{text}");
         }
         assert!("7-0000000000000000000g".parse::<MessageId>().is_ok());
         assert!("7-00000000000000000001".parse::<MessageId>().is_err(), "bits that no id has");
@@ -120,7 +124,7 @@ mod tests {
     #[test]
     fn an_id_names_its_namespace_and_shard() {
         let shard = MessageId::shard(70_000, 255).unwrap();
-        let id = MessageId { shard, xid: Xid::default() };
+        let id = MessageId { shard, xid: TimeOrderedUniqueId::default() };
         assert_eq!((id.namespace(), id.partition()), (70_000, 255));
         assert_eq!((MessageId::shard(1 << 24, 0), MessageId::shard(1, 256)), (None, None));
     }

@@ -6,7 +6,7 @@
 
 mod id;
 
-pub use id::{InvalidId, MessageId, SHARDS_MAX, Xid};
+pub use id::{MessageId, ParseMessageIdError, SHARDS_MAX, TimeOrderedUniqueId};
 
 use super::partition::LeaderHint;
 use duramen_metadata::cluster::{OnBehalf, Shards};
@@ -18,7 +18,7 @@ use std::time::Duration;
 
 // An alias that keeps the type name of earlier releases working.
 #[doc(hidden)]
-pub use DeliveryPreviewRequest as Look;
+pub use PeekReadyMessagesRequest as Look;
 
 /// The service name with which the catalogue marks an internal topic as a namespace of the work queue.
 pub const SERVICE: &str = duramen_metadata::cluster::QUEUE_SERVICE;
@@ -115,8 +115,8 @@ pub trait QueueApi: Send + Sync + fmt::Debug {
         &self,
         namespace: &Namespace,
         shard: u32,
-        request: DeliveryPreviewRequest,
-    ) -> QueueFuture<ShardDeliveryPreview>;
+        request: PeekReadyMessagesRequest,
+    ) -> QueueFuture<PeekReadyMessagesResponse>;
 
     /// Stores messages, and returns one entry per message in the same order. After [`QueueError::NotNow`] or
     /// [`QueueError::Full`], nothing was stored, so the caller may try another shard.
@@ -164,14 +164,14 @@ pub trait QueueApi: Send + Sync + fmt::Debug {
         namespace: &Namespace,
         shard: u32,
         queue: String,
-        sweep: QueueSweepKind,
+        sweep: BulkQueueAction,
     ) -> QueueFuture<usize>;
 
     /// Returns one message and its current queue, without leasing the message.
     fn message(&self, message: MessageRef) -> QueueFuture<(Delivery, String)>;
 
     /// Removes one message, or moves one dead letter back to its original queue.
-    fn sweep_message(&self, message: MessageRef, sweep: QueueSweepKind) -> QueueFuture<()>;
+    fn sweep_message(&self, message: MessageRef, sweep: BulkQueueAction) -> QueueFuture<()>;
 
     /// Lists delayed or leased messages. Also returns a cursor if there may be more.
     fn list(
@@ -241,9 +241,9 @@ pub struct LeaseMessagesRequest {
     pub lease: Duration,
 }
 
-/// A request for a [`ShardDeliveryPreview`].
+/// A request for a [`PeekReadyMessagesResponse`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DeliveryPreviewRequest {
+pub struct PeekReadyMessagesRequest {
     /// The queue to inspect.
     pub queue: String,
     /// The maximum number of messages in the preview.
@@ -256,7 +256,7 @@ pub struct DeliveryPreviewRequest {
 
 /// The messages that a shard would deliver next from a queue. They are not leased.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct ShardDeliveryPreview {
+pub struct PeekReadyMessagesResponse {
     /// The rank of each message. Lower ranks are delivered first.
     pub ranks: Vec<i64>,
     /// The fairness key of the ready messages, if they all have the same one. `None` means that the shard alternates
@@ -374,7 +374,7 @@ pub enum SettleAction {
 
 /// The action that [`QueueApi::sweep`] applies to the messages of a queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum QueueSweepKind {
+pub enum BulkQueueAction {
     /// Removes the messages.
     Purge,
     /// Moves the messages from the dead-letter queue back to their original queue.

@@ -9,7 +9,7 @@ pub use registry::{
     GLOBAL, RegistryConfig, RegistryEdit, RegistryMode, RegistryState, SchemaIdCounter,
     StoredSchema, SubjectVersion,
 };
-pub use restore::{BackupVersion, RESTORE_PATH, RestoreRequest, RestoreResponse};
+pub use restore::{BackedUpSubjectVersion, RESTORE_PATH, RestoreRequest, RestoreResponse};
 
 use super::partition::LeaderHint;
 use std::fmt;

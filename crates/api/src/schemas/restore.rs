@@ -26,12 +26,12 @@ pub struct RestoreRequest {
     /// Whether to only report what would happen, without storing anything.
     pub is_dry_run: bool,
     /// The versions, ordered so that each comes after the versions that it references.
-    pub versions: Vec<BackupVersion>,
+    pub versions: Vec<BackedUpSubjectVersion>,
 }
 
 /// A version of a subject in a backup.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct BackupVersion {
+pub struct BackedUpSubjectVersion {
     /// The subject's name in the backup. References in the backup's schemas use this name.
     pub subject: String,
     /// The subject in the target cluster.

@@ -4,7 +4,7 @@
 //! offset before the first replica is read, so a failover never changes where the read starts.
 
 use super::ClusterClient;
-use crate::fetch::{self, ResolvedPosition};
+use crate::fetch::{self, ResolvedStartOffset};
 use crate::{
     Chunk, Chunks, Client, ClientError, Consistency, FetchFilter, FetchOptions, Position, Refusal,
     Target,
@@ -168,7 +168,7 @@ impl ClusterChunks {
 
     /// Resolves a start position to an offset with a linearizable read, which sees all records acknowledged so far.
     /// Returns `None` if no node can resolve the position in time.
-    async fn locate_newest(&mut self, position: Position) -> Option<ResolvedPosition> {
+    async fn locate_newest(&mut self, position: Position) -> Option<ResolvedStartOffset> {
         let time = LATEST_OFFSET_TIMEOUT.min(self.retry_timeout / 2);
         let pauses = self.cluster.0.options.pauses;
         let located = async {
@@ -196,7 +196,7 @@ impl ClusterChunks {
         &mut self,
         position: Position,
         consistency: Consistency,
-    ) -> Result<ResolvedPosition, ClientError> {
+    ) -> Result<ResolvedStartOffset, ClientError> {
         loop {
             match self.request_offset(position, consistency).await {
                 Ok(located) => {
@@ -212,7 +212,7 @@ impl ClusterChunks {
         &mut self,
         position: Position,
         consistency: Consistency,
-    ) -> Result<ResolvedPosition, ClientError> {
+    ) -> Result<ResolvedStartOffset, ClientError> {
         let mut client = self.replica().await?;
         let address = client.address().to_owned();
         let lookup = fetch::locate(&mut client, &self.target, position, consistency);

@@ -104,7 +104,7 @@ impl ClusterClient {
     ) -> Result<T, ClientError> {
         let request = &request;
         let attempt = |client| async move { request(&client).await };
-        NodeFinder::new(self.clone(), retry_timeout).request_with_retries(attempt).await
+        CoordinatorLocator::new(self.clone(), retry_timeout).request_with_retries(attempt).await
     }
 
     /// Like [`ClusterClient::ask_any`], but for a change that must not be applied twice. The request is retried only
@@ -115,7 +115,7 @@ impl ClusterClient {
         retry_timeout: Duration,
         change: impl AsyncFn(&Client) -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
-        let mut finder = NodeFinder::new(self.clone(), retry_timeout);
+        let mut finder = CoordinatorLocator::new(self.clone(), retry_timeout);
         loop {
             let error = match finder.responsive_client().await {
                 Ok(client) => match change(&client).await {
@@ -131,7 +131,7 @@ impl ClusterClient {
 
 /// Finds the node that is responsible for a request, such as the coordinator of a group.
 #[derive(Debug, Clone)]
-pub(super) struct NodeFinder {
+pub(super) struct CoordinatorLocator {
     cluster: ClusterClient,
     retry_timeout: Duration,
     /// The address of the responsible node, if another node has redirected to it.
@@ -142,7 +142,7 @@ pub(super) struct NodeFinder {
     failing_since: Duration,
 }
 
-impl NodeFinder {
+impl CoordinatorLocator {
     pub fn new(cluster: ClusterClient, retry_timeout: Duration) -> Self {
         Self { cluster, retry_timeout, address: None, failures: 0, failing_since: Duration::ZERO }
     }
@@ -150,7 +150,7 @@ impl NodeFinder {
     /// Retries a request until it succeeds.
     ///
     /// # Errors
-    /// Fails like [`NodeFinder::on_failure`].
+    /// Fails like [`CoordinatorLocator::on_failure`].
     pub async fn request_with_retries<T, F: Future<Output = Result<T, ClientError>>>(
         &mut self,
         request: impl Fn(Client) -> F,
@@ -174,7 +174,7 @@ impl NodeFinder {
         }
     }
 
-    /// Like [`NodeFinder::client`], but first checks that the node responds. A change sent on a connection that died
+    /// Like [`CoordinatorLocator::client`], but first checks that the node responds. A change sent on a connection that died
     /// while idle would have an unknown outcome.
     async fn responsive_client(&self) -> Result<Client, ClientError> {
         let client = self.client().await?;

@@ -1,7 +1,7 @@
 //! A consumer group member that keeps its membership when the group's coordinator changes.
 
 use super::fetch::{OPEN_TIMEOUT, unresponsive_node_error};
-use super::groups::NodeFinder;
+use super::groups::CoordinatorLocator;
 use super::{ClientError, ClusterClient, Target};
 use crate::wire::pb::duramen::v1 as pb;
 use duramen_model::Offset;
@@ -35,7 +35,7 @@ pub enum GroupEvent {
 /// the group.
 #[derive(Debug)]
 pub struct GroupMember {
-    finder: NodeFinder,
+    finder: CoordinatorLocator,
     join_request: JoinAs,
     /// The join attempt in progress, if any. It runs as a separate task, so that it survives if the caller's future is
     /// dropped.
@@ -64,7 +64,7 @@ impl ClusterClient {
         let group = group.into();
         let client = client.into();
         let join_request = JoinAs { group, topics, client, ..JoinAs::default() };
-        let finder = NodeFinder::new(self.clone(), retry_timeout);
+        let finder = CoordinatorLocator::new(self.clone(), retry_timeout);
         GroupMember { finder, join_request, join_task: JoinSet::new(), stream: None }
     }
 }
@@ -153,7 +153,10 @@ impl GroupMember {
     }
 }
 
-async fn open(finder: NodeFinder, join_request: JoinAs) -> Result<GroupMemberStream, ClientError> {
+async fn open(
+    finder: CoordinatorLocator,
+    join_request: JoinAs,
+) -> Result<GroupMemberStream, ClientError> {
     let client = finder.client().await?;
     let (requests, to_node) = mpsc::channel(REQUESTS_WAITING_MAX);
     // Sending the first request cannot fail, because the channel is empty and its receiver exists.

@@ -30,7 +30,7 @@ pub struct SubmittedBatch {
 }
 
 /// The reason that a stream ended.
-enum ProduceStreamEnd {
+enum ProduceStreamEndReason {
     /// The stream ended without an error.
     Completed,
     /// The stream broke, could not be opened, or timed out.
@@ -115,8 +115,8 @@ impl PartitionSender {
                     }
                     (node_address, end)
                 }
-                Some(Err(error)) => (String::new(), ProduceStreamEnd::Broken(error)),
-                None => (String::new(), ProduceStreamEnd::Expired),
+                Some(Err(error)) => (String::new(), ProduceStreamEndReason::Broken(error)),
+                None => (String::new(), ProduceStreamEndReason::Expired),
             };
             let pause = self.handle_stream_end(&node_address, end);
             if !self.window.is_empty() {
@@ -147,18 +147,18 @@ impl PartitionSender {
         tokio::time::timeout(left, work).await.ok()
     }
 
-    async fn stream(&mut self, destination: AppendDestination) -> ProduceStreamEnd {
+    async fn stream(&mut self, destination: AppendDestination) -> ProduceStreamEndReason {
         let AppendDestination { mut client, no_forward } = destination;
         let opening = client.produce_stream(self.target.clone(), self.options.outstanding_max);
         let opened = match self
             .before_deadline(tokio::time::timeout(self.options.answer_max, opening))
             .await
         {
-            None => return ProduceStreamEnd::Expired,
+            None => return ProduceStreamEndReason::Expired,
             Some(Err(_)) => {
-                return ProduceStreamEnd::Broken(unresponsive_node_error(client.address()));
+                return ProduceStreamEndReason::Broken(unresponsive_node_error(client.address()));
             }
-            Some(Ok(Err(error))) => return ProduceStreamEnd::Broken(error),
+            Some(Ok(Err(error))) => return ProduceStreamEndReason::Broken(error),
             Some(Ok(Ok(opened))) => opened,
         };
         let (sink, acks) = opened;
@@ -172,7 +172,7 @@ impl PartitionSender {
         sink: ProducerSink,
         mut acks: Acks,
         address: &str,
-    ) -> ProduceStreamEnd {
+    ) -> ProduceStreamEndReason {
         let mut sink = Some(sink);
         let mut last_response_at = self.cluster.now();
         loop {
@@ -185,7 +185,7 @@ impl PartitionSender {
                 }
             }
             if self.is_closed && self.window.is_empty() {
-                return ProduceStreamEnd::Completed;
+                return ProduceStreamEndReason::Completed;
             }
             let now = self.cluster.now();
             if !self.window.is_waiting() {
@@ -220,8 +220,8 @@ impl PartitionSender {
                             // resend everything.
                             sink = None;
                         }
-                        Ok(None) => return ProduceStreamEnd::Completed,
-                        Err(error) => return ProduceStreamEnd::Broken(error),
+                        Ok(None) => return ProduceStreamEndReason::Completed,
+                        Err(error) => return ProduceStreamEndReason::Broken(error),
                     }
                 }
                 submitted = self.incoming.recv(), if has_room => match submitted {
@@ -230,9 +230,9 @@ impl PartitionSender {
                 },
                 () = sleep(wait_max) => {
                     return if self.time_remaining().is_some_and(|left| left.is_zero()) {
-                        ProduceStreamEnd::Expired
+                        ProduceStreamEndReason::Expired
                     } else {
-                        ProduceStreamEnd::Broken(unresponsive_node_error(address))
+                        ProduceStreamEndReason::Broken(unresponsive_node_error(address))
                     };
                 }
             }
@@ -249,7 +249,7 @@ impl PartitionSender {
     }
 
     /// Decides whether to retry or fail the oldest batch after a stream has ended. Returns the backoff.
-    fn handle_stream_end(&mut self, node_address: &str, end: ProduceStreamEnd) -> Duration {
+    fn handle_stream_end(&mut self, node_address: &str, end: ProduceStreamEndReason) -> Duration {
         self.failed_streams = self.failed_streams.saturating_add(1);
         let pause = self.cluster.0.options.pauses;
         let pause = pause.pause(self.failed_streams - 1, self.rng.fraction());
@@ -257,7 +257,7 @@ impl PartitionSender {
             return Duration::ZERO;
         }
         let error = match (self.window.refusal().cloned(), end) {
-            (_, ProduceStreamEnd::Expired) => {
+            (_, ProduceStreamEndReason::Expired) => {
                 let after = self.options.deadline;
                 let definite = !self.window.is_unknown();
                 let source = self.last_error.take().map(Into::into);
@@ -266,8 +266,8 @@ impl PartitionSender {
                 return Duration::ZERO;
             }
             (Some(refusal), _) => ClientError::Refused(refusal),
-            (None, ProduceStreamEnd::Broken(error)) => error,
-            (None, ProduceStreamEnd::Completed) => {
+            (None, ProduceStreamEndReason::Broken(error)) => error,
+            (None, ProduceStreamEndReason::Completed) => {
                 let source = "the stream closed with requests in flight".into();
                 ClientError::Lost { address: node_address.into(), source }
             }
@@ -283,7 +283,7 @@ impl PartitionSender {
         self.last_error = Some(duramen_model::with_causes(&error));
         if self.time_remaining().is_some_and(|left| left.is_zero()) {
             // If every attempt fails immediately, no wait ever times out, so the deadline must be checked here too.
-            return self.handle_stream_end(node_address, ProduceStreamEnd::Expired);
+            return self.handle_stream_end(node_address, ProduceStreamEndReason::Expired);
         }
         match &error {
             ClientError::Refused(Refusal { leader: Some(leader), .. })

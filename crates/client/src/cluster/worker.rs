@@ -1,7 +1,7 @@
 //! A work queue worker, which leases messages and passes them to a handler. It then settles each message: it
 //! acknowledges the message if the handler succeeded, and otherwise returns it to the queue.
 
-use super::groups::NodeFinder;
+use super::groups::CoordinatorLocator;
 use super::{Client, ClientError, ClusterClient};
 use crate::wire::pb::duramen::v1 as pb;
 use bytes::Bytes;
@@ -69,12 +69,12 @@ pub struct NotBegun;
 
 /// Works on the messages of one queue; see [`ClusterClient::worker`].
 pub struct Worker {
-    source: WorkerQueueSource,
+    source: QueueLeaseClient,
     stop: Pin<Box<dyn Future<Output = ()> + Send>>,
 }
 
 /// The queue that a worker leases messages from, with its lease settings.
-struct WorkerQueueSource {
+struct QueueLeaseClient {
     cluster: ClusterClient,
     namespace: String,
     queue: String,
@@ -90,7 +90,7 @@ impl ClusterClient {
         let queue = queue.into();
         let concurrency = 1;
         let lease = Duration::from_secs(30);
-        let source = WorkerQueueSource { cluster, namespace, queue, concurrency, lease };
+        let source = QueueLeaseClient { cluster, namespace, queue, concurrency, lease };
         Worker { source, stop: Box::pin(std::future::pending()) }
     }
 }
@@ -166,7 +166,7 @@ impl Worker {
     {
         let Self { source, mut stop } = self;
         let mut working = JoinSet::new();
-        let mut finder = NodeFinder::new(source.cluster.clone(), RETRY_TIMEOUT);
+        let mut finder = CoordinatorLocator::new(source.cluster.clone(), RETRY_TIMEOUT);
         // Check the shutdown signal first, so that no dequeue request is sent after it has fired.
         while poll_fn(|context| Poll::Ready(stop.as_mut().poll(context).is_pending())).await {
             let busy = working.len();
@@ -207,7 +207,7 @@ impl Worker {
     }
 }
 
-impl WorkerQueueSource {
+impl QueueLeaseClient {
     fn to_leased_message(&self, delivered: &pb::DeliveredMessage) -> LeasedMessage {
         let trace = delivered.message.as_ref().map(|message| message.traceparent.clone());
         LeasedMessage {
@@ -222,7 +222,7 @@ impl WorkerQueueSource {
     /// Leases as many messages as the concurrency limit allows, given that `working` messages are in progress.
     async fn lease_next(
         &self,
-        finder: &mut NodeFinder,
+        finder: &mut CoordinatorLocator,
         working: usize,
     ) -> Result<Vec<pb::DeliveredMessage>, ClientError> {
         let request = pb::DequeueRequest {
@@ -321,7 +321,7 @@ impl LeasedMessage {
                 tokio::time::timeout(wait, response).await.unwrap_or_else(late)
             }
         };
-        NodeFinder::new(self.cluster.clone(), self.lease)
+        CoordinatorLocator::new(self.cluster.clone(), self.lease)
             .request_with_retries(settle)
             .await
             .map(drop)

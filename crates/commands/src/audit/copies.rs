@@ -24,7 +24,7 @@ const PROBLEMS_MAX: usize = 20;
 
 /// The audit lines read from the topic, grouped by the node that wrote them.
 #[derive(Debug, Default)]
-pub(super) struct AuditLogCopies {
+pub(super) struct AuditChainsByNode {
     nodes: BTreeMap<String, NodeAuditChain>,
     /// The hash chains of the clusters from which this one was restored. They are kept apart, because the nodes of
     /// those clusters had the same ids as the current nodes, but different audit logs.
@@ -43,7 +43,7 @@ pub(super) struct AuditLogCopies {
 pub(super) struct AuditLineAuthor {
     /// The node's id, such as `n2`. The node uses it as the key of its records in the audit topic.
     pub label: String,
-    /// The value of [`AuditLogCopies::restores`] when the line was read.
+    /// The value of [`AuditChainsByNode::restores`] when the line was read.
     restores: u64,
 }
 
@@ -79,12 +79,12 @@ pub(super) fn hash_fingerprint(hash: &str) -> u64 {
     hash.bytes().take(10).fold(0, |fingerprint, byte| fingerprint << 6 ^ u64::from(byte))
 }
 
-impl AuditLogCopies {
+impl AuditChainsByNode {
     /// Reads the whole audit topic. Calls `each` once for every distinct audit line, with the node that wrote the line.
     ///
     /// # Errors
     /// Fails if the topic cannot be read. Inconsistent lines do not cause an error here, but are listed by
-    /// [`AuditLogCopies::report`].
+    /// [`AuditChainsByNode::report`].
     pub async fn read(
         &mut self,
         address: &ClusterAddress,
@@ -351,7 +351,7 @@ mod tests {
 
     /// Feeds `lines` to `copies` as if node n1 had copied them. Returns the numbers of the lines that were accepted as
     /// new.
-    fn take(copies: &mut AuditLogCopies, lines: &[String]) -> Vec<u64> {
+    fn take(copies: &mut AuditChainsByNode, lines: &[String]) -> Vec<u64> {
         let new = lines.iter().filter_map(|line| copies.check_line(Offset(0), "n1", line));
         new.map(|entry| entry.number).collect()
     }
@@ -373,7 +373,7 @@ mod tests {
         let mut chain = AuditHashChain::default();
         let copied = lines(&mut chain, 41, "a");
         let next = lines(&mut chain, 2, "a");
-        let mut copies = AuditLogCopies::default();
+        let mut copies = AuditChainsByNode::default();
         assert_eq!(take(&mut copies, &copied).len(), 41);
         assert_eq!(copies.compare(&own(&copied)).unwrap(), ("node 1".into(), 41));
         assert_eq!(copies.compare(&own(&[copied.clone(), next].concat())).unwrap().1, 41);
@@ -388,7 +388,7 @@ mod tests {
         let kept = lines(&mut before, 20, "a");
         let gone = lines(&mut before.clone(), 21, "a");
         let anew = lines(&mut before, 30, "b");
-        let mut copies = AuditLogCopies::default();
+        let mut copies = AuditChainsByNode::default();
         take(&mut copies, &[&kept[..], &gone[..]].concat());
         assert_eq!(take(&mut copies, &anew), (21..=50).collect::<Vec<_>>());
         assert!(take(&mut copies, &anew[25..]).is_empty(), "copied twice after a crash");
@@ -404,7 +404,7 @@ mod tests {
 
     #[test]
     fn a_log_that_began_anew_where_its_first_copies_are_gone_is_one_fault() {
-        let mut copies = AuditLogCopies::default();
+        let mut copies = AuditChainsByNode::default();
         take(&mut copies, &lines(&mut AuditHashChain::default(), 9, "a")[4..]);
         let anew = lines(&mut AuditHashChain::default(), 3, "b");
         assert_eq!(take(&mut copies, &anew), [1, 2, 3]);

@@ -7,9 +7,9 @@ mod copies;
 
 use crate::support::shape::json_line;
 use crate::support::stdout;
-use crate::{ClusterAddress, Failure, FailureClass, NodeDirectory, block_on};
+use crate::{ClusterAddress, DataDirectoryArgs, Failure, FailureClass, block_on};
 use clap::{Args, Subcommand};
-use copies::{AuditLogCopies, hash_fingerprint};
+use copies::{AuditChainsByNode, hash_fingerprint};
 use duramen_metadata::access::{AuditEntry, AuditHashChain};
 use duramen_model::{Timestamp, escape};
 use duramen_ops::audit;
@@ -70,7 +70,7 @@ enum AuditCommand {
 #[derive(Debug, Args)]
 struct AuditDirArgs {
     #[command(flatten)]
-    node_dir: NodeDirectory,
+    node_dir: DataDirectoryArgs,
 }
 
 impl AuditDirArgs {
@@ -105,7 +105,7 @@ pub fn run(args: AuditArgs) -> Result<(), Failure> {
             tail(lines, json, &dir_args, cluster.then_some(&address))
         }
         AuditCommand::Verify { cluster: true, dir_args, address } => {
-            let mut copies = AuditLogCopies::default();
+            let mut copies = AuditChainsByNode::default();
             block_on(copies.read(&address, |_, _| {}))?;
             let mut same = String::new();
             // Compare the local log with its copies before building the report. The report fails for as long as the
@@ -164,7 +164,7 @@ fn tail(
             last.pop_front();
         }
     };
-    let mut copies = AuditLogCopies::default();
+    let mut copies = AuditChainsByNode::default();
     let read = if let Some(address) = cluster {
         block_on(copies.read(address, |node, entry| keep(Some(node), entry)))
     } else {

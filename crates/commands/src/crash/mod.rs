@@ -5,7 +5,7 @@ mod show;
 use crate::support::shape::OutputFormatArgs;
 use crate::support::stdout;
 use crate::support::table::align;
-use crate::{Failure, FailureClass, NodeDirectory};
+use crate::{DataDirectoryArgs, Failure, FailureClass};
 use clap::{Args, Subcommand};
 use duramen_model::escape;
 use duramen_ops::crash::{self, CrashFileError, CrashReportSummary, LATEST};
@@ -46,7 +46,7 @@ enum CrashCommand {
 #[derive(Debug, Args)]
 struct CrashDirArgs {
     #[command(flatten)]
-    node_dir: NodeDirectory,
+    node_dir: DataDirectoryArgs,
     #[command(flatten)]
     output_format: OutputFormatArgs,
 }

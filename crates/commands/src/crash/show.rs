@@ -20,7 +20,7 @@ struct ParsedCrashReport {
     in_flight: u64,
     in_hand: Option<CurrentMessage>,
     exits: Vec<ActorExit>,
-    recorders: Vec<RecordedActor>,
+    recorders: Vec<ActorStateAtCrash>,
     recorders_left_out: usize,
     build: BTreeMap<String, String>,
 }
@@ -54,14 +54,14 @@ struct ActorExit {
 }
 
 #[derive(Deserialize)]
-struct RecordedActor {
+struct ActorStateAtCrash {
     path: String,
-    wait: Option<RecordedWait>,
+    wait: Option<ActorWaitAtCrash>,
     messages: Vec<RecordedMessage>,
 }
 
 #[derive(Deserialize)]
-struct RecordedWait {
+struct ActorWaitAtCrash {
     #[serde(rename = "for")]
     what: String,
     since: String,
@@ -110,7 +110,7 @@ pub fn text(json: &str, messages_max: usize) -> Result<String, serde_json::Error
         text.push_str("\nexits\n");
         text.push_str(&exits(&report.exits));
     }
-    for RecordedActor { path, messages, .. } in &report.recorders {
+    for ActorStateAtCrash { path, messages, .. } in &report.recorders {
         let shown = &messages[messages.len().saturating_sub(messages_max)..];
         let count = shown.len();
         let all = messages.len();
@@ -150,8 +150,8 @@ fn head(report: &ParsedCrashReport) -> String {
         "waiting".into(),
         format!("{mailbox} messages in the mailbox, {in_flight} requests in flight"),
     ]);
-    for RecordedActor { path, wait, .. } in &report.recorders {
-        if let Some(RecordedWait { what, since }) = wait {
+    for ActorStateAtCrash { path, wait, .. } in &report.recorders {
+        if let Some(ActorWaitAtCrash { what, since }) = wait {
             rows.push(vec!["waits".into(), format!("{path} for {what}, since {since}")]);
         }
     }

@@ -3,7 +3,7 @@
 mod share_group;
 
 use crate::support::admin::ClusterCommonArgs;
-use crate::support::consent::Consent;
+use crate::support::consent::UserConfirmation;
 use crate::support::names::NodeNameMap;
 use crate::support::position::{ParsePositionError, parse as parse_position};
 use crate::support::stdout;
@@ -170,7 +170,7 @@ pub fn run(args: GroupArgs) -> Result<(), Failure> {
         GroupCommand::Reset(reset) => self::reset(reset),
         GroupCommand::Delete(GroupDeleteArgs { name, yes, common }) => {
             let what = format!("this deletes the group {name} with all its committed offsets");
-            let consent = Consent::obtain(&what, &name, yes)?;
+            let consent = UserConfirmation::obtain(&what, &name, yes)?;
             let deleted = common.request_cluster(async |cluster| {
                 cluster
                     .change_at_any(RETRY_TIMEOUT, async |client| {

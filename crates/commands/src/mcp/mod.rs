@@ -19,7 +19,7 @@ mod write_tools;
 pub use manual::ManualPages;
 
 use crate::support::{address, secure};
-use crate::{Failure, NodeDirectory, block_on};
+use crate::{DataDirectoryArgs, Failure, block_on};
 use clap::Args;
 use program::SubcommandLauncher;
 use server::McpServer;
@@ -39,7 +39,7 @@ pub struct McpArgs {
     #[command(flatten)]
     secure: secure::ClientArgs,
     #[command(flatten)]
-    crash_reports: NodeDirectory,
+    crash_reports: DataDirectoryArgs,
 }
 
 /// Serves one client until it closes standard input. No node is contacted before a tool is called.

@@ -66,7 +66,7 @@ pub struct SubcommandLauncher {
 
 /// The source that a command reads from.
 #[derive(Clone, Copy)]
-pub enum SubcommandTarget<'a> {
+pub enum SubcommandDataSource<'a> {
     Cluster,
     /// The node at this address.
     Node(&'a str),
@@ -78,14 +78,14 @@ impl SubcommandLauncher {
     pub fn start(
         &self,
         line: ChildCommandLine,
-        source: SubcommandTarget<'_>,
+        source: SubcommandDataSource<'_>,
     ) -> Result<RunningSubcommand, String> {
         let mut command = Command::new(&self.path);
         command.args(line.command.split(' ')).args(line.flags);
         let address = match source {
-            SubcommandTarget::Cluster => Some(self.addresses.as_str()),
-            SubcommandTarget::Node(address) => Some(address),
-            SubcommandTarget::DataDirectory => None,
+            SubcommandDataSource::Cluster => Some(self.addresses.as_str()),
+            SubcommandDataSource::Node(address) => Some(address),
+            SubcommandDataSource::DataDirectory => None,
         };
         if let Some(address) = address {
             command.arg(format!("--addr={address}")).args(&self.credentials.flags);

@@ -1,7 +1,7 @@
 //! The tool `read_records`. It filters the output of `duramen consume` itself, so that it knows how far a search got.
 
 use super::parameters::ToolArguments;
-use super::program::{ChildCommandLine, SubcommandLauncher, SubcommandTarget};
+use super::program::{ChildCommandLine, SubcommandDataSource, SubcommandLauncher};
 use super::response::{DATA_BYTES_MAX, ToolResponse, size};
 use super::tool::{ToolOutputKind, parse, run};
 use base64::Engine;
@@ -139,7 +139,7 @@ impl RecordSearch<'_> {
             Some(offset) => line.flag("offset", &offset.to_string()),
             None => line.option("offset", self.arguments, "from"),
         };
-        let mut running = program.start(line, SubcommandTarget::Cluster)?;
+        let mut running = program.start(line, SubcommandDataSource::Cluster)?;
         loop {
             let printed = running.read_line().await?;
             if !printed.ends_with(b"\n") {

@@ -7,7 +7,7 @@ mod status;
 pub(crate) use status::explain_queue;
 
 use crate::support::admin::{ClusterCommonArgs, admin_failure, change_failed, with_admin_timeout};
-use crate::support::consent::Consent;
+use crate::support::consent::UserConfirmation;
 use crate::{Failure, block_on};
 use clap::Args;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -73,7 +73,7 @@ pub fn stats(QueueStatsArgs { namespace, common }: QueueStatsArgs) -> Result<(),
 pub fn purge(QueuePurgeArgs { queue, yes, common }: QueuePurgeArgs) -> Result<(), Failure> {
     let QueuePath { namespace, queue } = queue;
     let what = format!("this removes all waiting messages of {namespace}/{queue}");
-    let consent = Consent::obtain(&what, &queue, yes)?;
+    let consent = UserConfirmation::obtain(&what, &queue, yes)?;
     let request = pb::SweepQueueRequest { namespace, queue };
     let done = change(&common, async |queue| queue.purge_queue(request.clone()).await)?;
     consent.print_note(&format!("{} messages were removed", done.messages));

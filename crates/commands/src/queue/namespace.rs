@@ -3,7 +3,7 @@
 use super::{change, send_idempotent};
 use crate::Failure;
 use crate::support::admin::ClusterCommonArgs;
-use crate::support::consent::Consent;
+use crate::support::consent::UserConfirmation;
 use crate::support::table::align;
 use clap::{Args, Subcommand};
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -77,7 +77,7 @@ pub fn run(NamespaceArgs { action }: NamespaceArgs) -> Result<(), Failure> {
         }
         NamespaceCommand::Delete { name, yes, common } => {
             let what = format!("this deletes the namespace {name} with all its messages");
-            let consent = Consent::obtain(&what, &name, yes)?;
+            let consent = UserConfirmation::obtain(&what, &name, yes)?;
             let request = pb::DeleteNamespaceRequest { name: name.clone() };
             change(&common, async |queue| queue.delete_namespace(request.clone()).await)?;
             consent.print_note(&format!("namespace {name} was deleted with all its messages"));

@@ -7,7 +7,7 @@ mod retry;
 
 pub use registry::{RegistryArgs, RegistryClient};
 
-use crate::support::consent::Consent;
+use crate::support::consent::UserConfirmation;
 use crate::support::path::path;
 use crate::support::shape::OutputFormatArgs;
 use crate::support::stdout;
@@ -324,7 +324,7 @@ fn delete(
         None => (format!("the subject {subject}"), format!("/subjects/{}", escaped(subject))),
     };
     let consequence = format!("records that need {what} can then no longer be decoded");
-    let consent = Consent::obtain(&consequence, subject, *yes || !permanent)?;
+    let consent = UserConfirmation::obtain(&consequence, subject, *yes || !permanent)?;
     let registry = common.registry()?;
     let deleted: Value = match registry.send(Method::DELETE, &path, &Value::Null)? {
         Ok(_) | Err(RegistryRejection { code: 40404 | 40406, .. }) if *permanent => registry

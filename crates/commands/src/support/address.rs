@@ -157,13 +157,13 @@ async fn is_unresponsive(client: &Client) -> bool {
 
 /// The location of a node's data. The node does not have to be running.
 #[derive(Debug, Args)]
-pub struct NodeDirectory {
+pub struct DataDirectoryArgs {
     /// The node's data directory [default: the one that `duramen serve` would use].
     #[arg(long, value_name = "DIR", value_parser = path::path())]
     pub data_dir: Option<PathBuf>,
 }
 
-impl NodeDirectory {
+impl DataDirectoryArgs {
     /// Returns the data directory, from the flag or else from the node's settings.
     pub fn path(&self) -> Result<PathBuf, Failure> {
         Ok(match &self.data_dir {

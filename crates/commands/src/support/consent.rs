@@ -7,7 +7,7 @@ use std::io::{IsTerminal, Write};
 /// Whether the user has confirmed an action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[must_use = "it reports what was done without asking"]
-pub enum Consent {
+pub enum UserConfirmation {
     /// The user confirmed by typing the name of the affected object, or passed `--yes`.
     Given,
     /// The user could not be prompted, because standard input is not a terminal. The command proceeds anyway, because
@@ -15,9 +15,9 @@ pub enum Consent {
     NotAsked,
 }
 
-impl Consent {
+impl UserConfirmation {
     /// Returns the consent without a prompt if `--yes` was passed (`assume_yes`) or standard input is not a terminal.
-    /// Otherwise returns `None`, and the caller must prompt with `Consent::ask`.
+    /// Otherwise returns `None`, and the caller must prompt with `UserConfirmation::ask`.
     pub fn without_asking(assume_yes: bool) -> Option<Self> {
         Self::of(assume_yes, std::io::stdin().is_terminal())
     }
@@ -80,23 +80,23 @@ mod tests {
 
     #[test]
     fn what_goes_for_good_must_be_named_at_a_terminal() {
-        assert_eq!(Consent::of(false, true), None, "somebody is asked");
-        assert_eq!(Consent::of_typed("orders\n", "orders"), Ok(Consent::Given));
+        assert_eq!(UserConfirmation::of(false, true), None, "somebody is asked");
+        assert_eq!(UserConfirmation::of_typed("orders\n", "orders"), Ok(UserConfirmation::Given));
         for typed in ["", "\n", "order", "y\n"] {
-            let failure = Consent::of_typed(typed, "orders").unwrap_err();
+            let failure = UserConfirmation::of_typed(typed, "orders").unwrap_err();
             assert_eq!(failure.class, FailureClass::BadInput);
         }
     }
 
     #[test]
     fn without_a_terminal_a_command_acts_and_says_that_it_did_not_ask() {
-        let consent = Consent::of(false, false).unwrap();
+        let consent = UserConfirmation::of(false, false).unwrap();
         let note = consent.note("topic orders was deleted").unwrap();
         for part in ["without confirmation", "topic orders was deleted", "--yes"] {
             assert!(note.contains(part), "{note}");
         }
         for is_terminal in [true, false] {
-            let consent = Consent::of(true, is_terminal).unwrap();
+            let consent = UserConfirmation::of(true, is_terminal).unwrap();
             assert_eq!(consent.note("topic orders is gone"), None, "--yes was given");
         }
     }

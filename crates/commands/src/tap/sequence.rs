@@ -20,7 +20,7 @@ const MESSAGE_LAG_MAX: u64 = 16_384;
 
 /// The message that is still missing before a response can be drawn.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum MissingTapMessage {
+enum MessageAwaitedByDiagram {
     /// The message with this id.
     Id(u64),
     /// The message whose handler sent the response.
@@ -34,7 +34,7 @@ pub struct SequenceDiagramBuilder {
     handled: BTreeMap<u64, Envelope>,
     /// For each actor, the ids of its messages, keyed by the time at which handling began.
     ids_by_start_time: BTreeMap<String, BTreeMap<u64, u64>>,
-    waiting_responses: VecDeque<(Envelope, MissingTapMessage)>,
+    waiting_responses: VecDeque<(Envelope, MessageAwaitedByDiagram)>,
     /// The times of recent responses, each with the number of responses sent at that time.
     response_counts: VecDeque<(u64, usize)>,
     #[cfg(test)]
@@ -67,9 +67,9 @@ impl SequenceDiagramBuilder {
     }
 
     fn note_handled(&mut self, envelope: Envelope) -> Option<String> {
-        let is_awaited = |(response, missing): &(Envelope, MissingTapMessage)| match missing {
-            MissingTapMessage::Id(id) => *id == envelope.id,
-            MissingTapMessage::Responder => sent_reply(&envelope, response),
+        let is_awaited = |(response, missing): &(Envelope, MessageAwaitedByDiagram)| match missing {
+            MessageAwaitedByDiagram::Id(id) => *id == envelope.id,
+            MessageAwaitedByDiagram::Responder => sent_reply(&envelope, response),
         };
         // Try the newest waiting response first. If an older one is still waiting, the node has most likely dropped the
         // message that it needs.
@@ -127,10 +127,11 @@ impl SequenceDiagramBuilder {
         None
     }
 
-    fn diagram(&self, response: &Envelope) -> Result<String, MissingTapMessage> {
+    fn diagram(&self, response: &Envelope) -> Result<String, MessageAwaitedByDiagram> {
         #[cfg(test)]
         self.tries.set(self.tries.get() + 1);
-        let request = self.handled.get(&response.id).ok_or(MissingTapMessage::Id(response.id))?;
+        let request =
+            self.handled.get(&response.id).ok_or(MessageAwaitedByDiagram::Id(response.id))?;
         let chain = self.chain(request, response)?;
         let at = replied_at(response);
         let together = self.response_counts.iter().find(|(known, _)| *known == at);
@@ -143,13 +144,13 @@ impl SequenceDiagramBuilder {
         &'a self,
         request: &Envelope,
         response: &Envelope,
-    ) -> Result<Vec<&'a Envelope>, MissingTapMessage> {
+    ) -> Result<Vec<&'a Envelope>, MessageAwaitedByDiagram> {
         let taken = self.ids_by_start_time.get(&response.path);
         let last = taken.and_then(|taken| taken.range(..=replied_at(response)).next_back());
         let mut step = last
             .and_then(|(_, id)| self.handled.get(id))
             .filter(|envelope| sent_reply(envelope, response))
-            .ok_or(MissingTapMessage::Responder)?;
+            .ok_or(MessageAwaitedByDiagram::Responder)?;
         let mut chain = Vec::new();
         while step.id != request.id {
             // A message handled before the request arrived belongs to another request.
@@ -162,7 +163,7 @@ impl SequenceDiagramBuilder {
             if step.cause == 0 || step.cause >= step.id {
                 break;
             }
-            step = self.handled.get(&step.cause).ok_or(MissingTapMessage::Id(step.cause))?;
+            step = self.handled.get(&step.cause).ok_or(MessageAwaitedByDiagram::Id(step.cause))?;
         }
         chain.reverse();
         Ok(chain)

@@ -3,7 +3,7 @@
 mod compact;
 
 use crate::support::admin::ClusterCommonArgs;
-use crate::support::consent::Consent;
+use crate::support::consent::UserConfirmation;
 use crate::support::names::NodeNameMap;
 use crate::support::stdout;
 use crate::support::table::{align, dash};
@@ -202,7 +202,7 @@ pub fn run(args: TopicArgs) -> Result<(), Failure> {
         TopicCommand::Compact(args) => compact::run(args),
         TopicCommand::Delete(TopicDeleteArgs { name, yes, common }) => {
             let what = format!("this deletes the topic {name} with all its records, on every node");
-            let consent = Consent::obtain(&what, &name, yes)?;
+            let consent = UserConfirmation::obtain(&what, &name, yes)?;
             let request = DeleteTopicRequest { name: name.clone() };
             common.request_blocking(async |admin| admin.delete_topic(request).await)?;
             consent.print_note(&format!(

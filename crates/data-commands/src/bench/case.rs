@@ -37,7 +37,7 @@ impl BenchWorkload {
 
 /// A kind of load.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum BenchLoadKind {
+pub enum BenchTrafficPattern {
     /// Producers that wait for each record's acknowledgement.
     LockStep { connections: usize, unary: bool },
     /// A producer of whole batches.
@@ -59,7 +59,7 @@ pub enum BenchLoadKind {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BenchCase {
     pub name: String,
-    pub load: BenchLoadKind,
+    pub load: BenchTrafficPattern,
     pub record_bytes: usize,
     pub partitions: u32,
 }
@@ -86,8 +86,10 @@ impl BenchCase {
     /// throughput. Returns `None` if this case has no such target.
     pub fn min_secured_throughput_ratio(&self) -> Option<f64> {
         match self.load {
-            BenchLoadKind::Pipelined { .. } | BenchLoadKind::CatchUp { .. } => Some(0.7),
-            BenchLoadKind::LockStep { connections, .. } if connections > 1 => Some(0.9),
+            BenchTrafficPattern::Pipelined { .. } | BenchTrafficPattern::CatchUp { .. } => {
+                Some(0.7)
+            }
+            BenchTrafficPattern::LockStep { connections, .. } if connections > 1 => Some(0.9),
             _ => None,
         }
     }
@@ -133,7 +135,7 @@ impl BenchCase {
             let forms = if unary { &[false, true][..] } else { &[false] };
             let forms = forms.iter().map(move |unary| {
                 let form = if *unary { "unary" } else { "stream" };
-                let load = BenchLoadKind::LockStep { connections, unary: *unary };
+                let load = BenchTrafficPattern::LockStep { connections, unary: *unary };
                 case(format!("p{connections}-sync {form} {record_bytes} B"), load)
             });
             forms.collect()
@@ -145,7 +147,7 @@ impl BenchCase {
                 let row = |(batch_records, outstanding)| {
                     let name =
                         format!("p1-pipe {batch_records} x {record_bytes} B, {outstanding} out");
-                    case(name, BenchLoadKind::Pipelined { batch_records, outstanding })
+                    case(name, BenchTrafficPattern::Pipelined { batch_records, outstanding })
                 };
                 // Large records are also measured in batches of 64, which is 64 KiB for records of 1 KiB.
                 let small = (record_bytes >= 512).then_some((64, 8));
@@ -154,35 +156,38 @@ impl BenchCase {
             BenchWorkload::CatchUp => [64 << 10, 256 << 10]
                 .map(|message_bytes: usize| {
                     let name = format!("catch-up {record_bytes} B, {} KiB", message_bytes >> 10);
-                    case(name, BenchLoadKind::CatchUp { message_bytes })
+                    case(name, BenchTrafficPattern::CatchUp { message_bytes })
                 })
                 .into(),
             BenchWorkload::LeaderCost => [1, 10, 100, 1000]
                 .map(|batch_records: usize| {
                     let outstanding = 8;
                     let name = format!("leader-cost {batch_records} x {record_bytes} B");
-                    case(name, BenchLoadKind::Pipelined { batch_records, outstanding })
+                    case(name, BenchTrafficPattern::Pipelined { batch_records, outstanding })
                 })
                 .into(),
             BenchWorkload::Connect => {
                 let burst_size = connects::BURST_CONNECTIONS;
                 let every = connects::BURST_INTERVAL;
                 let beside = format!("p1-sync beside {burst_size} greetings each {every:?}");
-                let visits = BenchLoadKind::Reconnects { at_once: 8 };
+                let visits = BenchTrafficPattern::Reconnects { at_once: 8 };
                 vec![
                     case("connect, 8 at a time".into(), visits),
-                    case(beside, BenchLoadKind::DuringConnectBursts),
+                    case(beside, BenchTrafficPattern::DuringConnectBursts),
                 ]
             }
             BenchWorkload::Tail => {
-                vec![case(format!("tail {record_bytes} B"), BenchLoadKind::Tail)]
+                vec![case(format!("tail {record_bytes} B"), BenchTrafficPattern::Tail)]
             }
             BenchWorkload::Steady => {
                 let record_bytes = record_bytes.max(TIMESTAMP_BYTES);
                 let name = format!("steady {rate}/s {record_bytes} B");
                 vec![Self {
                     record_bytes,
-                    ..case(name, BenchLoadKind::Steady(SteadyLoadOptions { rate, connections }))
+                    ..case(
+                        name,
+                        BenchTrafficPattern::Steady(SteadyLoadOptions { rate, connections }),
+                    )
                 }]
             }
         }

@@ -2,13 +2,13 @@
 //! all are measured under similar conditions.
 
 use super::BenchError;
-use super::case::{BenchCase, BenchLoadKind};
+use super::case::{BenchCase, BenchTrafficPattern};
 use super::connects;
-use super::disk_floor::{self, BaselineFileState, DiskBaseline};
-use super::load::{self, LoadSample, MeasurementWindow, ProducerStopCondition};
+use super::disk_floor::{self, DiskBaseline, FilePreallocationMode};
+use super::load::{self, LoadGeneratorStats, MeasurementWindow, ProducerStopCondition};
 use super::multi_partition::{self, ProduceRequestTemplate};
 use super::process::{BenchServer, LogGrpcClient};
-use super::route::BenchTopicRoute;
+use super::route::BenchTopicLeaders;
 use super::secured::{BenchSecurityMode, SecuredBenchNodes};
 use super::steady;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -47,20 +47,20 @@ pub struct ProcessResourceUsage {
 /// that received the requests.
 #[derive(Debug)]
 pub struct LoadMeasurement {
-    pub sample: LoadSample,
+    pub sample: LoadGeneratorStats,
     pub resource_usage: Vec<ProcessResourceUsage>,
 }
 
 /// The results of one run of one benchmark case.
 #[derive(Debug)]
 pub struct BenchRunResult {
-    pub node: LoadSample,
+    pub node: LoadGeneratorStats,
     pub resource_usage: ProcessResourceUsage,
     pub cluster: Option<LoadMeasurement>,
     /// The results of the same load on a node with each security configuration.
     pub secured: Vec<(BenchSecurityMode, LoadMeasurement)>,
-    pub echo: Option<LoadSample>,
-    pub disk: Vec<(BaselineFileState, DiskBaseline)>,
+    pub echo: Option<LoadGeneratorStats>,
+    pub disk: Vec<(FilePreallocationMode, DiskBaseline)>,
 }
 
 /// Runs a case against the node, and against the baselines if there is an echo server.
@@ -85,7 +85,7 @@ pub async fn run(
         run.echo = measure_echo_baseline(case, plan, echo, &run.node).await?;
         if let Some(bytes_per_flush) = run.resource_usage.bytes_per_flush {
             let time = plan.window.measured / 2;
-            for place in BaselineFileState::ALL {
+            for place in FilePreallocationMode::ALL {
                 let bytes = (bytes_per_flush as usize).max(1);
                 let floor = disk_floor::measure(&plan.disk_baseline_dir, place, bytes, time)?;
                 run.disk.push((place, floor));
@@ -130,10 +130,10 @@ pub async fn measure(
 ) -> Result<LoadMeasurement, BenchError> {
     let loaded = nodes[0];
     let stored = match case.load {
-        BenchLoadKind::CatchUp { .. } => Some(fill(case, plan, loaded).await?),
+        BenchTrafficPattern::CatchUp { .. } => Some(fill(case, plan, loaded).await?),
         _ => None,
     };
-    let route = BenchTopicRoute::find(nodes, case).await?;
+    let route = BenchTopicLeaders::find(nodes, case).await?;
     let producers = connect_lock_step_producers(case, &route).await?;
     let mut before = Vec::new();
     for node in nodes {
@@ -198,7 +198,7 @@ impl ProcessResourceUsage {
     fn between(
         before: &NodeCounters,
         after: &NodeCounters,
-        sample: &LoadSample,
+        sample: &LoadGeneratorStats,
         node: &BenchServer,
     ) -> Self {
         let cpu = after.cpu_seconds.zip(before.cpu_seconds).map(|(after, before)| after - before);
@@ -224,10 +224,10 @@ impl ProcessResourceUsage {
 /// own connections.
 async fn connect_lock_step_producers(
     case: &BenchCase,
-    route: &BenchTopicRoute,
+    route: &BenchTopicLeaders,
 ) -> Result<Vec<LogGrpcClient>, BenchError> {
     match case.load {
-        BenchLoadKind::LockStep { connections, .. } if case.partitions == 1 => {
+        BenchTrafficPattern::LockStep { connections, .. } if case.partitions == 1 => {
             load::connect_producers(&route.nodes[0], connections).await
         }
         _ => Ok(Vec::new()),
@@ -239,36 +239,36 @@ async fn connect_lock_step_producers(
 async fn produce(
     case: &BenchCase,
     plan: &BenchSettings,
-    route: &BenchTopicRoute,
+    route: &BenchTopicLeaders,
     producers: Vec<LogGrpcClient>,
-) -> Result<LoadSample, BenchError> {
+) -> Result<LoadGeneratorStats, BenchError> {
     let bytes = case.record_bytes;
     let access = &route.nodes[0];
     match case.load {
-        BenchLoadKind::Steady(load) => steady::run(route, load, bytes, plan.window).await,
-        BenchLoadKind::LockStep { connections, unary } if case.partitions > 1 => {
+        BenchTrafficPattern::Steady(load) => steady::run(route, load, bytes, plan.window).await,
+        BenchTrafficPattern::LockStep { connections, unary } if case.partitions > 1 => {
             let requests = ProduceRequestTemplate::lock_step(bytes, unary);
             multi_partition::produce(route, connections, requests, plan.window).await
         }
-        BenchLoadKind::Pipelined { batch_records, outstanding } if case.partitions > 1 => {
+        BenchTrafficPattern::Pipelined { batch_records, outstanding } if case.partitions > 1 => {
             let requests = ProduceRequestTemplate::pipe(batch_records, bytes, outstanding);
             multi_partition::produce(route, 1, requests, plan.window).await
         }
-        BenchLoadKind::LockStep { unary, .. } => {
+        BenchTrafficPattern::LockStep { unary, .. } => {
             load::lock_step(producers, unary, bytes, plan.window).await
         }
-        BenchLoadKind::Pipelined { batch_records, outstanding } => {
+        BenchTrafficPattern::Pipelined { batch_records, outstanding } => {
             let until = ProducerStopCondition::Time(plan.window);
             load::pipe(access, batch_records, bytes, outstanding, until).await
         }
-        BenchLoadKind::Tail => load::tail(access, bytes, plan.window).await,
-        BenchLoadKind::Reconnects { at_once } => {
+        BenchTrafficPattern::Tail => load::tail(access, bytes, plan.window).await,
+        BenchTrafficPattern::Reconnects { at_once } => {
             connects::measure_reconnects(access, at_once, plan.window).await
         }
-        BenchLoadKind::DuringConnectBursts => {
+        BenchTrafficPattern::DuringConnectBursts => {
             connects::measure_during_connect_bursts(access, bytes, plan.window).await
         }
-        BenchLoadKind::CatchUp { .. } => unreachable!("the catch-up load does not produce"),
+        BenchTrafficPattern::CatchUp { .. } => unreachable!("the catch-up load does not produce"),
     }
 }
 
@@ -276,11 +276,11 @@ async fn measure_echo_baseline(
     case: &BenchCase,
     plan: &BenchSettings,
     echo: &BenchServer,
-    node: &LoadSample,
-) -> Result<Option<LoadSample>, BenchError> {
+    node: &LoadGeneratorStats,
+) -> Result<Option<LoadGeneratorStats>, BenchError> {
     match case.load {
-        BenchLoadKind::Tail | BenchLoadKind::Steady(_) => Ok(None),
-        BenchLoadKind::CatchUp { .. } => {
+        BenchTrafficPattern::Tail | BenchTrafficPattern::Steady(_) => Ok(None),
+        BenchTrafficPattern::CatchUp { .. } => {
             // Have the echo server send as many gRPC messages as the node did, with the same average size.
             let message_bytes = node.received_bytes / node.messages.max(1);
             let request = pb::FetchRequest {
@@ -295,7 +295,7 @@ async fn measure_echo_baseline(
             Ok(Some(sample))
         }
         _ => {
-            let route = BenchTopicRoute::to(&echo.access, case);
+            let route = BenchTopicLeaders::to(&echo.access, case);
             let producers = connect_lock_step_producers(case, &route).await?;
             Ok(Some(Box::pin(produce(case, plan, &route, producers)).await?))
         }
@@ -303,14 +303,14 @@ async fn measure_echo_baseline(
 }
 
 /// The range of offsets that the catch-up consumer reads.
-struct CatchUpRange {
+struct OffsetRangeToConsume {
     from: u64,
     records: u64,
 }
 
-impl CatchUpRange {
+impl OffsetRangeToConsume {
     fn request(&self, case: &BenchCase) -> pb::FetchRequest {
-        let BenchLoadKind::CatchUp { message_bytes } = case.load else {
+        let BenchTrafficPattern::CatchUp { message_bytes } = case.load else {
             unreachable!("only the catch-up load has a prefilled range")
         };
         pb::FetchRequest {
@@ -323,7 +323,7 @@ impl CatchUpRange {
         }
     }
 
-    fn check(&self, read: &LoadSample) -> Result<(), BenchError> {
+    fn check(&self, read: &LoadGeneratorStats) -> Result<(), BenchError> {
         if read.records >= self.records {
             return Ok(());
         }
@@ -337,7 +337,7 @@ async fn fill(
     case: &BenchCase,
     plan: &BenchSettings,
     target: &BenchServer,
-) -> Result<CatchUpRange, BenchError> {
+) -> Result<OffsetRangeToConsume, BenchError> {
     const BATCH_BYTES: usize = 60 << 10;
     // Allow 8 bytes of framing per record, which is roughly what a 100-byte record needs within a batch.
     let batch_records = (BATCH_BYTES / (case.record_bytes + 8)).max(1);
@@ -346,5 +346,5 @@ async fn fill(
     let from = target.describe().await?.high_watermark;
     let until = ProducerStopCondition::Batches(batches);
     load::pipe(&target.access, batch_records, case.record_bytes, 8, until).await?;
-    Ok(CatchUpRange { from, records: batches * batch_records as u64 })
+    Ok(OffsetRangeToConsume { from, records: batches * batch_records as u64 })
 }

@@ -2,8 +2,8 @@
 //! bursts of unfinished handshakes slow down a client that is already connected.
 
 use super::BenchError;
-use super::load::{self, LoadSample, MeasurementWindow};
-use super::process::{ServerAccess, connect};
+use super::load::{self, LoadGeneratorStats, MeasurementWindow};
+use super::process::{ServerAddressAndCredentials, connect};
 use bytes::Bytes;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{Clock, SystemClock};
@@ -20,7 +20,7 @@ pub const BURST_CONNECTIONS: u32 = 256;
 pub const BURST_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Connects, sends one request and disconnects.
-async fn connect_and_request(access: &ServerAccess) -> Result<(), BenchError> {
+async fn connect_and_request(access: &ServerAddressAndCredentials) -> Result<(), BenchError> {
     // Only a response proves that the node accepted the client. With TLS 1.3, the handshake alone does not.
     connect(access).await?.describe(pb::DescribeRequest { topic: "log".into() }).await?;
     Ok(())
@@ -28,10 +28,10 @@ async fn connect_and_request(access: &ServerAccess) -> Result<(), BenchError> {
 
 /// Runs `at_once` concurrent clients, each of which reconnects in a loop.
 pub async fn measure_reconnects(
-    access: &ServerAccess,
+    access: &ServerAddressAndCredentials,
     at_once: usize,
     window: MeasurementWindow,
-) -> Result<LoadSample, BenchError> {
+) -> Result<LoadGeneratorStats, BenchError> {
     let clock = SystemClock::new();
     let stop = window.warmup + window.measured;
     let mut visitors = JoinSet::new();
@@ -39,7 +39,7 @@ pub async fn measure_reconnects(
         let access = access.clone();
         let clock = clock.clone();
         visitors.spawn(async move {
-            let mut sample = LoadSample::empty();
+            let mut sample = LoadGeneratorStats::empty();
             let mut now = clock.monotonic();
             while now < stop {
                 let started_at = now;
@@ -50,7 +50,7 @@ pub async fn measure_reconnects(
             Ok::<_, BenchError>(sample)
         });
     }
-    let mut sample = LoadSample::empty();
+    let mut sample = LoadGeneratorStats::empty();
     while let Some(result) = visitors.join_next().await {
         sample.merge(&result.expect("a client task does not panic")?);
     }
@@ -60,7 +60,7 @@ pub async fn measure_reconnects(
 
 /// Captures the first bytes that a client sends: the TLS ClientHello, or the HTTP/2 preface. Replaying them costs the
 /// benchmark almost nothing, while the node has to compute a response.
-async fn capture_handshake(access: &ServerAccess) -> Result<Vec<u8>, BenchError> {
+async fn capture_handshake(access: &ServerAddressAndCredentials) -> Result<Vec<u8>, BenchError> {
     let error_context = "cannot capture a client's handshake";
     let listener = TcpListener::bind("127.0.0.1:0").await.map_err(BenchError::io(error_context))?;
     let addr = listener.local_addr().map_err(BenchError::io(error_context))?.to_string();
@@ -71,7 +71,7 @@ async fn capture_handshake(access: &ServerAccess) -> Result<Vec<u8>, BenchError>
         captured.truncate(length);
         Ok(captured)
     };
-    let here = ServerAccess { addr, ..access.clone() };
+    let here = ServerAddressAndCredentials { addr, ..access.clone() };
     // The listener never responds, so connecting is expected to fail.
     let (captured, _) = tokio::join!(listening, connect(&here));
     captured.map_err(BenchError::io(error_context))
@@ -89,10 +89,10 @@ async fn replay_handshake(addr: &str, handshake: &[u8]) -> Result<(), BenchError
 /// Measures a producer that keeps one record in flight while, on another thread, bursts of clients connect, start a
 /// handshake and disconnect.
 pub async fn measure_during_connect_bursts(
-    access: &ServerAccess,
+    access: &ServerAddressAndCredentials,
     record_bytes: usize,
     window: MeasurementWindow,
-) -> Result<LoadSample, BenchError> {
+) -> Result<LoadGeneratorStats, BenchError> {
     let handshake = capture_handshake(access).await?;
     let producer = load::connect_producers(access, 1).await?;
     let is_over = Arc::new(AtomicBool::new(false));

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 /// The contents of the file before the measured writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum BaselineFileState {
+pub enum FilePreallocationMode {
     /// The file is empty, and grows with every write.
     Append,
     /// The file is filled with zeros, which have been synced.
@@ -18,7 +18,7 @@ pub enum BaselineFileState {
     Written,
 }
 
-impl BaselineFileState {
+impl FilePreallocationMode {
     pub const ALL: [Self; 3] = [Self::Append, Self::Zeroed, Self::Written];
 
     pub const fn name(self) -> &'static str {
@@ -44,7 +44,7 @@ const FILE_BYTES_MAX: u64 = 128 << 20;
 /// Repeatedly writes and syncs `bytes` bytes for the duration `time`, blocking the current thread.
 pub fn measure(
     directory: &Path,
-    file_state: BaselineFileState,
+    file_state: FilePreallocationMode,
     bytes: usize,
     time: Duration,
 ) -> Result<DiskBaseline, BenchError> {
@@ -60,7 +60,7 @@ pub fn measure(
     while spent < time {
         if position + bytes as u64 > file_bytes {
             position = 0;
-            if file_state != BaselineFileState::Written {
+            if file_state != FilePreallocationMode::Written {
                 file = prepare(directory, file_state, file_bytes).map_err(failed())?;
             }
         }
@@ -78,14 +78,14 @@ pub fn measure(
 
 fn prepare(
     directory: &Path,
-    file_state: BaselineFileState,
+    file_state: FilePreallocationMode,
     file_bytes: u64,
 ) -> std::io::Result<File> {
     let file = tempfile::tempfile_in(directory)?;
     let rounds: &[u8] = match file_state {
-        BaselineFileState::Append => &[],
-        BaselineFileState::Zeroed => &[0],
-        BaselineFileState::Written => &[0, 0x5A],
+        FilePreallocationMode::Append => &[],
+        FilePreallocationMode::Zeroed => &[0],
+        FilePreallocationMode::Written => &[0, 0x5A],
     };
     for fill in rounds {
         let block = vec![*fill; 1 << 20];

@@ -24,7 +24,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Arguments of `duramen bench fixed`.
 #[derive(Debug, clap::Args)]
-pub struct FixedArgs {
+pub struct FixedLengthBenchArgs {
     /// Number of records in each topic
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..))]
     records: u64,
@@ -52,7 +52,7 @@ const METRIC_NAMES: [&str; 5] = [
 ];
 
 /// Runs the benchmark and prints the results.
-pub async fn run(args: FixedArgs) -> Result<(), BenchError> {
+pub async fn run(args: FixedLengthBenchArgs) -> Result<(), BenchError> {
     let ordinary = measure(&args, false).await?;
     let fixed = measure(&args, true).await?;
     let rows = METRIC_NAMES.into_iter().zip(ordinary.into_iter().zip(fixed));
@@ -75,7 +75,7 @@ impl From<ClientError> for BenchError {
 }
 
 /// Starts a fresh node, fills a topic on it, and measures reads from the topic.
-async fn measure(args: &FixedArgs, is_fixed: bool) -> Result<[f64; 5], BenchError> {
+async fn measure(args: &FixedLengthBenchArgs, is_fixed: bool) -> Result<[f64; 5], BenchError> {
     // Appends are not measured, so they need no fsync.
     let target = BenchServer::start(&args.dir, "os").await?;
     let mut admin = Client::connect(&target.access.addr, ClientOptions::default()).await?.admin();

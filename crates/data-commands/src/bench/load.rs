@@ -2,7 +2,7 @@
 //! The same code runs against a node and against the echo server.
 
 use super::BenchError;
-use super::process::{LogGrpcClient, ServerAccess, connect};
+use super::process::{LogGrpcClient, ServerAddressAndCredentials, connect};
 use bytes::Bytes;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::batch::BatchBuilder;
@@ -22,7 +22,7 @@ pub struct MeasurementWindow {
 
 /// The results of a load.
 #[derive(Debug, Clone)]
-pub struct LoadSample {
+pub struct LoadGeneratorStats {
     /// The number of records processed during the measurement, excluding the warm-up.
     pub records: u64,
     /// The duration of the measurement.
@@ -44,7 +44,7 @@ pub fn histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(1, 600_000_000_000, 3).expect("the bounds are in order")
 }
 
-impl LoadSample {
+impl LoadGeneratorStats {
     pub fn empty() -> Self {
         let latency = histogram();
         Self {
@@ -119,7 +119,7 @@ pub fn require_ack(
 
 /// Opens the connections of the lock-step producers before the load starts, so that connecting is not measured.
 pub async fn connect_producers(
-    access: &ServerAccess,
+    access: &ServerAddressAndCredentials,
     connections: usize,
 ) -> Result<Vec<LogGrpcClient>, BenchError> {
     let mut clients = Vec::new();
@@ -136,7 +136,7 @@ pub async fn lock_step(
     unary: bool,
     record_bytes: usize,
     window: MeasurementWindow,
-) -> Result<LoadSample, BenchError> {
+) -> Result<LoadGeneratorStats, BenchError> {
     let clock = SystemClock::new();
     let producers = clients.into_iter().map(|client| {
         let clock = clock.clone();
@@ -149,7 +149,7 @@ pub async fn lock_step(
         })
     });
     let producers: Vec<_> = producers.collect();
-    let mut sample = LoadSample::empty();
+    let mut sample = LoadGeneratorStats::empty();
     for producer in producers {
         sample.merge(&producer.await.expect("a producer does not panic")?);
     }
@@ -162,11 +162,11 @@ async fn lock_step_stream(
     record_bytes: usize,
     window: MeasurementWindow,
     clock: SystemClock,
-) -> Result<LoadSample, BenchError> {
+) -> Result<LoadGeneratorStats, BenchError> {
     let request = one_record(record_bytes);
     let (sender, receiver) = mpsc::channel(1);
     let mut acks = client.produce(ReceiverStream::new(receiver)).await?.into_inner();
-    let mut sample = LoadSample::empty();
+    let mut sample = LoadGeneratorStats::empty();
     let stop = window.warmup + window.measured;
     let mut now = clock.monotonic();
     while now < stop {
@@ -185,9 +185,9 @@ async fn lock_step_unary(
     record_bytes: usize,
     window: MeasurementWindow,
     clock: SystemClock,
-) -> Result<LoadSample, BenchError> {
+) -> Result<LoadGeneratorStats, BenchError> {
     let request = one_record(record_bytes);
-    let mut sample = LoadSample::empty();
+    let mut sample = LoadGeneratorStats::empty();
     let stop = window.warmup + window.measured;
     let mut now = clock.monotonic();
     while now < stop {
@@ -210,12 +210,12 @@ pub enum ProducerStopCondition {
 
 /// Runs one producer of whole batches, with `outstanding` batches in flight.
 pub async fn pipe(
-    access: &ServerAccess,
+    access: &ServerAddressAndCredentials,
     batch_records: usize,
     record_bytes: usize,
     outstanding: usize,
     until: ProducerStopCondition,
-) -> Result<LoadSample, BenchError> {
+) -> Result<LoadGeneratorStats, BenchError> {
     let batch = encoded_batch(batch_records, record_bytes);
     let request = pb::ProduceRequest { topic: "log".into(), batch, ..Default::default() };
     let (sender, receiver) = mpsc::channel(outstanding);
@@ -228,7 +228,7 @@ pub async fn pipe(
         }
         ProducerStopCondition::Batches(count) => (Duration::ZERO, Duration::MAX, count),
     };
-    let mut sample = LoadSample::empty();
+    let mut sample = LoadGeneratorStats::empty();
     let mut sent = std::collections::VecDeque::new();
     let mut begun = 0;
     let mut now = clock.monotonic();
@@ -260,14 +260,14 @@ pub async fn pipe(
 
 /// Sends a streaming fetch request, and measures how long it takes to receive all responses.
 pub async fn read(
-    access: &ServerAccess,
+    access: &ServerAddressAndCredentials,
     request: pb::FetchRequest,
-) -> Result<LoadSample, BenchError> {
+) -> Result<LoadGeneratorStats, BenchError> {
     let mut client = connect(access).await?;
     let clock = SystemClock::new();
     let started_at = clock.monotonic();
     let mut responses: Streaming<pb::FetchResponse> = client.fetch(request).await?.into_inner();
-    let mut sample = LoadSample::empty();
+    let mut sample = LoadGeneratorStats::empty();
     while let Some(response) = responses.message().await? {
         sample.records += response.next_offset - response.base_offset;
         sample.received_bytes += response.batches.len() as u64;
@@ -280,10 +280,10 @@ pub async fn read(
 
 /// Measures the time from sending a record until a tailing consumer receives it, one record at a time.
 pub async fn tail(
-    access: &ServerAccess,
+    access: &ServerAddressAndCredentials,
     record_bytes: usize,
     window: MeasurementWindow,
-) -> Result<LoadSample, BenchError> {
+) -> Result<LoadGeneratorStats, BenchError> {
     let mut follower = connect(access).await?;
     let follow = pb::FetchRequest {
         topic: "log".into(),
@@ -296,7 +296,7 @@ pub async fn tail(
     let (sender, receiver) = mpsc::channel(1);
     let mut acks = producer.produce(ReceiverStream::new(receiver)).await?.into_inner();
     let request = one_record(record_bytes);
-    let mut sample = LoadSample::empty();
+    let mut sample = LoadGeneratorStats::empty();
     let stop = window.warmup + window.measured;
     let clock = SystemClock::new();
     let mut now = clock.monotonic();

@@ -34,7 +34,7 @@ use duramen_commands::support::exit::causes;
 use duramen_commands::support::path::path;
 use duramen_commands::support::secure::ClientArgs;
 use duramen_commands::{Failure, FailureClass};
-use process::{BenchServer, ServerAccess};
+use process::{BenchServer, ServerAddressAndCredentials};
 use secured::SecuredBenchNodes;
 use std::error::Error;
 use std::path::PathBuf;
@@ -60,7 +60,7 @@ enum BenchCommand {
     /// partition
     Partitions(partitions::PartitionsArgs),
     /// Compare a topic of fixed-length records with an ordinary topic: size, random reads and sequential reads
-    Fixed(fixed::FixedArgs),
+    Fixed(fixed::FixedLengthBenchArgs),
     /// Measure a table (a topic indexed by key): lookups, index memory and build time, and conditional writes
     Keys(keys::KeysArgs),
     /// Measure the work queue: the full enqueue, dequeue and acknowledge cycle, and the cost of a large backlog
@@ -259,7 +259,10 @@ async fn run_loads(loads: BenchLoadArgs, client_options: ClientOptions) -> Resul
     let target = match &loads.rpc_addr {
         Some(addr) => {
             let ClientOptions { tls, token, .. } = client_options;
-            BenchServer::attached(ServerAccess { addr: addr.clone(), tls, token }, loads.pid)
+            BenchServer::attached(
+                ServerAddressAndCredentials { addr: addr.clone(), tls, token },
+                loads.pid,
+            )
         }
         None => BenchServer::start(&loads.dir, &loads.durability).await?,
     };

@@ -2,9 +2,9 @@
 //! partitions, and each is sent directly to the partition's leader.
 
 use super::BenchError;
-use super::load::{self, LoadSample, MeasurementWindow, require_ack};
+use super::load::{self, LoadGeneratorStats, MeasurementWindow, require_ack};
 use super::process::{LogGrpcClient, connect};
-use super::route::BenchTopicRoute;
+use super::route::BenchTopicLeaders;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{Clock, SystemClock};
 use std::collections::VecDeque;
@@ -35,7 +35,7 @@ pub struct BenchProduceStream {
 
 impl BenchProduceStream {
     pub async fn open(
-        route: &BenchTopicRoute,
+        route: &BenchTopicLeaders,
         node: usize,
         outstanding: usize,
     ) -> Result<Self, BenchError> {
@@ -48,11 +48,11 @@ impl BenchProduceStream {
 
 /// Runs `producers` producers, which together cycle through the partitions.
 pub async fn produce(
-    route: &BenchTopicRoute,
+    route: &BenchTopicLeaders,
     producers: usize,
     mut requests: ProduceRequestTemplate,
     window: MeasurementWindow,
-) -> Result<LoadSample, BenchError> {
+) -> Result<LoadGeneratorStats, BenchError> {
     requests.request.topic.clone_from(&route.topic);
     let mut connected = Vec::new();
     for _ in 0..producers {
@@ -69,7 +69,7 @@ pub async fn produce(
         let producer = Producer { streams, leaders, next: first, step: producers };
         running.spawn(producer.run(requests.clone(), window, clock.clone()));
     }
-    let mut sample = LoadSample::empty();
+    let mut sample = LoadGeneratorStats::empty();
     while let Some(ended) = running.join_next().await {
         sample.merge(&ended.expect("a producer does not panic")?);
     }
@@ -105,8 +105,8 @@ impl Producer {
         ProduceRequestTemplate { request, records, outstanding, unary }: ProduceRequestTemplate,
         window: MeasurementWindow,
         clock: SystemClock,
-    ) -> Result<LoadSample, BenchError> {
-        let mut sample = LoadSample::empty();
+    ) -> Result<LoadGeneratorStats, BenchError> {
+        let mut sample = LoadGeneratorStats::empty();
         let mut sent = VecDeque::new();
         let stop = window.warmup + window.measured;
         loop {

@@ -47,7 +47,7 @@ pub type LogGrpcClient = LogClient<InterceptedService<Channel, Bearer>>;
 
 /// The address of a server, and the credentials for it.
 #[derive(Debug, Clone, Default)]
-pub struct ServerAccess {
+pub struct ServerAddressAndCredentials {
     pub addr: String,
     /// The TLS settings, or `None` for a plaintext connection.
     pub tls: Option<ClientTls>,
@@ -66,7 +66,7 @@ pub struct ExtraNodeOptions {
 /// A server under load. Dropping it kills the process, if the benchmark started it.
 #[derive(Debug)]
 pub struct BenchServer {
-    pub access: ServerAccess,
+    pub access: ServerAddressAndCredentials,
     pid: Option<u32>,
     child: Option<Child>,
     /// The directory that holds the node's data, if the benchmark started the node.
@@ -75,7 +75,7 @@ pub struct BenchServer {
 
 impl BenchServer {
     /// Attaches to a node that is already running.
-    pub fn attached(access: ServerAccess, pid: Option<u32>) -> Self {
+    pub fn attached(access: ServerAddressAndCredentials, pid: Option<u32>) -> Self {
         Self { access, pid, child: None, home: None }
     }
 
@@ -121,7 +121,7 @@ impl BenchServer {
         let diagnostics = home.path().join("node.log");
         let child = serve(&data_dir, durability, gossip, &arguments, &diagnostics)?;
         let pid = Some(child.id());
-        let access = ServerAccess { addr: String::new(), tls, token };
+        let access = ServerAddressAndCredentials { addr: String::new(), tls, token };
         let mut target = Self { access, pid, child: Some(child), home: Some(home) };
         target.access.addr = target.await_ports(&ports, &diagnostics).await?;
         Ok(target)
@@ -136,7 +136,7 @@ impl BenchServer {
             .spawn()
             .map_err(BenchError::io("cannot start the echo server"))?;
         let stdout = child.stdout.take().expect("stdout is piped");
-        let access = ServerAccess::default();
+        let access = ServerAddressAndCredentials::default();
         let pid = Some(child.id());
         let mut target = Self { access, pid, child: Some(child), home: None };
         let mut line = String::new();
@@ -268,8 +268,8 @@ impl Drop for BenchServer {
 }
 
 /// Connects to a server.
-pub async fn connect(access: &ServerAccess) -> Result<LogGrpcClient, BenchError> {
-    let ServerAccess { addr, tls, token } = access;
+pub async fn connect(access: &ServerAddressAndCredentials) -> Result<LogGrpcClient, BenchError> {
+    let ServerAddressAndCredentials { addr, tls, token } = access;
     let failed = |source| BenchError::Connect { addr: addr.clone(), source };
     let endpoint = Endpoint::from_shared(format!("http://{addr}"));
     let endpoint = with_large_windows(endpoint.map_err(|source| failed(source.into()))?);

@@ -1,10 +1,10 @@
 //! Prints benchmark results as tables or JSON. Each metric is shown as its median and range over all runs. Ratios are
 //! computed within each run first, so that both sides were measured under the same conditions.
 
-use super::case::{BenchCase, BenchLoadKind};
+use super::case::{BenchCase, BenchTrafficPattern};
 use super::compare::{BenchRunResult, LoadMeasurement, ProcessResourceUsage};
-use super::disk_floor::BaselineFileState;
-use super::load::LoadSample;
+use super::disk_floor::FilePreallocationMode;
+use super::load::LoadGeneratorStats;
 use super::secured::BenchSecurityMode;
 use serde_json::{Value, json};
 
@@ -152,7 +152,7 @@ impl BenchReportRow {
     }
 
     /// Returns the node's throughput as a fraction of the disk's maximum for flushes of the same size.
-    fn disk_ratio(&self, file_state: BaselineFileState) -> Option<MedianAndRange> {
+    fn disk_ratio(&self, file_state: FilePreallocationMode) -> Option<MedianAndRange> {
         self.figure(|run| {
             let floor = run.disk.iter().find(|(at, _)| *at == file_state)?.1;
             Some(
@@ -165,13 +165,16 @@ impl BenchReportRow {
     /// Returns the node's latency overhead for a single producer: its median latency, minus one round trip to the echo
     /// server and one flush of a zeroed file.
     fn latency_over_baselines_us(&self) -> Option<MedianAndRange> {
-        let BenchLoadKind::LockStep { connections: 1, .. } = self.case.load else { return None };
+        let BenchTrafficPattern::LockStep { connections: 1, .. } = self.case.load else {
+            return None;
+        };
         self.figure(|run| {
-            let median = |sample: &LoadSample| sample.latency.value_at_quantile(0.5) as f64 / 1e3;
+            let median =
+                |sample: &LoadGeneratorStats| sample.latency.value_at_quantile(0.5) as f64 / 1e3;
             let flush = run
                 .disk
                 .iter()
-                .find(|(file_state, _)| *file_state == BaselineFileState::Zeroed)?
+                .find(|(file_state, _)| *file_state == FilePreallocationMode::Zeroed)?
                 .1
                 .p50_us;
             Some(median(&run.node) - median(run.echo.as_ref()?) - flush)
@@ -198,9 +201,9 @@ impl BenchReportRow {
             ("bytes_per_record", self.figure(|run| run.resource_usage.bytes_per_record)),
             ("records_per_flush", self.figure(|run| run.resource_usage.records_per_flush)),
             ("ratio_to_echo", self.echo_ratio()),
-            ("ratio_to_disk_append", self.disk_ratio(BaselineFileState::Append)),
-            ("ratio_to_disk_zeroed", self.disk_ratio(BaselineFileState::Zeroed)),
-            ("ratio_to_disk_written", self.disk_ratio(BaselineFileState::Written)),
+            ("ratio_to_disk_append", self.disk_ratio(FilePreallocationMode::Append)),
+            ("ratio_to_disk_zeroed", self.disk_ratio(FilePreallocationMode::Zeroed)),
+            ("ratio_to_disk_written", self.disk_ratio(FilePreallocationMode::Written)),
             ("p50_over_echo_and_flush_us", self.latency_over_baselines_us()),
             ("disk_syncs_per_record", self.figure(|run| run.resource_usage.disk_syncs_per_record)),
             ("threads", self.figure(|run| Some(run.resource_usage.threads? as f64))),
@@ -229,7 +232,7 @@ impl BenchReportRow {
     }
 
     fn disk_json(&self) -> Value {
-        let places = BaselineFileState::ALL.into_iter().filter_map(|file_state| {
+        let places = FilePreallocationMode::ALL.into_iter().filter_map(|file_state| {
             let of = |run: &BenchRunResult| {
                 run.disk.iter().find(|(at, _)| *at == file_state).map(|found| found.1)
             };
@@ -242,13 +245,13 @@ impl BenchReportRow {
     }
 }
 
-fn latency_us(sample: &LoadSample, quantile: f64) -> Option<f64> {
+fn latency_us(sample: &LoadGeneratorStats, quantile: f64) -> Option<f64> {
     let latency = &sample.latency;
     (!latency.is_empty()).then(|| latency.value_at_quantile(quantile) as f64 / 1e3)
 }
 
 /// Returns the number of clients that connected during a load, or `None` if there were none.
-fn connection_count(sample: &LoadSample) -> Option<f64> {
+fn connection_count(sample: &LoadGeneratorStats) -> Option<f64> {
     (sample.connection_count > 0).then_some(sample.connection_count as f64)
 }
 

@@ -2,7 +2,7 @@
 
 use super::BenchError;
 use super::case::BenchCase;
-use super::process::{BenchServer, READY_TIMEOUT, ServerAccess};
+use super::process::{BenchServer, READY_TIMEOUT, ServerAddressAndCredentials};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::{Client, ClientError, ClientOptions};
 use duramen_model::{Clock, SystemClock};
@@ -12,16 +12,16 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The topic and the nodes to which a load sends its records.
 #[derive(Debug, Clone)]
-pub struct BenchTopicRoute {
+pub struct BenchTopicLeaders {
     pub topic: String,
-    pub nodes: Vec<ServerAccess>,
+    pub nodes: Vec<ServerAddressAndCredentials>,
     /// The leader of each partition, as an index into `nodes`.
     pub leaders: Vec<usize>,
 }
 
-impl BenchTopicRoute {
+impl BenchTopicLeaders {
     /// Routes all partitions to one server.
-    pub fn to(server: &ServerAccess, case: &BenchCase) -> Self {
+    pub fn to(server: &ServerAddressAndCredentials, case: &BenchCase) -> Self {
         let leaders = vec![0; case.partitions as usize];
         Self { topic: case.topic(), nodes: vec![server.clone()], leaders }
     }
@@ -52,7 +52,7 @@ impl BenchTopicRoute {
     }
 
     async fn create(&self) -> Result<(), ClientError> {
-        let ServerAccess { addr, tls, token } = self.nodes[0].clone();
+        let ServerAddressAndCredentials { addr, tls, token } = self.nodes[0].clone();
         let options = ClientOptions { tls, token, ..ClientOptions::default() };
         let request = pb::CreateTopicRequest {
             name: self.topic.clone(),

@@ -3,7 +3,7 @@
 
 use super::BenchError;
 use super::process::{
-    BenchServer, ExtraNodeOptions, READY_TIMEOUT, ServerAccess, connect, empty_home,
+    BenchServer, ExtraNodeOptions, READY_TIMEOUT, ServerAddressAndCredentials, connect, empty_home,
 };
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::{Bearer, Client, ClientError, ClientOptions};
@@ -177,7 +177,7 @@ fn policy() -> Policy {
 
 /// Switches access control on, and verifies that the node denies access to a topic that is not the benchmark's. Without
 /// that check, a node that failed to enforce the policy would make access control appear to cost nothing.
-async fn enforce_policy(access: &ServerAccess) -> Result<(), BenchError> {
+async fn enforce_policy(access: &ServerAddressAndCredentials) -> Result<(), BenchError> {
     let clock = SystemClock::new();
     for change in [Change::Load(policy().to_string()), Change::Switch(true)] {
         loop {
@@ -200,8 +200,11 @@ async fn enforce_policy(access: &ServerAccess) -> Result<(), BenchError> {
     }
 }
 
-async fn change_access(access: &ServerAccess, change: Change) -> Result<(), ClientError> {
-    let ServerAccess { addr, tls, token } = access.clone();
+async fn change_access(
+    access: &ServerAddressAndCredentials,
+    change: Change,
+) -> Result<(), ClientError> {
+    let ServerAddressAndCredentials { addr, tls, token } = access.clone();
     let options = ClientOptions { tls, token, ..ClientOptions::default() };
     let mut admin = Client::connect(&addr, options).await?.admin();
     admin.change_access(pb::ChangeAccessRequest { change: Some(change) }).await.map(drop)

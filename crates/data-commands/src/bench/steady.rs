@@ -4,10 +4,10 @@
 //! producers, the stall therefore shows up in the latency.
 
 use super::BenchError;
-use super::load::{self, LoadSample, MeasurementWindow, require_ack};
+use super::load::{self, LoadGeneratorStats, MeasurementWindow, require_ack};
 use super::multi_partition::BenchProduceStream;
 use super::process::connect;
-use super::route::BenchTopicRoute;
+use super::route::BenchTopicLeaders;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{Clock, SystemClock};
 use parking_lot::Mutex;
@@ -49,16 +49,16 @@ type ResponseReaderTasks = JoinSet<Result<(), BenchError>>;
 /// Runs the fixed-rate workload. If records are still unsent when the measurement window ends, the reported rate is
 /// correspondingly lower.
 pub async fn run(
-    route: &BenchTopicRoute,
+    route: &BenchTopicLeaders,
     steady: SteadyLoadOptions,
     record_bytes: usize,
     window: MeasurementWindow,
-) -> Result<LoadSample, BenchError> {
+) -> Result<LoadGeneratorStats, BenchError> {
     let mut readers = ResponseReaderTasks::new();
     let senders = producers(route, steady.connections, &mut readers).await?;
     let fetches = fetches(route, steady.connections).await?;
     let clock = SystemClock::new();
-    let sample = Arc::new(Mutex::new(LoadSample::empty()));
+    let sample = Arc::new(Mutex::new(LoadGeneratorStats::empty()));
     for fetch in fetches {
         readers.spawn(consume(fetch, Arc::clone(&sample), clock.clone(), window.warmup));
     }
@@ -77,7 +77,8 @@ pub async fn run(
             return Err(BenchError::Refused { message: "a consumer's stream ended".into() });
         }
     };
-    let sample = LoadSample { seconds: window.measured.as_secs_f64(), ..sample.lock().clone() };
+    let sample =
+        LoadGeneratorStats { seconds: window.measured.as_secs_f64(), ..sample.lock().clone() };
     if sample.total_records != sent {
         let what = format!("{sent} records sent, {} consumed", sample.total_records);
         return Err(BenchError::GuaranteeViolated { what });
@@ -87,7 +88,7 @@ pub async fn run(
 
 /// Opens the produce streams, and returns the sender for each partition.
 async fn producers(
-    route: &BenchTopicRoute,
+    route: &BenchTopicLeaders,
     connections: usize,
     readers: &mut ResponseReaderTasks,
 ) -> Result<Vec<mpsc::Sender<pb::ProduceRequest>>, BenchError> {
@@ -113,7 +114,7 @@ async fn producers(
 
 /// Opens a fetch that tails each partition from its end.
 async fn fetches(
-    route: &BenchTopicRoute,
+    route: &BenchTopicLeaders,
     other_calls: usize,
 ) -> Result<Vec<Streaming<pb::FetchResponse>>, BenchError> {
     let are_few = route.leaders.len() + other_calls <= CALLS_MAX;
@@ -141,7 +142,7 @@ async fn fetches(
 
 /// Sends each record at its scheduled time, round-robin across the partitions. Returns the number of records sent.
 async fn send(
-    route: &BenchTopicRoute,
+    route: &BenchTopicLeaders,
     senders: &[mpsc::Sender<pb::ProduceRequest>],
     rate: u32,
     record_bytes: usize,
@@ -178,7 +179,7 @@ async fn send(
 
 async fn consume(
     mut fetch: Streaming<pb::FetchResponse>,
-    sample: Arc<Mutex<LoadSample>>,
+    sample: Arc<Mutex<LoadGeneratorStats>>,
     clock: SystemClock,
     warm: Duration,
 ) -> Result<(), BenchError> {

@@ -58,7 +58,7 @@ pub struct RecordPrinter<W> {
 
 /// Whether the printer wants more chunks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum PrinterDemand {
+pub enum ContinueOrStopPrinting {
     /// The printer wants more chunks.
     More,
     /// Enough records were printed, or the reader of the output has gone away.
@@ -95,7 +95,7 @@ impl<W: Write> RecordPrinter<W> {
                     }
                 }
             };
-            if self.print(piece)? == PrinterDemand::Enough {
+            if self.print(piece)? == ContinueOrStopPrinting::Enough {
                 return check_write(self.output.flush()).map(|_| ());
             }
         }
@@ -105,7 +105,7 @@ impl<W: Write> RecordPrinter<W> {
     ///
     /// # Errors
     /// Fails if a batch has a wrong checksum or offset. None of that batch's records are printed.
-    pub fn print(&mut self, piece: ChunkToPrint) -> Result<PrinterDemand, Failure> {
+    pub fn print(&mut self, piece: ChunkToPrint) -> Result<ContinueOrStopPrinting, Failure> {
         let ChunkToPrint { partition, first, end, chunk } = piece;
         let mut next = chunk.base;
         let mut text = Vec::with_capacity(WRITE_BUFFER_BYTES * 2);
@@ -147,7 +147,7 @@ impl<W: Write> RecordPrinter<W> {
                 printed += 1;
                 if text.len() >= WRITE_BUFFER_BYTES {
                     if !check_write(self.output.write_all(&text))? {
-                        return Ok(PrinterDemand::Enough);
+                        return Ok(ContinueOrStopPrinting::Enough);
                     }
                     text.clear();
                 }
@@ -170,9 +170,9 @@ impl<W: Write> RecordPrinter<W> {
             }
         }
         Ok(if is_read && self.remaining_records != Some(0) {
-            PrinterDemand::More
+            ContinueOrStopPrinting::More
         } else {
-            PrinterDemand::Enough
+            ContinueOrStopPrinting::Enough
         })
     }
 
@@ -271,15 +271,15 @@ mod tests {
         range: Range<u64>,
         wanted: Option<u64>,
         chunks: Vec<Chunk>,
-    ) -> (String, PrinterDemand) {
+    ) -> (String, ContinueOrStopPrinting) {
         let mut output = Vec::new();
         let mut printer = printer(&mut output, wanted);
-        let mut demand = PrinterDemand::More;
+        let mut demand = ContinueOrStopPrinting::More;
         for chunk in chunks {
             let first = Offset(range.start);
             let end = Offset(range.end);
             demand = printer.print(ChunkToPrint { first, end, ..everything(chunk) }).unwrap();
-            if demand == PrinterDemand::Enough {
+            if demand == ContinueOrStopPrinting::Enough {
                 break;
             }
         }
@@ -289,11 +289,11 @@ mod tests {
     #[test]
     fn records_outside_of_the_range_are_left_out_and_no_more_than_wanted_are_printed() {
         let chunks = || vec![chunk(0, 5, &[batch(0, 3), batch(3, 2)]), chunk(5, 9, &[batch(5, 4)])];
-        let all = ("0 1 2 3 4 5 6 7 8 ".to_owned(), PrinterDemand::More);
+        let all = ("0 1 2 3 4 5 6 7 8 ".to_owned(), ContinueOrStopPrinting::More);
         assert_eq!(printed(0..99, None, chunks()), all);
         assert_eq!(printed(4..99, None, chunks()).0, "4 5 6 7 8 ");
         assert_eq!(printed(4..6, None, chunks()).0, "4 5 ");
-        let some = ("1 2 3 ".to_owned(), PrinterDemand::Enough);
+        let some = ("1 2 3 ".to_owned(), ContinueOrStopPrinting::Enough);
         assert_eq!(printed(1..99, Some(3), chunks()), some);
     }
 
@@ -340,9 +340,9 @@ mod tests {
     }
 
     /// An output whose reader has gone away.
-    struct ClosedOutput;
+    struct BrokenPipeWriter;
 
-    impl Write for ClosedOutput {
+    impl Write for BrokenPipeWriter {
         fn write(&mut self, _: &[u8]) -> std::io::Result<usize> {
             Err(std::io::ErrorKind::BrokenPipe.into())
         }
@@ -354,10 +354,10 @@ mod tests {
 
     #[test]
     fn a_reader_that_goes_away_ends_it_without_a_failure() {
-        let mut printer = printer(ClosedOutput, None);
+        let mut printer = printer(BrokenPipeWriter, None);
         assert_eq!(
             printer.print(everything(chunk(0, 1, &[batch(0, 1)]))),
-            Ok(PrinterDemand::Enough)
+            Ok(ContinueOrStopPrinting::Enough)
         );
     }
 }

@@ -8,7 +8,7 @@ use duramen_commands::queue::{
     QueuePath, change, print_message_count, queue_path, send_idempotent,
 };
 use duramen_commands::support::admin::ClusterCommonArgs;
-use duramen_commands::support::consent::Consent;
+use duramen_commands::support::consent::UserConfirmation;
 use duramen_commands::{Failure, FailureClass};
 use duramen_model::DetailedReason;
 use duramen_model::escape::one_line;
@@ -133,7 +133,7 @@ pub(super) fn redrive(
 pub(super) fn delete(QueueDeleteArgs { id, yes, common }: QueueDeleteArgs) -> Result<(), Failure> {
     let pb::DeliveredMessage { namespace, current_queue: queue, .. } = get(&common, id)?;
     let what = format!("this removes message {id} of {namespace}/{}", one_line(&queue));
-    let consent = Consent::obtain(&what, &queue, yes)?;
+    let consent = UserConfirmation::obtain(&what, &queue, yes)?;
     // Name the queue in the request, so that a dead letter that was redriven in the meantime is not deleted.
     let request = pb::MessageRequest { namespace, queue, id: id.to_string() };
     let done = change(&common, async |queue| queue.delete_message(request.clone()).await)

@@ -4,7 +4,7 @@
 pub mod health;
 mod problems;
 
-use crate::net::authenticator::AuthContext;
+use crate::net::authenticator::CallerAuthorizer;
 use duramen_api::confirm::is_confirmed;
 use duramen_api::control::{ControlApi, ControlError, until_complete};
 use duramen_api::leadership::Leadership;
@@ -59,7 +59,7 @@ pub async fn wait_until(is_known: impl Fn() -> bool) -> bool {
 /// first, returns the error that `late` builds. The change may still be applied after such a timeout.
 pub async fn change<E: From<ControlError> + Display>(
     control: &dyn ControlApi,
-    auth: &AuthContext,
+    auth: &CallerAuthorizer,
     command: Command,
     time: Duration,
     late: fn() -> E,
@@ -71,7 +71,7 @@ pub async fn change<E: From<ControlError> + Display>(
 /// Waits for the outcome of a submitted catalogue change, and records it in the audit log with the description `what`.
 /// The timeout works as in [`change`].
 pub async fn await_and_audit<E: From<ControlError> + Display>(
-    auth: &AuthContext,
+    auth: &CallerAuthorizer,
     what: String,
     response: duramen_api::control::Answering<Outcome>,
     time: Duration,

@@ -17,7 +17,7 @@ const ZONE: &str = "duramen";
 
 /// A parsed name in the cluster's zone.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ZoneName {
+pub enum ClusterDnsName {
     /// `NAME.node.duramen.`: the node's gRPC address.
     Node(String),
     /// `NAME.kafka.duramen.`: the node's Kafka address.
@@ -39,7 +39,7 @@ pub enum ZoneName {
     Unknown,
 }
 
-impl ZoneName {
+impl ClusterDnsName {
     /// Parses a name. Returns `None` if it is outside the zone.
     pub fn of(name: &Name) -> Option<Self> {
         let labels: Vec<_> = name.iter().map(String::from_utf8_lossy).collect();
@@ -71,50 +71,50 @@ pub struct ClusterZone {
 
 impl ClusterZone {
     /// Returns the records of a name, or `None` if there is no such node or topic.
-    pub fn records(&self, name: &Name, zone_name: &ZoneName) -> Option<Vec<Record>> {
+    pub fn records(&self, name: &Name, zone_name: &ClusterDnsName) -> Option<Vec<Record>> {
         let data: Vec<RData> = match zone_name {
-            ZoneName::Apex => return Some(vec![soa(name.clone(), TTL)]),
-            ZoneName::Branch => return Some(Vec::new()),
-            ZoneName::Unknown => return None,
-            ZoneName::Node(node) => {
+            ClusterDnsName::Apex => return Some(vec![soa(name.clone(), TTL)]),
+            ClusterDnsName::Branch => return Some(Vec::new()),
+            ClusterDnsName::Unknown => return None,
+            ClusterDnsName::Node(node) => {
                 self.nodes_named(node).filter_map(|node| host(&node.rpc_addr)).collect()
             }
-            ZoneName::Broker(node) => {
+            ClusterDnsName::Broker(node) => {
                 self.nodes_named(node).filter_map(|node| host(&self.kafka_addr(&node)?)).collect()
             }
-            ZoneName::Topic(topic) => self.leaders(topic)?,
-            ZoneName::Host(ip) => vec![(*ip).into()],
-            ZoneName::Service(name) => {
+            ClusterDnsName::Topic(topic) => self.leaders(topic)?,
+            ClusterDnsName::Host(ip) => vec![(*ip).into()],
+            ClusterDnsName::Service(name) => {
                 let found = self.directory.as_ref()?.find(name)?;
                 // Deduplicate the IP addresses, because a service may be registered on several ports of one host.
                 let distinct: BTreeSet<_> = found.iter().map(SocketAddr::ip).collect();
                 let hosts = distinct.into_iter().map(RData::from);
                 found.into_iter().filter_map(registered_srv_record).chain(hosts).collect()
             }
-            ZoneName::Brokers => {
+            ClusterDnsName::Brokers => {
                 let nodes = self.nodes();
                 nodes
                     .filter_map(|node| node_srv_record(&node, "kafka", &self.kafka_addr(&node)?))
                     .collect()
             }
         };
-        let is_list = matches!(zone_name, ZoneName::Topic(_) | ZoneName::Brokers);
+        let is_list = matches!(zone_name, ClusterDnsName::Topic(_) | ClusterDnsName::Brokers);
         let records = data.into_iter().map(|data| Record::from_rdata(name.clone(), TTL, data));
         (is_list || records.len() > 0).then(|| records.collect())
     }
 
     /// Returns whether `zone_name` has subdomains in the cluster's zone. For example, a topic called `orders.v2` gives
     /// `v2.topic.duramen.` a subdomain.
-    pub fn is_branch(&self, zone_name: &ZoneName) -> bool {
+    pub fn is_branch(&self, zone_name: &ClusterDnsName) -> bool {
         let is_below = |name: &str, branch: &str| {
             let mut ends = name.match_indices('.').map(|(at, _)| &name[at + 1..]);
             ends.any(|end| end.eq_ignore_ascii_case(branch))
         };
         match zone_name {
-            ZoneName::Node(branch) | ZoneName::Broker(branch) => {
+            ClusterDnsName::Node(branch) | ClusterDnsName::Broker(branch) => {
                 self.nodes().any(|node| is_below(&node.name, branch))
             }
-            ZoneName::Topic(branch) => {
+            ClusterDnsName::Topic(branch) => {
                 self.control.catalogue().topics.keys().any(|name| is_below(name.as_str(), branch))
             }
             _ => false,
@@ -123,9 +123,9 @@ impl ClusterZone {
 
     /// Returns whether this node knows enough to report that `zone_name` does not exist. A node that has just started may
     /// not have loaded all nodes, topics and services yet.
-    pub fn is_complete(&self, zone_name: &ZoneName) -> bool {
+    pub fn is_complete(&self, zone_name: &ClusterDnsName) -> bool {
         let is_known = match (zone_name, &self.directory) {
-            (ZoneName::Service(name), Some(directory)) => directory.find(name).is_some(),
+            (ClusterDnsName::Service(name), Some(directory)) => directory.find(name).is_some(),
             _ => true,
         };
         is_known && self.control.is_current() && self.control.catalogue().is_founded()
@@ -220,15 +220,15 @@ mod tests {
 
     #[test]
     fn names_of_the_zone_are_parsed_in_any_case_and_others_are_ignored() {
-        let of = |name: &str| ZoneName::of(&Name::from_ascii(name).unwrap());
-        assert_eq!(of("N1.example.Node.DURAMEN."), Some(ZoneName::Node("N1.example".into())));
-        assert_eq!(of("orders.v2.topic.duramen."), Some(ZoneName::Topic("orders.v2".into())));
-        assert_eq!(of("_Kafka._tcp.duramen."), Some(ZoneName::Brokers));
-        assert_eq!(of("Duramen."), Some(ZoneName::Apex));
+        let of = |name: &str| ClusterDnsName::of(&Name::from_ascii(name).unwrap());
+        assert_eq!(of("N1.example.Node.DURAMEN."), Some(ClusterDnsName::Node("N1.example".into())));
+        assert_eq!(of("orders.v2.topic.duramen."), Some(ClusterDnsName::Topic("orders.v2".into())));
+        assert_eq!(of("_Kafka._tcp.duramen."), Some(ClusterDnsName::Brokers));
+        assert_eq!(of("Duramen."), Some(ClusterDnsName::Apex));
         for branch in ["node.duramen.", "_tcp.duramen."] {
-            assert_eq!(of(branch), Some(ZoneName::Branch), "{branch}");
+            assert_eq!(of(branch), Some(ClusterDnsName::Branch), "{branch}");
         }
-        assert_eq!(of("_http._tcp.duramen."), Some(ZoneName::Unknown));
+        assert_eq!(of("_http._tcp.duramen."), Some(ClusterDnsName::Unknown));
         assert_eq!((of("."), of("duramen.example."), of("node.")), (None, None, None));
     }
 
@@ -239,7 +239,10 @@ mod tests {
             let Some(RData::SRV(service)) = registered_srv_record(address) else {
                 panic!("{address}")
             };
-            assert_eq!(ZoneName::of(&service.target), Some(ZoneName::Host(address.ip())));
+            assert_eq!(
+                ClusterDnsName::of(&service.target),
+                Some(ClusterDnsName::Host(address.ip()))
+            );
             assert_eq!(service.port, 80);
         }
     }

@@ -2,13 +2,13 @@
 
 use super::PROTOCOL;
 use super::faults::{DnsFaultKind, DnsFaults};
-use super::members::{self, ClusterZone, ZoneName, soa};
+use super::members::{self, ClusterDnsName, ClusterZone, soa};
 use super::records::{self, DnsRecordFile};
 use super::system_resolver::SystemResolver;
 use super::upstream::{UDP_BYTES_MAX, UpstreamResolver};
-use crate::calls::{CallLabels, CallRecorder};
+use crate::calls::{CallLabels, RequestMetricsRecorder};
 use crate::net::authenticator::{Authenticator, Credentials};
-use crate::net::quota::{QuotaClient, QuotaUsage};
+use crate::net::quota::{ClientQuotaIdentity, QuotaUsage};
 use arc_swap::ArcSwap;
 use duramen_metadata::access::{ANYONE, Action};
 use duramen_model::{Caller, Chance, Clock, LogThrottle};
@@ -49,7 +49,7 @@ pub struct Resolver {
     /// The query quota usage of each remote machine.
     pub usage: Mutex<QuotaUsage>,
     pub authenticator: Arc<Authenticator>,
-    pub calls: Arc<CallRecorder>,
+    pub calls: Arc<RequestMetricsRecorder>,
     pub clock: Arc<dyn Clock>,
     /// Throttles the warning about names that cannot be resolved externally.
     pub warning_throttle: Mutex<LogThrottle>,
@@ -57,7 +57,7 @@ pub struct Resolver {
 }
 
 /// The result of looking up a name locally.
-enum LocalNameLookup {
+enum LocalDnsLookupResult {
     Records(Vec<Record>),
     /// This node is authoritative for the name, and the name does not exist.
     Absent,
@@ -123,12 +123,12 @@ impl Resolver {
         }
         let now = self.clock.monotonic();
         let mut usage = self.usage.lock();
-        usage.admit(QuotaClient::at(client), None, 0, now).is_ok()
+        usage.admit(ClientQuotaIdentity::at(client), None, 0, now).is_ok()
     }
 
     /// Returns the index of the method label under which metrics count queries for `name`.
     fn method(&self, name: &Name) -> usize {
-        PROTOCOL.method(match ZoneName::of(name) {
+        PROTOCOL.method(match ClusterDnsName::of(name) {
             _ if self.records.load().lookup(name).is_some() => "record",
             Some(_) => "member",
             None => "forward",
@@ -174,15 +174,15 @@ impl Resolver {
         let kind = question.query_type;
         for _ in 0..ALIASES_MAX {
             let records = match self.look_up_locally(&name, client) {
-                LocalNameLookup::Records(records) => records,
-                LocalNameLookup::Absent => {
+                LocalDnsLookupResult::Records(records) => records,
+                LocalDnsLookupResult::Absent => {
                     response.metadata.authoritative = true;
                     response.add_authority(self.negative_soa(&name));
                     return ResponseCode::NXDomain;
                 }
-                LocalNameLookup::Refused => return ResponseCode::Refused,
-                LocalNameLookup::NotKnownYet => return ResponseCode::ServFail,
-                LocalNameLookup::NotAuthoritative => {
+                LocalDnsLookupResult::Refused => return ResponseCode::Refused,
+                LocalDnsLookupResult::NotKnownYet => return ResponseCode::ServFail,
+                LocalDnsLookupResult::NotAuthoritative => {
                     return self.forward(&name, kind, client, response).await;
                 }
             };
@@ -208,32 +208,32 @@ impl Resolver {
         ResponseCode::ServFail
     }
 
-    fn look_up_locally(&self, name: &Name, client: SocketAddr) -> LocalNameLookup {
+    fn look_up_locally(&self, name: &Name, client: SocketAddr) -> LocalDnsLookupResult {
         let file = self.records.load();
         if let Some(records) = file.lookup(name) {
             // Wildcard records carry the wildcard's name, so replace it with the queried name.
             let named = |candidate: &Record| {
                 Record::from_rdata(name.clone(), candidate.ttl, candidate.data.clone())
             };
-            return LocalNameLookup::Records(records.iter().map(named).collect());
+            return LocalDnsLookupResult::Records(records.iter().map(named).collect());
         }
-        let Some(zone_name) = ZoneName::of(name) else {
+        let Some(zone_name) = ClusterDnsName::of(name) else {
             return if file.zone_above(name).is_some() {
-                LocalNameLookup::Absent
+                LocalDnsLookupResult::Absent
             } else {
-                LocalNameLookup::NotAuthoritative
+                LocalDnsLookupResult::NotAuthoritative
             };
         };
         if !self.may_look_up(client, &zone_name) {
-            return LocalNameLookup::Refused;
+            return LocalDnsLookupResult::Refused;
         }
         match self.cluster_zone.records(name, &zone_name) {
-            Some(records) => LocalNameLookup::Records(records),
-            None if !self.cluster_zone.is_complete(&zone_name) => LocalNameLookup::NotKnownYet,
+            Some(records) => LocalDnsLookupResult::Records(records),
+            None if !self.cluster_zone.is_complete(&zone_name) => LocalDnsLookupResult::NotKnownYet,
             None if file.is_branch(name) || self.cluster_zone.is_branch(&zone_name) => {
-                LocalNameLookup::Records(Vec::new())
+                LocalDnsLookupResult::Records(Vec::new())
             }
-            None => LocalNameLookup::Absent,
+            None => LocalDnsLookupResult::Absent,
         }
     }
 
@@ -246,7 +246,7 @@ impl Resolver {
                 let ttl = record.ttl.min(soa.minimum);
                 Record::from_rdata(record.name.clone(), ttl, record.data.clone())
             }
-            _ if ZoneName::of(name).is_some() => soa(name.trim_to(1), members::TTL),
+            _ if ClusterDnsName::of(name).is_some() => soa(name.trim_to(1), members::TTL),
             _ => soa(file.zone_above(name).unwrap_or_else(|| name.clone()), records::TTL),
         }
     }
@@ -254,11 +254,11 @@ impl Resolver {
     /// Returns whether the client may look up this name in the cluster's zone. DNS cannot authenticate clients, so all
     /// such lookups are denied while access control is on. Denials are neither counted in metrics nor audited, because
     /// anyone can forge a query's source address.
-    fn may_look_up(&self, client: SocketAddr, zone_name: &ZoneName) -> bool {
+    fn may_look_up(&self, client: SocketAddr, zone_name: &ClusterDnsName) -> bool {
         let nobody = Caller::nobody();
         let call = (&PROTOCOL, "DNS");
         let auth = self.authenticator.authenticate(Credentials::default(), &nobody, client, call);
-        let object = if let ZoneName::Topic(topic) = zone_name { topic } else { ANYONE };
+        let object = if let ClusterDnsName::Topic(topic) = zone_name { topic } else { ANYONE };
         auth.is_ok_and(|auth| auth.may(Action::Describe, object))
     }
 
@@ -269,7 +269,7 @@ impl Resolver {
             _ => None,
         });
         let found = services.filter_map(|target| match self.look_up_locally(target, client) {
-            LocalNameLookup::Records(records) => Some(records),
+            LocalDnsLookupResult::Records(records) => Some(records),
             _ => None,
         });
         let is_address = |record: &Record| record.data.ip_addr().is_some();
@@ -367,7 +367,7 @@ impl Resolver {
 }
 
 fn is_node(name: &Name) -> bool {
-    matches!(ZoneName::of(name), Some(ZoneName::Node(_) | ZoneName::Broker(_)))
+    matches!(ClusterDnsName::of(name), Some(ClusterDnsName::Node(_) | ClusterDnsName::Broker(_)))
 }
 
 /// Replaces a node's CNAME record in the response with the addresses that it resolves to. A node has such a record if

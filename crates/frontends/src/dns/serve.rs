@@ -7,10 +7,10 @@ use super::records::DnsRecordFile;
 use super::resolver::{Resolver, Transport};
 use super::system_resolver::SystemResolver;
 use super::upstream::{UpstreamResolver, read_packet, write_packet};
-use crate::backend::Backend;
-use crate::calls::CallRecorder;
+use crate::backend::FrontendDependencies;
+use crate::calls::RequestMetricsRecorder;
 use crate::net::counted::with_byte_counts;
-use crate::net::drain::DrainWatch;
+use crate::net::drain::GracefulShutdownSignal;
 use crate::net::listener::AcceptedConnection;
 use crate::net::quota::{QuotaLimits, QuotaUsage};
 use arc_swap::ArcSwap;
@@ -53,7 +53,7 @@ pub struct DnsLimits {
 #[derive(Clone)]
 pub struct DnsFrontend {
     /// The node's components.
-    pub backend: Backend,
+    pub backend: FrontendDependencies,
     /// The API for reading the catalogue.
     pub control: Arc<dyn ControlApi>,
     /// The directory of registered services, or `None` if the node has none.
@@ -81,7 +81,7 @@ impl DnsFrontend {
         self,
         tcp: std::net::TcpListener,
         udp: std::net::UdpSocket,
-        drain: DrainWatch,
+        drain: GracefulShutdownSignal,
     ) -> LocalBoxFuture<'static, io::Result<()>> {
         // Box the future so that it is compiled in this crate. An unboxed future would be compiled in the crate that
         // polls it, together with everything that it calls.
@@ -92,7 +92,7 @@ impl DnsFrontend {
         self,
         tcp: std::net::TcpListener,
         udp: std::net::UdpSocket,
-        drain: DrainWatch,
+        drain: GracefulShutdownSignal,
     ) -> io::Result<()> {
         udp.set_nonblocking(true)?;
         let udp = Arc::new(UdpSocket::from_std(udp)?);
@@ -129,7 +129,8 @@ impl DnsFrontend {
     }
 
     fn resolver(self) -> Resolver {
-        let Backend { topics, authenticator, instruments, clock, logger, .. } = self.backend;
+        let FrontendDependencies { topics, authenticator, instruments, clock, logger, .. } =
+            self.backend;
         let requests = Some(self.limits.queries_per_second);
         Resolver {
             records: self.records,
@@ -141,7 +142,7 @@ impl DnsFrontend {
             faults: self.faults,
             usage: Mutex::new(QuotaUsage::new(QuotaLimits { requests, bytes: None })),
             authenticator,
-            calls: Arc::new(CallRecorder::new(instruments, &PROTOCOL)),
+            calls: Arc::new(RequestMetricsRecorder::new(instruments, &PROTOCOL)),
             clock,
             warning_throttle: Mutex::default(),
             logger,

@@ -1,14 +1,14 @@
 //! Consumer group helpers shared by the gRPC and Kafka ports. They present a client's permissions to the group
-//! coordinator, which does the checks. Start reading at the `Permissions` implementation for `AuthContext`.
+//! coordinator, which does the checks. Start reading at the `GroupClientPermissions` implementation for `CallerAuthorizer`.
 
 pub(crate) mod shares;
 
-use crate::net::authenticator::AuthContext;
+use crate::net::authenticator::CallerAuthorizer;
 use duramen_api::groups::assigned::{
-    ConsumerError, ConsumerGroup, ConsumerRequest, ConsumerResponse, GroupType,
+    ConsumerGroup, ConsumerGroupError, ConsumerGroupRequest, ConsumerGroupResponse, GroupType,
 };
 use duramen_api::groups::{
-    CallerPermissions, DescribedGroup, GroupError, GroupsApi, ListedGroup, Permissions,
+    CallerPermissions, DescribedGroup, GroupClientPermissions, GroupError, GroupsApi, ListedGroup,
 };
 use duramen_metadata::access::{Action, Denied, Named};
 use duramen_model::TopicName;
@@ -16,8 +16,8 @@ use duramen_model::released_texts::NOT_PERMITTED;
 use std::sync::Arc;
 
 /// Returns the permissions to pass to the coordinator with each of this client's requests.
-pub fn caller_permissions(auth: &AuthContext) -> CallerPermissions {
-    auth.is_access_control_on().then(|| Arc::new(auth.clone()) as Arc<dyn Permissions>)
+pub fn caller_permissions(auth: &CallerAuthorizer) -> CallerPermissions {
+    auth.is_access_control_on().then(|| Arc::new(auth.clone()) as Arc<dyn GroupClientPermissions>)
 }
 
 /// Filters a list of groups down to those that the client may describe.
@@ -41,16 +41,16 @@ pub async fn describe(
     group: &str,
     by: CallerPermissions,
 ) -> Result<(DescribedGroup, Option<ConsumerGroup>), GroupError> {
-    match groups.send_consumer_request(group, ConsumerRequest::Describe, by).await {
-        Ok(ConsumerResponse::Described(described)) => Ok(*described),
-        Err(ConsumerError::Group(error)) => Err(error),
+    match groups.send_consumer_request(group, ConsumerGroupRequest::Describe, by).await {
+        Ok(ConsumerGroupResponse::Described(described)) => Ok(*described),
+        Err(ConsumerGroupError::Group(error)) => Err(error),
         _ => Err(GroupError::Loading),
     }
 }
 
-impl Permissions for AuthContext {
+impl GroupClientPermissions for CallerAuthorizer {
     fn name(&self) -> &str {
-        AuthContext::name(self)
+        CallerAuthorizer::name(self)
     }
 
     fn may_consume(&self, topic: &TopicName) -> Result<bool, GroupError> {
@@ -66,7 +66,7 @@ impl Permissions for AuthContext {
     }
 
     fn check_named(&self, action: Action, named: Named, name: &str) -> Result<(), GroupError> {
-        AuthContext::check_named(self, action, named, name).map_err(|denied| match denied {
+        CallerAuthorizer::check_named(self, action, named, name).map_err(|denied| match denied {
             Denied::Forbidden { .. } => GroupError::Denied(denied.to_string()),
             denied => group_error(denied),
         })

@@ -5,8 +5,8 @@
 //! it is full, reading stops, and HTTP/2 flow control holds the client back.
 
 use super::pauses::{PausedPartitions, TooManyPausedPartitions};
-use crate::calls::{CallLabels, CallRecorder};
-use crate::net::drain::{DrainPoller, DrainWatch};
+use crate::calls::{CallLabels, RequestMetricsRecorder};
+use crate::net::drain::{DrainPoller, GracefulShutdownSignal};
 use crate::refusal::Refusal;
 use duramen_api::partition::{Ack, PendingAck, ProduceError};
 use duramen_observe::Begun;
@@ -81,7 +81,7 @@ pub struct AckStream<D: ProduceStreamProtocol> {
     outstanding_max: usize,
     pauses: PausedPartitions,
     drain: DrainPoller,
-    calls: Arc<CallRecorder>,
+    calls: Arc<RequestMetricsRecorder>,
     /// The method and trace context under which each request is recorded.
     labels: CallLabels,
 }
@@ -92,8 +92,8 @@ impl<D: ProduceStreamProtocol> AckStream<D> {
         protocol: D,
         call: Request<Streaming<D::Request>>,
         outstanding_max: usize,
-        drain: &DrainWatch,
-        calls: &Arc<CallRecorder>,
+        drain: &GracefulShutdownSignal,
+        calls: &Arc<RequestMetricsRecorder>,
     ) -> Self {
         let labels = call.extensions().get().copied().unwrap_or_default();
         Self {

@@ -2,8 +2,8 @@
 //! dispatcher and permission table (`methods.rs`) as all other calls.
 
 use super::RpcLimits;
-use crate::backend::Backend;
-use crate::net::drain::DrainWatch;
+use crate::backend::FrontendDependencies;
+use crate::net::drain::GracefulShutdownSignal;
 use http::{Request, Response};
 use std::convert::Infallible;
 use tonic::body::Body;
@@ -16,9 +16,9 @@ pub trait AdminServices: Send + Sync {
     /// Returns this node's administrative services. Their long-lived streams end when `drain` signals shutdown.
     fn services(
         &self,
-        backend: &Backend,
+        backend: &FrontendDependencies,
         limits: &RpcLimits,
-        drain: &DrainWatch,
+        drain: &GracefulShutdownSignal,
     ) -> Vec<BoxedService>;
 }
 

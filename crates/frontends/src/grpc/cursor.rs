@@ -1,7 +1,7 @@
 //! A client's read position in a partition, with support for waiting for new records.
 
 use crate::net::authenticator::CachedPermissions;
-use crate::net::drain::DrainWatch;
+use crate::net::drain::GracefulShutdownSignal;
 use crate::net::quota::Quotas;
 use crate::refusal::Refusal;
 use duramen_api::partition::{Isolation, Partition, PartitionApi, until_stable};
@@ -19,7 +19,7 @@ pub struct PartitionReadCursor {
     pub next: Offset,
     /// The client's isolation level, initially [`Isolation::Committed`].
     pub isolation: Isolation,
-    pub drain: DrainWatch,
+    pub drain: GracefulShutdownSignal,
     topic: String,
     /// The client's permission, checked before each response.
     permissions: CachedPermissions,
@@ -45,7 +45,7 @@ impl PartitionReadCursor {
         peer: Option<SocketAddr>,
         permissions: CachedPermissions,
         quotas: Quotas,
-        drain: DrainWatch,
+        drain: GracefulShutdownSignal,
     ) -> Self {
         let reader = partition.reader(peer, next);
         let high_watermark = partition.watch();

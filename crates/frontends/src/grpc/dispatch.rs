@@ -5,15 +5,17 @@ use super::admin::BoxedService;
 use super::log::DuramenLogService;
 use super::log_v1::LogV1Service;
 use super::methods::{self, PROTOCOL};
-use super::reauthorize::ReauthorizeAtEnd;
-use super::relay::{self, CallRelay};
+use super::reauthorize::ReauthorizingRequestBody;
+use super::relay::{self, GrpcCallForwarder};
 use super::reply::{self, ReplyBody, rewrite_response};
-use crate::calls::{CallLabels, CallRecorder, InFlightCallGuard, basic_auth_header, credentials};
+use crate::calls::{
+    CallLabels, InFlightCallGuard, RequestMetricsRecorder, basic_auth_header, credentials,
+};
 use crate::net::authenticator::{Authenticator, Credentials, PasswordCheckResult, RequiredAccess};
-use crate::net::call_limit::{CallLimit, CallPermit, ConnectionCalls, TooManyCalls};
+use crate::net::call_limit::{CallLimit, CallPermit, OpenCallCounter, TooManyCalls};
 use crate::net::connections::{ConnectionCallGuard, ConnectionUsageTracker};
-use crate::net::drain_on_drop::DrainOnDrop;
-use crate::net::request_body::{BodyError, MessageSizeLimit, RequestBody, RequestBudget};
+use crate::net::drain_on_drop::DrainOnDropBody;
+use crate::net::request_body::{BodyError, BodyMemoryBudget, MessageSizeLimit, RequestBody};
 use crate::peers::connection_pool::is_forwarded;
 use crate::refusal::Refusal;
 use duramen_client::wire::pb::duramen::v1::log_server as duramen;
@@ -61,7 +63,8 @@ const RECORD_SERVICES: [&str; 3] = ["/duramen.v1.Log/", "/duramen.v1.Keys/", QUE
 /// The gRPC health check method, which health probes call.
 const PROBE: &str = "/grpc.health.v1.Health/Check";
 
-type GrpcRequestBody = ReauthorizeAtEnd<MapErr<RequestBody<DrainOnDrop>, fn(BodyError) -> Status>>;
+type GrpcRequestBody =
+    ReauthorizingRequestBody<MapErr<RequestBody<DrainOnDropBody>, fn(BodyError) -> Status>>;
 type GrpcHttpRequest = http::Request<GrpcRequestBody>;
 type GrpcHttpResponse = http::Response<tonic::body::Body>;
 type NamedServices =
@@ -69,11 +72,11 @@ type NamedServices =
 
 /// The limits on requests and calls of the port.
 #[derive(Debug, Clone)]
-pub struct PortLimits {
+pub struct GrpcAdmissionLimits {
     /// The memory budget shared by clients' incomplete requests.
-    pub client_budget: RequestBudget,
+    pub client_budget: BodyMemoryBudget,
     /// The memory budget for other nodes' incomplete requests. It is separate so that clients cannot exhaust it.
-    pub peer_budget: RequestBudget,
+    pub peer_budget: BodyMemoryBudget,
     /// How long a request may take to arrive.
     pub receive_timeout: Duration,
     /// The maximum size of a `duramen.v1.Log` message.
@@ -86,9 +89,9 @@ pub struct PortLimits {
     pub worker_calls: CallLimit,
 }
 
-impl PortLimits {
+impl GrpcAdmissionLimits {
     /// Returns the call limits for a new connection.
-    fn for_connection(&self) -> [ConnectionCalls; 3] {
+    fn for_connection(&self) -> [OpenCallCounter; 3] {
         [&self.calls, &self.peer_calls, &self.worker_calls].map(CallLimit::for_connection)
     }
 }
@@ -99,17 +102,17 @@ pub struct GrpcDispatcher {
     log_v1: log_v1::LogServer<LogV1Service>,
     duramen: duramen::LogServer<DuramenLogService>,
     other_services: Arc<NamedServices>,
-    calls: Arc<CallRecorder>,
+    calls: Arc<RequestMetricsRecorder>,
     authenticator: Arc<Authenticator>,
-    limits: PortLimits,
+    limits: GrpcAdmissionLimits,
     /// The call limits of this connection, for clients, nodes and workers.
-    call_limits: [ConnectionCalls; 3],
+    call_limits: [OpenCallCounter; 3],
     /// The client of this connection.
     client: Option<ConnectedClient>,
     /// Set if this connection was accepted beyond the client connection limit, and so is reserved for other nodes.
     reserved: Option<ReservedForPeers>,
     /// Relays calls that are addressed to another node. `None` if the node has no cluster.
-    relay: Option<Arc<CallRelay>>,
+    relay: Option<Arc<GrpcCallForwarder>>,
 }
 
 /// Marks a connection that was accepted beyond the client connection limit. Such a connection only serves other nodes
@@ -144,9 +147,9 @@ impl GrpcDispatcher {
     pub fn new(
         log_v1: log_v1::LogServer<LogV1Service>,
         duramen: duramen::LogServer<DuramenLogService>,
-        calls: Arc<CallRecorder>,
+        calls: Arc<RequestMetricsRecorder>,
         authenticator: Arc<Authenticator>,
-        limits: PortLimits,
+        limits: GrpcAdmissionLimits,
     ) -> Self {
         let others = Arc::default();
         let call_limits = limits.for_connection();
@@ -169,7 +172,7 @@ impl GrpcDispatcher {
 
     /// Sets the relay for calls that are addressed to another node.
     #[must_use]
-    pub fn with_relay(self, relay: Option<CallRelay>) -> Self {
+    pub fn with_relay(self, relay: Option<GrpcCallForwarder>) -> Self {
         Self { relay: relay.map(Arc::new), ..self }
     }
 
@@ -353,14 +356,14 @@ impl GrpcDispatcher {
             _ => (&limits.client_budget, MessageSizeLimit::Fixed(MESSAGE_BYTES_MAX)),
         };
         let is_stream = methods::is_stream(path);
-        let body = DrainOnDrop::new(body).skip_drain_if(is_stream);
+        let body = DrainOnDropBody::new(body).skip_drain_if(is_stream);
         let body =
             request_budget.of_call(&PROTOCOL, body, limits.receive_timeout, bytes_max, is_stream);
         let status: fn(BodyError) -> Status = |error| match error {
             BodyError::Broken(error) => Status::from_error(error),
             other => Refusal::from(other).into(),
         };
-        http::Request::from_parts(head, ReauthorizeAtEnd::new(body.map_err(status)))
+        http::Request::from_parts(head, ReauthorizingRequestBody::new(body.map_err(status)))
     }
 
     /// Acquires a permit from the limit on open calls that applies to this call. Fails if that limit has been reached.
@@ -442,7 +445,7 @@ fn rejection_response(error: impl Into<Refusal>) -> BoxFuture<GrpcHttpResponse, 
 }
 
 fn relay_call(
-    relay: Arc<CallRelay>,
+    relay: Arc<GrpcCallForwarder>,
     address: String,
     call: GrpcHttpRequest,
 ) -> BoxFuture<GrpcHttpResponse, Infallible> {

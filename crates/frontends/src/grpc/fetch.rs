@@ -4,10 +4,10 @@ use super::cursor::{PartitionReadCursor, end_for};
 use super::deleted::without_deleted;
 use super::holes::{before_end, before_hole};
 use super::key_filter::KeyFilter;
-use super::message_limit::MessageLimit;
+use super::message_limit::ClientMessageSizeLimit;
 use super::{ConnectedClient, GrpcResponseStream};
 use crate::net::authenticator::CachedPermissions;
-use crate::net::drain::DrainWatch;
+use crate::net::drain::GracefulShutdownSignal;
 use crate::net::quota::Quotas;
 use crate::refusal::Refusal;
 use duramen_api::confirm::catch_up_to;
@@ -37,7 +37,7 @@ pub struct FetchLimits {
 }
 
 /// The context of a fetch request.
-pub struct FetchContext {
+pub struct FetchPermissionsAndLimits {
     /// The client that sent the request.
     pub client: Option<ConnectedClient>,
     /// The client's permission, checked before each response.
@@ -47,7 +47,7 @@ pub struct FetchContext {
     /// The topic's id, sent with each response, or 0 if it is unknown.
     pub topic_id: u32,
     /// The largest message that the client accepts.
-    pub message_limit: MessageLimit,
+    pub message_limit: ClientMessageSizeLimit,
 }
 
 /// A fetch in progress: its position in the partition, and what it still has to read.
@@ -63,7 +63,7 @@ pub struct GrpcFetchState {
     remaining_records: Option<u64>,
     bytes_max: usize,
     topic_id: u32,
-    message_limit: MessageLimit,
+    message_limit: ClientMessageSizeLimit,
 }
 
 impl GrpcFetchState {
@@ -72,11 +72,16 @@ impl GrpcFetchState {
         partition: Partition,
         request: pb::FetchRequest,
         limits: FetchLimits,
-        drain: DrainWatch,
-        requested: FetchContext,
+        drain: GracefulShutdownSignal,
+        requested: FetchPermissionsAndLimits,
     ) -> Result<Self, Refusal> {
-        let FetchContext { client, permissions: pass, quotas, topic_id, message_limit: message } =
-            requested;
+        let FetchPermissionsAndLimits {
+            client,
+            permissions: pass,
+            quotas,
+            topic_id,
+            message_limit: message,
+        } = requested;
         let format = pb::FetchFormat::try_from(request.format)
             .map_err(|_| Refusal::invalid(format!("fetch format {} is unknown", request.format)))?;
         let isolation = match (request.uncommitted, request.holes, format) {

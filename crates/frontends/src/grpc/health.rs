@@ -1,8 +1,8 @@
 //! The `grpc.health.v1.Health` service, which reports the serving status of the node and of each named service.
 
 use super::{GrpcResponseStream, GrpcResult};
-use crate::net::drain::DrainWatch;
-use duramen_api::readiness::Readiness;
+use crate::net::drain::GracefulShutdownSignal;
+use duramen_api::readiness::ReadinessReporter;
 use std::pin::pin;
 use std::time::Duration;
 use tokio_stream::StreamExt;
@@ -26,8 +26,8 @@ impl HealthStatusHandle {
     pub(super) async fn follow(
         &self,
         services: &[&'static str],
-        readiness: &dyn Readiness,
-        drain: DrainWatch,
+        readiness: &dyn ReadinessReporter,
+        drain: GracefulShutdownSignal,
     ) {
         let mut drained = pin!(drain.begun());
         let mut last_sent = None;
@@ -55,16 +55,18 @@ impl HealthStatusHandle {
 
     /// Returns the gRPC health service.
     pub(super) fn service(&self) -> HealthServer<impl Health + use<>> {
-        HealthServer::new(HealthWatch(HealthService::from_health_reporter(self.0.clone())))
+        HealthServer::new(HealthServiceWatchAdapter(HealthService::from_health_reporter(
+            self.0.clone(),
+        )))
     }
 }
 
 /// Corrects how tonic's health service handles a `Watch` call for an unknown service. tonic ends the call, which makes
 /// clients retry. The health protocol instead requires sending `SERVICE_UNKNOWN` and keeping the call open.
-struct HealthWatch(HealthService);
+struct HealthServiceWatchAdapter(HealthService);
 
 #[tonic::async_trait]
-impl Health for HealthWatch {
+impl Health for HealthServiceWatchAdapter {
     type WatchStream = GrpcResponseStream<HealthCheckResponse>;
 
     async fn check(&self, request: Request<HealthCheckRequest>) -> GrpcResult<HealthCheckResponse> {

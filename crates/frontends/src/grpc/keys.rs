@@ -1,8 +1,8 @@
 //! The `duramen.v1.Keys` service, for clients and for nodes that forward their requests.
 
 use super::{GrpcResult, deadline};
-use crate::keys::{KeyRequestContext, KeyRequestHandler};
-use crate::net::authenticator::AuthContext;
+use crate::keys::{KeyValueCaller, KeyValueRequestHandler};
+use crate::net::authenticator::CallerAuthorizer;
 use crate::peers::connection_pool::{FORWARDED, forwarded_topic_id};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use std::time::Duration;
@@ -10,24 +10,19 @@ use tonic::metadata::MetadataMap;
 use tonic::{Request, Response};
 
 pub struct KeysService {
-    pub keys: KeyRequestHandler,
+    pub keys: KeyValueRequestHandler,
     pub wait_max: Duration,
 }
 
 impl KeysService {
     fn request_context<'a>(
         &self,
-        auth: &'a AuthContext,
+        auth: &'a CallerAuthorizer,
         metadata: &MetadataMap,
-    ) -> KeyRequestContext<'a> {
+    ) -> KeyValueCaller<'a> {
         let time = deadline::at_most(self.wait_max, metadata);
         let is_forwarded = metadata.contains_key(FORWARDED);
-        KeyRequestContext {
-            auth,
-            timeout: time,
-            is_forwarded,
-            topic_id: forwarded_topic_id(metadata),
-        }
+        KeyValueCaller { auth, timeout: time, is_forwarded, topic_id: forwarded_topic_id(metadata) }
     }
 }
 
@@ -37,7 +32,7 @@ impl pb::keys_server::Keys for KeysService {
         &self,
         request: Request<pb::GetKeysRequest>,
     ) -> GrpcResult<pb::GetKeysResponse> {
-        let auth = AuthContext::of(request.extensions());
+        let auth = CallerAuthorizer::of(request.extensions());
         let by = self.request_context(&auth, request.metadata());
         Ok(Response::new(pb::GetKeysResponse {
             keys: self.keys.get(&by, request.into_inner()).await?,
@@ -45,7 +40,7 @@ impl pb::keys_server::Keys for KeysService {
     }
 
     async fn put_key(&self, request: Request<pb::PutKeyRequest>) -> GrpcResult<pb::PutKeyResponse> {
-        let auth = AuthContext::of(request.extensions());
+        let auth = CallerAuthorizer::of(request.extensions());
         let by = self.request_context(&auth, request.metadata());
         Ok(Response::new(self.keys.put(&by, request.into_inner()).await?))
     }

@@ -1,13 +1,13 @@
 //! The `duramen.v1.Log` service, with batches, keys, headers and flow-controlled streams.
 
 use super::acks::{AckStream, PrepareFuture, ProduceStreamProtocol};
-use super::fetch::{FetchContext, FetchLimits, GrpcFetchState};
-use super::message_limit::MessageLimit;
+use super::fetch::{FetchLimits, FetchPermissionsAndLimits, GrpcFetchState};
+use super::message_limit::ClientMessageSizeLimit;
 use super::{ConnectedClient, GrpcClusterDeps, GrpcResponseStream, GrpcResult, deadline};
-use crate::calls::CallRecorder;
+use crate::calls::RequestMetricsRecorder;
 use crate::cluster::{CATALOGUE_BEHIND, health, wait_until};
-use crate::net::authenticator::{AuthContext, CachedPermissions};
-use crate::net::drain::DrainWatch;
+use crate::net::authenticator::{CachedPermissions, CallerAuthorizer};
+use crate::net::drain::GracefulShutdownSignal;
 use crate::peers::connection_pool::is_forwarded;
 use crate::refusal::{self, Refusal};
 use crate::route::{AppendPayload, PartitionRouter};
@@ -30,7 +30,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 /// Serves `duramen.v1.Log`.
 pub struct DuramenLogService {
-    pub proposer: ProduceProposer,
+    pub proposer: GrpcProduceHandler,
     pub node: Arc<NodeInfo>,
     /// The node's cluster components, or `None` if it has no cluster.
     pub cluster: Option<GrpcClusterDeps>,
@@ -38,8 +38,8 @@ pub struct DuramenLogService {
     pub fetch_limits: FetchLimits,
     /// The maximum time that a unary call waits for its result.
     pub wait_max: Duration,
-    pub drain: DrainWatch,
-    pub calls: Arc<CallRecorder>,
+    pub drain: GracefulShutdownSignal,
+    pub calls: Arc<RequestMetricsRecorder>,
 }
 
 impl DuramenLogService {
@@ -48,8 +48,8 @@ impl DuramenLogService {
         request: Request<pb::FetchRequest>,
     ) -> Result<GrpcFetchState, Refusal> {
         let client = request.extensions().get::<ConnectedClient>().cloned();
-        let mut permissions = AuthContext::of(request.extensions()).cached_permissions(false);
-        let message = MessageLimit::of(request.metadata())?;
+        let mut permissions = CallerAuthorizer::of(request.extensions()).cached_permissions(false);
+        let message = ClientMessageSizeLimit::of(request.metadata())?;
         let request = request.into_inner();
         permissions.check(Action::Consume, &request.topic)?;
         let route = &self.proposer.route;
@@ -82,15 +82,20 @@ impl DuramenLogService {
         }
         let drain = self.drain.clone();
         let quotas = route.quotas.clone();
-        let context =
-            FetchContext { client, permissions, quotas, topic_id, message_limit: message };
+        let context = FetchPermissionsAndLimits {
+            client,
+            permissions,
+            quotas,
+            topic_id,
+            message_limit: message,
+        };
         GrpcFetchState::begin(partition, request, self.fetch_limits.clone(), drain, context).await
     }
 }
 
 #[tonic::async_trait]
 impl pb::log_server::Log for DuramenLogService {
-    type ProduceStream = AckStream<ProduceProposer>;
+    type ProduceStream = AckStream<GrpcProduceHandler>;
 
     async fn produce(
         &self,
@@ -99,9 +104,9 @@ impl pb::log_server::Log for DuramenLogService {
         let client = request.extensions().get::<ConnectedClient>().cloned();
         let is_forwarded = is_forwarded(request.metadata().as_ref());
         let permissions =
-            Some(AuthContext::of(request.extensions()).cached_permissions(is_forwarded));
+            Some(CallerAuthorizer::of(request.extensions()).cached_permissions(is_forwarded));
         let is_audited = request.metadata().contains_key(AUDIT_KEY);
-        let dialect = ProduceProposer {
+        let dialect = GrpcProduceHandler {
             client,
             is_forwarded,
             is_audited,
@@ -120,7 +125,7 @@ impl pb::log_server::Log for DuramenLogService {
         let call = request.extensions().get().copied().unwrap_or_default();
         let is_forwarded = is_forwarded(request.metadata().as_ref());
         let mut permissions =
-            AuthContext::of(request.extensions()).cached_permissions(is_forwarded);
+            CallerAuthorizer::of(request.extensions()).cached_permissions(is_forwarded);
         let is_audited = request.metadata().contains_key(AUDIT_KEY);
         let request = request.into_inner();
         let correlation_id = request.correlation_id;
@@ -156,7 +161,7 @@ impl pb::log_server::Log for DuramenLogService {
         &self,
         request: Request<pb::DescribeRequest>,
     ) -> GrpcResult<pb::DescribeResponse> {
-        let auth = AuthContext::of(request.extensions());
+        let auth = CallerAuthorizer::of(request.extensions());
         let topic = request.into_inner().topic;
         auth.check(Action::Describe, &topic).map_err(Refusal::from)?;
         let topics = &self.proposer.route.topics;
@@ -167,7 +172,7 @@ impl pb::log_server::Log for DuramenLogService {
             let compaction = topics.compaction(&topic, id).map(crate::storage::compaction::to_pb);
             let described = pb::Partition { compaction, ..partition(id, status, leader) };
             match topics.partition(&topic, id) {
-                Ok(duramen_api::topics::PartitionLookup::Here(here)) => {
+                Ok(duramen_api::topics::LocalOrRemotePartition::Here(here)) => {
                     let tiering = here.tiering().map(tiering);
                     pb::Partition { tiering, ..with_transactions(described, &here) }
                 }
@@ -187,13 +192,14 @@ impl pb::log_server::Log for DuramenLogService {
         &self,
         request: Request<pb::MetadataRequest>,
     ) -> GrpcResult<pb::MetadataResponse> {
-        let auth = AuthContext::of(request.extensions());
+        let auth = CallerAuthorizer::of(request.extensions());
         let pb::MetadataRequest { topics: requested_topics, probe } = request.into_inner();
         let topics = &self.proposer.route.topics;
         // Respond even if the catalogue is still stale after this wait, because clients can read committed records
         // while the cluster has no majority.
         let mut is_current = wait_until(|| topics.is_current()).await;
-        let may_use = |name: &str| AuthContext::TOPIC_ACTIONS.iter().any(|it| auth.may(*it, name));
+        let may_use =
+            |name: &str| CallerAuthorizer::TOPIC_ACTIONS.iter().any(|it| auth.may(*it, name));
         if let Some(name) =
             requested_topics.iter().find(|name| topics.may_be_stale_for(name, 0) && may_use(name))
         {
@@ -201,8 +207,8 @@ impl pb::log_server::Log for DuramenLogService {
         }
         let mut view = topics.cluster();
         let all = std::mem::take(&mut view.topics);
-        let visible =
-            auth.filter_permitted(&AuthContext::TOPIC_ACTIONS, all, |topic| topic.name.as_str());
+        let visible = auth
+            .filter_permitted(&CallerAuthorizer::TOPIC_ACTIONS, all, |topic| topic.name.as_str());
         view.topics = visible.map_err(Refusal::from)?;
         let is_missing = |name: &String| view.topics.iter().all(|topic| topic.name != *name);
         if !is_current && (view.nodes.is_empty() || requested_topics.iter().any(is_missing)) {
@@ -313,7 +319,7 @@ fn metadata(view: ClusterTopology, requested_topics: &[String]) -> pb::MetadataR
 
 /// Turns a produce request into a proposal, and its outcome into a response.
 #[derive(Clone)]
-pub struct ProduceProposer {
+pub struct GrpcProduceHandler {
     pub route: PartitionRouter,
     pub clock: Arc<dyn Clock>,
     /// The stream's client, used to log its invalid requests. The dispatcher cannot log them, because a rejected
@@ -327,7 +333,7 @@ pub struct ProduceProposer {
     pub permissions: Option<CachedPermissions>,
 }
 
-impl ProduceProposer {
+impl GrpcProduceHandler {
     /// Returns a future that waits for this node's catalogue to catch up, if the requested partition may be missing
     /// from it. Unauthorized clients never wait, so that they cannot infer from the delay whether a topic exists.
     fn catalogue_catch_up(
@@ -391,7 +397,7 @@ impl ProduceProposer {
     }
 }
 
-impl ProduceStreamProtocol for ProduceProposer {
+impl ProduceStreamProtocol for GrpcProduceHandler {
     type Request = pb::ProduceRequest;
     type Response = pb::ProduceResponse;
     /// The correlation id.

@@ -3,15 +3,15 @@
 
 use super::acks::{AckStream, ProduceStreamProtocol};
 use super::cursor::PartitionReadCursor;
-use super::message_limit::MessageLimit;
+use super::message_limit::ClientMessageSizeLimit;
 use super::{ConnectedClient, GrpcResponseStream, GrpcResult, deadline, reply};
-use crate::calls::CallRecorder;
+use crate::calls::RequestMetricsRecorder;
 use crate::cluster::{CATALOGUE_BEHIND, wait_until};
-use crate::net::authenticator::{AuthContext, CachedPermissions};
-use crate::net::drain::DrainWatch;
+use crate::net::authenticator::{CachedPermissions, CallerAuthorizer};
+use crate::net::drain::GracefulShutdownSignal;
 use crate::peers::connection_pool::is_forwarded;
 use crate::refusal::Refusal;
-use crate::route::{AppendPayload, PartitionRouter, RouteAppendError};
+use crate::route::{AppendPayload, PartitionRouter, RoutedAppendError};
 use duramen_api::partition::{Ack, Partition, PartitionApi, PendingAck, ProduceError, ReadError};
 use duramen_api::readers::ReaderWait;
 use duramen_client::wire::convert::{record_from_book, record_to_book};
@@ -35,12 +35,12 @@ pub struct LogV1Service {
     pub outstanding_max: usize,
     /// The maximum time that a unary call waits for its result.
     pub wait_max: Duration,
-    pub drain: DrainWatch,
-    pub calls: Arc<CallRecorder>,
+    pub drain: GracefulShutdownSignal,
+    pub calls: Arc<RequestMetricsRecorder>,
 }
 
 impl LogV1Service {
-    fn readable(&self, client: &AuthContext) -> Result<Partition, Status> {
+    fn readable(&self, client: &CallerAuthorizer) -> Result<Partition, Status> {
         let partition = self.route.readable(FIRST_TOPIC, 0, client).map_err(Refusal::from)?;
         partition.readable().map_err(status)?;
         Ok(partition)
@@ -60,7 +60,7 @@ fn propose(
     let forward_for = (!is_forwarded).then_some(&*auth);
     let appended = route.append(FIRST_TOPIC, 0, what, forward_for, permissions.client());
     appended.map_err(|error| match error {
-        RouteAppendError::Produce(error) => produce_rejection(error.into()),
+        RoutedAppendError::Produce(error) => produce_rejection(error.into()),
         other => other.into(),
     })
 }
@@ -89,7 +89,7 @@ impl pb::log_server::Log for LogV1Service {
         let time = deadline::at_most(self.wait_max, request.metadata());
         let call = request.extensions().get().copied().unwrap_or_default();
         let is_forwarded = is_forwarded(request.metadata().as_ref());
-        let mut permissions = AuthContext::of(request.extensions()).cached_permissions(false);
+        let mut permissions = CallerAuthorizer::of(request.extensions()).cached_permissions(false);
         let record = record_from_book(request.into_inner().record, self.clock.wall());
         let pending = {
             let _for_it = self.calls.enter(call);
@@ -104,10 +104,10 @@ impl pb::log_server::Log for LogV1Service {
         &self,
         request: Request<pb::ConsumeRequest>,
     ) -> GrpcResult<pb::ConsumeResponse> {
-        let auth = AuthContext::of(request.extensions());
+        let auth = CallerAuthorizer::of(request.extensions());
         auth.check(Action::Consume, FIRST_TOPIC).map_err(denial_to_rejection)?;
         let partition = self.readable(&auth)?;
-        let message = MessageLimit::of(request.metadata())?;
+        let message = ClientMessageSizeLimit::of(request.metadata())?;
         let offset = request.into_inner().offset;
         let read = partition.read_records(Offset(offset), 1, READ_AHEAD_BYTES).await;
         let Some((offset, record)) = read.map_err(status)?.into_iter().next() else {
@@ -125,11 +125,11 @@ impl pb::log_server::Log for LogV1Service {
         &self,
         request: Request<pb::ConsumeRequest>,
     ) -> GrpcResult<Self::ConsumeStreamStream> {
-        let mut permissions = AuthContext::of(request.extensions()).cached_permissions(false);
+        let mut permissions = CallerAuthorizer::of(request.extensions()).cached_permissions(false);
         permissions.check(Action::Consume, FIRST_TOPIC).map_err(denial_to_rejection)?;
         let partition = self.readable(permissions.auth())?;
         let peer = request.extensions().get::<ConnectedClient>().map(|client| client.peer);
-        let message = MessageLimit::of(request.metadata())?;
+        let message = ClientMessageSizeLimit::of(request.metadata())?;
         let next = Offset(request.into_inner().offset);
         let topic = FIRST_TOPIC.to_owned();
         let drain = self.drain.clone();
@@ -156,7 +156,7 @@ impl pb::log_server::Log for LogV1Service {
         let route = self.route.clone();
         let clock = Arc::clone(&self.clock);
         let is_forwarded = is_forwarded(request.metadata().as_ref());
-        let permissions = AuthContext::of(request.extensions()).cached_permissions(false);
+        let permissions = CallerAuthorizer::of(request.extensions()).cached_permissions(false);
         let dialect = LogV1ProduceStream { route, clock, is_forwarded, permissions };
         let acks = AckStream::new(dialect, request, self.outstanding_max, &self.drain, &self.calls);
         Ok(Response::new(acks))
@@ -235,7 +235,7 @@ struct LogV1TailReader {
     cursor: PartitionReadCursor,
     read_ahead: VecDeque<(Offset, Record)>,
     /// The largest message that the client accepts.
-    message_limit: MessageLimit,
+    message_limit: ClientMessageSizeLimit,
 }
 
 impl LogV1TailReader {

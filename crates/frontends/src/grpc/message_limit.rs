@@ -14,11 +14,11 @@ use tonic::metadata::MetadataMap;
 const ENVELOPE_BYTES_MAX: usize = 48;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct MessageLimit {
+pub struct ClientMessageSizeLimit {
     bytes_max: usize,
 }
 
-impl MessageLimit {
+impl ClientMessageSizeLimit {
     /// Reads the limit from a call's metadata. Without one, messages of any size are sent.
     ///
     /// # Errors
@@ -95,10 +95,10 @@ mod tests {
     use bytes::Bytes;
     use tonic::Code;
 
-    fn limit(value: &str) -> Result<MessageLimit, Refusal> {
+    fn limit(value: &str) -> Result<ClientMessageSizeLimit, Refusal> {
         let mut metadata = MetadataMap::new();
         metadata.insert(MESSAGE_BYTES_MAX_KEY, value.parse().unwrap());
-        MessageLimit::of(&metadata)
+        ClientMessageSizeLimit::of(&metadata)
     }
 
     fn response(sizes: &[usize]) -> pb::FetchResponse {
@@ -115,7 +115,10 @@ mod tests {
     #[test]
     fn a_client_that_names_no_limit_gets_every_message() {
         let mut large = response(&[5 << 20]);
-        assert_eq!(MessageLimit::of(&MetadataMap::new()).unwrap().fit(&mut large), Ok(()));
+        assert_eq!(
+            ClientMessageSizeLimit::of(&MetadataMap::new()).unwrap().fit(&mut large),
+            Ok(())
+        );
         assert!(limit("much").is_err() && limit("-1").is_err());
     }
 

@@ -133,7 +133,7 @@ const TABLE: &[(&str, RequiredAccess)] = &[
     ("/duramen.v1.Admin/RegisterService", Topic(Produce)),
     ("/duramen.v1.Admin/DeregisterService", Topic(Produce)),
     ("/duramen.v1.Admin/ListServices", Topic(Describe)),
-    // These handlers also check `consume`: `BackupHoldCall` on every topic, and `ReadCut` on the topic that it reads.
+    // These handlers also check `consume`: `Hold` on every topic, and `ReadCut` on the topic that it reads.
     ("/duramen.v1.Admin/Hold", Cluster(Admin)),
     ("/duramen.v1.Admin/ReadCut", Cluster(Admin)),
     // As on the Kafka port, access to a topic's committed offsets requires the `consume` permission on that topic. The

@@ -41,7 +41,7 @@ pub use groups::GroupsServiceDeps;
 pub use methods::PROTOCOL;
 pub use peer::{PeerService, PeerServiceDeps};
 pub use serve::{GrpcClusterDeps, GrpcFrontend, RpcLimits};
-pub(super) use web::GrpcWeb;
+pub(super) use web::GrpcWebEndpoint;
 
 /// The result of a gRPC method.
 pub type GrpcResult<T> = Result<Response<T>, Status>;

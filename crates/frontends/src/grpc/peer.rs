@@ -4,14 +4,14 @@
 //! A peer's frames are handled one at a time. The next frame is read only after the previous one has been delivered.
 
 use super::{ConnectedClient, GrpcResponseStream, GrpcResult};
-use crate::net::authenticator::{AuthContext, CachedPermissions, RequiredAccess};
-use crate::net::drain::DrainWatch;
+use crate::net::authenticator::{CachedPermissions, CallerAuthorizer, RequiredAccess};
+use crate::net::drain::GracefulShutdownSignal;
 use crate::refusal::Refusal;
 use crate::storage::compaction::CompactionApi;
 use crate::storage::integrity::IntegrityApi;
 use crate::transactions::peer_service;
 use duramen_api::addresses::{AddressChanges, Addresses, LocalIdentity, MemberState};
-use duramen_api::conditions::NodeCondition;
+use duramen_api::conditions::NodeSelfReportedHealth;
 use duramen_api::control::{Answered, ControlApi, ControlError, Joined, NodeJoinRequest};
 use duramen_api::end_offsets::EndOffsetsApi;
 use duramen_api::groups::GroupsApi;
@@ -56,11 +56,11 @@ const COMMAND_BYTES_MAX: usize = 1 << 20;
 #[derive(Clone)]
 pub struct PeerService {
     deps: Arc<PeerServiceDeps>,
-    rejected_nodes: Arc<Mutex<RejectedNodeLog>>,
+    rejected_nodes: Arc<Mutex<PeerRejectionLogLimiter>>,
 }
 
 #[derive(Default)]
-struct RejectedNodeLog {
+struct PeerRejectionLogLimiter {
     /// The time of the last log entry for each node, by node id.
     last_logged_at: BTreeMap<u32, Duration>,
     unlogged: u64,
@@ -102,7 +102,7 @@ impl PeerService {
     }
 
     /// Wraps the service for the gRPC port. It serves until graceful shutdown begins.
-    pub(super) fn serve(self, drain: DrainWatch) -> PeerServer<DrainablePeerService> {
+    pub(super) fn serve(self, drain: GracefulShutdownSignal) -> PeerServer<DrainablePeerService> {
         PeerServer::new(DrainablePeerService { service: self, drain })
             .max_decoding_message_size(FRAME_BYTES_MAX)
             .max_encoding_message_size(FRAME_BYTES_MAX)
@@ -199,7 +199,7 @@ impl PeerService {
     ) {
         let now = self.deps.clock.monotonic();
         let mut strangers = self.rejected_nodes.lock();
-        let RejectedNodeLog { last_logged_at: logged, unlogged } = &mut *strangers;
+        let PeerRejectionLogLimiter { last_logged_at: logged, unlogged } = &mut *strangers;
         let is_recent = |at: &Duration| now.saturating_sub(*at) < LOG_INTERVAL;
         logged.retain(|_, at| is_recent(at));
         if logged.contains_key(&introduction.node) || logged.len() >= REJECTED_NODES_MAX {
@@ -285,13 +285,13 @@ fn sanitize_text(text: &str) -> String {
 /// The peer service together with its port's shutdown signal.
 pub(super) struct DrainablePeerService {
     service: PeerService,
-    drain: DrainWatch,
+    drain: GracefulShutdownSignal,
 }
 
 /// A peer's stream of frames.
 struct PeerFrameStream {
     service: PeerService,
-    drain: DrainWatch,
+    drain: GracefulShutdownSignal,
     /// The peer's permission, checked again when the policy changes.
     permissions: CachedPermissions,
     frames: Streaming<pb::PeerFrame>,
@@ -355,7 +355,7 @@ impl Peer for DrainablePeerService {
     ) -> GrpcResult<Self::ExchangeStream> {
         let peer = request.extensions().get::<ConnectedClient>().map(|client| client.peer);
         let extensions = request.extensions().clone();
-        let permissions = AuthContext::of(&extensions).cached_permissions(false);
+        let permissions = CallerAuthorizer::of(&extensions).cached_permissions(false);
         // Check after subscribing to policy changes, so that no change is missed.
         permissions.check_required_access(RequiredAccess::Node).map_err(Refusal::from)?;
         let mut frames = request.into_inner();
@@ -382,7 +382,7 @@ impl Peer for DrainablePeerService {
             "from" => peer.map(|peer| peer.to_string()), "version" => sanitize_text(&introduction.version));
         // The peer may have restarted, so forget the health problems that it last reported. If it is still unhealthy,
         // its next frame will say so.
-        self.service.deps.leadership.conditions().learn(from, NodeCondition::default());
+        self.service.deps.leadership.conditions().learn(from, NodeSelfReportedHealth::default());
         let service = self.service.clone();
         let me = me.node;
         let drain = self.drain.clone();

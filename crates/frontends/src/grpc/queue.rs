@@ -1,11 +1,11 @@
 //! The `duramen.v1.Queue` service.
 
 use super::{GrpcResult, deadline};
-use crate::net::authenticator::AuthContext;
+use crate::net::authenticator::CallerAuthorizer;
 use crate::peers::connection_pool::{forwarded_topic_id, is_forwarded, on_behalf_of};
 use crate::queue::{QueueCaller, QueueRouter, requested_shard};
 use crate::refusal::Refusal;
-use duramen_api::queue::QueueSweepKind;
+use duramen_api::queue::BulkQueueAction;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_observe::Call;
 use tokio::sync::mpsc;
@@ -34,7 +34,7 @@ fn client<Q>(request: &Request<Q>) -> QueueCaller {
     let metadata = request.metadata();
     let is_forwarded = is_forwarded(metadata.as_ref());
     QueueCaller {
-        permissions: AuthContext::of(request.extensions()).cached_permissions(is_forwarded),
+        permissions: CallerAuthorizer::of(request.extensions()).cached_permissions(is_forwarded),
         forwarded_to: is_forwarded.then(|| requested_shard(metadata)),
         namespace_id: forwarded_topic_id(metadata),
         on_behalf_of: on_behalf_of(metadata),
@@ -138,7 +138,7 @@ impl pb::queue_server::Queue for QueueService {
         request: Request<pb::SweepQueueRequest>,
     ) -> GrpcResult<pb::SweepQueueResponse> {
         let purge = async |args, client: &mut QueueCaller| {
-            self.0.sweep(args, QueueSweepKind::Purge, client).await
+            self.0.sweep(args, BulkQueueAction::Purge, client).await
         };
         self.handle_request(request, purge).await
     }
@@ -148,7 +148,7 @@ impl pb::queue_server::Queue for QueueService {
         request: Request<pb::SweepQueueRequest>,
     ) -> GrpcResult<pb::SweepQueueResponse> {
         let redrive = async |args, client: &mut QueueCaller| {
-            self.0.sweep(args, QueueSweepKind::Redrive, client).await
+            self.0.sweep(args, BulkQueueAction::Redrive, client).await
         };
         self.handle_request(request, redrive).await
     }
@@ -165,7 +165,7 @@ impl pb::queue_server::Queue for QueueService {
         request: Request<pb::MessageRequest>,
     ) -> GrpcResult<pb::SweepQueueResponse> {
         let redrive = async |args, client: &mut QueueCaller| {
-            self.0.sweep_message(args, QueueSweepKind::Redrive, client).await
+            self.0.sweep_message(args, BulkQueueAction::Redrive, client).await
         };
         self.handle_request(request, redrive).await
     }
@@ -175,7 +175,7 @@ impl pb::queue_server::Queue for QueueService {
         request: Request<pb::MessageRequest>,
     ) -> GrpcResult<pb::SweepQueueResponse> {
         let delete = async |args, client: &mut QueueCaller| {
-            self.0.sweep_message(args, QueueSweepKind::Purge, client).await
+            self.0.sweep_message(args, BulkQueueAction::Purge, client).await
         };
         self.handle_request(request, delete).await
     }

@@ -2,7 +2,7 @@
 //! slowly, and the permission may be revoked in the meantime. Topic permissions are checked by the call's handler,
 //! which has the decoded message.
 
-use crate::net::authenticator::{AuthContext, RequiredAccess};
+use crate::net::authenticator::{CallerAuthorizer, RequiredAccess};
 use crate::refusal::Refusal;
 use http_body::{Body, Frame, SizeHint};
 use std::pin::Pin;
@@ -10,24 +10,24 @@ use std::task::{Context, Poll, ready};
 use tonic::Status;
 
 #[derive(Debug)]
-pub struct ReauthorizeAtEnd<B> {
+pub struct ReauthorizingRequestBody<B> {
     body: B,
-    required: Option<(AuthContext, RequiredAccess)>,
+    required: Option<(CallerAuthorizer, RequiredAccess)>,
 }
 
-impl<B> ReauthorizeAtEnd<B> {
+impl<B> ReauthorizingRequestBody<B> {
     /// Wraps a request body. No permission is rechecked unless `require` is called.
     pub fn new(body: B) -> Self {
         Self { body, required: None }
     }
 
     /// Requires that `auth` still has the `needed` permission when the body ends.
-    pub fn require(&mut self, auth: AuthContext, needed: RequiredAccess) {
+    pub fn require(&mut self, auth: CallerAuthorizer, needed: RequiredAccess) {
         self.required = Some((auth, needed));
     }
 }
 
-impl<B: Body<Error = Status> + Unpin> Body for ReauthorizeAtEnd<B> {
+impl<B: Body<Error = Status> + Unpin> Body for ReauthorizingRequestBody<B> {
     type Data = B::Data;
     type Error = Status;
 

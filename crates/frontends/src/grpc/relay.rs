@@ -2,7 +2,7 @@
 //! command behind a forwarded port, can reach only one node. That node only knows the consumer groups that it
 //! coordinates and the replicas that it hosts.
 
-use crate::net::authenticator::AuthContext;
+use crate::net::authenticator::CallerAuthorizer;
 use crate::peers::connection_pool::{CONNECT_MAX, ON_BEHALF_OF, PeerConnectionPool, on_behalf_of};
 use crate::refusal::Refusal;
 use bytes::Bytes;
@@ -56,12 +56,12 @@ pub fn client_of<B>(call: &Request<B>) -> Option<String> {
 }
 
 #[derive(Debug)]
-pub struct CallRelay {
+pub struct GrpcCallForwarder {
     pub control: Arc<dyn ControlApi>,
     pub links: PeerConnectionPool,
 }
 
-impl CallRelay {
+impl GrpcCallForwarder {
     /// The timeout for the other node's response.
     const RESPONSE_TIMEOUT: Duration = CONNECT_MAX.saturating_mul(2);
 
@@ -90,7 +90,7 @@ impl CallRelay {
         address: &str,
         call: Request<Body>,
     ) -> Result<Response<Body>, Status> {
-        let auth = AuthContext::of(call.extensions());
+        let auth = CallerAuthorizer::of(call.extensions());
         let (head, body) = call.into_parts();
         let body = Limited::new(body, REQUEST_BYTES_MAX).collect().await.map_err(|error| {
             if !error.is::<LengthLimitError>() {

@@ -2,28 +2,28 @@
 
 use super::ConnectedClient;
 use super::admin::AdminServices;
-use super::dispatch::{GrpcDispatcher, MESSAGE_BYTES_MAX, PortLimits, ReservedForPeers};
+use super::dispatch::{GrpcAdmissionLimits, GrpcDispatcher, MESSAGE_BYTES_MAX, ReservedForPeers};
 use super::fetch::FetchLimits;
 use super::groups::{GroupsService, GroupsServiceDeps};
 use super::health::HealthStatusHandle;
 use super::idle::{IdleAction, IdleConnectionTimer};
 use super::keys::KeysService;
-use super::log::{DuramenLogService, ProduceProposer};
+use super::log::{DuramenLogService, GrpcProduceHandler};
 use super::log_v1::LogV1Service;
 use super::methods::PROTOCOL;
 use super::peer::PeerService;
 use super::queue::QueueService;
-use super::relay::CallRelay;
-use super::web::GrpcWeb;
-use crate::backend::Backend;
-use crate::calls::CallRecorder;
+use super::relay::GrpcCallForwarder;
+use super::web::GrpcWebEndpoint;
+use crate::backend::FrontendDependencies;
+use crate::calls::RequestMetricsRecorder;
 use crate::cluster::ClusterView;
 use crate::cluster::health::HealthApi;
 use crate::net::call_limit::CallLimit;
 use crate::net::counted::with_byte_counts;
-use crate::net::drain::DrainWatch;
+use crate::net::drain::GracefulShutdownSignal;
 use crate::net::listener::{AcceptedConnection, Listener};
-use crate::net::request_body::{MessageSizeLimit, RequestBudget};
+use crate::net::request_body::{BodyMemoryBudget, MessageSizeLimit};
 use crate::net::stream::MaybeTlsStream;
 use duramen_api::queue::QueueApi;
 use duramen_client::wire::pb;
@@ -105,7 +105,7 @@ pub struct RpcLimits {
     /// Whether to forward appends to leaders on other nodes.
     pub forward: bool,
     /// The memory budget shared by clients' incomplete requests.
-    pub request_budget: RequestBudget,
+    pub request_budget: BodyMemoryBudget,
     /// The maximum size of a `duramen.v1` message from a client.
     pub message_bytes_max: usize,
     /// The maximum number of unacknowledged requests in one produce stream.
@@ -123,10 +123,10 @@ pub struct RpcLimits {
 }
 
 impl RpcLimits {
-    fn port_limits(&self) -> PortLimits {
-        PortLimits {
+    fn port_limits(&self) -> GrpcAdmissionLimits {
+        GrpcAdmissionLimits {
             client_budget: self.request_budget.clone(),
-            peer_budget: RequestBudget::new(2 * FRAME_BYTES_MAX),
+            peer_budget: BodyMemoryBudget::new(2 * FRAME_BYTES_MAX),
             receive_timeout: self.request_deadline,
             bytes_max: MessageSizeLimit::Configured(self.message_bytes_max),
             calls: self.calls.clone(),
@@ -149,7 +149,7 @@ pub struct GrpcClusterDeps {
 #[derive(Clone)]
 pub struct GrpcFrontend {
     /// The node's components.
-    pub backend: Backend,
+    pub backend: FrontendDependencies,
     /// The limits for clients.
     pub limits: RpcLimits,
     /// The service for other nodes, or `None` if the node has no peers.
@@ -175,14 +175,18 @@ impl GrpcFrontend {
     pub fn serve(
         self,
         socket: std::net::TcpListener,
-        drain: DrainWatch,
+        drain: GracefulShutdownSignal,
     ) -> BoxFuture<'static, io::Result<()>> {
         // Box the future so that it is compiled in this crate. An unboxed future would be compiled in the crate that
         // polls it, together with everything that it calls.
         Box::pin(self.run(socket, drain))
     }
 
-    async fn run(self, socket: std::net::TcpListener, drain: DrainWatch) -> io::Result<()> {
+    async fn run(
+        self,
+        socket: std::net::TcpListener,
+        drain: GracefulShutdownSignal,
+    ) -> io::Result<()> {
         let health = HealthStatusHandle::default();
         let dispatch = self.dispatch(&health, &drain);
         let services = dispatch.services();
@@ -220,11 +224,15 @@ impl GrpcFrontend {
     }
 
     /// Returns the client services as gRPC-Web, for the HTTP port.
-    pub(crate) fn web(self, drain: DrainWatch) -> GrpcWeb {
-        GrpcWeb::new(move || self.for_clients(&drain))
+    pub(crate) fn web(self, drain: GracefulShutdownSignal) -> GrpcWebEndpoint {
+        GrpcWebEndpoint::new(move || self.for_clients(&drain))
     }
 
-    fn dispatch(&self, health: &HealthStatusHandle, drain: &DrainWatch) -> GrpcDispatcher {
+    fn dispatch(
+        &self,
+        health: &HealthStatusHandle,
+        drain: &GracefulShutdownSignal,
+    ) -> GrpcDispatcher {
         let reflection = || {
             tonic_reflection::server::Builder::configure()
                 .register_encoded_file_descriptor_set(pb::DESCRIPTORS)
@@ -238,10 +246,10 @@ impl GrpcFrontend {
             .with(self.peer.clone().map(|peer| peer.serve(drain.clone())))
     }
 
-    fn for_clients(&self, drain: &DrainWatch) -> GrpcDispatcher {
+    fn for_clients(&self, drain: &GracefulShutdownSignal) -> GrpcDispatcher {
         let backend = &self.backend;
         let limits = &self.limits;
-        let calls = Arc::new(CallRecorder::new(backend.instruments.clone(), &PROTOCOL));
+        let calls = Arc::new(RequestMetricsRecorder::new(backend.instruments.clone(), &PROTOCOL));
         let route = backend.partition_router(limits.forward, limits.message_bytes_max);
         let keys = KeysService {
             keys: backend.key_handler(route.clone()),
@@ -258,7 +266,7 @@ impl GrpcFrontend {
         };
         let clock = Arc::clone(clock);
         let duramen = DuramenLogService {
-            proposer: ProduceProposer {
+            proposer: GrpcProduceHandler {
                 route,
                 clock,
                 client: None,
@@ -290,7 +298,7 @@ impl GrpcFrontend {
             QueueServer::new(QueueService(queue))
                 .max_decoding_message_size(limits.message_bytes_max)
         });
-        let relay = self.cluster.as_ref().map(|cluster| CallRelay {
+        let relay = self.cluster.as_ref().map(|cluster| GrpcCallForwarder {
             control: Arc::clone(&cluster.view.control),
             links: backend.links.clone(),
         });
@@ -316,7 +324,7 @@ async fn serve_connection<S>(
     AcceptedGrpcConnection { mut stream, metrics, reserved, mut idle }: AcceptedGrpcConnection,
     service: S,
     limits: &RpcLimits,
-    drain: DrainWatch,
+    drain: GracefulShutdownSignal,
     client: &ConnectedClient,
 ) -> io::Result<()>
 where
@@ -400,7 +408,7 @@ fn keep_alive(tcp: &TcpStream) -> io::Result<()> {
 async fn wait_for_preface(
     tcp: &mut TcpStream,
     limits: &RpcLimits,
-    drain: &DrainWatch,
+    drain: &GracefulShutdownSignal,
     client: &ConnectedClient,
 ) -> io::Result<bool> {
     let speaks_http2 = tokio::select! {

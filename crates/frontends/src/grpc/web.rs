@@ -65,9 +65,9 @@ type BoxedLazyLock<S> = LazyLock<S, Box<dyn FnOnce() -> S + Send>>;
 /// The gRPC-Web endpoint. Clones share the services, which are built on the first call because most nodes never receive
 /// one.
 #[derive(Clone)]
-pub struct GrpcWeb(Arc<BoxedLazyLock<GrpcDispatcher>>);
+pub struct GrpcWebEndpoint(Arc<BoxedLazyLock<GrpcDispatcher>>);
 
-impl GrpcWeb {
+impl GrpcWebEndpoint {
     pub(super) fn new(services: impl FnOnce() -> GrpcDispatcher + Send + 'static) -> Self {
         Self(Arc::new(LazyLock::new(Box::new(services))))
     }

@@ -33,7 +33,7 @@ pub(super) fn required_access(path: &str) -> RequiredAccess {
     }
 }
 
-/// Passes an authorized request to the next handler with its `AuthContext`, and responds to an unauthorized request
+/// Passes an authorized request to the next handler with its `CallerAuthorizer`, and responds to an unauthorized request
 /// with the error.
 pub async fn admit(
     State(AuthMiddlewareState { authenticator, admin }): State<AuthMiddlewareState>,

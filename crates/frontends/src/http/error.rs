@@ -2,7 +2,7 @@
 
 use crate::net::quota::OverQuota;
 use crate::refusal::Refusal;
-use crate::route::{RouteAppendError, RouteReadError};
+use crate::route::{RoutedAppendError, RoutedReadError};
 use axum::Json;
 use axum::extract::rejection::QueryRejection;
 use axum::response::{IntoResponse, Response};
@@ -181,8 +181,8 @@ impl_from_errors! {
     TopicError: Message,
     ProduceError: Message,
     ReadError: Message,
-    RouteAppendError: Message,
-    RouteReadError: Message,
+    RoutedAppendError: Message,
+    RoutedReadError: Message,
     OverQuota: Message,
     Denied: Nothing,
     ObserveError: Nothing,

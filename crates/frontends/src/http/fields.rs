@@ -8,13 +8,13 @@ use serde::{Deserializer, forward_to_deserialize_any};
 pub fn fields_of<Q: DeserializeOwned>() -> &'static [&'static str] {
     let mut names: &[&str] = &[];
     // Deserialization always fails, but only after the names have been recorded.
-    let _ = Q::deserialize(FieldNames(&mut names));
+    let _ = Q::deserialize(SerdeFieldNameCollector(&mut names));
     names
 }
 
-struct FieldNames<'a>(&'a mut &'static [&'static str]);
+struct SerdeFieldNameCollector<'a>(&'a mut &'static [&'static str]);
 
-impl<'de> Deserializer<'de> for FieldNames<'_> {
+impl<'de> Deserializer<'de> for SerdeFieldNameCollector<'_> {
     type Error = Error;
 
     fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Error> {

@@ -5,7 +5,7 @@ use super::serve::HttpAppState;
 use crate::grpc::ConnectedClient;
 use axum::extract::{Extension, RawQuery, State};
 use axum::response::{IntoResponse, Response};
-use duramen_api::readiness::{SubsystemCondition, SubsystemStatus};
+use duramen_api::readiness::{SubsystemReadiness, SubsystemStatus};
 use duramen_model::Proof;
 use http::StatusCode;
 use std::fmt::Write;
@@ -28,12 +28,12 @@ pub async fn readyz(
     if app.drain.has_begun() {
         let subsystem = "node".into();
         let reason = "the node is stopping".into();
-        parts.push(SubsystemStatus { subsystem, condition: SubsystemCondition::NotReady, reason });
+        parts.push(SubsystemStatus { subsystem, condition: SubsystemReadiness::NotReady, reason });
     }
-    let worst = parts.iter().map(|part| part.condition).max().unwrap_or(SubsystemCondition::Ready);
+    let worst = parts.iter().map(|part| part.condition).max().unwrap_or(SubsystemReadiness::Ready);
     let status = match worst {
-        SubsystemCondition::Ready | SubsystemCondition::Degraded => StatusCode::OK,
-        SubsystemCondition::NotReady => StatusCode::SERVICE_UNAVAILABLE,
+        SubsystemReadiness::Ready | SubsystemReadiness::Degraded => StatusCode::OK,
+        SubsystemReadiness::NotReady => StatusCode::SERVICE_UNAVAILABLE,
     };
     // Hide the details from TLS clients without a certificate. The details include topic names, and a port with
     // optional client certificates may be open to everybody.
@@ -43,19 +43,19 @@ pub async fn readyz(
             query.split('&').any(|pair| pair.split('=').next() == Some("verbose"))
         });
     // Without `verbose`, a degraded node is reported as ready.
-    let word = if worst == SubsystemCondition::NotReady { "not ready" } else { "ok" };
+    let word = if worst == SubsystemReadiness::NotReady { "not ready" } else { "ok" };
     let node = &app.backend.node.node_id;
     let text = if verbose { describe(&parts, worst, node) } else { format!("{word}\n") };
     (status, text).into_response()
 }
 
-fn describe(parts: &[SubsystemStatus], worst: SubsystemCondition, node_id: &str) -> String {
+fn describe(parts: &[SubsystemStatus], worst: SubsystemReadiness, node_id: &str) -> String {
     let mut text = String::new();
     for part in parts {
         let mark = match part.condition {
-            SubsystemCondition::Ready => '+',
-            SubsystemCondition::Degraded => '~',
-            SubsystemCondition::NotReady => '-',
+            SubsystemReadiness::Ready => '+',
+            SubsystemReadiness::Degraded => '~',
+            SubsystemReadiness::NotReady => '-',
         };
         let separator = if part.reason.is_empty() { "" } else { ": " };
         let subsystem = &part.subsystem;

@@ -3,8 +3,8 @@
 use super::body;
 use super::error::{ErrorLogText, HttpError};
 use super::serve::HttpAppState;
-use crate::keys::KeyRequestContext;
-use crate::net::authenticator::AuthContext;
+use crate::keys::KeyValueCaller;
+use crate::net::authenticator::CallerAuthorizer;
 use axum::Json;
 use axum::body::Body;
 use axum::extract::rejection::QueryRejection;
@@ -52,8 +52,8 @@ fn decode_key_path(uri: &Uri) -> (String, Bytes) {
     (percent_decode_str(topic).decode_utf8_lossy().into(), percent_decode_str(key).collect())
 }
 
-fn request_context<'a>(app: &HttpAppState, auth: &'a AuthContext) -> KeyRequestContext<'a> {
-    KeyRequestContext {
+fn request_context<'a>(app: &HttpAppState, auth: &'a CallerAuthorizer) -> KeyValueCaller<'a> {
+    KeyValueCaller {
         auth,
         timeout: app.limits.request_deadline,
         is_forwarded: false,
@@ -63,7 +63,7 @@ fn request_context<'a>(app: &HttpAppState, auth: &'a AuthContext) -> KeyRequestC
 
 pub async fn get(
     State(app): State<Arc<HttpAppState>>,
-    Extension(auth): Extension<AuthContext>,
+    Extension(auth): Extension<CallerAuthorizer>,
     uri: Uri,
     headers: HeaderMap,
     query: Result<Query<GetKeyQuery>, QueryRejection>,
@@ -110,7 +110,7 @@ pub async fn get(
 /// Writes a key's value for a PUT request, or deletes the key for a DELETE request.
 pub async fn write(
     State(app): State<Arc<HttpAppState>>,
-    Extension(auth): Extension<AuthContext>,
+    Extension(auth): Extension<CallerAuthorizer>,
     method: Method,
     uri: Uri,
     headers: HeaderMap,

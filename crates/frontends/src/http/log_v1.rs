@@ -6,8 +6,8 @@ use super::body;
 use super::error::{HttpError, InvalidRequestReason, without_quotes};
 use super::request_metrics;
 use super::serve::HttpAppState;
-use crate::net::authenticator::AuthContext;
-use crate::route::{AppendPayload, RouteAppendError, RouteReadError};
+use crate::net::authenticator::CallerAuthorizer;
+use crate::route::{AppendPayload, RoutedAppendError, RoutedReadError};
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
 use base64::Engine;
@@ -79,7 +79,7 @@ pub async fn handle(State(app): State<Arc<HttpAppState>>, request: Request) -> R
         let allow = [(header::ALLOW, "GET,POST")];
         return (StatusCode::METHOD_NOT_ALLOWED, allow).into_response();
     }
-    let auth = AuthContext::of(&head.extensions);
+    let auth = CallerAuthorizer::of(&head.extensions);
     let action = if head.method == Method::POST { Action::Produce } else { Action::Consume };
     if let Err(denied) = auth.check(action, FIRST_TOPIC) {
         return denial_response(denied);
@@ -105,7 +105,7 @@ pub async fn handle(State(app): State<Arc<HttpAppState>>, request: Request) -> R
 async fn produce(
     app: &HttpAppState,
     call: Call,
-    auth: &AuthContext,
+    auth: &CallerAuthorizer,
     body: Bytes,
 ) -> Result<Response, Response> {
     let value = value_in(&body).map_err(bad_request)?;
@@ -116,7 +116,7 @@ async fn produce(
         app.route.append(FIRST_TOPIC, 0, what, Some(auth.name()), Some(auth))
     };
     let pending = proposed.map_err(|error| match error {
-        RouteAppendError::Quota(error) => temporary_error_response(error),
+        RoutedAppendError::Quota(error) => temporary_error_response(error),
         other => not_stored(other),
     })?;
     let acknowledged = tokio::time::timeout(app.limits.request_deadline, pending).await;
@@ -131,7 +131,7 @@ async fn produce(
 
 async fn consume(
     app: &HttpAppState,
-    auth: &AuthContext,
+    auth: &CallerAuthorizer,
     body: Bytes,
 ) -> Result<Response, Response> {
     let offset = offset_in(&body).map_err(bad_request)?;
@@ -142,9 +142,11 @@ async fn consume(
         other => text(StatusCode::INTERNAL_SERVER_ERROR, &other.to_string()),
     };
     let partition = app.route.readable(FIRST_TOPIC, 0, auth).map_err(|error| match error {
-        RouteReadError::Quota(error) => temporary_error_response(error),
-        RouteReadError::Read(error) => temporary_error_response(error),
-        RouteReadError::Topic(error) => text(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
+        RoutedReadError::Quota(error) => temporary_error_response(error),
+        RoutedReadError::Read(error) => temporary_error_response(error),
+        RoutedReadError::Topic(error) => {
+            text(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string())
+        }
     })?;
     partition.readable().map_err(failed)?;
     let read = partition.read_records(Offset(offset), 1, READ_BYTES).await;
@@ -157,7 +159,7 @@ async fn consume(
 
 /// Returns the response for a failed append. Proglog's server uses one status for all failures, but the metrics record
 /// a more precise outcome.
-fn not_stored(error: RouteAppendError) -> Response {
+fn not_stored(error: RoutedAppendError) -> Response {
     let mut response = text(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string());
     response.extensions_mut().insert(request_metrics::outcome_of(HttpError::from(error).status));
     response

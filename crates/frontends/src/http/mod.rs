@@ -26,6 +26,6 @@ mod serve;
 
 pub use admin::AdminRoutes;
 pub use metrics_only::serve_metrics;
-pub use origin::HostNames;
+pub use origin::AllowedHostNames;
 pub use request_metrics::PROTOCOL;
 pub use serve::{HEADER_READ_MAX, HttpFrontend, HttpLimits};

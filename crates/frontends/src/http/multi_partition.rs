@@ -3,9 +3,9 @@
 use super::error::HttpError;
 use super::records::AppendResponseBody;
 use super::serve::HttpAppState;
-use crate::net::authenticator::AuthContext;
+use crate::net::authenticator::CallerAuthorizer;
 use crate::refusal::Refusal;
-use crate::route::{AppendPayload, RouteAppendError};
+use crate::route::{AppendPayload, RoutedAppendError};
 use axum::Json;
 use axum::response::{IntoResponse, Response};
 use duramen_api::partition::ProduceError;
@@ -28,7 +28,7 @@ pub struct MultiPartitionAppend<'a> {
     /// The client on whose behalf records are forwarded to leaders on other nodes, or `None` if they must not be
     /// forwarded.
     pub forward_for: Option<&'a str>,
-    pub auth: &'a AuthContext,
+    pub auth: &'a CallerAuthorizer,
     pub call: Call,
 }
 
@@ -37,7 +37,7 @@ struct PartitionAppendResult {
     partition: u32,
     /// The positions that this partition's records have in the request.
     record_indexes: Vec<usize>,
-    result: Result<AppendResponseBody, RouteAppendError>,
+    result: Result<AppendResponseBody, RoutedAppendError>,
 }
 
 #[derive(Serialize)]
@@ -135,8 +135,8 @@ fn build_response(parts: &[PartitionAppendResult]) -> Response {
     error.into_response_with(json!({ "partitions": partitions }))
 }
 
-fn is_definite(error: &RouteAppendError) -> bool {
-    !matches!(error, RouteAppendError::Produce(error) if !error.is_definite())
+fn is_definite(error: &RoutedAppendError) -> bool {
+    !matches!(error, RoutedAppendError::Produce(error) if !error.is_definite())
 }
 
 impl PartitionAppendResult {

@@ -11,14 +11,14 @@ use std::sync::Arc;
 
 /// The names by which browsers may reach a node that has neither TLS nor access control.
 #[derive(Debug, Clone, Default)]
-pub struct HostNames {
+pub struct AllowedHostNames {
     /// The names in the settings, with or without a port.
     pub configured: Vec<String>,
     /// The address advertised to Kafka clients, which may change while the node runs.
     pub kafka_advertised: Arc<ArcSwapOption<String>>,
 }
 
-impl HostNames {
+impl AllowedHostNames {
     fn contains(&self, name: &str) -> bool {
         let advertised = self.kafka_advertised.load();
         let mut all = self.configured.iter().chain(advertised.as_deref());
@@ -30,7 +30,7 @@ impl HostNames {
 ///
 /// `names` lists the host names that browsers may use. This prevents DNS rebinding, in which a web site points its own
 /// name at the node. Pass `None` if TLS or access control already prevents that attack.
-pub fn check(headers: &HeaderMap, names: Option<&HostNames>) -> Result<(), HttpError> {
+pub fn check(headers: &HeaderMap, names: Option<&AllowedHostNames>) -> Result<(), HttpError> {
     let message = if is_cross_origin(headers) {
         "cross-origin requests are rejected: Origin differs from Host. A proxy must pass the Host \
          header on unchanged"
@@ -72,7 +72,11 @@ mod tests {
             let headers = headers.map(|(name, value)| (name, value.parse().unwrap()));
             let headers = HeaderMap::from_iter(headers);
             assert_eq!(check(&headers, None).is_ok(), authenticated, "{origin}");
-            assert_eq!(check(&headers, Some(&HostNames::default())).is_ok(), open, "{origin}");
+            assert_eq!(
+                check(&headers, Some(&AllowedHostNames::default())).is_ok(),
+                open,
+                "{origin}"
+            );
         }
     }
 }

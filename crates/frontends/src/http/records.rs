@@ -5,7 +5,7 @@ use super::error::HttpError;
 use super::json::{JsonInputRecord, JsonOutputRecord, list_of_at_most};
 use super::multi_partition::{self, MultiPartitionAppend};
 use super::serve::HttpAppState;
-use crate::net::authenticator::AuthContext;
+use crate::net::authenticator::CallerAuthorizer;
 use crate::route::AppendPayload;
 use axum::Json;
 use axum::body::Body;
@@ -135,12 +135,12 @@ pub async fn append(
     State(app): State<Arc<HttpAppState>>,
     Path(topic): Path<String>,
     Extension(call): Extension<Call>,
-    auth: Option<Extension<AuthContext>>,
+    auth: Option<Extension<CallerAuthorizer>>,
     query: Result<Query<AppendQuery>, QueryRejection>,
     body: Body,
 ) -> Result<Response, HttpError> {
     let auth =
-        auth.map_or_else(|| AuthContext::of(&http::Extensions::new()), |Extension(auth)| auth);
+        auth.map_or_else(|| CallerAuthorizer::of(&http::Extensions::new()), |Extension(auth)| auth);
     auth.check(Action::Produce, &topic)?;
     // Check the query before reading the body, so that a request to an unknown partition fails early.
     let Query(AppendQuery { partition, forward }) =
@@ -189,11 +189,11 @@ pub async fn append(
 pub async fn read(
     State(app): State<Arc<HttpAppState>>,
     Path(topic): Path<String>,
-    auth: Option<Extension<AuthContext>>,
+    auth: Option<Extension<CallerAuthorizer>>,
     query: Result<Query<ReadRecordsQuery>, QueryRejection>,
 ) -> Result<Response, HttpError> {
     let auth =
-        auth.map_or_else(|| AuthContext::of(&http::Extensions::new()), |Extension(auth)| auth);
+        auth.map_or_else(|| CallerAuthorizer::of(&http::Extensions::new()), |Extension(auth)| auth);
     auth.check(Action::Consume, &topic)?;
     let requested_partition = query.as_ref().map_or(0, |Query(query)| query.partition);
     let consistency = query.as_ref().ok().and_then(|Query(query)| query.consistency.as_deref());

@@ -1,7 +1,7 @@
 //! Serves `/metrics`, and records the metrics of each request to the HTTP port.
 
 use super::serve::HttpAppState;
-use crate::calls::{CallLabels, CallRecorder};
+use crate::calls::{CallLabels, RequestMetricsRecorder};
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
@@ -39,7 +39,7 @@ pub async fn metrics(State(app): State<Arc<HttpAppState>>) -> impl IntoResponse 
 
 /// Assigns a request its id and trace context, and records its outcome.
 pub async fn instrument_request(
-    State(calls): State<Arc<CallRecorder>>,
+    State(calls): State<Arc<RequestMetricsRecorder>>,
     mut request: Request,
     next: Next,
 ) -> Response {

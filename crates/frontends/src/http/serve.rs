@@ -2,23 +2,23 @@
 
 use super::admin::AdminRoutes;
 use super::error::InvalidRequestReason;
-use super::origin::HostNames;
+use super::origin::AllowedHostNames;
 use super::overload::{HttpOverloadLimiter, PROBE_CONNECTIONS, with_connection_close};
 use super::queue::{enqueue, inspect, namespaces, work};
 use super::request_metrics::PROTOCOL;
 use super::{auth, error, health, keys, log_v1, openapi, origin, records, request_metrics};
-use crate::backend::Backend;
-use crate::calls::CallRecorder;
-use crate::grpc::{ConnectedClient, GrpcFrontend, GrpcWeb};
-use crate::keys::KeyRequestHandler;
+use crate::backend::FrontendDependencies;
+use crate::calls::RequestMetricsRecorder;
+use crate::grpc::{ConnectedClient, GrpcFrontend, GrpcWebEndpoint};
+use crate::keys::KeyValueRequestHandler;
 use crate::net::authenticator::{Authenticator, RequiredAccess};
 use crate::net::connections::ConnectionUsageTracker;
 use crate::net::counted::with_byte_counts;
-use crate::net::drain::DrainWatch;
-use crate::net::drain_on_drop::DrainOnDrop;
+use crate::net::drain::GracefulShutdownSignal;
+use crate::net::drain_on_drop::DrainOnDropBody;
 use crate::net::handshake::HANDSHAKE_MAX;
 use crate::net::listener::{AcceptedConnection, Listener};
-use crate::net::request_body::RequestBudget;
+use crate::net::request_body::BodyMemoryBudget;
 use crate::net::stream::MaybeTlsStream;
 use crate::queue::QueueRouter;
 use crate::route::PartitionRouter;
@@ -58,7 +58,7 @@ pub struct HttpLimits {
     /// The number of additional connections on which queue workers may wait.
     pub workers_max: usize,
     /// The memory budget shared by incomplete requests.
-    pub request_budget: RequestBudget,
+    pub request_budget: BodyMemoryBudget,
     /// The largest request body.
     pub body_bytes_max: usize,
     /// Whether to forward appends to leaders on other nodes.
@@ -72,14 +72,14 @@ pub struct HttpLimits {
     /// How long open requests may take to finish after graceful shutdown has begun.
     pub grace: Duration,
     /// The host names by which browsers may reach a node that has neither TLS nor access control.
-    pub host_names: HostNames,
+    pub host_names: AllowedHostNames,
 }
 
 /// The HTTP front end of a node.
 #[derive(Clone)]
 pub struct HttpFrontend {
     /// The node's components.
-    pub backend: Backend,
+    pub backend: FrontendDependencies,
     /// The limits for clients.
     pub limits: HttpLimits,
     /// The source of the data for `/metrics`.
@@ -94,12 +94,12 @@ pub struct HttpFrontend {
 
 /// The state shared by all handlers.
 pub struct HttpAppState {
-    pub backend: Backend,
+    pub backend: FrontendDependencies,
     pub route: PartitionRouter,
-    pub keys: KeyRequestHandler,
+    pub keys: KeyValueRequestHandler,
     pub limits: HttpLimits,
-    pub drain: DrainWatch,
-    pub calls: Arc<CallRecorder>,
+    pub drain: GracefulShutdownSignal,
+    pub calls: Arc<RequestMetricsRecorder>,
     pub metrics_source: Arc<dyn MetricsSource>,
     pub queue: Option<QueueRouter>,
     /// A request counter, used to spread records without a key over the partitions round-robin.
@@ -117,14 +117,18 @@ impl HttpFrontend {
     pub fn serve(
         self,
         socket: std::net::TcpListener,
-        drain: DrainWatch,
+        drain: GracefulShutdownSignal,
     ) -> BoxFuture<'static, io::Result<()>> {
         // Box the future so that it is compiled in this crate. An unboxed future would be compiled in the crate that
         // polls it, together with everything that it calls.
         Box::pin(self.run(socket, drain))
     }
 
-    async fn run(self, socket: std::net::TcpListener, drain: DrainWatch) -> io::Result<()> {
+    async fn run(
+        self,
+        socket: std::net::TcpListener,
+        drain: GracefulShutdownSignal,
+    ) -> io::Result<()> {
         let Self { backend, limits, metrics_source: measure, queue, grpc, admin } = self;
         let tls_config = backend.tls_config("http/1.1", HANDSHAKE_MAX, limits.rotation_grace);
         let listener = Listener {
@@ -135,7 +139,7 @@ impl HttpFrontend {
         let metrics = backend.instruments.metrics.protocol(&PROTOCOL);
         let logger = backend.logger.clone();
         let invalid_requests = Arc::clone(&backend.invalid_requests);
-        let calls = Arc::new(CallRecorder::new(backend.instruments.clone(), &PROTOCOL));
+        let calls = Arc::new(RequestMetricsRecorder::new(backend.instruments.clone(), &PROTOCOL));
         let route = backend.partition_router(limits.forward, 2 * limits.body_bytes_max);
         let wait_max = limits.request_deadline;
         let queue =
@@ -254,9 +258,9 @@ fn router(app: HttpAppState, admin: Arc<dyn AdminRoutes>) -> Router {
 struct HttpPortHandler {
     authenticator: Arc<Authenticator>,
     /// The host names by which browsers may reach the node, or `None` with TLS, which makes the check unnecessary.
-    host_names: Option<HostNames>,
+    host_names: Option<AllowedHostNames>,
     overload_limiter: HttpOverloadLimiter,
-    web: Option<GrpcWeb>,
+    web: Option<GrpcWebEndpoint>,
     router: Router,
 }
 
@@ -272,7 +276,7 @@ impl HttpPortHandler {
         let _waiting = match self.overload_limiter.admit(request.uri().path(), is_reserved) {
             Ok(permit) => permit,
             Err(crowded) => {
-                return Ok(crowded.error_response(request.map(DrainOnDrop::new).uri().path()));
+                return Ok(crowded.error_response(request.map(DrainOnDropBody::new).uri().path()));
             }
         };
         let mut reply = self.handle_request(client, request).await?;
@@ -303,7 +307,7 @@ impl HttpPortHandler {
             return Ok(web.call(client, request).await.into_response());
         } else {
             request.extensions_mut().insert(client.clone());
-            self.router.clone().oneshot(request.map(DrainOnDrop::new)).await?
+            self.router.clone().oneshot(request.map(DrainOnDropBody::new)).await?
         };
         if let Some(InvalidRequestReason(reason)) = reply.extensions().get() {
             client.invalid_requests.note(client.peer, reason);
@@ -316,7 +320,7 @@ async fn serve_connection<R>(
     AcceptedHttpConnection { stream, metrics, slot }: AcceptedHttpConnection,
     router: R,
     header_read_max: Duration,
-    drain: DrainWatch,
+    drain: GracefulShutdownSignal,
 ) -> Result<(), hyper::Error>
 where
     R: Service<http::Request<Incoming>, Response = Response, Error = Infallible> + Clone,

@@ -10,7 +10,7 @@ pub use super::errors::{
 };
 pub use super::fields::FatalRequestError;
 pub use super::frame::KafkaRequest;
-pub use super::groups::GroupRequestContext;
+pub use super::groups::GroupClientConnection;
 pub use super::metadata::epoch;
 pub use super::sasl::mechanisms;
 pub use super::session::KafkaSession;

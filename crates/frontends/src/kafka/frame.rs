@@ -1,7 +1,9 @@
 //! The framing of requests and responses, each of which consists of a length, a header and a message.
 
 use super::fields::{FatalRequestError, KafkaFieldReader, KafkaFieldWriter};
-use super::memory::{MemoryReservation, RequestMemory, ReservationFuture, UNRESERVED_BYTES_MAX};
+use super::memory::{
+    MemoryReservation, RequestMemoryLimiter, ReservationFuture, UNRESERVED_BYTES_MAX,
+};
 use crate::net::request_body::{BodyError, IncomingRequestLimiter};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use duramen_observe::metrics::Outcome;
@@ -68,7 +70,7 @@ pub struct RequestFrameReader<S> {
     pub expects_raw_token: bool,
     buffer: BytesMut,
     limiter: IncomingRequestLimiter,
-    memory: RequestMemory,
+    memory: RequestMemoryLimiter,
     pending_reservation: Option<ReservationFuture>,
     /// The memory reserved for the request that is arriving.
     reservation: Option<MemoryReservation>,
@@ -82,7 +84,7 @@ impl<S: AsyncRead + Unpin> RequestFrameReader<S> {
     pub fn new(
         stream: S,
         limiter: IncomingRequestLimiter,
-        memory: RequestMemory,
+        memory: RequestMemoryLimiter,
         bytes_max: usize,
     ) -> Self {
         let buffer = BytesMut::new();
@@ -385,7 +387,7 @@ impl Buf for ResponseFrame {
 mod tests {
     use super::*;
     use crate::kafka::PROTOCOL;
-    use crate::net::request_body::RequestBudget;
+    use crate::net::request_body::BodyMemoryBudget;
     use futures_util::FutureExt;
     use tokio::io::{AsyncWriteExt, duplex};
 
@@ -401,9 +403,13 @@ mod tests {
         let all = [frame(8), frame(5_000), frame(9), frame(200_000)].concat();
         for piece in [1, 3, 4_099, 1 << 20] {
             let (mut client, server) = duplex(1 << 16);
-            let arriving = RequestBudget::new(usize::MAX).frame_limiter(&PROTOCOL, LONG);
-            let mut frames =
-                RequestFrameReader::new(server, arriving, RequestMemory::new(1 << 20), 1 << 20);
+            let arriving = BodyMemoryBudget::new(usize::MAX).frame_limiter(&PROTOCOL, LONG);
+            let mut frames = RequestFrameReader::new(
+                server,
+                arriving,
+                RequestMemoryLimiter::new(1 << 20),
+                1 << 20,
+            );
             let sent = all.clone();
             tokio::spawn(async move {
                 for part in sent.chunks(piece) {
@@ -425,9 +431,9 @@ mod tests {
             (vec![0, 0, 3, 0xe9, 0, 0, 0], "1001 bytes, over the limit of 1000"),
             (frame(20)[..20].to_vec(), "ended 4 bytes before the end of a request"),
         ] {
-            let arriving = RequestBudget::new(usize::MAX).frame_limiter(&PROTOCOL, LONG);
+            let arriving = BodyMemoryBudget::new(usize::MAX).frame_limiter(&PROTOCOL, LONG);
             let mut frames =
-                RequestFrameReader::new(&sent[..], arriving, RequestMemory::new(1000), 1000);
+                RequestFrameReader::new(&sent[..], arriving, RequestMemoryLimiter::new(1000), 1000);
             let error = frames.next().await.unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");
         }
@@ -438,9 +444,13 @@ mod tests {
         let too_long = RAW_TOKEN_BYTES_MAX + 1;
         for (length, is_read) in [(0, false), (1, true), (too_long - 1, true), (too_long, false)] {
             let sent = frame(length);
-            let arriving = RequestBudget::new(usize::MAX).frame_limiter(&PROTOCOL, LONG);
-            let mut frames =
-                RequestFrameReader::new(&sent[..], arriving, RequestMemory::new(1 << 20), 1 << 20);
+            let arriving = BodyMemoryBudget::new(usize::MAX).frame_limiter(&PROTOCOL, LONG);
+            let mut frames = RequestFrameReader::new(
+                &sent[..],
+                arriving,
+                RequestMemoryLimiter::new(1 << 20),
+                1 << 20,
+            );
             frames.expects_raw_token = true;
             match frames.next().await {
                 Ok(token) => assert!(is_read && token.unwrap().bytes.len() == length, "{length}"),
@@ -451,11 +461,11 @@ mod tests {
 
     #[tokio::test]
     async fn a_large_request_waits_for_memory_and_small_ones_do_not() {
-        let memory = RequestMemory::new(32 << 20);
+        let memory = RequestMemoryLimiter::new(32 << 20);
         let small = frame(100);
         let large = frame(3 << 20);
         let frames = |sent| {
-            let arriving = RequestBudget::new(1 << 20).frame_limiter(&PROTOCOL, LONG);
+            let arriving = BodyMemoryBudget::new(1 << 20).frame_limiter(&PROTOCOL, LONG);
             RequestFrameReader::<&[u8]>::new(sent, arriving, memory.clone(), 32 << 20)
         };
         let taken = memory.reserve(63 << 20).await;
@@ -472,7 +482,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_ordinary_request_does_not_wait_behind_the_largest() {
-        let memory = RequestMemory::new(100 << 20);
+        let memory = RequestMemoryLimiter::new(100 << 20);
         let _all = memory.reserve(200 << 20).await;
         assert!(memory.reserve(2 << 20).now_or_never().is_some());
         assert!(memory.reserve((2 << 20) + 1).now_or_never().is_none());
@@ -481,9 +491,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_silent_client_loses_its_memory_only_while_others_wait_for_it() {
-        let memory = RequestMemory::new(64 << 20);
+        let memory = RequestMemoryLimiter::new(64 << 20);
         let (mut client, server) = duplex(1 << 16);
-        let arriving = RequestBudget::new(usize::MAX).frame_limiter(&PROTOCOL, LONG);
+        let arriving = BodyMemoryBudget::new(usize::MAX).frame_limiter(&PROTOCOL, LONG);
         let mut frames = RequestFrameReader::new(server, arriving, memory.clone(), 64 << 20);
         client.write_u32(64 << 20).await.unwrap();
         let alone = tokio::time::timeout(5 * STALL_TIMEOUT, frames.next()).await;
@@ -504,9 +514,9 @@ mod tests {
     #[tokio::test]
     async fn an_unauthenticated_client_reserves_nothing_and_is_held_to_the_request_budget() {
         let large = frame(3 << 20);
-        let memory = RequestMemory::new(32 << 20);
+        let memory = RequestMemoryLimiter::new(32 << 20);
         let _all = memory.reserve(64 << 20).await;
-        let arriving = RequestBudget::new(1 << 20).frame_limiter(&PROTOCOL, LONG);
+        let arriving = BodyMemoryBudget::new(1 << 20).frame_limiter(&PROTOCOL, LONG);
         let mut frames = RequestFrameReader::new(&large[..], arriving, memory, 32 << 20);
         frames.is_unauthenticated = true;
         assert!(matches!(frames.next().await, Err(FrameError::Body(BodyError::OverBudget { .. }))));

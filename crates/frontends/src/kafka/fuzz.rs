@@ -1,17 +1,17 @@
 //! The entry point of the fuzz target `kafka`. It serves a connection over any stream, without a listener.
 
 use super::admin::AdminHandler;
-use super::fetch::FetchCache;
+use super::fetch::FetchSessionCache;
 use super::frame::{FrameError, RequestFrameReader};
-use super::memory::RequestMemory;
+use super::memory::RequestMemoryLimiter;
 use super::serve::KafkaConnection;
 use super::session::{KafkaLimits, KafkaPortState, KafkaSession};
 use super::table::PROTOCOL;
 use super::topics::TopicIdCache;
-use crate::calls::CallRecorder;
-use crate::net::authenticator::AuthContext;
+use crate::calls::RequestMetricsRecorder;
+use crate::net::authenticator::CallerAuthorizer;
 use crate::net::connections::ConnectionUsageTracker;
-use crate::net::drain::DrainWatch;
+use crate::net::drain::GracefulShutdownSignal;
 use crate::net::quota::Quotas;
 use duramen_api::control::ControlApi;
 use duramen_api::groups::GroupsApi;
@@ -33,12 +33,12 @@ pub async fn serve_stream(
     stream: impl AsyncRead + AsyncWrite + Unpin,
 ) -> Result<(), FrameError> {
     let limits = KafkaLimits { request_deadline: Duration::ZERO, creates_topics: false, ..limits };
-    let (_switch, drain) = DrainWatch::channel();
+    let (_switch, drain) = GracefulShutdownSignal::channel();
     let limiter = limits.request_budget.frame_limiter(&PROTOCOL, limits.request_deadline);
-    let memory = RequestMemory::new(limits.request_bytes_max);
+    let memory = RequestMemoryLimiter::new(limits.request_bytes_max);
     let frames = RequestFrameReader::new(stream, limiter, memory, limits.request_bytes_max);
     let ids = TopicIdCache::default();
-    let calls = CallRecorder::new(Instruments::default(), &PROTOCOL);
+    let calls = RequestMetricsRecorder::new(Instruments::default(), &PROTOCOL);
     let calls = Arc::new(calls);
     let drained = drain.clone();
     let quotas = Quotas::default();
@@ -51,13 +51,13 @@ pub async fn serve_stream(
         end_offsets: None,
         shares: Default::default(),
         transactions: None,
-        late_end_txn: super::transactions::LateEndTxnCheck::new(
+        late_end_txn: super::transactions::StaleEndTxnDetector::new(
             Arc::new(duramen_model::SystemClock::new()),
             slog::Logger::root(slog::Discard, slog::o!()),
         ),
         topic_ids: ids,
         first_elections: Default::default(),
-        fetches: FetchCache::new(Arc::default()),
+        fetches: FetchSessionCache::new(Arc::default()),
         quotas,
         limits,
         listeners: Vec::new(),
@@ -65,7 +65,7 @@ pub async fn serve_stream(
         calls,
         drain,
     });
-    let auth = AuthContext::of(&http::Extensions::new());
+    let auth = CallerAuthorizer::of(&http::Extensions::new());
     let here = SocketAddr::from((Ipv4Addr::LOCALHOST, 9092));
     let session = KafkaSession::new(app, here, here, auth);
     let slot = ConnectionUsageTracker::default();

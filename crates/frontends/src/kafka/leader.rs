@@ -5,7 +5,7 @@ use super::metadata::epoch;
 use super::session::KafkaSession;
 use duramen_api::confirm::{ConfirmLeadershipError, confirm_leadership};
 use duramen_api::partition::{Partition, PartitionApi};
-use duramen_api::topics::PartitionLookup;
+use duramen_api::topics::LocalOrRemotePartition;
 use duramen_metadata::access::Action;
 use duramen_model::Offset;
 use std::cmp::Ordering;
@@ -38,8 +38,8 @@ impl KafkaSession {
             .partition(topic, partition)
             .map_err(|error| topic_error_code(&error))?
         {
-            PartitionLookup::Here(here) => Ok(here),
-            PartitionLookup::Elsewhere(_) => Err(Code::NotLeaderOrFollower),
+            LocalOrRemotePartition::Here(here) => Ok(here),
+            LocalOrRemotePartition::Elsewhere(_) => Err(Code::NotLeaderOrFollower),
         }
     }
 }

@@ -25,7 +25,7 @@ pub type ReservationFuture = Pin<Box<dyn Future<Output = MemoryReservation> + Se
 
 /// The memory shared by the requests of all connections. Clones use the same pools.
 #[derive(Debug, Clone)]
-pub struct RequestMemory {
+pub struct RequestMemoryLimiter {
     ordinary: Arc<RequestMemoryPool>,
     large: Arc<RequestMemoryPool>,
 }
@@ -45,7 +45,7 @@ impl Drop for PoolWaiterGuard {
     }
 }
 
-impl RequestMemory {
+impl RequestMemoryLimiter {
     /// Creates the memory pools. The pool for large requests fits two requests of the maximum size, so that one can
     /// arrive while the records of the other are being written.
     pub fn new(request_bytes_max: usize) -> Self {

@@ -3,11 +3,11 @@
 use super::brokers::broker_id;
 use super::errors::{Code, OK};
 use super::fields::FatalRequestError;
-use super::groups::GroupRequestContext;
+use super::groups::GroupClientConnection;
 use super::librdkafka;
 use super::session::KafkaSession;
 use crate::cluster::CATALOGUE_BEHIND;
-use crate::net::authenticator::AuthContext;
+use crate::net::authenticator::CallerAuthorizer;
 use duramen_api::queue;
 use duramen_api::topics::{PartitionView, TopicView, Topics};
 use duramen_metadata::access::{Action, Denied};
@@ -125,7 +125,8 @@ impl KafkaSession {
             let known = catalogue.topics.get(topic.name.as_str());
             known.is_none_or(|known| known.internal() != Some(queue::SERVICE))
         });
-        self.auth.filter_permitted(&AuthContext::TOPIC_ACTIONS, all, |topic| topic.name.as_str())
+        self.auth
+            .filter_permitted(&CallerAuthorizer::TOPIC_ACTIONS, all, |topic| topic.name.as_str())
     }
 
     /// Returns whether this node's disk has stalled and the cluster has other nodes. Those nodes may then make progress

@@ -24,12 +24,12 @@ const PIPELINES_MAX: usize = 16_384;
 
 /// Tracks the idempotent batches of one connection, for each producer and partition. Clones share their state.
 #[derive(Debug, Clone, Default)]
-pub struct ProducerPipelines(Arc<Mutex<PipelineTable>>);
+pub struct InFlightBatchTracker(Arc<Mutex<InFlightBatchesByProducer>>);
 
 #[derive(Debug, Default)]
-struct PipelineTable {
+struct InFlightBatchesByProducer {
     /// The pipelines that have an in-flight or rejected batch.
-    pipelines: HashMap<PipelineKey, ProducerPipeline>,
+    pipelines: HashMap<PipelineKey, ProducerInFlightBatches>,
     has_overflowed: bool,
 }
 
@@ -37,16 +37,16 @@ struct PipelineTable {
 type PipelineKey = (u64, i32, i64);
 
 #[derive(Debug, Default)]
-struct ProducerPipeline {
+struct ProducerInFlightBatches {
     in_flight: usize,
     /// The first rejected batch, and the time until which it prevents later batches from setting a new starting
     /// sequence number.
-    rejected: Option<(EpochSequence, Instant)>,
+    rejected: Option<(ProducerEpochAndSequence, Instant)>,
 }
 
 /// A batch's position in its producer's sequence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct EpochSequence {
+struct ProducerEpochAndSequence {
     epoch: i16,
     sequence: i32,
 }
@@ -54,15 +54,15 @@ struct EpochSequence {
 /// An idempotent batch that is in flight.
 #[derive(Debug)]
 pub struct InFlightIdempotentBatch {
-    pipelines: ProducerPipelines,
+    pipelines: InFlightBatchTracker,
     key: PipelineKey,
-    sequence: EpochSequence,
+    sequence: ProducerEpochAndSequence,
     /// Whether a partition that does not know the producer may accept this batch's sequence number as the producer's
     /// new starting point.
     pub may_resume: bool,
 }
 
-impl ProducerPipelines {
+impl InFlightBatchTracker {
     /// Registers a batch that is about to be proposed. Returns `None` if it is not idempotent, or cannot be tracked.
     pub fn begin(
         &self,
@@ -73,7 +73,7 @@ impl ProducerPipelines {
     ) -> Option<InFlightIdempotentBatch> {
         let (producer, number) = producer_of(batch)?;
         let mut table = self.lock();
-        let PipelineTable { pipelines, has_overflowed } = &mut *table;
+        let InFlightBatchesByProducer { pipelines, has_overflowed } = &mut *table;
         if pipelines.len() >= PIPELINES_MAX && !*has_overflowed {
             pipelines.retain(|_, known| known.in_flight > 0 || known.batch_to_retry(now).is_some());
             *has_overflowed = pipelines.len() >= PIPELINES_MAX * 3 / 4;
@@ -91,14 +91,14 @@ impl ProducerPipelines {
         Some(InFlightIdempotentBatch { pipelines: self.clone(), key, sequence: number, may_resume })
     }
 
-    fn lock(&self) -> MutexGuard<'_, PipelineTable> {
+    fn lock(&self) -> MutexGuard<'_, InFlightBatchesByProducer> {
         self.0.lock()
     }
 }
 
-impl ProducerPipeline {
+impl ProducerInFlightBatches {
     /// Returns the rejected batch that must be retried first, if any.
-    fn batch_to_retry(&self, now: Instant) -> Option<EpochSequence> {
+    fn batch_to_retry(&self, now: Instant) -> Option<ProducerEpochAndSequence> {
         self.rejected.filter(|(_, until)| now < *until).map(|(number, _)| number)
     }
 }
@@ -109,7 +109,7 @@ impl InFlightIdempotentBatch {
         let mut table = self.pipelines.lock();
         let Some(pipeline) = table.pipelines.get_mut(&self.key) else { return };
         pipeline.in_flight -= 1;
-        let is_behind = |missing: EpochSequence| {
+        let is_behind = |missing: ProducerEpochAndSequence| {
             missing.epoch == self.sequence.epoch && missing != self.sequence
         };
         if is_stored {
@@ -123,13 +123,13 @@ impl InFlightIdempotentBatch {
     }
 }
 
-fn producer_of(batch: &[u8]) -> Option<(i64, EpochSequence)> {
+fn producer_of(batch: &[u8]) -> Option<(i64, ProducerEpochAndSequence)> {
     let (id, rest) = batch.get(PRODUCER_ID_OFFSET..)?.split_first_chunk()?;
     let (epoch, rest) = rest.split_first_chunk()?;
     let id = i64::from_be_bytes(*id);
     let epoch = i16::from_be_bytes(*epoch);
     let sequence = i32::from_be_bytes(*rest.first_chunk()?);
-    (id >= 0).then_some((id, EpochSequence { epoch, sequence }))
+    (id >= 0).then_some((id, ProducerEpochAndSequence { epoch, sequence }))
 }
 
 #[cfg(test)]
@@ -143,7 +143,7 @@ mod tests {
 
     #[test]
     fn only_the_first_batch_that_is_missing_may_resume_its_producer() {
-        let pipelines = ProducerPipelines::default();
+        let pipelines = InFlightBatchTracker::default();
         let now = Instant::now();
         let begin = |sequence| pipelines.begin(b"t", 0, &batch(7, sequence), now).unwrap();
         let first = begin(10);
@@ -161,7 +161,7 @@ mod tests {
 
     #[test]
     fn a_rejected_batch_holds_back_only_its_own_pipeline_and_not_for_ever() {
-        let pipelines = ProducerPipelines::default();
+        let pipelines = InFlightBatchTracker::default();
         let now = Instant::now();
         pipelines.begin(b"t", 0, &batch(7, 10), now).unwrap().end(false, now);
         for (topic, index, producer, at) in [
@@ -176,7 +176,7 @@ mod tests {
 
     #[test]
     fn batches_without_a_producer_and_those_beyond_the_limit_are_not_tracked() {
-        let pipelines = ProducerPipelines::default();
+        let pipelines = InFlightBatchTracker::default();
         let now = Instant::now();
         let whole = batch(7, 0);
         assert!((0..whole.len()).all(|length| producer_of(&whole[..length]).is_none()));

@@ -21,8 +21,8 @@ use super::transactions::transactional_producer;
 use bytes::Bytes;
 use duramen_api::append::{AppendError, AppendRequest};
 use duramen_api::partition::{Ack, PartitionApi, PendingAck, ProduceError};
-use duramen_api::topics::PartitionLookup;
-use duramen_api::transactions::{EnlistParticipants, TransactionError};
+use duramen_api::topics::LocalOrRemotePartition;
+use duramen_api::transactions::{AddTxnParticipantsRequest, TransactionError};
 use duramen_metadata::access::Action;
 use duramen_metadata::cluster::Flow;
 use duramen_observe::metrics::Outcome;
@@ -286,7 +286,7 @@ impl KafkaSession {
             return;
         }
         let Some(producer) = first else { return };
-        let enlisting = self.enlist(id, EnlistParticipants { producer, participants, adds });
+        let enlisting = self.enlist(id, AddTxnParticipantsRequest { producer, participants, adds });
         let late = |_| Err((Code::NotEnoughReplicas, TransactionError::Loading.to_string()));
         let enlisted = tokio::time::timeout_at(until, enlisting).await.unwrap_or_else(late);
         for (part, is_new) in waiting {
@@ -357,7 +357,7 @@ impl KafkaSession {
         let partition = u32::try_from(part.index).map_err(unknown)?;
         let found = self.app.topics.partition(name, partition);
         match found.map_err(|error| refusal(topic_error_code(&error), error.to_string()))? {
-            PartitionLookup::Here(here) => {
+            LocalOrRemotePartition::Here(here) => {
                 part.log_start_offset = here.start_offset().0 as i64;
                 part.sets_timestamps = here.sets_timestamps();
                 let raw = batches.clone();
@@ -373,7 +373,7 @@ impl KafkaSession {
                     .map_err(|error| BatchRejection::of_batches(error, &here, batches));
                 proposed.inspect_err(|refusal| self.report_misplaced(name, refusal))
             }
-            PartitionLookup::Elsewhere(there) => Err(BatchRejection::for_authorized_client(
+            LocalOrRemotePartition::Elsewhere(there) => Err(BatchRejection::for_authorized_client(
                 Code::NotLeaderOrFollower,
                 there.sentence(),
             )),

@@ -10,7 +10,7 @@ use super::fields::FatalRequestError;
 use super::frame::ResponseFrame;
 use super::session::KafkaSession;
 use crate::cluster::wait_until;
-use crate::net::authenticator::{AuthContext, PendingScram};
+use crate::net::authenticator::{CallerAuthorizer, PendingScram};
 use duramen_metadata::access::scram::{Scram, ScramError};
 use duramen_metadata::access::{Denied, TokenError, is_token};
 use duramen_model::Proof;
@@ -36,7 +36,7 @@ pub struct SaslState {
     framing: SaslFraming,
     /// Passes the client's authentication to the code that closes the connection once that authentication becomes
     /// invalid. It is used at most once. See [`until_invalid`].
-    pub signed_in: Option<oneshot::Sender<AuthContext>>,
+    pub signed_in: Option<oneshot::Sender<CallerAuthorizer>>,
 }
 
 /// The framing of SASL messages on a connection.
@@ -207,7 +207,7 @@ pub async fn authenticate_raw(
 
 /// Resolves with the reason once an authentication is no longer valid, because the user was deleted, the password
 /// changed, or the access token expired.
-pub async fn until_invalid(auth: &AuthContext) -> Denied {
+pub async fn until_invalid(auth: &CallerAuthorizer) -> Denied {
     while let Some(left) = auth.token_lifetime() {
         // An expired token only closes the connection while access control is on.
         if left.is_zero() && auth.is_access_control_on() {
@@ -278,7 +278,7 @@ impl KafkaSession {
     async fn verify_credentials(
         &mut self,
         credentials: &PresentedCredentials<'_>,
-    ) -> Result<(Option<AuthContext>, String), Denied> {
+    ) -> Result<(Option<CallerAuthorizer>, String), Denied> {
         let until = Instant::now() + self.app.limits.request_deadline;
         let connection = &self.connection;
         let pending = self.sasl.scram.take();

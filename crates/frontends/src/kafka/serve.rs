@@ -2,21 +2,23 @@
 
 use super::admin::AdminHandler;
 use super::brokers::NamedListener;
-use super::fetch::FetchCache;
+use super::fetch::FetchSessionCache;
 use super::fields::FatalRequestError;
 use super::frame::{FrameError, KafkaRequest, RequestFrame, RequestFrameReader, ResponseFrame};
-use super::memory::{MemoryReservation, RequestMemory};
+use super::memory::{MemoryReservation, RequestMemoryLimiter};
 use super::sasl;
 use super::session::{KafkaLimits, KafkaPortState, KafkaSession};
-use super::table::{KafkaApiSpec, KafkaResponseFuture, PROTOCOL, RequestStartFuture, ServeMode};
+use super::table::{
+    KafkaApiHandler, KafkaApiSpec, KafkaResponseFuture, PROTOCOL, RequestStartFuture,
+};
 use super::topics::TopicIdCache;
-use super::transactions::LateEndTxnCheck;
-use crate::backend::Backend;
-use crate::calls::{CallLabels, CallRecorder, InFlightCallGuard};
-use crate::net::authenticator::{AuthContext, Authenticator, Credentials, RequiredAccess};
+use super::transactions::StaleEndTxnDetector;
+use crate::backend::FrontendDependencies;
+use crate::calls::{CallLabels, InFlightCallGuard, RequestMetricsRecorder};
+use crate::net::authenticator::{Authenticator, CallerAuthorizer, Credentials, RequiredAccess};
 use crate::net::connections::{ConnectionCallGuard, ConnectionUsageTracker};
 use crate::net::counted::with_byte_counts;
-use crate::net::drain::DrainWatch;
+use crate::net::drain::GracefulShutdownSignal;
 use crate::net::handshake::HANDSHAKE_MAX;
 use crate::net::listener::AcceptedConnection;
 use duramen_api::control::ControlApi;
@@ -49,7 +51,7 @@ const NOT_AUTHENTICATED: &str = "access control is on, and the client is not aut
 #[derive(Clone)]
 pub struct KafkaFrontend {
     /// The node's components.
-    pub backend: Backend,
+    pub backend: FrontendDependencies,
     /// Serves the administrative requests.
     pub admin: AdminHandler,
     /// The API for reading and changing the catalogue.
@@ -76,14 +78,18 @@ impl KafkaFrontend {
     pub fn serve(
         self,
         socket: std::net::TcpListener,
-        drain: DrainWatch,
+        drain: GracefulShutdownSignal,
     ) -> BoxFuture<'static, io::Result<()>> {
         // Box the future so that it is compiled in this crate. An unboxed future would be compiled in the crate that
         // polls it, together with everything that it calls.
         Box::pin(self.run(socket, drain))
     }
 
-    async fn run(self, socket: std::net::TcpListener, drain: DrainWatch) -> io::Result<()> {
+    async fn run(
+        self,
+        socket: std::net::TcpListener,
+        drain: GracefulShutdownSignal,
+    ) -> io::Result<()> {
         let Self {
             backend,
             admin,
@@ -100,7 +106,7 @@ impl KafkaFrontend {
         for named in &listeners {
             listener.sockets.push(named.socket.try_clone()?);
         }
-        let Backend {
+        let FrontendDependencies {
             topics,
             authenticator,
             invalid_requests,
@@ -112,10 +118,10 @@ impl KafkaFrontend {
             ..
         } = backend;
         let metrics = instruments.metrics.protocol(&PROTOCOL);
-        let fetches = FetchCache::new(Arc::clone(&instruments.metrics));
-        let calls = Arc::new(CallRecorder::new(instruments, &PROTOCOL));
+        let fetches = FetchSessionCache::new(Arc::clone(&instruments.metrics));
+        let calls = Arc::new(RequestMetricsRecorder::new(instruments, &PROTOCOL));
         let ids = TopicIdCache::default();
-        let memory = RequestMemory::new(limits.request_bytes_max);
+        let memory = RequestMemoryLimiter::new(limits.request_bytes_max);
         let app = Arc::new(KafkaPortState {
             invalid_requests: Some(Arc::clone(&invalid_requests)),
             topics,
@@ -125,7 +131,7 @@ impl KafkaFrontend {
             end_offsets: ends,
             shares: Default::default(),
             transactions,
-            late_end_txn: LateEndTxnCheck::new(clock, logger.clone()),
+            late_end_txn: StaleEndTxnDetector::new(clock, logger.clone()),
             topic_ids: ids,
             first_elections: Default::default(),
             fetches,
@@ -164,7 +170,7 @@ async fn serve_connection(
     AcceptedConnection { stream, peer, caller, drain, slot, .. }: AcceptedConnection,
     authenticator: &Arc<Authenticator>,
     metrics: Arc<ProtocolMetrics>,
-    memory: RequestMemory,
+    memory: RequestMemoryLimiter,
 ) -> Result<(), FrameError> {
     let local = stream.tcp().local_addr()?;
     let stream = with_byte_counts(stream, metrics, slot.clone());
@@ -198,14 +204,14 @@ pub(super) struct PendingKafkaResponse {
 impl<S: AsyncRead + AsyncWrite + Unpin> KafkaConnection<S> {
     /// Serves requests until the client disconnects or graceful shutdown begins. Requests that precede an unreadable
     /// one still get their responses.
-    pub async fn run(mut self, drain: DrainWatch) -> Result<(), FrameError> {
+    pub async fn run(mut self, drain: GracefulShutdownSignal) -> Result<(), FrameError> {
         let ended = self.run_to_end(drain).await;
         drop(self.frames);
         self.session.end_share_sessions().await;
         ended
     }
 
-    async fn run_to_end(&mut self, drain: DrainWatch) -> Result<(), FrameError> {
+    async fn run_to_end(&mut self, drain: GracefulShutdownSignal) -> Result<(), FrameError> {
         let (signed_in, user) = oneshot::channel();
         self.session.sasl.signed_in = Some(signed_in);
         let ended = tokio::select! {
@@ -219,7 +225,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> KafkaConnection<S> {
         ended
     }
 
-    async fn serve_until(&mut self, drain: DrainWatch) -> Result<(), FrameError> {
+    async fn serve_until(&mut self, drain: GracefulShutdownSignal) -> Result<(), FrameError> {
         let mut drained = std::pin::pin!(drain.begun());
         let outstanding_max = self.session.app.limits.outstanding_max;
         loop {
@@ -277,12 +283,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> KafkaConnection<S> {
             Err(error) => return Ok(finish(call, Err(error)).map(drop)?),
         };
         match &api.serve {
-            ServeMode::Pipelined(begin) => {
+            KafkaApiHandler::Pipelined(begin) => {
                 let response = self.begin(*begin, request, api, &call).await?;
                 let _guards = (on_connection, reservation);
                 self.pending_responses.push_back(PendingKafkaResponse { response, call, _guards });
             }
-            ServeMode::Sequential(response) => {
+            KafkaApiHandler::Sequential(response) => {
                 self.write_pending_responses().await?;
                 let stops = wait_for_shutdown(self.session.app.drain.clone());
                 let is_gone = (request.key == ApiKey::ShareFetch as i16)
@@ -426,14 +432,14 @@ async fn next<S: AsyncRead + Unpin>(
 
 /// Resolves when a request in progress must be aborted because the node is shutting down. Shutdown cannot wait for all
 /// requests, because some of them, such as `JoinGroup`, can take minutes.
-async fn wait_for_shutdown(drain: DrainWatch) {
+async fn wait_for_shutdown(drain: GracefulShutdownSignal) {
     drain.begun().await;
     tokio::time::sleep(CLOSE_GRACE_PERIOD).await;
 }
 
 /// Resolves when the connection must close because its authentication is no longer valid. Further requests are denied
 /// immediately, but one in progress may finish, since it may be the one that changed the password.
-async fn wait_for_auth_expiry(user: oneshot::Receiver<AuthContext>) -> FatalRequestError {
+async fn wait_for_auth_expiry(user: oneshot::Receiver<CallerAuthorizer>) -> FatalRequestError {
     let Ok(user) = user.await else { return std::future::pending().await };
     let reason = sasl::until_invalid(&user).await;
     tokio::time::sleep(CLOSE_GRACE_PERIOD).await;

@@ -4,24 +4,24 @@ use super::admin::AdminHandler;
 use super::brokers::{BrokerAddressResolver, NamedListener, broker_id};
 use super::errors::Code;
 use super::faults::KafkaFaults;
-use super::fetch::{ConnectionFetchCache, FetchCache};
+use super::fetch::{ConnectionFetchSessionCache, FetchSessionCache};
 use super::fields::FatalRequestError;
-use super::first_elections::FirstLeaderWait;
-use super::groups::GroupRequestContext;
-use super::pipelines::ProducerPipelines;
-use super::racks::RackCheckSchedule;
+use super::first_elections::InitialElectionWait;
+use super::groups::GroupClientConnection;
+use super::pipelines::InFlightBatchTracker;
+use super::racks::ReadReplicaCheckSchedule;
 use super::sasl::SaslState;
 use super::share::{ConnectionShareSessions, ShareSessions};
 use super::topic_defaults::TopicDefaults;
 use super::topics::TopicIdCache;
-use super::transactions::{ApiVersionsTimestamp, KnownProducers, LateEndTxnCheck};
-use crate::calls::CallRecorder;
+use super::transactions::{ApiVersionsTimestamp, LastTransactionByProducer, StaleEndTxnDetector};
+use crate::calls::RequestMetricsRecorder;
 use crate::cluster::{CATALOGUE_BEHIND, wait_until};
 use crate::groups::caller_permissions;
-use crate::net::authenticator::{AuthContext, CachedPermissions};
-use crate::net::drain::DrainWatch;
+use crate::net::authenticator::{CachedPermissions, CallerAuthorizer};
+use crate::net::drain::GracefulShutdownSignal;
 use crate::net::quota::Quotas;
-use crate::net::request_body::RequestBudget;
+use crate::net::request_body::BodyMemoryBudget;
 use arc_swap::ArcSwapOption;
 use duramen_api::control::ControlApi;
 use duramen_api::end_offsets::EndOffsetsApi;
@@ -43,7 +43,7 @@ pub struct KafkaLimits {
     /// one is refused.
     pub connections_max: usize,
     /// The memory budget shared by the incomplete requests of clients that have yet to authenticate.
-    pub request_budget: RequestBudget,
+    pub request_budget: BodyMemoryBudget,
     /// The maximum size of a request, in bytes.
     pub request_bytes_max: usize,
     /// The maximum number of outstanding `Produce` requests on one connection.
@@ -98,11 +98,11 @@ pub struct KafkaPortState {
     pub end_offsets: Option<Arc<dyn EndOffsetsApi>>,
     pub shares: ShareSessions,
     pub transactions: Option<Arc<dyn TransactionsApi>>,
-    pub late_end_txn: LateEndTxnCheck,
+    pub late_end_txn: StaleEndTxnDetector,
     pub topic_ids: TopicIdCache,
-    pub first_elections: FirstLeaderWait,
+    pub first_elections: InitialElectionWait,
     /// Limits the state that connections cache between fetches.
-    pub fetches: FetchCache,
+    pub fetches: FetchSessionCache,
     /// Limits what each client appends and reads.
     pub quotas: Quotas,
     pub limits: KafkaLimits,
@@ -111,8 +111,8 @@ pub struct KafkaPortState {
     /// Reports errors that a client does not display itself, in the log and in `explain`.
     pub invalid_requests: Option<Arc<duramen_observe::InvalidRequestLog>>,
     /// Counts and traces requests.
-    pub calls: Arc<CallRecorder>,
-    pub drain: DrainWatch,
+    pub calls: Arc<RequestMetricsRecorder>,
+    pub drain: GracefulShutdownSignal,
 }
 
 /// The state of one client connection.
@@ -122,11 +122,11 @@ pub struct KafkaSession {
     pub peer: SocketAddr,
     pub route: Arc<BrokerAddressResolver>,
     /// The client's identity before SASL authentication, for example from its TLS certificate.
-    pub connection: AuthContext,
+    pub connection: CallerAuthorizer,
     /// The state of SASL authentication.
     pub sasl: SaslState,
     /// The client's identity as established by its connection, token or password.
-    pub auth: AuthContext,
+    pub auth: CallerAuthorizer,
     /// The cached permissions of `auth`, for frequent checks.
     pub permissions: CachedPermissions,
     /// The version of the current request.
@@ -138,9 +138,9 @@ pub struct KafkaSession {
     /// Whether to close the connection after the current response.
     pub close_after_response: bool,
     /// The connection's idempotent batches that are in flight or were rejected.
-    pub pipelines: ProducerPipelines,
+    pub pipelines: InFlightBatchTracker,
     /// The connection's transactional producers.
-    pub producers: KnownProducers,
+    pub producers: LastTransactionByProducer,
     /// The time of the response to the connection's `ApiVersions` request, used to detect delayed `EndTxn` requests.
     pub api_versions_time: ApiVersionsTimestamp,
     /// Whether the client identified itself as librdkafka in `ApiVersions`.
@@ -148,9 +148,9 @@ pub struct KafkaSession {
     /// Whether the client has sent a `Produce` request.
     pub has_produced: bool,
     /// The schedule for checking whether a replica in the consumer's rack can serve it.
-    pub racks: RackCheckSchedule,
+    pub racks: ReadReplicaCheckSchedule,
     /// The connection's fetch session, or the partitions of its last fetch.
-    pub fetch: ConnectionFetchCache,
+    pub fetch: ConnectionFetchSessionCache,
     /// The share sessions that end with this connection.
     pub shares: ConnectionShareSessions,
 }
@@ -160,7 +160,7 @@ impl KafkaSession {
         app: Arc<KafkaPortState>,
         peer: SocketAddr,
         local: SocketAddr,
-        auth: AuthContext,
+        auth: CallerAuthorizer,
     ) -> Self {
         Self {
             route: Arc::new(BrokerAddressResolver::new(Arc::clone(&app), peer, local)),
@@ -175,13 +175,13 @@ impl KafkaSession {
             client: String::new(),
             paused_until: None,
             close_after_response: false,
-            pipelines: ProducerPipelines::default(),
-            producers: KnownProducers::default(),
+            pipelines: InFlightBatchTracker::default(),
+            producers: LastTransactionByProducer::default(),
             api_versions_time: ApiVersionsTimestamp::default(),
             is_librdkafka: false,
             has_produced: false,
-            racks: RackCheckSchedule::default(),
-            fetch: ConnectionFetchCache::default(),
+            racks: ReadReplicaCheckSchedule::default(),
+            fetch: ConnectionFetchSessionCache::default(),
         }
     }
 
@@ -241,7 +241,7 @@ impl KafkaSession {
     }
 }
 
-impl GroupRequestContext for KafkaSession {
+impl GroupClientConnection for KafkaSession {
     fn groups(&self) -> &dyn GroupsApi {
         &*self.app.groups
     }

@@ -18,8 +18,8 @@ use kafka_protocol::protocol::{Decodable, Encodable};
 use std::future::ready;
 use std::pin::Pin;
 
+use KafkaApiHandler::{Pipelined, Sequential};
 use RequiredAccess::{Authenticated, Nothing, Topic};
-use ServeMode::{Pipelined, Sequential};
 
 /// The future of a response. It yields `None` if the client expects no response.
 pub type KafkaResponseFuture<'s> =
@@ -38,11 +38,11 @@ pub struct KafkaApiSpec {
     pub flexible_from: i16,
     /// The permission that the caller needs, checked before anything else is done.
     pub needed: RequiredAccess,
-    pub serve: ServeMode,
+    pub serve: KafkaApiHandler,
 }
 
 /// The way in which a request is served.
-pub enum ServeMode {
+pub enum KafkaApiHandler {
     /// The request starts immediately, without waiting for the responses to earlier requests.
     Pipelined(
         for<'s> fn(

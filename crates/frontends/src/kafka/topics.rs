@@ -8,7 +8,7 @@ use crate::kafka::topic_uuid::topic_uuid;
 use arc_swap::ArcSwap;
 use duramen_api::control::ControlError;
 use duramen_api::partition::PartitionApi;
-use duramen_api::topics::{PartitionLookup, TopicView};
+use duramen_api::topics::{LocalOrRemotePartition, TopicView};
 use duramen_metadata::access::Action;
 use duramen_metadata::cluster::{Catalogue, Command, RejectionKind, TopicSettings};
 use duramen_model::TopicName;
@@ -146,10 +146,10 @@ impl KafkaSession {
     pub async fn until_usable(&self, name: &str) -> bool {
         let topics = &self.app.topics;
         let has_leader = |partition: u32| match topics.partition(name, partition) {
-            Ok(PartitionLookup::Here(here)) => {
+            Ok(LocalOrRemotePartition::Here(here)) => {
                 topics.leader(name, partition).is_some() && here.readable().is_ok()
             }
-            Ok(PartitionLookup::Elsewhere(there)) => there.leader.is_some(),
+            Ok(LocalOrRemotePartition::Elsewhere(there)) => there.leader.is_some(),
             Err(_) => false,
         };
         let partitions = topics.topic(name).map_or(0, |topic| topic.partitions.len() as u32);

@@ -39,17 +39,17 @@ struct CallLimitState {
 
 /// The open calls of a connection. Clones share them.
 #[derive(Debug, Clone)]
-pub struct ConnectionCalls(Arc<ConnectionCallCount>);
+pub struct OpenCallCounter(Arc<OpenCallCounterState>);
 
 #[derive(Debug)]
-struct ConnectionCallCount {
+struct OpenCallCounterState {
     port: CallLimit,
     open_calls: AtomicUsize,
 }
 
 /// Counts a call as open until it is dropped.
 #[derive(Debug)]
-pub struct CallPermit(ConnectionCalls);
+pub struct CallPermit(OpenCallCounter);
 
 impl CallLimit {
     /// Creates a limit of `calls_max` open calls.
@@ -74,9 +74,9 @@ impl CallLimit {
     }
 
     /// Creates the call counter for a new connection.
-    pub fn for_connection(&self) -> ConnectionCalls {
+    pub fn for_connection(&self) -> OpenCallCounter {
         let taken = AtomicUsize::new(0);
-        ConnectionCalls(Arc::new(ConnectionCallCount { port: self.clone(), open_calls: taken }))
+        OpenCallCounter(Arc::new(OpenCallCounterState { port: self.clone(), open_calls: taken }))
     }
 
     /// Adds the limit's metrics to a snapshot.
@@ -86,13 +86,13 @@ impl CallLimit {
     }
 }
 
-impl ConnectionCalls {
+impl OpenCallCounter {
     /// Counts a new call.
     ///
     /// # Errors
     /// Returns [`TooManyCalls`] if the port is at its limit and this connection has used its guaranteed calls.
     pub fn try_acquire(&self) -> Result<CallPermit, TooManyCalls> {
-        let ConnectionCallCount { port, open_calls: taken } = &*self.0;
+        let OpenCallCounterState { port, open_calls: taken } = &*self.0;
         let CallLimitState { calls_max, guaranteed_calls: few, open_calls: all, refused } =
             &*port.0;
         let own = taken.load(Ordering::Relaxed);
@@ -108,7 +108,7 @@ impl ConnectionCalls {
 
 impl Drop for CallPermit {
     fn drop(&mut self) {
-        let ConnectionCallCount { port, open_calls: taken } = &*self.0.0;
+        let OpenCallCounterState { port, open_calls: taken } = &*self.0.0;
         taken.fetch_sub(1, Ordering::Relaxed);
         port.0.open_calls.fetch_sub(1, Ordering::Relaxed);
     }
@@ -118,7 +118,7 @@ impl Drop for CallPermit {
 mod tests {
     use super::*;
 
-    fn held(own: &ConnectionCalls, count: usize) -> Vec<CallPermit> {
+    fn held(own: &OpenCallCounter, count: usize) -> Vec<CallPermit> {
         (0..count).map_while(|_| own.try_acquire().ok()).collect()
     }
 

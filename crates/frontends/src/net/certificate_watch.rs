@@ -2,7 +2,7 @@
 //! have changed. When the node's own certificate or its CAs change, clients are asked to reconnect within a grace
 //! period.
 
-use super::drain::{DrainSwitch, DrainWatch};
+use super::drain::{GracefulShutdownSignal, GracefulShutdownTrigger};
 use super::handshake::PortTlsConfig;
 use duramen_guards::tls::Generation;
 use duramen_model::{Caller, Timestamp};
@@ -30,7 +30,7 @@ pub(super) struct CertificateWatch {
     pub peer: SocketAddr,
     pub caller: Caller,
     /// The switch that shuts this connection down gracefully, so that the client reconnects.
-    pub reconnect_switch: DrainSwitch,
+    pub reconnect_switch: GracefulShutdownTrigger,
     pub logger: Logger,
 }
 
@@ -41,7 +41,7 @@ impl CertificateWatch {
         mut self,
         connection: AbortHandle,
         ended: oneshot::Receiver<()>,
-        drain: DrainWatch,
+        drain: GracefulShutdownSignal,
     ) {
         let closed = tokio::select! {
             _ = ended => return,
@@ -61,7 +61,7 @@ impl CertificateWatch {
         }
     }
 
-    async fn wait_for_close_reason(&mut self, drain: DrainWatch) -> TlsCloseReason {
+    async fn wait_for_close_reason(&mut self, drain: GracefulShutdownSignal) -> TlsCloseReason {
         let wall = self.tls_config.clock.wall();
         let left = u64::try_from(self.client_chain.not_after.0.saturating_sub(wall.0)).unwrap_or(0);
         let mut expired = pin!(sleep(Duration::from_millis(left)));

@@ -5,7 +5,7 @@
 //! then the one that has been idle for longest. If all are in use, the new one is refused.
 
 use super::listener::ConnectionCounters;
-use super::shards::ShardRuntimeLease;
+use super::shards::RegisteredShardRuntime;
 use duramen_model::{Clock, SystemClock};
 use slog::{Logger, warn};
 use std::sync::Arc;
@@ -137,7 +137,7 @@ impl Drop for OpenConnection {
 
 /// The kind of capacity that a connection uses: the port's ordinary limit, or the reserve beyond it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum ConnectionClass {
+pub(super) enum ConnectionSlotKind {
     /// A connection that any client may use.
     Ordinary,
     /// A connection beyond the limit, which only other nodes and health probes may use. The connection's first call
@@ -160,10 +160,10 @@ pub(super) struct ConnectionTable {
 struct ConnectionTableEntry {
     slot: ConnectionUsageTracker,
     connection: AbortHandle,
-    class: ConnectionClass,
+    class: ConnectionSlotKind,
     /// The runtime of the shard thread that serves the connection, or `None` if the connection runs on the acceptor's
     /// own thread.
-    lease: Option<Arc<ShardRuntimeLease>>,
+    lease: Option<Arc<RegisteredShardRuntime>>,
 }
 
 impl ConnectionTable {
@@ -180,14 +180,15 @@ impl ConnectionTable {
 
     /// Finds room for one more connection. Returns its class and whether another connection was evicted for it, or
     /// `None` if it must be refused.
-    pub fn make_room(&mut self) -> Option<(ConnectionClass, bool)> {
+    pub fn make_room(&mut self) -> Option<(ConnectionSlotKind, bool)> {
         self.open.retain(|entry| !entry.slot.is_closed());
-        for (class, limit) in
-            [(ConnectionClass::Ordinary, self.limit), (ConnectionClass::Reserved, self.reserved)]
-        {
+        for (class, limit) in [
+            (ConnectionSlotKind::Ordinary, self.limit),
+            (ConnectionSlotKind::Reserved, self.reserved),
+        ] {
             let count = self.open.iter().filter(|entry| entry.class == class).count();
             let has_room = count < limit
-                || class == ConnectionClass::Ordinary && count < limit + self.counters.extra();
+                || class == ConnectionSlotKind::Ordinary && count < limit + self.counters.extra();
             if has_room && self.has_files(class) {
                 return Some((class, false));
             }
@@ -199,11 +200,11 @@ impl ConnectionTable {
     }
 
     /// Returns whether the process has enough file descriptors left for one more connection of this class.
-    fn has_files(&self, class: ConnectionClass) -> bool {
+    fn has_files(&self, class: ConnectionSlotKind) -> bool {
         let counters = &self.counters;
         let has_files =
-            counters.has_files(class == ConnectionClass::Reserved, self.clock.monotonic());
-        if !has_files && class == ConnectionClass::Ordinary {
+            counters.has_files(class == ConnectionSlotKind::Reserved, self.clock.monotonic());
+        if !has_files && class == ConnectionSlotKind::Ordinary {
             counters.short_of_files.one();
             let short = counters.short_of_files.get();
             // Log only at powers of two, so that a flood of connections does not flood the log.
@@ -218,12 +219,12 @@ impl ConnectionTable {
     }
 
     /// Closes the connection that has been idle longest. Returns `false` if all are in use.
-    fn close_idlest(&mut self, class: ConnectionClass) -> bool {
+    fn close_idlest(&mut self, class: ConnectionSlotKind) -> bool {
         let idle_since = self.clock.monotonic().saturating_sub(IDLE_MIN).as_millis() as u64;
         let candidates = self.open.iter().enumerate().filter_map(|(at, entry)| {
             let used_ms = entry.slot.0.last_used_ms.load(Ordering::Relaxed);
             let is_idle = entry.slot.0.authorized.load(Ordering::Relaxed) == 0
-                && (used_ms == 0 || class == ConnectionClass::Ordinary && used_ms <= idle_since);
+                && (used_ms == 0 || class == ConnectionSlotKind::Ordinary && used_ms <= idle_since);
             (entry.class == class && is_idle).then_some((used_ms, at))
         });
         let Some((_, at)) = candidates.min() else { return false };
@@ -267,9 +268,9 @@ impl ConnectionTable {
     pub fn insert(
         &mut self,
         slot: ConnectionUsageTracker,
-        class: ConnectionClass,
+        class: ConnectionSlotKind,
         connection: AbortHandle,
-        lease: Option<Arc<ShardRuntimeLease>>,
+        lease: Option<Arc<RegisteredShardRuntime>>,
     ) {
         let has_ended = lease.as_ref().is_some_and(|lease| lease.has_ended());
         self.open.push(ConnectionTableEntry { slot, connection, class, lease });
@@ -304,7 +305,7 @@ mod tests {
         }
 
         #[allow(clippy::disallowed_methods, reason = "a task of a test")]
-        fn connect(&mut self) -> Option<(ConnectionClass, ConnectionUsageTracker, Connection)> {
+        fn connect(&mut self) -> Option<(ConnectionSlotKind, ConnectionUsageTracker, Connection)> {
             let (class, _) = self.table.make_room()?;
             let slot = ConnectionUsageTracker::new(self.clock.clone());
             let open = self.table.track_open(&slot);
@@ -318,7 +319,7 @@ mod tests {
 
         fn ordinary(&mut self) -> (ConnectionUsageTracker, Connection) {
             let (class, slot, connection) = self.connect().unwrap();
-            assert_eq!(class, ConnectionClass::Ordinary);
+            assert_eq!(class, ConnectionSlotKind::Ordinary);
             (slot, connection)
         }
     }
@@ -359,7 +360,7 @@ mod tests {
         port.clock.advance(IDLE_MIN - Duration::from_millis(1_001));
         assert_eq!(
             port.connect().unwrap().0,
-            ConnectionClass::Reserved,
+            ConnectionSlotKind::Reserved,
             "the call before ended just now"
         );
         port.clock.advance(Duration::from_secs(1));
@@ -375,10 +376,10 @@ mod tests {
         let mut port = TestPort::new(2, ConnectionCounters::default());
         let mut all = Vec::new();
         for expected in [
-            ConnectionClass::Ordinary,
-            ConnectionClass::Ordinary,
-            ConnectionClass::Reserved,
-            ConnectionClass::Reserved,
+            ConnectionSlotKind::Ordinary,
+            ConnectionSlotKind::Ordinary,
+            ConnectionSlotKind::Reserved,
+            ConnectionSlotKind::Reserved,
         ] {
             let (class, slot, connection) = port.connect().unwrap();
             assert_eq!(class, expected);
@@ -389,7 +390,7 @@ mod tests {
         let (_call, connection) = all.pop().unwrap();
         connection.abort();
         assert!(is_closed(connection).await);
-        assert_eq!(port.connect().unwrap().0, ConnectionClass::Reserved);
+        assert_eq!(port.connect().unwrap().0, ConnectionSlotKind::Reserved);
         assert_eq!(port.counters.evicted.get(), 0);
     }
 

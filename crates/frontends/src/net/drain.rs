@@ -10,12 +10,12 @@ use tokio::sync::watch;
 
 /// The switch that starts the drain, the graceful shutdown of connections. Dropping the switch also starts the drain.
 #[derive(Debug)]
-pub struct DrainSwitch {
+pub struct GracefulShutdownTrigger {
     begun: Arc<AtomicBool>,
     signal: watch::Sender<bool>,
 }
 
-impl DrainSwitch {
+impl GracefulShutdownTrigger {
     /// Starts the drain. It cannot be cancelled.
     pub fn begin(&self) {
         self.begun.store(true, Ordering::Release);
@@ -23,7 +23,7 @@ impl DrainSwitch {
     }
 }
 
-impl Drop for DrainSwitch {
+impl Drop for GracefulShutdownTrigger {
     fn drop(&mut self) {
         self.begin();
     }
@@ -31,19 +31,22 @@ impl Drop for DrainSwitch {
 
 /// A signal that tells connections and streams whether the drain, their graceful shutdown, has begun.
 #[derive(Debug, Clone)]
-pub struct DrainWatch {
+pub struct GracefulShutdownSignal {
     /// A copy of the signal for the hot path. Reading it is a single load, whereas the channel would take a lock.
     begun: Arc<AtomicBool>,
     signal: watch::Receiver<bool>,
 }
 
-impl DrainWatch {
+impl GracefulShutdownSignal {
     /// Creates a connected pair: the switch that starts graceful shutdown, and the signal through which tasks see it.
     #[must_use]
-    pub fn channel() -> (DrainSwitch, Self) {
+    pub fn channel() -> (GracefulShutdownTrigger, Self) {
         let begun = Arc::new(AtomicBool::new(false));
         let (sender, signal) = watch::channel(false);
-        (DrainSwitch { begun: Arc::clone(&begun), signal: sender }, Self { begun, signal })
+        (
+            GracefulShutdownTrigger { begun: Arc::clone(&begun), signal: sender },
+            Self { begun, signal },
+        )
     }
 
     /// Returns whether graceful shutdown has begun.
@@ -68,7 +71,7 @@ impl DrainWatch {
 /// Polls for the drain from a hand-written future. It is used on the hottest path, so it registers a task's waker only
 /// once, and later polls cost one comparison.
 pub struct DrainPoller {
-    signal: DrainWatch,
+    signal: GracefulShutdownSignal,
     /// The future that waits for the drain, or `None` once the drain has begun.
     begun: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
     /// The waker that is registered with the `begun` future.
@@ -106,7 +109,7 @@ mod tests {
     #[tokio::test(flavor = "current_thread")]
     #[allow(clippy::disallowed_methods, reason = "a task of a test")]
     async fn a_waiting_task_is_woken_by_the_drain_and_a_later_one_sees_it_at_once() {
-        let (switch, drain) = DrainWatch::channel();
+        let (switch, drain) = GracefulShutdownSignal::channel();
         let mut poller = drain.clone().poller();
         let waiting = tokio::spawn(poll_fn(move |cx| {
             if poller.poll_begun(cx) { Poll::Ready(()) } else { Poll::Pending }
@@ -121,7 +124,7 @@ mod tests {
 
     #[tokio::test(flavor = "current_thread")]
     async fn a_dropped_switch_counts_as_a_drain() {
-        let (switch, drain) = DrainWatch::channel();
+        let (switch, drain) = GracefulShutdownSignal::channel();
         drop(switch);
         assert!(drain.has_begun());
         drain.begun().await;

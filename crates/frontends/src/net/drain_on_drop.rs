@@ -25,13 +25,13 @@ static PERMITS: Semaphore = Semaphore::const_new(REQUESTS_MAX);
 
 /// A request's body. If it is dropped before its end, the rest is read and discarded.
 #[derive(Debug)]
-pub struct DrainOnDrop {
+pub struct DrainOnDropBody {
     /// `None` once the body has ended or failed.
     body: Option<Incoming>,
     is_endless: bool,
 }
 
-impl DrainOnDrop {
+impl DrainOnDropBody {
     /// Wraps a body.
     pub fn new(body: Incoming) -> Self {
         Self { body: (!body.is_end_stream()).then_some(body), is_endless: false }
@@ -45,7 +45,7 @@ impl DrainOnDrop {
     }
 }
 
-impl Body for DrainOnDrop {
+impl Body for DrainOnDropBody {
     type Data = Bytes;
     type Error = hyper::Error;
 
@@ -70,7 +70,7 @@ impl Body for DrainOnDrop {
     }
 }
 
-impl Drop for DrainOnDrop {
+impl Drop for DrainOnDropBody {
     fn drop(&mut self) {
         let unread = self.body.take().filter(|body| !self.is_endless && !body.is_end_stream());
         // Skip draining if there is no runtime, because the process is then exiting and will send no response.

@@ -82,7 +82,7 @@ impl fmt::Debug for PortTlsConfig {
 }
 
 /// A client that passed the handshake.
-pub(super) struct TlsClient {
+pub(super) struct AcceptedTlsConnection {
     pub stream: MaybeTlsStream,
     pub peer: SocketAddr,
     pub caller: Caller,
@@ -90,7 +90,7 @@ pub(super) struct TlsClient {
 }
 
 /// A client that passed the handshake, on its way to the serving thread. Its socket is not registered with any runtime.
-pub(super) struct DetachedTlsClient {
+pub(super) struct TlsConnectionHandoff {
     tcp: std::net::TcpStream,
     tls: ServerConnection,
     pub peer: SocketAddr,
@@ -98,7 +98,7 @@ pub(super) struct DetachedTlsClient {
     client_chain: ClientCertificateChain,
 }
 
-impl DetachedTlsClient {
+impl TlsConnectionHandoff {
     fn new(finished: FinishedHandshake) -> io::Result<Self> {
         let FinishedHandshake { stream, peer, caller, client_chain: shown } = finished;
         let (tcp, tls) = stream.into_inner();
@@ -106,7 +106,7 @@ impl DetachedTlsClient {
     }
 
     /// Registers the connection's socket with the current thread's runtime.
-    pub fn attach_to_runtime(self) -> io::Result<TlsClient> {
+    pub fn attach_to_runtime(self) -> io::Result<AcceptedTlsConnection> {
         let Self { tcp, tls, peer, caller, client_chain: shown } = self;
         let tcp = ReadAheadStream::new(TcpStream::from_std(tcp)?);
         // Start a new accept, and swap in the established TLS state. tokio-rustls has no other way to wrap a connection
@@ -114,7 +114,7 @@ impl DetachedTlsClient {
         let acceptor = TlsAcceptor::from(shown.generation.server(""));
         let done = acceptor.accept_with(tcp, |fresh| *fresh = tls).now_or_never();
         let stream = done.unwrap_or_else(|| Err(io::ErrorKind::WouldBlock.into()))?;
-        Ok(TlsClient {
+        Ok(AcceptedTlsConnection {
             stream: MaybeTlsStream::Tls(Box::new(stream)),
             peer,
             caller,
@@ -133,7 +133,7 @@ struct FinishedHandshake {
 
 /// Receives the clients of a port that passed the handshake. Dropping it ends the handshakes and their thread.
 pub(super) struct TlsListener {
-    clients: mpsc::Receiver<Box<DetachedTlsClient>>,
+    clients: mpsc::Receiver<Box<TlsConnectionHandoff>>,
     /// Resolves when the thread has closed its socket.
     socket_closed: oneshot::Receiver<()>,
 }
@@ -173,7 +173,7 @@ impl TlsListener {
     ///
     /// # Errors
     /// Fails if the handshake thread has exited.
-    pub async fn next(&mut self) -> io::Result<Box<DetachedTlsClient>> {
+    pub async fn next(&mut self) -> io::Result<Box<TlsConnectionHandoff>> {
         let passed = self.clients.recv().await;
         passed.ok_or_else(|| io::Error::other("the TLS handshake thread has exited"))
     }
@@ -182,13 +182,13 @@ impl TlsListener {
 /// Accepts the connections of a TLS port, and runs their handshakes on the handshake thread.
 struct HandshakeRunner {
     tls_config: Arc<PortTlsConfig>,
-    log: Arc<HandshakeLog>,
+    log: Arc<HandshakeFailureLogger>,
     counters: Arc<ConnectionCounters>,
-    in_progress: JoinSet<Option<Box<DetachedTlsClient>>>,
+    in_progress: JoinSet<Option<Box<TlsConnectionHandoff>>>,
     by_age: VecDeque<AbortHandle>,
 }
 
-struct HandshakeLog {
+struct HandshakeFailureLogger {
     logger: Logger,
     clock: Arc<dyn Clock>,
     rate_limit: Mutex<(TokenBucket, u64)>,
@@ -202,7 +202,7 @@ impl HandshakeRunner {
     ) -> Self {
         let clock = Arc::clone(&tls_config.clock);
         let lines = Mutex::new((TokenBucket::new(LOG_RATE_LIMIT, clock.monotonic()), 0));
-        let log = Arc::new(HandshakeLog { logger, clock, rate_limit: lines });
+        let log = Arc::new(HandshakeFailureLogger { logger, clock, rate_limit: lines });
         let under_way = JoinSet::new();
         let by_age = VecDeque::new();
         Self { tls_config, log, counters, in_progress: under_way, by_age }
@@ -212,7 +212,7 @@ impl HandshakeRunner {
     async fn run(
         mut self,
         sockets: Vec<std::net::TcpListener>,
-        clients: mpsc::Sender<Box<DetachedTlsClient>>,
+        clients: mpsc::Sender<Box<TlsConnectionHandoff>>,
     ) {
         let mut listener = match Acceptor::new(sockets) {
             Ok(listener) => listener,
@@ -257,7 +257,7 @@ impl HandshakeRunner {
             let handshake = perform_handshake(&tls_config, stream, peer);
             let mut left = None;
             let failed = match tokio::time::timeout(tls_config.handshake_max, handshake).await {
-                Ok(Ok(clients)) => match DetachedTlsClient::new(clients) {
+                Ok(Ok(clients)) => match TlsConnectionHandoff::new(clients) {
                     Ok(passed) => {
                         counters.handshakes_ok.one();
                         return Some(Box::new(passed));
@@ -288,7 +288,7 @@ impl HandshakeRunner {
     }
 
     /// Returns the next client that completes the handshake. Never resolves while no handshake is in progress.
-    async fn next(&mut self) -> Box<DetachedTlsClient> {
+    async fn next(&mut self) -> Box<TlsConnectionHandoff> {
         loop {
             let Some(ended) = self.in_progress.join_next().await else {
                 return std::future::pending().await;
@@ -311,7 +311,7 @@ impl HandshakeRunner {
     }
 }
 
-impl HandshakeLog {
+impl HandshakeFailureLogger {
     fn log_failure(&self, peer: SocketAddr, reason: &str) {
         self.log_line(reason, Some(peer));
     }

@@ -3,10 +3,10 @@
 
 use super::acceptor::Acceptor;
 use super::certificate_watch::CertificateWatch;
-use super::connections::{ConnectionClass, ConnectionTable, ConnectionUsageTracker};
-use super::drain::DrainWatch;
-use super::handshake::{DetachedTlsClient, PortTlsConfig, TlsClient, TlsListener};
-use super::shards::{ShardAssignment, ShardPool};
+use super::connections::{ConnectionSlotKind, ConnectionTable, ConnectionUsageTracker};
+use super::drain::GracefulShutdownSignal;
+use super::handshake::{AcceptedTlsConnection, PortTlsConfig, TlsConnectionHandoff, TlsListener};
+use super::shards::{ShardConnectionCountGuard, ShardPool};
 use super::stream::MaybeTlsStream;
 use duramen_guards::{FileClaim, OpenFiles};
 use duramen_model::{Caller, Clock};
@@ -197,7 +197,7 @@ pub struct AcceptedConnection {
     /// The client, as its certificate identifies it.
     pub caller: Caller,
     /// The signal that the connection should close gracefully.
-    pub drain: DrainWatch,
+    pub drain: GracefulShutdownSignal,
     /// Records the calls on the connection.
     pub slot: ConnectionUsageTracker,
     /// Whether the connection was accepted beyond the limit, so that only other nodes and health probes may use it.
@@ -223,7 +223,7 @@ pub struct Listener {
     /// Logs refused and closed connections.
     pub logger: Logger,
     /// The signal that the listener should stop.
-    pub drain: DrainWatch,
+    pub drain: GracefulShutdownSignal,
     /// The TLS configuration. If `None`, any client may connect, and nothing is encrypted.
     pub tls_config: Option<Arc<PortTlsConfig>>,
 }
@@ -306,7 +306,7 @@ impl Listener {
         open: &mut ActiveConnections,
         stream: &TcpStream,
         peer: SocketAddr,
-    ) -> Option<ConnectionClass> {
+    ) -> Option<ConnectionSlotKind> {
         if let Err(error) = stream.set_nodelay(true) {
             debug!(self.logger, "connection lost"; "peer" => %peer, "error" => %error);
             return None;
@@ -330,7 +330,7 @@ impl Listener {
         open: &mut ActiveConnections,
         serve: ServeConnectionFn<'_>,
         client: UnassignedConnection,
-        assignment: ShardAssignment,
+        assignment: ShardConnectionCountGuard,
     ) {
         // Enter the shard thread's runtime, because sockets, timers and tasks belong to the runtime that is current
         // when they are created.
@@ -365,13 +365,13 @@ impl Listener {
         serve: ServeConnectionFn<'_>,
         stream: TcpStream,
         peer: SocketAddr,
-        assignment: ShardAssignment,
+        assignment: ShardConnectionCountGuard,
     ) {
         let Some(class) = self.make_room(open, &stream, peer) else { return };
         let stream = MaybeTlsStream::Plain(stream);
         let drain = self.drain.clone();
         let slot = self.slot();
-        let is_reserved = class == ConnectionClass::Reserved;
+        let is_reserved = class == ConnectionSlotKind::Reserved;
         let caller = Caller::nobody();
         let admitted =
             AcceptedConnection { stream, peer, caller, drain, slot: slot.clone(), is_reserved };
@@ -383,14 +383,14 @@ impl Listener {
         &self,
         open: &mut ActiveConnections,
         serve: ServeConnectionFn<'_>,
-        client: TlsClient,
-        assignment: ShardAssignment,
+        client: AcceptedTlsConnection,
+        assignment: ShardConnectionCountGuard,
     ) {
-        let TlsClient { stream, peer, caller, client_chain: shown } = client;
+        let AcceptedTlsConnection { stream, peer, caller, client_chain: shown } = client;
         let Some(tls_config) = self.tls_config.clone() else { return };
         let Some(class) = self.make_room(open, stream.tcp(), peer) else { return };
-        let (farewell, drain) = DrainWatch::channel();
-        let is_reserved = class == ConnectionClass::Reserved;
+        let (farewell, drain) = GracefulShutdownSignal::channel();
+        let is_reserved = class == ConnectionSlotKind::Reserved;
         let slot = self.slot();
         let (alive_guard, ended) = oneshot::channel::<()>();
         let connection = {
@@ -445,8 +445,8 @@ impl ActiveConnections {
     fn begin(
         &mut self,
         slot: ConnectionUsageTracker,
-        class: ConnectionClass,
-        assignment: ShardAssignment,
+        class: ConnectionSlotKind,
+        assignment: ShardConnectionCountGuard,
         alive_guard: Option<oneshot::Sender<()>>,
         connection: ConnectionFuture,
     ) -> AbortHandle {
@@ -478,13 +478,13 @@ impl ActiveConnections {
 /// A connection that has not been assigned to a shard thread yet.
 enum UnassignedConnection {
     Plain(TcpStream, SocketAddr),
-    Tls(Box<DetachedTlsClient>),
+    Tls(Box<TlsConnectionHandoff>),
 }
 
 async fn assign_shard(
     client: UnassignedConnection,
     shards: &ShardPool,
-) -> (UnassignedConnection, ShardAssignment) {
+) -> (UnassignedConnection, ShardConnectionCountGuard) {
     (client, shards.assign().await)
 }
 
@@ -496,7 +496,7 @@ enum ConnectionSource {
 
 enum IncomingConnection {
     Accepted(io::Result<(TcpStream, SocketAddr)>),
-    TlsClient(Box<DetachedTlsClient>),
+    TlsClient(Box<TlsConnectionHandoff>),
 }
 
 impl ConnectionSource {

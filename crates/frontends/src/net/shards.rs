@@ -17,17 +17,17 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The shard threads of a node, over which all its ports distribute their connections.
 pub struct ShardPool {
-    acceptor_shard: Arc<ShardRuntimeLease>,
+    acceptor_shard: Arc<RegisteredShardRuntime>,
     /// The shard threads other than shard 0, which runs the acceptors.
-    others: Vec<PooledShard>,
+    others: Vec<ShardThreadSlot>,
     start: Box<dyn Fn(usize) + Send + Sync>,
     /// Notifies the listeners when a shard thread's runtime is removed from the pool.
     lease_ended: watch::Sender<()>,
     seed_counter: AtomicU64,
 }
 
-struct PooledShard {
-    lease: watch::Sender<Option<Arc<ShardRuntimeLease>>>,
+struct ShardThreadSlot {
+    lease: watch::Sender<Option<Arc<RegisteredShardRuntime>>>,
     /// Whether the shard thread has never been started. A new connection waits for a thread's first start, but not for
     /// a restart.
     is_unused: AtomicBool,
@@ -35,7 +35,7 @@ struct PooledShard {
 
 /// The registration of a shard thread's runtime with the pool. It also counts the connections on that runtime.
 #[derive(Debug, Default)]
-pub(super) struct ShardRuntimeLease {
+pub(super) struct RegisteredShardRuntime {
     /// The shard's runtime, or `None` for the acceptor's own.
     runtime: Option<Handle>,
     connections: AtomicUsize,
@@ -50,12 +50,12 @@ pub(super) struct ShardRuntimeLease {
 pub struct ShardRegistrationGuard {
     pool: Arc<ShardPool>,
     number: usize,
-    lease: Arc<ShardRuntimeLease>,
+    lease: Arc<RegisteredShardRuntime>,
 }
 
 /// A guard that counts one connection towards a shard thread's load until the guard is dropped.
 #[derive(Debug)]
-pub(super) struct ShardAssignment(Arc<ShardRuntimeLease>);
+pub(super) struct ShardConnectionCountGuard(Arc<RegisteredShardRuntime>);
 
 /// A snapshot of one shard's connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -70,8 +70,10 @@ impl ShardPool {
     /// Creates a pool of `count` shard threads. When a thread is first needed, the pool calls `start` with its number.
     /// The started thread must then register its runtime with [`ShardPool::register_runtime`].
     pub fn new(count: usize, start: Box<dyn Fn(usize) + Send + Sync>) -> Self {
-        let shard =
-            |_| PooledShard { lease: watch::Sender::new(None), is_unused: AtomicBool::new(true) };
+        let shard = |_| ShardThreadSlot {
+            lease: watch::Sender::new(None),
+            is_unused: AtomicBool::new(true),
+        };
         let others = (1..count).map(shard).collect();
         let ended = watch::Sender::new(());
         Self {
@@ -88,9 +90,9 @@ impl ShardPool {
     /// # Panics
     /// Panics if `number` is 0 or out of range.
     pub fn register_runtime(self: &Arc<Self>, number: usize) -> ShardRegistrationGuard {
-        let lease = Arc::new(ShardRuntimeLease {
+        let lease = Arc::new(RegisteredShardRuntime {
             runtime: Some(Handle::current()),
-            ..ShardRuntimeLease::default()
+            ..RegisteredShardRuntime::default()
         });
         let shard = &self.others[number - 1];
         // Unregister the shard's previous runtime here, because a thread that hangs cannot do that itself.
@@ -103,7 +105,7 @@ impl ShardPool {
 
     /// Returns the connections of each shard, indexed by shard number.
     pub fn connections(&self) -> Vec<ShardConnections> {
-        let read = |lease: Arc<ShardRuntimeLease>| ShardConnections {
+        let read = |lease: Arc<RegisteredShardRuntime>| ShardConnections {
             open: lease.open(),
             silent_for: lease.unresponsive_since.lock().map(|since| since.elapsed()),
         };
@@ -112,12 +114,14 @@ impl ShardPool {
     }
 
     /// Assigns a new connection to the only shard thread, without waiting. Returns `None` if there are several threads.
-    pub(super) fn assign_if_single_shard(&self) -> Option<ShardAssignment> {
-        self.others.is_empty().then(|| ShardAssignment::on(Arc::clone(&self.acceptor_shard)))
+    pub(super) fn assign_if_single_shard(&self) -> Option<ShardConnectionCountGuard> {
+        self.others
+            .is_empty()
+            .then(|| ShardConnectionCountGuard::on(Arc::clone(&self.acceptor_shard)))
     }
 
     /// Assigns a new connection to the responsive shard thread that has the fewest connections.
-    pub(super) async fn assign(&self) -> ShardAssignment {
+    pub(super) async fn assign(&self) -> ShardConnectionCountGuard {
         let mut passed_over = Vec::new();
         loop {
             let number = self.least_loaded(&passed_over);
@@ -128,7 +132,7 @@ impl ShardPool {
                 }
                 continue;
             };
-            let placed = ShardAssignment::on(lease);
+            let placed = ShardConnectionCountGuard::on(lease);
             if placed.0.probe().await {
                 return placed;
             }
@@ -141,7 +145,7 @@ impl ShardPool {
         self.lease_ended.subscribe()
     }
 
-    fn lease(&self, number: usize) -> Option<Arc<ShardRuntimeLease>> {
+    fn lease(&self, number: usize) -> Option<Arc<RegisteredShardRuntime>> {
         match number.checked_sub(1) {
             None => Some(Arc::clone(&self.acceptor_shard)),
             Some(at) => self.others[at].lease.borrow().clone(),
@@ -181,7 +185,7 @@ impl ShardPool {
         has_started
     }
 
-    fn end(&self, lease: &ShardRuntimeLease) {
+    fn end(&self, lease: &RegisteredShardRuntime) {
         lease.has_ended.store(true, Ordering::Release);
         self.lease_ended.send_replace(());
     }
@@ -200,7 +204,7 @@ impl fmt::Debug for ShardPool {
     }
 }
 
-impl ShardRuntimeLease {
+impl RegisteredShardRuntime {
     pub fn has_ended(&self) -> bool {
         self.has_ended.load(Ordering::Acquire)
     }
@@ -230,15 +234,15 @@ impl ShardRuntimeLease {
 
 impl Drop for ShardRegistrationGuard {
     fn drop(&mut self) {
-        let is_this = |lease: &mut Arc<ShardRuntimeLease>| Arc::ptr_eq(lease, &self.lease);
+        let is_this = |lease: &mut Arc<RegisteredShardRuntime>| Arc::ptr_eq(lease, &self.lease);
         let current = &self.pool.others[self.number - 1].lease;
         current.send_if_modified(|lease| lease.take_if(is_this).is_some());
         self.pool.end(&self.lease);
     }
 }
 
-impl ShardAssignment {
-    fn on(lease: Arc<ShardRuntimeLease>) -> Self {
+impl ShardConnectionCountGuard {
+    fn on(lease: Arc<RegisteredShardRuntime>) -> Self {
         lease.connections.fetch_add(1, Ordering::Relaxed);
         Self(lease)
     }
@@ -250,12 +254,12 @@ impl ShardAssignment {
 
     /// Returns the assigned shard thread's registration with the pool, or `None` if the connection stays on the
     /// acceptor's thread.
-    pub fn lease(&self) -> Option<Arc<ShardRuntimeLease>> {
+    pub fn lease(&self) -> Option<Arc<RegisteredShardRuntime>> {
         self.0.runtime.is_some().then(|| Arc::clone(&self.0))
     }
 }
 
-impl Drop for ShardAssignment {
+impl Drop for ShardConnectionCountGuard {
     fn drop(&mut self) {
         self.0.connections.fetch_sub(1, Ordering::Relaxed);
     }

@@ -22,7 +22,7 @@ const NETWORK: u128 = !0 << 64;
 
 #[derive(Debug, Default)]
 pub struct AuthFailureLimiter {
-    failures: HashMap<IpAddr, SourceFailureBuckets>,
+    failures: HashMap<IpAddr, AuthFailureTokenBuckets>,
     /// The hasher for names and tokens, which are only stored as hashes.
     name_hasher: RandomState,
     evicted: u64,
@@ -30,7 +30,7 @@ pub struct AuthFailureLimiter {
 
 /// The token buckets that limit the failed authentication attempts of one source address.
 #[derive(Debug)]
-struct SourceFailureBuckets {
+struct AuthFailureTokenBuckets {
     names: Vec<(u64, TokenBucket)>,
     others: TokenBucket,
 }
@@ -44,7 +44,7 @@ pub(super) fn source(address: IpAddr) -> IpAddr {
     }
 }
 
-impl SourceFailureBuckets {
+impl AuthFailureTokenBuckets {
     /// Returns the token bucket that limits failed attempts with this name.
     fn bucket_for(&mut self, name: Option<u64>) -> &mut TokenBucket {
         let own = self.names.iter_mut().find(|(known, _)| Some(*known) == name);
@@ -88,8 +88,10 @@ impl AuthFailureLimiter {
         if self.failures.len() >= SOURCES_MAX && !self.failures.contains_key(&source) {
             self.make_room(now);
         }
-        let none =
-            || SourceFailureBuckets { names: Vec::new(), others: TokenBucket::new(FAILURES, now) };
+        let none = || AuthFailureTokenBuckets {
+            names: Vec::new(),
+            others: TokenBucket::new(FAILURES, now),
+        };
         self.failures.entry(source).or_insert_with(none).count(name, now);
     }
 

@@ -42,7 +42,7 @@ pub struct ProduceForwarder(Arc<ForwarderState>);
 
 #[derive(Debug)]
 struct ForwarderState {
-    streams: PerThread<Mutex<BTreeMap<NodeId, LeaderStream>>>,
+    streams: PerThread<Mutex<BTreeMap<NodeId, ProduceStreamToLeader>>>,
     in_flight: Arc<Semaphore>,
     request_bytes_max: usize,
     links: PeerConnectionPool,
@@ -50,7 +50,7 @@ struct ForwarderState {
 
 /// The stream of requests to a node.
 #[derive(Debug)]
-struct LeaderStream {
+struct ProduceStreamToLeader {
     address: String,
     jobs: mpsc::UnboundedSender<QueuedForwardRequest>,
 }
@@ -125,7 +125,7 @@ impl ProduceForwarder {
         // Sending cannot fail, because the receiver was just created and still exists.
         let _ = jobs.send(job);
         tokio::spawn(run_stream(name(), address.clone(), queue, Arc::clone(&self.0)));
-        streams.insert(leader.node, LeaderStream { address, jobs });
+        streams.insert(leader.node, ProduceStreamToLeader { address, jobs });
         Ok(pending)
     }
 }

@@ -1,10 +1,10 @@
 //! Handles the work queue's requests that get, delete or redrive a single message, or list delayed or leased messages.
 
 use super::convert::{limit, message_id, wire_delivery};
-use super::shard::QueueRequestScope;
+use super::shard::AuthorizedNamespace;
 use super::{QueueCaller, QueueRouter};
 use crate::refusal::Refusal;
-use duramen_api::queue::{ListCursor, ListRequest, MessageRef, QueueError, QueueSweepKind};
+use duramen_api::queue::{BulkQueueAction, ListCursor, ListRequest, MessageRef, QueueError};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::access::Action;
 use duramen_model::DetailedReason;
@@ -34,14 +34,14 @@ impl QueueRouter {
     pub async fn sweep_message(
         &self,
         request: pb::MessageRequest,
-        sweep: QueueSweepKind,
+        sweep: BulkQueueAction,
         client: &mut QueueCaller,
     ) -> Result<pb::SweepQueueResponse, Refusal> {
         let (scope, message) = self.find_message(&request, client).await?;
         let id = message.id;
         let swept = self.sweep_found(&scope, message, request, sweep).await;
         // Deleting a single message is not audited, because it is how programs routinely cancel jobs.
-        if sweep == QueueSweepKind::Redrive {
+        if sweep == BulkQueueAction::Redrive {
             client.audit(format!("redrive the message {id}"), &swept);
         }
         swept
@@ -49,15 +49,15 @@ impl QueueRouter {
 
     async fn sweep_found(
         &self,
-        scope: &QueueRequestScope,
+        scope: &AuthorizedNamespace,
         message: MessageRef,
         request: pb::MessageRequest,
-        sweep: QueueSweepKind,
+        sweep: BulkQueueAction,
     ) -> Result<pb::SweepQueueResponse, Refusal> {
         if let Some(link) = self.link(scope, message.id.partition())? {
             let response = link.send_request(request, async |to, ask| match sweep {
-                QueueSweepKind::Purge => to.delete_message(ask).await,
-                QueueSweepKind::Redrive => to.redrive_message(ask).await,
+                BulkQueueAction::Purge => to.delete_message(ask).await,
+                BulkQueueAction::Redrive => to.redrive_message(ask).await,
             });
             return response.await;
         }
@@ -95,7 +95,7 @@ impl QueueRouter {
 
     async fn list_at(
         &self,
-        scope: &QueueRequestScope,
+        scope: &AuthorizedNamespace,
         shard: u32,
         request: pb::ListMessagesRequest,
     ) -> Result<pb::ListMessagesResponse, Refusal> {
@@ -119,7 +119,7 @@ impl QueueRouter {
         &self,
         request: &pb::MessageRequest,
         client: &mut QueueCaller,
-    ) -> Result<(QueueRequestScope, MessageRef), Refusal> {
+    ) -> Result<(AuthorizedNamespace, MessageRef), Refusal> {
         let named = match request.namespace.as_str() {
             "" => None,
             name => Some(self.find(name, Action::Consume, client).await?.namespace),

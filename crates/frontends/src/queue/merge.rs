@@ -9,8 +9,8 @@ use super::QueueRouter;
 use super::convert::{millis, parse_settlement};
 use super::order::ShardDeliveryOrder;
 use super::previews::with_shard_timeout;
-use super::shard::QueueRequestScope;
-use super::slow_shards::{ShardQueryPurpose, SlowShardTracker};
+use super::shard::AuthorizedNamespace;
+use super::slow_shards::{DequeueOrPeek, SlowShardTracker};
 use crate::refusal::Refusal;
 use duramen_api::queue::ANSWER_BYTES_MAX;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -39,29 +39,29 @@ type DequeueResult = Result<Vec<pb::DeliveredMessage>, Refusal>;
 
 /// The state that one thread's requests share in order to use namespaces with several queue shards.
 #[derive(Debug, Default)]
-pub struct ShardMergeState {
+pub struct CrossShardDequeueState {
     seed_counter: AtomicU64,
     pub(super) slow_shards: Mutex<SlowShardTracker>,
     /// The wait lists, by namespace id and queue name.
-    wait_lists: Mutex<HashMap<(u32, String), Weak<WaitList>>>,
+    wait_lists: Mutex<HashMap<(u32, String), Weak<DequeueWaiters>>>,
 }
 
 /// The requests waiting on one queue. Each request holds a reference, as does each task that polls a shard for them.
 #[derive(Debug, Default)]
-struct WaitList {
+struct DequeueWaiters {
     head_lock: tokio::sync::Mutex<()>,
     polled_shards: Mutex<HashSet<u32>>,
     message_ready: Notify,
 }
 
-impl ShardMergeState {
+impl CrossShardDequeueState {
     /// Picks one of `shards` queue shards at random. Round-robin is avoided because clients that send requests in a
     /// regular pattern could then always get the same shard.
     pub(super) fn random_shard(&self, shards: usize) -> usize {
         Chance::new(self.seed_counter.fetch_add(1, Ordering::Relaxed)).below(shards as u64) as usize
     }
 
-    fn wait_list(&self, scope: &QueueRequestScope, queue: &str) -> Arc<WaitList> {
+    fn wait_list(&self, scope: &AuthorizedNamespace, queue: &str) -> Arc<DequeueWaiters> {
         let mut wait_lists = self.wait_lists.lock();
         if wait_lists.len() == wait_lists.capacity() {
             wait_lists.retain(|_, wait_list| wait_list.strong_count() > 0);
@@ -78,14 +78,14 @@ impl QueueRouter {
     /// monotonic time `until`.
     pub(super) async fn dequeue_merged(
         &self,
-        mut scope: QueueRequestScope,
+        mut scope: AuthorizedNamespace,
         request: &pb::DequeueRequest,
         until: Duration,
     ) -> DequeueResult {
         let mut overtaken = 0;
         while overtaken < LOST_RACES_MAX {
             let (mut order, away) = self
-                .poll_shards(ShardQueryPurpose::Dequeue, &scope, &request.queue, request.limit)
+                .poll_shards(DequeueOrPeek::Dequeue, &scope, &request.queue, request.limit)
                 .await?;
             // If a shard is unreachable, fail a request that does not wait, because its caller would take an empty
             // response to mean an empty queue. For a request that waits, an empty response only means a timeout.
@@ -120,11 +120,11 @@ impl QueueRouter {
 
     pub(super) async fn peek_merged(
         &self,
-        scope: &QueueRequestScope,
+        scope: &AuthorizedNamespace,
         request: &pb::PeekQueueRequest,
     ) -> DequeueResult {
         let (order, away) =
-            self.poll_shards(ShardQueryPurpose::Peek, scope, &request.queue, request.limit).await?;
+            self.poll_shards(DequeueOrPeek::Peek, scope, &request.queue, request.limit).await?;
         if order.is_empty()
             && let Some(error) = away
         {
@@ -141,7 +141,7 @@ impl QueueRouter {
     /// Waits until a shard reports that it has messages to deliver.
     async fn wait_for_offer(
         &self,
-        scope: &mut QueueRequestScope,
+        scope: &mut AuthorizedNamespace,
         request: &pb::DequeueRequest,
     ) -> Result<ShardDeliveryOrder, Refusal> {
         let wait_list = self.merge_state.get().wait_list(scope, &request.queue);
@@ -152,7 +152,7 @@ impl QueueRouter {
             // Check again even without a notification, because an unresponsive shard may have a new leader by now.
             let _ = timeout(LONG_POLL_TIMEOUT, wait_list.message_ready.notified()).await;
             let (order, _) = self
-                .poll_shards(ShardQueryPurpose::Dequeue, scope, &request.queue, request.limit)
+                .poll_shards(DequeueOrPeek::Dequeue, scope, &request.queue, request.limit)
                 .await?;
             if !order.is_empty() {
                 return Ok(order);
@@ -163,7 +163,7 @@ impl QueueRouter {
     /// Starts a long poll on each queue shard that is not being polled yet. A poll wakes the first request in
     /// `wait_list` when its shard has a message. Polls outlive the request that started them, and serve the next one.
     #[allow(clippy::disallowed_methods, reason = "one request to a shard")]
-    fn watch(&self, scope: &QueueRequestScope, queue: &str, wait_list: &Arc<WaitList>) {
+    fn watch(&self, scope: &AuthorizedNamespace, queue: &str, wait_list: &Arc<DequeueWaiters>) {
         let mut watched = wait_list.polled_shards.lock();
         let workers = Arc::strong_count(wait_list).saturating_sub(watched.len()) as u32;
         let queue = queue.into();
@@ -183,7 +183,7 @@ impl QueueRouter {
     }
 
     /// Releases leased messages that do not fit into the response. If that fails, their leases simply expire.
-    async fn release(&self, scope: &QueueRequestScope, messages: Vec<pb::DeliveredMessage>) {
+    async fn release(&self, scope: &AuthorizedNamespace, messages: Vec<pb::DeliveredMessage>) {
         let mut by_shard = vec![(Vec::new(), Vec::new()); scope.shards().len()];
         for pb::DeliveredMessage { id, attempt, .. } in messages {
             let settlement = pb::SettledMessage {
@@ -213,7 +213,7 @@ impl QueueRouter {
 /// Calls `take` to fetch from each queue shard the number of messages that `order` assigns to it, and merges the
 /// results. A shard's failure is only reported if no other shard returns a message.
 async fn gather<'r>(
-    scope: &QueueRequestScope,
+    scope: &AuthorizedNamespace,
     order: &ShardDeliveryOrder,
     take: &(dyn Fn(u32, u32) -> BoxFuture<'r, DequeueResult> + Sync),
 ) -> DequeueResult {

@@ -13,12 +13,12 @@ mod slow_shards;
 mod spread;
 mod stream;
 
-pub use merge::ShardMergeState;
+pub use merge::CrossShardDequeueState;
 pub use remote_shard::requested_shard;
 
 use super::refusal::Refusal;
-use crate::net::authenticator::{AuthContext, CachedPermissions};
-use crate::net::drain::DrainWatch;
+use crate::net::authenticator::{CachedPermissions, CallerAuthorizer};
+use crate::net::drain::GracefulShutdownSignal;
 use crate::net::per_thread::PerThread;
 use crate::net::quota::Quotas;
 use crate::peers::connection_pool::PeerConnectionPool;
@@ -27,9 +27,9 @@ use convert::{
     parse_settlement, shard_count, size, time, too_many, validate_messages, warnings,
     wire_namespace,
 };
-use duramen_api::current_topic::ResolveError;
+use duramen_api::current_topic::ResolveTopicError;
 use duramen_api::queue::{
-    JobResultRecord, MESSAGES_MAX, Namespace, QueueApi, QueueError, QueueSweepKind,
+    BulkQueueAction, JobResultRecord, MESSAGES_MAX, Namespace, QueueApi, QueueError,
     REQUEST_BYTES_MAX, SettleMessageRequest,
 };
 use duramen_client::partition_of_key;
@@ -40,7 +40,7 @@ use duramen_model::released_texts::NO_TOPIC;
 use duramen_model::{Clock, DetailedReason, Payload, TopicName};
 use duramen_observe::{TraceContext, Tracer};
 use futures_util::future::join_all;
-use shard::QueueRequestScope;
+use shard::AuthorizedNamespace;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -65,13 +65,13 @@ impl QueueCaller {
         &mut self,
         action: Action,
         namespace: Namespace,
-    ) -> Result<QueueRequestScope, Refusal> {
+    ) -> Result<AuthorizedNamespace, Refusal> {
         let client =
             self.permissions.check_for(&self.on_behalf_of, action, namespace.name.as_str())?;
         if self.namespace_id.is_some_and(|id| id != namespace.id) {
-            return Err(ResolveError::Recreated { topic: namespace.name.to_string() }.into());
+            return Err(ResolveTopicError::Recreated { topic: namespace.name.to_string() }.into());
         }
-        Ok(QueueRequestScope { namespace, client, forwarded_to: self.forwarded_to })
+        Ok(AuthorizedNamespace { namespace, client, forwarded_to: self.forwarded_to })
     }
 
     /// Audits a purge or redrive, but only on the node that the client contacted.
@@ -82,7 +82,7 @@ impl QueueCaller {
         }
     }
 
-    fn auth(&self) -> &AuthContext {
+    fn auth(&self) -> &CallerAuthorizer {
         self.permissions.auth()
     }
 }
@@ -99,13 +99,13 @@ pub struct QueueRouter {
     /// The maximum time that a request may wait.
     pub wait_max: Duration,
     /// The shutdown signal, which makes requests stop waiting for messages.
-    pub drain: DrainWatch,
+    pub drain: GracefulShutdownSignal,
     /// Records how long traced messages have waited.
     pub tracer: Arc<Tracer>,
     /// The clock for message times.
     pub clock: Arc<dyn Clock>,
     /// The per-thread state shared by requests to namespaces with several shards.
-    pub merge_state: Arc<PerThread<ShardMergeState>>,
+    pub merge_state: Arc<PerThread<CrossShardDequeueState>>,
 }
 
 impl QueueRouter {
@@ -116,7 +116,7 @@ impl QueueRouter {
         name_or_id: &str,
         action: Action,
         client: &mut QueueCaller,
-    ) -> Result<QueueRequestScope, Refusal> {
+    ) -> Result<AuthorizedNamespace, Refusal> {
         let mut found = self.queue.namespace(name_or_id);
         if found.is_err() {
             client.permissions.check_for(&client.on_behalf_of, action, name_or_id)?;
@@ -394,7 +394,7 @@ impl QueueRouter {
     pub async fn sweep(
         &self,
         request: pb::SweepQueueRequest,
-        sweep: QueueSweepKind,
+        sweep: BulkQueueAction,
         client: &mut QueueCaller,
     ) -> Result<pb::SweepQueueResponse, Refusal> {
         let scope = self.find(&request.namespace, Action::Consume, client).await?;
@@ -406,7 +406,7 @@ impl QueueRouter {
             Ok(pb::SweepQueueResponse { messages })
         };
         let swept = swept.await;
-        let verb = if sweep == QueueSweepKind::Purge { "purge" } else { "redrive" };
+        let verb = if sweep == BulkQueueAction::Purge { "purge" } else { "redrive" };
         let queue = format!("{}/{}", scope.namespace.name, request.queue);
         client.audit(format!("{verb} the queue {queue:?}"), &swept);
         swept

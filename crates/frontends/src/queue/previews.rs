@@ -3,8 +3,8 @@
 use super::QueueRouter;
 use super::convert::limit;
 use super::order::ShardDeliveryOrder;
-use super::shard::QueueRequestScope;
-use super::slow_shards::{LATE_AFTER, RESPONSE_TIMEOUT, ShardQueryPlan, ShardQueryPurpose};
+use super::shard::AuthorizedNamespace;
+use super::slow_shards::{DequeueOrPeek, LATE_AFTER, QueueShardsToQuery, RESPONSE_TIMEOUT};
 use crate::refusal::Refusal;
 use duramen_api::queue::QueueError;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -32,7 +32,7 @@ impl QueueRouter {
     /// Asks a shard which messages it would deliver next. The returned future may outlive the client's request.
     pub(super) fn offer_of(
         &self,
-        scope: &QueueRequestScope,
+        scope: &AuthorizedNamespace,
         shard: u32,
         request: pb::GetOfferRequest,
     ) -> BoxFuture<'static, ShardPreviewResult> {
@@ -49,8 +49,8 @@ impl QueueRouter {
     /// shards fail to respond, an error is returned alongside that order. If no shard responds, the call fails.
     pub(super) async fn poll_shards(
         &self,
-        purpose: ShardQueryPurpose,
-        scope: &QueueRequestScope,
+        purpose: DequeueOrPeek,
+        scope: &AuthorizedNamespace,
         queue: &str,
         requested_count: u32,
     ) -> Result<(ShardDeliveryOrder, Option<Refusal>), Refusal> {
@@ -61,7 +61,7 @@ impl QueueRouter {
         };
         let merge_state = self.merge_state.get();
         let now = self.clock.monotonic();
-        let ShardQueryPlan { responsive: prompt, due, fallback: last } = merge_state
+        let QueueShardsToQuery { responsive: prompt, due, fallback: last } = merge_state
             .slow_shards
             .lock()
             .plan(purpose, scope.namespace.id, scope.shards().len() as u32, queue, now);
@@ -109,7 +109,7 @@ impl QueueRouter {
     #[allow(clippy::disallowed_methods, reason = "one request to a shard")]
     async fn collect_prompt_offers(
         &self,
-        scope: &QueueRequestScope,
+        scope: &AuthorizedNamespace,
         mut missing: Vec<u32>,
         request: &pb::GetOfferRequest,
         sent_at: Duration,
@@ -154,7 +154,7 @@ impl QueueRouter {
     /// Queries these slow shards for the messages they would deliver next, each within its own timeout.
     async fn collect_slow_offers(
         &self,
-        scope: &QueueRequestScope,
+        scope: &AuthorizedNamespace,
         shards: Vec<(u32, Duration)>,
         request: &pb::GetOfferRequest,
     ) -> Vec<ShardPreviewResult> {

@@ -5,8 +5,8 @@ use super::convert::{limit, new_message, wire_delivery, wire_status};
 use super::remote_shard::RemoteQueueShard;
 use crate::refusal::Refusal;
 use duramen_api::queue::{
-    Delivery, DeliveryPreviewRequest, LEASE_DEFAULT, LeaseMessagesRequest, Namespace,
-    QueueSweepKind, SettleMessageRequest, ShardDeliveryPreview,
+    BulkQueueAction, Delivery, LEASE_DEFAULT, LeaseMessagesRequest, Namespace,
+    PeekReadyMessagesRequest, PeekReadyMessagesResponse, SettleMessageRequest,
 };
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_observe::{Attribute, TraceContext};
@@ -16,7 +16,7 @@ use std::time::Duration;
 
 /// The namespace of an authorized request.
 #[derive(Debug, Clone)]
-pub struct QueueRequestScope {
+pub struct AuthorizedNamespace {
     pub namespace: Namespace,
     /// The name of the client.
     pub client: Arc<str>,
@@ -24,7 +24,7 @@ pub struct QueueRequestScope {
     pub forwarded_to: Option<u32>,
 }
 
-impl QueueRequestScope {
+impl AuthorizedNamespace {
     /// Returns the shards that the request is for.
     pub fn shards(&self) -> Range<u32> {
         self.forwarded_to.map_or(0..self.namespace.shards.used, |shard| shard..shard + 1)
@@ -38,7 +38,7 @@ impl QueueRequestScope {
 
 impl QueueRouter {
     /// Reloads the namespace in `scope`, because its number of queue shards may have changed.
-    pub(super) fn refresh(&self, scope: &mut QueueRequestScope) -> Result<(), Refusal> {
+    pub(super) fn refresh(&self, scope: &mut AuthorizedNamespace) -> Result<(), Refusal> {
         scope.namespace = self.queue.namespace(scope.namespace.name.as_str())?;
         Ok(())
     }
@@ -50,7 +50,7 @@ impl QueueRouter {
     /// Returns the link over which to forward a request, or `None` if this node handles it.
     pub(super) fn link<'r>(
         &'r self,
-        scope: &'r QueueRequestScope,
+        scope: &'r AuthorizedNamespace,
         shard: u32,
     ) -> Result<Option<RemoteQueueShard<'r>>, Refusal> {
         let Some(leader) = self.queue.remote_leader(&scope.namespace, shard) else {
@@ -84,7 +84,7 @@ impl QueueRouter {
 
     pub(super) async fn enqueue_at(
         &self,
-        scope: &QueueRequestScope,
+        scope: &AuthorizedNamespace,
         shard: u32,
         messages: Vec<pb::QueueMessage>,
     ) -> Result<Vec<pb::EnqueuedMessage>, Refusal> {
@@ -107,7 +107,7 @@ impl QueueRouter {
 
     pub(super) async fn dequeue_at(
         &self,
-        scope: &QueueRequestScope,
+        scope: &AuthorizedNamespace,
         shard: u32,
         request: pb::DequeueRequest,
     ) -> Result<Vec<pb::DeliveredMessage>, Refusal> {
@@ -155,7 +155,7 @@ impl QueueRouter {
 
     pub(super) async fn offer_at(
         &self,
-        scope: &QueueRequestScope,
+        scope: &AuthorizedNamespace,
         shard: u32,
         request: pb::GetOfferRequest,
     ) -> Result<pb::ShardOffer, Refusal> {
@@ -164,13 +164,13 @@ impl QueueRouter {
         }
         let limit = limit(request.limit);
         let wait = self.capped_wait(request.wait_ms);
-        let preview = DeliveryPreviewRequest {
+        let preview = PeekReadyMessagesRequest {
             queue: request.queue,
             limit,
             wait,
             workers: request.workers as usize,
         };
-        let ShardDeliveryPreview { ranks, fairness_key } = tokio::select! {
+        let PeekReadyMessagesResponse { ranks, fairness_key } = tokio::select! {
             offer = self.queue.preview_deliveries(&scope.namespace, shard, preview) => offer?,
             () = self.drain.clone().begun() => return Err(Refusal::draining()),
         };
@@ -181,7 +181,7 @@ impl QueueRouter {
     /// messages as protobuf for forwarding.
     pub(super) async fn settle_at(
         &self,
-        scope: &QueueRequestScope,
+        scope: &AuthorizedNamespace,
         shard: u32,
         messages: Vec<SettleMessageRequest>,
         to_wire_messages: &(dyn Fn() -> Vec<pb::SettledMessage> + Sync),
@@ -196,7 +196,7 @@ impl QueueRouter {
 
     pub(super) async fn describe_at(
         &self,
-        scope: &QueueRequestScope,
+        scope: &AuthorizedNamespace,
         shard: u32,
     ) -> Result<Vec<pb::QueueStatus>, Refusal> {
         if let Some(link) = self.link(scope, shard)? {
@@ -210,7 +210,7 @@ impl QueueRouter {
 
     pub(super) async fn peek_at(
         &self,
-        scope: &QueueRequestScope,
+        scope: &AuthorizedNamespace,
         shard: u32,
         request: pb::PeekQueueRequest,
     ) -> Result<Vec<pb::DeliveredMessage>, Refusal> {
@@ -226,15 +226,15 @@ impl QueueRouter {
 
     pub(super) async fn sweep_at(
         &self,
-        scope: &QueueRequestScope,
+        scope: &AuthorizedNamespace,
         shard: u32,
         request: pb::SweepQueueRequest,
-        sweep: QueueSweepKind,
+        sweep: BulkQueueAction,
     ) -> Result<u64, Refusal> {
         if let Some(link) = self.link(scope, shard)? {
             let response = link.send_request(request, async |to, ask| match sweep {
-                QueueSweepKind::Purge => to.purge_queue(ask).await,
-                QueueSweepKind::Redrive => to.redrive_queue(ask).await,
+                BulkQueueAction::Purge => to.purge_queue(ask).await,
+                BulkQueueAction::Redrive => to.redrive_queue(ask).await,
             });
             return Ok(response.await?.messages);
         }

@@ -27,7 +27,7 @@ const FORGET_AFTER: Duration = Duration::from_secs(600);
 type NamespaceShardId = (u32, u32);
 
 #[derive(Debug)]
-enum ShardDelayState {
+enum SlowShardStatus {
     /// The shard was skipped, and its response has not arrived yet.
     Overdue,
     /// The shard's last response was late.
@@ -44,11 +44,11 @@ enum ShardDelayState {
 
 /// Tracks the queue shards that respond late. All times are monotonic.
 #[derive(Debug, Default)]
-pub(super) struct SlowShardTracker(BTreeMap<NamespaceShardId, ShardDelayState>);
+pub(super) struct SlowShardTracker(BTreeMap<NamespaceShardId, SlowShardStatus>);
 
 /// The reason the shards of a queue are asked which messages they would deliver next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ShardQueryPurpose {
+pub(super) enum DequeueOrPeek {
     /// A dequeue, which only waits for a slow shard at scheduled intervals.
     Dequeue,
     /// A peek, which always waits for slow shards. Because a peek delivers no messages, it leaves the schedule on which
@@ -59,7 +59,7 @@ pub(super) enum ShardQueryPurpose {
 /// The queue shards that one request queries for the messages they would deliver next. Each slow shard comes with its
 /// timeout.
 #[derive(Debug, Default)]
-pub(super) struct ShardQueryPlan {
+pub(super) struct QueueShardsToQuery {
     /// The shards that are queried immediately, and skipped if they are late.
     pub responsive: Vec<u32>,
     /// Slow shards that the request waits for.
@@ -72,24 +72,24 @@ impl SlowShardTracker {
     /// Decides which shards a request to a queue queries, and which slow shards it waits for.
     pub fn plan(
         &mut self,
-        purpose: ShardQueryPurpose,
+        purpose: DequeueOrPeek,
         namespace: u32,
         shards: u32,
         queue: &str,
         now: Duration,
-    ) -> ShardQueryPlan {
-        let mut plan = ShardQueryPlan::default();
+    ) -> QueueShardsToQuery {
+        let mut plan = QueueShardsToQuery::default();
         for shard in 0..shards {
             match self.0.get_mut(&(namespace, shard)) {
                 None => plan.responsive.push(shard),
-                Some(ShardDelayState::Overdue) => {}
-                Some(ShardDelayState::Slow {
+                Some(SlowShardStatus::Overdue) => {}
+                Some(SlowShardStatus::Slow {
                     response_time: took,
                     next_wait_by_queue: turns,
                     ..
                 }) => {
                     let wait = (shard, RESPONSE_TIMEOUT.min(SLOW_TIMEOUT_FACTOR * *took));
-                    if purpose == ShardQueryPurpose::Peek {
+                    if purpose == DequeueOrPeek::Peek {
                         plan.due.push(wait);
                     } else if turns.get(queue).is_some_and(|next_wait| now < *next_wait) {
                         plan.fallback.push(wait);
@@ -109,32 +109,32 @@ impl SlowShardTracker {
     /// Returns whether a queue shard is overdue or was recently slow, so that new messages should go to another shard.
     pub fn is_late(&self, shard: NamespaceShardId, now: Duration) -> bool {
         self.0.get(&shard).is_some_and(|late| match late {
-            ShardDelayState::Overdue => true,
-            ShardDelayState::Slow { avoided_until, .. } => now < *avoided_until,
+            SlowShardStatus::Overdue => true,
+            SlowShardStatus::Slow { avoided_until, .. } => now < *avoided_until,
         })
     }
 
     /// Records that a request has continued without this shard's response.
     pub fn record_skipped(&mut self, shard: NamespaceShardId, now: Duration) {
         self.0.retain(|_, late| match late {
-            ShardDelayState::Overdue => true,
-            ShardDelayState::Slow { avoided_until, .. } => now < *avoided_until + FORGET_AFTER,
+            SlowShardStatus::Overdue => true,
+            SlowShardStatus::Slow { avoided_until, .. } => now < *avoided_until + FORGET_AFTER,
         });
-        self.0.insert(shard, ShardDelayState::Overdue);
+        self.0.insert(shard, SlowShardStatus::Overdue);
     }
 
     /// Records that a skipped or slow shard has responded to the request sent at time `sent_at`.
     pub fn record_response(&mut self, shard: NamespaceShardId, sent_at: Duration, now: Duration) {
         let took = now.saturating_sub(sent_at);
         let turns = match self.0.remove(&shard) {
-            Some(ShardDelayState::Slow { next_wait_by_queue: turns, .. }) => turns,
-            Some(ShardDelayState::Overdue) | None => BTreeMap::new(),
+            Some(SlowShardStatus::Slow { next_wait_by_queue: turns, .. }) => turns,
+            Some(SlowShardStatus::Overdue) | None => BTreeMap::new(),
         };
         if took >= LATE_AFTER {
             let avoided_until = now + SLOW_WAIT_INTERVAL_FACTOR * took;
             self.0.insert(
                 shard,
-                ShardDelayState::Slow {
+                SlowShardStatus::Slow {
                     response_time: took,
                     avoided_until,
                     next_wait_by_queue: turns,
@@ -162,8 +162,8 @@ mod tests {
 
     /// Describes how a dequeue treats the shard.
     fn part(lateness: &mut SlowShardTracker, queue: &str, millis: u64) -> String {
-        let ShardQueryPlan { responsive: prompt, due, fallback: last } =
-            lateness.plan(ShardQueryPurpose::Dequeue, 7, 2, queue, ms(millis));
+        let QueueShardsToQuery { responsive: prompt, due, fallback: last } =
+            lateness.plan(DequeueOrPeek::Dequeue, 7, 2, queue, ms(millis));
         match (&prompt[..], &due[..], &last[..]) {
             ([0, 1], [], []) => "prompt".into(),
             ([0], [], []) => "left out".into(),
@@ -187,7 +187,7 @@ mod tests {
         assert_eq!(part(&mut lateness, "q", 4000), "left out");
         assert!(lateness.is_late(SHARD, ms(4000)));
         assert_eq!(
-            lateness.plan(ShardQueryPurpose::Dequeue, 8, 2, "q", ms(4000)).responsive,
+            lateness.plan(DequeueOrPeek::Dequeue, 8, 2, "q", ms(4000)).responsive,
             [0, 1],
             "another namespace"
         );
@@ -224,7 +224,7 @@ mod tests {
         let mut lateness = slow_by(300);
         for (millis, dequeue) in [(300, "due, 600ms"), (301, "last, 600ms"), (1800, "due, 600ms")] {
             assert_eq!(
-                lateness.plan(ShardQueryPurpose::Peek, 7, 2, "q", ms(millis)).due,
+                lateness.plan(DequeueOrPeek::Peek, 7, 2, "q", ms(millis)).due,
                 [(1, ms(600))]
             );
             assert_eq!(part(&mut lateness, "q", millis), dequeue);
@@ -245,7 +245,7 @@ mod tests {
             assert_eq!(part(&mut lateness, &queue.to_string(), 300), "due, 600ms");
         }
         assert!(
-            matches!(&lateness.0[&SHARD], ShardDelayState::Slow { next_wait_by_queue: turns, .. } if turns.len() == 1)
+            matches!(&lateness.0[&SHARD], SlowShardStatus::Slow { next_wait_by_queue: turns, .. } if turns.len() == 1)
         );
         lateness.record_skipped((8, 0), FORGET_AFTER);
         assert_eq!(lateness.0.len(), 2);

@@ -11,11 +11,11 @@ pub(super) use forwarded::produce_error;
 use crate::net::call_limit::{self, TooManyCalls};
 use crate::net::quota::{OverQuota, QuotaKind};
 use crate::net::request_body::{self, BodyError};
-use crate::route::{RouteAppendError, RouteReadError};
+use crate::route::{RoutedAppendError, RoutedReadError};
 use duramen_api::control::ControlError;
-use duramen_api::current_topic::ResolveError;
+use duramen_api::current_topic::ResolveTopicError;
 use duramen_api::groups::GroupError;
-use duramen_api::keys::KeyError;
+use duramen_api::keys::KeyValueRequestError;
 use duramen_api::observe::ObserveError;
 use duramen_api::partition::{LeaderHint, ProduceError, ReadError, SequenceFault};
 use duramen_api::queue::QueueError;
@@ -345,16 +345,18 @@ impl From<ReadError> for Refusal {
     }
 }
 
-impl From<KeyError> for Refusal {
-    fn from(error: KeyError) -> Self {
+impl From<KeyValueRequestError> for Refusal {
+    fn from(error: KeyValueRequestError) -> Self {
         match error {
-            KeyError::Read(error) => error.into(),
-            KeyError::Produce(error) => error.into(),
-            KeyError::InTransaction { retry_after } => {
+            KeyValueRequestError::Read(error) => error.into(),
+            KeyValueRequestError::Produce(error) => error.into(),
+            KeyValueRequestError::InTransaction { retry_after } => {
                 ReadError::Unavailable { message: error.to_string(), retry_after }.into()
             }
-            KeyError::NoConditions(reason) => Self::failed_precondition(reason),
-            KeyError::TooLarge => Self::new(Code::InvalidArgument, "TOO_LARGE", error.to_string()),
+            KeyValueRequestError::NoConditions(reason) => Self::failed_precondition(reason),
+            KeyValueRequestError::TooLarge => {
+                Self::new(Code::InvalidArgument, "TOO_LARGE", error.to_string())
+            }
         }
     }
 }
@@ -435,22 +437,22 @@ impl From<OverQuota> for Refusal {
     }
 }
 
-impl From<RouteAppendError> for Refusal {
-    fn from(error: RouteAppendError) -> Self {
+impl From<RoutedAppendError> for Refusal {
+    fn from(error: RoutedAppendError) -> Self {
         match error {
-            RouteAppendError::Quota(error) => error.into(),
-            RouteAppendError::Topic(error) => error.into(),
-            RouteAppendError::Produce(error) => ProduceError::from(error).into(),
+            RoutedAppendError::Quota(error) => error.into(),
+            RoutedAppendError::Topic(error) => error.into(),
+            RoutedAppendError::Produce(error) => ProduceError::from(error).into(),
         }
     }
 }
 
-impl From<RouteReadError> for Refusal {
-    fn from(error: RouteReadError) -> Self {
+impl From<RoutedReadError> for Refusal {
+    fn from(error: RoutedReadError) -> Self {
         match error {
-            RouteReadError::Quota(error) => error.into(),
-            RouteReadError::Topic(error) => error.into(),
-            RouteReadError::Read(error) => error.into(),
+            RoutedReadError::Quota(error) => error.into(),
+            RoutedReadError::Topic(error) => error.into(),
+            RoutedReadError::Read(error) => error.into(),
         }
     }
 }
@@ -559,13 +561,13 @@ impl From<QueueError> for Refusal {
     }
 }
 
-impl From<ResolveError> for Refusal {
-    fn from(error: ResolveError) -> Self {
+impl From<ResolveTopicError> for Refusal {
+    fn from(error: ResolveTopicError) -> Self {
         match error {
-            ResolveError::Topic(error) => error.into(),
-            ResolveError::Unconfirmed { ref topic }
-            | ResolveError::NotCaughtUp { ref topic }
-            | ResolveError::Recreated { ref topic } => Self {
+            ResolveTopicError::Topic(error) => error.into(),
+            ResolveTopicError::Unconfirmed { ref topic }
+            | ResolveTopicError::NotCaughtUp { ref topic }
+            | ResolveTopicError::Recreated { ref topic } => Self {
                 message: error.to_string(),
                 ..TopicError::NotKnownYet { topic: topic.clone() }.into()
             },

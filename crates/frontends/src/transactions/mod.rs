@@ -4,7 +4,7 @@
 mod peer_calls;
 pub(crate) mod peer_service;
 
-use crate::net::authenticator::AuthContext;
+use crate::net::authenticator::CallerAuthorizer;
 use crate::refusal::Refusal;
 use duramen_api::transactions::{
     ID_BYTES_MAX, ProducerIdAndEpoch, TransactionDescription, TransactionError as Error,
@@ -127,7 +127,7 @@ pub fn description_from_pb(sent: pb::Transaction) -> Option<TransactionDescripti
 }
 
 /// Records in the audit log that an operator aborted a transaction, or tried to.
-pub fn audit_abort(auth: &AuthContext, id: &str, refusal: Option<&Refusal>) {
+pub fn audit_abort(auth: &CallerAuthorizer, id: &str, refusal: Option<&Refusal>) {
     let id = &id[..id.floor_char_boundary(ID_BYTES_MAX)];
     let outcome = refusal.map_or("done", Refusal::message).to_owned();
     auth.audit_admin_action(format!("abort the transaction of {id:?}"), outcome);

@@ -4,7 +4,7 @@ use crate::peers::connection_pool::{ON_OWN_BEHALF, PeerCallError};
 use crate::peers::{CALL_MAX, RemoteNodeClient};
 use crate::transactions::{description_from_pb, enlisted_from_pb, participant_to_pb};
 use duramen_api::transactions::{
-    EnlistParticipants, TransactionCaller, TransactionDescription, TransactionError,
+    AddTxnParticipantsRequest, TransactionCaller, TransactionDescription, TransactionError,
     TransactionFilter, TransactionParticipant,
 };
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -18,7 +18,7 @@ impl RemoteNodeClient<'_> {
     pub async fn enlist(
         &self,
         id: String,
-        EnlistParticipants { producer, participants, adds }: EnlistParticipants,
+        AddTxnParticipantsRequest { producer, participants, adds }: AddTxnParticipantsRequest,
         by: TransactionCaller,
     ) -> Result<u32, TransactionError> {
         let request = pb::EnlistRequest {

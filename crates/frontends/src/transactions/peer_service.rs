@@ -3,7 +3,8 @@
 use crate::grpc::{GrpcResult, PeerServiceDeps};
 use crate::transactions::{enlisted_to_pb, participant_from_pb};
 use duramen_api::transactions::{
-    EnlistParticipants, ProducerIdAndEpoch, TransactionCaller, TransactionRequest, TransactionsApi,
+    AddTxnParticipantsRequest, ProducerIdAndEpoch, TransactionCaller, TransactionRequest,
+    TransactionsApi,
 };
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::batch::Marker;
@@ -32,7 +33,7 @@ pub async fn enlist(
     request: pb::EnlistRequest,
 ) -> GrpcResult<pb::EnlistResponse> {
     let transactions = transactions_for_cluster(parts, &request.cluster_id)?;
-    let enlist = EnlistParticipants {
+    let enlist = AddTxnParticipantsRequest {
         producer: ProducerIdAndEpoch { id: request.producer_id, epoch: epoch(request.epoch)? },
         participants: request.participants.into_iter().map(participant_from_pb).collect(),
         adds: request.adds,

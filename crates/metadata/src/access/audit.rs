@@ -15,7 +15,7 @@ const BEGINNING: &str = "";
 /// An event for the audit log.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 #[allow(missing_docs, reason = "each is the field of the same name of the entry")]
-pub struct AuditNote {
+pub struct AuditEvent {
     pub kind: &'static str,
     pub subject: Option<String>,
     pub peer: String,
@@ -26,7 +26,7 @@ pub struct AuditNote {
 
 /// The numbers of audit events that were stored and that were lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct AuditCounts {
+pub struct AuditWriteCounts {
     /// The number of stored lines.
     pub written: u64,
     /// The number of events that were dropped, because the queue was full or because storing them failed.
@@ -37,10 +37,10 @@ pub struct AuditCounts {
 /// dropped events is itself written to the audit log.
 pub trait AuditSink: Send + Sync + std::fmt::Debug {
     /// Records an event.
-    fn record_event(&self, note: AuditNote);
+    fn record_event(&self, note: AuditEvent);
 
     /// Returns how many audit events have been stored and lost so far.
-    fn counts(&self) -> AuditCounts;
+    fn counts(&self) -> AuditWriteCounts;
 }
 
 /// A line of the audit log: a denied request or an administrative operation.
@@ -71,7 +71,7 @@ pub struct AuditEntry {
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct HashedEntry {
+struct HashedAuditEntry {
     entry: AuditEntry,
     hash: String,
 }
@@ -124,7 +124,7 @@ impl AuditHashChain {
         entry.previous.clone_from(&self.hash);
         let hash = hash_of(&entry);
         *self = Self { number: entry.number, hash: hash.clone() };
-        serde_json::to_string(&HashedEntry { entry, hash }).expect("plain values")
+        serde_json::to_string(&HashedAuditEntry { entry, hash }).expect("plain values")
     }
 }
 
@@ -137,7 +137,7 @@ pub fn verify_line(
     chain: &mut Option<AuditHashChain>,
     line: &str,
 ) -> Result<AuditEntry, AuditChainError> {
-    let HashedEntry { entry, hash } =
+    let HashedAuditEntry { entry, hash } =
         serde_json::from_str(line).map_err(|_| AuditChainError::Unreadable)?;
     if hash_of(&entry) != hash {
         return Err(AuditChainError::Changed);

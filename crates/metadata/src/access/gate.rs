@@ -117,7 +117,7 @@ impl Denied {
 }
 
 #[derive(Debug, Default)]
-struct GateState {
+struct ActiveAccessPolicies {
     policies: Policies,
     is_open: bool,
 }
@@ -174,7 +174,7 @@ pub struct Gate(Arc<GateInner>);
 
 #[derive(Debug)]
 struct GateInner {
-    state: ArcSwap<GateState>,
+    state: ArcSwap<ActiveAccessPolicies>,
     generation: AtomicU64,
     changes: watch::Sender<u64>,
 }
@@ -188,7 +188,7 @@ impl Default for Gate {
 impl Gate {
     /// Creates a gate that enforces `policies`.
     pub fn new(policies: Policies) -> Self {
-        let state = GateState { is_open: policies.are_off(), policies };
+        let state = ActiveAccessPolicies { is_open: policies.are_off(), policies };
         let generation = AtomicU64::new(0);
         let changes = watch::Sender::new(0);
         Self(Arc::new(GateInner { state: ArcSwap::from_pointee(state), generation, changes }))
@@ -198,7 +198,7 @@ impl Gate {
     pub fn set(&self, policies: Policies) {
         let generation = self.generation() + 1;
         let is_open = policies.are_off();
-        self.0.state.store(Arc::new(GateState { policies, is_open }));
+        self.0.state.store(Arc::new(ActiveAccessPolicies { policies, is_open }));
         // Store the generation after the state, so that a thread that sees the new generation also sees the new
         // policies.
         self.0.generation.store(generation, Ordering::Release);
@@ -397,7 +397,7 @@ impl Gate {
     }
 }
 
-impl GateState {
+impl ActiveAccessPolicies {
     fn unknown(&self) -> Option<String> {
         let policies = [&self.policies.cluster, &self.policies.files];
         policies.iter().find_map(|policy| match policy {

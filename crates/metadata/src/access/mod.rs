@@ -17,8 +17,8 @@ mod token;
 pub use acl::{KafkaAcl, Named, Operation, Resource};
 pub use action::{Action, Actions};
 pub use audit::{
-    AUDIT_TOPIC, AuditChainError, AuditCounts, AuditEntry, AuditHashChain, AuditNote, AuditSink,
-    verify_line,
+    AUDIT_TOPIC, AuditChainError, AuditEntry, AuditEvent, AuditHashChain, AuditSink,
+    AuditWriteCounts, verify_line,
 };
 pub use evaluator::{BrokenPolicy, Evaluator};
 pub use gate::{DecisionCache, Denied, Gate, OPEN_TO_ALL, Policies, PolicyState, truncate_object};

@@ -63,13 +63,13 @@ impl From<BalanceScope> for BalanceParameters {
 pub struct Balancer {
     scope: BalanceScope,
     /// The sets of nodes as of the last update, or `None` before the first update.
-    nodes: Option<BalancerNodeSets>,
+    nodes: Option<NodesSeenByBalancer>,
     /// The time since which each scope has had an imbalance beyond the margin.
     uneven_since: BTreeMap<BalanceScope, Duration>,
 }
 
 #[derive(Debug)]
-struct BalancerNodeSets {
+struct NodesSeenByBalancer {
     /// The nodes that have been alive at some point, so that balancing has already offered them their share of
     /// replicas.
     known: BTreeSet<NodeId>,
@@ -137,14 +137,15 @@ impl Balancer {
             let all = plan.catalogue.nodes.keys().copied();
             let is_quiet = plan.has_no_replica_moves();
             let known = all.filter(|node| is_quiet && plan.loads.replicas(*node) > 0);
-            BalancerNodeSets { known: known.collect(), able_to_lead: BTreeSet::new() }
+            NodesSeenByBalancer { known: known.collect(), able_to_lead: BTreeSet::new() }
         });
         let scope = match (takers.is_subset(&before.known), fit.is_subset(&before.able_to_lead)) {
             (false, _) => BalanceScope::All,
             (true, false) => BalanceScope::Leaders,
             (true, true) => BalanceScope::Nothing,
         };
-        self.nodes = Some(BalancerNodeSets { known: &before.known | &takers, able_to_lead: fit });
+        self.nodes =
+            Some(NodesSeenByBalancer { known: &before.known | &takers, able_to_lead: fit });
         scope
     }
 }
@@ -163,7 +164,7 @@ fn even(_: usize) -> usize {
 
 /// The cost class of moving a partition. Partitions in an earlier class are moved first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum MoveCostClass {
+enum PartitionMoveCost {
     Idle,
     Busy,
     Coordinator,
@@ -174,19 +175,19 @@ enum MoveCostClass {
 
 impl BalanceParameters {
     /// Returns the cost of moving a partition: its cost class, and its size in bytes.
-    fn cost(&self, group: GroupId, topic: &Topic) -> (MoveCostClass, u64) {
+    fn cost(&self, group: GroupId, topic: &Topic) -> (PartitionMoveCost, u64) {
         let usage = self.usage.get(&group);
         let class = match topic.internal() {
-            Some(service) if COORDINATORS.contains(&service) => MoveCostClass::Coordinator,
-            _ if usage.is_some_and(|usage| usage.is_idle) => MoveCostClass::Idle,
-            _ => MoveCostClass::Busy,
+            Some(service) if COORDINATORS.contains(&service) => PartitionMoveCost::Coordinator,
+            _ if usage.is_some_and(|usage| usage.is_idle) => PartitionMoveCost::Idle,
+            _ => PartitionMoveCost::Busy,
         };
         (class, usage.map_or(u64::MAX, |usage| usage.bytes))
     }
 }
 
 /// The cheapest leadership transfer for each pair of source node and target node.
-type LeaderTransfers = BTreeMap<NodeId, BTreeMap<NodeId, ((MoveCostClass, u64), Command)>>;
+type LeaderTransfers = BTreeMap<NodeId, BTreeMap<NodeId, ((PartitionMoveCost, u64), Command)>>;
 
 impl PlacementPlanner<'_> {
     pub(super) fn balance(&self, balance: &BalanceParameters) -> Option<Command> {
@@ -235,7 +236,7 @@ impl PlacementPlanner<'_> {
         let led: Vec<_> = led.collect();
         let mut busy: BTreeMap<NodeId, usize> = BTreeMap::new();
         for (_, _, node, (class, _)) in &led {
-            *busy.entry(*node).or_default() += usize::from(*class == MoveCostClass::Busy);
+            *busy.entry(*node).or_default() += usize::from(*class == PartitionMoveCost::Busy);
         }
         let busy = |node: NodeId| busy.get(&node).copied().unwrap_or_default();
         let mut ways = LeaderTransfers::new();
@@ -245,8 +246,9 @@ impl PlacementPlanner<'_> {
                 others.filter(|r| self.can_lead(r) && self.leader_penalty(group, r.id) == 0)
             {
                 let to = other.id.node();
-                let crowds = class == MoveCostClass::Busy && busy(to) >= busy(from);
-                let cost = (if crowds { MoveCostClass::BusyOntoBusyNode } else { class }, bytes);
+                let crowds = class == PartitionMoveCost::Busy && busy(to) >= busy(from);
+                let cost =
+                    (if crowds { PartitionMoveCost::BusyOntoBusyNode } else { class }, bytes);
                 let known = ways.entry(from).or_default();
                 if known.get(&to).is_none_or(|(least, _)| cost < *least) {
                     let step = Command::PreferLeader { group: group.raw(), replica: other.id };
@@ -312,7 +314,7 @@ impl PlacementPlanner<'_> {
         balance: &BalanceParameters,
         most: NodeId,
         least: NodeId,
-    ) -> Option<(MoveCostClass, Command)> {
+    ) -> Option<(PartitionMoveCost, Command)> {
         let is_movable = |topic: &Topic, placement: &Placement| {
             placement.on(most).is_some()
                 && placement.on(least).is_none()

@@ -44,8 +44,10 @@ pub use placement::{NodeLiveness, controller_group, lost_without, next_step, pla
 pub use quotas::{
     ANONYMOUS_USER, ByteRates, Flow, QUOTAS_MAX, QuotaChange, RateChange, UserQuotas,
 };
-pub use record::{CatalogueRecord, ForwardedCommandResponse, PROTOCOL, PROTOCOL_MIN, RecordError};
-pub use replay::{CatalogueReplay, ReplayError, ReplayOutcome};
+pub use record::{
+    CatalogueRecord, CatalogueRecordDecodeError, ForwardedCommandResponse, PROTOCOL, PROTOCOL_MIN,
+};
+pub use replay::{CatalogueReplay, RecordReplayOutcome, ReplayError};
 pub use restoring::{RESTORING, RestoreStep, restoring_message};
 pub use shards::{SHARDS_SINCE, Shards};
 pub use tables::KEY_INDEX;

@@ -213,7 +213,7 @@ impl UserQuotas {
 mod tests {
     use super::RateChange::{Keep, Remove, Set};
     use super::*;
-    use crate::cluster::{CatalogueRecord, CatalogueReplay, OnBehalf, ReplayOutcome, Users};
+    use crate::cluster::{CatalogueRecord, CatalogueReplay, OnBehalf, RecordReplayOutcome, Users};
     use duramen_model::Offset;
 
     fn alter(user: Option<&str>, write: RateChange, read: RateChange) -> QuotaChange {
@@ -270,8 +270,8 @@ mod tests {
         let rejection = |replay: &mut CatalogueReplay, change, by| {
             let record = CatalogueRecord::Quota { change, by };
             match replay.apply_record(replay.next(), &record.encode()).unwrap() {
-                ReplayOutcome::Applied(outcome) => outcome.err(),
-                ReplayOutcome::Skipped => panic!("a change is applied or rejected"),
+                RecordReplayOutcome::Applied(outcome) => outcome.err(),
+                RecordReplayOutcome::Skipped => panic!("a change is applied or rejected"),
             }
         };
         let set = alter(Some("ada"), Set(5), Keep);

@@ -68,7 +68,7 @@ pub struct ForwardedCommandResponse {
 
 /// The reason why a record cannot be read. No later record may be applied after this error.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum RecordError {
+pub enum CatalogueRecordDecodeError {
     /// A newer release wrote the record.
     #[error(
         "this node reads format {FORMAT} of the catalogue, the cluster writes {theirs}: upgrade \
@@ -124,8 +124,9 @@ fn json(value: &impl Serialize) -> Bytes {
     serde_json::to_vec(value).expect("plain values whose keys are strings or numbers").into()
 }
 
-fn read<T: for<'a> Deserialize<'a>>(bytes: &[u8]) -> Result<T, RecordError> {
-    let unknown = |reason: String| RecordError::Unknown { bytes: bytes.len(), reason };
+fn read<T: for<'a> Deserialize<'a>>(bytes: &[u8]) -> Result<T, CatalogueRecordDecodeError> {
+    let unknown =
+        |reason: String| CatalogueRecordDecodeError::Unknown { bytes: bytes.len(), reason };
     if bytes.len() > BYTES_MAX {
         return Err(unknown(format!("over {BYTES_MAX} bytes")));
     }
@@ -135,7 +136,7 @@ fn read<T: for<'a> Deserialize<'a>>(bytes: &[u8]) -> Result<T, RecordError> {
     };
     let RecordFormatVersion { v } = serde_json::from_slice(bytes).map_err(unreadable)?;
     if v != FORMAT {
-        return Err(RecordError::Newer { theirs: v });
+        return Err(CatalogueRecordDecodeError::Newer { theirs: v });
     }
     serde_json::from_slice(bytes).map_err(unreadable)
 }
@@ -195,9 +196,11 @@ impl CatalogueRecord {
     ///
     /// # Errors
     /// Fails if the record is newer than this release, or is not a catalogue record.
-    pub fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
-        let unknown =
-            |reason: &str| RecordError::Unknown { bytes: bytes.len(), reason: reason.to_owned() };
+    pub fn decode(bytes: &[u8]) -> Result<Self, CatalogueRecordDecodeError> {
+        let unknown = |reason: &str| CatalogueRecordDecodeError::Unknown {
+            bytes: bytes.len(),
+            reason: reason.to_owned(),
+        };
         let SerializedCatalogueRecord {
             v: _,
             command,

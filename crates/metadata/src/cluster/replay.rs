@@ -2,7 +2,7 @@
 
 use super::catalogue::Catalogue;
 use super::command::{Outcome, Rejection};
-use super::record::{CatalogueRecord, RecordError};
+use super::record::{CatalogueRecord, CatalogueRecordDecodeError};
 use super::users::Users;
 use crate::access::{ANYONE, Action};
 use duramen_model::{Disposition, Offset};
@@ -28,7 +28,7 @@ pub struct CatalogueReplay {
 
 /// The effect of applying a record.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ReplayOutcome {
+pub enum RecordReplayOutcome {
     /// The record was a command, and this is the result of applying it.
     Applied(Result<Outcome, Rejection>),
     /// The record changed nothing.
@@ -44,7 +44,7 @@ pub enum ReplayError {
         /// The record's offset.
         offset: Offset,
         /// The underlying error.
-        source: RecordError,
+        source: CatalogueRecordDecodeError,
     },
     /// Two nodes have built different catalogues from the same commands.
     #[error(
@@ -116,7 +116,7 @@ impl CatalogueReplay {
         &mut self,
         offset: Offset,
         record: &[u8],
-    ) -> Result<ReplayOutcome, ReplayError> {
+    ) -> Result<RecordReplayOutcome, ReplayError> {
         if offset != self.next {
             return Err(ReplayError::Gap { expected: self.next, found: offset });
         }
@@ -128,7 +128,7 @@ impl CatalogueReplay {
                 self.bytes += record.len() as u64;
                 let authorized =
                     by.map_or(Ok(()), |by| catalogue.access.authorize_command(&by, &command));
-                ReplayOutcome::Applied(
+                RecordReplayOutcome::Applied(
                     authorized.and_then(|()| catalogue.apply_avoiding(&command, &absent)),
                 )
             }
@@ -138,7 +138,7 @@ impl CatalogueReplay {
                 let authorized =
                     by.map_or(Ok(()), |by| catalogue.access.check(&by, Action::Admin, ANYONE));
                 let allowed = authorized.and_then(|()| catalogue.check_stores_users());
-                ReplayOutcome::Applied(
+                RecordReplayOutcome::Applied(
                     allowed.and_then(|()| self.users.apply(&change)).map(|()| Outcome::Done),
                 )
             }
@@ -148,7 +148,7 @@ impl CatalogueReplay {
                 let authorized =
                     by.map_or(Ok(()), |by| catalogue.access.check(&by, Action::Admin, ANYONE));
                 let allowed = authorized.and_then(|()| catalogue.check_stores_quotas());
-                ReplayOutcome::Applied(
+                RecordReplayOutcome::Applied(
                     allowed.and_then(|()| self.users.apply_quota(&change)).map(|()| Outcome::Done),
                 )
             }
@@ -157,8 +157,10 @@ impl CatalogueReplay {
                 | CatalogueRecord::Users { .. }
                 | CatalogueRecord::Quota { .. },
                 None,
-            ) => ReplayOutcome::Skipped,
-            (CatalogueRecord::Snapshot { at, .. }, _) if at != offset => ReplayOutcome::Skipped,
+            ) => RecordReplayOutcome::Skipped,
+            (CatalogueRecord::Snapshot { at, .. }, _) if at != offset => {
+                RecordReplayOutcome::Skipped
+            }
             (CatalogueRecord::Snapshot { catalogue, users, .. }, Some(ours))
                 if catalogue != *ours || users != self.users =>
             {
@@ -170,7 +172,7 @@ impl CatalogueReplay {
                 self.snapshot_offset = Some(offset);
                 self.commands = 0;
                 self.bytes = 0;
-                ReplayOutcome::Skipped
+                RecordReplayOutcome::Skipped
             }
         };
         self.next = offset.next();

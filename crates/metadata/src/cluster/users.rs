@@ -218,7 +218,7 @@ fn altered(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::{CatalogueRecord, CatalogueReplay, OnBehalf, ReplayOutcome};
+    use crate::cluster::{CatalogueRecord, CatalogueReplay, OnBehalf, RecordReplayOutcome};
     use duramen_model::Offset;
 
     fn set(name: &str, mechanism: Scram, version: u8) -> UserChange {
@@ -267,8 +267,8 @@ mod tests {
         let rejection = |replay: &mut CatalogueReplay, by| {
             let record = CatalogueRecord::Users { change: set("ada", Scram::Sha256, 1), by };
             match replay.apply_record(replay.next(), &record.encode()).unwrap() {
-                ReplayOutcome::Applied(outcome) => outcome.err(),
-                ReplayOutcome::Skipped => panic!("a change is applied or rejected"),
+                RecordReplayOutcome::Applied(outcome) => outcome.err(),
+                RecordReplayOutcome::Skipped => panic!("a change is applied or rejected"),
             }
         };
         let early = rejection(&mut replay(USERS_SINCE - 1, &Users::default()), None).unwrap();

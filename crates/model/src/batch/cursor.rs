@@ -10,7 +10,7 @@ const RECORD_BYTES_MIN: usize = 7;
 
 /// The byte positions of a record's key, value and headers within its batch.
 #[derive(Debug)]
-pub(super) struct RecordSpan {
+pub(super) struct RecordFieldPositions {
     /// The record's offset relative to the batch's base offset.
     pub(super) offset_delta: u32,
     pub(super) timestamp: Timestamp,
@@ -93,7 +93,7 @@ impl RecordCursor {
     }
 
     /// Parses and fully validates the next record of `records`.
-    pub(super) fn next(&mut self, records: &[u8]) -> Result<RecordSpan, BatchError> {
+    pub(super) fn next(&mut self, records: &[u8]) -> Result<RecordFieldPositions, BatchError> {
         assert!(!self.is_done(), "next() was called after the last record");
         let malformed = |problem| BatchError::MalformedRecord { record: self.record, problem };
         if records.len() - self.position < RECORD_BYTES_MIN {
@@ -131,7 +131,11 @@ impl RecordCursor {
     }
 
     /// Parses the record whose body is `bytes[at..]`.
-    fn parse_body(&self, bytes: &[u8], mut at: usize) -> Result<RecordSpan, &'static str> {
+    fn parse_body(
+        &self,
+        bytes: &[u8],
+        mut at: usize,
+    ) -> Result<RecordFieldPositions, &'static str> {
         at += 1; // The attributes of a record are unused.
         let delta = varint::read_i64(bytes, &mut at).ok_or("bad timestamp delta")?;
         let timestamp = self.base_timestamp.0.checked_add(delta).ok_or("timestamp out of range")?;
@@ -158,7 +162,7 @@ impl RecordCursor {
             return Err("its fields are shorter than its length");
         }
         let timestamp = Timestamp(timestamp);
-        Ok(RecordSpan { offset_delta, timestamp, key, value, headers_at, header_count })
+        Ok(RecordFieldPositions { offset_delta, timestamp, key, value, headers_at, header_count })
     }
 }
 

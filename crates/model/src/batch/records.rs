@@ -1,6 +1,6 @@
 //! Decodes batches into records.
 
-use super::cursor::{RecordCursor, RecordSpan, header};
+use super::cursor::{RecordCursor, RecordFieldPositions, header};
 use super::{BatchError, BatchHeader, BatchLimits, Batches, HEADER_BYTES, batches};
 use crate::{Header, Offset, Payload, Record};
 use bytes::Bytes;
@@ -17,13 +17,13 @@ pub fn records(bytes: Bytes, limits: BatchLimits) -> Records {
 #[derive(Debug)]
 pub struct Records {
     batches: Batches,
-    open: Option<OpenBatch>,
+    open: Option<BatchBeingRead>,
     limits: BatchLimits,
     failed: bool,
 }
 
 #[derive(Debug)]
-struct OpenBatch {
+struct BatchBeingRead {
     header: BatchHeader,
     /// The decompressed records.
     records: Bytes,
@@ -56,14 +56,14 @@ impl Records {
                 None => return Ok(None),
                 Some(batch) => {
                     let (header, batch) = batch?;
-                    self.open = Some(OpenBatch::new(header, &batch, &self.limits)?);
+                    self.open = Some(BatchBeingRead::new(header, &batch, &self.limits)?);
                 }
             }
         }
     }
 }
 
-impl OpenBatch {
+impl BatchBeingRead {
     fn new(header: BatchHeader, batch: &Bytes, limits: &BatchLimits) -> Result<Self, BatchError> {
         let packed = batch.slice(HEADER_BYTES..);
         let records = header.compression()?.decompress(&packed, limits.decompressed_bytes_max)?;
@@ -89,7 +89,7 @@ impl OpenBatch {
         Ok((offset, Record { key, value, headers, timestamp }))
     }
 
-    fn headers(&self, span: &RecordSpan) -> Result<Vec<Header>, &'static str> {
+    fn headers(&self, span: &RecordFieldPositions) -> Result<Vec<Header>, &'static str> {
         let mut headers = Vec::with_capacity(span.header_count); // The parser validated the count.
         let mut at = span.headers_at;
         for _ in 0..span.header_count {

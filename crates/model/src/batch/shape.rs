@@ -1,7 +1,7 @@
 //! Reports which parts each record of a batch has, so that a topic's constraints can be checked. Nothing is allocated
 //! per record.
 
-use super::cursor::{RecordCursor, RecordSpan};
+use super::cursor::{RecordCursor, RecordFieldPositions};
 use super::{BatchError, BatchLimits, HEADER_BYTES, ValidBatches, batches, verify_crc};
 use crate::{Record, Timestamp};
 use bytes::Bytes;
@@ -27,7 +27,7 @@ impl RecordShape {
         }
     }
 
-    fn of_span(span: &RecordSpan) -> Self {
+    fn of_span(span: &RecordFieldPositions) -> Self {
         Self {
             has_key: span.key.is_some(),
             has_headers: span.header_count > 0,

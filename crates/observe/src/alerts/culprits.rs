@@ -16,7 +16,7 @@ const DISK_WIDE_KINDS: [&Kind; 3] = [&kinds::DISK_FULL, &kinds::STALLED, &kinds:
 
 /// The node, topic, group or queue that an alert is about. An alert about the local node needs no culprit.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Culprit {
+pub enum AlertSubject {
     /// A member of the cluster.
     Node(NodeId),
     Topic(String),
@@ -26,7 +26,7 @@ pub enum Culprit {
     Queue(String),
 }
 
-impl Culprit {
+impl AlertSubject {
     /// Returns the topic in a partition name such as `orders/0`, or `None` for the name `controller`.
     pub fn topic_of(partition: &str) -> Option<Self> {
         partition.split_once('/').map(|(topic, _)| Self::Topic(topic.into()))
@@ -56,8 +56,11 @@ impl Alerts {
         let mut series = BTreeSet::new();
         for (kind, culprits) in self.culprits() {
             for (rank, culprit) in culprits.into_iter().enumerate() {
-                let culprit =
-                    if rank < NAMED_MAX { culprit } else { culprit.map(Culprit::into_aggregate) };
+                let culprit = if rank < NAMED_MAX {
+                    culprit
+                } else {
+                    culprit.map(AlertSubject::into_aggregate)
+                };
                 series.insert((kind, labels(culprit, own, names)));
             }
         }
@@ -68,15 +71,15 @@ impl Alerts {
     }
 
     /// Returns the culprits of the active alerts, by alert kind. A culprit of `None` stands for this node.
-    fn culprits(&self) -> BTreeMap<&'static str, BTreeSet<Option<Culprit>>> {
+    fn culprits(&self) -> BTreeMap<&'static str, BTreeSet<Option<AlertSubject>>> {
         let mut by_kind: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
         for cause in self.active.keys() {
             let culprit = match cause {
                 Cause::SlowDisk => None,
-                Cause::LaggingFollower(node) => Some(Culprit::Node(*node)),
+                Cause::LaggingFollower(node) => Some(AlertSubject::Node(*node)),
                 Cause::Flood((topic, _))
                 | Cause::Restarts((topic, _))
-                | Cause::Errors((topic, _)) => Some(Culprit::Topic(topic.to_string())),
+                | Cause::Errors((topic, _)) => Some(AlertSubject::Topic(topic.to_string())),
             };
             by_kind.entry(cause.kind()).or_default().insert(culprit);
         }
@@ -95,7 +98,7 @@ impl Alerts {
 
 /// Returns the values of the labels `node`, `name`, `topic`, `group` and `queue`.
 fn labels(
-    culprit: Option<Culprit>,
+    culprit: Option<AlertSubject>,
     own: Option<NodeId>,
     names: &BTreeMap<NodeId, String>,
 ) -> [String; 5] {
@@ -103,10 +106,10 @@ fn labels(
     let [mut topic, mut group, mut queue] = <[String; 3]>::default();
     match culprit {
         None => {}
-        Some(Culprit::Node(other)) => node = Some(other),
-        Some(Culprit::Topic(name)) => topic = name,
-        Some(Culprit::Group(name)) => group = name,
-        Some(Culprit::Queue(name)) => queue = escape::one_line(&name).into_owned(),
+        Some(AlertSubject::Node(other)) => node = Some(other),
+        Some(AlertSubject::Topic(name)) => topic = name,
+        Some(AlertSubject::Group(name)) => group = name,
+        Some(AlertSubject::Queue(name)) => queue = escape::one_line(&name).into_owned(),
     }
     let name = node.and_then(|node| names.get(&node)).cloned().unwrap_or_default();
     [node.map(|node| node.label()).unwrap_or_default(), name, topic, group, queue]

@@ -19,12 +19,12 @@ mod symptoms;
 mod tests;
 mod wording;
 
-pub use culprits::Culprit;
+pub use culprits::AlertSubject;
 pub use partition::{PartitionBaselines, ReplicaCounterSample};
 pub use planned_stops::PlannedStops;
 pub use services::{Condition, DAMAGE, DEAD_LETTERS, STUCK_GROUP, ServiceAlert, ServiceAlerts};
 pub use signal::{Departure, Quantity};
-pub use space::SpaceTrend;
+pub use space::FreeDiskSpaceHistory;
 pub use symptoms::{Part, Symptom, SymptomTracker};
 
 use super::metrics::{Snapshot, catalogue};

@@ -1,6 +1,6 @@
 //! Alerts that need no learned baseline. Each is active while its condition holds.
 
-use super::{Culprit, RESOLVED_MAX, kinds};
+use super::{AlertSubject, RESOLVED_MAX, kinds};
 use duramen_model::Timestamp;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -26,7 +26,7 @@ pub struct Condition {
     pub advice: String,
     /// The nodes, topics, groups or queues that the alert is about, for use as metric labels. An empty list means that
     /// the alert is about the local node.
-    pub culprits: Vec<Culprit>,
+    pub culprits: Vec<AlertSubject>,
 }
 
 /// An alert that is active while its condition holds.

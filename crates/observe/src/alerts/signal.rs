@@ -36,7 +36,7 @@ pub enum Quantity {
 }
 
 /// The criteria by which the values of a quantity count as a deviation from its baseline.
-struct DeviationCriteria {
+struct AnomalyThresholds {
     /// The minimum ratio of a value to the median.
     factor: f32,
     /// The minimum amount by which a value must exceed the median. `factor` alone would flag harmless values when the
@@ -47,7 +47,7 @@ struct DeviationCriteria {
 }
 
 impl Quantity {
-    fn rule(self) -> DeviationCriteria {
+    fn rule(self) -> AnomalyThresholds {
         let (factor, margin, rounds) = match self {
             Self::FlushTime => (4.0, 0.02, 7),
             Self::Lag => (2.0, 1.0, 7),
@@ -56,7 +56,7 @@ impl Quantity {
             Self::Errors => (4.0, 1.0, 7),
             Self::Restarts => (2.0, 0.5, 1),
         };
-        DeviationCriteria { factor, margin, rounds }
+        AnomalyThresholds { factor, margin, rounds }
     }
 
     /// Returns whether this quantity can be healthy at any steady level, as throughput can. Other quantities, such as
@@ -134,7 +134,7 @@ impl RollingBaseline {
         self.history.push_back(value);
         self.learned = (self.learned + 1) % LEARNING_LEN;
         if self.learned == 0 {
-            let DeviationCriteria { factor, margin, .. } = self.latest.quantity.rule();
+            let AnomalyThresholds { factor, margin, .. } = self.latest.quantity.rule();
             let usual = median(self.history.iter().copied());
             let deviation = median(self.history.iter().map(|value| (value - usual).abs()));
             self.latest.usual = usual;

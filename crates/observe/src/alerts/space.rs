@@ -15,14 +15,14 @@ const PERIODS_MAX: usize = 73;
 
 /// The recent history of the disk space that is available for appends.
 #[derive(Debug, Clone, Default)]
-pub struct SpaceTrend {
+pub struct FreeDiskSpaceHistory {
     /// The start time and the maximum usable bytes of each period, newest last.
     periods: VecDeque<(Duration, u64)>,
     usable_bytes: u64,
     full_since: Option<Duration>,
 }
 
-impl SpaceTrend {
+impl FreeDiskSpaceHistory {
     /// Records a measurement.
     pub fn observe(&mut self, usable_bytes: u64, now: Duration) {
         match self.periods.back_mut() {
@@ -63,7 +63,7 @@ mod tests {
     /// Simulates `minutes` of measurements, and returns the estimated hours until the disk is full. `space` gives the
     /// free MiB at each minute.
     fn hours_left(minutes: u64, space: impl Fn(u64) -> u64) -> Option<u64> {
-        let mut trend = SpaceTrend::default();
+        let mut trend = FreeDiskSpaceHistory::default();
         for minute in 0..=minutes {
             trend.observe(space(minute) << 20, Duration::from_secs(60 * minute));
         }

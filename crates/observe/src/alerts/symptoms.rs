@@ -2,7 +2,7 @@
 //! a while first, so that a brief election or restart raises no alert.
 
 use super::kinds::Kind;
-use super::{Condition, Culprit};
+use super::{AlertSubject, Condition};
 use duramen_model::NodeId;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,10 +25,10 @@ pub enum Part {
 }
 
 impl Part {
-    fn culprit(&self) -> Option<Culprit> {
+    fn culprit(&self) -> Option<AlertSubject> {
         match self {
-            Self::Partition(name) => Culprit::topic_of(name),
-            Self::Node(node) => Some(Culprit::Node(*node)),
+            Self::Partition(name) => AlertSubject::topic_of(name),
+            Self::Node(node) => Some(AlertSubject::Node(*node)),
             Self::Other(_) => None,
         }
     }

@@ -2,7 +2,7 @@
 //! the data directory. Start reading at `AuditLog`.
 //!
 //! Lines are written to local files first, because denials must be recorded even while no Raft group has a leader.
-//! They are then copied to a topic ([`AuditTail`]), so that an attacker who controls a node's disk cannot rewrite its
+//! They are then copied to a topic ([`AuditLogTailer`]), so that an attacker who controls a node's disk cannot rewrite its
 //! history.
 //!
 //! Identical events within a short time are merged into one line with a count. Each source (a client's name and
@@ -16,11 +16,11 @@ mod read;
 mod tests;
 
 pub use copy_progress::{last_copied_line, set_copied};
-pub use read::{AuditTail, end, files, read};
+pub use read::{AuditLogTailer, end, files, read};
 
 use crate::data_dir::sync_directory;
 use duramen_metadata::access::{
-    AuditCounts, AuditEntry, AuditHashChain, AuditNote, AuditSink, verify_line,
+    AuditEntry, AuditEvent, AuditHashChain, AuditSink, AuditWriteCounts, verify_line,
 };
 use duramen_model::Clock;
 use duramen_observe::metrics::Counter;
@@ -82,8 +82,8 @@ struct AuditWriterState {
 
 #[derive(Debug, Default)]
 struct PendingAuditEvents {
-    events: Vec<(AuditNote, i64, u64)>,
-    event_indexes: HashMap<AuditNote, usize>,
+    events: Vec<(AuditEvent, i64, u64)>,
+    event_indexes: HashMap<AuditEvent, usize>,
     /// The state of the rate limit: the start of the current window in wall-clock milliseconds, and the event count of
     /// each source (a client's name and address) in that window.
     rate_limit_window: (i64, HashMap<(Option<String>, String), u32>),
@@ -93,7 +93,7 @@ struct PendingAuditEvents {
 
 impl PendingAuditEvents {
     /// Counts an event against its source's rate limit, and returns whether it is within the limit.
-    fn try_admit(&mut self, note: &AuditNote, now: i64) -> bool {
+    fn try_admit(&mut self, note: &AuditEvent, now: i64) -> bool {
         let (since, counts) = &mut self.rate_limit_window;
         if !(0..RATE_LIMIT_WINDOW_MS).contains(&(now - *since)) {
             *since = now;
@@ -155,8 +155,8 @@ impl AuditLog {
     }
 
     /// Returns a reader for the lines that follow line number `after`.
-    pub fn tail(&self, after: u64) -> AuditTail {
-        AuditTail { directory: self.0.directory.clone(), after, cursor: None }
+    pub fn tail(&self, after: u64) -> AuditLogTailer {
+        AuditLogTailer { directory: self.0.directory.clone(), after, cursor: None }
     }
 
     /// Returns `true` if no events are waiting to be stored, or if the writer thread is not running.
@@ -176,7 +176,7 @@ impl AuditLog {
 }
 
 impl AuditSink for AuditLog {
-    fn record_event(&self, mut note: AuditNote) {
+    fn record_event(&self, mut note: AuditEvent) {
         let subject = note.subject.iter_mut();
         for text in [&mut note.call, &mut note.what, &mut note.outcome].into_iter().chain(subject) {
             if text.len() > TEXT_BYTES_MAX {
@@ -188,7 +188,7 @@ impl AuditSink for AuditLog {
         let mut pending = self.0.lock_pending();
         let is_known = pending.event_indexes.contains_key(&note);
         if matches!(note.kind, DENIED | CHANGE) && !is_known && !pending.try_admit(&note, now) {
-            note = AuditNote {
+            note = AuditEvent {
                 call: String::new(),
                 what: RATE_LIMITED_TEXT.into(),
                 outcome: if note.kind == DENIED { DENIED } else { "not known" }.into(),
@@ -221,8 +221,8 @@ impl AuditSink for AuditLog {
         self.0.changed.notify_all();
     }
 
-    fn counts(&self) -> AuditCounts {
-        AuditCounts { written: self.0.written.get(), lost: self.0.lost.get() }
+    fn counts(&self) -> AuditWriteCounts {
+        AuditWriteCounts { written: self.0.written.get(), lost: self.0.lost.get() }
     }
 }
 
@@ -293,7 +293,7 @@ impl AuditWriterState {
     fn append(
         &self,
         open: &mut Option<(File, AuditHashChain, u64)>,
-        notes: Vec<(AuditNote, i64, u64)>,
+        notes: Vec<(AuditEvent, i64, u64)>,
         lost: u64,
     ) -> io::Result<()> {
         let (file, chain, bytes) = match open {
@@ -308,10 +308,10 @@ impl AuditWriterState {
         }
         if lost > 0 {
             let at_ms = self.clock.wall().0;
-            let note = AuditNote {
+            let note = AuditEvent {
                 kind: "lost",
                 what: "there was no room for these".into(),
-                ..AuditNote::default()
+                ..AuditEvent::default()
             };
             text.push_str(&chain.append(AuditEntry { at_ms, times: lost, ..entry_of(note) }));
             text.push('\n');
@@ -372,8 +372,8 @@ impl AuditWriterState {
 }
 
 /// Converts an event into a log entry. `AuditHashChain` fills in the line number and the previous line's hash later.
-fn entry_of(note: AuditNote) -> AuditEntry {
-    let AuditNote { kind, subject, peer, call, what, outcome } = note;
+fn entry_of(note: AuditEvent) -> AuditEntry {
+    let AuditEvent { kind, subject, peer, call, what, outcome } = note;
     let kind = kind.into();
     let previous = String::new();
     AuditEntry { number: 0, at_ms: 0, kind, subject, peer, call, what, outcome, times: 1, previous }

@@ -1,4 +1,4 @@
-//! Reads an audit log. `read` goes through the whole log and verifies its hash chain, and `AuditTail` follows the log
+//! Reads an audit log. `read` goes through the whole log and verifies its hash chain, and `AuditLogTailer` follows the log
 //! while it is being written.
 
 use super::{CURRENT_FILE, FILE_BYTES_MAX, FILES_MAX};
@@ -12,14 +12,14 @@ const LINE_BYTES_MAX: usize = 64 << 10;
 
 /// A reader that follows an audit log while it is being written, also across file rotations.
 #[derive(Debug)]
-pub struct AuditTail {
+pub struct AuditLogTailer {
     pub(super) directory: PathBuf,
     pub(super) after: u64,
     /// The file being read, the read position, and whether it is the current file rather than a rotated one.
     pub(super) cursor: Option<(File, u64, bool)>,
 }
 
-impl AuditTail {
+impl AuditLogTailer {
     /// Returns the next lines with their numbers, about `bytes_max` bytes in total, or an empty list if there are no
     /// more yet. Invalid lines are skipped silently, because reporting them is the job of audit log verification.
     ///

@@ -10,8 +10,8 @@ fn log(directory: &Path) -> AuditLog {
     AuditLog::new(directory, Arc::new(SystemClock::new()), logger)
 }
 
-fn note(what: &str) -> AuditNote {
-    AuditNote {
+fn note(what: &str) -> AuditEvent {
+    AuditEvent {
         kind: "denied",
         subject: Some("mallory".into()),
         peer: "127.0.0.1".into(),
@@ -156,7 +156,7 @@ fn more_than_there_is_room_for_is_counted() {
     let directory = tempfile::tempdir().unwrap();
     let log = log(directory.path());
     for i in 0..10 * PENDING_EVENTS_MAX {
-        log.record_event(AuditNote { peer: i.to_string(), ..note("produce log") });
+        log.record_event(AuditEvent { peer: i.to_string(), ..note("produce log") });
     }
     assert!(log.flush(Duration::from_secs(30)));
     let mut total = 0;
@@ -178,9 +178,9 @@ fn a_client_with_ever_new_requests_displaces_no_other_and_all_actions_are_logged
         log.record_event(note(&format!("produce t{i}")));
     }
     for i in 0..100 {
-        log.record_event(AuditNote { kind: "act", ..note(&format!("act {i}")) });
+        log.record_event(AuditEvent { kind: "act", ..note(&format!("act {i}")) });
     }
-    log.record_event(AuditNote { peer: "127.0.0.2".into(), ..note("produce u") });
+    log.record_event(AuditEvent { peer: "127.0.0.2".into(), ..note("produce u") });
     assert!(log.flush(Duration::from_secs(30)));
     let mut entries = Vec::new();
     read(&directory.path().join(DIRECTORY), |entry| entries.push(entry)).unwrap();
@@ -241,14 +241,14 @@ fn lost_entries_are_reported_once_writing_works_again() {
     }
     assert!(!log.flush(Duration::from_secs(30)));
     assert!(log.is_idle(), "nobody waits for what cannot be");
-    assert_eq!(log.counts(), AuditCounts { written: 0, lost: 3 });
+    assert_eq!(log.counts(), AuditWriteCounts { written: 0, lost: 3 });
     fs::remove_file(&audit_dir).unwrap();
     log.record_event(note("b"));
     assert!(log.flush(Duration::from_secs(30)));
     let mut seen = Vec::new();
     read(&audit_dir, |entry| seen.push((entry.kind, entry.times))).unwrap();
     assert_eq!(seen, [("denied".into(), 1), ("lost".into(), 3)]);
-    assert_eq!(log.counts(), AuditCounts { written: 2, lost: 3 });
+    assert_eq!(log.counts(), AuditWriteCounts { written: 2, lost: 3 });
 }
 
 #[test]

@@ -101,12 +101,12 @@ struct CrashReportHeader {
     path: Option<String>,
     event: Option<String>,
     generation: Option<u64>,
-    reason: Option<CrashHeaderReason>,
+    reason: Option<StoredCrashReason>,
     suppressed: Option<u64>,
 }
 
 #[derive(Deserialize)]
-struct CrashHeaderReason {
+struct StoredCrashReason {
     kind: String,
     text: String,
 }
@@ -191,7 +191,7 @@ fn summary(directory: &Path, name: String, bytes: u64) -> CrashReportSummary {
             path: Some(path),
             event: Some(event),
             generation: Some(generation),
-            reason: Some(CrashHeaderReason { kind, text: reason }),
+            reason: Some(StoredCrashReason { kind, text: reason }),
             suppressed: Some(suppressed),
         }) => CrashReportSummary {
             name,

@@ -68,20 +68,20 @@ impl std::panic::UnwindSafe for CrashStore {}
 struct CrashStoreState {
     queue: VecDeque<(CrashReport, Option<u32>)>,
     is_writing: bool,
-    throttles: HashMap<(Box<str>, CrashEvent), CrashThrottle>,
+    throttles: HashMap<(Box<str>, CrashEvent), CrashReportThrottle>,
     counts: CrashCounts,
     /// The number of dropped reports that no log line has mentioned yet.
     unlogged_drops: u64,
 }
 
 #[derive(Debug)]
-struct CrashThrottle {
+struct CrashReportThrottle {
     /// The time of the last report, or `None` if there was none yet.
     last_report_at: Option<Duration>,
     suppressed: u64,
 }
 
-impl CrashThrottle {
+impl CrashReportThrottle {
     fn has_expired(&self, now: Duration) -> bool {
         self.last_report_at.is_none_or(|at| now.saturating_sub(at) >= THROTTLE_INTERVAL)
     }
@@ -238,7 +238,7 @@ impl CrashSink for CrashStore {
         let throttle = state
             .throttles
             .entry(key)
-            .or_insert(CrashThrottle { last_report_at: None, suppressed: 0 });
+            .or_insert(CrashReportThrottle { last_report_at: None, suppressed: 0 });
         if throttle.has_expired(now) {
             throttle.last_report_at = Some(now);
             return Some(std::mem::take(&mut throttle.suppressed));

@@ -70,7 +70,7 @@ pub struct DataDir {
     path: PathBuf,
     node_id: String,
     cluster: OnceLock<Cluster>,
-    replica_file: Mutex<replicas::ReplicaFile>,
+    replica_file: Mutex<replicas::CachedReplicaListFile>,
     /// The format version that the `VERSION` file is known to have reached. The mutex also serializes writes to it.
     version: Mutex<u32>,
     /// The directory lock. The operating system releases it when the process exits, even after a crash.
@@ -125,7 +125,7 @@ impl DataDir {
         let data_dir = Self {
             path: path.to_owned(),
             node_id,
-            replica_file: Mutex::new(replicas::ReplicaFile::open(path, cluster.get())),
+            replica_file: Mutex::new(replicas::CachedReplicaListFile::open(path, cluster.get())),
             cluster,
             version: Mutex::default(),
             _lock: lock,

@@ -62,16 +62,16 @@ pub struct ReplicasChange {
 
 /// The state of `replicas.json` as cached by a [`DataDir`].
 #[derive(Debug)]
-pub(super) struct ReplicaFile {
+pub(super) struct CachedReplicaListFile {
     /// The position at which the next change is appended. It is `None` if the file may end in an incomplete line, in
     /// which case the next change rewrites the whole file.
-    end: Option<ReplicaFileSize>,
+    end: Option<ReplicaListFileSize>,
     /// The durable content, or `None` if the file could not be read.
     content: Option<ReplicasById>,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct ReplicaFileSize {
+struct ReplicaListFileSize {
     bytes: u64,
     /// The size beyond which the file is rewritten.
     bytes_max: u64,
@@ -125,7 +125,7 @@ impl Replicas {
     }
 }
 
-impl ReplicaFile {
+impl CachedReplicaListFile {
     /// Loads `replicas.json` from a data directory that this process has locked. Errors are ignored here, because
     /// [`DataDir::replicas`] reports them later.
     pub(super) fn open(path: &Path, cluster: Option<&Cluster>) -> Self {
@@ -197,7 +197,7 @@ impl DataDir {
         let may_append = *self.version.lock() >= APPEND_FORMAT_VERSION;
         // After a failed append, the whole file is rewritten, because a second sync of the same file would not prove
         // that the data is durable.
-        if let Some(ReplicaFileSize { bytes, bytes_max }) = file.end.take()
+        if let Some(ReplicaListFileSize { bytes, bytes_max }) = file.end.take()
             && may_append
             && let grown = bytes + line.len() as u64 + 1
             && grown <= bytes_max
@@ -205,7 +205,7 @@ impl DataDir {
             && let Some(known) = &mut file.content
         {
             known.apply(change);
-            file.end = Some(ReplicaFileSize { bytes: grown, bytes_max });
+            file.end = Some(ReplicaListFileSize { bytes: grown, bytes_max });
             return Ok(());
         }
         let before = file.content.clone();
@@ -220,7 +220,11 @@ impl DataDir {
         self.write_replicas(&mut file, self.replicas()?)
     }
 
-    fn write_replicas(&self, file: &mut ReplicaFile, list: Replicas) -> Result<(), DataDirError> {
+    fn write_replicas(
+        &self,
+        file: &mut CachedReplicaListFile,
+        list: Replicas,
+    ) -> Result<(), DataDirError> {
         let mut text = serde_json::to_vec_pretty(&list).expect("the value serializes to JSON");
         text.push(b'\n');
         file.end = None;
@@ -228,8 +232,8 @@ impl DataDir {
             .map_err(|source| DataDirError::at(self.path().join(REPLICAS), source))?;
         let bytes = text.len() as u64;
         let bytes_max = (bytes + bytes.max(CHANGES_BYTES_MIN)).min(REPLICAS_BYTES_MAX);
-        *file = ReplicaFile {
-            end: Some(ReplicaFileSize { bytes, bytes_max }),
+        *file = CachedReplicaListFile {
+            end: Some(ReplicaListFileSize { bytes, bytes_max }),
             content: Some(ReplicasById::from_list(list)),
         };
         Ok(())

@@ -1,7 +1,7 @@
 //! The context fields of a log line: the actor that wrote it, the message being handled, and the client request. A line
 //! either sets these fields explicitly, or inherits them from its thread.
 
-use duramen_observe::{PathId, WorkScope};
+use duramen_observe::{CurrentActorMessage, PathId};
 use slog::{KV, Key, OwnedKVList, Record, Serializer};
 use std::cell::Cell;
 use std::fmt::{self, Write};
@@ -27,7 +27,7 @@ thread_local! {
 
 /// The context fields that a line or its logger sets explicitly.
 #[derive(Debug, Default)]
-pub struct LineFields {
+pub struct ExplicitLogFields {
     /// The actor, or an empty string if the line names none.
     pub actor: String,
     /// The message, or an empty string if the line names none.
@@ -36,7 +36,7 @@ pub struct LineFields {
     has_request: bool,
 }
 
-impl LineFields {
+impl ExplicitLogFields {
     /// Reads the fields of a line and of its logger.
     pub fn from_record(record: &Record<'_>, values: &OwnedKVList) -> Self {
         // Fall back to new buffers if the thread is exiting and has already destroyed its thread-locals.
@@ -49,7 +49,7 @@ impl LineFields {
     }
 }
 
-impl Drop for LineFields {
+impl Drop for ExplicitLogFields {
     fn drop(&mut self) {
         let mut actor = std::mem::take(&mut self.actor);
         let mut message = std::mem::take(&mut self.message);
@@ -64,7 +64,7 @@ impl Drop for LineFields {
     }
 }
 
-impl Serializer for LineFields {
+impl Serializer for ExplicitLogFields {
     fn emit_arguments(&mut self, key: Key, value: &fmt::Arguments<'_>) -> slog::Result {
         // The innermost logger's value comes first, and takes precedence.
         let buffer = match key {
@@ -102,9 +102,9 @@ impl Serializer for LineFields {
 /// `message` field inherits none of them, because it may be about a different message than the one being handled.
 pub struct InheritedFields<'a> {
     /// The context of the line's thread.
-    pub scope: &'a WorkScope,
+    pub scope: &'a CurrentActorMessage,
     /// The fields that the line sets itself.
-    pub named: &'a LineFields,
+    pub named: &'a ExplicitLogFields,
 }
 
 impl KV for InheritedFields<'_> {

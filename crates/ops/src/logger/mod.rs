@@ -24,8 +24,8 @@ use crate::output;
 use crate::settings::{LogFormat, LoggerSettings};
 use arc_swap::ArcSwap;
 use duramen_model::Clock;
-use duramen_observe::{Attention, MessageFilter, WorkScope};
-use fields::{InheritedFields, LineFields};
+use duramen_observe::{Attention, CurrentActorMessage, MessageFilter};
+use fields::{ExplicitLogFields, InheritedFields};
 use lines::TIME_KEY;
 use parking_lot::Mutex;
 use slog::{BorrowedKV, Drain, Level, Logger, Never, OwnedKVList, Record, RecordStatic, o};
@@ -291,8 +291,8 @@ impl Drain for FilteringDrain {
         }
         let scope = duramen_observe::current();
         let spec = self.shared.spec.load();
-        let named = (spec.has_patterns() || scope != WorkScope::default())
-            .then(|| LineFields::from_record(record, values));
+        let named = (spec.has_patterns() || scope != CurrentActorMessage::default())
+            .then(|| ExplicitLogFields::from_record(record, values));
         if spec.has_patterns()
             && let Some(named) = &named
             && !level_of(&spec, named, &scope).accepts(record.level())
@@ -312,7 +312,11 @@ impl Drain for FilteringDrain {
 
 /// Returns the level filter that applies to a log line. It depends on the actor and the message, which are taken from
 /// the line's own fields if present, and otherwise from the thread's scope.
-fn level_of(spec: &LevelSpec, named: &LineFields, scope: &WorkScope) -> slog::FilterLevel {
+fn level_of(
+    spec: &LevelSpec,
+    named: &ExplicitLogFields,
+    scope: &CurrentActorMessage,
+) -> slog::FilterLevel {
     let message = if named.message.is_empty() { scope.name } else { &named.message };
     if named.actor.is_empty() && scope.actor != duramen_observe::PathId::NOBODY {
         return spec.level_of_message(&scope.actor.path(), message);

@@ -91,10 +91,10 @@ fn an_actors_own_level_holds_for_it_alone() {
 }
 
 /// Gives the thread the context of an actor that handles a message.
-fn handling(message: &'static str, request: u64) -> duramen_observe::ScopeGuard {
+fn handling(message: &'static str, request: u64) -> duramen_observe::CurrentActorMessageGuard {
     let actor = duramen_observe::PathId::of("node/partitions/log/0/log");
     let call = duramen_observe::Call { request, trace: None };
-    let mut scope = WorkScope::of_call(actor, call);
+    let mut scope = CurrentActorMessage::of_call(actor, call);
     scope.message = duramen_observe::MessageId(77);
     scope.name = message;
     duramen_observe::enter(scope)

@@ -10,17 +10,17 @@ use toml::de::{DeTable, DeValue};
 
 /// A key and its value in a file.
 #[derive(Debug, Clone, PartialEq)]
-pub struct FileEntry {
+pub struct ConfigFileEntry {
     /// The dotted key.
     pub key: String,
     /// The line, counted from 1.
     pub line: usize,
-    pub value: FileValue,
+    pub value: ConfigFileValue,
 }
 
 /// A value from the configuration file, classified by its TOML or YAML type.
 #[derive(Debug, Clone, PartialEq)]
-pub enum FileValue {
+pub enum ConfigFileValue {
     /// A string.
     Text(String),
     /// A whole number, as written.
@@ -36,7 +36,7 @@ pub enum FileValue {
 }
 
 /// Parses `text`, the content of the configuration file `file`, and returns its entries in file order.
-pub fn read(file: &Path, text: &str) -> Result<Vec<FileEntry>, SettingProblem> {
+pub fn read(file: &Path, text: &str) -> Result<Vec<ConfigFileEntry>, SettingProblem> {
     let is_yaml = file.extension().is_some_and(|ending| {
         ending.eq_ignore_ascii_case("yaml") || ending.eq_ignore_ascii_case("yml")
     });
@@ -54,7 +54,7 @@ fn dotted(prefix: &str, name: &str) -> String {
     if prefix.is_empty() { name.to_owned() } else { format!("{prefix}.{name}") }
 }
 
-fn from_toml(text: &str) -> Result<Vec<FileEntry>, (usize, String)> {
+fn from_toml(text: &str) -> Result<Vec<ConfigFileEntry>, (usize, String)> {
     let line_of = |at: usize| 1 + text[..at.min(text.len())].matches('\n').count();
     let table = DeTable::parse(text).map_err(|error| {
         let at = error.span().map_or(0, |span| span.start);
@@ -71,7 +71,7 @@ fn flatten_toml(
     prefix: &str,
     table: &DeTable<'_>,
     line_of: &impl Fn(usize) -> usize,
-    found: &mut Vec<FileEntry>,
+    found: &mut Vec<ConfigFileEntry>,
 ) {
     for (name, value) in table {
         let key = dotted(prefix, name.get_ref());
@@ -80,17 +80,19 @@ fn flatten_toml(
                 flatten_toml(&key, inner, line_of, found);
                 continue;
             }
-            DeValue::String(text) => FileValue::Text(text.to_string()),
-            DeValue::Integer(number) => FileValue::Integer(number.as_str().to_owned()),
-            DeValue::Float(number) => FileValue::Float(number.as_str().to_owned()),
-            DeValue::Boolean(truth) => FileValue::Boolean(*truth),
+            DeValue::String(text) => ConfigFileValue::Text(text.to_string()),
+            DeValue::Integer(number) => ConfigFileValue::Integer(number.as_str().to_owned()),
+            DeValue::Float(number) => ConfigFileValue::Float(number.as_str().to_owned()),
+            DeValue::Boolean(truth) => ConfigFileValue::Boolean(*truth),
             DeValue::Array(parts) => {
                 let texts = parts.iter().map(|part| part.get_ref().as_str().map(str::to_owned));
-                texts.collect::<Option<_>>().map_or(FileValue::Other("array"), FileValue::List)
+                texts
+                    .collect::<Option<_>>()
+                    .map_or(ConfigFileValue::Other("array"), ConfigFileValue::List)
             }
-            other => FileValue::Other(other.type_str()),
+            other => ConfigFileValue::Other(other.type_str()),
         };
-        found.push(FileEntry { key, line: line_of(name.span().start), value });
+        found.push(ConfigFileEntry { key, line: line_of(name.span().start), value });
     }
 }
 
@@ -98,7 +100,7 @@ fn flatten_toml(
 /// overflow, because dropping a parsed document recurses once per nesting level. Valid settings need only a few levels.
 const YAML_DEPTH_MAX: usize = 100;
 
-fn from_yaml(text: &str) -> Result<Vec<FileEntry>, (usize, String)> {
+fn from_yaml(text: &str) -> Result<Vec<ConfigFileEntry>, (usize, String)> {
     let depth_of = |line: &str| line.bytes().take_while(|byte| b" -?:".contains(byte)).count();
     if let Some(line) = text.lines().position(|line| depth_of(line) > YAML_DEPTH_MAX) {
         return Err((line + 1, "nested deeper than any setting".into()));
@@ -119,7 +121,7 @@ fn from_yaml(text: &str) -> Result<Vec<FileEntry>, (usize, String)> {
 fn flatten_yaml(
     prefix: &str,
     node: &MarkedYaml<'_>,
-    found: &mut Vec<FileEntry>,
+    found: &mut Vec<ConfigFileEntry>,
 ) -> Result<(), (usize, String)> {
     let YamlData::Mapping(mapping) = &node.data else {
         // A file with nothing but comments is valid and empty.
@@ -146,22 +148,24 @@ fn flatten_yaml(
                     YamlData::Value(Scalar::String(text)) => Some(text.to_string()),
                     _ => None,
                 });
-                texts.collect::<Option<_>>().map_or(FileValue::Other("sequence"), FileValue::List)
+                texts
+                    .collect::<Option<_>>()
+                    .map_or(ConfigFileValue::Other("sequence"), ConfigFileValue::List)
             }
-            _ => FileValue::Other("mapping"),
+            _ => ConfigFileValue::Other("mapping"),
         };
-        found.push(FileEntry { key, line, value });
+        found.push(ConfigFileEntry { key, line, value });
     }
     Ok(())
 }
 
-fn of_scalar(scalar: &Scalar<'_>) -> FileValue {
+fn of_scalar(scalar: &Scalar<'_>) -> ConfigFileValue {
     match scalar {
-        Scalar::Null => FileValue::Other("null"),
-        Scalar::Boolean(truth) => FileValue::Boolean(*truth),
-        Scalar::Integer(number) => FileValue::Integer(number.to_string()),
-        Scalar::FloatingPoint(number) => FileValue::Float(number.to_string()),
-        Scalar::String(text) => FileValue::Text(text.to_string()),
+        Scalar::Null => ConfigFileValue::Other("null"),
+        Scalar::Boolean(truth) => ConfigFileValue::Boolean(*truth),
+        Scalar::Integer(number) => ConfigFileValue::Integer(number.to_string()),
+        Scalar::FloatingPoint(number) => ConfigFileValue::Float(number.to_string()),
+        Scalar::String(text) => ConfigFileValue::Text(text.to_string()),
     }
 }
 

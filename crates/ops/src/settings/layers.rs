@@ -5,7 +5,7 @@
 
 use super::error::{SettingProblem, SettingsError};
 use super::fields::{self, FIELDS, Field};
-use super::file::{self, FileEntry, FileValue};
+use super::file::{self, ConfigFileEntry, ConfigFileValue};
 use super::value::TomlKind;
 use super::{HostPort, Settings, Value, home, proglog, rules};
 use crate::suggest::nearest;
@@ -79,7 +79,7 @@ impl fmt::Display for Origin {
 
 /// A setting given on the command line.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SettingFlag {
+pub struct CommandLineSetting {
     /// The flag with its dashes.
     pub name: &'static str,
     /// The key of the setting that the flag sets.
@@ -92,7 +92,7 @@ pub struct SettingFlag {
 #[derive(Debug, Clone, Default)]
 pub struct SettingSources {
     /// Flags, which override the other layers.
-    pub flags: Vec<SettingFlag>,
+    pub flags: Vec<CommandLineSetting>,
     /// Environment variables; those that do not begin with `DURAMEN_` are ignored.
     pub environment: Vec<(String, String)>,
     /// The configuration file's path and text.
@@ -137,7 +137,10 @@ impl SettingSources {
     ///
     /// # Errors
     /// Fails if the configuration file cannot be read.
-    pub fn gather(flags: Vec<SettingFlag>, config: Option<&Path>) -> Result<Self, SettingsError> {
+    pub fn gather(
+        flags: Vec<CommandLineSetting>,
+        config: Option<&Path>,
+    ) -> Result<Self, SettingsError> {
         let environment: Vec<(String, String)> = std::env::vars_os()
             .map(|(name, value)| (name.to_string_lossy().into(), value.to_string_lossy().into()))
             .collect();
@@ -199,7 +202,7 @@ impl SettingSources {
         }
         for (variable, value) in &self.environment {
             // Skip a variable whose setting is also given as a flag, so that an invalid value in it causes no error.
-            let overrides_variable = |flag: &SettingFlag| {
+            let overrides_variable = |flag: &CommandLineSetting| {
                 fields::find(flag.key).is_some_and(|field| field.variable() == *variable)
             };
             if !self.flags.iter().any(overrides_variable) {
@@ -347,7 +350,11 @@ impl SettingsMerger {
         }
     }
 
-    fn apply_file_value(&mut self, file: &Path, FileEntry { key, line, value }: FileEntry) {
+    fn apply_file_value(
+        &mut self,
+        file: &Path,
+        ConfigFileEntry { key, line, value }: ConfigFileEntry,
+    ) {
         let Some(field) = fields::find(&key) else {
             let nearest = nearest(&key, FIELDS.iter().map(|field| field.key), SIMILARITY_MIN);
             let file = file.to_owned();
@@ -355,33 +362,37 @@ impl SettingsMerger {
         };
         let origin = Origin::File { file: file.to_owned(), line };
         match (field.toml, value) {
-            (TomlKind::Text | TomlKind::Path | TomlKind::List, FileValue::Text(text))
-            | (TomlKind::Integer | TomlKind::Number, FileValue::Integer(text))
-            | (TomlKind::Number, FileValue::Float(text)) => self.apply_value(field, &text, origin),
-            (TomlKind::Integer, FileValue::Text(text)) if text == "none" => {
+            (TomlKind::Text | TomlKind::Path | TomlKind::List, ConfigFileValue::Text(text))
+            | (TomlKind::Integer | TomlKind::Number, ConfigFileValue::Integer(text))
+            | (TomlKind::Number, ConfigFileValue::Float(text)) => {
+                self.apply_value(field, &text, origin)
+            }
+            (TomlKind::Integer, ConfigFileValue::Text(text)) if text == "none" => {
                 self.apply_value(field, &text, origin);
             }
             // The list is passed on as comma-separated text, so an element that contains a comma would be split in two.
-            (TomlKind::List, FileValue::List(parts)) if !parts.iter().any(|p| p.contains(',')) => {
+            (TomlKind::List, ConfigFileValue::List(parts))
+                if !parts.iter().any(|p| p.contains(',')) =>
+            {
                 self.apply_value(field, &parts.join(","), origin);
             }
-            (kind, FileValue::Boolean(truth))
+            (kind, ConfigFileValue::Boolean(truth))
                 if matches!(kind, TomlKind::Boolean)
                     || field.expected == <Option<bool>>::EXPECTED =>
             {
                 self.apply_value(field, if truth { "true" } else { "false" }, origin);
             }
-            (_, FileValue::Integer(number)) if !fields::is_secret(field.key) => {
+            (_, ConfigFileValue::Integer(number)) if !fields::is_secret(field.key) => {
                 self.wrong_kind(field, format!("the number {number}"), origin);
             }
             (_, other) => {
                 let found = match other {
-                    FileValue::Text(_) => "string",
-                    FileValue::Integer(_) => "integer",
-                    FileValue::Float(_) => "float",
-                    FileValue::Boolean(_) => "boolean",
-                    FileValue::List(_) => "array",
-                    FileValue::Other(name) => name,
+                    ConfigFileValue::Text(_) => "string",
+                    ConfigFileValue::Integer(_) => "integer",
+                    ConfigFileValue::Float(_) => "float",
+                    ConfigFileValue::Boolean(_) => "boolean",
+                    ConfigFileValue::List(_) => "array",
+                    ConfigFileValue::Other(name) => name,
                 };
                 self.wrong_kind(field, format!("of type {found}"), origin);
             }

@@ -29,7 +29,9 @@ mod tests;
 pub use cluster::{GossipKey, HostPort, Labels};
 pub use error::{SettingProblem, SettingsError};
 pub use kafka::{KafkaAddr, KafkaListener};
-pub use layers::{CLIENTS_VARIABLE, Loaded, Origin, SERVERS_VARIABLE, SettingFlag, SettingSources};
+pub use layers::{
+    CLIENTS_VARIABLE, CommandLineSetting, Loaded, Origin, SERVERS_VARIABLE, SettingSources,
+};
 pub use list::*;
 pub use plugins::{CommandLine, Named, WhenUnavailable};
 pub use sample::sample_file;

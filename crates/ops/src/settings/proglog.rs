@@ -3,7 +3,7 @@
 
 use super::Origin;
 use super::error::SettingProblem;
-use super::file::{FileEntry, FileValue};
+use super::file::{ConfigFileEntry, ConfigFileValue};
 use std::path::Path;
 
 /// The proglog keys that map directly to a duramen key with the same value.
@@ -27,18 +27,18 @@ const KEY_ALIASES: [(&str, &str); 13] = [
 /// Returns the entries of a file, with proglog's keys replaced by duramen's.
 pub fn translate_keys(
     file: &Path,
-    entries: Vec<FileEntry>,
+    entries: Vec<ConfigFileEntry>,
     faults: &mut Vec<SettingProblem>,
     warnings: &mut Vec<String>,
-) -> Vec<FileEntry> {
+) -> Vec<ConfigFileEntry> {
     let host = entries.iter().find_map(|entry| match &entry.value {
-        FileValue::Text(text) if entry.key == "bind-addr" => {
+        ConfigFileValue::Text(text) if entry.key == "bind-addr" => {
             Some(text.rsplit_once(':')?.0.to_owned())
         }
         _ => None,
     });
     let joins = entries.iter().any(|entry| {
-        let is_list = matches!(&entry.value, FileValue::List(list) if !list.is_empty());
+        let is_list = matches!(&entry.value, ConfigFileValue::List(list) if !list.is_empty());
         entry.key == "start-join-addrs" && is_list
     });
     let mut ours = Vec::with_capacity(entries.len());
@@ -46,25 +46,25 @@ pub fn translate_keys(
         let origin = || Origin::File { file: file.to_owned(), line: entry.line };
         if let Some((_, key)) = KEY_ALIASES.iter().find(|(theirs, _)| *theirs == entry.key) {
             // In proglog's configuration, an empty file name means that the setting is unset.
-            if key.ends_with("_file") && entry.value == FileValue::Text(String::new()) {
+            if key.ends_with("_file") && entry.value == ConfigFileValue::Text(String::new()) {
                 continue;
             }
             entry.key = (*key).to_owned();
         } else if entry.key == "rpc-port" {
             let host = host.as_deref().unwrap_or("127.0.0.1");
             entry.key = "rpc.addr".into();
-            if let FileValue::Integer(port) = &entry.value {
-                entry.value = FileValue::Text(format!("{host}:{port}"));
+            if let ConfigFileValue::Integer(port) = &entry.value {
+                entry.value = ConfigFileValue::Text(format!("{host}:{port}"));
             }
         } else if entry.key == "bootstrap" {
             match entry.value {
-                FileValue::Boolean(true) if joins => warnings.push(format!(
+                ConfigFileValue::Boolean(true) if joins => warnings.push(format!(
                     "{}: bootstrap is true and there are addresses to join: the node joins them",
                     origin()
                 )),
                 // `bootstrap` needs no translation: without addresses to join, a node with an empty directory starts a
                 // new cluster anyway.
-                FileValue::Boolean(_) => {}
+                ConfigFileValue::Boolean(_) => {}
                 _ => faults.push(SettingProblem::WrongKind {
                     origin: origin(),
                     key: "bootstrap",

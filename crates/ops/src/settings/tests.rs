@@ -35,8 +35,11 @@ fn flag_wins_over_variable_over_file_over_default_for_each_key() {
         ("DURAMEN_DATA_DIR".into(), "/from/env".into()),
         ("HOME".into(), "/root".into()),
     ];
-    sources.flags =
-        vec![SettingFlag { name: "--data-dir", key: "data_dir", value: "/from/flag".into() }];
+    sources.flags = vec![CommandLineSetting {
+        name: "--data-dir",
+        key: "data_dir",
+        value: "/from/flag".into(),
+    }];
     let loaded = sources.merge_and_validate().unwrap();
     assert_eq!(loaded.settings.data_dir, PathBuf::from("/from/flag"));
     assert_eq!(loaded.origin("data_dir"), Origin::Flag { name: "--data-dir" });
@@ -102,7 +105,8 @@ fn an_address_meant_for_clients_is_refused_as_a_listen_address() {
     let text = faults(&sources);
     assert!(text.contains("--rpc-addr") && text.contains("DURAMEN_ADDR"), "{text}");
     assert_eq!(sources.data_dir().unwrap(), Settings::default().data_dir, "that is another matter");
-    let flag = SettingFlag { name: "--rpc-addr", key: "rpc.addr", value: "127.0.0.1:7".into() };
+    let flag =
+        CommandLineSetting { name: "--rpc-addr", key: "rpc.addr", value: "127.0.0.1:7".into() };
     let by_flag = SettingSources { flags: vec![flag], ..sources.clone() };
     assert_eq!(by_flag.merge_and_validate().unwrap().settings.rpc.addr.port(), 7, "a flag wins");
     assert_eq!(sources.take_client_rpc_addr().as_deref(), Some(nodes));
@@ -245,7 +249,8 @@ fn addresses_to_join_are_a_list_of_hosts_from_any_layer() {
         ),
         wanted
     );
-    let flags = vec![SettingFlag { name: "--join", key: "gossip.join", value: value.into() }];
+    let flags =
+        vec![CommandLineSetting { name: "--join", key: "gossip.join", value: value.into() }];
     assert_eq!(
         joins(SettingSources { flags, ..SettingSources::default() }.merge_and_validate().unwrap()),
         wanted

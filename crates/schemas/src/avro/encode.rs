@@ -2,7 +2,7 @@
 //! field.
 
 use super::logical::AvroLogicalType;
-use super::union::{AvroUnion, SymbolIndex};
+use super::union::{AvroUnion, EnumsBySymbol};
 use super::{AvroField, AvroSchema, AvroType, AvroTypeKind, TypeId};
 use crate::limits::{SchemaWorkBudget, deeper};
 use crate::{Error, text};
@@ -25,7 +25,7 @@ const LISTED_MAX: usize = 100;
 
 struct AvroEncoder<'w> {
     types: &'w [AvroType],
-    symbols: &'w SymbolIndex,
+    symbols: &'w EnumsBySymbol,
     output: &'w mut Vec<u8>,
     budget: &'w mut SchemaWorkBudget,
     /// Whether the value being encoded is a field's default. Avro's specification gives defaults their own JSON form,
@@ -37,7 +37,7 @@ struct AvroEncoder<'w> {
 }
 
 /// The branch of a union that a value was written with.
-struct BranchChoice {
+struct ChosenUnionBranch {
     position: usize,
     /// Whether the value was interpreted as `{"NAME": value}`.
     is_named: bool,
@@ -295,7 +295,7 @@ impl AvroEncoder<'_> {
         union: &AvroUnion,
         value: &Value,
         depth: usize,
-    ) -> Result<BranchChoice, Error> {
+    ) -> Result<ChosenUnionBranch, Error> {
         if self.is_strict || self.is_default {
             return self.first_fitting_branch(union, value, depth);
         }
@@ -315,14 +315,14 @@ impl AvroEncoder<'_> {
         union: &AvroUnion,
         value: &Value,
         depth: usize,
-    ) -> Result<BranchChoice, Error> {
+    ) -> Result<ChosenUnionBranch, Error> {
         let types = self.types;
         let mut reason = None;
         if let Some((key, inner)) = only_member(value)
             && let Some(position) = union.position_of(key, types)
         {
             match self.try_branch(union, position, inner, depth)? {
-                Ok(()) => return Ok(BranchChoice { position, is_named: true }),
+                Ok(()) => return Ok(ChosenUnionBranch { position, is_named: true }),
                 Err(misfit) => reason = Some(misfit),
             }
         }
@@ -340,7 +340,7 @@ impl AvroEncoder<'_> {
                 continue;
             }
             match self.try_branch(union, position, value, depth)? {
-                Ok(()) => return Ok(BranchChoice { position, is_named: false }),
+                Ok(()) => return Ok(ChosenUnionBranch { position, is_named: false }),
                 Err(misfit) if candidates.len() == 1 => reason = reason.or(Some(misfit)),
                 Err(_) => {}
             }

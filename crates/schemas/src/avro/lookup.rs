@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 impl AvroSchema {
     pub fn lookup_form(&self, normalize: bool) -> String {
-        let mut writer = LookupFormWriter {
+        let mut writer = SchemaLookupKeyWriter {
             types: &self.types,
             normalize,
             seen: BTreeSet::new(),
@@ -26,7 +26,7 @@ impl AvroSchema {
     }
 }
 
-struct LookupFormWriter<'t> {
+struct SchemaLookupKeyWriter<'t> {
     types: &'t [AvroType],
     normalize: bool,
     /// The named types that the schema uses.
@@ -35,7 +35,7 @@ struct LookupFormWriter<'t> {
     pending: Vec<TypeId>,
 }
 
-impl LookupFormWriter<'_> {
+impl SchemaLookupKeyWriter<'_> {
     /// Returns the form of a type at a place where it is used. A named type is represented only by its name.
     fn usage(&mut self, id: TypeId) -> Value {
         let of = &self.types[id];

@@ -16,11 +16,11 @@ mod union;
 pub use comments::without_comments;
 
 use crate::limits::{SchemaWorkBudget, deeper};
-use crate::{Error, Import, ParsedSchemaBody, Schema, TopLevelTypes, text};
+use crate::{AllowedRootJsonTypes, Error, Import, ParsedSchemaBody, Schema, text};
 use logical::AvroLogicalType;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
-use union::{AvroUnion, JsonKind, SymbolIndex};
+use union::{AvroUnion, EnumsBySymbol, JsonKind};
 
 /// The maximum number of field copies that a schema may cause in `apache-avro`. The limit bounds memory use, because
 /// the library copies each field once for every enclosing record.
@@ -75,7 +75,7 @@ pub struct AvroSchema {
     /// The id of the first type that this schema defines itself. Types with lower ids come from referenced schemas.
     first_own: TypeId,
     root: TypeId,
-    symbols: SymbolIndex,
+    symbols: EnumsBySymbol,
     structure: apache_avro::Schema,
 }
 
@@ -90,22 +90,22 @@ pub fn parse(source: &str, imports: &[Import]) -> Result<Schema, Error> {
     let source = without_comments(source);
     let (root, canonical) = parser.schema(&source)?;
     let types = parser.types;
-    let mut reduction = SchemaReducer {
+    let mut reduction = AvroSchemaSimplifier {
         types: &types,
         defined: BTreeSet::new(),
         budget: SchemaWorkBudget::with_steps(COPIES_MAX),
     };
     let structure = apache_avro::Schema::parse(reduction.reduce(root, 0)?).map_err(Error::new)?;
-    let symbols = SymbolIndex::new(&types);
+    let symbols = EnumsBySymbol::new(&types);
     let parsed =
         ParsedSchemaBody::Avro(Box::new(AvroSchema { types, first_own, root, symbols, structure }));
     Ok(Schema { bytes: 0, text: text::compact(&source), canonical: canonical.to_string(), parsed })
 }
 
 impl AvroSchema {
-    pub fn top_level(&self) -> TopLevelTypes {
+    pub fn top_level(&self) -> AllowedRootJsonTypes {
         let root = &self.types[self.root];
-        TopLevelTypes {
+        AllowedRootJsonTypes {
             strings: JsonKind::String.can_be(root),
             arrays: JsonKind::Array.can_be(root),
             objects: JsonKind::Object.can_be(root),
@@ -149,13 +149,13 @@ fn unqualified(name: &str) -> &str {
 
 /// Reduces a schema to the bare structure that `apache-avro` needs. Names are replaced with generated ones, because
 /// schemas stored in Confluent's registry can have names that the library rejects.
-struct SchemaReducer<'t> {
+struct AvroSchemaSimplifier<'t> {
     types: &'t [AvroType],
     defined: BTreeSet<TypeId>,
     budget: SchemaWorkBudget,
 }
 
-impl SchemaReducer<'_> {
+impl AvroSchemaSimplifier<'_> {
     fn reduce(&mut self, id: TypeId, depth: usize) -> Result<Value, Error> {
         let AvroType { kind, name, .. } = &self.types[id];
         let depth = deeper(depth)?;

@@ -13,9 +13,9 @@ const ENUMS_PER_SEARCH: usize = 8;
 /// Maps each symbol to the enums that contain it. The index is built once per schema rather than per union, because
 /// many unions may use the same large enum.
 #[derive(Debug)]
-pub struct SymbolIndex(BTreeMap<String, Vec<TypeId>>);
+pub struct EnumsBySymbol(BTreeMap<String, Vec<TypeId>>);
 
-impl SymbolIndex {
+impl EnumsBySymbol {
     pub fn new(types: &[AvroType]) -> Self {
         let mut enums = BTreeMap::<String, Vec<TypeId>>::new();
         for (id, avro_type) in types.iter().enumerate() {
@@ -119,7 +119,7 @@ impl AvroUnion {
         &self,
         value: &Value,
         types: &[AvroType],
-        symbols: &SymbolIndex,
+        symbols: &EnumsBySymbol,
     ) -> Cow<'_, [usize]> {
         let all = self.candidates(JsonKind::of(value));
         let Value::String(text) = value else { return Cow::Borrowed(all) };

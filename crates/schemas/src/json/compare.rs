@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 /// A statement to be proven: the reader's subschema `reads` accepts every value that the writer's subschema `wrote`
 /// permits. Only values whose JSON type is in `types` are considered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct CompatibilityClaim {
+struct SubschemaPairToCheck {
     reader: SubschemaId,
     writer: SubschemaId,
     types: JsonTypeSet,
@@ -21,7 +21,7 @@ struct CompatibilityClaim {
     is_reversed: bool,
 }
 
-impl CompatibilityClaim {
+impl SubschemaPairToCheck {
     /// Returns the claim for a nested value, such as a property or an item.
     fn nested_claim(self, reads: SubschemaId, wrote: SubschemaId) -> Self {
         Self { reader: reads, writer: wrote, types: ALL_TYPES, ..self }
@@ -37,10 +37,10 @@ struct JsonCompatibilityCheck<'s> {
     schemas: [&'s CompiledJsonSchema; 2],
     /// The claims that are proven or currently being proven. A claim that comes up again is assumed to hold, so that
     /// the comparison of recursive schemas terminates.
-    assumed: BTreeSet<CompatibilityClaim>,
+    assumed: BTreeSet<SubschemaPairToCheck>,
     /// The assumed claims in insertion order. When a claim fails, all later claims are retracted too, because they may
     /// rely on it.
-    assumption_order: Vec<CompatibilityClaim>,
+    assumption_order: Vec<SubschemaPairToCheck>,
     budget: &'s mut SchemaWorkBudget,
     depth: usize,
 }
@@ -50,7 +50,7 @@ type ProofResult = Result<(), Error>;
 impl CompiledJsonSchema {
     /// Checks that this schema accepts all values of `writer`. Returns the first incompatibility as the error.
     pub fn compare(&self, writer: &Self, budget: &mut SchemaWorkBudget) -> ProofResult {
-        let claim = CompatibilityClaim {
+        let claim = SubschemaPairToCheck {
             reader: self.root,
             writer: writer.root,
             types: ALL_TYPES,
@@ -97,7 +97,10 @@ fn attempt(proof: ProofResult) -> Result<ProofResult, Error> {
 }
 
 impl<'s> JsonCompatibilityCheck<'s> {
-    fn sides(&self, claim: CompatibilityClaim) -> (&'s CompiledJsonSchema, &'s CompiledJsonSchema) {
+    fn sides(
+        &self,
+        claim: SubschemaPairToCheck,
+    ) -> (&'s CompiledJsonSchema, &'s CompiledJsonSchema) {
         (
             self.schemas[usize::from(claim.is_reversed)],
             self.schemas[usize::from(!claim.is_reversed)],
@@ -106,18 +109,18 @@ impl<'s> JsonCompatibilityCheck<'s> {
 
     fn subschemas(
         &self,
-        claim: CompatibilityClaim,
+        claim: SubschemaPairToCheck,
     ) -> (&'s CompiledSubschema, &'s CompiledSubschema) {
         let (reader, writer) = self.sides(claim);
         (&reader.subschemas[claim.reader], &writer.subschemas[claim.writer])
     }
 
-    fn prove(&mut self, claim: CompatibilityClaim) -> ProofResult {
+    fn prove(&mut self, claim: SubschemaPairToCheck) -> ProofResult {
         self.budget.spend(4)?;
         let (reader, writer) = self.sides(claim);
         let reads = reader.target(claim.reader);
         let wrote = writer.target(claim.writer);
-        let claim = CompatibilityClaim {
+        let claim = SubschemaPairToCheck {
             reader: reads,
             writer: wrote,
             types: claim.types & writer.subschemas[wrote].types(),
@@ -145,7 +148,7 @@ impl<'s> JsonCompatibilityCheck<'s> {
     /// Proves compatibility by decomposing the writer's subschema. It is enough if the reader accepts all of its
     /// `enum` values, all of its `anyOf` or `oneOf` branches, or any one of its `allOf` subschemas. Otherwise the
     /// keywords of the two subschemas are compared.
-    fn prove_by_writer(&mut self, claim: CompatibilityClaim) -> ProofResult {
+    fn prove_by_writer(&mut self, claim: SubschemaPairToCheck) -> ProofResult {
         let (reader, writer) = self.sides(claim);
         let (reads, wrote) = self.subschemas(claim);
         if let Some(values) = &wrote.values {
@@ -170,13 +173,13 @@ impl<'s> JsonCompatibilityCheck<'s> {
             for branches in wrote.alternatives() {
                 let proof = branches
                     .iter()
-                    .try_for_each(|id| self.prove(CompatibilityClaim { writer: *id, ..claim }));
+                    .try_for_each(|id| self.prove(SubschemaPairToCheck { writer: *id, ..claim }));
                 let Err(obstacle) = attempt(proof)? else { return Ok(()) };
                 of_branches.get_or_insert(obstacle);
             }
         }
         for part in &wrote.all_of {
-            if attempt(self.prove(CompatibilityClaim { writer: *part, ..claim }))?.is_ok() {
+            if attempt(self.prove(SubschemaPairToCheck { writer: *part, ..claim }))?.is_ok() {
                 return Ok(());
             }
         }
@@ -191,13 +194,13 @@ impl<'s> JsonCompatibilityCheck<'s> {
     }
 
     /// Proves compatibility by checking that the writer's values meet every constraint of the reader's subschema.
-    fn prove_by_reader(&mut self, claim: CompatibilityClaim) -> ProofResult {
+    fn prove_by_reader(&mut self, claim: SubschemaPairToCheck) -> ProofResult {
         let (reads, wrote) = self.subschemas(claim);
         self.keywords(claim)?;
         reads
             .all_of
             .iter()
-            .try_for_each(|part| self.prove(CompatibilityClaim { reader: *part, ..claim }))?;
+            .try_for_each(|part| self.prove(SubschemaPairToCheck { reader: *part, ..claim }))?;
         for wanted in reads.alternatives() {
             let mut proof = attempt(self.prove_any_branch(wanted, claim))?;
             for own in wrote.alternatives() {
@@ -205,7 +208,7 @@ impl<'s> JsonCompatibilityCheck<'s> {
                     break;
                 }
                 let show_branch = |id: &SubschemaId| {
-                    self.prove_any_branch(wanted, CompatibilityClaim { writer: *id, ..claim })
+                    self.prove_any_branch(wanted, SubschemaPairToCheck { writer: *id, ..claim })
                 };
                 proof = attempt(own.iter().try_for_each(show_branch))?;
             }
@@ -225,14 +228,14 @@ impl<'s> JsonCompatibilityCheck<'s> {
     fn prove_any_branch(
         &mut self,
         wanted: &[SubschemaId],
-        claim: CompatibilityClaim,
+        claim: SubschemaPairToCheck,
     ) -> ProofResult {
         let (reader, _) = self.sides(claim);
         'types: for types in (0..7).map(|bit| claim.types & (1 << bit)).filter(|types| *types != 0)
         {
             let mut obstacles = Vec::new();
             for reads in wanted.iter().copied() {
-                match attempt(self.prove(CompatibilityClaim { reader: reads, types, ..claim }))? {
+                match attempt(self.prove(SubschemaPairToCheck { reader: reads, types, ..claim }))? {
                     Ok(()) => continue 'types,
                     Err(error) if reader.subschemas[reader.target(reads)].types() & types != 0 => {
                         obstacles.push(error)
@@ -252,7 +255,7 @@ impl<'s> JsonCompatibilityCheck<'s> {
     }
 
     /// Checks keywords such as `if`, which must be equivalent in both schemas.
-    fn compare_other_keywords(&mut self, claim: CompatibilityClaim) -> ProofResult {
+    fn compare_other_keywords(&mut self, claim: SubschemaPairToCheck) -> ProofResult {
         let (reads, wrote) = self.subschemas(claim);
         let changed = |keyword| {
             Error::new(format!(
@@ -271,7 +274,7 @@ impl<'s> JsonCompatibilityCheck<'s> {
         Ok(())
     }
 
-    fn keywords(&mut self, claim: CompatibilityClaim) -> ProofResult {
+    fn keywords(&mut self, claim: SubschemaPairToCheck) -> ProofResult {
         let (reads, wrote) = self.subschemas(claim);
         let types = claim.types;
         if types & reads.excluded != 0 {
@@ -312,7 +315,7 @@ impl<'s> JsonCompatibilityCheck<'s> {
         if types & OBJECT == 0 { Ok(()) } else { self.properties(claim) }
     }
 
-    fn properties(&mut self, claim: CompatibilityClaim) -> ProofResult {
+    fn properties(&mut self, claim: SubschemaPairToCheck) -> ProofResult {
         let (reads, wrote) = self.subschemas(claim);
         self.budget.spend(reads.required.len() + reads.dependent_required.len())?;
         let is_there =

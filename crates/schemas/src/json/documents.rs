@@ -23,18 +23,18 @@ pub struct SchemaDocuments<'d> {
     /// The location against which each schema's relative references are resolved. It is the schema's `$id` if it has
     /// one, and otherwise its name.
     locations: BTreeMap<*const Value, &'d str>,
-    /// Anchors indexed by [`SubschemaScope::resource`], as the specification defines them.
+    /// Anchors indexed by [`EnclosingSchemaResource::resource`], as the specification defines them.
     anchors: BTreeMap<(*const Value, &'d str), &'d Value>,
     /// Anchors indexed by [`SubschemaRef::base`]. This is a fallback for schema generators that put an `$id` on every
     /// property, but still expect anchors to be visible in the whole file.
     anchors_by_base: BTreeMap<(*const Value, &'d str), &'d Value>,
     /// The scope of each subschema that has a `$ref`.
-    scopes: BTreeMap<*const Value, SubschemaScope<'d>>,
+    scopes: BTreeMap<*const Value, EnclosingSchemaResource<'d>>,
 }
 
 /// The context that a subschema inherits from its enclosing schemas.
 #[derive(Clone, Copy)]
-struct SubschemaScope<'d> {
+struct EnclosingSchemaResource<'d> {
     /// The nearest schema with an `$id`, or else the document.
     resource: &'d Value,
     /// The `$schema` of the nearest enclosing schema that has one, which names the JSON Schema draft.
@@ -43,7 +43,7 @@ struct SubschemaScope<'d> {
 
 /// The meaning of a JSON value at its position in a schema.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum JsonValueRole {
+enum SchemaOrLiteralPosition {
     /// A schema, or an array of schemas.
     Schema,
     /// An object of schemas, whose keys are not keywords.
@@ -52,7 +52,7 @@ enum JsonValueRole {
     Data,
 }
 
-impl JsonValueRole {
+impl SchemaOrLiteralPosition {
     fn of_member(self, key: &str) -> Self {
         match (self, key) {
             (Self::Data, _) | (Self::Schema, "enum" | "const" | "default" | "examples") => {
@@ -68,7 +68,7 @@ impl JsonValueRole {
     }
 }
 
-impl<'d> SubschemaScope<'d> {
+impl<'d> EnclosingSchemaResource<'d> {
     fn inner(self, schema: &'d Value) -> Self {
         let is_resource = id_of(schema).is_some_and(|id| !id.is_empty() && !id.starts_with('#'));
         if !is_resource {
@@ -128,17 +128,19 @@ impl<'d> SchemaDocuments<'d> {
         named.iter().skip(1).for_each(|(name, value)| documents.name(name, value));
         let mut open = Vec::new();
         for (_, value) in named.iter().rev() {
-            let scope = SubschemaScope { resource: value, draft: value["$schema"].as_str() };
-            open.push((whole(value), scope, JsonValueRole::Schema));
+            let scope =
+                EnclosingSchemaResource { resource: value, draft: value["$schema"].as_str() };
+            open.push((whole(value), scope, SchemaOrLiteralPosition::Schema));
         }
         while let Some((place @ SubschemaRef { value, base }, outer, role)) = open.pop() {
-            let scope = if role == JsonValueRole::Schema { outer.inner(value) } else { outer };
+            let scope =
+                if role == SchemaOrLiteralPosition::Schema { outer.inner(value) } else { outer };
             let id = id_of(value);
             if let Some(anchor) =
                 value["$anchor"].as_str().or(id.and_then(|id| id.strip_prefix('#')))
             {
                 documents.anchors_by_base.insert((base, anchor), value);
-                if role == JsonValueRole::Schema {
+                if role == SchemaOrLiteralPosition::Schema {
                     documents.anchors.insert((scope.resource, anchor), value);
                 }
             }
@@ -156,7 +158,7 @@ impl<'d> SchemaDocuments<'d> {
         documents
     }
 
-    fn scope(&self, referring: SubschemaRef<'d>) -> Option<&SubschemaScope<'d>> {
+    fn scope(&self, referring: SubschemaRef<'d>) -> Option<&EnclosingSchemaResource<'d>> {
         self.scopes.get(&(referring.value as *const Value))
     }
 

@@ -5,15 +5,15 @@ use super::{
     ALL_TYPES, ANYTHING, ARRAY, CompiledJsonSchema, JsonTypeSet, OBJECT, STRING, SubschemaId,
 };
 use crate::limits::{SchemaWorkBudget, deeper};
-use crate::{Error, TopLevelTypes};
+use crate::{AllowedRootJsonTypes, Error};
 use serde_json::Value;
 
 impl CompiledJsonSchema {
-    pub fn top_level(&self) -> TopLevelTypes {
+    pub fn top_level(&self) -> AllowedRootJsonTypes {
         let find =
             || self.intended_types(self.root, &mut SchemaWorkBudget::default(), 0).unwrap_or(0);
         let types = *self.root_types.get_or_init(find);
-        TopLevelTypes {
+        AllowedRootJsonTypes {
             strings: types & STRING != 0,
             arrays: types & ARRAY != 0,
             objects: types & OBJECT != 0,

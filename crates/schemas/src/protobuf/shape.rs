@@ -1,16 +1,16 @@
 //! Determines which JSON types the chosen message accepts, for interpreting bare strings and CSV cells.
 
 use super::ProtobufSchema;
-use crate::TopLevelTypes;
+use crate::AllowedRootJsonTypes;
 use prost_reflect::DynamicMessage;
 use serde_json::{Map, Value};
 
 impl ProtobufSchema {
-    pub fn top_level(&self) -> TopLevelTypes {
+    pub fn top_level(&self) -> AllowedRootJsonTypes {
         // Well-known types such as `StringValue` and `ListValue` are written in JSON as strings or arrays, not as
         // objects.
         let is_well_known = self.file.package_name() == "google.protobuf";
-        TopLevelTypes { strings: is_well_known, arrays: is_well_known, objects: true }
+        AllowedRootJsonTypes { strings: is_well_known, arrays: is_well_known, objects: true }
     }
 
     pub fn field_accepts(&self, name: &str, value: &Value) -> bool {

@@ -40,14 +40,14 @@ struct GeneratedMessage {
     indexes: Vec<u8>,
 }
 
-struct FileGenerator {
+struct ProtoFileGenerator {
     chance: Chance,
     is_proto3: bool,
     text: String,
     messages: Vec<GeneratedMessage>,
 }
 
-impl FileGenerator {
+impl ProtoFileGenerator {
     fn generate(seed: u64) -> Self {
         let mut rng = Chance::new(seed);
         let is_proto3 = rng.coin();
@@ -184,7 +184,8 @@ fn prefix_of(indexes: &[u8]) -> Vec<u8> {
 fn encoding_a_decoded_record_gives_the_same_message_and_value() {
     let mut schemas_with_message_after_map = 0;
     for seed in 0..SEEDS {
-        let FileGenerator { chance: mut rng, text, messages, .. } = FileGenerator::generate(seed);
+        let ProtoFileGenerator { chance: mut rng, text, messages, .. } =
+            ProtoFileGenerator::generate(seed);
         let mut schema = Schema::parse(Format::Protobuf, &text, &[]).unwrap();
         schemas_with_message_after_map += u64::from(schema.has_message_after_map());
         let file = served_file(&schema);
@@ -215,7 +216,7 @@ fn encoding_a_decoded_record_gives_the_same_message_and_value() {
 #[test]
 fn the_served_descriptor_is_a_spelling_of_the_same_schema() {
     for seed in 0..SEEDS {
-        let text = FileGenerator::generate(seed).text;
+        let text = ProtoFileGenerator::generate(seed).text;
         let source = Schema::parse(Format::Protobuf, &text, &[]).unwrap();
         let descriptor = Schema::parse(Format::Protobuf, &source.serialized().unwrap(), &[]);
         let descriptor = descriptor.unwrap_or_else(|error| panic!("seed {seed}: {error}"));

@@ -1,8 +1,10 @@
-//! The service directory, a replicated service that stores the addresses of user services. Start with `Directory`. The
+//! The service directory, a replicated service that stores the addresses of user services. Start with `ServiceDirectoryState`. The
 //! key of a record is `NAME IP:PORT`, and its value is the registration's expiry time (milliseconds since 1970, 8
 //! bytes, big-endian).
 
-use super::state_machine::{KeyChange, RequestTicket, Service, ServiceStep, StepTime};
+use super::state_machine::{
+    KeyValueUpdate, MonotonicAndWallTime, PendingRequestId, Service, StateChangesAndResponses,
+};
 use bytes::Bytes;
 use duramen_api::directory::{
     ADDRESSES_MAX, DirectoryError, DirectoryRequest, DirectoryResult, Registration,
@@ -55,12 +57,12 @@ impl Registrations {
 }
 
 #[derive(Debug)]
-pub struct Directory {
+pub struct ServiceDirectoryState {
     known: Registrations,
     expiry_checked_at: Duration,
 }
 
-impl Directory {
+impl ServiceDirectoryState {
     /// Creates the service and clears `known`, which is then rebuilt from the log.
     pub fn new(known: Registrations) -> Self {
         known.write().clear();
@@ -72,7 +74,7 @@ fn value(until: Timestamp) -> Bytes {
     until.0.to_be_bytes().to_vec().into()
 }
 
-impl Service for Directory {
+impl Service for ServiceDirectoryState {
     type Request = DirectoryRequest;
     type Response = DirectoryResult;
     type Key = Box<[u8]>;
@@ -99,16 +101,16 @@ impl Service for Directory {
         self.known.read().get(&*String::from_utf8_lossy(key)).copied().map(value)
     }
 
-    fn become_leader(&mut self, now: StepTime) {
+    fn become_leader(&mut self, now: MonotonicAndWallTime) {
         self.expiry_checked_at = now.monotonic;
     }
 
     fn handle(
         &mut self,
-        ticket: RequestTicket,
+        ticket: PendingRequestId,
         request: DirectoryRequest,
-        now: StepTime,
-    ) -> ServiceStep<DirectoryResult> {
+        now: MonotonicAndWallTime,
+    ) -> StateChangesAndResponses<DirectoryResult> {
         let mut changes = Vec::new();
         let response = match request {
             DirectoryRequest::Register { service, address, ttl } => {
@@ -119,7 +121,7 @@ impl Service for Directory {
                 } else {
                     let until = Timestamp(now.wall.0.saturating_add(ttl.as_millis() as i64));
                     known.insert(key.clone(), until);
-                    changes.push(KeyChange { key: key.into(), value: Some(value(until)) });
+                    changes.push(KeyValueUpdate { key: key.into(), value: Some(value(until)) });
                     Ok(Vec::new())
                 }
             }
@@ -131,25 +133,29 @@ impl Service for Directory {
                 let mut known = self.known.write();
                 for key in ended.iter().map(|one| format!("{service} {}", one.address)) {
                     known.remove(&key);
-                    changes.push(KeyChange { key: key.into(), value: None });
+                    changes.push(KeyValueUpdate { key: key.into(), value: None });
                 }
                 Ok(ended)
             }
             DirectoryRequest::List { service } => Ok(self.known.list(service.as_deref(), now.wall)),
         };
-        ServiceStep { changes, responses: vec![(ticket, response)] }
+        StateChangesAndResponses { changes, responses: vec![(ticket, response)] }
     }
 
     fn next_tick(&self) -> Option<Duration> {
         (!self.known.read().is_empty()).then(|| self.expiry_checked_at + EXPIRY_INTERVAL)
     }
 
-    fn tick(&mut self, now: StepTime) -> ServiceStep<DirectoryResult> {
+    fn tick(&mut self, now: MonotonicAndWallTime) -> StateChangesAndResponses<DirectoryResult> {
         self.expiry_checked_at = now.monotonic;
         let ended =
             self.known.write().extract_if(.., |_, until| *until <= now.wall).collect::<Vec<_>>();
-        let changes = ended.into_iter().map(|(key, _)| KeyChange { key: key.into(), value: None });
-        ServiceStep { changes: changes.collect(), ..ServiceStep::default() }
+        let changes =
+            ended.into_iter().map(|(key, _)| KeyValueUpdate { key: key.into(), value: None });
+        StateChangesAndResponses {
+            changes: changes.collect(),
+            ..StateChangesAndResponses::default()
+        }
     }
 }
 
@@ -157,9 +163,9 @@ impl Service for Directory {
 mod tests {
     use super::*;
 
-    fn at(seconds: u64) -> StepTime {
+    fn at(seconds: u64) -> MonotonicAndWallTime {
         let monotonic = Duration::from_secs(seconds);
-        StepTime { monotonic, wall: Timestamp(1_000_000 + seconds as i64 * 1000) }
+        MonotonicAndWallTime { monotonic, wall: Timestamp(1_000_000 + seconds as i64 * 1000) }
     }
 
     fn register(service: &str, address: &str, seconds: u64) -> DirectoryRequest {
@@ -175,20 +181,20 @@ mod tests {
     fn an_address_is_found_until_its_time_ends_and_every_replica_knows_the_same() {
         let known = Registrations::default();
         let copied = Registrations::default();
-        let mut leader = Directory::new(known.clone());
-        let mut follower = Directory::new(copied.clone());
-        let mut follow = |step: ServiceStep<DirectoryResult>| {
-            for KeyChange { key, value } in step.changes {
+        let mut leader = ServiceDirectoryState::new(known.clone());
+        let mut follower = ServiceDirectoryState::new(copied.clone());
+        let mut follow = |step: StateChangesAndResponses<DirectoryResult>| {
+            for KeyValueUpdate { key, value } in step.changes {
                 follower.apply(&key, value.as_deref());
             }
         };
         leader.become_leader(at(0));
         assert_eq!(leader.next_tick(), None);
-        follow(leader.handle(RequestTicket(1), register("web", "10.0.0.1:80", 30), at(0)));
-        follow(leader.handle(RequestTicket(2), register("web", "10.0.0.2:80", 10), at(0)));
-        follow(leader.handle(RequestTicket(3), register("web2", "10.0.0.3:80", 30), at(0)));
-        follow(leader.handle(RequestTicket(4), register("web", "10.0.0.1:80", 30), at(5)));
-        let shown = |known: &Registrations, now: StepTime| {
+        follow(leader.handle(PendingRequestId(1), register("web", "10.0.0.1:80", 30), at(0)));
+        follow(leader.handle(PendingRequestId(2), register("web", "10.0.0.2:80", 10), at(0)));
+        follow(leader.handle(PendingRequestId(3), register("web2", "10.0.0.3:80", 30), at(0)));
+        follow(leader.handle(PendingRequestId(4), register("web", "10.0.0.1:80", 30), at(5)));
+        let shown = |known: &Registrations, now: MonotonicAndWallTime| {
             known.find("web", now.wall).iter().map(ToString::to_string).collect::<Vec<_>>()
         };
         assert_eq!(shown(&known, at(9)), ["10.0.0.1:80", "10.0.0.2:80"]);
@@ -199,15 +205,15 @@ mod tests {
             assert_eq!(registrations.read().len(), 1, "the one that was extended");
             assert_eq!(shown(registrations, at(34)), ["10.0.0.1:80"]);
         }
-        assert!(Directory::new(known).known.find("web", at(0).wall).is_empty());
+        assert!(ServiceDirectoryState::new(known).known.find("web", at(0).wall).is_empty());
     }
 
     #[test]
     fn there_is_room_for_a_limited_number_of_addresses_and_each_can_be_extended() {
-        let mut leader = Directory::new(Registrations::default());
+        let mut leader = ServiceDirectoryState::new(Registrations::default());
         let mut add = |host| {
             let request = register("web", &format!("10.0.{}.{}:80", host / 256, host % 256), 30);
-            leader.handle(RequestTicket(1), request, at(0)).responses[0].1.is_ok()
+            leader.handle(PendingRequestId(1), request, at(0)).responses[0].1.is_ok()
         };
         assert!((0..ADDRESSES_MAX).all(&mut add));
         assert!(!add(ADDRESSES_MAX) && add(0));

@@ -2,7 +2,7 @@
 //! in steps of limited size.
 
 use super::GroupCoordinatorState;
-use super::step::GroupStep;
+use super::step::GroupEventInputsAndEffects;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,7 +35,7 @@ impl OffsetCleanup {
 
 impl GroupCoordinatorState {
     /// Cleans up the committed offsets of the next batch of groups, if a scan over all groups is due or in progress.
-    pub(super) fn clean(&mut self, step: &mut GroupStep) {
+    pub(super) fn clean(&mut self, step: &mut GroupEventInputsAndEffects) {
         if self.cleanup.next.is_none() && self.cleanup.due <= step.now.monotonic {
             self.cleanup = OffsetCleanup {
                 due: step.now.monotonic + CLEANUP_INTERVAL,

@@ -2,9 +2,9 @@
 //! read its topic, and for a retention period afterwards.
 
 use super::group::{Group, RebalancePhase};
-use super::step::GroupStep;
+use super::step::GroupEventInputsAndEffects;
 use super::stored;
-use duramen_api::groups::assigned::ConsumerError;
+use duramen_api::groups::assigned::ConsumerGroupError;
 use duramen_api::groups::{
     COMMIT_BYTES_MAX, CommitOffsets, CommittedOffset, GroupError, GroupResponse,
     POSITION_TEXT_BYTES_MAX, POSITIONS_MAX, TopicPartition, consumer,
@@ -31,7 +31,7 @@ impl Group {
     pub fn commit(
         &mut self,
         commit: CommitOffsets,
-        step: &mut GroupStep,
+        step: &mut GroupEventInputsAndEffects,
     ) -> Result<GroupResponse, GroupError> {
         self.check_committer(&commit, step)?;
         let has_members = self.has_members();
@@ -84,14 +84,14 @@ impl Group {
     pub fn check_committer(
         &mut self,
         commit: &CommitOffsets,
-        step: &GroupStep,
+        step: &GroupEventInputsAndEffects,
     ) -> Result<(), GroupError> {
         let Some(by) = &commit.by else {
             return if self.has_members() { Err(GroupError::UnknownMember) } else { Ok(()) };
         };
         if let Some(consumers) = &self.consumers {
             return consumers.check_commit(by, &commit.offsets).map_err(|error| match error {
-                ConsumerError::Group(error) => error,
+                ConsumerGroupError::Group(error) => error,
                 _ => GroupError::IllegalGeneration,
             });
         }
@@ -116,7 +116,10 @@ impl Group {
     }
 
     /// Deletes the group and all its stored records. The group must have no members.
-    pub fn delete(&mut self, step: &mut GroupStep) -> Result<GroupResponse, GroupError> {
+    pub fn delete(
+        &mut self,
+        step: &mut GroupEventInputsAndEffects,
+    ) -> Result<GroupResponse, GroupError> {
         self.check_empty()?;
         self.remove_offsets(|_, _| true, step);
         self.remove_record(step);
@@ -147,7 +150,7 @@ impl Group {
     /// Removes expired offsets, which are those last committed before the retention period. While the group has
     /// members, only the offsets of topics that no member reads can expire. Once the group has been empty for the whole
     /// period, any offset can expire, and the group itself is removed when it has no offsets left.
-    pub fn expire(&mut self, step: &mut GroupStep) {
+    pub fn expire(&mut self, step: &mut GroupEventInputsAndEffects) {
         let retention = i64::try_from(step.options.retention.as_millis()).unwrap_or(i64::MAX);
         let oldest = Timestamp(step.now.wall.0.saturating_sub(retention));
         if self.has_members() {
@@ -173,7 +176,7 @@ impl Group {
     pub fn remove_offsets(
         &mut self,
         is_removed: impl Fn(&TopicPartition, &CommittedOffsetEntry) -> bool,
-        step: &mut GroupStep,
+        step: &mut GroupEventInputsAndEffects,
     ) {
         let id = &self.id;
         self.offsets.retain(|partition, committed| {
@@ -185,7 +188,7 @@ impl Group {
         });
     }
 
-    fn remove_record(&mut self, step: &mut GroupStep) {
+    fn remove_record(&mut self, step: &mut GroupEventInputsAndEffects) {
         self.consumers = None;
         if self.record.take().is_some() {
             step.change(stored::group_key(&self.id), None);

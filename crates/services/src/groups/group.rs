@@ -3,14 +3,14 @@
 use super::committed_offsets::CommittedOffsetEntry;
 use super::consumer::ConsumerGroupState;
 use super::member::ClassicMemberState;
-use super::step::GroupStep;
+use super::step::GroupEventInputsAndEffects;
 use super::stored::{self, UnreadableGroupRecord};
-use super::topics::TopicsVersion;
+use super::topics::TopicMetadataVersion;
 use bytes::Bytes;
 use duramen_api::groups::assigned::GroupType;
 use duramen_api::groups::{
     DescribedGroup, DescribedMember, GroupError, GroupMemberIdentity, GroupResponse, GroupState,
-    LeavingMember, ListedGroup, MemberExit, TopicPartition,
+    LeavingMember, ListedGroup, MemberDepartureReason, TopicPartition,
 };
 use duramen_model::Timestamp;
 use std::collections::BTreeMap;
@@ -45,7 +45,7 @@ pub(super) struct Group {
     pub offsets: BTreeMap<TopicPartition, CommittedOffsetEntry>,
     /// The catalogue version that the committed offsets were last checked against, and whether the controller had
     /// confirmed that the catalogue was current.
-    pub reconciled: Option<(TopicsVersion, bool)>,
+    pub reconciled: Option<(TopicMetadataVersion, bool)>,
     pub phase: RebalancePhase,
     /// The ids given to members that have not joined yet, with their monotonic expiry times.
     pub pending_member_ids: BTreeMap<String, Duration>,
@@ -55,7 +55,7 @@ pub(super) struct Group {
     pub sync_due: Option<Duration>,
     /// The cause of the last rebalance.
     pub cause: String,
-    pub last_exit: Option<MemberExit>,
+    pub last_exit: Option<MemberDepartureReason>,
     /// Whether a newer release wrote one of the group's records. Such a group is left untouched.
     pub is_unreadable: bool,
     /// The monotonic time for which [`Group::tick`] is scheduled.
@@ -114,7 +114,7 @@ impl Group {
     }
 
     /// Stores generation, members and assignments.
-    pub fn store(&mut self, step: &mut GroupStep) {
+    pub fn store(&mut self, step: &mut GroupEventInputsAndEffects) {
         self.stored_at = step.now.wall;
         let record = stored::encode_group(self);
         self.record = Some(record.clone());
@@ -165,7 +165,7 @@ impl Group {
     pub fn heartbeat(
         &mut self,
         by: &GroupMemberIdentity,
-        step: &GroupStep,
+        step: &GroupEventInputsAndEffects,
     ) -> Result<GroupResponse, GroupError> {
         self.check_generation(by)?;
         self.renew(&by.member, step);
@@ -178,13 +178,17 @@ impl Group {
     }
 
     /// Renews a member's session.
-    pub fn renew(&mut self, member: &str, step: &GroupStep) {
+    pub fn renew(&mut self, member: &str, step: &GroupEventInputsAndEffects) {
         if let Some(member) = self.members.get_mut(member) {
             member.renew(step.now.monotonic);
         }
     }
 
-    pub fn leave(&mut self, members: Vec<LeavingMember>, step: &mut GroupStep) -> GroupResponse {
+    pub fn leave(
+        &mut self,
+        members: Vec<LeavingMember>,
+        step: &mut GroupEventInputsAndEffects,
+    ) -> GroupResponse {
         let mut cause = None;
         let mut left = Vec::with_capacity(members.len());
         for LeavingMember { member, instance, reason } in members {
@@ -193,10 +197,10 @@ impl Group {
                     let has_hung =
                         reason.as_ref().is_some_and(|it| it.contains(POLL_TIMEOUT_REASON));
                     self.last_exit = match self.members.get(&id) {
-                        Some(member) if !has_hung => {
-                            Some(MemberExit::Left { poll_interval: member.rebalance_timeout })
-                        }
-                        _ => Some(MemberExit::TimedOut),
+                        Some(member) if !has_hung => Some(MemberDepartureReason::Left {
+                            poll_interval: member.rebalance_timeout,
+                        }),
+                        _ => Some(MemberDepartureReason::TimedOut),
                     };
                     self.remove(&id, step);
                     cause = Some(format_rebalance_cause(
@@ -232,7 +236,7 @@ impl Group {
         Ok(Some(member))
     }
 
-    fn remove(&mut self, id: &str, step: &mut GroupStep) {
+    fn remove(&mut self, id: &str, step: &mut GroupEventInputsAndEffects) {
         if let Some(waits) = self.members.remove(id).and_then(|member| member.pending_request) {
             step.respond(waits.ticket(), Err(GroupError::UnknownMember));
         }
@@ -240,7 +244,7 @@ impl Group {
 
     /// Starts a rebalance if members were removed, in which case `cause` is set. Otherwise tries to complete the
     /// current rebalance, which may have been waiting for a client whose unused member id was just discarded.
-    fn after_removal(&mut self, cause: Option<String>, step: &mut GroupStep) {
+    fn after_removal(&mut self, cause: Option<String>, step: &mut GroupEventInputsAndEffects) {
         match cause {
             Some(cause) => self.rebalance(cause, step),
             None => self.try_complete(step),
@@ -248,7 +252,7 @@ impl Group {
     }
 
     /// Removes members that have timed out, and completes a rebalance that has waited long enough.
-    pub fn tick(&mut self, step: &mut GroupStep) {
+    pub fn tick(&mut self, step: &mut GroupEventInputsAndEffects) {
         if self.consumers.is_some() {
             return self.tick_consumers(step);
         }
@@ -264,7 +268,7 @@ impl Group {
         let gone = self.members.iter().filter(|(_, member)| is_gone(member));
         let gone: Vec<String> = gone.map(|(id, _)| id.clone()).collect();
         for id in &gone {
-            self.last_exit = Some(MemberExit::TimedOut);
+            self.last_exit = Some(MemberDepartureReason::TimedOut);
             self.remove(id, step);
         }
         let cause = gone.first().map(|id| {

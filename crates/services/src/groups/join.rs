@@ -3,8 +3,8 @@
 
 use super::group::{Group, RebalancePhase, format_rebalance_cause};
 use super::member::{ClassicMemberState, PendingMemberRequest, bytes_of};
-use super::step::GroupStep;
-use crate::state_machine::RequestTicket;
+use super::step::GroupEventInputsAndEffects;
+use crate::state_machine::PendingRequestId;
 use duramen_api::groups::{GROUP_BYTES_MAX, GroupError, GroupResponse, JoinGroup, MEMBERS_MAX};
 
 /// The maximum number of characters of the client's name at the start of a member id.
@@ -14,9 +14,9 @@ impl Group {
     /// Handles a join request. Returns `None` if the response is deferred until the next generation begins.
     pub fn join(
         &mut self,
-        ticket: RequestTicket,
+        ticket: PendingRequestId,
         join: JoinGroup,
-        step: &mut GroupStep,
+        step: &mut GroupEventInputsAndEffects,
     ) -> Result<Option<GroupResponse>, GroupError> {
         self.become_classic()?;
         self.check_can_join(&join)?;
@@ -69,9 +69,9 @@ impl Group {
 
     fn join_without_id(
         &mut self,
-        ticket: RequestTicket,
+        ticket: PendingRequestId,
         join: JoinGroup,
-        step: &mut GroupStep,
+        step: &mut GroupEventInputsAndEffects,
     ) -> Result<Option<GroupResponse>, GroupError> {
         let name = join.instance.as_ref().unwrap_or(&join.client);
         let name: String = name.chars().take(ID_CLIENT_CHARS_MAX).collect();
@@ -98,9 +98,9 @@ impl Group {
         &mut self,
         old: &str,
         id: String,
-        ticket: RequestTicket,
+        ticket: PendingRequestId,
         join: JoinGroup,
-        step: &mut GroupStep,
+        step: &mut GroupEventInputsAndEffects,
     ) -> Option<GroupResponse> {
         let mut earlier = self.members.remove(old)?;
         if let Some(waits) = earlier.pending_request.take() {
@@ -144,9 +144,9 @@ impl Group {
         &mut self,
         id: String,
         earlier: Option<ClassicMemberState>,
-        ticket: RequestTicket,
+        ticket: PendingRequestId,
         join: JoinGroup,
-        step: &mut GroupStep,
+        step: &mut GroupEventInputsAndEffects,
     ) {
         let is_new = earlier.is_none();
         let what = if is_new { "joined" } else { "joined again" };

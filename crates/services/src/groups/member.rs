@@ -1,6 +1,6 @@
 //! A member of a classic group: its metadata, its assignment and its pending request.
 
-use super::super::state_machine::RequestTicket;
+use super::super::state_machine::PendingRequestId;
 use super::permission::MemberPrincipal;
 use duramen_api::groups::{
     AssignmentProtocol, GROUP_BYTES_MAX, GroupError, JoinGroup, MEMBER_TEXT_BYTES_MAX,
@@ -58,13 +58,13 @@ impl Subscription {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum PendingMemberRequest {
     /// A `JoinGroup` that waits for the next generation.
-    ToJoin(RequestTicket),
+    ToJoin(PendingRequestId),
     /// A `SyncGroup` that waits for the leader's assignments.
-    ToSync(RequestTicket),
+    ToSync(PendingRequestId),
 }
 
 impl PendingMemberRequest {
-    pub fn ticket(self) -> RequestTicket {
+    pub fn ticket(self) -> PendingRequestId {
         match self {
             Self::ToJoin(ticket) | Self::ToSync(ticket) => ticket,
         }

@@ -35,19 +35,23 @@ mod tests;
 mod topics;
 
 pub use consumer::{ListedTopic, TopicList, compile_pattern, reencode_member};
-pub use restored::{RestoredRecordCorrection, correction};
+pub use restored::{CorrectedGroupRecord, correction};
 pub use restoring::{StoredGroupOffset, partition_of_group};
 pub use share::{reencode_share, stored_share_settings};
 pub use step::GroupCoordinatorOptions;
-pub use topics::{TopicLookup, TopicsVersion};
+pub use topics::{TopicLookup, TopicMetadataVersion};
 
-use super::state_machine::{RequestTicket, Service, ServiceStep, StepTime};
+use super::state_machine::{
+    MonotonicAndWallTime, PendingRequestId, Service, StateChangesAndResponses,
+};
 use bytes::Bytes;
 use cleanup::OffsetCleanup;
-use duramen_api::groups::assigned::{ConsumerError, ConsumerRequest, ConsumerResponse, GroupType};
+use duramen_api::groups::assigned::{
+    ConsumerGroupError, ConsumerGroupRequest, ConsumerGroupResponse, GroupType,
+};
 use duramen_api::groups::share::{
-    RelayError, RelayedShareRequest, RelayedShareResponse, ShareError, ShareGroupResponse,
-    ShareRequest,
+    RelayError, RelayedShareRequest, RelayedShareResponse, ShareGroupError, ShareGroupRequest,
+    ShareGroupResponse,
 };
 use duramen_api::groups::{
     CallerPermissions, GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupError, GroupRequest, GroupResponse,
@@ -60,7 +64,7 @@ use group::Group;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use step::GroupStep;
+use step::GroupEventInputsAndEffects;
 use stored::GroupRecordKey;
 
 /// The possible names of the group coordinator's internal topic. The first is the one that Kafka's tools expect, and
@@ -88,12 +92,12 @@ pub enum GroupCoordinatorRequest {
     Consumer {
         /// The group's name.
         group: String,
-        request: ConsumerRequest,
+        request: ConsumerGroupRequest,
         /// The client's permissions.
         by: CallerPermissions,
     },
     /// A client's request to the named share group.
-    Share(String, ShareRequest, CallerPermissions),
+    Share(String, ShareGroupRequest, CallerPermissions),
     /// A request that any node relays to the named share group.
     Relayed(String, RelayedShareRequest),
     /// A request to the named group about offsets that are committed within a transaction.
@@ -113,9 +117,9 @@ pub enum GroupCoordinatorResponse {
     /// The response to [`GroupCoordinatorRequest::Group`].
     Group(Result<GroupResponse, GroupError>),
     /// The response to [`GroupCoordinatorRequest::Consumer`].
-    Consumer(Result<ConsumerResponse, ConsumerError>),
+    Consumer(Result<ConsumerGroupResponse, ConsumerGroupError>),
     /// The response to [`GroupCoordinatorRequest::Share`].
-    Share(Result<ShareGroupResponse, ShareError>),
+    Share(Result<ShareGroupResponse, ShareGroupError>),
     /// The response to [`GroupCoordinatorRequest::Relayed`].
     Relayed(Result<RelayedShareResponse, RelayError>),
     /// The response to [`GroupCoordinatorRequest::Transactional`].
@@ -175,13 +179,13 @@ impl GroupCoordinatorState {
         }
     }
 
-    fn begin_step(&mut self, now: StepTime) -> GroupStep {
+    fn begin_step(&mut self, now: MonotonicAndWallTime) -> GroupEventInputsAndEffects {
         let fresh = u128::from(self.rng.next_u64()) << 64 | u128::from(self.rng.next_u64());
         let topics = Arc::clone(&self.topics);
         if let Some(new) = self.topic_list.as_ref().and_then(|known| topics.list(known)) {
             self.topic_list = Some(Arc::new(new));
         }
-        GroupStep {
+        GroupEventInputsAndEffects {
             topic_list: self.topic_list.clone().unwrap_or_default(),
             now,
             options: self.options,
@@ -191,22 +195,25 @@ impl GroupCoordinatorState {
             member_id_entropy: fresh,
             generations: 0,
             changed_bytes: 0,
-            output: ServiceStep::default(),
+            output: StateChangesAndResponses::default(),
         }
     }
 
-    fn finish(&self, step: GroupStep) -> ServiceStep<GroupCoordinatorResponse> {
+    fn finish(
+        &self,
+        step: GroupEventInputsAndEffects,
+    ) -> StateChangesAndResponses<GroupCoordinatorResponse> {
         self.rebalances.add(step.generations);
         step.output
     }
 
     fn handle_group_request(
         &mut self,
-        ticket: RequestTicket,
+        ticket: PendingRequestId,
         id: &str,
         request: GroupRequest,
         by: &CallerPermissions,
-        step: &mut GroupStep,
+        step: &mut GroupEventInputsAndEffects,
     ) {
         if self.shares.has(id) {
             let response = self.handle_classic_for_share(id, request, by.as_deref(), step);
@@ -231,7 +238,7 @@ impl GroupCoordinatorState {
                 );
                 if self.groups.len() >= GROUPS_MAX && !group.has_no_state() {
                     // Discard the new group's changes and responses.
-                    step.output = ServiceStep::default();
+                    step.output = StateChangesAndResponses::default();
                     Err(GroupError::TooManyGroups)
                 } else {
                     self.groups.insert(Arc::clone(&group.id), group);
@@ -267,10 +274,10 @@ impl GroupCoordinatorState {
 fn dispatch_group_request(
     group: &mut Group,
     pending: &mut pending::PendingTransactionOffsets,
-    ticket: RequestTicket,
+    ticket: PendingRequestId,
     request: GroupRequest,
     by: &CallerPermissions,
-    step: &mut GroupStep,
+    step: &mut GroupEventInputsAndEffects,
 ) -> Result<Option<GroupResponse>, GroupError> {
     if group.is_unreadable {
         return Err(GroupError::Newer);
@@ -378,7 +385,7 @@ impl Service for GroupCoordinatorState {
         }
     }
 
-    fn become_leader(&mut self, now: StepTime) {
+    fn become_leader(&mut self, now: MonotonicAndWallTime) {
         let now = now.monotonic;
         self.timers.clear();
         self.are_topics_confirmed = false;
@@ -407,14 +414,15 @@ impl Service for GroupCoordinatorState {
 
     fn handle(
         &mut self,
-        ticket: RequestTicket,
+        ticket: PendingRequestId,
         request: GroupCoordinatorRequest,
-        now: StepTime,
-    ) -> ServiceStep<GroupCoordinatorResponse> {
+        now: MonotonicAndWallTime,
+    ) -> StateChangesAndResponses<GroupCoordinatorResponse> {
         if let GroupCoordinatorRequest::Consumer {
-            request: ConsumerRequest::Heartbeat(_), ..
+            request: ConsumerGroupRequest::Heartbeat(_),
+            ..
         }
-        | GroupCoordinatorRequest::Share(_, ShareRequest::Heartbeat(_), _) = request
+        | GroupCoordinatorRequest::Share(_, ShareGroupRequest::Heartbeat(_), _) = request
         {
             self.topic_list.get_or_insert_default();
         }
@@ -474,7 +482,10 @@ impl Service for GroupCoordinatorState {
             .min()
     }
 
-    fn tick(&mut self, now: StepTime) -> ServiceStep<GroupCoordinatorResponse> {
+    fn tick(
+        &mut self,
+        now: MonotonicAndWallTime,
+    ) -> StateChangesAndResponses<GroupCoordinatorResponse> {
         let mut step = self.begin_step(now);
         for _ in 0..TICKED_MAX {
             let due = self.timers.first().filter(|(due, _)| *due <= now.monotonic);

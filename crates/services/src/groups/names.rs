@@ -2,8 +2,8 @@
 
 use super::GroupCoordinatorRequest;
 use duramen_api::groups::GroupRequest;
-use duramen_api::groups::assigned::ConsumerRequest;
-use duramen_api::groups::share::ShareRequest;
+use duramen_api::groups::assigned::ConsumerGroupRequest;
+use duramen_api::groups::share::ShareGroupRequest;
 use duramen_api::transactions::TxnOffsetsRequest;
 
 impl GroupCoordinatorRequest {
@@ -13,16 +13,16 @@ impl GroupCoordinatorRequest {
         Some(match self {
             Self::Group { group, request, .. } => (name_of(request), group),
             Self::Consumer { group, request, .. } => match request {
-                ConsumerRequest::Heartbeat(_) => ("ConsumerHeartbeat", group),
-                ConsumerRequest::CheckEpoch(_) => ("CheckEpoch", group),
-                ConsumerRequest::Describe => ("DescribeGroup", group),
+                ConsumerGroupRequest::Heartbeat(_) => ("ConsumerHeartbeat", group),
+                ConsumerGroupRequest::CheckEpoch(_) => ("CheckEpoch", group),
+                ConsumerGroupRequest::Describe => ("DescribeGroup", group),
             },
             Self::Share(group, request, _) => match request {
-                ShareRequest::Heartbeat(_) => ("ShareHeartbeat", group),
-                ShareRequest::Describe => ("DescribeGroup", group),
-                ShareRequest::SetStarts(_) => ("CommitPositions", group),
-                ShareRequest::Forget(_) => ("DeletePositions", group),
-                ShareRequest::DescribeHint => return None,
+                ShareGroupRequest::Heartbeat(_) => ("ShareHeartbeat", group),
+                ShareGroupRequest::Describe => ("DescribeGroup", group),
+                ShareGroupRequest::SetStarts(_) => ("CommitPositions", group),
+                ShareGroupRequest::Forget(_) => ("DeletePositions", group),
+                ShareGroupRequest::DescribeHint => return None,
             },
             Self::Relayed(group, _) => ("ShareDeliveries", group),
             Self::Transactional(group, request, _) => match request {

@@ -5,7 +5,7 @@
 use super::committed_offsets::CommittedOffsetEntry;
 use super::group::Group;
 use super::permission::check_consume_all;
-use super::step::GroupStep;
+use super::step::GroupEventInputsAndEffects;
 use super::{GroupCoordinatorState, stored};
 use bytes::{Buf, BufMut, Bytes};
 use duramen_api::groups::{
@@ -100,7 +100,7 @@ impl PendingTransactionOffsets {
         Some(value.into())
     }
 
-    fn store(&self, key: &GroupProducerKey, step: &mut GroupStep) {
+    fn store(&self, key: &GroupProducerKey, step: &mut GroupEventInputsAndEffects) {
         let group = key.0.as_bytes();
         let producer = key.1.to_be_bytes();
         step.change([&[KIND][..], &producer, group].concat().into(), self.value(key));
@@ -129,7 +129,7 @@ impl PendingTransactionOffsets {
         &mut self,
         group: &mut Group,
         by: &CallerPermissions,
-        step: &mut GroupStep,
+        step: &mut GroupEventInputsAndEffects,
     ) -> Result<GroupResponse, GroupError> {
         let held = self.partitions(&group.id);
         if let Some(client) = by {
@@ -147,7 +147,7 @@ impl PendingTransactionOffsets {
         &mut self,
         group: &mut Group,
         partitions: Vec<TopicPartition>,
-        step: &mut GroupStep,
+        step: &mut GroupEventInputsAndEffects,
     ) -> Result<GroupResponse, GroupError> {
         if group.has_no_state() && self.partitions(&group.id).is_empty() {
             return Err(GroupError::UnknownGroup);
@@ -165,7 +165,7 @@ impl PendingTransactionOffsets {
         &mut self,
         id: &str,
         is_removed: impl Fn(&TopicPartition) -> bool,
-        step: &mut GroupStep,
+        step: &mut GroupEventInputsAndEffects,
     ) {
         let mut changed = Vec::new();
         for (key, (_, all)) in self.open.range_mut((id.into(), i64::MIN)..=(id.into(), i64::MAX)) {
@@ -182,7 +182,7 @@ impl PendingTransactionOffsets {
     }
 
     /// Removes a batch of expired entries of ended transactions, if a scan is due.
-    pub fn tick(&mut self, step: &mut GroupStep) {
+    pub fn tick(&mut self, step: &mut GroupEventInputsAndEffects) {
         if step.now.monotonic < self.expiry_due {
             return;
         }
@@ -218,7 +218,7 @@ impl GroupCoordinatorState {
         id: &str,
         request: TxnOffsetsRequest,
         by: &CallerPermissions,
-        step: &mut GroupStep,
+        step: &mut GroupEventInputsAndEffects,
     ) -> Result<Vec<TopicPartition>, GroupError> {
         if id.is_empty() || id.len() > GROUP_ID_BYTES_MAX {
             return Err(GroupError::InvalidGroupId);
@@ -254,7 +254,7 @@ impl GroupCoordinatorState {
         number: u32,
         commit: CommitOffsets,
         by: &CallerPermissions,
-        step: &mut GroupStep,
+        step: &mut GroupEventInputsAndEffects,
     ) -> Result<(), GroupError> {
         let pending = &mut self.pending;
         let id = key.0.as_str();
@@ -305,7 +305,12 @@ impl GroupCoordinatorState {
         Ok(())
     }
 
-    fn apply_marker(&mut self, key: GroupProducerKey, marker: Marker, step: &mut GroupStep) {
+    fn apply_marker(
+        &mut self,
+        key: GroupProducerKey,
+        marker: Marker,
+        step: &mut GroupEventInputsAndEffects,
+    ) {
         if self.pending.has_ended(&key, marker.number) {
             return;
         }

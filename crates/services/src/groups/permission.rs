@@ -7,7 +7,7 @@
 use super::group::Group;
 use super::member::{ClassicMemberState, Subscription};
 use duramen_api::groups::consumer::PROTOCOL_TYPE;
-use duramen_api::groups::{GroupError, GroupRequest, JoinGroup, Permissions};
+use duramen_api::groups::{GroupClientPermissions, GroupError, GroupRequest, JoinGroup};
 use duramen_model::TopicName;
 use std::collections::BTreeSet;
 
@@ -25,7 +25,7 @@ impl Group {
     pub fn authorize(
         &self,
         request: &GroupRequest,
-        client: &dyn Permissions,
+        client: &dyn GroupClientPermissions,
     ) -> Result<Option<MemberPrincipal>, GroupError> {
         self.consumers.iter().try_for_each(|consumers| consumers.authorize(request, client))?;
         match request {
@@ -60,7 +60,7 @@ impl Group {
     fn check_members<'m>(
         &self,
         members: impl IntoIterator<Item = &'m ClassicMemberState>,
-        client: &dyn Permissions,
+        client: &dyn GroupClientPermissions,
     ) -> Result<(), GroupError> {
         if self.protocol_type != PROTOCOL_TYPE {
             return client.check_consume(None);
@@ -94,7 +94,7 @@ impl Group {
 /// Checks that the client may join with this subscription.
 fn authorize_join(
     join: &JoinGroup,
-    client: &dyn Permissions,
+    client: &dyn GroupClientPermissions,
 ) -> Result<MemberPrincipal, GroupError> {
     let is_consumer = join.protocol_type == PROTOCOL_TYPE;
     let subscribed =
@@ -113,7 +113,7 @@ fn authorize_join(
 /// some topic.
 pub(super) fn check_consume_all<'t>(
     topics: impl IntoIterator<Item = &'t TopicName>,
-    client: &dyn Permissions,
+    client: &dyn GroupClientPermissions,
 ) -> Result<(), GroupError> {
     let topics: BTreeSet<_> = topics.into_iter().collect();
     if topics.is_empty() {
@@ -126,7 +126,7 @@ pub(super) fn check_consume_all<'t>(
 /// topics rather than for the group.
 pub(super) fn check_own_subscription(
     topics: &[TopicName],
-    client: &dyn Permissions,
+    client: &dyn GroupClientPermissions,
 ) -> Result<(), GroupError> {
     let checked = check_consume_any(topics, client);
     if topics.is_empty() { checked } else { checked.map_err(GroupError::for_subscription) }
@@ -136,7 +136,7 @@ pub(super) fn check_own_subscription(
 /// consume some topic.
 pub(super) fn check_consume_any(
     topics: &[TopicName],
-    client: &dyn Permissions,
+    client: &dyn GroupClientPermissions,
 ) -> Result<(), GroupError> {
     for topic in topics {
         if client.may_consume(topic)? {

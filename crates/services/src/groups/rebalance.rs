@@ -2,11 +2,11 @@
 
 use super::group::{Group, RebalancePhase};
 use super::member::{ClassicMemberState, PendingMemberRequest};
-use super::step::GroupStep;
-use crate::state_machine::RequestTicket;
+use super::step::GroupEventInputsAndEffects;
+use crate::state_machine::PendingRequestId;
 use duramen_api::groups::{
-    GROUP_BYTES_MAX, GroupError, GroupResponse, JoinGroupOutcome, JoinedMember, MemberExit,
-    SESSION_TIMEOUT_MIN, SyncGroup, SyncGroupOutcome,
+    GROUP_BYTES_MAX, GroupError, GroupResponse, JoinGroupOutcome, JoinedMember,
+    MemberDepartureReason, SESSION_TIMEOUT_MIN, SyncGroup, SyncGroupOutcome,
 };
 use duramen_model::Payload;
 use std::collections::{BTreeMap, HashMap};
@@ -15,7 +15,7 @@ use std::time::Duration;
 impl Group {
     /// Starts a rebalance, which requires all members to rejoin. If the group is already waiting for members to join,
     /// that rebalance continues instead.
-    pub fn rebalance(&mut self, cause: String, step: &mut GroupStep) {
+    pub fn rebalance(&mut self, cause: String, step: &mut GroupEventInputsAndEffects) {
         let since = step.now.monotonic;
         if !matches!(self.phase, RebalancePhase::Preparing { .. }) {
             let gathers_until = (self.phase == RebalancePhase::Empty)
@@ -60,7 +60,7 @@ impl Group {
     }
 
     /// Begins the next generation if all members have joined, or if the join deadline has passed.
-    pub fn try_complete(&mut self, step: &mut GroupStep) {
+    pub fn try_complete(&mut self, step: &mut GroupEventInputsAndEffects) {
         let RebalancePhase::Preparing { initial_delay_until: gathers_until, .. } = self.phase
         else {
             return;
@@ -74,11 +74,11 @@ impl Group {
     }
 
     /// Begins the next generation. Members that have not rejoined are removed, unless they are static members.
-    fn next_generation(&mut self, step: &mut GroupStep) {
+    fn next_generation(&mut self, step: &mut GroupEventInputsAndEffects) {
         let members_before = self.members.len();
         self.members.retain(|_, member| member.has_joined() || member.instance.is_some());
         if self.members.len() < members_before {
-            self.last_exit = Some(MemberExit::TimedOut);
+            self.last_exit = Some(MemberDepartureReason::TimedOut);
         }
         let joined = self.members.iter().find(|(_, member)| member.has_joined());
         let Some(first) = joined.map(|(id, _)| id.clone()) else {
@@ -109,7 +109,7 @@ impl Group {
 
     /// Handles a rebalance that no member joined. If static members remain, the group waits until one of them returns,
     /// or until all their sessions have expired.
-    fn handle_empty_rebalance(&mut self, step: &mut GroupStep) {
+    fn handle_empty_rebalance(&mut self, step: &mut GroupEventInputsAndEffects) {
         if !self.members.is_empty() {
             self.phase =
                 RebalancePhase::Preparing { since: step.now.monotonic, initial_delay_until: None };
@@ -161,9 +161,9 @@ impl Group {
     /// Handles `SyncGroup`. Returns `None` if the response is deferred until the leader's assignments are stored.
     pub fn sync(
         &mut self,
-        ticket: RequestTicket,
+        ticket: PendingRequestId,
         sync: SyncGroup,
-        step: &mut GroupStep,
+        step: &mut GroupEventInputsAndEffects,
     ) -> Result<Option<GroupResponse>, GroupError> {
         let SyncGroup { by, protocol_type, protocol, assignments } = sync;
         self.check_generation(&by)?;
@@ -214,7 +214,7 @@ impl Group {
     }
 
     /// Stores the assignments, and responds to the members that wait for them.
-    fn stabilize(&mut self, step: &mut GroupStep) {
+    fn stabilize(&mut self, step: &mut GroupEventInputsAndEffects) {
         self.phase = RebalancePhase::Stable;
         self.rebalancing_since = None;
         self.store(step);

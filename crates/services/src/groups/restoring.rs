@@ -3,10 +3,10 @@
 
 use super::committed_offsets::CommittedOffsetEntry;
 use super::group::Group;
-use super::step::GroupStep;
+use super::step::GroupEventInputsAndEffects;
 use super::stored::{self, GroupRecordKey};
 use super::{GroupCoordinatorState, share};
-use crate::state_machine::KeyChange;
+use crate::state_machine::KeyValueUpdate;
 use duramen_api::groups::{
     CommittedOffset, GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupError, RestoredGroupOffsets,
     TopicPartition,
@@ -48,7 +48,7 @@ impl StoredGroupOffset {
     }
 
     /// Returns the record that a consumer group would store if it committed this offset at time `at`.
-    pub fn into_change(self, at: Timestamp) -> KeyChange {
+    pub fn into_change(self, at: Timestamp) -> KeyValueUpdate {
         let Self { committed: position, topic, .. } = self;
         let committed = CommittedOffsetEntry {
             committed: position,
@@ -57,7 +57,7 @@ impl StoredGroupOffset {
             stores_topic: topic.is_some(),
         };
         let key = stored::offset_key(&self.group, &self.topic_partition);
-        KeyChange { key, value: Some(stored::encode_offset(&committed)) }
+        KeyValueUpdate { key, value: Some(stored::encode_offset(&committed)) }
     }
 }
 
@@ -68,7 +68,7 @@ impl GroupCoordinatorState {
         &mut self,
         id: &str,
         restored: RestoredGroupOffsets,
-        step: &mut GroupStep,
+        step: &mut GroupEventInputsAndEffects,
     ) -> Result<(), GroupError> {
         let (name, number) = &restored.topic;
         if step.topics.id_of(name) != Some(*number) {
@@ -101,7 +101,7 @@ impl Group {
     fn restore_offsets(
         &mut self,
         RestoredGroupOffsets { topic: (name, number), offsets, .. }: RestoredGroupOffsets,
-        step: &mut GroupStep,
+        step: &mut GroupEventInputsAndEffects,
     ) -> Result<(), GroupError> {
         if self.is_unreadable {
             return Err(GroupError::Newer);

@@ -2,7 +2,9 @@
 
 use super::permission::MemberPrincipal;
 use super::{GroupCoordinatorResponse, TopicList, TopicLookup};
-use crate::state_machine::{KeyChange, RequestTicket, ServiceStep, StepTime};
+use crate::state_machine::{
+    KeyValueUpdate, MonotonicAndWallTime, PendingRequestId, StateChangesAndResponses,
+};
 use bytes::Bytes;
 use duramen_api::groups::POSITIONS_RETENTION;
 use duramen_api::groups::{GroupError, GroupResponse};
@@ -37,8 +39,8 @@ impl Default for GroupCoordinatorOptions {
 
 /// The inputs and outputs of handling one request or timer.
 #[derive(Debug)]
-pub(super) struct GroupStep {
-    pub now: StepTime,
+pub(super) struct GroupEventInputsAndEffects {
+    pub now: MonotonicAndWallTime,
     pub options: GroupCoordinatorOptions,
     pub topics: Arc<dyn TopicLookup>,
     /// A snapshot of the cluster's topics. It is empty until the coordinator has to assign partitions.
@@ -51,19 +53,23 @@ pub(super) struct GroupStep {
     pub member_id_entropy: u128,
     /// The number of generations that began in this step.
     pub generations: u64,
-    pub output: ServiceStep<GroupCoordinatorResponse>,
+    pub output: StateChangesAndResponses<GroupCoordinatorResponse>,
     /// The total size of the values that this step has changed.
     pub changed_bytes: usize,
 }
 
-impl GroupStep {
-    pub fn respond(&mut self, ticket: RequestTicket, response: Result<GroupResponse, GroupError>) {
+impl GroupEventInputsAndEffects {
+    pub fn respond(
+        &mut self,
+        ticket: PendingRequestId,
+        response: Result<GroupResponse, GroupError>,
+    ) {
         self.output.responses.push((ticket, GroupCoordinatorResponse::Group(response)));
     }
 
     pub fn change(&mut self, key: Bytes, value: Option<Bytes>) {
         self.changed_bytes += value.as_ref().map_or(0, Bytes::len);
-        self.output.changes.push(KeyChange { key, value });
+        self.output.changes.push(KeyValueUpdate { key, value });
     }
 
     pub fn is_full(&self) -> bool {

@@ -3,7 +3,7 @@
 
 use super::TopicList;
 use super::group::Group;
-use super::step::GroupStep;
+use super::step::GroupEventInputsAndEffects;
 use super::stored;
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::{TopicId, TopicName};
@@ -16,7 +16,7 @@ pub trait TopicLookup: Send + Sync + fmt::Debug {
     fn id_of(&self, name: &TopicName) -> Option<TopicId>;
 
     /// Returns the catalogue's version, which changes with every catalogue update that affects committed offsets.
-    fn version(&self) -> TopicsVersion;
+    fn version(&self) -> TopicMetadataVersion;
 
     /// Returns all topics, or `None` if `known` is still current.
     fn list(&self, known: &TopicList) -> Option<TopicList>;
@@ -24,7 +24,7 @@ pub trait TopicLookup: Send + Sync + fmt::Debug {
 
 /// A version of the catalogue, for detecting changes to its topics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct TopicsVersion {
+pub struct TopicMetadataVersion {
     /// The id of the newest topic, even if it has been deleted.
     pub newest: TopicId,
     /// The number of deleted topics.
@@ -40,7 +40,7 @@ impl Group {
     ///
     /// An offset that was stored without a topic id is attributed to the current topic of that name. This waits until
     /// the catalogue is confirmed as current, because a stale catalogue may lack that topic.
-    pub fn reconcile(&mut self, step: &mut GroupStep) {
+    pub fn reconcile(&mut self, step: &mut GroupEventInputsAndEffects) {
         self.update_topic_list(step);
         let topics = Arc::clone(&step.topics);
         let version = topics.version();
@@ -66,7 +66,7 @@ impl Group {
     }
 
     /// Rewrites up to `count` old offset records to include their topic id. Returns whether none are left.
-    pub fn store_topic_ids(&mut self, count: usize, step: &mut GroupStep) -> bool {
+    pub fn store_topic_ids(&mut self, count: usize, step: &mut GroupEventInputsAndEffects) -> bool {
         if !step.topics.version().stores_topic_ids {
             return true;
         }

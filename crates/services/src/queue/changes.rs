@@ -1,12 +1,13 @@
 //! Builds the records that store a queue shard's state changes.
 
 use super::stored::{
-    DeliveryHeader, MessageEventKind, MessageEventRecord, StoredMessage, StoredState as State,
+    MessageEventKind, MessageEventRecord, MessageSchedulingFields, StoredMessage,
+    StoredState as State,
 };
 use super::{QueueShardResponse, after};
-use crate::state_machine::{KeyChange, ServiceStep};
+use crate::state_machine::{KeyValueUpdate, StateChangesAndResponses};
 use bytes::Bytes;
-use duramen_api::queue::{ATTEMPTS_DEFAULT, NewMessage, Xid};
+use duramen_api::queue::{ATTEMPTS_DEFAULT, NewMessage, TimeOrderedUniqueId};
 use prost::Message;
 use std::time::Duration;
 
@@ -26,7 +27,7 @@ pub(super) fn to_stored_message(message: NewMessage, now: i64, ready: i64) -> St
         0 => ATTEMPTS_DEFAULT,
         max => max,
     };
-    let head = DeliveryHeader {
+    let head = MessageSchedulingFields {
         queue: message.queue,
         priority: message.priority,
         enqueued: now,
@@ -52,17 +53,17 @@ pub(super) fn estimated_record_bytes(message: &NewMessage) -> usize {
     texts + payload.0.len() + metadata.0.len() + HEAD_BYTES
 }
 
-pub(super) fn removal(id: Xid) -> KeyChange {
-    KeyChange { key: Bytes::copy_from_slice(&id.0), value: None }
+pub(super) fn removal(id: TimeOrderedUniqueId) -> KeyValueUpdate {
+    KeyValueUpdate { key: Bytes::copy_from_slice(&id.0), value: None }
 }
 
 /// Stores a record which says that `event` happened to the messages in `ids`. Does nothing if `ids` is empty.
 pub(super) fn store_event(
     event: MessageEventKind,
     at: i64,
-    ids: impl IntoIterator<Item = Xid>,
+    ids: impl IntoIterator<Item = TimeOrderedUniqueId>,
     queue: &str,
-    step: &mut ServiceStep<QueueShardResponse>,
+    step: &mut StateChangesAndResponses<QueueShardResponse>,
 ) {
     store_note(
         MessageEventRecord {
@@ -79,16 +80,16 @@ pub(super) fn store_event(
 /// Stores an event record for the messages in `ids`, unless `ids` is empty.
 pub(super) fn store_note(
     note: MessageEventRecord,
-    ids: impl IntoIterator<Item = Xid>,
-    step: &mut ServiceStep<QueueShardResponse>,
+    ids: impl IntoIterator<Item = TimeOrderedUniqueId>,
+    step: &mut StateChangesAndResponses<QueueShardResponse>,
 ) {
     let ids: Vec<u8> = ids.into_iter().flat_map(|id| id.0).collect();
     if !ids.is_empty() {
         let value = Some(MessageEventRecord { ids: ids.into(), ..note }.encode_to_vec().into());
-        step.changes.push(KeyChange { key: Bytes::new(), value });
+        step.changes.push(KeyValueUpdate { key: Bytes::new(), value });
     }
 }
 
-pub(super) fn seal(generation: u64) -> KeyChange {
-    KeyChange { key: Bytes::from_static(SEAL), value: Some(generation.encode_to_vec().into()) }
+pub(super) fn seal(generation: u64) -> KeyValueUpdate {
+    KeyValueUpdate { key: Bytes::from_static(SEAL), value: Some(generation.encode_to_vec().into()) }
 }

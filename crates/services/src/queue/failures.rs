@@ -1,6 +1,6 @@
 //! The last delivery failure of each message. A message without a failure has no entry.
 
-use super::stored::StoredFailure;
+use super::stored::StoredDeliveryFailure;
 use duramen_api::queue::{DeliveryFailure, ERROR_BYTES_MAX, LEASE_ENDED};
 use duramen_model::Timestamp;
 use std::collections::HashMap;
@@ -19,16 +19,16 @@ const GAP: &str = " … ";
 /// The last delivery failures of a queue shard's messages, keyed by each message's slab index.
 #[derive(Debug, Default)]
 pub(super) struct DeliveryFailures {
-    by_message: HashMap<u32, StoredFailure>,
+    by_message: HashMap<u32, StoredDeliveryFailure>,
     error_bytes: usize,
 }
 
 impl DeliveryFailures {
-    pub fn get(&self, at: u32) -> Option<&StoredFailure> {
+    pub fn get(&self, at: u32) -> Option<&StoredDeliveryFailure> {
         self.by_message.get(&at)
     }
 
-    pub fn set(&mut self, at: u32, failure: StoredFailure) {
+    pub fn set(&mut self, at: u32, failure: StoredDeliveryFailure) {
         self.remove(at);
         self.error_bytes += failure.error.len();
         self.by_message.insert(at, failure);
@@ -56,7 +56,7 @@ impl DeliveryFailures {
     }
 }
 
-impl StoredFailure {
+impl StoredDeliveryFailure {
     pub fn lease_ended(at: i64) -> Self {
         Self { at, lease_ended: true, ..Self::default() }
     }

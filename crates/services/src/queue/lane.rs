@@ -9,26 +9,26 @@ use std::iter::from_fn;
 
 /// The messages of one queue and fairness key.
 #[derive(Debug)]
-pub(super) struct FairnessLane {
+pub(super) struct FairnessKeySubqueue {
     pub queue: u32,
     pub key: Box<str>,
     pub messages: usize,
     /// The lane's ready messages, lowest rank first. An entry is ignored if its message's rank or state has changed
     /// since the entry was added.
-    pub ready: BinaryHeap<Reverse<LaneHeapEntry>>,
-    /// The lane's position in [`LaneRoundRobin`], if it is listed there.
+    pub ready: BinaryHeap<Reverse<ReadyMessageHeapEntry>>,
+    /// The lane's position in [`FairnessKeyRoundRobin`], if it is listed there.
     position: Option<u64>,
 }
 
 /// An entry in a lane's heap of ready messages. It is packed into 12 bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(C, packed(4))]
-pub(super) struct LaneHeapEntry {
+pub(super) struct ReadyMessageHeapEntry {
     pub rank: i64,
     pub at: u32,
 }
 
-impl FairnessLane {
+impl FairnessKeySubqueue {
     pub fn new(queue: u32, key: &str) -> Self {
         Self { queue, key: key.into(), messages: 0, ready: BinaryHeap::new(), position: None }
     }
@@ -39,7 +39,7 @@ impl FairnessLane {
         number: u32,
         messages: &Slab<Message>,
         now: i64,
-    ) -> Option<LaneHeapEntry> {
+    ) -> Option<ReadyMessageHeapEntry> {
         let next = from_fn(|| self.ready.pop()).map(|Reverse(next)| next).find(|next| {
             let message = messages.get(next.at as usize);
             message.is_some_and(|message| {
@@ -56,12 +56,12 @@ impl FairnessLane {
 
 /// The lanes of a queue that may have a message to deliver, in round-robin order.
 #[derive(Debug, Default)]
-pub(super) struct LaneRoundRobin {
+pub(super) struct FairnessKeyRoundRobin {
     lanes: BTreeMap<u64, u32>,
     last: u64,
 }
 
-impl LaneRoundRobin {
+impl FairnessKeyRoundRobin {
     /// Returns the position and index of the first lane at or after `position`.
     pub fn first_from(&self, position: u64) -> Option<(u64, u32)> {
         self.lanes.range(position..).next().map(|(position, lane)| (*position, *lane))
@@ -76,7 +76,7 @@ impl LaneRoundRobin {
     }
 
     /// Appends a lane, unless it is already listed.
-    pub fn add(&mut self, number: u32, lane: &mut FairnessLane) {
+    pub fn add(&mut self, number: u32, lane: &mut FairnessKeySubqueue) {
         if lane.position.is_none() {
             self.last += 1;
             lane.position = Some(self.last);
@@ -84,14 +84,14 @@ impl LaneRoundRobin {
         }
     }
 
-    pub fn remove(&mut self, lane: &mut FairnessLane) {
+    pub fn remove(&mut self, lane: &mut FairnessKeySubqueue) {
         if let Some(position) = lane.position.take() {
             self.lanes.remove(&position);
         }
     }
 
     /// Moves a lane to the end after it has had its turn.
-    pub fn move_to_end(&mut self, number: u32, lane: &mut FairnessLane) {
+    pub fn move_to_end(&mut self, number: u32, lane: &mut FairnessKeySubqueue) {
         if self.lanes.len() > 1 {
             self.remove(lane);
             self.add(number, lane);

@@ -29,18 +29,22 @@ mod tests;
 mod unique;
 
 pub use outbox::{
-    OutboxProgress, OutgoingJobResult, RejectedJobResult, ResultPartition, ResultRejectionCause,
+    JobResultAppendReport, OutgoingJobResult, RejectedJobResult, ResultPartition,
+    ResultRejectionCause,
 };
 pub use recent::RecentMessageCache;
 pub use request::{QueueShardRequest, QueueShardResponse, ShardLeasedMessage};
-pub use sweep::SweepCursor;
+pub use sweep::PurgeOrRedriveCursor;
 
-use super::state_machine::{KeyChange, RequestTicket, Service, ServiceStep, StepTime};
+use super::state_machine::{
+    KeyValueUpdate, MonotonicAndWallTime, PendingRequestId, Service, StateChangesAndResponses,
+};
 use bytes::{BufMut, Bytes, BytesMut};
 use changes::{SEAL, estimated_record_bytes, removal, store_event, to_stored_message};
 use duramen_api::queue::{
-    DeliveryPreviewRequest, EnqueueOutcome, HELD_MAX, LeaseMessagesRequest, MessageId, NewMessage,
-    QueueError, QueueStatus, ShardDeliveryPreview, Xid,
+    EnqueueOutcome, HELD_MAX, LeaseMessagesRequest, MessageId, NewMessage,
+    PeekReadyMessagesRequest, PeekReadyMessagesResponse, QueueError, QueueStatus,
+    TimeOrderedUniqueId,
 };
 use duramen_model::{Chance, Timestamp};
 use outbox::Outbox;
@@ -79,7 +83,7 @@ pub struct QueueShard {
     /// they stay in order even if they arrive within the same millisecond.
     last_ready: i64,
     /// The time of this shard's last activity, used to convert between wall-clock and monotonic time.
-    last_step_time: StepTime,
+    last_step_time: MonotonicAndWallTime,
 }
 
 fn micros(at: Timestamp) -> i64 {
@@ -107,21 +111,21 @@ impl QueueShard {
             id_random_part: own,
             id_counter: 0,
             last_ready: 0,
-            last_step_time: StepTime { monotonic: Duration::ZERO, wall: Timestamp(0) },
+            last_step_time: MonotonicAndWallTime { monotonic: Duration::ZERO, wall: Timestamp(0) },
         }
     }
 
-    fn next_id(&mut self, now: i64) -> Xid {
+    fn next_id(&mut self, now: i64) -> TimeOrderedUniqueId {
         self.id_counter = self.id_counter.wrapping_add(1);
         let seconds = u32::try_from(now / 1_000_000).unwrap_or_default();
         let mut id = [0; 12];
         id[..4].copy_from_slice(&seconds.to_be_bytes());
         id[4..9].copy_from_slice(&self.id_random_part);
         id[9..].copy_from_slice(&self.id_counter.to_be_bytes()[1..]);
-        Xid(id)
+        TimeOrderedUniqueId(id)
     }
 
-    fn id(&self, xid: Xid) -> MessageId {
+    fn id(&self, xid: TimeOrderedUniqueId) -> MessageId {
         MessageId { shard: self.number, xid }
     }
 
@@ -138,7 +142,7 @@ impl QueueShard {
         &mut self,
         messages: Vec<NewMessage>,
         now: i64,
-        step: &mut ServiceStep<QueueShardResponse>,
+        step: &mut StateChangesAndResponses<QueueShardResponse>,
     ) -> Result<Vec<EnqueueOutcome>, QueueError> {
         if self.messages.len() + messages.len() > HELD_MAX {
             return Err(QueueError::Full);
@@ -165,7 +169,7 @@ impl QueueShard {
             if at.is_some_and(|at| self.messages.backlog(at) <= BACKLOG_KEPT_MAX) {
                 self.recent.add(id, stored.clone());
             }
-            step.changes.push(KeyChange { key, value: Some(stored) });
+            step.changes.push(KeyValueUpdate { key, value: Some(stored) });
             EnqueueOutcome { id: self.id(id), is_new: true }
         });
         let enqueued = enqueued.collect();
@@ -180,7 +184,7 @@ impl QueueShard {
         limit: usize,
         lease: Duration,
         now: i64,
-        step: &mut ServiceStep<QueueShardResponse>,
+        step: &mut StateChangesAndResponses<QueueShardResponse>,
     ) -> Vec<ShardLeasedMessage> {
         let until = after(now, lease);
         let indexes = self.messages.lease(queue, limit, now, until);
@@ -206,7 +210,7 @@ impl QueueShard {
         &mut self,
         queue: &str,
         now: i64,
-        step: &mut ServiceStep<QueueShardResponse>,
+        step: &mut StateChangesAndResponses<QueueShardResponse>,
     ) {
         while let Some(poll) = self.polls.first(queue) {
             let (limit, lease) = poll.parameters;
@@ -230,7 +234,11 @@ impl QueueShard {
     }
 
     /// Processes the timers that are due: delays elapse, and leases and messages expire.
-    fn process_due_timers(&mut self, now: i64, step: &mut ServiceStep<QueueShardResponse>) {
+    fn process_due_timers(
+        &mut self,
+        now: i64,
+        step: &mut StateChangesAndResponses<QueueShardResponse>,
+    ) {
         let mut queues = Vec::new();
         for _ in 0..STEP_MESSAGES_MAX {
             let Some(at) = self.messages.next_due(now) else { break };
@@ -310,7 +318,7 @@ impl QueueShard {
 impl Service for QueueShard {
     type Request = QueueShardRequest;
     type Response = QueueShardResponse;
-    type Key = Xid;
+    type Key = TimeOrderedUniqueId;
 
     fn describe(request: &QueueShardRequest) -> Option<(&'static str, &str)> {
         request.describe()
@@ -318,7 +326,7 @@ impl Service for QueueShard {
 
     fn apply(&mut self, key: &[u8], value: Option<&[u8]>) {
         let Some(value) = value else {
-            let id = Xid::from(key);
+            let id = TimeOrderedUniqueId::from(key);
             match self.messages.find(id) {
                 Some(at) => drop(self.messages.remove(at)),
                 None => drop(self.outbox.remove(id)),
@@ -342,7 +350,7 @@ impl Service for QueueShard {
         let Ok(StoredMessageSummary { head, result }) = StoredMessageSummary::decode(value) else {
             return;
         };
-        let id = Xid::from(key);
+        let id = TimeOrderedUniqueId::from(key);
         if let Some(at) = self.messages.find(id) {
             self.messages.remove(at);
         }
@@ -364,23 +372,24 @@ impl Service for QueueShard {
             return Some(stored.clone());
         };
         let Some(head) = &mut message.head else { return Some(stored.clone()) };
-        *head = self.messages.head(self.messages.find(Xid::from(key))?, head.enqueued);
+        *head =
+            self.messages.head(self.messages.find(TimeOrderedUniqueId::from(key))?, head.enqueued);
         Some(message.encode_to_vec().into())
     }
 
-    fn become_leader(&mut self, now: StepTime) {
+    fn become_leader(&mut self, now: MonotonicAndWallTime) {
         self.last_step_time = now;
     }
 
     fn handle(
         &mut self,
-        ticket: RequestTicket,
+        ticket: PendingRequestId,
         request: QueueShardRequest,
-        moment: StepTime,
-    ) -> ServiceStep<QueueShardResponse> {
+        moment: MonotonicAndWallTime,
+    ) -> StateChangesAndResponses<QueueShardResponse> {
         self.last_step_time = moment;
         let now = micros(moment.wall);
-        let mut step = ServiceStep::default();
+        let mut step = StateChangesAndResponses::default();
         self.process_due_timers(now, &mut step);
         let response = match request {
             QueueShardRequest::Enqueue(_, generation) if generation < self.sealed_generation => {
@@ -392,7 +401,12 @@ impl Service for QueueShard {
             QueueShardRequest::Seal(generation) => {
                 QueueShardResponse::Sealed(self.seal(generation, &mut step))
             }
-            QueueShardRequest::Preview(DeliveryPreviewRequest { queue, limit, wait, workers }) => {
+            QueueShardRequest::Preview(PeekReadyMessagesRequest {
+                queue,
+                limit,
+                wait,
+                workers,
+            }) => {
                 let offer = self.messages.offer(&queue, limit, now);
                 if offer.ranks.is_empty() && !wait.is_zero() {
                     let until = moment.monotonic + wait;
@@ -458,15 +472,18 @@ impl Service for QueueShard {
             .min()
     }
 
-    fn tick(&mut self, moment: StepTime) -> ServiceStep<QueueShardResponse> {
+    fn tick(
+        &mut self,
+        moment: MonotonicAndWallTime,
+    ) -> StateChangesAndResponses<QueueShardResponse> {
         self.last_step_time = moment;
-        let mut step = ServiceStep::default();
+        let mut step = StateChangesAndResponses::default();
         self.process_due_timers(micros(moment.wall), &mut step);
         let ended = self.polls.take_timed_out(moment.monotonic).into_iter();
         step.responses.extend(ended.map(|ticket| (ticket, QueueShardResponse::Leased(Vec::new()))));
         let ended = self.preview_polls.take_timed_out(moment.monotonic).into_iter();
         step.responses.extend(ended.map(|ticket| {
-            (ticket, QueueShardResponse::Previewed(ShardDeliveryPreview::default()))
+            (ticket, QueueShardResponse::Previewed(PeekReadyMessagesResponse::default()))
         }));
         step
     }
@@ -478,10 +495,10 @@ impl Service for QueueShard {
     fn undo_undelivered(
         &mut self,
         response: QueueShardResponse,
-        moment: StepTime,
-    ) -> ServiceStep<QueueShardResponse> {
+        moment: MonotonicAndWallTime,
+    ) -> StateChangesAndResponses<QueueShardResponse> {
         let now = micros(moment.wall);
-        let mut step = ServiceStep::default();
+        let mut step = StateChangesAndResponses::default();
         if let QueueShardResponse::Leased(leased) = response {
             let ids = leased.into_iter().map(|leased| leased.id.xid).collect();
             self.release(ids, now, &mut step);

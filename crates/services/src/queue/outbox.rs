@@ -10,10 +10,10 @@
 //! end of its log or forgotten the producer. The outbox then begins a new producer epoch with the first pending result.
 
 use super::changes::removal;
-use super::stored::{StoredMessage, StoredResult, StoredSequenceNumbers};
-use crate::state_machine::KeyChange;
+use super::stored::{StoredJobResult, StoredMessage, StoredSequenceNumbers};
+use crate::state_machine::KeyValueUpdate;
 use bytes::{BufMut, Bytes, BytesMut};
-use duramen_api::queue::{JobResultRecord, MessageId, RESULT_BYTES_MAX, Xid};
+use duramen_api::queue::{JobResultRecord, MessageId, RESULT_BYTES_MAX, TimeOrderedUniqueId};
 use duramen_model::Timestamp;
 use prost::Message;
 use std::collections::{BTreeMap, HashMap};
@@ -67,11 +67,11 @@ impl OutgoingJobResult {
 
 /// Reports which of the job results sent to a partition were appended or rejected.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct OutboxProgress {
+pub struct JobResultAppendReport {
     /// The partition that the results were sent to.
     pub target: ResultPartition,
     /// The messages whose results the partition has stored.
-    pub appended: Vec<Xid>,
+    pub appended: Vec<TimeOrderedUniqueId>,
     /// The first pending result, if the partition rejected it.
     pub rejected: Option<RejectedJobResult>,
     /// Whether all nodes can read sequence records in which an epoch begins at a result number other than 0.
@@ -82,7 +82,7 @@ pub struct OutboxProgress {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RejectedJobResult {
     /// The id of the result's message.
-    pub id: Xid,
+    pub id: TimeOrderedUniqueId,
     /// The epoch in which the result was sent.
     pub epoch: u32,
     /// The reason for the rejection.
@@ -105,8 +105,8 @@ pub enum ResultRejectionCause {
 #[derive(Debug, Default)]
 pub(super) struct Outbox {
     sequences: HashMap<ResultPartition, StoredSequenceNumbers>,
-    results: BTreeMap<(ResultPartition, u64), (Xid, StoredResult)>,
-    result_keys: HashMap<Xid, (ResultPartition, u64)>,
+    results: BTreeMap<(ResultPartition, u64), (TimeOrderedUniqueId, StoredJobResult)>,
+    result_keys: HashMap<TimeOrderedUniqueId, (ResultPartition, u64)>,
     bytes: usize,
 }
 
@@ -119,14 +119,14 @@ impl Outbox {
     /// Adds the result of the message `id` to the outbox, and pushes the records that store it onto `changes`.
     pub fn add(
         &mut self,
-        id: Xid,
+        id: TimeOrderedUniqueId,
         produce: &JobResultRecord,
         at: Timestamp,
-        changes: &mut Vec<KeyChange>,
+        changes: &mut Vec<KeyValueUpdate>,
     ) {
         let target = (produce.topic, produce.partition);
         let numbers = self.numbers(target);
-        let result = StoredResult {
+        let result = StoredJobResult {
             topic: produce.topic,
             partition: produce.partition,
             epoch: numbers.epoch,
@@ -153,17 +153,20 @@ impl Outbox {
         &mut self,
         target: ResultPartition,
         numbers: StoredSequenceNumbers,
-        changes: &mut Vec<KeyChange>,
+        changes: &mut Vec<KeyValueUpdate>,
     ) {
         self.sequences.insert(target, numbers);
         let mut key = BytesMut::from(&SEQUENCE_KEY_PREFIX[..]);
         key.put_u32(target.0);
         key.put_u32(target.1);
-        changes.push(KeyChange { key: key.freeze(), value: Some(numbers.encode_to_vec().into()) });
+        changes.push(KeyValueUpdate {
+            key: key.freeze(),
+            value: Some(numbers.encode_to_vec().into()),
+        });
     }
 
     /// Adds a result to the outbox in memory, without storing it in the log.
-    pub fn insert(&mut self, id: Xid, result: StoredResult) {
+    pub fn insert(&mut self, id: TimeOrderedUniqueId, result: StoredJobResult) {
         self.remove(id);
         let place = ((result.topic, result.partition), result.number);
         self.result_keys.insert(id, place);
@@ -172,7 +175,7 @@ impl Outbox {
     }
 
     /// Removes a message's result. Returns false if it has none.
-    pub fn remove(&mut self, id: Xid) -> bool {
+    pub fn remove(&mut self, id: TimeOrderedUniqueId) -> bool {
         let place = self.result_keys.remove(&id);
         let removed = place.and_then(|place| self.results.remove(&place));
         removed.inspect(|(_, result)| self.bytes -= bytes(result)).is_some()
@@ -201,7 +204,10 @@ impl Outbox {
         successors(first, after).collect()
     }
 
-    fn waiting(&self, target: ResultPartition) -> impl Iterator<Item = &(Xid, StoredResult)> {
+    fn waiting(
+        &self,
+        target: ResultPartition,
+    ) -> impl Iterator<Item = &(TimeOrderedUniqueId, StoredJobResult)> {
         self.results.range((target, 0)..=(target, u64::MAX)).map(|(_, known)| known)
     }
 
@@ -227,7 +233,7 @@ impl Outbox {
 
     /// Removes the results that `progress` reports as appended or permanently rejected. Begins a new producer epoch if
     /// the target partition no longer accepts the current epoch or its sequence numbers.
-    pub fn advance(&mut self, progress: &OutboxProgress, changes: &mut Vec<KeyChange>) {
+    pub fn advance(&mut self, progress: &JobResultAppendReport, changes: &mut Vec<KeyValueUpdate>) {
         let appended = progress.appended.iter().filter(|id| self.remove(**id));
         changes.extend(appended.map(|id| removal(*id)));
         let target = progress.target;
@@ -260,8 +266,9 @@ impl Outbox {
 
     /// Discards up to `DROPPED_MAX` of the oldest results whose target partition has been deleted. The remaining
     /// results need no new sequence numbers, because they are never sent.
-    fn drop_some(&mut self, target: ResultPartition, changes: &mut Vec<KeyChange>) {
-        let ids: Vec<Xid> = self.waiting(target).take(DROPPED_MAX).map(|(id, _)| *id).collect();
+    fn drop_some(&mut self, target: ResultPartition, changes: &mut Vec<KeyValueUpdate>) {
+        let ids: Vec<TimeOrderedUniqueId> =
+            self.waiting(target).take(DROPPED_MAX).map(|(id, _)| *id).collect();
         for id in ids {
             self.remove(id);
             changes.push(removal(id));
@@ -270,7 +277,7 @@ impl Outbox {
 
     /// Begins a new producer epoch in a way that nodes with cluster protocol 6 understand. Renumbers all pending
     /// results for `target` from 0, and stores them again. Does nothing if they are too large to store in one step.
-    fn rewrite(&mut self, target: ResultPartition, changes: &mut Vec<KeyChange>) {
+    fn rewrite(&mut self, target: ResultPartition, changes: &mut Vec<KeyValueUpdate>) {
         let mut sum = 0;
         let is_too_much = self.waiting(target).any(|(_, result)| {
             sum += bytes(result);
@@ -283,7 +290,7 @@ impl Outbox {
         let results: Vec<_> = self.waiting(target).cloned().collect();
         let next = results.len() as u64;
         for (number, (id, result)) in (0..).zip(results) {
-            let result = StoredResult { epoch, number, ..result };
+            let result = StoredJobResult { epoch, number, ..result };
             changes.push(change(id, &result));
             self.insert(id, result);
         }
@@ -291,12 +298,15 @@ impl Outbox {
     }
 }
 
-fn bytes(StoredResult { key, value, on_behalf_of, .. }: &StoredResult) -> usize {
+fn bytes(StoredJobResult { key, value, on_behalf_of, .. }: &StoredJobResult) -> usize {
     let parts: usize = [key, value].into_iter().flatten().map(Bytes::len).sum();
     parts + on_behalf_of.len() + OVERHEAD_BYTES
 }
 
-fn change(id: Xid, result: &StoredResult) -> KeyChange {
+fn change(id: TimeOrderedUniqueId, result: &StoredJobResult) -> KeyValueUpdate {
     let stored = StoredMessage { result: Some(result.clone()), ..StoredMessage::default() };
-    KeyChange { key: Bytes::copy_from_slice(&id.0), value: Some(stored.encode_to_vec().into()) }
+    KeyValueUpdate {
+        key: Bytes::copy_from_slice(&id.0),
+        value: Some(stored.encode_to_vec().into()),
+    }
 }

@@ -1,13 +1,13 @@
 //! Long-polling requests that wait for a message, in arrival order.
 
-use crate::state_machine::RequestTicket;
+use crate::state_machine::PendingRequestId;
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 /// A long-polling request that waits for a message.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct LongPoll<A> {
-    pub ticket: RequestTicket,
+    pub ticket: PendingRequestId,
     pub parameters: A,
     /// The monotonic time at which the request times out.
     pub until: Duration,
@@ -15,8 +15,8 @@ pub(super) struct LongPoll<A> {
 
 #[derive(Debug, Default)]
 pub(super) struct PendingLongPolls<A> {
-    by_queue: HashMap<Box<str>, BTreeMap<RequestTicket, LongPoll<A>>>,
-    deadlines: BTreeMap<(Duration, RequestTicket), Box<str>>,
+    by_queue: HashMap<Box<str>, BTreeMap<PendingRequestId, LongPoll<A>>>,
+    deadlines: BTreeMap<(Duration, PendingRequestId), Box<str>>,
 }
 
 impl<A: Copy> PendingLongPolls<A> {
@@ -52,7 +52,7 @@ impl<A: Copy> PendingLongPolls<A> {
     }
 
     /// Removes and returns the requests that have timed out.
-    pub fn take_timed_out(&mut self, now: Duration) -> Vec<RequestTicket> {
+    pub fn take_timed_out(&mut self, now: Duration) -> Vec<PendingRequestId> {
         let mut ended = Vec::new();
         while let Some(entry) = self.deadlines.first_entry().filter(|entry| entry.key().0 <= now) {
             let ((_, ticket), queue) = entry.remove_entry();

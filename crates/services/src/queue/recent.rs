@@ -1,7 +1,7 @@
 //! A cache of recently enqueued or read messages in their stored form, so that most deliveries need not read the log.
 
 use bytes::Bytes;
-use duramen_api::queue::Xid;
+use duramen_api::queue::TimeOrderedUniqueId;
 use std::collections::HashMap;
 use std::collections::VecDeque;
 
@@ -13,14 +13,14 @@ const STALE_IDS_MAX: usize = 1_000;
 
 #[derive(Debug, Default)]
 pub struct RecentMessageCache {
-    messages: HashMap<Xid, Bytes>,
-    order: VecDeque<Xid>,
+    messages: HashMap<TimeOrderedUniqueId, Bytes>,
+    order: VecDeque<TimeOrderedUniqueId>,
     bytes: usize,
 }
 
 impl RecentMessageCache {
     /// Adds a message, evicting the oldest ones if there is no room.
-    pub fn add(&mut self, id: Xid, message: Bytes) {
+    pub fn add(&mut self, id: TimeOrderedUniqueId, message: Bytes) {
         self.take(id);
         self.bytes += message.len();
         self.messages.insert(id, message);
@@ -32,7 +32,7 @@ impl RecentMessageCache {
     }
 
     /// Removes a message from the cache, and returns it.
-    pub fn take(&mut self, id: Xid) -> Option<Bytes> {
+    pub fn take(&mut self, id: TimeOrderedUniqueId) -> Option<Bytes> {
         let message = self.messages.remove(&id)?;
         self.bytes -= message.len();
         Some(message)
@@ -43,10 +43,10 @@ impl RecentMessageCache {
 mod tests {
     use super::*;
 
-    fn id(number: u32) -> Xid {
+    fn id(number: u32) -> TimeOrderedUniqueId {
         let mut id = [0; 12];
         id[..4].copy_from_slice(&number.to_be_bytes());
-        Xid(id)
+        TimeOrderedUniqueId(id)
     }
 
     #[test]

@@ -1,12 +1,12 @@
 //! The requests and responses of a queue shard.
 
-use super::stored::{DeliveryHeader, StoredMessage};
-use super::{OutboxProgress, OutgoingJobResult, ResultPartition, SweepCursor};
+use super::stored::{MessageSchedulingFields, StoredMessage};
+use super::{JobResultAppendReport, OutgoingJobResult, PurgeOrRedriveCursor, ResultPartition};
 use bytes::Bytes;
 use duramen_api::queue::{
-    Delivery, DeliveryPreviewRequest, EnqueueOutcome, LeaseMessagesRequest, ListCursor,
-    ListRequest, MessageId, MessageRef, MessageStatus, NewMessage, QueueError, QueueStatus,
-    QueueSweepKind, SettleMessageRequest, ShardDeliveryPreview, Xid,
+    BulkQueueAction, Delivery, EnqueueOutcome, LeaseMessagesRequest, ListCursor, ListRequest,
+    MessageId, MessageRef, MessageStatus, NewMessage, PeekReadyMessagesRequest,
+    PeekReadyMessagesResponse, QueueError, QueueStatus, SettleMessageRequest, TimeOrderedUniqueId,
 };
 use duramen_model::{Payload, Timestamp};
 use prost::Message;
@@ -23,31 +23,31 @@ pub enum QueueShardRequest {
     Seal(u64),
     /// Reports what a queue would deliver next. The response is [`QueueShardResponse::Previewed`], sent at the latest
     /// when the wait times out.
-    Preview(DeliveryPreviewRequest),
+    Preview(PeekReadyMessagesRequest),
     /// Leases messages. The response is [`QueueShardResponse::Leased`], sent at the latest when the wait times out.
     Dequeue(LeaseMessagesRequest),
     /// Finishes, returns, releases or extends leased messages for workers. The response is
     /// [`QueueShardResponse::Settled`].
     Settle(Vec<SettleMessageRequest>),
     /// Releases messages that were leased but could not be delivered. The response is [`QueueShardResponse::Noted`].
-    Undelivered(Vec<Xid>),
+    Undelivered(Vec<TimeOrderedUniqueId>),
     /// Lists the shard's queues. The response is [`QueueShardResponse::Queues`].
     Queues,
     /// Lists the partitions that have pending results. The response is [`QueueShardResponse::Targets`].
     Targets,
     /// Reports which job results a partition has appended or rejected. The response is
     /// [`QueueShardResponse::Outgoing`].
-    Appended(OutboxProgress),
+    Appended(JobResultAppendReport),
     /// Returns the next messages of a queue without leasing them. The response is [`QueueShardResponse::Peeked`].
     Peek(String, usize),
     /// Performs one step of a purge or redrive. The response is [`QueueShardResponse::Swept`].
-    Sweep(String, QueueSweepKind, SweepCursor),
+    Sweep(String, BulkQueueAction, PurgeOrRedriveCursor),
     /// Looks up one message. The response is [`QueueShardResponse::Shown`].
     Show(MessageRef),
     /// Returns one page of a queue's delayed or leased messages. The response is [`QueueShardResponse::Listed`].
     List(ListRequest),
     /// Removes or redrives one message. The response is [`QueueShardResponse::MessageSwept`].
-    SweepMessage(MessageRef, QueueSweepKind),
+    SweepMessage(MessageRef, BulkQueueAction),
 }
 
 /// The response to a [`QueueShardRequest`].
@@ -68,13 +68,13 @@ pub enum QueueShardResponse {
     /// Whether the shard was empty, and is therefore sealed now.
     Sealed(bool),
     /// The ranks of the messages that would be delivered next.
-    Previewed(ShardDeliveryPreview),
+    Previewed(PeekReadyMessagesResponse),
     /// The change is stored.
     Noted,
     /// The next messages, which have not been leased.
     Peeked(Vec<ShardLeasedMessage>),
     /// The number of removed or moved messages, and the cursor to continue from if more may be left.
-    Swept(usize, Option<SweepCursor>),
+    Swept(usize, Option<PurgeOrRedriveCursor>),
     /// The message, and the queue that it is in.
     Shown(Result<(ShardLeasedMessage, String), QueueError>),
     /// The messages, and the cursor to continue from if there may be more.
@@ -99,7 +99,8 @@ impl ShardLeasedMessage {
     pub fn delivery(&self, stored: Bytes) -> Option<Delivery> {
         let StoredMessage { head, payload, metadata, trace, result: _ } =
             StoredMessage::decode(stored).ok()?;
-        let DeliveryHeader { queue, priority, enqueued, unique_key, fairness_key, .. } = head?;
+        let MessageSchedulingFields { queue, priority, enqueued, unique_key, fairness_key, .. } =
+            head?;
         let message = NewMessage {
             queue,
             priority,

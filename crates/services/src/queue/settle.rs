@@ -2,10 +2,12 @@
 
 use super::changes::{removal, store_event, store_note};
 use super::failures::truncate_middle;
-use super::stored::{MessageEventKind, MessageEventRecord, StoredFailure, StoredState as State};
+use super::stored::{
+    MessageEventKind, MessageEventRecord, StoredDeliveryFailure, StoredState as State,
+};
 use super::{QueueShard, QueueShardResponse, after};
-use crate::state_machine::ServiceStep;
-use duramen_api::queue::{QueueError, SettleAction, SettleMessageRequest, Xid};
+use crate::state_machine::StateChangesAndResponses;
+use duramen_api::queue::{QueueError, SettleAction, SettleMessageRequest, TimeOrderedUniqueId};
 use duramen_model::Timestamp;
 use std::collections::HashSet;
 
@@ -14,7 +16,7 @@ impl QueueShard {
         &mut self,
         settled: &[SettleMessageRequest],
         now: i64,
-        step: &mut ServiceStep<QueueShardResponse>,
+        step: &mut StateChangesAndResponses<QueueShardResponse>,
     ) -> Result<Vec<bool>, QueueError> {
         if self.outbox.is_full() && settled.iter().any(|settle| settle.produce.is_some()) {
             return Err(QueueError::ResultsFull);
@@ -69,7 +71,7 @@ impl QueueShard {
         if !released.is_empty() {
             // A request may list a message twice. Remove duplicates, so that it is not delivered to two waiting
             // workers.
-            let mut seen: HashSet<Xid> = returned.iter().copied().collect();
+            let mut seen: HashSet<TimeOrderedUniqueId> = returned.iter().copied().collect();
             released.retain(|id| seen.insert(*id));
             self.release(released, now, step);
         }
@@ -80,9 +82,9 @@ impl QueueShard {
     /// Makes messages ready again without counting their delivery as an attempt.
     pub(super) fn release(
         &mut self,
-        ids: Vec<Xid>,
+        ids: Vec<TimeOrderedUniqueId>,
         now: i64,
-        step: &mut ServiceStep<QueueShardResponse>,
+        step: &mut StateChangesAndResponses<QueueShardResponse>,
     ) {
         self.requeue_now(
             ids,
@@ -99,7 +101,7 @@ impl QueueShard {
     /// position in that record. Both leaders and followers use this function.
     pub(super) fn return_message(&mut self, at: u32, note: &MessageEventRecord, index: usize) {
         let error = note.errors.get(index).map_or("", String::as_str);
-        self.messages.fail(at, StoredFailure::returned(note.returned, error));
+        self.messages.fail(at, StoredDeliveryFailure::returned(note.returned, error));
         let state = if note.is_ready { State::Ready } else { State::Delayed };
         self.messages.requeue_or_dead_letter(at, state, note.at + index as i64);
     }
@@ -107,10 +109,10 @@ impl QueueShard {
     /// Makes messages ready again immediately, and delivers them to waiting requests.
     fn requeue_now(
         &mut self,
-        ids: Vec<Xid>,
+        ids: Vec<TimeOrderedUniqueId>,
         note: MessageEventRecord,
         now: i64,
-        step: &mut ServiceStep<QueueShardResponse>,
+        step: &mut StateChangesAndResponses<QueueShardResponse>,
     ) {
         let note = MessageEventRecord {
             at: self.allocate_ready_times(now, ids.len()),

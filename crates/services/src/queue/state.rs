@@ -5,11 +5,13 @@
 //! cannot starve: once it has waited long enough, it sorts before any newly arriving message.
 
 use super::failures::DeliveryFailures;
-use super::lane::{FairnessLane, LaneHeapEntry, LaneRoundRobin};
+use super::lane::{FairnessKeyRoundRobin, FairnessKeySubqueue, ReadyMessageHeapEntry};
 use super::size::CompactMessageSize;
-use super::stored::{DeliveryHeader, StoredFailure, StoredState as State};
-use super::unique::UniqueKeys;
-use duramen_api::queue::{ANSWER_BYTES_MAX, DEAD_SUFFIX, MessageStatus, ShardDeliveryPreview, Xid};
+use super::stored::{MessageSchedulingFields, StoredDeliveryFailure, StoredState as State};
+use super::unique::DeduplicationKeyIndex;
+use duramen_api::queue::{
+    ANSWER_BYTES_MAX, DEAD_SUFFIX, MessageStatus, PeekReadyMessagesResponse, TimeOrderedUniqueId,
+};
 use duramen_model::Timestamp;
 use hashbrown::HashTable;
 use slab::Slab;
@@ -34,10 +36,10 @@ const SCANNED_MAX: usize = 10_000;
 /// The in-memory state of a message, without its content. All times are in microseconds since 1970.
 #[derive(Debug)]
 pub(super) struct Message {
-    pub id: Xid,
+    pub id: TimeOrderedUniqueId,
     lane: u32,
     /// The time at which the message became or becomes ready, or at which its lease expires, as in
-    /// [`DeliveryHeader::at`].
+    /// [`MessageSchedulingFields::at`].
     pub at: i64,
     /// The expiry time in milliseconds, little-endian, or 0 for never. The field has only six bytes, so that a
     /// `Message` fits into 40 bytes.
@@ -91,7 +93,7 @@ impl Message {
 struct Queue {
     name: Arc<str>,
     lanes: HashMap<Box<str>, u32>,
-    round_robin: LaneRoundRobin,
+    round_robin: FairnessKeyRoundRobin,
     counts: [usize; 3],
 }
 
@@ -102,12 +104,12 @@ pub(super) struct ShardMessages {
     messages: Slab<Message>,
     by_id: HashTable<u32>,
     hasher: RandomState,
-    lanes: Slab<FairnessLane>,
+    lanes: Slab<FairnessKeySubqueue>,
     queues: Slab<Queue>,
     by_name: HashMap<Arc<str>, u32>,
     /// The next time at which each message's delay, lease or lifetime expires, with the message's slab index.
     timers: BTreeSet<(i64, u32)>,
-    unique: UniqueKeys,
+    unique: DeduplicationKeyIndex,
     pub failures: DeliveryFailures,
 }
 
@@ -120,7 +122,7 @@ impl ShardMessages {
         &self.messages[at as usize]
     }
 
-    pub fn find(&self, id: Xid) -> Option<u32> {
+    pub fn find(&self, id: TimeOrderedUniqueId) -> Option<u32> {
         let is_it = |at: &u32| self.messages[*at as usize].id == id;
         self.by_id.find(self.hasher.hash_one(id), is_it).copied()
     }
@@ -131,7 +133,12 @@ impl ShardMessages {
 
     /// Adds a message, and returns its slab index. `id` must not be in use. `stored_bytes` is the length of the
     /// message's record in the log.
-    pub fn add(&mut self, id: Xid, head: &DeliveryHeader, stored_bytes: usize) -> u32 {
+    pub fn add(
+        &mut self,
+        id: TimeOrderedUniqueId,
+        head: &MessageSchedulingFields,
+        stored_bytes: usize,
+    ) -> u32 {
         let lane = self.lane(&head.queue, &head.fairness_key);
         let state = State::try_from(head.state).unwrap_or_default();
         let number = |value: u32| u16::try_from(value).unwrap_or(u16::MAX);
@@ -159,7 +166,7 @@ impl ShardMessages {
         at
     }
 
-    pub fn remove(&mut self, at: u32) -> Xid {
+    pub fn remove(&mut self, at: u32) -> TimeOrderedUniqueId {
         self.remove_from_indexes(at);
         self.unique.remove(at);
         self.failures.remove(at);
@@ -190,27 +197,27 @@ impl ShardMessages {
 
     /// Records why a delivery failed. Must be called before [`ShardMessages::requeue_or_dead_letter`]. A dead letter
     /// keeps its failure, unless a worker of the dead-letter queue reports another error.
-    pub fn fail(&mut self, at: u32, failure: StoredFailure) {
+    pub fn fail(&mut self, at: u32, failure: StoredDeliveryFailure) {
         let message = self.get(at);
         let attempts = u32::from(message.attempts);
         if self.is_dead(at) {
             if !failure.error.is_empty() {
                 let attempts = self.failures.get(at).map_or(attempts, |first| first.attempts);
-                self.failures.set(at, StoredFailure { attempts, ..failure });
+                self.failures.set(at, StoredDeliveryFailure { attempts, ..failure });
             }
         } else if failure.at == 0 || (failure.text().is_empty() && message.has_attempts_left()) {
             // This failure has no details to store. Remove the previous failure, so that clients do not mistake it for
             // the latest one.
             self.failures.remove(at);
         } else {
-            self.failures.set(at, StoredFailure { attempts, ..failure });
+            self.failures.set(at, StoredDeliveryFailure { attempts, ..failure });
         }
     }
 
     /// Requeues a message whose lease has expired, or moves it to the dead-letter queue if it has no attempts left.
     pub fn end_lease(&mut self, at: u32) {
         let time = self.get(at).at;
-        self.fail(at, StoredFailure::lease_ended(time));
+        self.fail(at, StoredDeliveryFailure::lease_ended(time));
         self.requeue_or_dead_letter(at, State::Ready, time);
     }
 
@@ -299,8 +306,8 @@ impl ShardMessages {
     }
 
     /// Returns what a queue would deliver next, without advancing the lanes' round-robin order.
-    pub fn offer(&mut self, queue: &str, limit: usize, now: i64) -> ShardDeliveryPreview {
-        let mut offer = ShardDeliveryPreview::default();
+    pub fn offer(&mut self, queue: &str, limit: usize, now: i64) -> PeekReadyMessagesResponse {
+        let mut offer = PeekReadyMessagesResponse::default();
         let Some(queue) = self.by_name.get(queue) else { return offer };
         let queue = &mut self.queues[*queue as usize];
         let mut from = 0;
@@ -317,7 +324,7 @@ impl ShardMessages {
                 offer.fairness_key = Some(lane.key.to_string());
             } else {
                 let ready = queue.counts[State::Ready as usize];
-                return ShardDeliveryPreview {
+                return PeekReadyMessagesResponse {
                     ranks: vec![0; ready.min(limit)],
                     fairness_key: None,
                 };
@@ -369,10 +376,10 @@ impl ShardMessages {
     }
 
     /// Builds the header for a message's record from its current in-memory state.
-    pub fn head(&self, at: u32, enqueued: i64) -> DeliveryHeader {
+    pub fn head(&self, at: u32, enqueued: i64) -> MessageSchedulingFields {
         let message = &self.messages[at as usize];
         let lane = &self.lanes[message.lane as usize];
-        DeliveryHeader {
+        MessageSchedulingFields {
             queue: self.queues[lane.queue as usize].name.to_string(),
             priority: message.priority,
             enqueued,
@@ -457,7 +464,7 @@ impl ShardMessages {
         if let Some(lane) = queue.lanes.get(key) {
             return *lane;
         }
-        let lane = self.lanes.insert(FairnessLane::new(number, key)) as u32;
+        let lane = self.lanes.insert(FairnessKeySubqueue::new(number, key)) as u32;
         queue.lanes.insert(key.into(), lane);
         lane
     }
@@ -471,12 +478,12 @@ impl ShardMessages {
         let queue = &mut self.queues[lane.queue as usize];
         queue.counts[message.state as usize] += 1;
         if message.state == State::Ready {
-            lane.ready.push(Reverse(LaneHeapEntry { rank: message.rank(), at }));
+            lane.ready.push(Reverse(ReadyMessageHeapEntry { rank: message.rank(), at }));
             // Only deliveries pop entries, and a follower delivers nothing, so stale entries must be pruned here.
             if lane.ready.len() > 2 * lane.messages + STALE_MAX {
                 let messages = &self.messages;
                 let number = message.lane;
-                lane.ready.retain(|&Reverse(LaneHeapEntry { rank, at })| {
+                lane.ready.retain(|&Reverse(ReadyMessageHeapEntry { rank, at })| {
                     messages.get(at as usize).is_some_and(|known| known.is_ready(number, rank))
                 });
             }

@@ -3,14 +3,14 @@
 //! updates the state of the messages that it lists.
 
 use bytes::Bytes;
-use duramen_api::queue::Xid;
+use duramen_api::queue::TimeOrderedUniqueId;
 use prost::Message;
 
 /// The stored record of a queue message. Once a worker finishes the message with a result, it holds only that result.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct StoredMessage {
     #[prost(message, optional, tag = "1")]
-    pub head: Option<DeliveryHeader>,
+    pub head: Option<MessageSchedulingFields>,
     #[prost(bytes = "bytes", tag = "2")]
     pub payload: Bytes,
     #[prost(bytes = "bytes", tag = "3")]
@@ -19,21 +19,21 @@ pub(super) struct StoredMessage {
     pub trace: String,
     /// The result of a finished message, which waits to be appended to its topic. If it is set, no other field is.
     #[prost(message, optional, tag = "5")]
-    pub result: Option<StoredResult>,
+    pub result: Option<StoredJobResult>,
 }
 
 /// A partial view of a `StoredMessage`, which skips the payload and the other fields that only workers need.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct StoredMessageSummary {
     #[prost(message, optional, tag = "1")]
-    pub head: Option<DeliveryHeader>,
+    pub head: Option<MessageSchedulingFields>,
     #[prost(message, optional, tag = "5")]
-    pub result: Option<StoredResult>,
+    pub result: Option<StoredJobResult>,
 }
 
 /// The record that a worker produced when it finished a message, and the partition to append that record to.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub(super) struct StoredResult {
+pub(super) struct StoredJobResult {
     #[prost(uint32, tag = "1")]
     pub topic: u32,
     #[prost(uint32, tag = "2")]
@@ -66,7 +66,7 @@ pub(super) struct StoredSequenceNumbers {
 
 /// The fields that determine when a message is delivered. Times are in microseconds since 1970.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct DeliveryHeader {
+pub(super) struct MessageSchedulingFields {
     #[prost(string, tag = "1")]
     pub queue: String,
     #[prost(sint32, tag = "2")]
@@ -90,12 +90,12 @@ pub(super) struct DeliveryHeader {
     #[prost(string, tag = "10")]
     pub fairness_key: String,
     #[prost(message, optional, tag = "11")]
-    pub failure: Option<StoredFailure>,
+    pub failure: Option<StoredDeliveryFailure>,
 }
 
 /// A message's last failed delivery.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub(super) struct StoredFailure {
+pub(super) struct StoredDeliveryFailure {
     #[prost(uint32, tag = "1")]
     pub attempts: u32,
     #[prost(int64, tag = "2")]
@@ -123,7 +123,7 @@ pub(super) enum StoredState {
 pub(super) struct MessageEventRecord {
     #[prost(enumeration = "MessageEventKind", tag = "1")]
     pub event: i32,
-    /// The new value of [`DeliveryHeader::at`] for the first message in `ids`. The value increases by a microsecond for
+    /// The new value of [`MessageSchedulingFields::at`] for the first message in `ids`. The value increases by a microsecond for
     /// each further message, which keeps the messages in order.
     #[prost(int64, tag = "2")]
     pub at: i64,
@@ -164,7 +164,10 @@ pub(super) enum MessageEventKind {
 
 impl MessageEventRecord {
     /// Returns the id of each affected message, with its new ready time or lease expiry.
-    pub fn messages(&self) -> impl Iterator<Item = (Xid, i64)> {
-        self.ids.chunks_exact(size_of::<Xid>()).map(Xid::from).zip(self.at..)
+    pub fn messages(&self) -> impl Iterator<Item = (TimeOrderedUniqueId, i64)> {
+        self.ids
+            .chunks_exact(size_of::<TimeOrderedUniqueId>())
+            .map(TimeOrderedUniqueId::from)
+            .zip(self.at..)
     }
 }

@@ -3,8 +3,8 @@
 use super::changes::{removal, seal, store_event};
 use super::stored::{MessageEventKind, StoredState as State};
 use super::{QueueShard, QueueShardResponse, STEP_MESSAGES_MAX};
-use crate::state_machine::ServiceStep;
-use duramen_api::queue::{DEAD_SUFFIX, MessageRef, QueueError, QueueSweepKind};
+use crate::state_machine::StateChangesAndResponses;
+use duramen_api::queue::{BulkQueueAction, DEAD_SUFFIX, MessageRef, QueueError};
 use duramen_model::released_texts::{HAS_LEASED_MESSAGE, MESSAGE};
 
 /// The maximum number of slab indexes that one step of a purge or redrive scans. All queues share the slab, so a scan
@@ -13,7 +13,7 @@ const STEP_INDEXES_MAX: usize = 200_000;
 
 /// The point at which a purge or redrive continues. The default is the beginning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct SweepCursor {
+pub struct PurgeOrRedriveCursor {
     /// The leader that issued the cursor. The cursor is valid only on that leader, because slab indexes differ between
     /// leaders.
     leader: [u8; 5],
@@ -24,7 +24,7 @@ impl QueueShard {
     pub(super) fn seal(
         &mut self,
         generation: u64,
-        step: &mut ServiceStep<QueueShardResponse>,
+        step: &mut StateChangesAndResponses<QueueShardResponse>,
     ) -> bool {
         let is_empty = self.messages.len() == 0;
         if is_empty {
@@ -41,10 +41,10 @@ impl QueueShard {
     pub(super) fn sweep(
         &mut self,
         queue: &str,
-        sweep: QueueSweepKind,
-        cursor: SweepCursor,
+        sweep: BulkQueueAction,
+        cursor: PurgeOrRedriveCursor,
         now: i64,
-        step: &mut ServiceStep<QueueShardResponse>,
+        step: &mut StateChangesAndResponses<QueueShardResponse>,
     ) -> QueueShardResponse {
         let from = if cursor.leader == self.id_random_part { cursor.slab_index } else { 0 };
         let end = self.messages.index_bound();
@@ -55,17 +55,18 @@ impl QueueShard {
             place = *last as usize + 1;
         }
         match (sweep, queue.strip_suffix(DEAD_SUFFIX)) {
-            (QueueSweepKind::Purge, _) => {
+            (BulkQueueAction::Purge, _) => {
                 let removed = waiting.iter().map(|at| removal(self.messages.remove(*at)));
                 step.changes.extend(removed);
             }
-            (QueueSweepKind::Redrive, None) => return QueueShardResponse::Swept(0, None),
-            (QueueSweepKind::Redrive, Some(source)) => self.redrive(&waiting, source, now, step),
+            (BulkQueueAction::Redrive, None) => return QueueShardResponse::Swept(0, None),
+            (BulkQueueAction::Redrive, Some(source)) => self.redrive(&waiting, source, now, step),
         }
         let has_more = place < end && self.messages.has_queue(queue);
         QueueShardResponse::Swept(
             waiting.len(),
-            has_more.then_some(SweepCursor { leader: self.id_random_part, slab_index: place }),
+            has_more
+                .then_some(PurgeOrRedriveCursor { leader: self.id_random_part, slab_index: place }),
         )
     }
 
@@ -73,27 +74,27 @@ impl QueueShard {
     pub(super) fn sweep_message(
         &mut self,
         message: &MessageRef,
-        sweep: QueueSweepKind,
+        sweep: BulkQueueAction,
         now: i64,
-        step: &mut ServiceStep<QueueShardResponse>,
+        step: &mut StateChangesAndResponses<QueueShardResponse>,
     ) -> Result<(), QueueError> {
         let at = self.slab_index_of(message)?;
         let id = message.id;
         let queue = self.messages.queue_of(at);
         match (sweep, queue.strip_suffix(DEAD_SUFFIX)) {
-            (QueueSweepKind::Purge, _) => step.changes.push(removal(self.messages.remove(at))),
-            (QueueSweepKind::Redrive, None) => {
+            (BulkQueueAction::Purge, _) => step.changes.push(removal(self.messages.remove(at))),
+            (BulkQueueAction::Redrive, None) => {
                 return Err(QueueError::NotNow(format!(
                     "{MESSAGE}{id} is not a dead letter: it is in the queue {queue:?}"
                 )));
             }
-            (QueueSweepKind::Redrive, Some(_)) if self.messages.get(at).state == State::Leased => {
+            (BulkQueueAction::Redrive, Some(_)) if self.messages.get(at).state == State::Leased => {
                 return Err(QueueError::NotNow(format!(
                     "a worker of {queue:?}{HAS_LEASED_MESSAGE}{id}: wait until the lease expires, \
                      or end it with `duramen queue nack {id}`"
                 )));
             }
-            (QueueSweepKind::Redrive, Some(source)) => self.redrive(&[at], source, now, step),
+            (BulkQueueAction::Redrive, Some(source)) => self.redrive(&[at], source, now, step),
         }
         Ok(())
     }
@@ -103,7 +104,7 @@ impl QueueShard {
         places: &[u32],
         source: &str,
         now: i64,
-        step: &mut ServiceStep<QueueShardResponse>,
+        step: &mut StateChangesAndResponses<QueueShardResponse>,
     ) {
         let first = self.allocate_ready_times(now, places.len());
         let ids = places.iter().map(|at| self.messages.get(*at).id);

@@ -12,13 +12,13 @@ type Key = Arc<(Box<str>, Box<str>)>;
 
 /// The unique keys in use. Messages are identified by their slab index.
 #[derive(Debug, Default)]
-pub(super) struct UniqueKeys {
+pub(super) struct DeduplicationKeyIndex {
     by_message: HashMap<u32, Key>,
     first: HashMap<Key, u32>,
     others: BTreeSet<(Key, u32)>,
 }
 
-impl UniqueKeys {
+impl DeduplicationKeyIndex {
     /// Returns the slab index of a message in `queue` that has the unique key `key`.
     pub fn find(&self, queue: &str, key: &str) -> Option<u32> {
         if key.is_empty() || self.first.is_empty() {

@@ -1,11 +1,11 @@
 //! The state of one transactional id: its producer, and its open or last transaction. A refused request changes
 //! nothing.
 
-use super::{MarkerDelivery, stored};
-use crate::state_machine::KeyChange;
+use super::{PendingTransactionMarker, stored};
+use crate::state_machine::KeyValueUpdate;
 use duramen_api::groups::GROUP_ID_BYTES_MAX;
 use duramen_api::transactions::{
-    EndTransaction, EndTransactionGuard, EnlistParticipants, GROUPS_MAX, PARTITIONS_MAX,
+    AddTxnParticipantsRequest, EndTransaction, EndTxnFencingMode, GROUPS_MAX, PARTITIONS_MAX,
     ProducerIdAndEpoch, TIMEOUT_MAX, TransactionCaller, TransactionDescription, TransactionError,
     TransactionParticipant, TransactionPhase,
 };
@@ -54,7 +54,7 @@ pub(super) struct TransactionalIdState {
 
 /// The effect of a request on the state of its transactional id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum TransactionEffect {
+pub(super) enum TransactionTransitionOutcome {
     Changed,
     /// The request had already been applied.
     Repeated,
@@ -62,7 +62,7 @@ pub(super) enum TransactionEffect {
     Blocked,
 }
 
-type TransactionEffectResult = Result<TransactionEffect, TransactionError>;
+type TransactionEffectResult = Result<TransactionTransitionOutcome, TransactionError>;
 
 pub(super) fn check_timeout(timeout: Duration) -> Result<(), TransactionError> {
     let is_valid = !timeout.is_zero() && timeout <= TIMEOUT_MAX;
@@ -110,9 +110,11 @@ impl TransactionalIdState {
             _ if is_new => {}
             // The client still has the previous epoch, and the new one is unused. Either this is a retry, or the
             // producer is recovering from a timeout.
-            Some(_) if current == self.previous => return Ok(TransactionEffect::Repeated),
+            Some(_) if current == self.previous => {
+                return Ok(TransactionTransitionOutcome::Repeated);
+            }
             Some(current) if current != self.producer => return Err(TransactionError::Fenced),
-            _ if self.phase.is_ending() => return Ok(TransactionEffect::Blocked),
+            _ if self.phase.is_ending() => return Ok(TransactionTransitionOutcome::Blocked),
             _ => self.bump_epoch(fresh_producer_id),
         }
         self.is_replaced = self.phase == TransactionPhase::Open;
@@ -122,25 +124,25 @@ impl TransactionalIdState {
         self.timeout = timeout;
         self.client = by.client.chars().take(CLIENT_CHARS_MAX).collect();
         self.host.clone_from(&by.host);
-        Ok(TransactionEffect::Changed)
+        Ok(TransactionTransitionOutcome::Changed)
     }
 
     pub fn enlist(
         &mut self,
-        enlist: EnlistParticipants,
+        enlist: AddTxnParticipantsRequest,
         now: Timestamp,
     ) -> TransactionEffectResult {
-        let EnlistParticipants { producer, participants, adds } = enlist;
+        let AddTxnParticipantsRequest { producer, participants, adds } = enlist;
         self.check_producer(producer)?;
         let is_open = self.phase == TransactionPhase::Open;
         if is_open && participants.iter().all(|one| self.participants.contains(one)) {
-            return Ok(TransactionEffect::Repeated);
+            return Ok(TransactionTransitionOutcome::Repeated);
         }
         if !adds {
             return Err(TransactionError::NotOpen);
         }
         if self.phase.is_ending() {
-            return Ok(TransactionEffect::Blocked);
+            return Ok(TransactionTransitionOutcome::Blocked);
         }
         let mut all = self.participants.clone();
         all.extend(participants);
@@ -158,7 +160,7 @@ impl TransactionalIdState {
             self.began = now;
         }
         self.participants = all;
-        Ok(TransactionEffect::Changed)
+        Ok(TransactionTransitionOutcome::Changed)
     }
 
     pub fn end(&mut self, end: EndTransaction, fresh_producer_id: i64) -> TransactionEffectResult {
@@ -171,17 +173,17 @@ impl TransactionalIdState {
         if Some(producer) == self.previous {
             // A repeated commit may succeed. A repeated abort may succeed only if its response carries the new epoch,
             // because the client would otherwise not learn that its epoch was fenced.
-            let may_repeat = is_commit || guard == EndTransactionGuard::NewEpoch;
+            let may_repeat = is_commit || guard == EndTxnFencingMode::NewEpoch;
             return match outcome {
                 Some(true) if !is_commit => Err(TransactionError::NotOpen),
                 Some(outcome) if outcome == is_commit && may_repeat => {
-                    Ok(TransactionEffect::Repeated)
+                    Ok(TransactionTransitionOutcome::Repeated)
                 }
                 _ => Err(TransactionError::Fenced),
             };
         }
         self.check_producer(producer)?;
-        let keeps_epoch = guard != EndTransactionGuard::NewEpoch;
+        let keeps_epoch = guard != EndTxnFencingMode::NewEpoch;
         match self.phase {
             TransactionPhase::Open
                 if self.may_be_late(guard) && !is_injected(InjectedBug::AcceptLateEnds) =>
@@ -190,11 +192,11 @@ impl TransactionalIdState {
             }
             TransactionPhase::Open => {}
             _ if keeps_epoch && outcome == Some(is_commit) => {
-                return Ok(TransactionEffect::Repeated);
+                return Ok(TransactionTransitionOutcome::Repeated);
             }
             _ if keeps_epoch => return Err(TransactionError::NotOpen),
             TransactionPhase::Committing | TransactionPhase::Aborting => {
-                return Ok(TransactionEffect::Blocked);
+                return Ok(TransactionTransitionOutcome::Blocked);
             }
             // Reject the commit, because this epoch's transaction was aborted. Treating the request as the commit of an
             // empty transaction would report a false success.
@@ -212,15 +214,15 @@ impl TransactionalIdState {
             (false, true) => TransactionPhase::Committed,
             (false, false) => TransactionPhase::Aborted,
         };
-        Ok(TransactionEffect::Changed)
+        Ok(TransactionTransitionOutcome::Changed)
     }
 
     /// Returns whether a commit or abort request may be a delayed one that was meant for an earlier transaction.
-    fn may_be_late(&self, guard: EndTransactionGuard) -> bool {
+    fn may_be_late(&self, guard: EndTxnFencingMode) -> bool {
         match guard {
-            EndTransactionGuard::NewEpoch | EndTransactionGuard::Off => false,
-            EndTransactionGuard::Number(number) => number != self.number,
-            EndTransactionGuard::NumberOrTime(number, at) => {
+            EndTxnFencingMode::NewEpoch | EndTxnFencingMode::Off => false,
+            EndTxnFencingMode::Number(number) => number != self.number,
+            EndTxnFencingMode::NumberOrTime(number, at) => {
                 number != self.number && at <= self.open_since
             }
         }
@@ -240,9 +242,9 @@ impl TransactionalIdState {
             TransactionPhase::Open => {
                 self.bump_epoch(fresh_producer_id);
                 self.phase = TransactionPhase::Aborting;
-                Ok(TransactionEffect::Changed)
+                Ok(TransactionTransitionOutcome::Changed)
             }
-            TransactionPhase::Aborting => Ok(TransactionEffect::Repeated),
+            TransactionPhase::Aborting => Ok(TransactionTransitionOutcome::Repeated),
             _ => Err(TransactionError::NotOpen),
         }
     }
@@ -303,16 +305,16 @@ impl TransactionalIdState {
     }
 
     /// Returns the markers that must be delivered, if the transaction is ending.
-    pub fn delivery(&self, id: &Arc<str>) -> Option<MarkerDelivery> {
+    pub fn delivery(&self, id: &Arc<str>) -> Option<PendingTransactionMarker> {
         let marker = self.marker()?;
         let participants = self.participants.iter().cloned().collect();
-        Some(MarkerDelivery { id: Arc::clone(id), marker, participants })
+        Some(PendingTransactionMarker { id: Arc::clone(id), marker, participants })
     }
 
     /// Updates the modification time, and returns the change that stores the entry.
-    pub fn change(&mut self, id: &str, now: Timestamp) -> KeyChange {
+    pub fn change(&mut self, id: &str, now: Timestamp) -> KeyValueUpdate {
         self.updated_at = now;
-        KeyChange { key: stored::key(id), value: Some(stored::encode_entry(self)) }
+        KeyValueUpdate { key: stored::key(id), value: Some(stored::encode_entry(self)) }
     }
 
     /// Returns the time since the transaction began. This uses the wall clock, because the transaction may have begun

@@ -19,18 +19,20 @@ mod tests;
 
 pub use stored::reencode;
 
-use super::state_machine::{KeyChange, RequestTicket, Service, ServiceStep, StepTime};
+use super::state_machine::{
+    KeyValueUpdate, MonotonicAndWallTime, PendingRequestId, Service, StateChangesAndResponses,
+};
 use bytes::Bytes;
 use duramen_api::transactions::{
     ID_BYTES_MAX, IDLE_MAX, IDS_MAX, TransactionCaller, TransactionDescription, TransactionError,
-    TransactionFilter, TransactionGrant, TransactionParticipant, TransactionPhase,
-    TransactionRequest,
+    TransactionFilter, TransactionParticipant, TransactionPhase, TransactionRequest,
+    TxnCoordinatorResponse,
 };
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::batch::Marker;
 use duramen_model::{Chance, Timestamp};
 use duramen_observe::metrics::Counter;
-use entry::{TransactionEffect, TransactionalIdState};
+use entry::{TransactionTransitionOutcome, TransactionalIdState};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
@@ -71,19 +73,19 @@ pub enum TransactionCoordinatorRequest {
 #[derive(Debug)]
 pub enum TransactionCoordinatorResponse {
     /// The response for the client. It may be sent once the markers, if any, are delivered.
-    Granted(TransactionGrant, Option<MarkerDelivery>),
+    Granted(TxnCoordinatorResponse, Option<PendingTransactionMarker>),
     /// The request can be retried once these markers are delivered.
-    RetryAfterMarkers(MarkerDelivery),
+    RetryAfterMarkers(PendingTransactionMarker),
     Refused(TransactionError),
     Listed(Vec<TransactionDescription>),
-    Polled(Vec<MarkerDelivery>, TransactionStats),
+    Polled(Vec<PendingTransactionMarker>, TransactionStats),
     /// The response to [`TransactionCoordinatorRequest::MarkersStored`].
     Noted,
 }
 
 /// A transaction's marker, and the participants to which it must be delivered.
 #[derive(Debug, Clone)]
-pub struct MarkerDelivery {
+pub struct PendingTransactionMarker {
     pub id: Arc<str>,
     pub marker: Marker,
     pub participants: Vec<TransactionParticipant>,
@@ -140,8 +142,8 @@ impl TransactionCoordinatorState {
         id: &str,
         request: TransactionRequest,
         by: &TransactionCaller,
-        now: StepTime,
-        changes: &mut Vec<KeyChange>,
+        now: MonotonicAndWallTime,
+        changes: &mut Vec<KeyValueUpdate>,
     ) -> Result<TransactionCoordinatorResponse, TransactionError> {
         let (id, is_new) = self.find_or_add(id, &request)?;
         let fresh = self.fresh_producer_id();
@@ -158,14 +160,14 @@ impl TransactionCoordinatorState {
             TransactionRequest::Abort(number) => entry.abort(number, fresh),
         }?;
         let granted =
-            TransactionGrant { producer: entry.producer, transaction_number: entry.number };
+            TxnCoordinatorResponse { producer: entry.producer, transaction_number: entry.number };
         let response = match (effect, entry.delivery(&id)) {
-            (TransactionEffect::Blocked, Some(delivery)) => {
+            (TransactionTransitionOutcome::Blocked, Some(delivery)) => {
                 TransactionCoordinatorResponse::RetryAfterMarkers(delivery)
             }
             (_, delivery) => TransactionCoordinatorResponse::Granted(granted, delivery),
         };
-        if effect == TransactionEffect::Changed {
+        if effect == TransactionTransitionOutcome::Changed {
             if !by.subject.is_empty() {
                 entry.owner.clone_from(&by.subject);
             }
@@ -224,7 +226,12 @@ impl TransactionCoordinatorState {
     }
 
     /// Sets the timers of a transactional id after its transaction has entered a new phase.
-    fn schedule_timers(&mut self, id: &Arc<str>, now: StepTime, overdue_after: Duration) {
+    fn schedule_timers(
+        &mut self,
+        id: &Arc<str>,
+        now: MonotonicAndWallTime,
+        overdue_after: Duration,
+    ) {
         let Some(entry) = self.entries.get_mut(id) else { return };
         if entry.phase == TransactionPhase::Open {
             entry.open_since = now.monotonic;
@@ -245,7 +252,7 @@ impl TransactionCoordinatorState {
         self.timers.extend(due.map(|due| (due, Arc::clone(id))));
     }
 
-    fn on_markers_stored(&mut self, id: &Arc<str>, marker: Marker, now: StepTime) {
+    fn on_markers_stored(&mut self, id: &Arc<str>, marker: Marker, now: MonotonicAndWallTime) {
         if self.entries.get_mut(id).is_some_and(|entry| entry.finish(marker)) {
             self.unfinished.remove(id);
             self.set_timer(id, Some(now.monotonic + SAVED_AFTER));
@@ -263,7 +270,7 @@ impl TransactionCoordinatorState {
         found.map(|(id, entry)| entry.to_description(id, now)).collect()
     }
 
-    fn poll(&self, now: StepTime) -> TransactionCoordinatorResponse {
+    fn poll(&self, now: MonotonicAndWallTime) -> TransactionCoordinatorResponse {
         let ids = self.entries.len();
         let unfinished = self.unfinished.len();
         let mut summary = TransactionStats { ids, unfinished, ..TransactionStats::default() };
@@ -279,7 +286,7 @@ impl TransactionCoordinatorState {
     }
 
     /// Removes a limited number of the transactional ids that have been idle for too long.
-    fn expire(&mut self, now: StepTime, changes: &mut Vec<KeyChange>) {
+    fn expire(&mut self, now: MonotonicAndWallTime, changes: &mut Vec<KeyValueUpdate>) {
         let idle_max = if self.entries.len() > IDS_MAX / 2 { CROWDED_IDLE_MAX } else { IDLE_MAX };
         let oldest = Timestamp(now.wall.0.saturating_sub(idle_max.as_millis() as i64));
         let expired = self.entries.iter().filter(|(_, entry)| {
@@ -294,7 +301,7 @@ impl TransactionCoordinatorState {
         }
         for id in expired {
             self.entries.remove(&id);
-            changes.push(KeyChange { key: stored::key(&id), value: None });
+            changes.push(KeyValueUpdate { key: stored::key(&id), value: None });
         }
     }
 }
@@ -343,7 +350,7 @@ impl Service for TransactionCoordinatorState {
         entry.map(stored::encode_entry).or_else(|| self.unreadable.get(key).cloned())
     }
 
-    fn become_leader(&mut self, now: StepTime) {
+    fn become_leader(&mut self, now: MonotonicAndWallTime) {
         self.expiry_due = now.monotonic;
         if is_injected(InjectedBug::ForgetTransactions) {
             return;
@@ -358,10 +365,10 @@ impl Service for TransactionCoordinatorState {
 
     fn handle(
         &mut self,
-        ticket: RequestTicket,
+        ticket: PendingRequestId,
         request: TransactionCoordinatorRequest,
-        now: StepTime,
-    ) -> ServiceStep<TransactionCoordinatorResponse> {
+        now: MonotonicAndWallTime,
+    ) -> StateChangesAndResponses<TransactionCoordinatorResponse> {
         let mut changes = Vec::new();
         let response = match request {
             TransactionCoordinatorRequest::Id(id, request, by) => self
@@ -376,7 +383,7 @@ impl Service for TransactionCoordinatorState {
             }
             TransactionCoordinatorRequest::Poll => self.poll(now),
         };
-        ServiceStep { changes, responses: vec![(ticket, response)] }
+        StateChangesAndResponses { changes, responses: vec![(ticket, response)] }
     }
 
     fn next_tick(&self) -> Option<Duration> {
@@ -384,7 +391,10 @@ impl Service for TransactionCoordinatorState {
         self.timers.first().map(|(due, _)| *due).into_iter().chain(expiry).min()
     }
 
-    fn tick(&mut self, now: StepTime) -> ServiceStep<TransactionCoordinatorResponse> {
+    fn tick(
+        &mut self,
+        now: MonotonicAndWallTime,
+    ) -> StateChangesAndResponses<TransactionCoordinatorResponse> {
         let mut changes = Vec::new();
         let mut bytes = 0;
         while changes.len() < TICK_CHANGES_MAX
@@ -405,7 +415,7 @@ impl Service for TransactionCoordinatorState {
         if changes.is_empty() && self.expiry_due <= now.monotonic {
             self.expire(now, &mut changes);
         }
-        ServiceStep { changes, responses: Vec::new() }
+        StateChangesAndResponses { changes, responses: Vec::new() }
     }
 
     /// Returns whether a response may be sent without confirming leadership. This is safe for responses that only drive

@@ -3,14 +3,14 @@
 use super::*;
 use TransactionError::{Fenced, NotOpen, Unconfirmed, UnknownProducer};
 use duramen_api::transactions::{
-    EndTransaction, EndTransactionGuard, EnlistParticipants, PARTITIONS_MAX, ProducerIdAndEpoch,
-    TIMEOUT_MAX,
+    AddTxnParticipantsRequest, EndTransaction, EndTxnFencingMode, PARTITIONS_MAX,
+    ProducerIdAndEpoch, TIMEOUT_MAX,
 };
 use duramen_model::TopicId;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-type TransactionTestResult = Result<TransactionGrant, TransactionError>;
+type TransactionTestResult = Result<TxnCoordinatorResponse, TransactionError>;
 
 struct TransactionHarness {
     service: TransactionCoordinatorState,
@@ -30,14 +30,17 @@ impl TransactionHarness {
         Self { service, now, log: BTreeMap::new(), appends: 0, delivered: Vec::new(), seed }
     }
 
-    fn moment(&self) -> StepTime {
-        StepTime { monotonic: self.now, wall: Timestamp(1_000 + self.now.as_millis() as i64) }
+    fn moment(&self) -> MonotonicAndWallTime {
+        MonotonicAndWallTime {
+            monotonic: self.now,
+            wall: Timestamp(1_000 + self.now.as_millis() as i64),
+        }
     }
 
-    fn store(&mut self, changes: Vec<KeyChange>) {
+    fn store(&mut self, changes: Vec<KeyValueUpdate>) {
         assert!(changes.len() <= TICK_CHANGES_MAX);
         self.appends += usize::from(!changes.is_empty());
-        for KeyChange { key, value } in changes {
+        for KeyValueUpdate { key, value } in changes {
             assert_eq!(self.service.encoded(&key, &Bytes::new()), value);
             match value {
                 Some(value) => self.log.insert(key, value),
@@ -47,12 +50,12 @@ impl TransactionHarness {
     }
 
     fn send(&mut self, request: TransactionCoordinatorRequest) -> TransactionCoordinatorResponse {
-        let mut step = self.service.handle(RequestTicket(1), request, self.moment());
+        let mut step = self.service.handle(PendingRequestId(1), request, self.moment());
         self.store(step.changes);
         step.responses.remove(0).1
     }
 
-    fn deliver(&mut self, delivery: MarkerDelivery) {
+    fn deliver(&mut self, delivery: PendingTransactionMarker) {
         self.delivered.push((delivery.marker, delivery.participants));
         self.send(TransactionCoordinatorRequest::MarkersStored(delivery.id, delivery.marker));
     }
@@ -138,7 +141,7 @@ fn partition(number: u32) -> TransactionParticipant {
 }
 
 fn enlist(producer: ProducerIdAndEpoch, number: u32, adds: bool) -> TransactionRequest {
-    TransactionRequest::Enlist(EnlistParticipants {
+    TransactionRequest::Enlist(AddTxnParticipantsRequest {
         producer,
         participants: vec![partition(number)],
         adds,
@@ -148,7 +151,7 @@ fn enlist(producer: ProducerIdAndEpoch, number: u32, adds: bool) -> TransactionR
 fn end(
     producer: ProducerIdAndEpoch,
     is_commit: bool,
-    guard: EndTransactionGuard,
+    guard: EndTxnFencingMode,
 ) -> TransactionRequest {
     TransactionRequest::End(EndTransaction { producer, is_commit, guard })
 }
@@ -157,23 +160,19 @@ fn end(
 fn a_transaction_costs_the_coordinator_two_appends_and_its_end_can_be_repeated() {
     let mut world = TransactionHarness::new(1);
     let first = world.begin();
-    let next = world.ask(end(first, true, EndTransactionGuard::NewEpoch)).unwrap();
+    let next = world.ask(end(first, true, EndTxnFencingMode::NewEpoch)).unwrap();
     assert_eq!((next.producer.epoch, world.appends), (1, 3), "one is for the producer");
     world.fail_over();
-    assert_eq!(world.ask(end(first, true, EndTransactionGuard::NewEpoch)), Ok(next));
+    assert_eq!(world.ask(end(first, true, EndTxnFencingMode::NewEpoch)), Ok(next));
     assert_eq!(
-        world.ask(end(first, true, EndTransactionGuard::Number(0))),
+        world.ask(end(first, true, EndTxnFencingMode::Number(0))),
         Ok(next),
         "as Flink resumes"
     );
-    assert_eq!(world.ask(end(first, false, EndTransactionGuard::NewEpoch)), Err(NotOpen));
+    assert_eq!(world.ask(end(first, false, EndTxnFencingMode::NewEpoch)), Err(NotOpen));
     assert_eq!(world.markers(), [(1, 1, true); 2], "the new coordinator delivers them again");
     assert_eq!(world.ask(enlist(next.producer, 0, true)).unwrap().transaction_number, 2);
-    assert_eq!(
-        world.ask(end(first, true, EndTransactionGuard::NewEpoch)),
-        Err(Fenced),
-        "it is late"
-    );
+    assert_eq!(world.ask(end(first, true, EndTxnFencingMode::NewEpoch)), Err(Fenced), "it is late");
 }
 
 #[test]
@@ -182,7 +181,7 @@ fn a_time_counts_only_if_the_coordinator_knows_that_the_transaction_was_open_the
     let second = Duration::from_secs(1);
     world.pass(second);
     let producer = world.begin();
-    let end_at = |time| end(producer, true, EndTransactionGuard::NumberOrTime(0, time));
+    let end_at = |time| end(producer, true, EndTxnFencingMode::NumberOrTime(0, time));
     assert_eq!(world.ask(end_at(second)), Err(Unconfirmed(1)));
     world.pass(2 * second);
     world.ask(enlist(producer, 1, true)).unwrap();
@@ -200,19 +199,16 @@ fn an_older_client_ends_only_the_transaction_that_its_connection_was_used_in() {
     let producer = world.begin();
     assert_eq!(world.ask(enlist(producer, 1, false)), Err(NotOpen), "it was not added");
     assert_eq!(
-        world.ask(end(producer, false, EndTransactionGuard::Number(1))).unwrap().producer,
+        world.ask(end(producer, false, EndTxnFencingMode::Number(1))).unwrap().producer,
         producer
     );
     assert_eq!(world.ask(enlist(producer, 0, false)), Err(NotOpen), "a late batch");
-    for guard in [EndTransactionGuard::Number(1), EndTransactionGuard::NewEpoch] {
+    for guard in [EndTxnFencingMode::Number(1), EndTxnFencingMode::NewEpoch] {
         assert_eq!(world.ask(end(producer, true, guard)), Err(NotOpen), "it is aborted");
     }
     world.ask(enlist(producer, 0, true)).unwrap();
-    assert_eq!(
-        world.ask(end(producer, false, EndTransactionGuard::Number(1))),
-        Err(Unconfirmed(2))
-    );
-    world.ask(end(producer, true, EndTransactionGuard::Number(2))).unwrap();
+    assert_eq!(world.ask(end(producer, false, EndTxnFencingMode::Number(1))), Err(Unconfirmed(2)));
+    world.ask(end(producer, true, EndTxnFencingMode::Number(2))).unwrap();
     assert_eq!(world.markers(), [(0, 1, false), (0, 2, true)]);
 }
 
@@ -226,7 +222,7 @@ fn a_new_producer_aborts_and_fences_and_a_retry_is_recognised() {
         (vec![(1, 1, false)], TransactionPhase::Empty)
     );
     for request in
-        [enlist(old, 0, true), end(old, true, EndTransactionGuard::Number(1)), init(Some(old))]
+        [enlist(old, 0, true), end(old, true, EndTxnFencingMode::Number(1)), init(Some(old))]
     {
         assert_eq!(world.ask(request), Err(Fenced));
     }
@@ -249,8 +245,8 @@ fn a_timeout_counts_from_the_first_participant_across_a_failover() {
     assert_eq!(world.markers(), []);
     world.pass(Duration::from_millis(1));
     assert_eq!((world.markers(), world.delivered[0].1.len()), (vec![(1, 1, false)], 2));
-    assert_eq!(world.ask(end(producer, true, EndTransactionGuard::NewEpoch)), Err(Fenced));
-    assert_eq!(world.ask(end(producer, false, EndTransactionGuard::Number(1))), Err(Fenced));
+    assert_eq!(world.ask(end(producer, true, EndTxnFencingMode::NewEpoch)), Err(Fenced));
+    assert_eq!(world.ask(end(producer, false, EndTxnFencingMode::Number(1))), Err(Fenced));
     assert_eq!(world.ask(init(Some(producer))).unwrap().producer.epoch, 1, "it recovers");
 }
 
@@ -263,10 +259,10 @@ fn used_up_epochs_and_numbers_give_a_new_producer_id() {
         entry.producer = old;
         entry.marker_producer = old;
         entry.number = number;
-        let new = world.ask(end(old, true, EndTransactionGuard::NewEpoch)).unwrap().producer;
+        let new = world.ask(end(old, true, EndTxnFencingMode::NewEpoch)).unwrap().producer;
         assert_eq!(world.markers(), [(epoch + 1, number, true)]);
         assert!(world.delivered[0].0.producer_id == old.id && new.id != old.id && new.epoch == 0);
-        assert_eq!(world.ask(end(old, true, EndTransactionGuard::NewEpoch)).unwrap().producer, new);
+        assert_eq!(world.ask(end(old, true, EndTxnFencingMode::NewEpoch)).unwrap().producer, new);
         assert_eq!(world.ask(enlist(new, 0, true)).unwrap().transaction_number, 1);
     }
 }
@@ -278,7 +274,7 @@ fn an_id_belongs_to_its_first_subject_unless_a_rule_gives_it_to_another() {
         |name: &str| TransactionCaller { subject: name.into(), ..TransactionCaller::default() };
     let producer = world.ask_as("a", init(None), &by("alice")).unwrap().producer;
     for request in
-        [init(None), enlist(producer, 0, true), end(producer, false, EndTransactionGuard::NewEpoch)]
+        [init(None), enlist(producer, 0, true), end(producer, false, EndTxnFencingMode::NewEpoch)]
     {
         assert_eq!(world.ask_as("a", request, &by("bob")), Err(TransactionError::NotOwner));
     }
@@ -296,8 +292,11 @@ fn what_is_beyond_a_limit_is_refused_and_stores_nothing() {
     let producer = world.begin();
     let many = (0..=PARTITIONS_MAX as u32).map(partition).collect();
     for participants in [many, vec![TransactionParticipant::Group(String::new())]] {
-        let request =
-            TransactionRequest::Enlist(EnlistParticipants { producer, participants, adds: true });
+        let request = TransactionRequest::Enlist(AddTxnParticipantsRequest {
+            producer,
+            participants,
+            adds: true,
+        });
         assert!(world.ask(request).is_err());
     }
     assert_eq!((world.appends, world.entry().participants.len()), (2, 1));
@@ -379,7 +378,7 @@ fn ask_unreliably(
     let request =
         TransactionCoordinatorRequest::Id("a".into(), asked.clone(), TransactionCaller::default());
     match rng.below(12) {
-        0 => drop(world.service.handle(RequestTicket(1), request, world.moment())),
+        0 => drop(world.service.handle(PendingRequestId(1), request, world.moment())),
         1 => drop(world.send(request)),
         // The markers are left to the node's background task.
         2 => {
@@ -412,7 +411,7 @@ impl SimulatedTransactionalProducer {
         let Some((number, is_commit)) = self.open.zip(self.ends_with) else {
             let at = rng.below(4) as u32;
             match ask_unreliably(world, rng, enlist(producer, at, true)) {
-                Some(Ok(TransactionGrant { transaction_number: number, .. })) => {
+                Some(Ok(TxnCoordinatorResponse { transaction_number: number, .. })) => {
                     assert_eq!(*self.open.get_or_insert(number), number, "it is torn");
                     seen.enlisted.entry((producer.id, number)).or_default().insert(partition(at));
                 }
@@ -422,11 +421,8 @@ impl SimulatedTransactionalProducer {
             }
             return;
         };
-        let guard = if raises {
-            EndTransactionGuard::NewEpoch
-        } else {
-            EndTransactionGuard::Number(number)
-        };
+        let guard =
+            if raises { EndTxnFencingMode::NewEpoch } else { EndTxnFencingMode::Number(number) };
         let request = end(producer, is_commit, guard);
         seen.sent.push(request.clone());
         let response = ask_unreliably(world, rng, request);

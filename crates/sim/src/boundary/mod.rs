@@ -17,7 +17,7 @@ mod trap;
 
 pub(crate) use process::{exit, prepare_child};
 pub(crate) use symbols::{RealThread, reap};
-pub(crate) use syscall::{SchedulerGate, close};
+pub(crate) use syscall::{ThreadParkingFutex, close};
 
 use crate::kernel::{self, Kernel};
 use std::cell::Cell;
@@ -31,13 +31,13 @@ thread_local! {
 ///
 /// `work` sees the real clocks. It must not wait for another thread, or use a simulated socket.
 pub fn unobserved<T>(work: impl FnOnce() -> T) -> T {
-    struct SimulationFlagGuard(bool);
-    impl Drop for SimulationFlagGuard {
+    struct SimulationBypassGuard(bool);
+    impl Drop for SimulationBypassGuard {
         fn drop(&mut self) {
             IS_SIMULATED.set(self.0);
         }
     }
-    let _restore = SimulationFlagGuard(IS_SIMULATED.replace(false));
+    let _restore = SimulationBypassGuard(IS_SIMULATED.replace(false));
     work()
 }
 

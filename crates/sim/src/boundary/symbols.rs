@@ -70,7 +70,7 @@ pub(crate) struct RealThread(pthread_t);
 
 #[derive(Clone, Copy)]
 struct ThreadStartArguments {
-    gate: &'static super::SchedulerGate,
+    gate: &'static super::ThreadParkingFutex,
     body: ThreadStartRoutine,
     argument: *mut c_void,
 }

@@ -56,9 +56,9 @@ pub(crate) fn close(descriptor: i32) {
 
 /// A real futex on which a thread waits until it is scheduled.
 #[derive(Debug, Default)]
-pub(crate) struct SchedulerGate(AtomicU32);
+pub(crate) struct ThreadParkingFutex(AtomicU32);
 
-impl SchedulerGate {
+impl ThreadParkingFutex {
     pub(crate) fn open(&self) {
         self.0.store(1, Ordering::Release);
         self.futex(libc::FUTEX_WAKE, 1);

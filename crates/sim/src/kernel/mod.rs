@@ -13,7 +13,7 @@ pub(crate) mod threads;
 mod time;
 mod trace;
 
-pub use time::{SimulatedTiming, elapsed, set_timing};
+pub use time::{LatencyAndFaultConfig, elapsed, set_timing};
 
 use crate::{Machine, boundary};
 use call::SystemCall;
@@ -34,7 +34,7 @@ pub(crate) struct Kernel {
     pub(crate) threads: threads::ThreadScheduler,
     pub(crate) files: files::SimulatedFileSystem,
     pub(crate) trace: trace::SyscallTrace,
-    timing: SimulatedTiming,
+    timing: LatencyAndFaultConfig,
     timeline: time::Timeline,
     futexes: futex::Futexes,
     net: net::Network,
@@ -73,7 +73,7 @@ impl Kernel {
             threads: threads::ThreadScheduler::new(),
             files: files::SimulatedFileSystem::default(),
             trace: trace::SyscallTrace::new(is_traced),
-            timing: SimulatedTiming::default(),
+            timing: LatencyAndFaultConfig::default(),
             timeline: time::Timeline::default(),
             futexes: futex::Futexes::default(),
             net: net::Network::default(),

@@ -4,7 +4,7 @@ use super::call::Deadline;
 use super::time::{EventKey, TimelineEvent};
 use super::{Kernel, with};
 use crate::Machine;
-use crate::boundary::{self, RealThread, SchedulerGate};
+use crate::boundary::{self, RealThread, ThreadParkingFutex};
 use std::time::Duration;
 
 /// The simulated duration of a system call. It is not zero, so that time passes even in a loop that never blocks.
@@ -24,7 +24,7 @@ enum ThreadRunState {
 }
 
 struct SimulatedThread {
-    gate: &'static SchedulerGate,
+    gate: &'static ThreadParkingFutex,
     machine: Machine,
     state: ThreadRunState,
     timeout: Option<EventKey>,
@@ -63,14 +63,14 @@ impl ThreadScheduler {
         std::mem::replace(&mut self.all[self.running.0].machine, machine)
     }
 
-    pub(crate) fn add_child(&mut self) -> (ThreadId, &'static SchedulerGate) {
+    pub(crate) fn add_child(&mut self) -> (ThreadId, &'static ThreadParkingFutex) {
         let id = self.add(self.machine());
         self.ready.push(id);
         (id, self.all[id.0].gate)
     }
 
     fn add(&mut self, machine: Machine) -> ThreadId {
-        // The thread's `SchedulerGate` is leaked, because a killed thread keeps waiting on it until the process exits.
+        // The thread's `ThreadParkingFutex` is leaked, because a killed thread keeps waiting on it until the process exits.
         let gate = Box::leak(Box::default());
         let state = ThreadRunState::Runnable;
         self.all.push(SimulatedThread {
@@ -115,7 +115,7 @@ impl Kernel {
 
     /// Chooses the next thread to run, advancing simulated time until a thread is runnable. Returns the gate on which
     /// that thread waits.
-    fn choose(&mut self) -> &'static SchedulerGate {
+    fn choose(&mut self) -> &'static ThreadParkingFutex {
         loop {
             while let Some(event) = self.timeline.take_due() {
                 match event {
@@ -208,7 +208,7 @@ pub(crate) fn exit(real: RealThread) {
     next.open();
 }
 
-pub(crate) fn wait_until_scheduled(gate: &SchedulerGate) {
+pub(crate) fn wait_until_scheduled(gate: &ThreadParkingFutex) {
     gate.wait_until_open();
     if let Some(thread) = with(|kernel| kernel.threads.exiting.take()) {
         boundary::reap(thread);

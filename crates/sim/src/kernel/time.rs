@@ -19,7 +19,7 @@ const ELAPSED_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// The simulated latencies, and the frequencies of preemption and faults. A `_one_in` value of zero means never.
 #[derive(Debug, Clone, Copy)]
-pub struct SimulatedTiming {
+pub struct LatencyAndFaultConfig {
     /// The maximum random latency of a packet.
     pub latency_max: Duration,
     /// The maximum duration of a file sync.
@@ -36,7 +36,7 @@ pub struct SimulatedTiming {
     pub split_one_in: u32,
 }
 
-impl Default for SimulatedTiming {
+impl Default for LatencyAndFaultConfig {
     /// Returns the timing of a healthy machine with little load.
     fn default() -> Self {
         Self {
@@ -52,7 +52,7 @@ impl Default for SimulatedTiming {
 }
 
 /// Changes the timing of all machines from now on.
-pub fn set_timing(timing: SimulatedTiming) {
+pub fn set_timing(timing: LatencyAndFaultConfig) {
     with(|kernel| kernel.timing = timing);
 }
 

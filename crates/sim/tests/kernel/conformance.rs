@@ -1,7 +1,7 @@
 // Programs that must behave alike on the real and on the simulated kernel.
 
 use crate::millis;
-use duramen_sim::{SimulatedTiming, launched_seed, set_timing, simulate};
+use duramen_sim::{LatencyAndFaultConfig, launched_seed, set_timing, simulate};
 use std::fs::{self, File};
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream, UdpSocket};
@@ -17,11 +17,11 @@ fn on_both_kernels(program: fn()) {
         program();
     }
     simulate(move || {
-        set_timing(SimulatedTiming {
+        set_timing(LatencyAndFaultConfig {
             switch_one_in: 2,
             stall_one_in: 50,
             split_one_in: 2,
-            ..SimulatedTiming::default()
+            ..LatencyAndFaultConfig::default()
         });
         program();
     });

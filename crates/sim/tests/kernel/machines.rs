@@ -1,7 +1,7 @@
 // Tests how peers see a machine that is killed, paused, partitioned or powered off.
 
 use crate::millis;
-use duramen_sim::{DelayedDirection, Machine, MessageDelay, PowerCut, elapsed, simulate};
+use duramen_sim::{DelayedMessageKind, Machine, MessageDelay, PowerCut, elapsed, simulate};
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream, UdpSocket};
 use std::sync::mpsc;
@@ -159,7 +159,7 @@ fn ask_from_another_machine(byte: u8) -> thread::JoinHandle<Result<Vec<u8>, Erro
 fn a_delayed_answer_arrives_when_the_delay_ends() {
     simulate(|| {
         start_echo_server();
-        let delay = MessageDelay::new(b"x".to_vec(), DelayedDirection::Response);
+        let delay = MessageDelay::new(b"x".to_vec(), DelayedMessageKind::Response);
         assert_eq!(ask_from_another_machine(b'y').join().unwrap(), Ok(b"y".to_vec()));
         assert!(!delay.is_holding());
         let asking = ask_from_another_machine(b'x');
@@ -179,7 +179,7 @@ fn a_delayed_request_arrives_after_its_sender_has_lost_the_connection() {
             read(&stream)
         });
         thread::sleep(millis(100));
-        let delay = MessageDelay::new(b"x".to_vec(), DelayedDirection::Request);
+        let delay = MessageDelay::new(b"x".to_vec(), DelayedMessageKind::Request);
         assert_eq!(ask_from_another_machine(b'x').join().unwrap(), Err(ErrorKind::ConnectionReset));
         thread::sleep(millis(5_000));
         assert!(delay.is_holding() && !server.is_finished());

@@ -1,7 +1,9 @@
 // Tests that the same seed always produces the same simulation run, and that a run that cannot continue reports why.
 
 use crate::millis;
-use duramen_sim::{SeedLauncher, SeedOutcome, elapsed, launched_seed, simulate, unobserved};
+use duramen_sim::{
+    SimulationLauncher, SimulationRunResult, elapsed, launched_seed, simulate, unobserved,
+};
 use std::collections::HashSet;
 use std::sync::{Mutex, mpsc};
 use std::thread;
@@ -9,14 +11,14 @@ use std::time::{Duration, Instant, SystemTime};
 
 /// Simulates `program` in a child process for each seed, and returns the outcomes. Each child process runs the calling
 /// test again, and in that process this function runs `program` and never returns.
-fn runs<const N: usize>(seeds: [u64; N], program: fn()) -> [SeedOutcome; N] {
+fn runs<const N: usize>(seeds: [u64; N], program: fn()) -> [SimulationRunResult; N] {
     if launched_seed().is_some() {
         simulate(program);
     }
-    seeds.map(|seed| SeedLauncher::this_test(seed).run().unwrap())
+    seeds.map(|seed| SimulationLauncher::this_test(seed).run().unwrap())
 }
 
-fn assert_ends_with(run: &SeedOutcome, reason: &str) {
+fn assert_ends_with(run: &SimulationRunResult, reason: &str) {
     assert!(!run.status.success() && run.output.contains(reason), "{}", run.output);
 }
 
@@ -37,7 +39,7 @@ fn a_seed_decides_the_order_of_threads_and_all_chance() {
         println!("chance {:?} {host:?}", (0..20).collect::<HashSet<u32>>());
     });
     for begin in ["order", "chance"] {
-        let line = |run: &SeedOutcome| {
+        let line = |run: &SimulationRunResult| {
             run.output.lines().find(|it| it.starts_with(begin)).unwrap().to_owned()
         };
         assert_eq!(line(&first), line(&again));
@@ -56,8 +58,8 @@ fn the_hash_covers_written_bytes_but_nothing_unobserved() {
             std::fs::write("file", std::env::var("TEXT").unwrap()).unwrap();
         });
     }
-    let writing = |text| SeedLauncher::this_test(1).env("TEXT", text);
-    let hash = |launch: SeedLauncher| launch.run().unwrap().hash.unwrap();
+    let writing = |text| SimulationLauncher::this_test(1).env("TEXT", text);
+    let hash = |launch: SimulationLauncher| launch.run().unwrap().hash.unwrap();
     assert_eq!(hash(writing("a")), hash(writing("a").env("LOGS", "1")));
     assert_ne!(hash(writing("a")), hash(writing("b")));
 }

@@ -1,7 +1,7 @@
 //! The children of one supervisor. A supervisor with many independent children keeps running totals of their states,
 //! such as how many are active. Checking every child at every event would take quadratic time.
 
-use super::ChildViewInputs;
+use super::InheritedSupervisorState;
 use super::child::{ChildPhase, ChildRecord};
 use super::decision::{ChangedChildren, ChildId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,19 +12,19 @@ pub(super) struct ChildTable {
     /// The state of each child. Boxing saves memory, because a B-tree node reserves room for eleven values, and most
     /// supervisors have only two or three children.
     records: BTreeMap<ChildId, Box<ChildRecord>>,
-    totals: Option<Box<ChildTotals>>,
+    totals: Option<Box<ChildStateCounts>>,
 }
 
 #[derive(Debug, Default)]
-struct ChildTotals {
+struct ChildStateCounts {
     /// Each child's contribution to the totals.
-    contributions: BTreeMap<ChildId, ChildContribution>,
+    contributions: BTreeMap<ChildId, CountedChildState>,
     /// Children whose entry in `contributions` may be outdated.
     dirty: Vec<ChildId>,
     /// The children whose visible state may have changed since the last [`ChildTable::take_changed`].
     changed: BTreeSet<ChildId>,
     /// The supervisor state that was passed to the last call of `take_changed`.
-    view_inputs: Option<ChildViewInputs>,
+    view_inputs: Option<InheritedSupervisorState>,
     /// The children that are waiting to start, ordered by start time.
     due: BTreeSet<(Duration, ChildId)>,
     active: usize,
@@ -32,9 +32,9 @@ struct ChildTotals {
     pending_start: usize,
 }
 
-/// The way in which one child is counted in `ChildTotals`.
+/// The way in which one child is counted in `ChildStateCounts`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct ChildContribution {
+struct CountedChildState {
     /// Whether an instance is or may be running.
     is_active: bool,
     /// Whether stopping the child would change its state.
@@ -44,7 +44,7 @@ struct ChildContribution {
     due: Option<Duration>,
 }
 
-impl ChildContribution {
+impl CountedChildState {
     fn of(record: &ChildRecord) -> Self {
         let is_idle = record.state == ChildPhase::Idle && record.quarantine.is_none();
         Self {
@@ -119,7 +119,7 @@ impl ChildTable {
 
     /// Returns the children whose visible state may have changed since the last call. Returns all children if changes
     /// are not tracked, or if the supervisor state in `view_inputs` has changed.
-    pub fn take_changed(&mut self, view_inputs: ChildViewInputs) -> ChangedChildren {
+    pub fn take_changed(&mut self, view_inputs: InheritedSupervisorState) -> ChangedChildren {
         let Some(totals) = self.updated_totals() else { return ChangedChildren::All };
         let changed = std::mem::take(&mut totals.changed);
         let is_same = totals.view_inputs.replace(view_inputs) == Some(view_inputs);
@@ -144,10 +144,10 @@ impl ChildTable {
     }
 
     /// Brings the totals up to date and returns them, or `None` if totals are not tracked.
-    fn updated_totals(&mut self) -> Option<&mut ChildTotals> {
+    fn updated_totals(&mut self) -> Option<&mut ChildStateCounts> {
         let totals = self.totals.as_mut()?;
         for child in std::mem::take(&mut totals.dirty) {
-            let now = self.records.get(&child).map(|record| ChildContribution::of(record));
+            let now = self.records.get(&child).map(|record| CountedChildState::of(record));
             let before = match now {
                 Some(now) => totals.contributions.insert(child, now),
                 None => totals.contributions.remove(&child),

@@ -5,7 +5,7 @@ use crate::ExitReason;
 use std::time::Duration;
 
 #[derive(Debug, Clone, PartialEq)]
-pub(super) enum SupervisorGoal {
+pub(super) enum SupervisorTargetState {
     /// Nothing is running, and nothing should be started.
     Down,
     /// Every child that is allowed to run should be running.

@@ -24,7 +24,7 @@ use super::{ExitReason, Intensity};
 use child::{ChildPhase, ChildRecord};
 use children::ChildTable;
 pub use decision::{ChangedChildren, ChildId, SupervisorDecision, VisibleChildState};
-use goal::{AfterStopAction, GroupRestart, SupervisorGoal};
+use goal::{AfterStopAction, GroupRestart, SupervisorTargetState};
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ pub struct SupervisorPolicy {
     intensity: Intensity,
     exhausted: Exhausted,
     children: ChildTable,
-    goal: SupervisorGoal,
+    goal: SupervisorTargetState,
     group: Option<GroupRestart>,
     quarantine: Option<String>,
     crashes: VecDeque<Duration>,
@@ -46,8 +46,8 @@ pub struct SupervisorPolicy {
 
 /// The part of a supervisor's state on which the visible states of all its children depend.
 #[derive(Debug, Clone, Copy, PartialEq)]
-struct ChildViewInputs {
-    goal: std::mem::Discriminant<SupervisorGoal>,
+struct InheritedSupervisorState {
+    goal: std::mem::Discriminant<SupervisorTargetState>,
     is_stopping_for_good: bool,
     group: Option<GroupRestart>,
     is_quarantined: bool,
@@ -64,7 +64,7 @@ impl SupervisorPolicy {
             intensity: spec.intensity,
             exhausted: spec.exhausted,
             children: ChildTable::new(order == Order::Together),
-            goal: SupervisorGoal::Down,
+            goal: SupervisorTargetState::Down,
             group: None,
             quarantine: None,
             crashes: VecDeque::new(),
@@ -96,7 +96,7 @@ impl SupervisorPolicy {
 
     /// Starts the supervisor.
     pub fn start(&mut self, now: Duration) -> Vec<SupervisorDecision> {
-        if self.goal == SupervisorGoal::Down {
+        if self.goal == SupervisorTargetState::Down {
             self.begin();
         }
         self.step(now)
@@ -104,7 +104,7 @@ impl SupervisorPolicy {
 
     /// Begins to stop the supervisor. The policy emits [`SupervisorDecision::Done`] once all children have exited.
     pub fn stop(&mut self, now: Duration) -> Vec<SupervisorDecision> {
-        self.goal = SupervisorGoal::Stop(AfterStopAction::Done);
+        self.goal = SupervisorTargetState::Stop(AfterStopAction::Done);
         self.step(now)
     }
 
@@ -168,7 +168,7 @@ impl SupervisorPolicy {
     /// Restarts a child and the children that depend on it, or all children if `child` is `None`. This does not count
     /// as a crash. It does nothing if the child is quarantined or the supervisor is stopped.
     pub fn restart(&mut self, child: Option<ChildId>, now: Duration) -> Vec<SupervisorDecision> {
-        if self.goal == SupervisorGoal::Up {
+        if self.goal == SupervisorTargetState::Up {
             match child {
                 Some(child) if self.strategy == Strategy::OneForOne => self.stop_one(child),
                 _ => self.drain_from(child.map_or(0, |child| self.first_to_restart(child)), now),
@@ -212,11 +212,11 @@ impl SupervisorPolicy {
         }
         if self.quarantine.take().is_some() {
             match self.goal {
-                SupervisorGoal::Up => self.begin(),
-                SupervisorGoal::Stop(AfterStopAction::Quarantine) => {
-                    self.goal = SupervisorGoal::Stop(AfterStopAction::StartAgain)
+                SupervisorTargetState::Up => self.begin(),
+                SupervisorTargetState::Stop(AfterStopAction::Quarantine) => {
+                    self.goal = SupervisorTargetState::Stop(AfterStopAction::StartAgain)
                 }
-                SupervisorGoal::Stop(_) | SupervisorGoal::Down => {}
+                SupervisorTargetState::Stop(_) | SupervisorTargetState::Down => {}
             }
         } else {
             let record = self.children.get_mut(child?)?;
@@ -251,7 +251,7 @@ impl SupervisorPolicy {
 
     /// Returns whether the supervisor is stopped.
     pub fn is_down(&self) -> bool {
-        self.goal == SupervisorGoal::Down
+        self.goal == SupervisorTargetState::Down
     }
 
     /// Returns the children in the order in which they were added.
@@ -261,9 +261,9 @@ impl SupervisorPolicy {
 
     /// The children whose [`SupervisorPolicy::view`] may have changed since the last call.
     pub fn take_changed(&mut self) -> ChangedChildren {
-        let view_inputs = ChildViewInputs {
+        let view_inputs = InheritedSupervisorState {
             goal: std::mem::discriminant(&self.goal),
-            is_stopping_for_good: self.goal == SupervisorGoal::Stop(AfterStopAction::Done),
+            is_stopping_for_good: self.goal == SupervisorTargetState::Stop(AfterStopAction::Done),
             group: self.group,
             is_quarantined: self.quarantine.is_some(),
         };
@@ -277,22 +277,27 @@ impl SupervisorPolicy {
             return VisibleChildState::Quarantined { reason: reason.clone() };
         }
         let until = match (&self.goal, record.state) {
-            (SupervisorGoal::Down, _) | (SupervisorGoal::Up, ChildPhase::Finished) => {
+            (SupervisorTargetState::Down, _)
+            | (SupervisorTargetState::Up, ChildPhase::Finished) => {
                 return VisibleChildState::Stopped;
             }
-            (SupervisorGoal::Stop(AfterStopAction::Done), state) if state.is_active() => {
+            (SupervisorTargetState::Stop(AfterStopAction::Done), state) if state.is_active() => {
                 return VisibleChildState::Stopping;
             }
-            (SupervisorGoal::Stop(AfterStopAction::Done), _) => return VisibleChildState::Stopped,
-            (SupervisorGoal::Stop(_), _) => Duration::ZERO,
-            (SupervisorGoal::Up, ChildPhase::Stopping) if record.removing => {
+            (SupervisorTargetState::Stop(AfterStopAction::Done), _) => {
+                return VisibleChildState::Stopped;
+            }
+            (SupervisorTargetState::Stop(_), _) => Duration::ZERO,
+            (SupervisorTargetState::Up, ChildPhase::Stopping) if record.removing => {
                 return VisibleChildState::Stopping;
             }
-            (SupervisorGoal::Up, ChildPhase::Live) if !self.is_going_down(child) => {
+            (SupervisorTargetState::Up, ChildPhase::Live) if !self.is_going_down(child) => {
                 return VisibleChildState::Running;
             }
-            (SupervisorGoal::Up, ChildPhase::BackingOff { until }) => until,
-            (SupervisorGoal::Up, _) => self.group.map_or(Duration::ZERO, |group| group.until),
+            (SupervisorTargetState::Up, ChildPhase::BackingOff { until }) => until,
+            (SupervisorTargetState::Up, _) => {
+                self.group.map_or(Duration::ZERO, |group| group.until)
+            }
         };
         if record.is_first_start && self.group.is_none() {
             return VisibleChildState::Starting;
@@ -301,7 +306,7 @@ impl SupervisorPolicy {
     }
 
     fn begin(&mut self) {
-        self.goal = SupervisorGoal::Up;
+        self.goal = SupervisorTargetState::Up;
         self.group = None;
         self.has_reported_up = false;
         self.crashes.clear();
@@ -336,8 +341,8 @@ impl SupervisorPolicy {
     /// Gives up on restarting `child`, and either quarantines it or escalates the failure. This happens when the
     /// restart limit is exceeded, or when a restart would not help.
     fn give_up(&mut self, child: ChildId, reason: &ExitReason) {
-        if self.goal == SupervisorGoal::Stop(AfterStopAction::Done)
-            || self.goal == SupervisorGoal::Stop(AfterStopAction::Quarantine)
+        if self.goal == SupervisorTargetState::Stop(AfterStopAction::Done)
+            || self.goal == SupervisorTargetState::Stop(AfterStopAction::Quarantine)
         {
             return;
         }
@@ -355,7 +360,7 @@ impl SupervisorPolicy {
             }
             (Exhausted::Quarantine, _) => self.quarantine_all(reason.to_string()),
             (Exhausted::Escalate, _) => {
-                self.goal = SupervisorGoal::Stop(AfterStopAction::Escalate {
+                self.goal = SupervisorTargetState::Stop(AfterStopAction::Escalate {
                     child,
                     reason: reason.clone(),
                 });
@@ -368,8 +373,8 @@ impl SupervisorPolicy {
             self.quarantine = Some(reason.clone());
             self.decisions.push(SupervisorDecision::Quarantine { child: None, reason });
         }
-        if self.goal == SupervisorGoal::Up {
-            self.goal = SupervisorGoal::Stop(AfterStopAction::Quarantine);
+        if self.goal == SupervisorTargetState::Up {
+            self.goal = SupervisorTargetState::Stop(AfterStopAction::Quarantine);
         }
     }
 
@@ -397,26 +402,26 @@ impl SupervisorPolicy {
     }
 
     fn is_going_down(&self, child: ChildId) -> bool {
-        matches!(self.goal, SupervisorGoal::Stop(_))
+        matches!(self.goal, SupervisorTargetState::Stop(_))
             || self.group.is_some_and(|group| child >= group.first)
     }
 
     /// Advances as far as currently possible towards the goal, and returns the decisions.
     fn step(&mut self, now: Duration) -> Vec<SupervisorDecision> {
         match self.goal.clone() {
-            SupervisorGoal::Down => {}
-            SupervisorGoal::Stop(after) => {
+            SupervisorTargetState::Down => {}
+            SupervisorTargetState::Stop(after) => {
                 if self.drain(0) {
                     self.finish_stop(after, now);
                 }
             }
-            SupervisorGoal::Up => self.advance_startup(now),
+            SupervisorTargetState::Up => self.advance_startup(now),
         }
         std::mem::take(&mut self.decisions)
     }
 
     fn finish_stop(&mut self, after: AfterStopAction, now: Duration) {
-        self.goal = SupervisorGoal::Down;
+        self.goal = SupervisorTargetState::Down;
         self.group = None;
         match after {
             AfterStopAction::Done => self.decisions.push(SupervisorDecision::Done),
@@ -426,7 +431,7 @@ impl SupervisorPolicy {
             // Report `Up` now, because the parent is waiting for it and no later event may arrive. A quarantined
             // supervisor counts as started, since its callers get a prompt rejection.
             AfterStopAction::Quarantine => {
-                self.goal = SupervisorGoal::Up;
+                self.goal = SupervisorTargetState::Up;
                 self.advance_startup(now);
             }
             AfterStopAction::StartAgain => {

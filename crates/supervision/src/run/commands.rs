@@ -65,7 +65,7 @@ impl SupervisionTree {
         id: u64,
         parent: Option<u64>,
         spec: &SupervisorSpec,
-        slot_state: Arc<SlotState>,
+        slot_state: Arc<UntypedActorSlot>,
     ) {
         let policy = SupervisorPolicy::new(spec);
         let body = TreeNodeKind::Supervisor { policy, failed_actor: None };
@@ -87,7 +87,7 @@ impl SupervisionTree {
         &mut self,
         id: u64,
         parent: u64,
-        slot_state: Arc<SlotState>,
+        slot_state: Arc<UntypedActorSlot>,
         body: TreeNodeKind,
         restart: Restart,
         backoff: Backoff,
@@ -135,7 +135,7 @@ impl SupervisionTree {
         else {
             return Err(refusal);
         };
-        handle.control.unbounded_send(InstanceControl::Inject(fault)).map_err(|_| refusal)
+        handle.control.unbounded_send(InstanceControlMessage::Inject(fault)).map_err(|_| refusal)
     }
 
     fn restart(&mut self, id: u64) -> Result<(), TreeError> {

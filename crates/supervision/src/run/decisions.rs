@@ -78,7 +78,7 @@ impl SupervisionTree {
             let generation = handle.generation;
             handle.state.account.close();
             // If the send fails, the actor has already exited and reported that.
-            drop(handle.control.unbounded_send(InstanceControl::Stop));
+            drop(handle.control.unbounded_send(InstanceControlMessage::Stop));
             self.arm(grace, TreeTimer::StopTimeout { id, generation, aborted: false });
         }
     }
@@ -142,7 +142,7 @@ impl SupervisionTree {
         match watch.check(snapshot, now) {
             WatchdogDecision::Wait => {}
             WatchdogDecision::Ping(number) => {
-                drop(handle.control.unbounded_send(InstanceControl::Ping(number)))
+                drop(handle.control.unbounded_send(InstanceControlMessage::Ping(number)))
             }
             WatchdogDecision::Hung(silent_for) if handle.thread.is_some() => {
                 let (shard, thread) = handle.thread.clone().expect("just seen");

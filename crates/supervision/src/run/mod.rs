@@ -7,12 +7,12 @@ mod decisions;
 mod nodes;
 
 use super::exit::contain;
-use super::instance::{ChildRunner, InstanceControl, InstanceHandle};
+use super::instance::{ChildRunner, InstanceControlMessage, InstanceHandle};
 use super::policy::{
     ChangedChildren, ChildId, SupervisorDecision, SupervisorPolicy, VisibleChildState,
 };
 use super::shard::Shard;
-use super::slot::SlotState;
+use super::slot::UntypedActorSlot;
 use super::tree::{SharedTreeState, TreePhase};
 use super::watchdog::{
     CONTROL_HEARTBEAT_INTERVAL, ControlThreadWatchdog, InstanceWatchdog, ProgressSnapshot,
@@ -61,14 +61,14 @@ pub(super) enum TreeCommand {
         id: u64,
         parent: Option<u64>,
         spec: Box<SupervisorSpec>,
-        slot_state: Arc<SlotState>,
+        slot_state: Arc<UntypedActorSlot>,
         is_vital: bool,
     },
     AddActor {
         id: u64,
         parent: u64,
         spec: Box<ChildSpec>,
-        slot_state: Arc<SlotState>,
+        slot_state: Arc<UntypedActorSlot>,
         runner: Box<dyn ChildRunner>,
         is_vital: bool,
     },
@@ -99,7 +99,7 @@ pub(super) enum TreeCommand {
 
 struct TreeNode {
     parent: Option<u64>,
-    slot_state: Arc<SlotState>,
+    slot_state: Arc<UntypedActorSlot>,
     /// The time at which this actor or supervisor was quarantined, by its own restart policy or by its parent's.
     quarantined_at: Timestamp,
     /// The most recent exits, oldest first.
@@ -159,12 +159,12 @@ pub(super) struct SupervisionTree {
 }
 
 /// Publishes the tree's outcome when dropped, no matter how the tree's task exits.
-struct OutcomeGuard {
+struct TreeExitPublisher {
     shared: Arc<SharedTreeState>,
     outcome: Result<(), Escalation>,
 }
 
-impl OutcomeGuard {
+impl TreeExitPublisher {
     fn new(shared: Arc<SharedTreeState>) -> Self {
         let path = ActorPath::root("tree");
         let reason = "the supervision tree's task exited".to_owned();
@@ -172,7 +172,7 @@ impl OutcomeGuard {
     }
 }
 
-impl Drop for OutcomeGuard {
+impl Drop for TreeExitPublisher {
     fn drop(&mut self) {
         for slot_state in self.shared.registry.lock().all() {
             let mut lifecycle = slot_state.lifecycle();
@@ -209,7 +209,7 @@ impl SupervisionTree {
 
     /// Runs the supervision tree until the root supervisor has shut down or has given up on a failure.
     pub(super) async fn run(mut self) {
-        let mut outcome_guard = OutcomeGuard::new(Arc::clone(&self.shared));
+        let mut outcome_guard = TreeExitPublisher::new(Arc::clone(&self.shared));
         // Process the inbox first. It already holds the commands that add the root supervisor and its initial children.
         while let Ok(input) = self.inbox.try_recv() {
             self.receive(input);

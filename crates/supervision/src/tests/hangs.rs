@@ -23,7 +23,7 @@ fn a_hung_shard_is_abandoned_and_what_wakes_there_is_fenced_off() {
         let sibling = root.child(spec("sibling"), ActorThread::Shard(Arc::clone(&shard)), adder());
         let other = root.child(spec("other"), ActorThread::Control, adder());
         let mut watched = WatchedTree::start(&root).await;
-        let fence = Fence::new();
+        let fence = DiskWriterFence::new();
         let old = fence.advance(hangs.generation(), LONG).unwrap();
         let (owed, answer) = sibling.open::<u64>(1).unwrap();
         sibling.tell(Ask::Owe(owed)).unwrap();

@@ -245,13 +245,13 @@ fn an_operator_takes_one_independent_child_out_of_service_and_back() {
 
 /// A waker that reads an actor's state as soon as it is woken. It stands in for the fastest possible caller on another
 /// thread.
-struct StateAtWake {
+struct StateRecordingWaker {
     tree: TreeHandle,
     actor: ActorPath,
     seen: mpsc::UnboundedSender<State>,
 }
 
-impl Wake for StateAtWake {
+impl Wake for StateRecordingWaker {
     fn wake(self: Arc<Self>) {
         let state = self.tree.status().find(&self.actor).unwrap().state.clone();
         self.seen.send(state).unwrap();
@@ -264,7 +264,8 @@ async fn state_at_answer(
     command: impl Future<Output = Result<(), TreeError>>,
 ) -> State {
     let (seen, mut states) = mpsc::unbounded_channel();
-    let waker = Arc::new(StateAtWake { tree: tree.clone(), actor: actor.clone(), seen }).into();
+    let waker =
+        Arc::new(StateRecordingWaker { tree: tree.clone(), actor: actor.clone(), seen }).into();
     let mut command = std::pin::pin!(command);
     assert!(command.as_mut().poll(&mut std::task::Context::from_waker(&waker)).is_pending());
     let state = states.recv().await.unwrap();

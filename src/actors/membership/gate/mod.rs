@@ -57,7 +57,7 @@ const REQUESTERS_MAX: usize = 1024;
 
 /// The channel over which a message arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum GossipChannel {
+pub enum GossipTransportKind {
     /// The message arrived as a UDP packet.
     Packet,
     /// The message arrived by multicast, which carries only updates about nodes and gets no response.
@@ -160,7 +160,7 @@ impl GossipFilter {
         &self,
         from: SocketAddr,
         payload: &Bytes,
-        channel: GossipChannel,
+        channel: GossipTransportKind,
     ) -> bool {
         let checked = if payload.len() > PACKET_BYTES_MAX {
             Err(GossipRefused::Size)
@@ -259,7 +259,7 @@ impl GossipFilter {
     pub async fn validate_bytes(
         &self,
         bytes: &[u8],
-        channel: GossipChannel,
+        channel: GossipTransportKind,
     ) -> Result<(), GossipRefused> {
         let plain = self.decoder.decode::<TokioRuntime>(BytesMut::from(bytes)).await;
         let plain = plain.map_err(|_| GossipRefused::Unreadable)?;
@@ -284,25 +284,26 @@ type GossipMessageRef<'a> = MessageRef<
 /// Checks that a duramen node would send such a message over this channel.
 fn validate_message(
     message: &GossipMessageRef<'_>,
-    channel: GossipChannel,
+    channel: GossipTransportKind,
 ) -> Result<(), GossipRefused> {
     let is_sound = match (message, channel) {
         (
             MessageRef::Ping(_) | MessageRef::Ack(_),
-            GossipChannel::Packet | GossipChannel::Stream,
+            GossipTransportKind::Packet | GossipTransportKind::Stream,
         )
-        | (MessageRef::IndirectPing(_) | MessageRef::Nack(_), GossipChannel::Packet)
-        | (MessageRef::ErrorResponse(_), GossipChannel::Stream) => true,
-        (MessageRef::Suspect(said), GossipChannel::Packet | GossipChannel::Multicast) => {
+        | (MessageRef::IndirectPing(_) | MessageRef::Nack(_), GossipTransportKind::Packet)
+        | (MessageRef::ErrorResponse(_), GossipTransportKind::Stream) => true,
+        (
+            MessageRef::Suspect(said),
+            GossipTransportKind::Packet | GossipTransportKind::Multicast,
+        ) => said.incarnation() <= SUSPECT_INCARNATION_MAX,
+        (MessageRef::Dead(said), GossipTransportKind::Packet | GossipTransportKind::Multicast) => {
             said.incarnation() <= SUSPECT_INCARNATION_MAX
         }
-        (MessageRef::Dead(said), GossipChannel::Packet | GossipChannel::Multicast) => {
-            said.incarnation() <= SUSPECT_INCARNATION_MAX
-        }
-        (MessageRef::Alive(said), GossipChannel::Packet | GossipChannel::Multicast) => {
+        (MessageRef::Alive(said), GossipTransportKind::Packet | GossipTransportKind::Multicast) => {
             said.incarnation() <= ALIVE_INCARNATION_MAX
         }
-        (MessageRef::PushPull(said), GossipChannel::Stream) => {
+        (MessageRef::PushPull(said), GossipTransportKind::Stream) => {
             said.states().len() <= 2 * NODES_MAX
                 && said.states().iter::<PushNodeState<GossipNodeId, SocketAddr>>().all(|state| {
                     state.is_ok_and(|state| state.incarnation() <= ALIVE_INCARNATION_MAX)

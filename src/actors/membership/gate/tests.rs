@@ -80,7 +80,7 @@ fn encoded(said: Vec<GossipMessage>, key: Option<[u8; 32]>, label: &str) -> Byte
 async fn judged(
     gate: &GossipFilter,
     said: GossipMessage,
-    channel: GossipChannel,
+    channel: GossipTransportKind,
 ) -> Result<(), GossipRefused> {
     gate.validate_bytes(&encoded(vec![said], None, LABEL), channel).await
 }
@@ -90,9 +90,9 @@ async fn only_what_is_encrypted_with_the_key_and_bears_our_label_goes_on() {
     let closed = plain_gate(Some(KEY));
     let open = plain_gate(None);
     let good = encoded(vec![ping()], Some(KEY), LABEL);
-    assert_eq!(closed.validate_bytes(&good, GossipChannel::Packet).await, Ok(()));
+    assert_eq!(closed.validate_bytes(&good, GossipTransportKind::Packet).await, Ok(()));
     let clear = encoded(vec![ping(), ping()], None, LABEL);
-    assert_eq!(open.validate_bytes(&clear, GossipChannel::Packet).await, Ok(()));
+    assert_eq!(open.validate_bytes(&clear, GossipTransportKind::Packet).await, Ok(()));
     let unreadable = Err(GossipRefused::Unreadable);
     for wrong in [
         encoded(vec![ping()], Some([8; 32]), LABEL),
@@ -102,17 +102,17 @@ async fn only_what_is_encrypted_with_the_key_and_bears_our_label_goes_on() {
         good.slice(..12),
         Bytes::from_static(b"GET / HTTP/1.1"),
     ] {
-        assert_eq!(closed.validate_bytes(&wrong, GossipChannel::Packet).await, unreadable);
+        assert_eq!(closed.validate_bytes(&wrong, GossipTransportKind::Packet).await, unreadable);
     }
     let mut flipped = clear.to_vec();
     *flipped.last_mut().unwrap() ^= 1;
     assert_eq!(
-        open.validate_bytes(&flipped, GossipChannel::Packet).await,
+        open.validate_bytes(&flipped, GossipTransportKind::Packet).await,
         unreadable,
         "the checksum"
     );
     assert_eq!(
-        open.validate_bytes(&good, GossipChannel::Packet).await,
+        open.validate_bytes(&good, GossipTransportKind::Packet).await,
         unreadable,
         "there is no key"
     );
@@ -126,10 +126,10 @@ async fn what_no_node_says_stays_outside() {
     let dead = |age| -> GossipMessage { Dead::new(age, id("b"), id("a")).into() };
     let alive = |age| -> GossipMessage { Alive::new(age, node("b", 2)).into() };
     for of in [suspect, dead, alive] as [fn(u32) -> GossipMessage; 3] {
-        assert_eq!(judged(&gate, of(7), GossipChannel::Packet).await, Ok(()));
-        assert_eq!(judged(&gate, of(u32::MAX), GossipChannel::Packet).await, refused);
+        assert_eq!(judged(&gate, of(7), GossipTransportKind::Packet).await, Ok(()));
+        assert_eq!(judged(&gate, of(u32::MAX), GossipTransportKind::Packet).await, refused);
         assert_eq!(
-            judged(&gate, of(7), GossipChannel::Stream).await,
+            judged(&gate, of(7), GossipTransportKind::Stream).await,
             refused,
             "it comes in packets"
         );
@@ -138,16 +138,19 @@ async fn what_no_node_says_stays_outside() {
         let state = memberlist::proto::PushNodeState::new(age, id("b"), at(2), Condition::Alive);
         PushPull::new(true, std::iter::once(state)).into()
     };
-    assert_eq!(judged(&gate, everything(7), GossipChannel::Stream).await, Ok(()));
-    assert_eq!(judged(&gate, everything(u32::MAX), GossipChannel::Stream).await, refused);
-    assert_eq!(judged(&gate, everything(7), GossipChannel::Packet).await, refused);
+    assert_eq!(judged(&gate, everything(7), GossipTransportKind::Stream).await, Ok(()));
+    assert_eq!(judged(&gate, everything(u32::MAX), GossipTransportKind::Stream).await, refused);
+    assert_eq!(judged(&gate, everything(7), GossipTransportKind::Packet).await, refused);
     let user = GossipMessage::user_data(Bytes::from_static(b"x"));
-    assert_eq!(judged(&gate, user, GossipChannel::Packet).await, refused);
+    assert_eq!(judged(&gate, user, GossipTransportKind::Packet).await, refused);
     // A node refutes an accusation by adding one to its incarnation, so the refutation of the highest accepted
     // accusation must be accepted too.
-    assert_eq!(judged(&gate, dead(SUSPECT_INCARNATION_MAX), GossipChannel::Packet).await, Ok(()));
     assert_eq!(
-        judged(&gate, alive(SUSPECT_INCARNATION_MAX + 1), GossipChannel::Packet).await,
+        judged(&gate, dead(SUSPECT_INCARNATION_MAX), GossipTransportKind::Packet).await,
+        Ok(())
+    );
+    assert_eq!(
+        judged(&gate, alive(SUSPECT_INCARNATION_MAX + 1), GossipTransportKind::Packet).await,
         Ok(())
     );
 }
@@ -160,7 +163,7 @@ async fn nothing_is_decompressed() {
     bomb.extend_from_slice(LABEL.as_bytes());
     bomb.extend_from_slice(&[14, 0, 0x1a, 255, 255, 255, 255, 0, 0, 0, 8, 0, 0, 0, 0, 0, 0, 0, 0]);
     assert_eq!(
-        gate.validate_bytes(&bomb, GossipChannel::Packet).await,
+        gate.validate_bytes(&bomb, GossipTransportKind::Packet).await,
         Err(GossipRefused::Unreadable)
     );
     assert_eq!(gate.frame_len(&bomb), Err(GossipRefused::Unreadable));
@@ -173,21 +176,21 @@ async fn strangers_cannot_use_up_what_a_node_that_is_known_may_send() {
     gate.admit(&id("b"), at(2)).unwrap();
     let good = encoded(vec![ping()], Some(KEY), LABEL);
     for _ in 0..PACKET_RATE.capacity {
-        gate.accepts_packet(at(9), &Bytes::from_static(b"x"), GossipChannel::Packet).await;
+        gate.accepts_packet(at(9), &Bytes::from_static(b"x"), GossipTransportKind::Packet).await;
     }
     assert!(
-        !gate.accepts_packet(at(9), &good, GossipChannel::Packet).await,
+        !gate.accepts_packet(at(9), &good, GossipTransportKind::Packet).await,
         "too many in a moment"
     );
-    assert!(gate.accepts_packet(at(2), &good, GossipChannel::Packet).await);
+    assert!(gate.accepts_packet(at(2), &good, GossipTransportKind::Packet).await);
     assert_eq!(gate.metrics.gossip_refused(GossipRefused::Rate).get(), 1);
     clock.0.store(1000, Ordering::Relaxed);
     assert!(
-        gate.accepts_packet(at(9), &good, GossipChannel::Packet).await,
+        gate.accepts_packet(at(9), &good, GossipTransportKind::Packet).await,
         "a second later it has its turn"
     );
     let long = Bytes::from(vec![0; PACKET_BYTES_MAX + 1]);
-    assert!(!gate.accepts_packet(at(2), &long, GossipChannel::Packet).await);
+    assert!(!gate.accepts_packet(at(2), &long, GossipTransportKind::Packet).await);
     assert_eq!(gate.metrics.gossip_refused(GossipRefused::Size).get(), 1);
 }
 
@@ -197,7 +200,7 @@ async fn without_a_key_an_answer_to_a_stranger_is_three_times_its_question_at_mo
     let question = encoded(vec![ping()], None, LABEL);
     let most = 3 * question.len();
     assert!(!gate.may_respond(at(9), 1), "it has not asked");
-    assert!(gate.accepts_packet(at(9), &question, GossipChannel::Packet).await);
+    assert!(gate.accepts_packet(at(9), &question, GossipTransportKind::Packet).await);
     assert!(!gate.may_respond(at(8), 1), "somebody else has asked");
     assert!(!gate.may_respond(at(9), most + 1));
     assert!(gate.may_respond(at(9), most));
@@ -276,7 +279,7 @@ proptest! {
         checked_again(&mut packet);
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let gate = plain_gate(None);
-        for channel in [GossipChannel::Packet, GossipChannel::Stream] {
+        for channel in [GossipTransportKind::Packet, GossipTransportKind::Stream] {
             let _ = runtime.block_on(gate.validate_bytes(&packet, channel));
         }
     }

@@ -4,14 +4,14 @@
 mod conditions;
 
 use super::messages::{Precondition, ProposalBody, Propose};
-use super::traces::{AppendSpan, ProposalTracer, QueueSpan};
+use super::traces::{AppendSpan, ProposalTracer, QueuedProposalSpan};
 use super::{EntryLimits, RaftPlan};
 use crate::log::batch::{BatchBuilder, BatchFacts, ProducerBatch, ValidBatches};
 use crate::log::{EntryPayload, Placed};
 use crate::partition::gather::{FlushBatchingPolicy, FlushDecision};
 use crate::raft::PayloadPlaceholder;
 use crate::transactions::sequences::{
-    BatchAdmissionDecision, BatchTransactionContext, ProducerSequenceTracker, is_duplicate_of,
+    BatchAdmissionDecision, BatchTransactionInfo, ProducerSequenceTracker, is_duplicate_of,
 };
 use duramen_api::append::AppendError;
 use duramen_api::partition::{Ack, AckSender, ProduceError};
@@ -28,19 +28,19 @@ use std::time::Duration;
 struct PendingProposal {
     body: ProposalBody,
     bytes: usize,
-    requester: PendingRequester,
+    requester: WaitingProposer,
 }
 
 /// The sender of a proposal that is not part of an entry yet.
 #[derive(Debug)]
-struct PendingRequester {
+struct WaitingProposer {
     reply: AckSender,
     receipt: Receipt,
-    span: Option<QueueSpan>,
+    span: Option<QueuedProposalSpan>,
     permit: Permit,
 }
 
-impl PendingRequester {
+impl WaitingProposer {
     /// Converts this into an in-flight proposal of `records` records, positioned at the start of its entry.
     fn into_in_flight(
         self,
@@ -95,7 +95,7 @@ pub(crate) struct InFlightProposal {
 
 /// The contents of the next entry.
 #[derive(Debug)]
-pub(super) struct GatheredEntry {
+pub(super) struct BatchedProposalsEntry {
     pub payload: EntryPayload,
     pub requesters: Vec<InFlightProposal>,
     pub placeholder: PayloadPlaceholder,
@@ -156,7 +156,7 @@ impl ProposalQueue {
         self.pending_bytes += bytes;
         let receipt = Receipt::of_current();
         let span = self.tracer.queued();
-        let requester = PendingRequester { reply: answer, receipt, span, permit };
+        let requester = WaitingProposer { reply: answer, receipt, span, permit };
         PendingProposal { body, bytes, requester }
     }
 
@@ -198,7 +198,7 @@ impl ProposalQueue {
     pub(super) fn gather(
         &mut self,
         sequences: &mut ProducerSequenceTracker,
-    ) -> (Option<GatheredEntry>, ProposalOutcomes) {
+    ) -> (Option<BatchedProposalsEntry>, ProposalOutcomes) {
         let mut outcomes = ProposalOutcomes::new();
         let mut batches = Vec::new();
         let mut requesters = Vec::with_capacity(self.pending.len());
@@ -263,7 +263,11 @@ impl ProposalQueue {
         };
         let payload = EntryPayload::Data(batches);
         (
-            (relative > 0).then_some(GatheredEntry { payload, requesters, placeholder: handle }),
+            (relative > 0).then_some(BatchedProposalsEntry {
+                payload,
+                requesters,
+                placeholder: handle,
+            }),
             outcomes,
         )
     }
@@ -278,9 +282,9 @@ impl ProposalQueue {
         next: &mut Vec<InFlightProposal>,
     ) -> Result<PendingProposal, Option<(Receipt, Answer)>> {
         let claim = match pending.body {
-            ProposalBody::Resumed(_) => BatchTransactionContext { number: None, may_resume: true },
+            ProposalBody::Resumed(_) => BatchTransactionInfo { number: None, may_resume: true },
             ProposalBody::Transactional(_, claim) => claim,
-            _ => BatchTransactionContext::default(),
+            _ => BatchTransactionInfo::default(),
         };
         let decision = sequences.decide_admission(&batch, claim);
         if decision == BatchAdmissionDecision::New {

@@ -18,7 +18,7 @@ use super::ServeArgs;
 use clap::{Args, ValueEnum};
 use duramen_commands::{Failure, FailureClass};
 use duramen_model::TopicName;
-use duramen_ops::settings::{Origin, SettingFlag, SettingSources};
+use duramen_ops::settings::{CommandLineSetting, Origin, SettingSources};
 use tempfile::TempDir;
 
 /// A loopback address with a port that the system chooses.
@@ -49,7 +49,7 @@ const DEFAULTS: [(&str, &str); 2] = [("kafka.allow_faults", "true"), ("node.ball
 /// The flags of `duramen serve` for tests.
 #[derive(Debug, Default, Args)]
 #[command(next_help_heading = "For tests")]
-pub struct TemporaryArgs {
+pub struct TemporaryNodeArgs {
     /// Use free ports and a temporary directory, allow fault injection, and print the addresses as one line of JSON. If
     /// standard input is a pipe, exit when it closes. A directory given with --data-dir is not removed.
     #[arg(long = "temporary", conflicts_with = "dry_run")]
@@ -98,7 +98,7 @@ impl NewTopic {
     }
 }
 
-impl TemporaryArgs {
+impl TemporaryNodeArgs {
     /// Returns the number of nodes that this process runs as children, or `None` if it is a node itself.
     pub fn children(&self) -> Option<u8> {
         if self.member.is_none() { self.nodes } else { None }
@@ -133,11 +133,15 @@ pub(super) fn isolate(
         if let Some(origin) = origin.filter(|origin| *origin != Origin::Default) {
             warnings.push(format!("--temporary does not take {key} from {origin}"));
         }
-        sources.flags.push(SettingFlag { name: "--temporary", key, value: value.into() });
+        sources.flags.push(CommandLineSetting { name: "--temporary", key, value: value.into() });
     }
     for (key, value) in DEFAULTS {
         if before.as_ref().is_none_or(|before| before.origin(key) == Origin::Default) {
-            sources.flags.push(SettingFlag { name: "--temporary", key, value: value.into() });
+            sources.flags.push(CommandLineSetting {
+                name: "--temporary",
+                key,
+                value: value.into(),
+            });
         }
     }
     Ok((directory, warnings))
@@ -156,7 +160,7 @@ mod tests {
         let mut sources = SettingSources {
             file: Some(("node.toml".into(), file.into())),
             environment: vec![("DURAMEN_RPC_ADDR".into(), "127.0.0.1:8400".into())],
-            flags: vec![SettingFlag {
+            flags: vec![CommandLineSetting {
                 name: "--http-addr",
                 key: "http.addr",
                 value: "[::1]:81".into(),

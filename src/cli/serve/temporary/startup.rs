@@ -1,7 +1,7 @@
 //! Waits until a temporary node is ready, creates its topics, and prints its addresses as one JSON line. Once that line
 //! is printed, a test can produce immediately, and a cluster of three nodes survives the loss of any one.
 
-use super::{NewTopic, ReadinessCondition, TemporaryArgs};
+use super::{NewTopic, ReadinessCondition, TemporaryNodeArgs};
 use duramen::log::disk::{Disk, RealDisk};
 use duramen::node::Node;
 use duramen_api::control::ControlError;
@@ -31,7 +31,7 @@ pub struct TemporaryNodeStartup {
 }
 
 impl TemporaryNodeStartup {
-    pub fn of(args: &TemporaryArgs) -> Self {
+    pub fn of(args: &TemporaryNodeArgs) -> Self {
         let (topics, nodes) = match args.member {
             None | Some(ReadinessCondition::Last) => {
                 (args.topics.clone(), args.nodes.map_or(1, usize::from))

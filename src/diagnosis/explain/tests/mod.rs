@@ -7,7 +7,7 @@ use super::*;
 use duramen_api::partition::{PartitionState, PartitionStatus, ReplicaRole};
 use duramen_api::readers::{ReaderStatus, ReaderWait};
 use duramen_model::{Durability, Offset, Term, Timestamp};
-use duramen_observe::{InvalidRequests, MessageId, Reading, Wait};
+use duramen_observe::{ClientInvalidRequestStats, MessageId, Reading, Wait};
 use duramen_supervision::{ExitReason, Kind, Load, State, TreeStatus};
 use std::time::Duration;
 
@@ -333,9 +333,15 @@ fn a_consumer_that_takes_nothing_is_named_and_one_at_the_end_is_not() {
     );
 }
 
-fn complaint() -> InvalidRequests {
+fn complaint() -> ClientInvalidRequestStats {
     let peer = "127.0.0.1:50001".parse().unwrap();
-    InvalidRequests { peer, requests: 3, since: ago(9000), last: ago(10), reason: "bad crc".into() }
+    ClientInvalidRequestStats {
+        peer,
+        requests: 3,
+        since: ago(9000),
+        last: ago(10),
+        reason: "bad crc".into(),
+    }
 }
 
 #[test]

@@ -6,17 +6,17 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 /// Blocks all syncs of its disk while it exists. Dropping it releases them, so that a failing test does not hang.
 #[derive(Debug)]
 pub struct SyncHold {
-    gate: Arc<SyncHoldGate>,
+    gate: Arc<FsyncPauseGate>,
 }
 
 #[derive(Debug, Default)]
-struct SyncHoldGate {
-    state: Mutex<SyncGateState>,
+struct FsyncPauseGate {
+    state: Mutex<FsyncPauseState>,
     changed: Condvar,
 }
 
 #[derive(Debug, Default)]
-struct SyncGateState {
+struct FsyncPauseState {
     open: bool,
     /// The number of syncs that may pass although the gate is shut.
     passes: u64,
@@ -67,12 +67,12 @@ impl Drop for SyncHold {
     }
 }
 
-impl SyncHoldGate {
-    fn lock(&self) -> MutexGuard<'_, SyncGateState> {
+impl FsyncPauseGate {
+    fn lock(&self) -> MutexGuard<'_, FsyncPauseState> {
         self.state.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 
-    fn wait<'a>(&self, state: MutexGuard<'a, SyncGateState>) -> MutexGuard<'a, SyncGateState> {
+    fn wait<'a>(&self, state: MutexGuard<'a, FsyncPauseState>) -> MutexGuard<'a, FsyncPauseState> {
         self.changed.wait(state).unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 

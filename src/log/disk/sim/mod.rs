@@ -414,25 +414,25 @@ impl DiskFile for SimFile {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "map is longer than the file"));
         }
         let file = SimFile::new(self.shared.clone(), &mut file_system, self.id);
-        Ok(Box::new(SimMap { file, len_bytes }))
+        Ok(Box::new(SimMemoryMap { file, len_bytes }))
     }
 }
 
 /// A simulated memory mapping. As with a real one, writes appear in the page cache immediately.
 #[derive(Debug)]
-struct SimMap {
+struct SimMemoryMap {
     file: SimFile,
     len_bytes: usize,
 }
 
-impl SimMap {
+impl SimMemoryMap {
     fn check(&self, at: usize, count: usize) {
         let end = at.checked_add(count).expect("a range within memory");
         assert!(end <= self.len_bytes, "[{at}, {end}) is outside the map of {}", self.len_bytes);
     }
 }
 
-impl Map for SimMap {
+impl Map for SimMemoryMap {
     fn len(&self) -> usize {
         self.len_bytes
     }

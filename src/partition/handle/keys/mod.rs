@@ -9,7 +9,7 @@ use crate::log::LogError;
 use crate::log::batch::{self, BatchError, BatchLimits, Compression};
 use crate::partition::table::{KeyHash, KeyLookupResult, Table};
 use bytes::Bytes;
-use duramen_api::keys::{ANSWER_BYTES_MAX, IN_TRANSACTION, KeyError};
+use duramen_api::keys::{ANSWER_BYTES_MAX, IN_TRANSACTION, KeyValueRequestError};
 use duramen_api::partition::{Chunk, Isolation, PartitionApi, ReadError};
 use duramen_model::{Header, Offset, Payload, Record};
 use std::time::Duration;
@@ -28,7 +28,7 @@ impl PartitionHandle {
         &self,
         keys: &[Bytes],
         is_stale: bool,
-    ) -> Result<Vec<Option<(Offset, Record)>>, KeyError> {
+    ) -> Result<Vec<Option<(Offset, Record)>>, KeyValueRequestError> {
         self.readable()?;
         let min_offset = if is_stale { Offset(0) } else { self.read_index().await? };
         let mut found = vec![None; keys.len()];
@@ -46,7 +46,7 @@ impl PartitionHandle {
                 };
                 bytes += record.len_bytes();
                 if bytes > ANSWER_BYTES_MAX && keys.len() > 1 {
-                    return Err(KeyError::TooLarge);
+                    return Err(KeyValueRequestError::TooLarge);
                 }
                 found[position] = Some((offset, record));
             }
@@ -62,7 +62,7 @@ impl PartitionHandle {
         &self,
         keys: &[Bytes],
         min_offset: Offset,
-    ) -> Result<Vec<Option<Offset>>, KeyError> {
+    ) -> Result<Vec<Option<Offset>>, KeyValueRequestError> {
         if let Some(table) = self.inner.published.table()
             && let Some(offsets) = self.look_up_in_index(table, keys, min_offset).await?
         {
@@ -77,7 +77,7 @@ impl PartitionHandle {
         table: &Table,
         keys: &[Bytes],
         min_offset: Offset,
-    ) -> Result<Option<Vec<Option<Offset>>>, KeyError> {
+    ) -> Result<Option<Vec<Option<Offset>>>, KeyValueRequestError> {
         let mut changes = table.changes();
         let mut until = None;
         let mut offsets = Vec::with_capacity(keys.len());
@@ -96,7 +96,7 @@ impl PartitionHandle {
                     continue;
                 }
                 if is_in_transaction {
-                    return Err(KeyError::InTransaction { retry_after: RETRY_AFTER });
+                    return Err(KeyValueRequestError::InTransaction { retry_after: RETRY_AFTER });
                 }
                 return Err(retriable_error("the index of keys is behind the partition").into());
             }

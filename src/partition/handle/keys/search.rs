@@ -1,7 +1,7 @@
 //! Finds keys without an index. The search reads the partition backwards from its end, and doubles the range of
 //! offsets with each step.
 
-use super::{KeyError, PartitionHandle, RETRY_AFTER, WAIT_MAX};
+use super::{KeyValueRequestError, PartitionHandle, RETRY_AFTER, WAIT_MAX};
 use crate::log::batch::{self, BatchError, DecompressedBatch};
 use bytes::Bytes;
 use duramen_api::partition::{Isolation, PartitionApi, ReadError, until_stable};
@@ -35,7 +35,7 @@ impl PartitionHandle {
         &self,
         keys: &[Bytes],
         min_offset: Offset,
-    ) -> Result<Vec<Option<Offset>>, KeyError> {
+    ) -> Result<Vec<Option<Offset>>, KeyValueRequestError> {
         let mut key_positions = KeyPositionMap::new();
         for key in keys {
             let next = key_positions.len();
@@ -58,7 +58,10 @@ impl PartitionHandle {
 impl BackwardKeySearch<'_> {
     /// Searches the records between the last stable offset and `min_offset`, and returns that last stable offset. Waits for
     /// an open transaction to end only if the transaction has written the newest record of a requested key.
-    async fn search_unstable(&mut self, min_offset: Offset) -> Result<Offset, KeyError> {
+    async fn search_unstable(
+        &mut self,
+        min_offset: Offset,
+    ) -> Result<Offset, KeyValueRequestError> {
         let until = tokio::time::Instant::now() + WAIT_MAX;
         loop {
             let stable = self.partition.stable_offset();
@@ -69,7 +72,7 @@ impl BackwardKeySearch<'_> {
             let mut moves = self.partition.watch();
             let decided = until_stable(self.partition, &mut moves, |stable| stable > last);
             if !matches!(tokio::time::timeout_at(until, decided).await, Ok(Ok(()))) {
-                return Err(KeyError::InTransaction { retry_after: RETRY_AFTER });
+                return Err(KeyValueRequestError::InTransaction { retry_after: RETRY_AFTER });
             }
         }
     }

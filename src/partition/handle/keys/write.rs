@@ -9,7 +9,7 @@ use crate::log::batch::BatchBuilder;
 use crate::partition::handle::check::{check_request, invalid};
 use crate::partition::table::{KeyHash, KeyLookupResult, Table};
 use duramen_api::confirm::confirm_leadership;
-use duramen_api::keys::{KeyError, KeyWrite, KeyWriteOutcome};
+use duramen_api::keys::{KeyValueRequestError, KeyWrite, KeyWriteOutcome};
 use duramen_api::partition::{PartitionApi, PendingAck, ProduceError};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
@@ -18,7 +18,7 @@ impl PartitionHandle {
     pub(in crate::partition::handle) async fn write(
         &self,
         write: KeyWrite,
-    ) -> Result<KeyWriteOutcome, KeyError> {
+    ) -> Result<KeyWriteOutcome, KeyValueRequestError> {
         let KeyWrite { record, condition, producer_sequence: number } = write;
         let mut builder = BatchBuilder::new().with_limits(self.inner.limits);
         if let Some((id, sequence)) = number {
@@ -65,11 +65,11 @@ impl PartitionHandle {
         let _ = self.inner.raft.complete(IndexChanged);
     }
 
-    fn table_for_conditions(&self) -> Result<&Table, KeyError> {
+    fn table_for_conditions(&self) -> Result<&Table, KeyValueRequestError> {
         if self.has_plugins() {
             let reason = "this table has plugins, which may change keys, so it takes no conditional writes: write \
                        without a condition, or remove the topic's plugins";
-            return Err(KeyError::NoConditions(reason.into()));
+            return Err(KeyValueRequestError::NoConditions(reason.into()));
         }
         let table = self.inner.published.table();
         Ok(table.ok_or_else(|| {
@@ -82,7 +82,7 @@ impl PartitionHandle {
         table: &Table,
         key: KeyHash,
         until: Instant,
-    ) -> Result<(), KeyError> {
+    ) -> Result<(), KeyValueRequestError> {
         let mut changes = table.changes();
         loop {
             changes.mark_unchanged();
@@ -96,7 +96,7 @@ impl PartitionHandle {
                 let message = format!(
                     "the partition's leader cannot evaluate conditions, because {reason}; {advice}"
                 );
-                return Err(KeyError::NoConditions(message));
+                return Err(KeyValueRequestError::NoConditions(message));
             }
             if Instant::now() >= until || timeout_at(until, changes.changed()).await.is_err() {
                 return Err(retriable_error(reason).into());

@@ -5,7 +5,7 @@ use super::processor::Processor;
 use super::reader::OUTPUT;
 use super::worker::Worker;
 use crate::kafka::{Answered, Reaction, Target};
-use duramen_sim::{DelayedDirection, MessageDelay};
+use duramen_sim::{DelayedMessageKind, MessageDelay};
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::ApiKey;
 use std::time::Duration;
@@ -71,7 +71,7 @@ impl Script {
 
 /// Delays the next call between nodes for this producer. Its id is 63 random bits, which only `Peer.Enlist` and
 /// `Peer.Mark` carry as a varint. With TLS no call is found.
-fn delay_call(producer_id: i64, part: DelayedDirection) -> MessageDelay {
+fn delay_call(producer_id: i64, part: DelayedMessageKind) -> MessageDelay {
     let mut pattern = Vec::new();
     prost::encoding::encode_varint(producer_id.cast_unsigned(), &mut pattern);
     MessageDelay::new(pattern, part)
@@ -172,7 +172,7 @@ impl Worker {
     async fn late_marker(&mut self, mut processor: Processor) -> Ended {
         let open = processor.prepare(OUTPUTS, self.script).await?;
         let is_commit = self.chance.coin();
-        let delay = delay_call(processor.producer_id, DelayedDirection::Request);
+        let delay = delay_call(processor.producer_id, DelayedMessageKind::Request);
         processor.end(&open, is_commit).await?;
         // If all participants are on the coordinator's node, the delay must not catch a later call.
         let delay = Some(delay).filter(MessageDelay::is_holding);
@@ -200,7 +200,7 @@ impl Worker {
         let Some(held) = processor.client.held.take() else { return written.map(|()| None) };
         let turn = std::rc::Rc::clone(&self.turn);
         let _turn = turn.lock().await;
-        let delay = delay_call(processor.producer_id, DelayedDirection::Response);
+        let delay = delay_call(processor.producer_id, DelayedMessageKind::Response);
         let mut delivery = std::pin::pin!(held.deliver());
         let caught = async {
             while !delay.is_holding() {

@@ -3,7 +3,7 @@
 use super::SettingNormalizer;
 use crate::grpc::observe::check_text_length;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_frontends::net::authenticator::AuthContext;
+use duramen_frontends::net::authenticator::CallerAuthorizer;
 use duramen_frontends::refusal::Refusal;
 use duramen_metadata::access::{ANYONE, Action, Denied, Evaluator, Named, Policy, PolicyError};
 use duramen_metadata::cluster::{Catalogue, INTERNAL, Topic, TopicSettings, is_hidden_setting};
@@ -55,7 +55,7 @@ pub(super) fn check_not_internal(catalogue: &Catalogue, name: &TopicName) -> Res
 /// Validates a request to alter an internal topic. An administrator may change such a topic's replication factor, and
 /// nothing else. Returns `Ok` if the topic is not internal.
 pub(super) fn check_internal_change(
-    auth: &AuthContext,
+    auth: &CallerAuthorizer,
     catalogue: &Catalogue,
     name: &TopicName,
     request: &pb::AlterTopicRequest,
@@ -86,14 +86,14 @@ pub(super) fn find_topic<'c>(
 
 /// The client that sent a request, and the request metadata, which carries the deadline.
 pub(super) struct AdminCaller {
-    pub auth: AuthContext,
+    pub auth: CallerAuthorizer,
     pub metadata: MetadataMap,
 }
 
 /// Splits a gRPC request into the information about its caller and the request message.
 pub(super) fn split_request<T>(request: Request<T>) -> (AdminCaller, T) {
     let (metadata, extensions, args) = request.into_parts();
-    (AdminCaller { auth: AuthContext::of(&extensions), metadata }, args)
+    (AdminCaller { auth: CallerAuthorizer::of(&extensions), metadata }, args)
 }
 
 pub(super) fn policy(text: &str) -> Result<Policy, Refusal> {
@@ -111,7 +111,7 @@ pub(super) fn new_policy(text: &str) -> Result<Policy, Refusal> {
 /// Tests whether `subject` may use a consumer group or a transactional id. The result also depends on the ACLs of other
 /// subjects, because once an ACL names a group or an id, that name is reserved.
 pub(super) fn test_resource_access(
-    auth: &AuthContext,
+    auth: &CallerAuthorizer,
     policy: &Policy,
     subject: &str,
     action: Action,
@@ -138,7 +138,10 @@ pub(super) fn test_resource_access(
 
 /// Fails if enabling `policy` would lock out the requesting client. A policy without any administrator passes this
 /// check, because the catalogue rejects such a policy itself.
-pub(super) fn check_not_locked_out(auth: &AuthContext, policy: &Policy) -> Result<(), Refusal> {
+pub(super) fn check_not_locked_out(
+    auth: &CallerAuthorizer,
+    policy: &Policy,
+) -> Result<(), Refusal> {
     let Some(by) = auth.on_behalf() else { return Ok(()) };
     if !policy.has_admin() {
         return Ok(());

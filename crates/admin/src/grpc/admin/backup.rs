@@ -6,8 +6,8 @@ use crate::backup::{BackupApi, BackupHoldHandle, RestoreApi};
 use crate::grpc::observe::check_text_length;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::grpc::{GrpcResponseStream, GrpcResult};
-use duramen_frontends::net::authenticator::AuthContext;
-use duramen_frontends::net::drain::DrainWatch;
+use duramen_frontends::net::authenticator::CallerAuthorizer;
+use duramen_frontends::net::drain::GracefulShutdownSignal;
 use duramen_frontends::refusal::Refusal;
 use duramen_metadata::access::{ANYONE, Action};
 use duramen_metadata::cluster::Catalogue;
@@ -19,7 +19,7 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-/// The idle timeout of a backup's `BackupHoldCall` call. The node stops retaining records for the backup if the client neither
+/// The idle timeout of a backup's `Hold` call. The node stops retaining records for the backup if the client neither
 /// sends a step nor reads a response for this long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The description of a backup in the audit log.
@@ -27,23 +27,23 @@ const AUDIT_DESCRIPTION: &str = "back up all records, rules and users";
 
 /// The node components that serve backups and restores.
 #[derive(Debug, Clone)]
-pub struct BackupBackends {
+pub struct BackupAndRestoreApis {
     pub api: Arc<dyn BackupApi>,
     pub restores: Arc<dyn RestoreApi>,
-    /// The port's shutdown signal, which cancels the running `BackupHoldCall` calls. The port sets this field.
-    pub drain: Option<DrainWatch>,
+    /// The port's shutdown signal, which cancels the running `Hold` calls. The port sets this field.
+    pub drain: Option<GracefulShutdownSignal>,
 }
 
 impl AdminService {
-    /// Returns this service, configured to cancel the `BackupHoldCall` calls of backups when `drain` begins.
-    pub(in crate::grpc) fn with_drain(mut self, drain: &DrainWatch) -> Self {
+    /// Returns this service, configured to cancel the `Hold` calls of backups when `drain` begins.
+    pub(in crate::grpc) fn with_drain(mut self, drain: &GracefulShutdownSignal) -> Self {
         if let Some(backups) = &mut self.backups {
             backups.drain = Some(drain.clone());
         }
         self
     }
 
-    pub(super) fn backups(&self) -> Result<&BackupBackends, Refusal> {
+    pub(super) fn backups(&self) -> Result<&BackupAndRestoreApis, Refusal> {
         let missing =
             || Refusal::failed_precondition("a mirror has no backups: back up its source");
         self.backups.as_ref().ok_or_else(missing)
@@ -51,7 +51,7 @@ impl AdminService {
 }
 
 /// Checks that the client may read everything that a backup contains.
-fn check_may_back_up(auth: &AuthContext, catalogue: &Catalogue) -> Result<(), Refusal> {
+fn check_may_back_up(auth: &CallerAuthorizer, catalogue: &Catalogue) -> Result<(), Refusal> {
     auth.check(Action::Admin, ANYONE)?;
     Ok(catalogue.topics.keys().try_for_each(|topic| auth.check(Action::Consume, topic.as_str()))?)
 }
@@ -62,7 +62,7 @@ pub(super) async fn hold(
     request: Request<Streaming<pb::HoldRequest>>,
 ) -> GrpcResult<GrpcResponseStream<pb::HoldResponse>> {
     let (AdminCaller { auth, .. }, steps) = admin.split_mutating_request(request)?;
-    let BackupBackends { api, drain, .. } = admin.backups()?.clone();
+    let BackupAndRestoreApis { api, drain, .. } = admin.backups()?.clone();
     let catalogue = admin.view.whole_catalogue().await.map_err(Refusal::from)?;
     check_may_back_up(&auth, &catalogue)?;
     if catalogue.protocol < TIERING_SINCE {
@@ -105,7 +105,7 @@ pub(super) async fn hold(
 
 struct BackupSession {
     admin: AdminService,
-    auth: AuthContext,
+    auth: CallerAuthorizer,
     node: Box<dyn BackupHoldHandle>,
     steps: Streaming<pb::HoldRequest>,
     responses: mpsc::Sender<Result<pb::HoldResponse, Status>>,
@@ -151,7 +151,7 @@ pub(super) fn read_cut(
         .end;
     let read = move |(api, auth, mut args): (
         Arc<dyn BackupApi>,
-        AuthContext,
+        CallerAuthorizer,
         pb::ReadCutRequest,
     )| async move {
         if args.from >= end {

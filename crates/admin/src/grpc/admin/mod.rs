@@ -12,7 +12,7 @@ mod restores;
 mod topics;
 mod users;
 
-pub use backup::BackupBackends;
+pub use backup::BackupAndRestoreApis;
 pub(super) use restores::RestoresService;
 
 use super::directory;
@@ -30,7 +30,7 @@ use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::cluster::health::{self, HealthApi};
 use duramen_frontends::cluster::{self, ClusterView, join_names};
 use duramen_frontends::grpc::{GrpcResponseStream, GrpcResult, deadline};
-use duramen_frontends::net::authenticator::AuthContext;
+use duramen_frontends::net::authenticator::CallerAuthorizer;
 use duramen_frontends::refusal::Refusal;
 use duramen_frontends::storage::compaction::CompactionApi;
 use duramen_frontends::storage::integrity::IntegrityApi;
@@ -73,7 +73,7 @@ pub struct AdminService {
     /// Checks files for damage. `None` if the node does not check files.
     pub integrity: Option<Arc<dyn IntegrityApi>>,
     /// Serves backups and restores. `None` on a mirror.
-    pub backups: Option<BackupBackends>,
+    pub backups: Option<BackupAndRestoreApis>,
 }
 
 impl AdminService {
@@ -110,7 +110,7 @@ impl AdminService {
     }
 
     /// Returns whether access control is on, and the current policy.
-    fn access(&self, auth: &AuthContext) -> pb::AccessState {
+    fn access(&self, auth: &CallerAuthorizer) -> pb::AccessState {
         let catalogue = self.view.control.catalogue();
         let access = &catalogue.access;
         let on = access.is_on;
@@ -212,7 +212,7 @@ impl pb::admin_server::Admin for AdminService {
         &self,
         request: Request<pb::ListTopicsRequest>,
     ) -> GrpcResult<pb::ListTopicsResponse> {
-        let auth = AuthContext::of(request.extensions());
+        let auth = CallerAuthorizer::of(request.extensions());
         let catalogue = self.view.whole_catalogue().await.map_err(Refusal::from)?;
         let visible = auth
             .filter_permitted(&[Action::Describe], &catalogue.topics, |(name, _)| name.as_str());
@@ -393,7 +393,7 @@ impl pb::admin_server::Admin for AdminService {
         &self,
         request: Request<pb::GetAccessRequest>,
     ) -> GrpcResult<pb::AccessState> {
-        let auth = AuthContext::of(request.extensions());
+        let auth = CallerAuthorizer::of(request.extensions());
         self.view.whole_catalogue().await.map_err(Refusal::from)?;
         Ok(Response::new(self.access(&auth)))
     }

@@ -3,7 +3,7 @@
 use super::AdminService;
 use super::arguments::topic_name;
 use duramen_api::confirm::is_confirmed;
-use duramen_api::groups::share::ShareSettings;
+use duramen_api::groups::share::ShareSettingOverrides;
 use duramen_api::groups::{CommittedOffset, GroupError, GroupsApi, RestoredGroupOffsets};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::cluster::CATALOGUE_BEHIND;
@@ -151,7 +151,7 @@ impl pb::restores_server::Restores for RestoresService {
         });
         let topic = (name.clone(), topic.id);
         let is_share = args.is_share_group;
-        let settings = ShareSettings(args.share_settings.into_iter().collect());
+        let settings = ShareSettingOverrides(args.share_settings.into_iter().collect());
         settings.to_config().map_err(Refusal::invalid)?;
         let restored =
             RestoredGroupOffsets { topic, is_share, offsets: offsets.collect(), settings };

@@ -2,7 +2,7 @@
 
 use super::*;
 use bytes::Bytes;
-use duramen_api::conditions::NodeCondition;
+use duramen_api::conditions::NodeSelfReportedHealth;
 use duramen_api::control::{
     Answered, Answering, ControlApi, ControlError, Joined, NodeJoinRequest,
 };
@@ -31,9 +31,9 @@ impl HealthApi for AlwaysHealthy {
 }
 
 #[derive(Debug)]
-struct InMemoryControl(watch::Sender<Arc<Catalogue>>);
+struct InMemoryController(watch::Sender<Arc<Catalogue>>);
 
-impl InMemoryControl {
+impl InMemoryController {
     fn apply(&self, command: &Command) -> Result<Outcome, ControlError> {
         let mut catalogue = Catalogue::clone(&self.0.borrow());
         let outcome = catalogue.apply(command)?;
@@ -42,7 +42,7 @@ impl InMemoryControl {
     }
 }
 
-impl ControlApi for InMemoryControl {
+impl ControlApi for InMemoryController {
     fn catalogue(&self) -> Arc<Catalogue> {
         self.0.borrow().clone()
     }
@@ -74,9 +74,9 @@ impl ControlApi for InMemoryControl {
 }
 
 #[derive(Debug, Default)]
-struct TransferRecorder(Mutex<Vec<(GroupId, Option<ReplicaId>)>>);
+struct LeaderTransferRecorder(Mutex<Vec<(GroupId, Option<ReplicaId>)>>);
 
-impl ReplicaControl for TransferRecorder {
+impl ReplicaControl for LeaderTransferRecorder {
     fn desire(&self, _: GroupId, _: Vec<ReplicaId>) -> Result<(), String> {
         unreachable!("the controller's own affair")
     }
@@ -116,8 +116,8 @@ fn node_self(number: u32) -> NodeReport {
 
 struct AdminServiceFixture {
     service: AdminService,
-    control: Arc<InMemoryControl>,
-    acts: Arc<TransferRecorder>,
+    control: Arc<InMemoryController>,
+    acts: Arc<LeaderTransferRecorder>,
     missed: Arc<UnreachableNodeSet>,
 }
 
@@ -125,7 +125,7 @@ impl AdminServiceFixture {
     /// Creates a cluster of three nodes with the given gossip states. Each node has a replica of the topic `log`, and
     /// node 1 serves the requests.
     fn of(seen: [Seen; 3]) -> Self {
-        let control = Arc::new(InMemoryControl(watch::channel(Arc::default()).0));
+        let control = Arc::new(InMemoryController(watch::channel(Arc::default()).0));
         let presence = PresenceBoard::default();
         let mut board = Presence::new();
         let found = Command::Found { cluster_id: "c1".into(), node: node_self(1) };
@@ -167,7 +167,7 @@ impl AdminServiceFixture {
         let leadership = Arc::new(Leadership::default());
         leadership.learn(GroupId::LOG, Term(1), Some(ReplicaId::FIRST));
         leadership.learn(GroupId::CONTROLLER, Term(1), Some(ReplicaId::FIRST));
-        let acts = Arc::new(TransferRecorder::default());
+        let acts = Arc::new(LeaderTransferRecorder::default());
         let gate = duramen_metadata::access::Gate::default();
         let missed = Arc::new(UnreachableNodeSet::default());
         let peers = missed.clone() as _;
@@ -360,7 +360,8 @@ async fn leadership_is_transferred_only_to_a_member_and_success_means_that_it_le
         refused.message()
     );
     let leadership = &cluster.service.view.leadership;
-    let stalled = NodeCondition { is_disk_stalled: true, ..NodeCondition::default() };
+    let stalled =
+        NodeSelfReportedHealth { is_disk_stalled: true, ..NodeSelfReportedHealth::default() };
     leadership.conditions().learn(NodeId(2), stalled);
     let refused = cluster.service.transfer_leader(transfer("name-2")).await.unwrap_err();
     assert!(refused.message().contains("its disk has stalled"), "{}", refused.message());

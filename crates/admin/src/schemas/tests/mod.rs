@@ -5,10 +5,10 @@ mod protobuf;
 
 use super::error::RegistryApiError;
 use super::request::RegistryRequest;
-use super::work::RegistryRequestContext;
+use super::work::RegistryRequestHandler;
 use duramen_api::schemas::RegistryState;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_frontends::net::authenticator::AuthContext;
+use duramen_frontends::net::authenticator::CallerAuthorizer;
 use serde_json::{Value, json};
 
 #[derive(Default)]
@@ -37,10 +37,10 @@ impl RegistryFixture {
             target: target.into(),
             body: body.to_string().into(),
         };
-        let auth = AuthContext::of(&http::Extensions::new());
+        let auth = CallerAuthorizer::of(&http::Extensions::new());
         let restores = self.restores;
         let worked = RegistryRequest::parse(&asked).and_then(|request| {
-            RegistryRequestContext {
+            RegistryRequestHandler {
                 registry: &self.registry,
                 auth: &auth,
                 request: &request,

@@ -5,8 +5,8 @@ use super::RegistryFixture;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use duramen_api::schemas::{
-    BackupVersion, RESTORE_PATH, RegistryEdit, RestoreRequest, RestoreResponse, SchemaIdCounter,
-    SubjectVersion,
+    BackedUpSubjectVersion, RESTORE_PATH, RegistryEdit, RestoreRequest, RestoreResponse,
+    SchemaIdCounter, SubjectVersion,
 };
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -150,7 +150,7 @@ fn the_setting_normalize_never_changes_the_indexes_of_a_clients_schema() {
 
 #[test]
 fn an_ambiguous_id_of_a_backup_conflicts_with_the_same_text_under_a_new_id() {
-    let version = BackupVersion {
+    let version = BackedUpSubjectVersion {
         subject: "s".into(),
         new_subject: "s".into(),
         number: 1,

@@ -6,18 +6,19 @@ mod relayed;
 mod settings;
 
 pub use relayed::{
-    AckAndAcquireRequest, AckAndAcquireResponse, AckError, AcquiredRecordRange, AvailableOffsets,
-    PartitionAckAndAcquire, PartitionAcquireOutcome, RelayError, RelayedShareRequest,
-    RelayedShareResponse, ShareAckKind, ShareAcknowledgement, ShareFetchId, ShareOffsetRange,
-    ShareRelayFuture, ShareWaitRequest,
+    AckAndAcquireRequest, AckAndAcquireResponse, AckError, AcquiredRecordRange,
+    LeaderReportedOffsets, PartitionAckAndAcquire, PartitionAcquireOutcome, RelayError,
+    RelayedShareRequest, RelayedShareResponse, ShareAckKind, ShareAcknowledgement, ShareFetchId,
+    ShareOffsetRange, ShareRelayFuture, WaitForRecordsRequest,
 };
 pub use settings::{
-    SHARE_SETTINGS, ShareGroupConfig, ShareOffsetReset, ShareSetting, ShareSettings,
+    SHARE_SETTINGS, ShareGroupConfig, ShareOffsetReset, ShareSettingDefinition,
+    ShareSettingOverrides,
 };
 
 use super::assigned::{HeartbeatAssignment, TopicPartitions};
 use super::{DescribedGroup, GroupError, TopicPartition};
-use crate::end_offsets::PartitionExtent;
+use crate::end_offsets::PartitionOffsetBounds;
 use duramen_model::{TopicId, TopicName};
 use std::ops::Range;
 use std::pin::Pin;
@@ -30,13 +31,13 @@ pub const PARTITIONS_MAX: usize = 10_000;
 /// The maximum number of topics that a member may subscribe to.
 pub const TOPICS_MAX: usize = 1_000;
 
-/// A pending response to a `ShareRequest`.
+/// A pending response to a `ShareGroupRequest`.
 pub type ShareResponseFuture =
-    Pin<Box<dyn Future<Output = Result<ShareGroupResponse, ShareError>> + Send>>;
+    Pin<Box<dyn Future<Output = Result<ShareGroupResponse, ShareGroupError>> + Send>>;
 
 /// A request that clients send directly to a share group's coordinator.
 #[derive(Debug, Clone)]
-pub enum ShareRequest {
+pub enum ShareGroupRequest {
     /// Joins, stays in or leaves the group. Returns [`ShareGroupResponse::Assigned`].
     Heartbeat(ShareHeartbeat),
     /// Describes the group. Returns [`ShareGroupResponse::Described`].
@@ -61,7 +62,7 @@ pub struct ShareHeartbeat {
     pub names: Option<Vec<TopicName>>,
 }
 
-/// The response to a [`ShareRequest`].
+/// The response to a [`ShareGroupRequest`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ShareGroupResponse {
@@ -134,7 +135,7 @@ impl SharePartition {
 
     /// Returns the group's lag in a partition whose offset range is `extent`. The group's isolation level decides
     /// whether the lag is measured up to the last stable offset or up to the high watermark.
-    pub fn lag_in(&self, extent: PartitionExtent, config: &ShareGroupConfig) -> Option<u64> {
+    pub fn lag_in(&self, extent: PartitionOffsetBounds, config: &ShareGroupConfig) -> Option<u64> {
         self.lag(extent.start.map_or(0, |start| start.0)..extent.end_for(config.reads_committed).0)
     }
 
@@ -166,10 +167,10 @@ impl UnsettledRecordRange {
     }
 }
 
-/// The reason why a [`ShareRequest`] failed.
+/// The reason why a [`ShareGroupRequest`] failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-pub enum ShareError {
+pub enum ShareGroupError {
     /// An error that also occurs in other group types.
     #[error(transparent)]
     Group(#[from] GroupError),

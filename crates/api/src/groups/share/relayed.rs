@@ -2,7 +2,7 @@
 //! permissions. Between nodes these types travel as JSON in `Peer.Share`, so their field names are part of the cluster
 //! protocol.
 
-use super::{ShareGroupConfig, ShareSettings};
+use super::{ShareGroupConfig, ShareSettingOverrides};
 use crate::groups::GroupError;
 use duramen_model::{TopicId, TopicName};
 use serde::{Deserialize, Serialize};
@@ -21,7 +21,7 @@ pub enum RelayedShareRequest {
     /// Acknowledges and acquires records. Returns [`RelayedShareResponse::Exchanged`].
     Exchange(AckAndAcquireRequest),
     /// Waits for records to deliver. Returns [`RelayedShareResponse::Woken`].
-    Wait(ShareWaitRequest),
+    Wait(WaitForRecordsRequest),
     /// Releases the record locks of a share session that has ended.
     Close(ShareFetchId),
     /// Reads the group's settings. Returns [`RelayedShareResponse::Settings`].
@@ -79,7 +79,7 @@ pub struct PartitionAckAndAcquire {
     pub rest_of_batch: Option<ShareOffsetRange>,
     /// The offsets that the partition holds. If this is `None`, no further records are locked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub offer: Option<AvailableOffsets>,
+    pub offer: Option<LeaderReportedOffsets>,
 }
 
 impl PartitionAckAndAcquire {
@@ -96,7 +96,7 @@ impl PartitionAckAndAcquire {
 
 /// The offsets that a partition holds, as reported by its leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AvailableOffsets {
+pub struct LeaderReportedOffsets {
     /// The leader's term.
     pub term: u64,
     pub start: u64,
@@ -114,7 +114,7 @@ pub struct AvailableOffsets {
     pub readable_from: Option<u64>,
 }
 
-impl AvailableOffsets {
+impl LeaderReportedOffsets {
     /// Returns the end offset for a group with the isolation level in `config`.
     pub const fn end_for(&self, config: &ShareGroupConfig) -> u64 {
         if config.reads_committed { self.stable } else { self.end }
@@ -140,7 +140,7 @@ pub enum ShareAckKind {
 
 /// A request to wait until one of the given partitions may have a record to deliver.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ShareWaitRequest {
+pub struct WaitForRecordsRequest {
     pub by: ShareFetchId,
     /// The topic id, index and end offset of each partition.
     pub partitions: Vec<(TopicId, u32, u64)>,
@@ -153,7 +153,7 @@ pub enum RelayedShareResponse {
     Exchanged(AckAndAcquireResponse),
     Woken,
     /// The group's settings and the topics that it reads.
-    Settings(ShareSettings, Vec<TopicName>),
+    Settings(ShareSettingOverrides, Vec<TopicName>),
     Names(Vec<String>),
     Done,
 }
@@ -173,14 +173,14 @@ pub struct PartitionAcquireOutcome {
     /// All records that this request has locked so far.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub acquired: Vec<AcquiredRecordRange>,
-    /// Whether the group starts at a timestamp in this partition, and therefore needs [`AvailableOffsets::begin`].
+    /// Whether the group starts at a timestamp in this partition, and therefore needs [`LeaderReportedOffsets::begin`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub needs_begin: bool,
     /// Whether the partition has reached its limit of unsettled records.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_full: bool,
     /// The first offset that is left to deliver. It is reported only if the request had
-    /// [`AvailableOffsets::readable_from`].
+    /// [`LeaderReportedOffsets::readable_from`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_delivery: Option<u64>,
 }

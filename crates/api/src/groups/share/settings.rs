@@ -8,7 +8,7 @@ use std::time::Duration;
 
 /// The declaration of a share group setting.
 #[derive(Debug)]
-pub struct ShareSetting {
+pub struct ShareSettingDefinition {
     pub name: &'static str,
     pub default: &'static str,
     /// The valid range, if the setting is numeric.
@@ -19,23 +19,28 @@ const fn setting(
     name: &'static str,
     default: &'static str,
     bounds: Option<RangeInclusive<u32>>,
-) -> ShareSetting {
-    ShareSetting { name, default, bounds }
+) -> ShareSettingDefinition {
+    ShareSettingDefinition { name, default, bounds }
 }
 
-const AUTO_OFFSET_RESET: ShareSetting = setting("share.auto.offset.reset", "latest", None);
-const DELIVERY_COUNT_LIMIT: ShareSetting = setting("share.delivery.count.limit", "5", Some(2..=25));
-const HEARTBEAT: ShareSetting = setting("share.heartbeat.interval.ms", "5000", Some(100..=15_000));
-const ISOLATION: ShareSetting = setting("share.isolation.level", "read_uncommitted", None);
-const RECORD_LOCKS_MAX: ShareSetting =
+const AUTO_OFFSET_RESET: ShareSettingDefinition =
+    setting("share.auto.offset.reset", "latest", None);
+const DELIVERY_COUNT_LIMIT: ShareSettingDefinition =
+    setting("share.delivery.count.limit", "5", Some(2..=25));
+const HEARTBEAT: ShareSettingDefinition =
+    setting("share.heartbeat.interval.ms", "5000", Some(100..=15_000));
+const ISOLATION: ShareSettingDefinition =
+    setting("share.isolation.level", "read_uncommitted", None);
+const RECORD_LOCKS_MAX: ShareSettingDefinition =
     setting("share.partition.max.record.locks", "2000", Some(100..=4_000));
-const LOCK_DURATION: ShareSetting =
+const LOCK_DURATION: ShareSettingDefinition =
     setting("share.record.lock.duration.ms", "30000", Some(1_000..=3_600_000));
-const RENEW: ShareSetting = setting("share.renew.acknowledge.enable", "true", None);
-const SESSION: ShareSetting = setting("share.session.timeout.ms", "45000", Some(1_000..=60_000));
+const RENEW: ShareSettingDefinition = setting("share.renew.acknowledge.enable", "true", None);
+const SESSION: ShareSettingDefinition =
+    setting("share.session.timeout.ms", "45000", Some(1_000..=60_000));
 
 /// All share group settings, sorted by name.
-pub static SHARE_SETTINGS: [ShareSetting; 8] = [
+pub static SHARE_SETTINGS: [ShareSettingDefinition; 8] = [
     AUTO_OFFSET_RESET,
     DELIVERY_COUNT_LIMIT,
     HEARTBEAT,
@@ -51,7 +56,7 @@ const VALUE_BYTES_MAX: usize = 64;
 
 /// The settings that were explicitly set for a group, by name.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ShareSettings(pub BTreeMap<String, String>);
+pub struct ShareSettingOverrides(pub BTreeMap<String, String>);
 
 /// Where a share group starts reading in a partition that it has never read before.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -91,7 +96,7 @@ impl Default for ShareGroupConfig {
     }
 }
 
-impl ShareSettings {
+impl ShareSettingOverrides {
     /// Parses and validates the settings.
     ///
     /// # Errors
@@ -128,12 +133,12 @@ impl ShareSettings {
     }
 
     /// Returns the effective value, or an empty string if the value is too long to be valid.
-    fn text(&self, of: &ShareSetting) -> &str {
+    fn text(&self, of: &ShareSettingDefinition) -> &str {
         let text = self.0.get(of.name).map_or(of.default, String::as_str);
         if text.len() <= VALUE_BYTES_MAX { text.trim() } else { "" }
     }
 
-    fn number(&self, of: &ShareSetting) -> Result<u32, String> {
+    fn number(&self, of: &ShareSettingDefinition) -> Result<u32, String> {
         let bounds = of.bounds.clone().unwrap_or(0..=0);
         let number = self.text(of).parse().ok().filter(|number| bounds.contains(number));
         number.ok_or_else(|| {
@@ -141,7 +146,7 @@ impl ShareSettings {
         })
     }
 
-    fn choice(&self, of: &ShareSetting, yes: &str, no: &str) -> Result<bool, String> {
+    fn choice(&self, of: &ShareSettingDefinition, yes: &str, no: &str) -> Result<bool, String> {
         let is = |word: &str| self.text(of).eq_ignore_ascii_case(word);
         if is(yes) || is(no) {
             Ok(is(yes))
@@ -151,7 +156,7 @@ impl ShareSettings {
     }
 }
 
-fn invalid_value_message(of: &ShareSetting, expected: &str) -> String {
+fn invalid_value_message(of: &ShareSettingDefinition, expected: &str) -> String {
     format!("{} must be {expected}", of.name)
 }
 
@@ -193,12 +198,12 @@ mod tests {
     use proptest::prelude::*;
 
     fn terms(name: &str, value: &str) -> Result<ShareGroupConfig, String> {
-        ShareSettings([(name.into(), value.into())].into()).to_config()
+        ShareSettingOverrides([(name.into(), value.into())].into()).to_config()
     }
 
     #[test]
     fn the_defaults_that_clients_see_are_those_in_effect() {
-        assert_eq!(ShareSettings::default().to_config(), Ok(ShareGroupConfig::default()));
+        assert_eq!(ShareSettingOverrides::default().to_config(), Ok(ShareGroupConfig::default()));
     }
 
     #[test]

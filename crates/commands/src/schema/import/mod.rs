@@ -39,8 +39,11 @@ pub fn run(
     };
     // Import mode prevents clients from being assigned an id that the import needs.
     set_mode(&"IMPORT".into())?;
-    let mut writer =
-        SnapshotWriter { destination, rejections: Vec::new(), rejected_versions: BTreeSet::new() };
+    let mut writer = RegistrySnapshotImporter {
+        destination,
+        rejections: Vec::new(),
+        rejected_versions: BTreeSet::new(),
+    };
     let written = writer.write(&snapshot);
     // Restore the registry's previous mode. If that was import mode, an earlier import was killed before it could
     // restore the mode, so use `READWRITE`.
@@ -63,13 +66,13 @@ fn note(text: &str) {
 }
 
 /// Writes the schemas and settings of a `RegistrySnapshot` to the cluster's registry, and collects any rejections.
-struct SnapshotWriter<'r> {
+struct RegistrySnapshotImporter<'r> {
     destination: &'r RegistryClient,
     rejections: Vec<RegistryRejection>,
     rejected_versions: BTreeSet<SubjectVersionKey>,
 }
 
-impl SnapshotWriter<'_> {
+impl RegistrySnapshotImporter<'_> {
     fn write(&mut self, snapshot: &RegistrySnapshot) -> Result<(), Failure> {
         let known: BTreeSet<String> = self.destination.get("/subjects?deleted=true")?;
         let is_repeated = snapshot.versions.keys().any(|(subject, _)| known.contains(subject));

@@ -76,7 +76,7 @@ pub struct RegistrySnapshot {
 }
 
 #[derive(Deserialize)]
-struct SchemaIdUsage {
+struct SubjectAndVersion {
     subject: String,
     version: i32,
 }
@@ -330,10 +330,10 @@ impl SourceRegistryReader<'_> {
     /// Reads the subject versions that use the schema `id`. Returns `false` if the source cannot list them.
     fn follow_uses(&mut self, id: u32) -> Result<bool, Failure> {
         let target = format!("/schemas/ids/{id}/versions?deleted=true");
-        let Some(uses) = self.get_permitted::<Vec<SchemaIdUsage>>(&target)? else {
+        let Some(uses) = self.get_permitted::<Vec<SubjectAndVersion>>(&target)? else {
             return Ok(false);
         };
-        for SchemaIdUsage { subject, version } in uses {
+        for SubjectAndVersion { subject, version } in uses {
             self.follow(&(subject, version))?;
         }
         Ok(true)

@@ -12,7 +12,7 @@ const TOTALS: [&str; 4] = ["total", "totals", "grand total", "sum"];
 
 /// The kinds of notes about rows. Each is reported only for the first row that it applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum CsvRowNoteKind {
+enum CsvRowWarningKind {
     RepeatedHeader,
     EmptyKey,
     SpacedKey,
@@ -27,7 +27,7 @@ pub struct CsvToJsonConverter {
     /// Each column name as a JSON key, including the colon. Empty for an unnamed column.
     json_keys: Vec<Vec<u8>>,
     object: Vec<u8>,
-    noted: BTreeSet<CsvRowNoteKind>,
+    noted: BTreeSet<CsvRowWarningKind>,
 }
 
 impl CsvToJsonConverter {
@@ -82,14 +82,14 @@ impl CsvToJsonConverter {
         cells.resize(labels.len(), "");
         if is_header_again(&layout.names, &cells, line)? {
             note(
-                CsvRowNoteKind::RepeatedHeader,
+                CsvRowWarningKind::RepeatedHeader,
                 "repeats the names of the columns; such rows are left out",
             );
             return Ok(());
         }
         if TOTALS.iter().any(|total| cells[0].eq_ignore_ascii_case(total)) {
             note(
-                CsvRowNoteKind::Total,
+                CsvRowWarningKind::Total,
                 "looks like a row of totals; it is a record like all others",
             );
         }
@@ -97,11 +97,11 @@ impl CsvToJsonConverter {
             layout.key_column.map(|column| if rows.is_null(column) { "" } else { cells[column] });
         match key {
             Some("") => {
-                note(CsvRowNoteKind::EmptyKey, "has an empty key cell; such records get no key")
+                note(CsvRowWarningKind::EmptyKey, "has an empty key cell; such records get no key")
             }
             Some(key) if key.trim() != key => {
                 note(
-                    CsvRowNoteKind::SpacedKey,
+                    CsvRowWarningKind::SpacedKey,
                     "has spaces around its key; they are part of the key",
                 );
             }

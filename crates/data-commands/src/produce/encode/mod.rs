@@ -26,7 +26,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TryRecvError, sync
 use std::thread;
 use std::time::Duration;
 use tokio::sync::mpsc;
-use writer::BatchRunWriter;
+use writer::PerPartitionBatchBuilder;
 
 /// The number of bytes read at once.
 const READ_BUFFER_BYTES: usize = 256 << 10;
@@ -136,13 +136,14 @@ pub fn start(
     }
     thread::Builder::new().name("encoder".into()).stack_size(STACK_BYTES).spawn(move || {
         let mut encoder = InputEncoder::new(options, reader);
-        let mut send =
-            |encoded| batches.blocking_send(Ok(encoded)).map_err(|_| EncodeAbort::ReceiverDropped);
+        let mut send = |encoded| {
+            batches.blocking_send(Ok(encoded)).map_err(|_| EncodeAbortReason::ReceiverDropped)
+        };
         let mut outcome = encoder.encode_values(&values, SystemClock::new().wall(), &mut send);
         if outcome.is_ok() {
             outcome = encode(&mut encoder, &cut, &mut send);
         }
-        if let Err(EncodeAbort::Failed(failure)) = outcome {
+        if let Err(EncodeAbortReason::Failed(failure)) = outcome {
             // Send everything before the failed line first, so that the user can always resume from that line.
             if encoder.flush(&mut send).is_err() {
                 return;
@@ -179,7 +180,7 @@ fn read(mut input: Box<dyn Read + Send>, pieces: &SyncSender<io::Result<Vec<u8>>
 }
 
 /// The reason why encoding stops early.
-enum EncodeAbort {
+enum EncodeAbortReason {
     Failed(Failure),
     /// The receiver of the encoded batches was dropped.
     ReceiverDropped,
@@ -189,7 +190,7 @@ fn encode(
     encoder: &mut InputEncoder,
     pieces: &Receiver<io::Result<Vec<u8>>>,
     send: EmitRunFn<'_>,
-) -> Result<(), EncodeAbort> {
+) -> Result<(), EncodeAbortReason> {
     let clock = SystemClock::new();
     loop {
         let piece = match pieces.try_recv() {
@@ -208,7 +209,7 @@ fn encode(
             Err(TryRecvError::Disconnected) => break,
         };
         let piece = piece.map_err(|error| {
-            EncodeAbort::Failed(Failure::io(
+            EncodeAbortReason::Failed(Failure::io(
                 format!("cannot read the input after line {}", encoder.output.writer.last_line),
                 &error,
             ))
@@ -218,9 +219,9 @@ fn encode(
     encoder.finish(clock.wall(), send)
 }
 
-type EmitRunFn<'s> = &'s mut dyn FnMut(EncodedBatchGroup) -> Result<(), EncodeAbort>;
+type EmitRunFn<'s> = &'s mut dyn FnMut(EncodedBatchGroup) -> Result<(), EncodeAbortReason>;
 
-impl From<InputError> for EncodeAbort {
+impl From<InputError> for EncodeAbortReason {
     fn from(error: InputError) -> Self {
         let failure = Failure::new(FailureClass::BadInput, error.to_string());
         Self::Failed(failure.cause(error.cause).advice(error.advice))
@@ -232,26 +233,26 @@ struct InputEncoder {
     splitter: LineSplitter,
     /// The parser for CSV or JSON input. If it is `None`, the input is plain lines, which `splitter` splits.
     reader: Option<Box<InputFileReader>>,
-    output: RecordOutput,
+    output: InputRecordEncoder,
 }
 
-struct RecordOutput {
-    writer: BatchRunWriter,
+struct InputRecordEncoder {
+    writer: PerPartitionBatchBuilder,
     notes: InputLineWarnings,
     options: EncodeOptions,
 }
 
 /// The sink that encodes the records which the file parser finds in one piece of input.
-struct FileSink<'s> {
-    output: &'s mut RecordOutput,
+struct EncodingRecordSink<'s> {
+    output: &'s mut InputRecordEncoder,
     now: Timestamp,
     send: EmitRunFn<'s>,
 }
 
-impl InputRecordSink for FileSink<'_> {
-    type Error = EncodeAbort;
+impl InputRecordSink for EncodingRecordSink<'_> {
+    type Error = EncodeAbortReason;
 
-    fn record(&mut self, entry: InputRecord<'_>) -> Result<(), EncodeAbort> {
+    fn record(&mut self, entry: InputRecord<'_>) -> Result<(), EncodeAbortReason> {
         self.output.writer.push(entry, 0, self.now, self.send)
     }
 
@@ -262,8 +263,8 @@ impl InputRecordSink for FileSink<'_> {
 
 impl InputEncoder {
     fn new(options: EncodeOptions, reader: Option<Box<InputFileReader>>) -> Self {
-        let output = RecordOutput {
-            writer: BatchRunWriter::new(&options),
+        let output = InputRecordEncoder {
+            writer: PerPartitionBatchBuilder::new(&options),
             notes: InputLineWarnings::default(),
             options,
         };
@@ -275,12 +276,12 @@ impl InputEncoder {
         piece: &[u8],
         now: Timestamp,
         send: EmitRunFn<'_>,
-    ) -> Result<(), EncodeAbort> {
+    ) -> Result<(), EncodeAbortReason> {
         let Self { splitter, reader, output } = self;
         if let Some(reader) = reader {
             // Count the input bytes here rather than per row, because decoding changes the size of a row.
             output.writer.input_bytes += piece.len() as u64;
-            return reader.push_bytes(piece, &mut FileSink { output, now, send });
+            return reader.push_bytes(piece, &mut EncodingRecordSink { output, now, send });
         }
         splitter.split(piece, |line| output.push_line(line, 1, now, send))?;
         let unfinished = splitter.unfinished_bytes();
@@ -295,39 +296,39 @@ impl InputEncoder {
         values: &[Vec<u8>],
         now: Timestamp,
         send: EmitRunFn<'_>,
-    ) -> Result<(), EncodeAbort> {
+    ) -> Result<(), EncodeAbortReason> {
         values.iter().try_for_each(|value| self.output.push_value(value, 0, now, send))
     }
 
-    fn flush(&mut self, send: EmitRunFn<'_>) -> Result<(), EncodeAbort> {
+    fn flush(&mut self, send: EmitRunFn<'_>) -> Result<(), EncodeAbortReason> {
         self.output.writer.flush(send)
     }
 
-    fn pause(&mut self, now: Timestamp, send: EmitRunFn<'_>) -> Result<(), EncodeAbort> {
+    fn pause(&mut self, now: Timestamp, send: EmitRunFn<'_>) -> Result<(), EncodeAbortReason> {
         if let Some(reader) = &mut self.reader {
-            reader.pause(&mut FileSink { output: &mut self.output, now, send })?;
+            reader.pause(&mut EncodingRecordSink { output: &mut self.output, now, send })?;
         }
         self.flush(send)
     }
 
-    fn finish(&mut self, now: Timestamp, send: EmitRunFn<'_>) -> Result<(), EncodeAbort> {
+    fn finish(&mut self, now: Timestamp, send: EmitRunFn<'_>) -> Result<(), EncodeAbortReason> {
         let Self { splitter, reader, output } = self;
         match reader {
-            Some(reader) => reader.finish(&mut FileSink { output, now, send })?,
+            Some(reader) => reader.finish(&mut EncodingRecordSink { output, now, send })?,
             None => splitter.finish(|line| output.push_line(line, 0, now, send))?,
         }
         self.flush(send)
     }
 }
 
-impl RecordOutput {
+impl InputRecordEncoder {
     fn push_line(
         &mut self,
         line: &[u8],
         newline_bytes: u64,
         now: Timestamp,
         send: EmitRunFn<'_>,
-    ) -> Result<(), EncodeAbort> {
+    ) -> Result<(), EncodeAbortReason> {
         let number = self.writer.last_line + 1;
         if number == 1
             && let Some(note) = InputLineWarnings::encoding(line)
@@ -348,7 +349,7 @@ impl RecordOutput {
         newline_bytes: u64,
         now: Timestamp,
         send: EmitRunFn<'_>,
-    ) -> Result<(), EncodeAbort> {
+    ) -> Result<(), EncodeAbortReason> {
         let line = self.writer.last_line + 1;
         let separator = self.options.key_separator.as_deref();
         let (key, value) = split_key(text, separator);
@@ -364,8 +365,8 @@ impl RecordOutput {
     }
 }
 
-fn too_large(line: u64, bytes: usize, bytes_max: usize) -> EncodeAbort {
-    EncodeAbort::Failed(
+fn too_large(line: u64, bytes: usize, bytes_max: usize) -> EncodeAbortReason {
+    EncodeAbortReason::Failed(
         Failure::new(FailureClass::BadInput, format!("line {line} is too large for a record"))
             .cause(format!("it has at least {bytes} bytes; {bytes_max} are allowed"))
             .advice("split or leave out that line"),

@@ -2,7 +2,7 @@
 //! input lines.
 
 use super::{
-    EmitRunFn, EncodeAbort, EncodeOptions, EncodedBatchGroup, LargestLine, PartitionStrategy,
+    EmitRunFn, EncodeAbortReason, EncodeOptions, EncodedBatchGroup, LargestLine, PartitionStrategy,
     PartitioningOptions, too_large,
 };
 use crate::input::InputRecord;
@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 /// The maximum total size of the records that are buffered in the batches of all partitions.
 const RUN_BYTES_MAX: usize = 16 << 20;
 
-pub struct BatchRunWriter {
+pub struct PerPartitionBatchBuilder {
     /// The batch being built for each partition. If all records go to a single partition, the only key is 0.
     builders: BTreeMap<u32, BatchBuilder>,
     options: EncodeOptions,
@@ -30,7 +30,7 @@ pub struct BatchRunWriter {
     next_partition: u32,
 }
 
-impl BatchRunWriter {
+impl PerPartitionBatchBuilder {
     pub fn new(options: &EncodeOptions) -> Self {
         Self {
             builders: BTreeMap::new(),
@@ -51,12 +51,13 @@ impl BatchRunWriter {
         input_bytes: u64,
         now: Timestamp,
         send: EmitRunFn<'_>,
-    ) -> Result<(), EncodeAbort> {
+    ) -> Result<(), EncodeAbortReason> {
         let line = entry.line;
         let EncodeOptions { schemas, key, .. } = &self.options;
-        let key =
-            schemas.encode_key(line, entry.key.or(key.as_deref())).map_err(EncodeAbort::Failed)?;
-        let value = schemas.encode_value(line, entry.value).map_err(EncodeAbort::Failed)?;
+        let key = schemas
+            .encode_key(line, entry.key.or(key.as_deref()))
+            .map_err(EncodeAbortReason::Failed)?;
+        let value = schemas.encode_value(line, entry.value).map_err(EncodeAbortReason::Failed)?;
         let entry = InputRecord {
             key: key.as_deref().or(entry.key),
             value: value.as_deref().or(entry.value),
@@ -74,7 +75,7 @@ impl BatchRunWriter {
             BatchError::RecordTooLarge { record_bytes, record_bytes_max } => {
                 too_large(line, record_bytes, record_bytes_max)
             }
-            error => EncodeAbort::Failed(
+            error => EncodeAbortReason::Failed(
                 Failure::new(FailureClass::BadInput, format!("line {line} cannot be a record"))
                     .cause(error.to_string()),
             ),
@@ -93,7 +94,7 @@ impl BatchRunWriter {
         if is_full { self.flush(send) } else { Ok(()) }
     }
 
-    pub fn flush(&mut self, send: EmitRunFn<'_>) -> Result<(), EncodeAbort> {
+    pub fn flush(&mut self, send: EmitRunFn<'_>) -> Result<(), EncodeAbortReason> {
         let records = std::mem::take(&mut self.records);
         if records == 0 {
             return Ok(());
@@ -112,7 +113,7 @@ impl BatchRunWriter {
     }
 
     /// Chooses the partition for a record. Returns the placeholder 0 if all records go to a single partition.
-    fn choose_partition(&mut self, entry: &InputRecord<'_>) -> Result<u32, EncodeAbort> {
+    fn choose_partition(&mut self, entry: &InputRecord<'_>) -> Result<u32, EncodeAbortReason> {
         let Some(PartitioningOptions { partitions, strategy: by, .. }) = self.options.spread else {
             return Ok(0);
         };
@@ -124,7 +125,7 @@ impl BatchRunWriter {
                 }
                 let error = format!("line {} belongs to partition {partition}", entry.line);
                 let last = partitions.get() - 1;
-                Err(EncodeAbort::Failed(
+                Err(EncodeAbortReason::Failed(
                     Failure::new(FailureClass::BadInput, error)
                         .cause(format!("the topic's last partition is {last}"))
                         .advice(

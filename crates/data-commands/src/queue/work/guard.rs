@@ -19,7 +19,7 @@ use tokio::signal::unix::{SignalKind, signal};
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The worker's connection to its guard, a second process that kills the running commands if the worker dies.
-pub struct GuardProcess {
+pub struct OrphanKillerProcess {
     pipe: Arc<PipeWriter>,
     children: ChildReaper,
 }
@@ -30,7 +30,7 @@ pub struct ProcessGroup {
     pipe: Arc<PipeWriter>,
 }
 
-impl GuardProcess {
+impl OrphanKillerProcess {
     /// Starts the guard process.
     pub fn start() -> io::Result<Self> {
         let (reader, writer) = io::pipe()?;

@@ -13,7 +13,7 @@ use duramen_commands::support::duration::duration;
 use duramen_commands::{ClusterAddress, Failure, FailureClass, block_on};
 use duramen_model::{DetailedReason, escape};
 use duramen_ops::signals::StopSignal;
-use guard::GuardProcess;
+use guard::OrphanKillerProcess;
 use process::{JobCommandFailure, JobProgram, is_output_closed, write_stderr};
 use rustix::fs::{Access, access};
 use std::cell::OnceCell;
@@ -116,8 +116,8 @@ async fn work(
     let QueuePath { namespace, queue } = path;
     let cluster = args.cluster.connect(None).await?;
     check_access(&cluster, path).await?;
-    let guard =
-        GuardProcess::start().map_err(|error| Failure::io("cannot start a process", &error))?;
+    let guard = OrphanKillerProcess::start()
+        .map_err(|error| Failure::io("cannot start a process", &error))?;
     let name = name.to_owned();
     let arguments = arguments.to_vec();
     let program = JobProgram { name, arguments, time_limit: args.timeout, guard };

@@ -2,7 +2,7 @@
 //! the outcome.
 
 use super::children::Child;
-use super::guard::{GuardProcess, ProcessGroup};
+use super::guard::{OrphanKillerProcess, ProcessGroup};
 use bytes::Bytes;
 use duramen_client::Job;
 use rustix::process::Signal;
@@ -44,7 +44,7 @@ pub struct JobProgram {
     pub name: OsString,
     pub arguments: Vec<OsString>,
     pub time_limit: Option<Duration>,
-    pub guard: GuardProcess,
+    pub guard: OrphanKillerProcess,
 }
 
 /// A command that was started.

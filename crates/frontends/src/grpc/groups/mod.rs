@@ -9,8 +9,8 @@ mod troubles;
 
 use super::{ConnectedClient, GrpcResponseStream, GrpcResult, deadline};
 use crate::groups::{caller_permissions, describe, visible};
-use crate::net::authenticator::AuthContext;
-use crate::net::drain::DrainWatch;
+use crate::net::authenticator::CallerAuthorizer;
+use crate::net::drain::GracefulShutdownSignal;
 use crate::refusal::Refusal;
 use duramen_api::confirm::catch_up_if_unknown;
 use duramen_api::end_offsets::EndOffsetsApi;
@@ -56,7 +56,7 @@ pub struct GroupsService {
     pub topics: Topics,
     /// The maximum time that a unary call waits for its result.
     pub wait_max: Duration,
-    pub drain: DrainWatch,
+    pub drain: GracefulShutdownSignal,
 }
 
 impl GroupsService {
@@ -65,7 +65,7 @@ impl GroupsService {
         &self,
         group: &str,
         request: GroupRequest,
-        auth: &AuthContext,
+        auth: &CallerAuthorizer,
     ) -> Result<GroupResponse, Refusal> {
         let response =
             self.deps.groups.send_group_request(group, request, caller_permissions(auth)).await;
@@ -100,7 +100,7 @@ impl GroupsService {
         &self,
         group: &str,
         described: &DescribedGroup,
-        auth: &AuthContext,
+        auth: &CallerAuthorizer,
     ) -> Result<Vec<GroupPartitionProgress>, Refusal> {
         let GroupResponse::Positions(offsets) =
             self.send_request(group, GroupRequest::Fetch(None), auth).await?
@@ -116,7 +116,7 @@ impl GroupsService {
     async fn describe(
         &self,
         group: String,
-        auth: &AuthContext,
+        auth: &CallerAuthorizer,
     ) -> Result<pb::GroupDescription, Refusal> {
         let GroupsServiceDeps { groups, end_offsets: ends, histories } = &self.deps;
         let described = describe(&**groups, &group, caller_permissions(auth)).await;
@@ -174,7 +174,7 @@ impl GroupsService {
     async fn find_group(
         &self,
         group: &str,
-        auth: &AuthContext,
+        auth: &CallerAuthorizer,
     ) -> Option<(DescribedGroup, Vec<GroupPartitionProgress>)> {
         // Describe the group without a quorum check of the coordinator's leadership. That check happens next anyway,
         // when the committed offsets are fetched.
@@ -190,7 +190,7 @@ impl GroupsService {
     async fn summaries(
         &self,
         mut groups: Vec<(ListedGroup, GroupType)>,
-        auth: &AuthContext,
+        auth: &CallerAuthorizer,
     ) -> Result<Vec<pb::GroupSummary>, Refusal> {
         let mut shares = BTreeMap::new();
         for (listed, _) in groups.iter().filter(|(_, kind)| *kind == GroupType::Share) {
@@ -275,7 +275,7 @@ impl pb::groups_server::Groups for GroupsService {
         &self,
         request: Request<pb::ListGroupsRequest>,
     ) -> GrpcResult<Self::ListGroupsStream> {
-        let auth = AuthContext::of(request.extensions());
+        let auth = CallerAuthorizer::of(request.extensions());
         let listed = self.deps.groups.list_with_types().await;
         let mut groups = visible(listed, &caller_permissions(&auth)).map_err(Refusal::from)?;
         groups.sort_unstable_by(|a, b| b.0.group.cmp(&a.0.group));
@@ -298,7 +298,7 @@ impl pb::groups_server::Groups for GroupsService {
         request: Request<pb::DescribeGroupRequest>,
     ) -> GrpcResult<pb::GroupDescription> {
         let time = deadline::at_most(self.wait_max, request.metadata());
-        let auth = AuthContext::of(request.extensions());
+        let auth = CallerAuthorizer::of(request.extensions());
         let describing = self.describe(request.into_inner().group, &auth);
         Ok(Response::new(deadline::within(time, describing, Refusal::read_deadline).await?))
     }
@@ -308,7 +308,7 @@ impl pb::groups_server::Groups for GroupsService {
         request: Request<pb::CommitPositionsRequest>,
     ) -> GrpcResult<pb::CommitPositionsResponse> {
         let time = deadline::at_most(self.wait_max, request.metadata());
-        let auth = AuthContext::of(request.extensions());
+        let auth = CallerAuthorizer::of(request.extensions());
         let pb::CommitPositionsRequest { group, positions: wanted } = request.into_inner();
         let mut offsets = Vec::new();
         for entry in wanted {
@@ -349,7 +349,7 @@ impl pb::groups_server::Groups for GroupsService {
         request: Request<pb::DeleteGroupRequest>,
     ) -> GrpcResult<pb::DeleteGroupResponse> {
         let time = deadline::at_most(self.wait_max, request.metadata());
-        let auth = AuthContext::of(request.extensions());
+        let auth = CallerAuthorizer::of(request.extensions());
         let group = request.into_inner().group;
         let deleting = self.send_request(&group, GroupRequest::Delete, &auth);
         deadline::within(time, deleting, Refusal::action_deadline).await?;
@@ -363,7 +363,7 @@ impl pb::groups_server::Groups for GroupsService {
         &self,
         request: Request<Streaming<pb::MemberRequest>>,
     ) -> GrpcResult<Self::JoinStream> {
-        let permissions = AuthContext::of(request.extensions()).cached_permissions(false);
+        let permissions = CallerAuthorizer::of(request.extensions()).cached_permissions(false);
         let client = request.extensions().get::<ConnectedClient>();
         let host = client.map_or_else(String::new, |client| client.peer.ip().to_string());
         let (events, to_client) = mpsc::channel(EVENTS_WAITING_MAX);

@@ -3,11 +3,12 @@
 use super::lag_report::{self, millis};
 use super::{GroupsService, member};
 use crate::groups::caller_permissions;
-use crate::net::authenticator::AuthContext;
+use crate::net::authenticator::CallerAuthorizer;
 use crate::refusal::Refusal;
 use duramen_api::groups::assigned::GroupType;
 use duramen_api::groups::share::{
-    ShareError, ShareGroup, ShareGroupConfig, ShareGroupResponse, SharePartition, ShareRequest,
+    ShareGroup, ShareGroupConfig, ShareGroupError, ShareGroupRequest, ShareGroupResponse,
+    SharePartition,
 };
 use duramen_api::groups::{CommittedOffset, GroupError, TopicPartition};
 use duramen_api::lag::{self, GroupPartitionProgress, OffsetTimestampCache, share};
@@ -23,14 +24,14 @@ impl GroupsService {
     async fn send_share_request(
         &self,
         group: &str,
-        request: ShareRequest,
-        auth: &AuthContext,
+        request: ShareGroupRequest,
+        auth: &CallerAuthorizer,
     ) -> Result<ShareGroupResponse, Refusal> {
         let response =
             self.deps.groups.send_share_request(group, request, caller_permissions(auth)).await;
         response.map_err(|error| match error {
-            ShareError::Group(error) => self.to_rejection(group, error),
-            ShareError::OtherType => GroupError::UnknownGroup.into(),
+            ShareGroupError::Group(error) => self.to_rejection(group, error),
+            ShareGroupError::OtherType => GroupError::UnknownGroup.into(),
             other => Refusal::invalid(other.to_string()),
         })
     }
@@ -39,10 +40,10 @@ impl GroupsService {
     pub(super) async fn share_group(
         &self,
         group: &str,
-        auth: &AuthContext,
+        auth: &CallerAuthorizer,
     ) -> Result<ShareGroup, Refusal> {
         let ShareGroupResponse::Described(mut found) =
-            self.send_share_request(group, ShareRequest::Describe, auth).await?
+            self.send_share_request(group, ShareGroupRequest::Describe, auth).await?
         else {
             return Err(GroupError::Loading.into());
         };
@@ -73,10 +74,10 @@ impl GroupsService {
         &self,
         group: &str,
         offsets: Vec<(TopicPartition, CommittedOffset)>,
-        auth: &AuthContext,
+        auth: &CallerAuthorizer,
     ) -> Result<(), Refusal> {
         let starts = offsets.into_iter().map(|(at, it)| (at, it.offset.cast_unsigned()));
-        self.send_share_request(group, ShareRequest::SetStarts(starts.collect()), auth)
+        self.send_share_request(group, ShareGroupRequest::SetStarts(starts.collect()), auth)
             .await
             .map(drop)
     }

@@ -5,7 +5,7 @@ use crate::http::error::HttpError;
 use crate::http::fields::fields_of;
 use crate::http::json::list_of_at_most;
 use crate::http::serve::HttpAppState;
-use crate::net::authenticator::AuthContext;
+use crate::net::authenticator::CallerAuthorizer;
 use crate::queue::{QueueCaller, QueueRouter};
 use crate::refusal::Refusal;
 use axum::Json;
@@ -47,7 +47,7 @@ impl FromRequest<Arc<HttpAppState>> for QueueHttpRequest {
         let route =
             route.ok_or_else(|| Refusal::failed_precondition("this node has no work queue"))?;
         let client = QueueCaller {
-            permissions: AuthContext::of(&head.extensions).cached_permissions(false),
+            permissions: CallerAuthorizer::of(&head.extensions).cached_permissions(false),
             forwarded_to: None,
             namespace_id: None,
             on_behalf_of: String::new(),

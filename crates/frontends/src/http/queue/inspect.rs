@@ -12,7 +12,7 @@ use super::namespaces::NamespaceSelector;
 use crate::http::error::HttpError;
 use axum::Json;
 use axum::response::{IntoResponse, Response};
-use duramen_api::queue::QueueSweepKind;
+use duramen_api::queue::BulkQueueAction;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -77,14 +77,14 @@ pub async fn peek(
 pub struct ListRequestBody {
     namespace: NamespaceKey,
     topic: String,
-    state: ListedState,
+    state: MessageStateFilter,
     limit: Option<u32>,
     from: Option<String>,
 }
 
 #[derive(Deserialize, PartialEq)]
 #[serde(rename_all = "lowercase")]
-enum ListedState {
+enum MessageStateFilter {
     Delayed,
     Leased,
 }
@@ -98,7 +98,7 @@ pub fn read_list(body: &[u8]) -> Result<pb::ListMessagesRequest, HttpError> {
     Ok(pb::ListMessagesRequest {
         namespace: namespace.into(),
         queue: topic,
-        leased: state == ListedState::Leased,
+        leased: state == MessageStateFilter::Leased,
         limit: limit.unwrap_or(LIMIT_DEFAULT),
         from: from.map(|text| position(&text).ok_or_else(wrong)).transpose()?,
     })
@@ -136,16 +136,16 @@ pub struct QueueSelector {
 }
 
 pub async fn purge(call: QueueHttpRequest) -> QueueHttpResult {
-    sweep_queue(call, QueueSweepKind::Purge).await
+    sweep_queue(call, BulkQueueAction::Purge).await
 }
 
 pub async fn redrive(call: QueueHttpRequest) -> QueueHttpResult {
-    sweep_queue(call, QueueSweepKind::Redrive).await
+    sweep_queue(call, BulkQueueAction::Redrive).await
 }
 
 async fn sweep_queue(
     QueueHttpRequest { route, mut client, body }: QueueHttpRequest,
-    sweep: QueueSweepKind,
+    sweep: BulkQueueAction,
 ) -> QueueHttpResult {
     let QueueSelector { namespace, topic } = call::object(&body)?;
     let request = pb::SweepQueueRequest { namespace: namespace.into(), queue: topic };
@@ -187,16 +187,16 @@ pub async fn get_message(
 }
 
 pub async fn delete_message(call: QueueHttpRequest) -> QueueHttpResult {
-    sweep_message(call, QueueSweepKind::Purge).await
+    sweep_message(call, BulkQueueAction::Purge).await
 }
 
 pub async fn redrive_message(call: QueueHttpRequest) -> QueueHttpResult {
-    sweep_message(call, QueueSweepKind::Redrive).await
+    sweep_message(call, BulkQueueAction::Redrive).await
 }
 
 async fn sweep_message(
     QueueHttpRequest { route, mut client, body }: QueueHttpRequest,
-    sweep: QueueSweepKind,
+    sweep: BulkQueueAction,
 ) -> QueueHttpResult {
     let request = message_request(&body)?;
     Ok(sweep_response(

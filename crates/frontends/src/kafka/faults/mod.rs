@@ -15,7 +15,7 @@ pub(super) use inject::InjectedFaultEffects;
 pub(super) use rule::FaultTargetKind;
 pub(super) use wrap::wrap;
 
-use crate::net::authenticator::AuthContext;
+use crate::net::authenticator::CallerAuthorizer;
 use crate::refusal::Refusal;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use parking_lot::Mutex;
@@ -57,7 +57,7 @@ impl KafkaFaults {
     pub fn add(
         &self,
         request: pb::KafkaFault,
-        by: &AuthContext,
+        by: &CallerAuthorizer,
     ) -> Result<pb::KafkaFaults, Refusal> {
         let all = self.change(|faults| {
             let fault = KafkaFaultRule::read(request).map_err(Refusal::invalid)?;
@@ -79,7 +79,7 @@ impl KafkaFaults {
     }
 
     /// Removes all faults.
-    pub fn clear(&self, by: &AuthContext) -> Result<pb::KafkaFaults, Refusal> {
+    pub fn clear(&self, by: &CallerAuthorizer) -> Result<pb::KafkaFaults, Refusal> {
         let none = self.change(|faults| {
             faults.clear();
             Ok(())
@@ -146,9 +146,9 @@ mod tests {
         pb::KafkaFault { request: request.into(), disconnect: Some(true), ..Default::default() }
     }
 
-    fn table() -> (KafkaFaults, AuthContext) {
+    fn table() -> (KafkaFaults, CallerAuthorizer) {
         let faults = KafkaFaults::allowed(Logger::root(slog::Discard, slog::o!()));
-        (faults, AuthContext::of(&http::Extensions::new()))
+        (faults, CallerAuthorizer::of(&http::Extensions::new()))
     }
 
     #[test]

@@ -26,7 +26,7 @@ type Handler<Q, R> = for<'s> fn(&'s mut KafkaSession, Q) -> BoxFuture<'s, R>;
 ///
 /// # Errors
 /// Fails if the fault closes the connection, which can happen before or after the handler has run.
-pub async fn wrap<Q: FaultTarget<R>, R>(
+pub async fn wrap<Q: FaultInjectableRequest<R>, R>(
     session: &mut KafkaSession,
     request: Q,
     handler: Handler<Q, R>,
@@ -43,7 +43,7 @@ pub async fn wrap<Q: FaultTarget<R>, R>(
 }
 
 /// A request that faults can apply to. `R` is its response.
-pub trait FaultTarget<R>: Sized {
+pub trait FaultInjectableRequest<R>: Sized {
     /// The request kind that a fault must target in order to apply to this request.
     const KIND: FaultTargetKind;
 
@@ -63,7 +63,7 @@ pub trait FaultTarget<R>: Sized {
     }
 }
 
-impl FaultTarget<HeartbeatResponse> for HeartbeatRequest {
+impl FaultInjectableRequest<HeartbeatResponse> for HeartbeatRequest {
     const KIND: FaultTargetKind = FaultTargetKind::Heartbeat;
 
     fn fail(self, code: Code, _: &InjectedFaultEffects) -> (HeartbeatResponse, Option<Self>) {
@@ -71,7 +71,7 @@ impl FaultTarget<HeartbeatResponse> for HeartbeatRequest {
     }
 }
 
-impl FaultTarget<ConsumerGroupHeartbeatResponse> for ConsumerGroupHeartbeatRequest {
+impl FaultInjectableRequest<ConsumerGroupHeartbeatResponse> for ConsumerGroupHeartbeatRequest {
     const KIND: FaultTargetKind = FaultTargetKind::Heartbeat;
 
     fn fail(
@@ -83,7 +83,7 @@ impl FaultTarget<ConsumerGroupHeartbeatResponse> for ConsumerGroupHeartbeatReque
     }
 }
 
-impl FaultTarget<EndTxnResponse> for EndTxnRequest {
+impl FaultInjectableRequest<EndTxnResponse> for EndTxnRequest {
     const KIND: FaultTargetKind = FaultTargetKind::EndTxn;
 
     fn fail(self, code: Code, _: &InjectedFaultEffects) -> (EndTxnResponse, Option<Self>) {
@@ -91,10 +91,10 @@ impl FaultTarget<EndTxnResponse> for EndTxnRequest {
     }
 }
 
-/// Implements `FaultTarget` for the two offset commit requests, which have the same fields but distinct types.
+/// Implements `FaultInjectableRequest` for the two offset commit requests, which have the same fields but distinct types.
 macro_rules! offset_commit_target {
     ($request:ty, $response:ty, $topic:ty, $partition:ty) => {
-        impl FaultTarget<$response> for $request {
+        impl FaultInjectableRequest<$response> for $request {
             const KIND: FaultTargetKind = FaultTargetKind::OffsetCommit;
 
             fn has_topic(&self, name: &str) -> bool {

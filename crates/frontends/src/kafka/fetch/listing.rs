@@ -3,7 +3,7 @@
 //! A partition is *due* if it must be read before the next response. Any other partition has nothing to send, its
 //! [`FetchPartitionOffsets`] are current, and its next change will mark it as due.
 
-use super::request::{PartitionFetchParams, TopicKey};
+use super::request::{PartitionFetchParams, TopicNameOrId};
 use crate::kafka::errors::OK;
 use crate::kafka::redirect::CurrentLeader;
 use bytes::Bytes;
@@ -22,11 +22,11 @@ const READ_ALL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The partitions of a fetch. Each keeps its slot, an index into `parts`, for as long as it is listed.
 #[derive(Debug, Default)]
-pub struct FetchedPartitions {
+pub struct FetchPartitionList {
     partitions: Vec<Option<FetchPartitionState>>,
     free_slots: Vec<u32>,
     /// The slot of each partition, by topic and partition index. Empty if the list serves only one request.
-    slots: BTreeMap<TopicKey, BTreeMap<i32, u32>>,
+    slots: BTreeMap<TopicNameOrId, BTreeMap<i32, u32>>,
     /// The slots of the partitions that must be read before the next response. May contain duplicates and free slots.
     due_slots: Vec<u32>,
     /// The slots of the partitions that may have to be included in the response to the current request.
@@ -51,7 +51,7 @@ pub struct FetchParams {
 /// The state of one partition in a fetch.
 #[derive(Debug)]
 pub struct FetchPartitionState {
-    pub topic: TopicKey,
+    pub topic: TopicNameOrId,
     pub params: PartitionFetchParams,
     /// The partition's priority. Lower ranks are read first, and so get room in the response first.
     rank: u64,
@@ -120,7 +120,7 @@ impl FetchReadResult {
 }
 
 impl FetchPartitionState {
-    fn new(topic: TopicKey, wanted: PartitionFetchParams, rank: u64) -> Self {
+    fn new(topic: TopicNameOrId, wanted: PartitionFetchParams, rank: u64) -> Self {
         let ends = FetchPartitionOffsets::UNKNOWN;
         let found = FetchReadResult::empty(wanted.offset);
         Self {
@@ -136,9 +136,9 @@ impl FetchPartitionState {
     }
 }
 
-impl FetchedPartitions {
+impl FetchPartitionList {
     /// Creates the partition list for a single request without a fetch session.
-    pub fn for_one_request(topics: &[(TopicKey, Vec<PartitionFetchParams>)]) -> Self {
+    pub fn for_one_request(topics: &[(TopicNameOrId, Vec<PartitionFetchParams>)]) -> Self {
         let mut listing = Self::default();
         for (topic, partitions) in topics {
             for wanted in partitions {
@@ -165,7 +165,7 @@ impl FetchedPartitions {
 
     /// Replaces the listed partitions with those in `topics`, in the given order. A partition whose parameters are
     /// unchanged is not marked to be read again.
-    pub fn replace(&mut self, topics: &[(TopicKey, Vec<PartitionFetchParams>)]) {
+    pub fn replace(&mut self, topics: &[(TopicNameOrId, Vec<PartitionFetchParams>)]) {
         let first_rank = self.next_rank;
         self.upsert(topics, true);
         let old = self.partitions.iter().flatten().filter(|part| part.rank < first_rank);
@@ -178,8 +178,8 @@ impl FetchedPartitions {
     /// Applies an incremental fetch: adds or updates the partitions in `topics`, and removes those in `forgotten`.
     pub fn update(
         &mut self,
-        topics: &[(TopicKey, Vec<PartitionFetchParams>)],
-        forgotten: &[(TopicKey, Vec<i32>)],
+        topics: &[(TopicNameOrId, Vec<PartitionFetchParams>)],
+        forgotten: &[(TopicNameOrId, Vec<i32>)],
     ) {
         self.upsert(topics, false);
         for (topic, indexes) in forgotten {
@@ -189,7 +189,7 @@ impl FetchedPartitions {
         }
     }
 
-    fn upsert(&mut self, topics: &[(TopicKey, Vec<PartitionFetchParams>)], sets_order: bool) {
+    fn upsert(&mut self, topics: &[(TopicNameOrId, Vec<PartitionFetchParams>)], sets_order: bool) {
         for (topic, partitions) in topics.iter().filter(|(_, partitions)| !partitions.is_empty()) {
             let slots = self.slots.entry(topic.clone()).or_default();
             for wanted in partitions {
@@ -217,7 +217,7 @@ impl FetchedPartitions {
         }
     }
 
-    fn remove(&mut self, topic: &TopicKey, index: i32) {
+    fn remove(&mut self, topic: &TopicNameOrId, index: i32) {
         let Some(slots) = self.slots.get_mut(topic) else { return };
         let Some(slot) = slots.remove(&index) else { return };
         if slots.is_empty() {
@@ -274,12 +274,12 @@ impl FetchedPartitions {
     }
 
     /// Returns the topic of each partition, including duplicates.
-    pub fn topics(&self) -> impl Iterator<Item = &TopicKey> {
+    pub fn topics(&self) -> impl Iterator<Item = &TopicNameOrId> {
         self.partitions.iter().flatten().map(|part| &part.topic)
     }
 
     /// Replaces a partition's records with an error code if `code_of` returns one for its topic.
-    pub fn fail(&mut self, code_of: impl Fn(&TopicKey) -> Option<i16>) {
+    pub fn fail(&mut self, code_of: impl Fn(&TopicNameOrId) -> Option<i16>) {
         for (slot, part) in self.partitions.iter_mut().enumerate() {
             let Some(part) = part else { continue };
             let Some(code) = code_of(&part.topic) else { continue };

@@ -21,7 +21,7 @@ mod sessions;
 #[cfg(test)]
 mod tests;
 
-pub use sessions::{ConnectionFetchCache, FetchCache};
+pub use sessions::{ConnectionFetchSessionCache, FetchSessionCache};
 
 use super::faults::{FaultTargetKind, InjectedFaultEffects};
 use super::fields::FatalRequestError;
@@ -30,9 +30,9 @@ use super::session::KafkaSession;
 use super::table::KafkaApiSpec;
 use duramen_api::partition::Isolation;
 use duramen_metadata::cluster::Flow;
-use listing::{FetchParams, FetchedPartitions};
+use listing::{FetchParams, FetchPartitionList};
 use read::FetchResponseProgress;
-use request::{FetchRequest, TopicKey};
+use request::{FetchRequest, TopicNameOrId};
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
@@ -97,7 +97,7 @@ impl KafkaSession {
     async fn inject_fetch(
         &mut self,
         request: &KafkaRequest,
-        listing: &FetchedPartitions,
+        listing: &FetchPartitionList,
     ) -> Result<InjectedFaultEffects, FatalRequestError> {
         self.client = request.client_id()?;
         let names =
@@ -105,17 +105,17 @@ impl KafkaSession {
         self.inject(FaultTargetKind::Fetch, names).await
     }
 
-    fn name_of(&self, topic: &TopicKey) -> Option<Arc<str>> {
+    fn name_of(&self, topic: &TopicNameOrId) -> Option<Arc<str>> {
         match topic {
-            TopicKey::Name(name) => Some(Arc::clone(name)),
-            TopicKey::Id(id) => self.app.name(*id),
+            TopicNameOrId::Name(name) => Some(Arc::clone(name)),
+            TopicNameOrId::Id(id) => self.app.name(*id),
         }
     }
 
     /// Reads the partitions, and waits for more records, until the response is ready to be sent or `wait` has elapsed.
     async fn read_until_ready(
         &mut self,
-        listing: &mut FetchedPartitions,
+        listing: &mut FetchPartitionList,
         progress: &mut FetchResponseProgress,
         begun: Instant,
         wait: Duration,

@@ -1,9 +1,9 @@
 //! Reads the partitions of a Kafka fetch that were just added to the fetch, or have changed since they were last read.
 
 use super::listing::{
-    FetchParams, FetchPartitionOffsets, FetchPartitionState, FetchReadResult, FetchedPartitions,
+    FetchParams, FetchPartitionList, FetchPartitionOffsets, FetchPartitionState, FetchReadResult,
 };
-use super::request::TopicKey;
+use super::request::TopicNameOrId;
 use crate::kafka::errors::{Code, OK, read_error_code};
 use crate::kafka::leader::{NO_EPOCH, check_leads, confirmed_end};
 use crate::kafka::redirect::LeaderRedirects;
@@ -60,7 +60,7 @@ impl KafkaSession {
     /// Reads the partitions that are marked to be read, each from where its previous read stopped.
     pub(super) async fn read_due(
         &mut self,
-        listing: &mut FetchedPartitions,
+        listing: &mut FetchPartitionList,
         progress: &mut FetchResponseProgress,
     ) {
         for slot in listing.take_due() {
@@ -68,7 +68,7 @@ impl KafkaSession {
             progress.reads += 1;
             let read = self.read_partition(part, changes, slot, terms, progress);
             let Err(mut code) = read.await else { continue };
-            if let (Code::UnknownTopicOrPartition, TopicKey::Id(id)) = (code, &part.topic)
+            if let (Code::UnknownTopicOrPartition, TopicNameOrId::Id(id)) = (code, &part.topic)
                 && self.app.name_and_id(*id).is_none()
             {
                 code = Code::UnknownTopicId;
@@ -107,8 +107,8 @@ impl KafkaSession {
         let index = part.params.index;
         let epoch = part.params.epoch;
         let (name, number) = match (&part.attached, &part.topic) {
-            (Some((name, _)), _) | (None, TopicKey::Name(name)) => (Arc::clone(name), None),
-            (None, TopicKey::Id(id)) => self
+            (Some((name, _)), _) | (None, TopicNameOrId::Name(name)) => (Arc::clone(name), None),
+            (None, TopicNameOrId::Id(id)) => self
                 .app
                 .name_and_id(*id)
                 .map(|(name, n)| (name, Some(n)))
@@ -175,10 +175,10 @@ impl KafkaSession {
     }
 }
 
-fn gone_error_code(gone: Gone, topic: &TopicKey) -> Code {
+fn gone_error_code(gone: Gone, topic: &TopicNameOrId) -> Code {
     match (gone, topic) {
-        (Gone::Deleted, TopicKey::Name(_)) => Code::UnknownTopicOrPartition,
-        (Gone::Deleted, TopicKey::Id(_)) => Code::UnknownTopicId,
+        (Gone::Deleted, TopicNameOrId::Name(_)) => Code::UnknownTopicOrPartition,
+        (Gone::Deleted, TopicNameOrId::Id(_)) => Code::UnknownTopicId,
         (Gone::Replaced, _) => Code::NotLeaderOrFollower,
     }
 }

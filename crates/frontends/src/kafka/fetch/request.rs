@@ -34,15 +34,15 @@ pub struct FetchRequest {
     pub session_id: i32,
     pub session_epoch: i32,
     pub has_ids: bool,
-    pub topics: Vec<(TopicKey, Vec<PartitionFetchParams>)>,
+    pub topics: Vec<(TopicNameOrId, Vec<PartitionFetchParams>)>,
     /// The partitions that the client removes from its fetch session.
-    pub forgotten: Vec<(TopicKey, Vec<i32>)>,
+    pub forgotten: Vec<(TopicNameOrId, Vec<i32>)>,
     pub rack: Option<Box<str>>,
 }
 
 /// A topic's name or id, as given by the client. It is copied, because a session must not retain the request's buffer.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum TopicKey {
+pub enum TopicNameOrId {
     Name(Arc<str>),
     Id(TopicUuid),
 }
@@ -130,13 +130,13 @@ fn read_topics<P>(
     message: &mut KafkaFieldReader,
     has_ids: bool,
     read_partition: impl Fn(&mut KafkaFieldReader) -> Result<P, FatalRequestError>,
-) -> Result<Vec<(TopicKey, Vec<P>)>, FatalRequestError> {
+) -> Result<Vec<(TopicNameOrId, Vec<P>)>, FatalRequestError> {
     let mut topics = Vec::new();
     for _ in 0..message.array_len()? {
         let topic = if has_ids {
-            TopicKey::Id(message.array()?)
+            TopicNameOrId::Id(message.array()?)
         } else {
-            TopicKey::Name(message.text()?.unwrap_or_default().as_str().into())
+            TopicNameOrId::Name(message.text()?.unwrap_or_default().as_str().into())
         };
         let count = message.array_len()?;
         let mut partitions = Vec::with_capacity(count);

@@ -1,7 +1,7 @@
 //! Encodes the response to a `Fetch`.
 
 use super::listing::FetchPartitionState;
-use super::request::{NO_SESSION, RACK_SINCE, SESSIONS_SINCE, TopicKey};
+use super::request::{NO_SESSION, RACK_SINCE, SESSIONS_SINCE, TopicNameOrId};
 use super::sessions::KafkaFetchState;
 use crate::kafka::errors::{Code, OK, outcome_of};
 use crate::kafka::fields::KafkaFieldWriter;
@@ -33,8 +33,8 @@ pub fn write(
     writer.array_len(Some(topics().count()));
     for parts in topics() {
         match &parts[0].topic {
-            TopicKey::Name(name) => writer.text(Some(name)),
-            TopicKey::Id(id) => writer.bytes(id),
+            TopicNameOrId::Name(name) => writer.text(Some(name)),
+            TopicNameOrId::Id(id) => writer.bytes(id),
         }
         writer.array_len(Some(parts.len()));
         for part in parts {

@@ -4,8 +4,8 @@
 //! without a session, the node caches its partition list anyway, in order to read only the partitions that have changed
 //! since the client's last request.
 
-use super::listing::FetchedPartitions;
-use super::request::{FetchRequest, NO_SESSION, OPENING_EPOCH, TopicKey};
+use super::listing::FetchPartitionList;
+use super::request::{FetchRequest, NO_SESSION, OPENING_EPOCH, TopicNameOrId};
 use crate::kafka::errors::Code;
 use duramen_observe::metrics::{FetchMetrics, Metrics};
 use parking_lot::Mutex;
@@ -34,43 +34,43 @@ type IdleFetchSlot = Mutex<Option<(KafkaFetchState, Instant)>>;
 
 /// Limits the fetch state cached by all connections of a node.
 #[derive(Debug)]
-pub struct FetchCache {
-    budget: Arc<FetchCacheBudget>,
-    connections: Mutex<IdleFetchRegistry>,
+pub struct FetchSessionCache {
+    budget: Arc<FetchSessionCacheBudget>,
+    connections: Mutex<IdleFetchSessions>,
 }
 
 #[derive(Debug)]
-struct FetchCacheBudget {
+struct FetchSessionCacheBudget {
     free: AtomicUsize,
     metrics: Arc<Metrics>,
 }
 
 #[derive(Debug, Default)]
-struct IdleFetchRegistry {
+struct IdleFetchSessions {
     idle: Vec<Weak<IdleFetchSlot>>,
     next_eviction: Option<Instant>,
 }
 
 /// One connection's share of the fetch cache budget, counted in partitions. The share is released on drop.
 #[derive(Debug)]
-struct FetchCacheReservation {
-    budget: Arc<FetchCacheBudget>,
+struct FetchSessionCacheReservation {
+    budget: Arc<FetchSessionCacheBudget>,
     partitions: usize,
 }
 
 /// The fetch state cached for one connection.
 #[derive(Debug, Default)]
-pub struct ConnectionFetchCache(Option<Arc<IdleFetchSlot>>);
+pub struct ConnectionFetchSessionCache(Option<Arc<IdleFetchSlot>>);
 
 /// The state of a Kafka fetch: its partitions, and its fetch session if it has one.
 #[derive(Debug)]
 pub struct KafkaFetchState {
-    pub partition_list: FetchedPartitions,
+    pub partition_list: FetchPartitionList,
     /// Whether the response includes all partitions.
     pub is_full: bool,
     session: Option<FetchSession>,
     /// The charge against the cache budget, or `None` if nothing is cached after this request.
-    charge: Option<FetchCacheReservation>,
+    charge: Option<FetchSessionCacheReservation>,
 }
 
 #[derive(Debug)]
@@ -80,16 +80,17 @@ struct FetchSession {
     epoch: i32,
     has_ids: bool,
     principal: Option<Arc<str>>,
-    budget: Arc<FetchCacheBudget>,
+    budget: Arc<FetchSessionCacheBudget>,
 }
 
-impl FetchCache {
+impl FetchSessionCache {
     pub fn new(metrics: Arc<Metrics>) -> Self {
         Self::with_capacity(CACHED_PARTITIONS_MAX, metrics)
     }
 
     pub(super) fn with_capacity(partitions: usize, metrics: Arc<Metrics>) -> Self {
-        let budget = Arc::new(FetchCacheBudget { free: AtomicUsize::new(partitions), metrics });
+        let budget =
+            Arc::new(FetchSessionCacheBudget { free: AtomicUsize::new(partitions), metrics });
         Self { budget, connections: Mutex::default() }
     }
 
@@ -99,7 +100,12 @@ impl FetchCache {
 
     /// Grows a connection's share of the cache budget to `partitions`, evicting idle fetches if necessary. Returns
     /// whether there was room.
-    fn raise(&self, charge: &mut FetchCacheReservation, partitions: usize, now: Instant) -> bool {
+    fn raise(
+        &self,
+        charge: &mut FetchSessionCacheReservation,
+        partitions: usize,
+        now: Instant,
+    ) -> bool {
         partitions <= SESSION_PARTITIONS_MAX
             && (charge.raise(partitions) || self.evict(now) && charge.raise(partitions))
     }
@@ -133,7 +139,7 @@ impl FetchCache {
     }
 }
 
-impl FetchCacheReservation {
+impl FetchSessionCacheReservation {
     fn raise(&mut self, partitions: usize) -> bool {
         let more = partitions.saturating_sub(self.partitions);
         if more == 0 {
@@ -149,7 +155,7 @@ impl FetchCacheReservation {
     }
 }
 
-impl Drop for FetchCacheReservation {
+impl Drop for FetchSessionCacheReservation {
     fn drop(&mut self) {
         self.budget.free.fetch_add(self.partitions, Ordering::Relaxed);
         self.budget.metrics.fetches.partitions_released.add(self.partitions as u64);
@@ -157,7 +163,7 @@ impl Drop for FetchCacheReservation {
 }
 
 impl FetchSession {
-    fn open(cache: &FetchCache, has_ids: bool, principal: Option<Arc<str>>) -> Self {
+    fn open(cache: &FetchSessionCache, has_ids: bool, principal: Option<Arc<str>>) -> Self {
         cache.metrics().sessions_opened.one();
         // The id is random, so that a session of an earlier connection is not mistaken for this one.
         let id = (RandomState::new().hash_one(0) % i32::MAX as u64) as i32 + 1;
@@ -178,7 +184,7 @@ impl KafkaFetchState {
     }
 
     fn for_one_request(request: &FetchRequest) -> Self {
-        let listing = FetchedPartitions::for_one_request(&request.topics);
+        let listing = FetchPartitionList::for_one_request(&request.topics);
         Self { partition_list: listing, is_full: true, session: None, charge: None }
     }
 
@@ -195,7 +201,7 @@ impl KafkaFetchState {
     }
 }
 
-impl ConnectionFetchCache {
+impl ConnectionFetchSessionCache {
     /// Begins a request from `principal`, and returns the partitions to fetch.
     ///
     /// # Errors
@@ -203,7 +209,7 @@ impl ConnectionFetchCache {
     /// full fetch.
     pub(super) fn begin(
         &self,
-        cache: &FetchCache,
+        cache: &FetchSessionCache,
         request: &FetchRequest,
         principal: &Option<Arc<str>>,
         now: Instant,
@@ -217,7 +223,7 @@ impl ConnectionFetchCache {
 
     fn begin_full(
         &self,
-        cache: &FetchCache,
+        cache: &FetchSessionCache,
         request: &FetchRequest,
         principal: &Option<Arc<str>>,
         now: Instant,
@@ -243,7 +249,7 @@ impl ConnectionFetchCache {
         let old = old.filter(|(old, _)| old.partition_list.capacity() <= 2 * count);
         let (mut listing, charge) =
             old.map(|(old, _)| (old.partition_list, old.charge)).unwrap_or_default();
-        let mut charge = charge.unwrap_or_else(|| FetchCacheReservation {
+        let mut charge = charge.unwrap_or_else(|| FetchSessionCacheReservation {
             budget: Arc::clone(&cache.budget),
             partitions: 0,
         });
@@ -266,7 +272,7 @@ impl ConnectionFetchCache {
 
     fn begin_incremental(
         &self,
-        cache: &FetchCache,
+        cache: &FetchSessionCache,
         request: &FetchRequest,
         principal: &Option<Arc<str>>,
         now: Instant,
@@ -293,7 +299,7 @@ impl ConnectionFetchCache {
     }
 
     /// Caches the partitions of a completed request for the next one, if there is room for them.
-    pub(super) fn end(&mut self, cache: &FetchCache, mut fetch: KafkaFetchState) {
+    pub(super) fn end(&mut self, cache: &FetchSessionCache, mut fetch: KafkaFetchState) {
         if fetch.charge.is_some() {
             fetch.partition_list.end();
             *self.0.get_or_insert_with(|| cache.register()).lock() = Some((fetch, Instant::now()));
@@ -302,6 +308,7 @@ impl ConnectionFetchCache {
 }
 
 fn has_long_name(request: &FetchRequest) -> bool {
-    let is_long = |topic: &_| matches!(topic, TopicKey::Name(name) if name.len() > NAME_BYTES_MAX);
+    let is_long =
+        |topic: &_| matches!(topic, TopicNameOrId::Name(name) if name.len() > NAME_BYTES_MAX);
     request.topics.iter().any(|(topic, _)| is_long(topic))
 }

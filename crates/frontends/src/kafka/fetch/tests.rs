@@ -1,7 +1,7 @@
 //! Tests of request decoding and of the cache limits. The other fetch tests are in `tests/it/frontends/kafka_fetch.rs`.
 
-use super::request::{CLOSING_EPOCH, FetchRequest, NO_SESSION, OPENING_EPOCH, TopicKey};
-use super::sessions::{ConnectionFetchCache, FetchCache, IDLE_MAX};
+use super::request::{CLOSING_EPOCH, FetchRequest, NO_SESSION, OPENING_EPOCH, TopicNameOrId};
+use super::sessions::{ConnectionFetchSessionCache, FetchSessionCache, IDLE_MAX};
 use crate::kafka::errors::Code;
 use crate::kafka::fields::KafkaFieldReader;
 use bytes::{Bytes, BytesMut};
@@ -41,8 +41,8 @@ fn request(session: (i32, i32), listed: Range<i32>) -> FetchRequest {
 
 /// Runs a request, and returns the session id of its response.
 fn ask(
-    kept: &mut ConnectionFetchCache,
-    cache: &FetchCache,
+    kept: &mut ConnectionFetchSessionCache,
+    cache: &FetchSessionCache,
     asked: &FetchRequest,
     now: Instant,
 ) -> Result<i32, Code> {
@@ -76,10 +76,10 @@ fn requests_are_read_in_every_version_and_damaged_ones_do_not_panic() {
 
 #[test]
 fn a_full_cache_evicts_only_idle_sessions_and_gets_all_its_room_back() {
-    let cache = FetchCache::with_capacity(10, Arc::default());
+    let cache = FetchSessionCache::with_capacity(10, Arc::default());
     let now = Instant::now();
-    let mut first = ConnectionFetchCache::default();
-    let mut second = ConnectionFetchCache::default();
+    let mut first = ConnectionFetchSessionCache::default();
+    let mut second = ConnectionFetchSessionCache::default();
     let open = request((NO_SESSION, OPENING_EPOCH), 0..6);
     let id = ask(&mut first, &cache, &open, now).unwrap();
     assert_eq!(ask(&mut second, &cache, &open, now), Ok(NO_SESSION), "served without a session");
@@ -101,9 +101,9 @@ fn a_full_cache_evicts_only_idle_sessions_and_gets_all_its_room_back() {
 
 #[test]
 fn a_session_serves_only_its_principal_and_keeps_no_overlong_name() {
-    let cache = FetchCache::new(Arc::default());
+    let cache = FetchSessionCache::new(Arc::default());
     let now = Instant::now();
-    let mut kept = ConnectionFetchCache::default();
+    let mut kept = ConnectionFetchSessionCache::default();
     let mut open = request((NO_SESSION, OPENING_EPOCH), 0..1);
     let id = ask(&mut kept, &cache, &open, now).unwrap();
     let stranger = kept.begin(&cache, &request((id, 1), 0..0), &Some("eve".into()), now);
@@ -111,6 +111,6 @@ fn a_session_serves_only_its_principal_and_keeps_no_overlong_name() {
     let outside = request((NO_SESSION, CLOSING_EPOCH), 0..20);
     assert_eq!(ask(&mut kept, &cache, &outside, now), Ok(NO_SESSION));
     assert_eq!(ask(&mut kept, &cache, &request((id, 1), 0..0), now), Ok(id), "neither ended it");
-    open.topics[0].0 = TopicKey::Name("n".repeat(300).into());
+    open.topics[0].0 = TopicNameOrId::Name("n".repeat(300).into());
     assert_eq!(ask(&mut kept, &cache, &open, now), Ok(NO_SESSION));
 }

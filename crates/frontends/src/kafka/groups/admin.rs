@@ -1,6 +1,6 @@
 //! Handles Kafka's `ListGroups`, `DescribeGroups` and `DeleteGroups` requests.
 
-use super::{GroupRequestContext, OK, client_host, code, result_code};
+use super::{GroupClientConnection, OK, client_host, code, result_code};
 use crate::groups::{describe, visible};
 use duramen_api::groups::assigned::GroupType;
 use duramen_api::groups::{
@@ -24,7 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const DEAD: &str = "Dead";
 
 /// Lists the groups that this node coordinates, optionally filtered by state and type.
-pub async fn list_groups<C: GroupRequestContext>(
+pub async fn list_groups<C: GroupClientConnection>(
     session: &mut C,
     request: ListGroupsRequest,
 ) -> ListGroupsResponse {
@@ -52,7 +52,7 @@ pub async fn list_groups<C: GroupRequestContext>(
 }
 
 /// Describes classic groups with their members. As in Kafka, groups of other types are reported as unknown.
-pub async fn describe_groups<C: GroupRequestContext>(
+pub async fn describe_groups<C: GroupClientConnection>(
     session: &mut C,
     request: DescribeGroupsRequest,
 ) -> DescribeGroupsResponse {
@@ -77,7 +77,7 @@ pub async fn describe_groups<C: GroupRequestContext>(
 }
 
 /// Hides the topics that the client may not consume, by removing them from the members' subscriptions and assignments.
-fn hide_topics<C: GroupRequestContext>(
+fn hide_topics<C: GroupClientConnection>(
     session: &C,
     group: &mut DescribedGroup,
 ) -> Result<(), Code> {
@@ -92,7 +92,7 @@ fn hide_topics<C: GroupRequestContext>(
     Ok(())
 }
 
-fn hide_topics_of<C: GroupRequestContext>(
+fn hide_topics_of<C: GroupClientConnection>(
     session: &C,
     member: &mut DescribedMember,
 ) -> Result<(), Code> {
@@ -135,7 +135,7 @@ fn to_kafka_group(group: DescribedGroup) -> Described {
 }
 
 /// Deletes groups that have no members.
-pub async fn delete_groups<C: GroupRequestContext>(
+pub async fn delete_groups<C: GroupClientConnection>(
     session: &mut C,
     request: DeleteGroupsRequest,
 ) -> DeleteGroupsResponse {

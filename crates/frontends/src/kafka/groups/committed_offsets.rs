@@ -1,7 +1,7 @@
 //! Commits, fetches and deletes the committed offsets of groups.
 
 use super::consumer_protocol::check_epoch;
-use super::{GroupRequestContext, OK, membership, rejection_code, result_code};
+use super::{GroupClientConnection, OK, membership, rejection_code, result_code};
 use duramen_api::groups::{
     CommitOffsets, CommittedOffset, GroupError, GroupRequest, GroupResponse,
     POSITION_TEXT_BYTES_MAX, TopicPartition,
@@ -39,7 +39,7 @@ const NO_COMMITTED_OFFSET: CommittedOffset =
     CommittedOffset { offset: -1, leader_epoch: -1, text: String::new() };
 
 /// Commits offsets. Each offset that the client may not commit gets its own error, and the others are stored.
-pub async fn commit<C: GroupRequestContext>(
+pub async fn commit<C: GroupClientConnection>(
     session: &mut C,
     request: OffsetCommitRequest,
 ) -> OffsetCommitResponse {
@@ -84,7 +84,7 @@ pub async fn commit<C: GroupRequestContext>(
 }
 
 /// Validates an offset to commit, and checks that the client may commit it.
-pub fn validate_offset<C: GroupRequestContext>(
+pub fn validate_offset<C: GroupClientConnection>(
     session: &C,
     topic: &str,
     committed: OffsetCommitRequestPartition,
@@ -101,7 +101,7 @@ pub fn validate_offset<C: GroupRequestContext>(
 }
 
 /// Checks that the client may read a topic, and that the name and partition index are well-formed.
-fn readable<C: GroupRequestContext>(
+fn readable<C: GroupClientConnection>(
     session: &C,
     topic: &str,
     index: i32,
@@ -141,7 +141,7 @@ macro_rules! response_topics {
 }
 
 /// Fetches committed offsets.
-pub async fn fetch<C: GroupRequestContext>(
+pub async fn fetch<C: GroupClientConnection>(
     session: &mut C,
     request: OffsetFetchRequest,
 ) -> OffsetFetchResponse {
@@ -184,7 +184,7 @@ pub async fn fetch<C: GroupRequestContext>(
 ///
 /// The pending offsets are queried before the committed ones, so that a transaction that ends between the two queries
 /// is not missed.
-async fn fetch_stable<C: GroupRequestContext>(
+async fn fetch_stable<C: GroupClientConnection>(
     session: &mut C,
     group: &str,
     topics: Option<Vec<(Name, Vec<i32>)>>,
@@ -217,7 +217,7 @@ async fn fetch_stable<C: GroupRequestContext>(
 }
 
 /// Fetches one group's committed offsets for the given topics, or for all topics.
-async fn fetch_group<C: GroupRequestContext>(
+async fn fetch_group<C: GroupClientConnection>(
     session: &mut C,
     group: &str,
     topics: Option<Vec<(Name, Vec<i32>)>>,
@@ -269,7 +269,7 @@ fn extract_offsets(
 }
 
 /// Groups committed offsets by topic, omitting topics that the client may not consume.
-fn by_topic<C: GroupRequestContext>(
+fn by_topic<C: GroupClientConnection>(
     session: &C,
     found: BTreeMap<TopicPartition, CommittedOffset>,
 ) -> Result<Vec<TopicCommittedOffsets>, Code> {
@@ -287,7 +287,7 @@ fn by_topic<C: GroupRequestContext>(
 }
 
 /// Deletes committed offsets, except for topics that members of the group subscribe to.
-pub async fn delete_committed_offsets<C: GroupRequestContext>(
+pub async fn delete_committed_offsets<C: GroupClientConnection>(
     session: &mut C,
     request: OffsetDeleteRequest,
 ) -> OffsetDeleteResponse {

@@ -1,11 +1,12 @@
 //! Handles `ConsumerGroupHeartbeat` and `ConsumerGroupDescribe`, the requests of consumer groups whose coordinator
 //! assigns the partitions (KIP-848).
 
-use super::{GroupRequestContext, OK, client_host, code, text};
+use super::{GroupClientConnection, OK, client_host, code, text};
 use crate::kafka::session::{KafkaPortState, KafkaSession};
 use duramen_api::groups::assigned::{
-    ConsumerError, ConsumerGroup, ConsumerHeartbeat, ConsumerMember, ConsumerRequest,
-    ConsumerResponse, GroupType, HeartbeatAssignment, TopicIdPartitionSet, TopicPartitions,
+    ConsumerGroup, ConsumerGroupError, ConsumerGroupRequest, ConsumerGroupResponse,
+    ConsumerHeartbeat, ConsumerMember, GroupType, HeartbeatAssignment, TopicIdPartitionSet,
+    TopicPartitions,
 };
 use duramen_api::groups::{DescribedGroup, DescribedMember, GroupError, GroupMemberIdentity};
 use duramen_model::{TopicId, TopicName};
@@ -49,14 +50,14 @@ pub async fn consumer_heartbeat(
         owned: args.topic_partitions.map(|topics| owned_partitions(&session.app, &topics)),
         newest_topic,
     };
-    let request = ConsumerRequest::Heartbeat(Box::new(beat));
+    let request = ConsumerGroupRequest::Heartbeat(Box::new(beat));
     let response = ConsumerGroupHeartbeatResponse::default();
     match session
         .groups()
         .send_consumer_request(&args.group_id, request, session.caller_permissions())
         .await
     {
-        Ok(ConsumerResponse::Assigned(HeartbeatAssignment {
+        Ok(ConsumerGroupResponse::Assigned(HeartbeatAssignment {
             member,
             epoch,
             interval,
@@ -194,29 +195,29 @@ fn describe_member(
 }
 
 /// Checks the epoch of a member of a KIP-848 group. The check always passes for a classic group.
-pub(super) async fn check_epoch<C: GroupRequestContext>(
+pub(super) async fn check_epoch<C: GroupClientConnection>(
     session: &mut C,
     group: &str,
     by: GroupMemberIdentity,
 ) -> Result<(), Code> {
     let checking = session.groups().send_consumer_request(
         group,
-        ConsumerRequest::CheckEpoch(by),
+        ConsumerGroupRequest::CheckEpoch(by),
         session.caller_permissions(),
     );
     checking.await.map(drop).map_err(|error| consumer_code(&error))
 }
 
-fn consumer_code(error: &ConsumerError) -> Code {
+fn consumer_code(error: &ConsumerGroupError) -> Code {
     match error {
-        ConsumerError::Group(error) => code(error),
-        ConsumerError::FencedEpoch => Code::FencedMemberEpoch,
-        ConsumerError::StaleEpoch => Code::StaleMemberEpoch,
-        ConsumerError::UnreleasedInstance => Code::UnreleasedInstanceId,
-        ConsumerError::UnknownAssignor => Code::UnsupportedAssignor,
-        ConsumerError::InvalidPattern(_) => Code::InvalidRegularExpression,
-        ConsumerError::Full => code(&GroupError::GroupFull),
-        ConsumerError::Classic | ConsumerError::Share => Code::GroupIdNotFound,
+        ConsumerGroupError::Group(error) => code(error),
+        ConsumerGroupError::FencedEpoch => Code::FencedMemberEpoch,
+        ConsumerGroupError::StaleEpoch => Code::StaleMemberEpoch,
+        ConsumerGroupError::UnreleasedInstance => Code::UnreleasedInstanceId,
+        ConsumerGroupError::UnknownAssignor => Code::UnsupportedAssignor,
+        ConsumerGroupError::InvalidPattern(_) => Code::InvalidRegularExpression,
+        ConsumerGroupError::Full => code(&GroupError::GroupFull),
+        ConsumerGroupError::Classic | ConsumerGroupError::Share => Code::GroupIdNotFound,
         // This arm includes requests that fail because the cluster's upgrade is unfinished. They do not get
         // `UNSUPPORTED_VERSION`, because clients would then show their own text instead of the node's message.
         _ => Code::InvalidRequest,

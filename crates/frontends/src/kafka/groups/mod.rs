@@ -45,7 +45,7 @@ const LEAVE_HAS_MEMBERS: i16 = 3;
 pub(super) const FIND_HAS_KEYS: i16 = 4;
 
 /// The information and operations that the handlers of consumer group requests need from a client's connection.
-pub trait GroupRequestContext {
+pub trait GroupClientConnection {
     /// Returns the group coordinator.
     fn groups(&self) -> &dyn GroupsApi;
     /// Returns the version of the current request.
@@ -80,7 +80,7 @@ pub trait GroupRequestContext {
 }
 
 /// Returns the node that coordinates a group.
-pub async fn find_coordinator<C: GroupRequestContext>(
+pub async fn find_coordinator<C: GroupClientConnection>(
     session: &mut C,
     request: FindCoordinatorRequest,
 ) -> FindCoordinatorResponse {
@@ -133,7 +133,7 @@ pub fn coordinators_response(
 }
 
 /// Handles `JoinGroup`. The response is sent when the consumer group's next generation begins.
-pub async fn join<C: GroupRequestContext>(
+pub async fn join<C: GroupClientConnection>(
     session: &mut C,
     request: JoinGroupRequest,
 ) -> JoinGroupResponse {
@@ -193,7 +193,7 @@ fn joined_response(joined: JoinGroupOutcome) -> JoinGroupResponse {
 }
 
 /// Handles `SyncGroup`. Responds with the member's assignment once the consumer group's leader has provided it.
-pub async fn sync<C: GroupRequestContext>(
+pub async fn sync<C: GroupClientConnection>(
     session: &mut C,
     request: SyncGroupRequest,
 ) -> SyncGroupResponse {
@@ -218,7 +218,7 @@ pub async fn sync<C: GroupRequestContext>(
 }
 
 /// Keeps a member's session alive, and reports whether it must rejoin.
-pub async fn heartbeat<C: GroupRequestContext>(
+pub async fn heartbeat<C: GroupClientConnection>(
     session: &mut C,
     request: HeartbeatRequest,
 ) -> HeartbeatResponse {
@@ -228,7 +228,7 @@ pub async fn heartbeat<C: GroupRequestContext>(
 }
 
 /// Removes members from their group.
-pub async fn leave<C: GroupRequestContext>(
+pub async fn leave<C: GroupClientConnection>(
     session: &mut C,
     request: LeaveGroupRequest,
 ) -> LeaveGroupResponse {

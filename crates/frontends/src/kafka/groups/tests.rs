@@ -54,7 +54,7 @@ impl GroupsApi for FakeGroupConnection {
     }
 }
 
-impl GroupRequestContext for FakeGroupConnection {
+impl GroupClientConnection for FakeGroupConnection {
     fn groups(&self) -> &dyn GroupsApi {
         self
     }

@@ -12,11 +12,11 @@
 //!
 //! Any node accepts acknowledgements, because the group's coordinator keeps the locks, not the partition's leader.
 
-use super::fetch_partition::{CoordinatorRequestSummary, ShareFetchPartition, read_rejection};
+use super::fetch_partition::{ShareCoordinatorRequestFlags, ShareFetchPartition, read_rejection};
 use super::read::{ResponseSizeBudget, ShareReadResult};
-use super::request::{ShareFetchLimits, ShareRequest, TopicIdPartition};
+use super::request::{ShareFetchLimits, ShareFetchOrAckRequest, TopicIdPartition};
 use super::response::{self, ShareResponseHeader};
-use super::sessions::{CLOSING_EPOCH, OPENING_EPOCH, ShareSessionRequest};
+use super::sessions::{CLOSING_EPOCH, OPENING_EPOCH, ValidatedShareRequest};
 use super::stored;
 use crate::kafka::errors::{Code, KafkaError, denial_error_code, read_error_code};
 use crate::kafka::fields::FatalRequestError;
@@ -26,9 +26,9 @@ use crate::kafka::redirect::LeaderRedirects;
 use crate::kafka::session::KafkaSession;
 use bytes::Bytes;
 use duramen_api::groups::share::{
-    AckAndAcquireRequest, AckError, AvailableOffsets, PartitionAckAndAcquire,
+    AckAndAcquireRequest, AckError, LeaderReportedOffsets, PartitionAckAndAcquire,
     PartitionAcquireOutcome, RelayError, RelayedShareRequest, RelayedShareResponse,
-    ShareGroupConfig, ShareOffsetReset, ShareWaitRequest,
+    ShareGroupConfig, ShareOffsetReset, WaitForRecordsRequest,
 };
 use duramen_api::partition::{Isolation, Partition, PartitionApi, ReadError};
 use duramen_metadata::access::Action;
@@ -65,7 +65,7 @@ const THROTTLE_MAX: Duration = Duration::from_millis(100);
 /// The state of a `ShareFetch` or `ShareAcknowledge` request in progress.
 struct ShareFetchState<'r> {
     group: &'r str,
-    session_request: ShareSessionRequest,
+    session_request: ValidatedShareRequest,
     partitions: Vec<ShareFetchPartition>,
     /// The group's settings, as last reported by the coordinator.
     group_config: ShareGroupConfig,
@@ -73,10 +73,10 @@ struct ShareFetchState<'r> {
 }
 
 /// A partition that this node leads, with the available offsets that it reports to the share coordinator.
-pub struct ShareFetchLeaderPartition {
+pub struct LocallyLedSharePartition {
     pub state_index: usize,
     pub replica: Partition,
-    pub available: AvailableOffsets,
+    pub available: LeaderReportedOffsets,
     changes: watch::Receiver<Offset>,
     /// The first offset on this node's disk, if earlier records are in the object store.
     pub disk_start: Option<u64>,
@@ -94,7 +94,7 @@ pub async fn handle_share_request(
     request: KafkaRequest,
 ) -> Result<Option<ResponseFrame>, FatalRequestError> {
     let is_fetch = request.key == ApiKey::ShareFetch as i16;
-    let args = ShareRequest::read(request.message(true)?, request.version, is_fetch)?;
+    let args = ShareFetchOrAckRequest::read(request.message(true)?, request.version, is_fetch)?;
     let (outcome, lock, mut parts) = match session.serve_share(args).await {
         Ok((terms, parts)) => (Ok(()), terms.lock, parts),
         Err(refusal) => (Err(refusal), Default::default(), Vec::new()),
@@ -119,7 +119,7 @@ pub async fn handle_share_request(
 impl KafkaSession {
     async fn serve_share(
         &mut self,
-        mut request: ShareRequest,
+        mut request: ShareFetchOrAckRequest,
     ) -> Result<(ShareGroupConfig, Vec<ShareFetchPartition>), KafkaError> {
         self.check_group(Action::Consume, &request.group)?;
         let limits =
@@ -229,8 +229,8 @@ impl KafkaSession {
     /// acknowledgements.
     fn share_partition_states(
         &mut self,
-        request: &mut ShareRequest,
-        session_request: &ShareSessionRequest,
+        request: &mut ShareFetchOrAckRequest,
+        session_request: &ValidatedShareRequest,
     ) -> Vec<ShareFetchPartition> {
         let mut acks = BTreeMap::new();
         for (place, own) in request.partitions.drain(..) {
@@ -312,7 +312,7 @@ impl KafkaSession {
         if partitions.is_empty() {
             return BTreeMap::new();
         }
-        let contents: Vec<_> = partitions.iter().map(CoordinatorRequestSummary::of).collect();
+        let contents: Vec<_> = partitions.iter().map(ShareCoordinatorRequestFlags::of).collect();
         let request = AckAndAcquireRequest {
             by: fetch.session_request.fetch_id.clone(),
             records_max,
@@ -393,7 +393,7 @@ impl KafkaSession {
 
     /// Prepares the available offsets of each partition that this node leads, to be sent with the next request to the
     /// share coordinator.
-    async fn offers(&mut self, fetch: &mut ShareFetchState<'_>) -> Vec<ShareFetchLeaderPartition> {
+    async fn offers(&mut self, fetch: &mut ShareFetchState<'_>) -> Vec<LocallyLedSharePartition> {
         let mut leaders = Vec::new();
         for (index, part) in fetch.partitions.iter_mut().enumerate().filter(|(_, it)| it.is_fetched)
         {
@@ -417,7 +417,7 @@ impl KafkaSession {
         of: &PartitionAckAndAcquire,
         part: usize,
         begin: Option<u64>,
-    ) -> Result<ShareFetchLeaderPartition, Code> {
+    ) -> Result<LocallyLedSharePartition, Code> {
         let here = self.local_replica(of.name.as_str(), of.partition.cast_signed())?;
         check_leads(&here, NO_EPOCH)?;
         // Compare the topic ids, because the replica may belong to an earlier or a later topic with the same name.
@@ -436,8 +436,9 @@ impl KafkaSession {
         if is_injected(InjectedBug::LockBeforeLoad) {
             disk_start = None;
         }
-        let offer = AvailableOffsets { term, start, stable, end, begin, readable_from: disk_start };
-        Ok(ShareFetchLeaderPartition {
+        let offer =
+            LeaderReportedOffsets { term, start, stable, end, begin, readable_from: disk_start };
+        Ok(LocallyLedSharePartition {
             state_index: part,
             replica: here,
             available: offer,
@@ -452,7 +453,7 @@ impl KafkaSession {
     async fn find_start_offsets(
         &self,
         fetch: &mut ShareFetchState<'_>,
-        leaders: &[ShareFetchLeaderPartition],
+        leaders: &[LocallyLedSharePartition],
         outcomes: &BTreeMap<usize, PartitionAcquireOutcome>,
     ) -> bool {
         let ShareOffsetReset::Ago(ago) = fetch.group_config.begin else { return false };
@@ -470,7 +471,7 @@ impl KafkaSession {
                     // The coordinator must learn the start offset even if the request now completes with records of
                     // other partitions.
                     if let Some(pending) = &mut part.pending {
-                        pending.offer = Some(AvailableOffsets {
+                        pending.offer = Some(LeaderReportedOffsets {
                             begin: part.initial_offset,
                             ..leader.available
                         });
@@ -490,7 +491,7 @@ impl KafkaSession {
     async fn read_locked(
         &self,
         fetch: &mut ShareFetchState<'_>,
-        leaders: &[ShareFetchLeaderPartition],
+        leaders: &[LocallyLedSharePartition],
         outcomes: &BTreeMap<usize, PartitionAcquireOutcome>,
         limits: ShareFetchLimits,
     ) -> bool {
@@ -565,7 +566,7 @@ impl KafkaSession {
     async fn wait_for_share_records(
         &mut self,
         fetch: &ShareFetchState<'_>,
-        leaders: Vec<ShareFetchLeaderPartition>,
+        leaders: Vec<LocallyLedSharePartition>,
         outcomes: &BTreeMap<usize, PartitionAcquireOutcome>,
         until: Instant,
     ) -> bool {
@@ -579,7 +580,7 @@ impl KafkaSession {
         });
         let by = fetch.session_request.fetch_id.clone();
         let at_most = until.saturating_duration_since(Instant::now());
-        let wait = RelayedShareRequest::Wait(ShareWaitRequest {
+        let wait = RelayedShareRequest::Wait(WaitForRecordsRequest {
             by,
             partitions: partitions.collect(),
             at_most,
@@ -616,7 +617,7 @@ impl KafkaSession {
 /// where that offset cannot be loaded from the object store.
 fn note_next_deliveries(
     parts: &mut [ShareFetchPartition],
-    leaders: &[ShareFetchLeaderPartition],
+    leaders: &[LocallyLedSharePartition],
     outcomes: &BTreeMap<usize, PartitionAcquireOutcome>,
 ) {
     for leader in leaders {

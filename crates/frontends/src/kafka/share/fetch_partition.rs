@@ -35,13 +35,13 @@ pub struct ShareFetchPartition {
 
 /// A summary of what a request to the share coordinator contained for one partition.
 #[derive(Clone, Copy)]
-pub struct CoordinatorRequestSummary {
+pub struct ShareCoordinatorRequestFlags {
     has_acks: bool,
     has_offer: bool,
     changes_locks: bool,
 }
 
-impl CoordinatorRequestSummary {
+impl ShareCoordinatorRequestFlags {
     pub fn of(sent: &PartitionAckAndAcquire) -> Self {
         let has_offer = sent.offer.is_some();
         let changes_locks = has_offer || sent.unsent_from.is_some() || sent.rest_of_batch.is_some();
@@ -114,7 +114,7 @@ impl ShareFetchPartition {
     }
 
     /// Records that a request to the share coordinator failed.
-    pub fn fail(&mut self, error: &RelayError, sent: CoordinatorRequestSummary) {
+    pub fn fail(&mut self, error: &RelayError, sent: ShareCoordinatorRequestFlags) {
         self.may_hold_unsent |= sent.changes_locks && *error == RelayError::Unavailable;
         // Use only error codes that clients expect in these responses, because they treat any other code as a bug.
         let (of_acks, of_fetch) = match error {

@@ -2,12 +2,12 @@
 
 use super::{share_rejection, unexpected};
 use crate::kafka::errors::KafkaError;
-use crate::kafka::groups::{GroupRequestContext, client_host};
+use crate::kafka::groups::{GroupClientConnection, client_host};
 use crate::kafka::session::KafkaSession;
 use duramen_api::groups::DescribedMember;
 use duramen_api::groups::assigned::{HeartbeatAssignment, TopicIdPartitionSet};
 use duramen_api::groups::share::{
-    ShareGroup, ShareGroupResponse, ShareHeartbeat, ShareMember, ShareRequest,
+    ShareGroup, ShareGroupRequest, ShareGroupResponse, ShareHeartbeat, ShareMember,
 };
 use duramen_model::{TopicId, TopicName};
 use kafka_protocol::messages::{
@@ -29,7 +29,7 @@ pub async fn heartbeat(
     // `Metadata` that such a name is invalid.
     let valid =
         |names: Vec<Name>| names.iter().filter_map(|name| TopicName::new(name).ok()).collect();
-    let request = ShareRequest::Heartbeat(ShareHeartbeat {
+    let request = ShareGroupRequest::Heartbeat(ShareHeartbeat {
         member: args.member_id.to_string(),
         epoch: args.member_epoch,
         rack: args.rack_id.map(|rack| rack.to_string()),
@@ -88,7 +88,7 @@ impl KafkaSession {
     pub(super) async fn share_group(&self, id: &str) -> Result<ShareGroup, KafkaError> {
         match self
             .groups()
-            .send_share_request(id, ShareRequest::Describe, self.caller_permissions())
+            .send_share_request(id, ShareGroupRequest::Describe, self.caller_permissions())
             .await
         {
             Ok(ShareGroupResponse::Described(group)) => Ok(*group),

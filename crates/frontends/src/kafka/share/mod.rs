@@ -29,11 +29,11 @@ pub use offsets::{alter_offsets, delete_offsets, describe_offsets};
 pub use sessions::{ConnectionShareSessions, ShareSessions};
 
 use super::errors::{Code, KafkaError};
-use super::groups::{GroupRequestContext, code};
+use super::groups::{GroupClientConnection, code};
 use super::session::KafkaSession;
 use duramen_api::groups::GroupError;
 use duramen_api::groups::share::{
-    RelayError, RelayedShareRequest, RelayedShareResponse, ShareError,
+    RelayError, RelayedShareRequest, RelayedShareResponse, ShareGroupError,
 };
 use duramen_metadata::access::{Action, Named};
 use kafka_protocol::messages::ApiKey;
@@ -87,12 +87,12 @@ impl KafkaSession {
 }
 
 /// Returns the error code and message for a share group error.
-pub fn share_rejection(error: &ShareError) -> KafkaError {
+pub fn share_rejection(error: &ShareGroupError) -> KafkaError {
     let code = match error {
-        ShareError::Group(error) => code(error),
-        ShareError::OtherType => Code::GroupIdNotFound,
-        ShareError::FencedEpoch => Code::FencedMemberEpoch,
-        ShareError::TooLarge => code(&GroupError::GroupFull),
+        ShareGroupError::Group(error) => code(error),
+        ShareGroupError::OtherType => Code::GroupIdNotFound,
+        ShareGroupError::FencedEpoch => Code::FencedMemberEpoch,
+        ShareGroupError::TooLarge => code(&GroupError::GroupFull),
         _ => Code::InvalidRequest,
     };
     (code, error.to_string())

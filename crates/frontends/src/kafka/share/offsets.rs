@@ -4,10 +4,12 @@ use super::{share_rejection, unexpected};
 use crate::kafka::errors::{Code, KafkaError, code_and_text};
 use crate::kafka::fields::{FatalRequestError, KafkaFieldReader, KafkaFieldWriter};
 use crate::kafka::frame::{KafkaRequest, ResponseFrame};
-use crate::kafka::groups::GroupRequestContext;
+use crate::kafka::groups::GroupClientConnection;
 use crate::kafka::session::KafkaSession;
 use duramen_api::groups::TopicPartition;
-use duramen_api::groups::share::{ShareGroup, ShareGroupResponse, SharePartition, ShareRequest};
+use duramen_api::groups::share::{
+    ShareGroup, ShareGroupRequest, ShareGroupResponse, SharePartition,
+};
 use duramen_model::TopicName;
 use kafka_protocol::messages::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, DeleteShareGroupOffsetsRequest,
@@ -182,7 +184,7 @@ impl KafkaSession {
     async fn change_share_group(
         &self,
         group: &str,
-        request: ShareRequest,
+        request: ShareGroupRequest,
         what: &str,
     ) -> Result<ShareGroupResponse, KafkaError> {
         let response =
@@ -219,7 +221,7 @@ pub async fn alter_offsets(
             .with_topic_id(session.uuid_of(&topic.topic_name, is_shown));
         topics.push(reply.with_topic_name(topic.topic_name));
     }
-    let request = ShareRequest::SetStarts(starts);
+    let request = ShareGroupRequest::SetStarts(starts);
     let done = session.change_share_group(&args.group_id, request, "set offsets").await;
     let (code, reason) = code_and_text(&done);
     let response = AlterShareGroupOffsetsResponse::default().with_error_code(code);
@@ -237,7 +239,7 @@ pub async fn delete_offsets(
 ) -> DeleteShareGroupOffsetsResponse {
     let found = args.topics.iter().map(|topic| session.share_partition(&topic.topic_name, 0));
     let found: Vec<_> = found.map(|at| at.map(|at| at.topic)).collect();
-    let request = ShareRequest::Forget(found.iter().flatten().cloned().collect());
+    let request = ShareGroupRequest::Forget(found.iter().flatten().cloned().collect());
     let response = DeleteShareGroupOffsetsResponse::default();
     let done = session.change_share_group(&args.group_id, request, "delete offsets").await;
     let forgotten: BTreeSet<_> = match done {

@@ -28,7 +28,7 @@ pub type TopicIdPartition = (TopicUuid, i32);
 pub type PartitionAcks = Result<Vec<ShareAcknowledgement>, &'static str>;
 
 #[derive(Debug, Default)]
-pub struct ShareRequest {
+pub struct ShareFetchOrAckRequest {
     pub group: String,
     pub member: String,
     pub epoch: i32,
@@ -49,7 +49,7 @@ pub struct ShareFetchLimits {
     pub is_strict: bool,
 }
 
-impl ShareRequest {
+impl ShareFetchOrAckRequest {
     pub fn read(
         mut message: KafkaFieldReader,
         version: i16,

@@ -1,7 +1,7 @@
 //! Share sessions: the partitions that a member reads at this node, and the epoch of its next request. Any connection
 //! may use a session, but the session ends with the connection that opened it.
 
-use super::request::{ShareRequest, TopicIdPartition};
+use super::request::{ShareFetchOrAckRequest, TopicIdPartition};
 use crate::kafka::errors::{Code, KafkaError};
 use duramen_api::groups::share::{AckAndAcquireRequest, PARTITIONS_MAX, ShareFetchId};
 use duramen_model::{Chance, NodeId, Timestamp};
@@ -66,7 +66,7 @@ pub struct ShareSessionCursor {
 
 /// A request that has been validated against its session.
 #[derive(Debug)]
-pub struct ShareSessionRequest {
+pub struct ValidatedShareRequest {
     pub fetch_id: ShareFetchId,
     /// The partitions to fetch from, in round-robin order.
     pub partitions: Vec<TopicIdPartition>,
@@ -100,7 +100,7 @@ impl ShareSessionTable {
     fn take(
         &mut self,
         key: &ShareSessionKey,
-        request: &ShareRequest,
+        request: &ShareFetchOrAckRequest,
         stamp: u64,
     ) -> Result<ShareSessionState, KafkaError> {
         let unknown = || (Code::ShareSessionNotFound, "there is no such share session".into());
@@ -152,10 +152,10 @@ impl ConnectionShareSessions {
     pub(super) fn begin_request(
         &mut self,
         principal: Option<Arc<str>>,
-        request: &ShareRequest,
+        request: &ShareFetchOrAckRequest,
         node: NodeId,
         now: Timestamp,
-    ) -> Result<ShareSessionRequest, KafkaError> {
+    ) -> Result<ValidatedShareRequest, KafkaError> {
         if [&request.group, &request.member]
             .iter()
             .any(|it| !(1..=NAME_BYTES_MAX).contains(&it.len()))
@@ -172,7 +172,7 @@ impl ConnectionShareSessions {
         let by = ShareFetchId { member: request.member.clone(), session: state.id, stamp };
         if request.epoch == CLOSING_EPOCH {
             self.own.remove(&key);
-            return Ok(ShareSessionRequest {
+            return Ok(ValidatedShareRequest {
                 fetch_id: by,
                 partitions: Vec::new(),
                 cursor: ShareSessionCursor::default(),
@@ -210,11 +210,11 @@ impl ConnectionShareSessions {
         table.partition_count += state.partitions.len();
         let cursor = state.cursor.clone();
         table.sessions.insert(key.clone(), state);
-        Ok(ShareSessionRequest { fetch_id: by, partitions: places, cursor, key })
+        Ok(ValidatedShareRequest { fetch_id: by, partitions: places, cursor, key })
     }
 
     /// Saves the cursor of a finished fetch, so that the session's next fetch continues from it.
-    pub(super) fn save_cursor(&self, session_request: &ShareSessionRequest) {
+    pub(super) fn save_cursor(&self, session_request: &ValidatedShareRequest) {
         let mut table = self.all.0.lock();
         if let Some(state) = table.sessions.get_mut(&session_request.key)
             && state.id == session_request.fetch_id.session
@@ -247,7 +247,7 @@ impl ConnectionShareSessions {
     }
 
     /// Returns whether a request's session is still open.
-    pub(super) fn is_open(&self, session_request: &ShareSessionRequest) -> bool {
+    pub(super) fn is_open(&self, session_request: &ValidatedShareRequest) -> bool {
         self.all.0.lock().is_open(&session_request.key, session_request.fetch_id.session)
     }
 
@@ -278,14 +278,14 @@ mod tests {
         on: &mut ConnectionShareSessions,
         principal: &str,
         epoch: i32,
-    ) -> Result<ShareSessionRequest, Code> {
-        let asked = ShareRequest {
+    ) -> Result<ValidatedShareRequest, Code> {
+        let asked = ShareFetchOrAckRequest {
             group: "g".into(),
             member: "m".into(),
             epoch,
             limits: Some(ShareFetchLimits::default()),
             partitions: vec![(([0; 16], epoch), Ok(Vec::new()))],
-            ..ShareRequest::default()
+            ..ShareFetchOrAckRequest::default()
         };
         on.begin_request(Some(principal.into()), &asked, NodeId(1), Timestamp(7)).map_err(|no| no.0)
     }

@@ -5,7 +5,7 @@
 //! responds with the next offset to deliver to the share group. Once the leader has loaded that offset, it offers the
 //! records from there on.
 
-use super::fetch::ShareFetchLeaderPartition;
+use super::fetch::LocallyLedSharePartition;
 use super::fetch_partition::ShareFetchPartition;
 use duramen_api::partition::{Isolation, PartitionApi, ReadError};
 use duramen_model::Offset;
@@ -15,7 +15,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 /// partitions of a large session would evict records from the cache before they are delivered.
 const LOADS_MAX: usize = 4;
 
-impl ShareFetchLeaderPartition {
+impl LocallyLedSharePartition {
     /// Returns the next offset to deliver to the share group, if that record is only in the object store.
     pub fn stored_offset(&self, parts: &[ShareFetchPartition]) -> Option<u64> {
         let disk_start = self.disk_start?;
@@ -25,10 +25,7 @@ impl ShareFetchLeaderPartition {
 
 /// Starts loading the records that the group needs next from the object store, and adds the records that have arrived
 /// to the offsets offered to the coordinator. Does not wait for the store.
-pub async fn offer_loaded(
-    leaders: &mut [ShareFetchLeaderPartition],
-    parts: &[ShareFetchPartition],
-) {
+pub async fn offer_loaded(leaders: &mut [LocallyLedSharePartition], parts: &[ShareFetchPartition]) {
     let mut loads = 0;
     for leader in leaders {
         let Some(offset) = leader.stored_offset(parts) else { continue };
@@ -52,7 +49,7 @@ pub async fn offer_loaded(
 /// Resolves when a load of the group's next records from the object store has succeeded or failed. Never resolves if no
 /// partition needs a load.
 pub async fn wait_for_any_load(
-    leaders: &[ShareFetchLeaderPartition],
+    leaders: &[LocallyLedSharePartition],
     parts: &[ShareFetchPartition],
 ) {
     let mut loads = FuturesUnordered::new();

@@ -6,9 +6,9 @@ use crate::kafka::session::KafkaSession;
 use crate::refusal::Refusal;
 use crate::transactions::audit_abort;
 use duramen_api::partition::PartitionApi;
-use duramen_api::topics::PartitionLookup;
+use duramen_api::topics::LocalOrRemotePartition;
 use duramen_api::transactions::{
-    CoordinatorScope, TransactionDescription, TransactionError, TransactionFilter,
+    CoordinatorQueryScope, TransactionDescription, TransactionError, TransactionFilter,
     TransactionParticipant, TransactionPhase,
 };
 use duramen_metadata::access::{ANYONE, Action, Denied, Named};
@@ -31,7 +31,7 @@ impl KafkaSession {
     async fn list_transactional_ids(
         &self,
         filter: TransactionFilter,
-        scope: CoordinatorScope,
+        scope: CoordinatorQueryScope,
     ) -> Result<Vec<TransactionDescription>, Code> {
         let Ok(transactions) = self.transactions() else { return Ok(Vec::new()) };
         transactions.list(filter, scope).await.map_err(|error| code(error, true))
@@ -56,7 +56,7 @@ impl KafkaSession {
         let checked = self.auth.check_named(Action::Describe, Named::Transaction, id);
         checked.map_err(|reason| self.denied_as(&reason, denied))?;
         let filter = TransactionFilter { id: Some(id.into()), ..TransactionFilter::default() };
-        let found = self.list_transactional_ids(filter, CoordinatorScope::Here).await?.pop();
+        let found = self.list_transactional_ids(filter, CoordinatorQueryScope::Here).await?.pop();
         let found = found.ok_or(Code::TransactionalIdNotFound)?;
         if self.may_see_transactional_id(&found)? { Ok(found) } else { Err(denied) }
     }
@@ -75,10 +75,11 @@ impl KafkaSession {
             phases,
             ..TransactionFilter::default()
         };
-        let found = self.list_transactional_ids(filter, CoordinatorScope::Cluster).await?.pop();
+        let found =
+            self.list_transactional_ids(filter, CoordinatorQueryScope::Cluster).await?.pop();
         let partition = u32::try_from(index).map_err(|_| Code::UnknownTopicOrPartition)?;
         let here = match self.app.topics.partition(topic, partition) {
-            Ok(PartitionLookup::Here(here)) if !here.is_follower() => here,
+            Ok(LocalOrRemotePartition::Here(here)) if !here.is_follower() => here,
             Ok(_) => return Err(Code::NotLeaderOrFollower),
             Err(_) => return Err(Code::UnknownTopicOrPartition),
         };
@@ -88,7 +89,7 @@ impl KafkaSession {
         let TransactionDescription { id, transaction_number: number, .. } =
             found.ok_or(Code::InvalidTxnState)?;
         let aborted: Result<(), TransactionError> = async {
-            self.transactions()?.abort(&id, Some(number), CoordinatorScope::Cluster).await
+            self.transactions()?.abort(&id, Some(number), CoordinatorQueryScope::Cluster).await
         }
         .await;
         audit_abort(&self.auth, &id, aborted.err().map(Refusal::from).as_ref());
@@ -115,7 +116,7 @@ pub async fn list_transactions(
     let producers = request.producer_id_filters.iter().map(|id| id.0).collect();
     let listed = session.list_transactional_ids(
         TransactionFilter { phases, producers, ..TransactionFilter::default() },
-        CoordinatorScope::Here,
+        CoordinatorQueryScope::Here,
     );
     let visible = listed.await.and_then(|all| {
         let mut visible = Vec::new();

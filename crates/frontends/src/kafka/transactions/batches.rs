@@ -7,9 +7,9 @@ use super::code;
 use crate::kafka::errors::Code;
 use crate::kafka::session::KafkaSession;
 use duramen_api::partition::PartitionApi;
-use duramen_api::topics::PartitionLookup;
+use duramen_api::topics::LocalOrRemotePartition;
 use duramen_api::transactions::{
-    EnlistParticipants, ProducerIdAndEpoch, TransactionError, TransactionParticipant,
+    AddTxnParticipantsRequest, ProducerIdAndEpoch, TransactionError, TransactionParticipant,
 };
 use duramen_metadata::access::Action;
 use duramen_model::batch::BatchHeader;
@@ -33,7 +33,7 @@ impl KafkaSession {
         if !self.auth.may(Action::Produce, topic) {
             return Ok(None);
         }
-        let Some(Ok(PartitionLookup::Here(here))) = found else { return Ok(None) };
+        let Some(Ok(LocalOrRemotePartition::Here(here))) = found else { return Ok(None) };
         // With access control, only skip the coordinator if it has already accepted this producer on this connection.
         // Anybody who reads the topic can learn a producer id, and only the coordinator knows who owns it.
         let is_accepted =
@@ -52,7 +52,7 @@ impl KafkaSession {
     pub(in crate::kafka) async fn enlist(
         &mut self,
         id: &str,
-        enlist: EnlistParticipants,
+        enlist: AddTxnParticipantsRequest,
     ) -> Result<Option<u32>, (Code, String)> {
         let by = self.requester(id).map_err(|code| (batch_error_code(code), code.to_string()))?;
         if enlist.participants.is_empty() {

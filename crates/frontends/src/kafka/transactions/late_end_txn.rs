@@ -13,14 +13,14 @@ const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The state that all connections share for rejecting delayed `EndTxn` requests.
 #[derive(Debug)]
-pub struct LateEndTxnCheck {
+pub struct StaleEndTxnDetector {
     /// The same clock that this node's transaction coordinators use.
     pub clock: Arc<dyn Clock>,
     logger: Logger,
     log_throttle: Mutex<LogThrottle>,
 }
 
-impl LateEndTxnCheck {
+impl StaleEndTxnDetector {
     pub fn new(clock: Arc<dyn Clock>, logger: Logger) -> Self {
         Self { clock, logger, log_throttle: Mutex::default() }
     }

@@ -10,16 +10,16 @@ mod offset_commit;
 
 pub use admin::{describe_transactions, list_transactions, write_markers};
 pub use batches::transactional_producer;
-pub use late_end_txn::{ApiVersionsTimestamp, LateEndTxnCheck};
+pub use late_end_txn::{ApiVersionsTimestamp, StaleEndTxnDetector};
 pub use offset_commit::commit_offsets;
 
 use super::errors::{Code, OK, topic_error_code};
-use super::groups::{self, GroupRequestContext};
+use super::groups::{self, GroupClientConnection};
 use super::session::{KafkaPortState, KafkaSession};
 use duramen_api::transactions::{
-    EndTransaction, EndTransactionGuard, EnlistParticipants, ProducerIdAndEpoch, TransactionCaller,
-    TransactionError, TransactionGrant, TransactionParticipant, TransactionRequest,
-    TransactionsApi,
+    AddTxnParticipantsRequest, EndTransaction, EndTxnFencingMode, ProducerIdAndEpoch,
+    TransactionCaller, TransactionError, TransactionParticipant, TransactionRequest,
+    TransactionsApi, TxnCoordinatorResponse,
 };
 use duramen_metadata::access::{Action, Denied, Named};
 use kafka_protocol::messages::add_partitions_to_txn_response::{
@@ -56,9 +56,9 @@ const NO_PRODUCER: ProducerIdAndEpoch = ProducerIdAndEpoch { id: -1, epoch: -1 }
 /// The ids of the producers that a transaction coordinator has accepted on one connection. Each id maps to the number
 /// of the producer's last transaction that sent the coordinator a request over this connection, or to 0 if none has.
 #[derive(Debug, Default)]
-pub struct KnownProducers(HashMap<i64, u32>);
+pub struct LastTransactionByProducer(HashMap<i64, u32>);
 
-impl KnownProducers {
+impl LastTransactionByProducer {
     fn number_mut(&mut self, producer_id: i64) -> &mut u32 {
         if self.0.len() >= PRODUCERS_MAX && !self.0.contains_key(&producer_id) {
             self.0.clear();
@@ -169,10 +169,10 @@ impl KafkaSession {
         id: &str,
         request: TransactionRequest,
         knows_fenced: bool,
-    ) -> Result<TransactionGrant, Code> {
+    ) -> Result<TxnCoordinatorResponse, Code> {
         let mut by = self.requester(id)?;
         let producer = match &request {
-            TransactionRequest::Enlist(EnlistParticipants { producer, .. })
+            TransactionRequest::Enlist(AddTxnParticipantsRequest { producer, .. })
             | TransactionRequest::End(EndTransaction { producer, .. }) => *producer,
             _ => {
                 by.client = self.client.clone();
@@ -185,7 +185,7 @@ impl KafkaSession {
             self.transactions().map_err(|error| code(error, true))?.send_request(id, request, by);
         let response = pending.await;
         match response {
-            Ok(TransactionGrant { transaction_number: number, .. }) if enlists => {
+            Ok(TxnCoordinatorResponse { transaction_number: number, .. }) if enlists => {
                 *self.producers.number_mut(producer.id) = number
             }
             // The `EndTxn` may be a delayed request from an earlier transaction, so reject it. A retry on this
@@ -206,8 +206,11 @@ impl KafkaSession {
         producer: ProducerIdAndEpoch,
         participants: Vec<TransactionParticipant>,
     ) -> i16 {
-        let request =
-            TransactionRequest::Enlist(EnlistParticipants { producer, participants, adds: true });
+        let request = TransactionRequest::Enlist(AddTxnParticipantsRequest {
+            producer,
+            participants,
+            adds: true,
+        });
         let added = self.call_coordinator(id, request, self.version >= KNOWS_FENCED).await;
         added.map_or_else(|code| code.code(), |_| OK)
     }
@@ -310,7 +313,7 @@ pub async fn init(
     response.with_producer_id(producer.id.into()).with_producer_epoch(producer.epoch)
 }
 
-fn outcome(granted: Result<TransactionGrant, Code>) -> (i16, ProducerIdAndEpoch) {
+fn outcome(granted: Result<TxnCoordinatorResponse, Code>) -> (i16, ProducerIdAndEpoch) {
     granted.map_or_else(|code| (code.code(), NO_PRODUCER), |granted| (OK, granted.producer))
 }
 
@@ -369,17 +372,17 @@ pub async fn end(session: &mut KafkaSession, args: EndTxnRequest) -> EndTxnRespo
     let producer = ProducerIdAndEpoch { id: args.producer_id.0, epoch: args.producer_epoch };
     let number = session.producers.0.get(&producer.id).copied().unwrap_or(0);
     let guard = match session.api_versions_time.confirmed_at() {
-        _ if session.version >= END_RAISES_EPOCH => EndTransactionGuard::NewEpoch,
-        _ if !session.app.limits.rejects_late_end_txn => EndTransactionGuard::Off,
-        Some(at) => EndTransactionGuard::NumberOrTime(number, at),
-        None => EndTransactionGuard::Number(number),
+        _ if session.version >= END_RAISES_EPOCH => EndTxnFencingMode::NewEpoch,
+        _ if !session.app.limits.rejects_late_end_txn => EndTxnFencingMode::Off,
+        Some(at) => EndTxnFencingMode::NumberOrTime(number, at),
+        None => EndTxnFencingMode::Number(number),
     };
     let request =
         TransactionRequest::End(EndTransaction { producer, is_commit: args.committed, guard });
     let knows_fenced = session.version >= KNOWS_FENCED;
     let (code, next) =
         outcome(session.call_coordinator(&args.transactional_id, request, knows_fenced).await);
-    let next = if guard == EndTransactionGuard::NewEpoch { next } else { NO_PRODUCER };
+    let next = if guard == EndTxnFencingMode::NewEpoch { next } else { NO_PRODUCER };
     let response = EndTxnResponse::default().with_error_code(code);
     response.with_producer_id(next.id.into()).with_producer_epoch(next.epoch)
 }

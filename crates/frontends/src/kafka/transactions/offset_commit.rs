@@ -1,10 +1,10 @@
 //! Handles `TxnOffsetCommit`, whose offsets take effect when their transaction commits.
 
 use crate::kafka::errors::{Code, OK};
-use crate::kafka::groups::{self, GroupRequestContext};
+use crate::kafka::groups::{self, GroupClientConnection};
 use crate::kafka::session::KafkaSession;
 use duramen_api::groups::{CommitOffsets, CommittedOffset, GroupMemberIdentity, TopicPartition};
-use duramen_api::transactions::{EnlistParticipants, ProducerIdAndEpoch, TxnOffsetsRequest};
+use duramen_api::transactions::{AddTxnParticipantsRequest, ProducerIdAndEpoch, TxnOffsetsRequest};
 use kafka_protocol::messages::offset_commit_request::OffsetCommitRequestPartition;
 use kafka_protocol::messages::txn_offset_commit_response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
@@ -60,7 +60,8 @@ async fn store(
 ) -> Result<(), Code> {
     let producer = ProducerIdAndEpoch { id: args.producer_id.0, epoch: args.producer_epoch };
     let participants = vec![session.group_participant(&args.group_id)?];
-    let enlist = EnlistParticipants { producer, participants, adds: session.version >= ADDS_GROUP };
+    let enlist =
+        AddTxnParticipantsRequest { producer, participants, adds: session.version >= ADDS_GROUP };
     let enlisted = session.enlist(&args.transactional_id, enlist).await;
     let number = enlisted.map_err(|(code, _)| match code {
         Code::NotEnoughReplicas => Code::CoordinatorLoadInProgress,

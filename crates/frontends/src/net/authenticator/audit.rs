@@ -1,14 +1,14 @@
 //! Writes audit log entries for requests.
 
-use super::AuthContext;
+use super::CallerAuthorizer;
 use super::passwords::FailedSignIn;
-use duramen_metadata::access::{AuditNote, Denied};
+use duramen_metadata::access::{AuditEvent, Denied};
 use duramen_model::Caller;
 
 /// The message that replaces [`Denied::nobody`] on TLS ports, where its wording would be wrong.
 const NO_CREDENTIALS: &str = "the client presented no certificate, password or token";
 
-impl AuthContext {
+impl CallerAuthorizer {
     /// Records a denial in the metrics and the audit log, and returns the denial.
     pub(super) fn record_denial(&self, mut denied: Denied, what: &str) -> Denied {
         if self.has_tls() && denied == Denied::nobody() {
@@ -21,7 +21,7 @@ impl AuthContext {
         denied
     }
 
-    /// Records a failed authentication with [`AuthContext::record_denial`]. The audit entry has no subject, because the
+    /// Records a failed authentication with [`CallerAuthorizer::record_denial`]. The audit entry has no subject, because the
     /// name that the client gave was not verified.
     pub(super) fn record_failed_sign_in(
         &self,
@@ -58,7 +58,7 @@ impl AuthContext {
         let Caller { subject, peer, .. } = &self.caller;
         // Another node has no subject name, so identify it by the node name in its certificate.
         let node = || peer.as_ref().map(|name| format!("duramen://peer/{name}"));
-        audit.record_event(AuditNote {
+        audit.record_event(AuditEvent {
             kind,
             subject: subject.as_ref().map(ToString::to_string).or_else(node),
             peer: self.origin.0.ip().to_string(),

@@ -1,22 +1,22 @@
 //! Caches permission checks, so that each of the many requests on a stream can be authorized cheaply.
 
-use super::{AuthContext, Authenticator, RequiredAccess};
+use super::{Authenticator, CallerAuthorizer, RequiredAccess};
 use duramen_metadata::access::{AUDIT_TOPIC, Action, DecisionCache, Denied, truncate_object};
 use duramen_model::Caller;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// An [`AuthContext`] that caches recently granted permissions.
+/// An [`CallerAuthorizer`] that caches recently granted permissions.
 #[derive(Debug)]
 pub struct CachedPermissions {
-    auth: AuthContext,
+    auth: CallerAuthorizer,
     cache: Option<(DecisionCache, watch::Receiver<u64>)>,
     /// Whether the call claims that another node forwarded it. The claim is unverified, and any client can make it.
     is_forwarded: bool,
 }
 
-impl AuthContext {
+impl CallerAuthorizer {
     /// Creates the permission cache for a stream. `is_forwarded` means that each request names the client on whose
     /// behalf it is made.
     pub fn cached_permissions(&self, is_forwarded: bool) -> CachedPermissions {
@@ -34,7 +34,7 @@ impl Clone for CachedPermissions {
 }
 
 impl CachedPermissions {
-    /// Like [`AuthContext::check`], but nearly free while the policy does not change.
+    /// Like [`CallerAuthorizer::check`], but nearly free while the policy does not change.
     ///
     /// # Errors
     /// [`Denied`].
@@ -55,13 +55,13 @@ impl CachedPermissions {
     }
 
     /// Returns the context in which permissions are checked.
-    pub fn auth(&self) -> &AuthContext {
+    pub fn auth(&self) -> &CallerAuthorizer {
         &self.auth
     }
 
     /// Returns the client whose quota to charge, or `None` if another node forwards the requests and has already
     /// charged them. If the cluster has neither TLS nor a `gossip.key`, any caller can pose as a forwarding node.
-    pub fn client(&self) -> Option<&AuthContext> {
+    pub fn client(&self) -> Option<&CallerAuthorizer> {
         let has_secret = |known: &Arc<Authenticator>| known.proof.is_set();
         let is_client = !self.is_forwarded
             || self.auth.has_certificate
@@ -70,7 +70,7 @@ impl CachedPermissions {
         is_client.then_some(&self.auth)
     }
 
-    /// Checks the permission that a method requires, as [`AuthContext::check_required_access`] does.
+    /// Checks the permission that a method requires, as [`CallerAuthorizer::check_required_access`] does.
     ///
     /// # Errors
     /// [`Denied`].
@@ -106,7 +106,7 @@ impl CachedPermissions {
         let caller = Caller { subject: subject.clone(), ..Caller::nobody() };
         let Some((decisions, _)) = &mut self.cache else { return Ok(subject.unwrap_or_default()) };
         let decision = decisions.check(&caller, action, object);
-        let on_behalf = || AuthContext { caller: caller.clone(), ..self.auth.clone() };
+        let on_behalf = || CallerAuthorizer { caller: caller.clone(), ..self.auth.clone() };
         decision.map_err(|denied| {
             on_behalf().record_denial(denied, &format!("{action} {}", truncate_object(object)))
         })?;

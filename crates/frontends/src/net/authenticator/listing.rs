@@ -1,10 +1,10 @@
 //! Filters lists, such as that of topics, by the caller's permissions. An entry is omitted only if the access policy
 //! denies it. If the node cannot evaluate the policy, the request fails instead of returning an incomplete list.
 
-use super::AuthContext;
+use super::CallerAuthorizer;
 use duramen_metadata::access::{ANYONE, Action, Denied};
 
-impl AuthContext {
+impl CallerAuthorizer {
     /// The permissions that each allow a client to see a topic.
     pub const TOPIC_ACTIONS: [Action; 3] = [Action::Produce, Action::Consume, Action::Describe];
 
@@ -37,7 +37,7 @@ impl AuthContext {
     /// Returns whether a topic is visible to the caller. Any of the permissions in `TOPIC_ACTIONS` makes it visible.
     ///
     /// # Errors
-    /// Returns the errors of [`AuthContext::permits`].
+    /// Returns the errors of [`CallerAuthorizer::permits`].
     pub fn may_see_topic(&self, topic: &str) -> Result<bool, Denied> {
         self.permits(&Self::TOPIC_ACTIONS, topic)
     }
@@ -46,7 +46,7 @@ impl AuthContext {
     /// on the entry's topic.
     ///
     /// # Errors
-    /// Returns the errors of [`AuthContext::permits`].
+    /// Returns the errors of [`CallerAuthorizer::permits`].
     pub fn filter_permitted<E>(
         &self,
         actions: &[Action],

@@ -17,13 +17,13 @@ pub use sign_in::{PendingScram, alter_user};
 pub use start::START_HOLD_MAX;
 
 use super::denials::AuthDenialCounters;
-use super::quota::QuotaClient;
+use super::quota::ClientQuotaIdentity;
 use super::sources::AuthFailureLimiter;
 use arc_swap::ArcSwapOption;
 use duramen_client::wire::peer::PeerProof;
 use duramen_metadata::access::{
-    Action, AuditCounts, AuditSink, Denied, Gate, KeyFingerprint, Policies, TokenError, TokenKeys,
-    truncate_object,
+    Action, AuditSink, AuditWriteCounts, Denied, Gate, KeyFingerprint, Policies, TokenError,
+    TokenKeys, truncate_object,
 };
 use duramen_metadata::cluster::{OnBehalf, Users};
 use duramen_model::released_texts::THE_TOKEN;
@@ -185,8 +185,8 @@ impl Authenticator {
         connection: &Caller,
         peer: SocketAddr,
         (protocol, call): (&'static Protocol, &str),
-    ) -> Result<AuthContext, Denied> {
-        let mut auth = AuthContext {
+    ) -> Result<CallerAuthorizer, Denied> {
+        let mut auth = CallerAuthorizer {
             authenticator: Some(Arc::clone(self)),
             caller: connection.clone(),
             token: None,
@@ -256,7 +256,7 @@ impl Authenticator {
             let failures = self.failures();
             (failures.tracked_count(), failures.evicted_count())
         };
-        let AuditCounts { written, lost } =
+        let AuditWriteCounts { written, lost } =
             self.audit.as_ref().map(|audit| audit.counts()).unwrap_or_default();
         for (family, labels, value) in [
             (&metric::FAILING_SOURCES, &[][..], remembered as f64),
@@ -273,7 +273,7 @@ impl Authenticator {
 
 /// The caller of a request, with the means to check its permissions. It is stored in the request's extensions.
 #[derive(Debug, Clone)]
-pub struct AuthContext {
+pub struct CallerAuthorizer {
     /// The authenticator, or `None` if this process made the request itself.
     authenticator: Option<Arc<Authenticator>>,
     caller: Caller,
@@ -295,7 +295,7 @@ pub struct AuthContext {
     origin: Arc<(SocketAddr, &'static Protocol, Box<str>)>,
 }
 
-impl AuthContext {
+impl CallerAuthorizer {
     /// Returns the context of a call. A call that did not pass through an authenticator was made by this process.
     pub fn of(extensions: &Extensions) -> Self {
         extensions.get().cloned().unwrap_or_else(|| Self {
@@ -367,13 +367,13 @@ impl AuthContext {
     }
 
     /// Returns the client whose quota to charge, or `None` if another node or this process made the request.
-    pub(super) fn quota_client(&self) -> Option<(QuotaClient, &'static Protocol)> {
+    pub(super) fn quota_client(&self) -> Option<(ClientQuotaIdentity, &'static Protocol)> {
         if self.authenticator.is_none() || self.is_node {
             return None;
         }
         let (peer, protocol, _) = &*self.origin;
-        let subject = self.caller.subject.clone().map(QuotaClient::Subject);
-        Some((subject.unwrap_or_else(|| QuotaClient::at(peer.ip())), protocol))
+        let subject = self.caller.subject.clone().map(ClientQuotaIdentity::Subject);
+        Some((subject.unwrap_or_else(|| ClientQuotaIdentity::at(peer.ip())), protocol))
     }
 
     /// Whether access control is on.

@@ -1,10 +1,10 @@
 //! Permissions on groups and transactional ids. A name that no ACL matches is open to every client.
 
-use super::AuthContext;
+use super::CallerAuthorizer;
 use duramen_metadata::access::{Action, Denied, Named};
 use duramen_model::Caller;
 
-impl AuthContext {
+impl CallerAuthorizer {
     /// Checks that the caller may perform `action` on a consumer group or a transactional id.
     ///
     /// # Errors

@@ -1,7 +1,7 @@
 //! Authenticates a connection as a user, with SCRAM or a plain password, and tracks how long that stays valid.
 
 use super::passwords::{FailedSignIn, VerifiedUser, random, users_not_known};
-use super::{AuthContext, Authenticator, Credentials};
+use super::{Authenticator, CallerAuthorizer, Credentials};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use duramen_metadata::access::Denied;
@@ -25,7 +25,7 @@ pub struct PendingScram {
     generation: Option<u64>,
 }
 
-impl AuthContext {
+impl CallerAuthorizer {
     fn require_authenticator(&self) -> Result<&std::sync::Arc<Authenticator>, Denied> {
         let none = || Denied::Unauthenticated("there are no users here".into());
         self.authenticator.as_ref().ok_or_else(none)

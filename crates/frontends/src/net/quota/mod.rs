@@ -6,10 +6,12 @@ mod throttled;
 mod usage;
 
 pub use throttled::ThrottledClient;
-pub use usage::{OverQuota, QuotaClient, QuotaKind, QuotaLimits, QuotaUsage, UserRate};
+pub use usage::{
+    ClientQuotaIdentity, OverQuota, QuotaKind, QuotaLimits, QuotaUsage, UserByteRateLimit,
+};
 
-use super::authenticator::AuthContext;
-use super::floods::FloodedPartitions;
+use super::authenticator::CallerAuthorizer;
+use super::floods::HotPartitionThrottles;
 use arc_swap::ArcSwap;
 use duramen_metadata::cluster::{Flow, UserQuotas};
 use duramen_model::{Clock, SystemClock};
@@ -42,13 +44,13 @@ struct QuotasState {
     throttled: Mutex<ThrottledClients>,
     clock: Arc<dyn Clock>,
     rejected: LabeledCounters,
-    floods: FloodedPartitions,
+    floods: HotPartitionThrottles,
 }
 
 /// A client that is subject to a quota.
 struct ClientQuotaLimits {
-    client: QuotaClient,
-    rate: Option<UserRate>,
+    client: ClientQuotaIdentity,
+    rate: Option<UserByteRateLimit>,
     protocol: &'static Protocol,
 }
 
@@ -73,7 +75,7 @@ impl Quotas {
             throttled: Mutex::default(),
             clock,
             rejected: LabeledCounters::default(),
-            floods: FloodedPartitions::default(),
+            floods: HotPartitionThrottles::default(),
         }))
     }
 
@@ -91,7 +93,7 @@ impl Quotas {
     }
 
     /// Returns the per-partition flood limits, which alerts add and remove.
-    pub fn floods(&self) -> &FloodedPartitions {
+    pub fn floods(&self) -> &HotPartitionThrottles {
         &self.0.floods
     }
 
@@ -101,7 +103,7 @@ impl Quotas {
     /// [`OverQuota`].
     pub fn admit_write(
         &self,
-        client: Option<&AuthContext>,
+        client: Option<&CallerAuthorizer>,
         bytes: impl FnOnce() -> usize,
     ) -> Result<(), OverQuota> {
         self.limits_for(client, Flow::Write).map_or(Ok(()), |limited| self.admit(limited, bytes()))
@@ -111,12 +113,12 @@ impl Quotas {
     ///
     /// # Errors
     /// [`OverQuota`].
-    pub fn admit_read(&self, client: Option<&AuthContext>) -> Result<(), OverQuota> {
+    pub fn admit_read(&self, client: Option<&CallerAuthorizer>) -> Result<(), OverQuota> {
         self.limits_for(client, Flow::Read).map_or(Ok(()), |limited| self.admit(limited, 0))
     }
 
     /// Counts bytes that were read. If they exceed the quota, the client's next request has to wait.
-    pub fn count_read(&self, client: Option<&AuthContext>, bytes: impl FnOnce() -> usize) {
+    pub fn count_read(&self, client: Option<&CallerAuthorizer>, bytes: impl FnOnce() -> usize) {
         if let Some(ClientQuotaLimits { client, rate, .. }) = self.limits_for(client, Flow::Read) {
             let bytes = bytes() as u64;
             let now = self.0.clock.monotonic();
@@ -127,7 +129,7 @@ impl Quotas {
     /// Counts requests and bytes without ever rejecting them. Returns how long the caller must delay the client.
     pub fn throttle(
         &self,
-        client: Option<&AuthContext>,
+        client: Option<&CallerAuthorizer>,
         flow: Flow,
         requests: u32,
         bytes: impl FnOnce() -> usize,
@@ -145,7 +147,7 @@ impl Quotas {
     }
 
     /// Waits until the client may continue reading. A change of its quota can end the wait early.
-    pub async fn until_readable(&self, client: Option<&AuthContext>) {
+    pub async fn until_readable(&self, client: Option<&CallerAuthorizer>) {
         let mut changes = self.0.changes.subscribe();
         while let Some(ClientQuotaLimits { client, rate, .. }) = self.limits_for(client, Flow::Read)
         {
@@ -159,7 +161,7 @@ impl Quotas {
 
     /// Returns the maximum size of a response: the requested size `requested`, capped at the bytes that the client may read
     /// in one second. The lower of its user's quota and the quota in the node's settings applies.
-    pub fn response_bytes_max(&self, client: &AuthContext, requested: usize) -> usize {
+    pub fn response_bytes_max(&self, client: &CallerAuthorizer, requested: usize) -> usize {
         let Some(limited) = self.limits_for(Some(client), Flow::Read) else { return requested };
         let rates =
             [limited.rate.map(|rate| rate.per_second), self.0.bytes_per_second.map(u64::from)];
@@ -182,7 +184,11 @@ impl Quotas {
     /// Returns the limits that apply to a client, if any. It takes no lock, so that clients without a quota never wait
     /// for those with one.
     #[inline]
-    fn limits_for(&self, client: Option<&AuthContext>, flow: Flow) -> Option<ClientQuotaLimits> {
+    fn limits_for(
+        &self,
+        client: Option<&CallerAuthorizer>,
+        flow: Flow,
+    ) -> Option<ClientQuotaLimits> {
         if !self.0.is_on.load(Ordering::Acquire) {
             return None;
         }

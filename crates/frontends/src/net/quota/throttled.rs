@@ -1,7 +1,7 @@
 //! Tracks the clients that quotas have throttled recently, for metrics and `explain`. This module is pure: all times
 //! are passed in, and come from one clock.
 
-use super::usage::{OverQuota, QuotaClient, QuotaKind};
+use super::usage::{ClientQuotaIdentity, OverQuota, QuotaKind};
 use duramen_metadata::cluster::UserQuotas;
 use duramen_observe::metrics::Snapshot;
 use duramen_observe::metrics::catalogue as metric;
@@ -20,7 +20,7 @@ const SERIES_RETENTION: Duration = Duration::from_secs(600);
 /// A client that is being throttled.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ThrottledClient {
-    pub client: QuotaClient,
+    pub client: ClientQuotaIdentity,
     pub quota: QuotaKind,
     /// The quota's limit.
     pub per_second: u64,
@@ -30,7 +30,7 @@ pub struct ThrottledClient {
 
 #[derive(Debug, Default)]
 pub(super) struct ThrottledClients {
-    by_client: BTreeMap<(QuotaClient, QuotaKind), ThrottleStats>,
+    by_client: BTreeMap<(ClientQuotaIdentity, QuotaKind), ThrottleStats>,
     others: BTreeMap<QuotaKind, u64>,
 }
 
@@ -45,7 +45,7 @@ struct ThrottleStats {
 
 impl ThrottledClients {
     /// Counts a request that was rejected or delayed.
-    pub fn record(&mut self, client: QuotaClient, over: OverQuota, now: Duration) {
+    pub fn record(&mut self, client: ClientQuotaIdentity, over: OverQuota, now: Duration) {
         let key = (client, over.quota);
         if self.by_client.len() >= TRACKED_MAX && !self.by_client.contains_key(&key) {
             let idle = self.by_client.iter().filter(|(_, slowed)| slowed.until <= now);
@@ -116,8 +116,8 @@ mod tests {
     const OVER: OverQuota =
         OverQuota { quota: QuotaKind::WriteBytes, per_second: 5, retry_after: SECOND };
 
-    fn client(name: &str) -> QuotaClient {
-        QuotaClient::Subject(name.into())
+    fn client(name: &str) -> ClientQuotaIdentity {
+        ClientQuotaIdentity::Subject(name.into())
     }
 
     fn metrics(slowed: &mut ThrottledClients, now: Duration) -> String {

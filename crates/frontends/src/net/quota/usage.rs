@@ -30,7 +30,7 @@ pub struct QuotaLimits {
 
 /// The bytes per second that a client may write, or read, under its user's quota.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct UserRate {
+pub struct UserByteRateLimit {
     pub flow: Flow,
     /// The rate in bytes per second, which is at least 1.
     pub per_second: u64,
@@ -110,30 +110,30 @@ impl OverQuota {
 
 /// The identity under which a client's quota usage is counted.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum QuotaClient {
+pub enum ClientQuotaIdentity {
     /// An authenticated client, identified by its name.
     Subject(Arc<str>),
-    /// An anonymous client, identified by its address. See [`QuotaClient::at`].
+    /// An anonymous client, identified by its address. See [`ClientQuotaIdentity::at`].
     Address(IpAddr),
 }
 
-impl QuotaClient {
+impl ClientQuotaIdentity {
     /// Identifies an anonymous client by its IPv4 address or its IPv6 network.
     pub fn at(address: IpAddr) -> Self {
         Self::Address(source(address))
     }
 
     /// Returns the user quota that applies to this client, if any.
-    pub fn rate(&self, quotas: &UserQuotas, flow: Flow) -> Option<UserRate> {
+    pub fn rate(&self, quotas: &UserQuotas, flow: Flow) -> Option<UserByteRateLimit> {
         let user = match self {
             Self::Subject(name) => &**name,
             Self::Address(_) => ANONYMOUS_USER,
         };
-        quotas.rate(user, flow).map(|per_second| UserRate { flow, per_second })
+        quotas.rate(user, flow).map(|per_second| UserByteRateLimit { flow, per_second })
     }
 }
 
-impl fmt::Display for QuotaClient {
+impl fmt::Display for ClientQuotaIdentity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Subject(name) => name.fmt(f),
@@ -146,7 +146,7 @@ impl fmt::Display for QuotaClient {
 #[derive(Debug)]
 pub struct QuotaUsage {
     limits: QuotaLimits,
-    clients: HashMap<QuotaClient, ClientQuotaUsage>,
+    clients: HashMap<ClientQuotaIdentity, ClientQuotaUsage>,
     swept_at: Duration,
 }
 
@@ -154,16 +154,16 @@ pub struct QuotaUsage {
 struct ClientQuotaUsage {
     /// The window of recent requests, with its limit.
     requests: Option<(SlidingWindow, u64)>,
-    bytes: Option<ByteBucket>,
-    written: Option<ByteBucket>,
-    read: Option<ByteBucket>,
+    bytes: Option<ByteRateTokenBucket>,
+    written: Option<ByteRateTokenBucket>,
+    read: Option<ByteRateTokenBucket>,
     /// The time at which the client has its whole quota again.
     until: Duration,
 }
 
 /// A token bucket that holds one second's worth of bytes.
 #[derive(Debug)]
-struct ByteBucket {
+struct ByteRateTokenBucket {
     quota: QuotaKind,
     per_second: u64,
     /// The number of bytes per token. It exceeds 1 only for rates that are too large for a token bucket.
@@ -176,7 +176,7 @@ struct ByteBucket {
     quiet_bytes: u64,
 }
 
-impl ByteBucket {
+impl ByteRateTokenBucket {
     fn new(quota: QuotaKind, per_second: u64, now: Duration) -> Self {
         let token_bytes = (per_second >> u32::BITS) + 1;
         let tokens = u32::try_from(per_second / token_bytes).unwrap_or(u32::MAX);
@@ -229,7 +229,9 @@ impl ClientQuotaUsage {
             requests: limits
                 .requests
                 .map(|max| (SlidingWindow::new(max as usize, SECOND), max.into())),
-            bytes: limits.bytes.map(|bytes| ByteBucket::new(QuotaKind::Bytes, bytes.into(), now)),
+            bytes: limits
+                .bytes
+                .map(|bytes| ByteRateTokenBucket::new(QuotaKind::Bytes, bytes.into(), now)),
             written: None,
             read: None,
             until: now,
@@ -239,7 +241,7 @@ impl ClientQuotaUsage {
     /// Counts requests and bytes, even beyond the quota. Returns the exceeded quota that requires the longest pause.
     fn add(
         &mut self,
-        rate: Option<UserRate>,
+        rate: Option<UserByteRateLimit>,
         requests: u32,
         bytes: u64,
         now: Duration,
@@ -258,13 +260,13 @@ impl ClientQuotaUsage {
     }
 
     /// Returns the bucket for a user's rate. If the rate has changed, the client gets a new bucket.
-    fn bucket(&mut self, rate: UserRate, now: Duration) -> &mut ByteBucket {
+    fn bucket(&mut self, rate: UserByteRateLimit, now: Duration) -> &mut ByteRateTokenBucket {
         let (bucket, quota) = match rate.flow {
             Flow::Write => (&mut self.written, QuotaKind::WriteBytes),
             Flow::Read => (&mut self.read, QuotaKind::ReadBytes),
         };
         bucket.take_if(|old| old.per_second != rate.per_second);
-        bucket.get_or_insert_with(|| ByteBucket::new(quota, rate.per_second, now))
+        bucket.get_or_insert_with(|| ByteRateTokenBucket::new(quota, rate.per_second, now))
     }
 }
 
@@ -281,8 +283,8 @@ impl QuotaUsage {
     /// [`OverQuota`].
     pub fn admit(
         &mut self,
-        client: QuotaClient,
-        rate: Option<UserRate>,
+        client: ClientQuotaIdentity,
+        rate: Option<UserByteRateLimit>,
         bytes: u64,
         now: Duration,
     ) -> Result<(), OverQuota> {
@@ -303,8 +305,8 @@ impl QuotaUsage {
     /// long the client must pause.
     pub fn throttle(
         &mut self,
-        client: QuotaClient,
-        rate: Option<UserRate>,
+        client: ClientQuotaIdentity,
+        rate: Option<UserByteRateLimit>,
         requests: u32,
         bytes: u64,
         now: Duration,
@@ -322,7 +324,7 @@ impl QuotaUsage {
         }
     }
 
-    fn usage_of(&mut self, client: QuotaClient, now: Duration) -> &mut ClientQuotaUsage {
+    fn usage_of(&mut self, client: ClientQuotaIdentity, now: Duration) -> &mut ClientQuotaUsage {
         // Sweep once a second, so that idle clients take no memory.
         if now >= self.swept_at + SECOND {
             self.clients.retain(|_, used| used.until > now);
@@ -353,16 +355,16 @@ mod tests {
         QuotaUsage::new(QuotaLimits { requests: some(requests), bytes: some(bytes) })
     }
 
-    fn client(number: u32) -> QuotaClient {
-        QuotaClient::at(std::net::Ipv4Addr::from_bits(number).into())
+    fn client(number: u32) -> ClientQuotaIdentity {
+        ClientQuotaIdentity::at(std::net::Ipv4Addr::from_bits(number).into())
     }
 
     fn pause(over: Option<OverQuota>) -> Duration {
         over.map_or(Duration::ZERO, |over| over.retry_after)
     }
 
-    fn rate(flow: Flow, per_second: u64) -> Option<UserRate> {
-        Some(UserRate { flow, per_second })
+    fn rate(flow: Flow, per_second: u64) -> Option<UserByteRateLimit> {
+        Some(UserByteRateLimit { flow, per_second })
     }
 
     #[test]

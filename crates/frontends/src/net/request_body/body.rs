@@ -1,7 +1,7 @@
 //! Applies the shared memory budget and the receive timeout to the body of an HTTP request or a gRPC call.
 
 use super::framing::GrpcFrameTracker;
-use super::{BodyError, LATE, RequestBudget};
+use super::{BodyError, BodyMemoryBudget, LATE};
 use bytes::Bytes;
 use duramen_observe::metrics::Protocol;
 use duramen_observe::metrics::catalogue as metric;
@@ -36,7 +36,7 @@ enum BodyFramingKind {
 /// A wrapper around a request's body that enforces the memory budget and the receive timeout.
 #[derive(Debug)]
 pub struct RequestBody<B> {
-    budget: RequestBudget,
+    budget: BodyMemoryBudget,
     protocol: &'static Protocol,
     body: B,
     timeout: Duration,
@@ -49,7 +49,7 @@ pub struct RequestBody<B> {
     budget_id: Option<u64>,
 }
 
-impl RequestBudget {
+impl BodyMemoryBudget {
     /// Wraps the body of a gRPC call. `is_stream` means that it may hold many messages.
     pub fn of_call<B>(
         &self,
@@ -83,7 +83,7 @@ impl RequestBudget {
 
 impl<B> RequestBody<B> {
     fn new(
-        budget: &RequestBudget,
+        budget: &BodyMemoryBudget,
         protocol: &'static Protocol,
         body: B,
         time: Duration,

@@ -69,10 +69,10 @@ pub enum BodyError {
 
 /// The memory budget shared by all incomplete requests. Clones share it.
 #[derive(Debug, Clone)]
-pub struct RequestBudget(Arc<RequestBudgetState>);
+pub struct BodyMemoryBudget(Arc<BodyMemoryBudgetState>);
 
 #[derive(Debug)]
-struct RequestBudgetState {
+struct BodyMemoryBudgetState {
     bytes_max: usize,
     incomplete: Mutex<IncompleteRequests>,
     rejected: LabeledCounters,
@@ -83,23 +83,23 @@ struct IncompleteRequests {
     bytes: usize,
     /// The next request id. Ids only grow, so the first entry of `by_age` is the oldest request.
     next: u64,
-    by_age: BTreeMap<u64, RequestBudgetEntry>,
+    by_age: BTreeMap<u64, BodyMemoryReservation>,
 }
 
 /// One request's share of the budget.
 #[derive(Debug)]
-struct RequestBudgetEntry {
+struct BodyMemoryReservation {
     bytes: usize,
     /// The task that waits for more of the request.
     reader: Waker,
 }
 
-impl RequestBudget {
+impl BodyMemoryBudget {
     /// Creates a budget of `bytes_max`, which must fit the largest request.
     pub fn new(bytes_max: usize) -> Self {
         let incomplete = Mutex::default();
         let rejected = LabeledCounters::default();
-        Self(Arc::new(RequestBudgetState { bytes_max, incomplete, rejected }))
+        Self(Arc::new(BodyMemoryBudgetState { bytes_max, incomplete, rejected }))
     }
 
     /// Adds the budget's metrics to a snapshot.
@@ -124,7 +124,9 @@ impl RequestBudget {
         let own = *number.get_or_insert_with(|| {
             let own = incomplete.next;
             incomplete.next += 1;
-            incomplete.by_age.insert(own, RequestBudgetEntry { bytes: 0, reader: reader.clone() });
+            incomplete
+                .by_age
+                .insert(own, BodyMemoryReservation { bytes: 0, reader: reader.clone() });
             own
         });
         let Some(share) = incomplete.by_age.get_mut(&own) else { return false };
@@ -182,7 +184,7 @@ impl RequestBudget {
 /// Applies the budget and the time limit to the successive requests of a connection that does not use HTTP.
 #[derive(Debug)]
 pub struct IncomingRequestLimiter {
-    budget: RequestBudget,
+    budget: BodyMemoryBudget,
     protocol: &'static Protocol,
     timeout: Duration,
     /// The deadline for receiving the current request. It is set the first time that a read has to wait.

@@ -12,7 +12,7 @@ const LONG: Duration = Duration::from_secs(600);
 const AMPLE_BYTES: usize = 1 << 20;
 static MAIL: Protocol = Protocol { name: "mail", methods: &[] };
 
-fn rejected(budget: &RequestBudget, reason: &'static str) -> u64 {
+fn rejected(budget: &BodyMemoryBudget, reason: &'static str) -> u64 {
     budget.0.rejected.get(&metric::INCOMING_REFUSED, &MAIL, reason)
 }
 
@@ -34,7 +34,7 @@ async fn send(sender: &Sender<BodyFrameResult>, bytes: &[u8]) {
     sender.send(Ok(Frame::data(Bytes::copy_from_slice(bytes)))).await.unwrap();
 }
 
-fn held(budget: &RequestBudget) -> usize {
+fn held(budget: &BodyMemoryBudget) -> usize {
     budget.incomplete().bytes
 }
 
@@ -48,7 +48,7 @@ where
 
 #[tokio::test]
 async fn over_the_budget_the_oldest_incomplete_request_is_rejected_and_complete_ones_use_none() {
-    let budget = RequestBudget::new(100);
+    let budget = BodyMemoryBudget::new(100);
     let (one, first) = pipe();
     let (other, second) = pipe();
     let mut first = budget.of_call(&MAIL, first, LONG, MessageSizeLimit::Other, true);
@@ -80,7 +80,7 @@ async fn bodies_are_passed_on_as_they_arrive_and_a_message_that_is_cut_off_is_an
     let cut_off = all.len() - 1;
     for piece in [1, 2, 7, 100, 4_999, 10_000] {
         let (sender, body) = pipe();
-        let mut call = RequestBudget::new(AMPLE_BYTES).of_call(
+        let mut call = BodyMemoryBudget::new(AMPLE_BYTES).of_call(
             &MAIL,
             body,
             LONG,
@@ -109,7 +109,7 @@ async fn bodies_are_passed_on_as_they_arrive_and_a_message_that_is_cut_off_is_an
 #[tokio::test]
 #[allow(clippy::disallowed_methods, reason = "a task of a test")]
 async fn a_waiting_request_is_woken_when_it_is_rejected_for_the_budget() {
-    let budget = RequestBudget::new(100);
+    let budget = BodyMemoryBudget::new(100);
     let (old, first) = pipe();
     let (young, second) = pipe();
     let mut first = budget.of_request(&MAIL, first, LONG);
@@ -126,7 +126,7 @@ async fn a_waiting_request_is_woken_when_it_is_rejected_for_the_budget() {
 
 #[tokio::test]
 async fn a_request_that_does_not_come_is_given_up_and_a_stream_may_rest_between_two() {
-    let budget = RequestBudget::new(AMPLE_BYTES);
+    let budget = BodyMemoryBudget::new(AMPLE_BYTES);
     let soon = Duration::from_millis(1);
     let silent = |is_stream| {
         let (sender, body) = pipe();
@@ -157,7 +157,8 @@ async fn a_message_is_refused_by_what_it_says_of_its_length() {
         (MessageSizeLimit::Fixed(9), "this method"),
     ] {
         let (sender, body) = pipe();
-        let mut call = RequestBudget::new(AMPLE_BYTES).of_call(&MAIL, body, LONG, bytes_max, true);
+        let mut call =
+            BodyMemoryBudget::new(AMPLE_BYTES).of_call(&MAIL, body, LONG, bytes_max, true);
         send(&sender, &message(9)).await;
         call.frame().await.unwrap().unwrap();
         send(&sender, &message(10)[..PREFIX_BYTES]).await;

@@ -166,7 +166,7 @@ struct Claims {
 
 /// The fields of a token's header that are needed to verify the token.
 #[derive(Deserialize)]
-struct PresentedHeader {
+struct UnverifiedJwtHeader {
     alg: String,
     kid: Option<String>,
     crit: Option<IgnoredAny>,
@@ -174,7 +174,7 @@ struct PresentedHeader {
 
 /// The claims that are checked in a token from any issuer (RFC 7519, sections 2 and 4.1).
 #[derive(Deserialize)]
-struct PresentedClaims {
+struct ReceivedJwtClaims {
     sub: String,
     iss: String,
     aud: OneOrMany,
@@ -200,7 +200,7 @@ fn decode_segment<T: DeserializeOwned>(text: &str) -> Result<T, TokenError> {
 /// password has that form.
 pub fn is_token(text: &str) -> bool {
     let head = text.split('.').next().unwrap_or_default();
-    text.matches('.').count() == 2 && decode_segment::<PresentedHeader>(head).is_ok()
+    text.matches('.').count() == 2 && decode_segment::<UnverifiedJwtHeader>(head).is_ok()
 }
 
 fn keys_error(message: impl Into<String>) -> TokenKeysError {
@@ -273,12 +273,12 @@ impl TokenKeys {
         }
         let (content, signature) = token.rsplit_once('.').ok_or(TokenError::Unreadable)?;
         let (head, claims) = content.split_once('.').ok_or(TokenError::Unreadable)?;
-        let head: PresentedHeader = decode_segment(head)?;
+        let head: UnverifiedJwtHeader = decode_segment(head)?;
         if head.crit.is_some() {
             return Err(TokenError::Critical);
         }
         let mark = self.signer(&head, content, signature)?;
-        let PresentedClaims { sub, iss, aud, exp, nbf } = decode_segment(claims)?;
+        let ReceivedJwtClaims { sub, iss, aud, exp, nbf } = decode_segment(claims)?;
         let is_for_us = match &aud {
             OneOrMany::One(one) => *one == self.terms.audience,
             OneOrMany::Many(many) => many.contains(&self.terms.audience),
@@ -306,7 +306,7 @@ impl TokenKeys {
     /// the token's are tried. If there is no such key, the keys without a `kid` are tried instead.
     fn signer(
         &self,
-        head: &PresentedHeader,
+        head: &UnverifiedJwtHeader,
         content: &str,
         signature: &str,
     ) -> Result<KeyFingerprint, TokenError> {

@@ -26,8 +26,8 @@ impl CatalogueLogFixture {
         assert_eq!(CatalogueRecord::decode(&bytes), Ok(record));
         self.records.push(bytes.clone());
         match self.replay.apply_record(self.replay.next(), &bytes).unwrap() {
-            ReplayOutcome::Applied(outcome) => outcome,
-            ReplayOutcome::Skipped => panic!("a command is applied"),
+            RecordReplayOutcome::Applied(outcome) => outcome,
+            RecordReplayOutcome::Skipped => panic!("a command is applied"),
         }
     }
 

@@ -216,7 +216,7 @@ fn a_node_is_not_removed_with_the_last_copy_of_a_partition() {
 #[test]
 fn what_a_newer_program_wrote_stops_the_reader_and_is_never_skipped() {
     let newer = CatalogueRecord::decode(br#"{"v":2,"command":{"Paint":"red"}}"#).unwrap_err();
-    assert_eq!(newer, RecordError::Newer { theirs: 2 });
+    assert_eq!(newer, CatalogueRecordDecodeError::Newer { theirs: 2 });
     assert!(
         newer
             .to_string()
@@ -230,7 +230,7 @@ fn what_a_newer_program_wrote_stops_the_reader_and_is_never_skipped() {
     ];
     for bytes in secret {
         let unknown = CatalogueRecord::decode(bytes).unwrap_err();
-        assert!(matches!(unknown, RecordError::Unknown { .. }), "{unknown:?}");
+        assert!(matches!(unknown, CatalogueRecordDecodeError::Unknown { .. }), "{unknown:?}");
         assert!(!unknown.to_string().contains("secret"), "{unknown}");
         let mut replay = CatalogueReplay::from(Offset(0));
         replay.apply_record(Offset(0), bytes).unwrap_err();
@@ -248,7 +248,10 @@ fn a_snapshot_with_numbers_that_cannot_be_is_refused() {
     CatalogueRecord::decode(&sound).unwrap();
     catalogue.topics.get_mut(&topic("log")).unwrap().id = duramen_model::TopicId(0);
     let wrong = CatalogueRecord::Snapshot { catalogue, users: Default::default(), at }.encode();
-    assert!(matches!(CatalogueRecord::decode(&wrong), Err(RecordError::Unknown { .. })));
+    assert!(matches!(
+        CatalogueRecord::decode(&wrong),
+        Err(CatalogueRecordDecodeError::Unknown { .. })
+    ));
 }
 
 fn command() -> impl Strategy<Value = Command> {
@@ -307,7 +310,7 @@ proptest! {
             if place == written_at {
                 let catalogue = first.catalogue().unwrap().clone();
                 let snapshot = CatalogueRecord::Snapshot { catalogue, users: Default::default(), at: first.next() }.encode();
-                prop_assert_eq!(first.apply_record(first.next(), &snapshot), Ok(ReplayOutcome::Skipped));
+                prop_assert_eq!(first.apply_record(first.next(), &snapshot), Ok(RecordReplayOutcome::Skipped));
                 records.push(snapshot);
             }
             let before = (first.catalogue().unwrap().clone(), given(first.catalogue().unwrap()));
@@ -317,7 +320,7 @@ proptest! {
             let folded = first.apply_record(first.next(), &bytes).unwrap();
             let after = first.catalogue().unwrap();
             prop_assert_eq!(after.fault(), None);
-            if matches!(folded, ReplayOutcome::Applied(Err(_))) {
+            if matches!(folded, RecordReplayOutcome::Applied(Err(_))) {
                 prop_assert_eq!(after, &before.0);
             }
             let (topics, nodes, replicas) = given(after);
@@ -359,7 +362,7 @@ fn a_snapshot_that_came_late_is_passed_over_and_a_wrong_one_stops_the_reader() {
         users: Default::default(),
         at: Offset(0),
     };
-    assert_eq!(replay.apply_record(Offset(1), &late.encode()), Ok(ReplayOutcome::Skipped));
+    assert_eq!(replay.apply_record(Offset(1), &late.encode()), Ok(RecordReplayOutcome::Skipped));
     assert!(replay.catalogue().unwrap().is_founded());
     let wrong = CatalogueRecord::Snapshot {
         catalogue: Catalogue::default(),

@@ -78,7 +78,7 @@ fn range(readers: usize, topics: Vec<TopicSubscribers>) -> Vec<TopicIdPartitionS
 
 /// The partitions of all topics that have the same subscribers. Any of the subscribers can take any of the partitions.
 #[derive(Default)]
-struct PartitionPool {
+struct PartitionsWithSameSubscribers {
     /// The partitions of each member, by member index. Balancing moves partitions from the end of a list first.
     taken: BTreeMap<usize, Vec<Partition>>,
     free: Vec<Partition>,
@@ -90,7 +90,7 @@ fn uniform(readers: &[AssignorMember], topics: Vec<TopicSubscribers>) -> Vec<Top
         let kept = reader.assigned.iter().filter(|at| reader.topics.binary_search(&at.0).is_ok());
         owners.extend(kept.map(|at| (*at, number)));
     }
-    let mut pools = BTreeMap::<_, PartitionPool>::new();
+    let mut pools = BTreeMap::<_, PartitionsWithSameSubscribers>::new();
     let mut loads = vec![0; readers.len()];
     for (topic, count, subscribers) in topics {
         // Order the pools by subscriber count, so that partitions with the fewest possible owners are assigned first.
@@ -129,7 +129,7 @@ fn uniform(readers: &[AssignorMember], topics: Vec<TopicSubscribers>) -> Vec<Top
     targets
 }
 
-impl PartitionPool {
+impl PartitionsWithSameSubscribers {
     /// Assigns each free partition to the member that has the fewest.
     fn assign_free_partitions(&mut self, subscribers: &[usize], loads: &mut [usize]) {
         let mut takers = by_load(subscribers, loads);

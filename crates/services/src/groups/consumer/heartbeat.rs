@@ -3,15 +3,16 @@
 use super::ConsumerGroupState;
 use super::assignors::Assignor;
 use super::member::{CONFIRMATION_WAIT, ConsumerMemberState};
-use super::reconcile::HeartbeatEffect;
+use super::reconcile::MemberChangeOnHeartbeat;
 use super::subscription::Subscription;
 use crate::groups::member::rebalance_timeout;
-use crate::groups::step::GroupStep;
+use crate::groups::step::GroupEventInputsAndEffects;
 use duramen_api::groups::assigned::{
-    ConsumerError, ConsumerHeartbeat, HeartbeatAssignment, JOINS, LEAVES, PAUSES,
+    ConsumerGroupError, ConsumerHeartbeat, HeartbeatAssignment, JOINS, LEAVES, PAUSES,
 };
 use duramen_api::groups::{
-    GroupError, GroupResponse, LeavingMember, MEMBER_TEXT_BYTES_MAX, MEMBERS_MAX, Permissions,
+    GroupClientPermissions, GroupError, GroupResponse, LeavingMember, MEMBER_TEXT_BYTES_MAX,
+    MEMBERS_MAX,
 };
 use std::time::Duration;
 
@@ -23,7 +24,7 @@ const INTERVAL_MAX: Duration = Duration::from_secs(5);
 const UNSETTLED_INTERVAL_MAX: Duration = Duration::from_millis(500);
 
 /// Validates the parts of a heartbeat that do not depend on the group's state.
-pub(super) fn check(heartbeat: &ConsumerHeartbeat) -> Result<(), ConsumerError> {
+pub(super) fn check(heartbeat: &ConsumerHeartbeat) -> Result<(), ConsumerGroupError> {
     let optional = [&heartbeat.instance, &heartbeat.rack].into_iter().flatten();
     let mut texts =
         [&heartbeat.member, &heartbeat.client, &heartbeat.host].into_iter().chain(optional);
@@ -31,7 +32,7 @@ pub(super) fn check(heartbeat: &ConsumerHeartbeat) -> Result<(), ConsumerError> 
         return Err(GroupError::InvalidMember.into());
     }
     if heartbeat.assignor.as_ref().is_some_and(|name| Assignor::named(name).is_none()) {
-        return Err(ConsumerError::UnknownAssignor);
+        return Err(ConsumerGroupError::UnknownAssignor);
     }
     let broken = match heartbeat.epoch {
         ..PAUSES => "an epoch must be at least -2",
@@ -50,7 +51,7 @@ pub(super) fn check(heartbeat: &ConsumerHeartbeat) -> Result<(), ConsumerError> 
         }
         _ => return Ok(()),
     };
-    Err(ConsumerError::Invalid(broken))
+    Err(ConsumerGroupError::Invalid(broken))
 }
 
 impl ConsumerGroupState {
@@ -58,9 +59,9 @@ impl ConsumerGroupState {
     pub(super) fn heartbeat(
         &mut self,
         heartbeat: &ConsumerHeartbeat,
-        client: Option<&dyn Permissions>,
-        step: &mut GroupStep,
-    ) -> Result<HeartbeatAssignment, ConsumerError> {
+        client: Option<&dyn GroupClientPermissions>,
+        step: &mut GroupEventInputsAndEffects,
+    ) -> Result<HeartbeatAssignment, ConsumerGroupError> {
         if let Some(client) = client {
             self.authorize_heartbeat(heartbeat, client)?;
         }
@@ -89,10 +90,10 @@ impl ConsumerGroupState {
                 .to_string(),
             id => id.to_owned(),
         };
-        let mut changed = HeartbeatEffect::Nothing;
+        let mut changed = MemberChangeOnHeartbeat::Nothing;
         if heartbeat.epoch == JOINS {
             self.join(&id, known.as_deref(), heartbeat, step);
-            changed = HeartbeatEffect::Released;
+            changed = MemberChangeOnHeartbeat::Released;
         }
         changed = changed.max(self.update(&id, heartbeat, subscription, step));
         self.assign_if_due(step);
@@ -105,20 +106,20 @@ impl ConsumerGroupState {
         if heartbeat.epoch == JOINS || heartbeat.epoch == member.epoch {
             changed = changed.max(self.reconcile(&mut member, heartbeat.owned.as_ref(), step));
         }
-        if changed >= HeartbeatEffect::Assignment {
+        if changed >= MemberChangeOnHeartbeat::Assignment {
             member.stores_epochs = step.topics.version().stores_epochs;
-            member.advance(self.generation, changed == HeartbeatEffect::Released);
+            member.advance(self.generation, changed == MemberChangeOnHeartbeat::Released);
         }
         let response = self.heartbeat_response(id.clone(), &member, heartbeat, step);
         self.members.insert(id, member);
-        if changed > HeartbeatEffect::Nothing {
+        if changed > MemberChangeOnHeartbeat::Nothing {
             self.store(&response.member, step);
         }
         Ok(response)
     }
 
     /// Returns the id under which the group knows the sender, or `None` if the sender joins for the first time.
-    fn sender(&self, heartbeat: &ConsumerHeartbeat) -> Result<Option<String>, ConsumerError> {
+    fn sender(&self, heartbeat: &ConsumerHeartbeat) -> Result<Option<String>, ConsumerGroupError> {
         let member = self.members.get(&heartbeat.member);
         let is_same = |member: &ConsumerMemberState| {
             heartbeat.instance.is_none() || member.instance == heartbeat.instance
@@ -126,19 +127,19 @@ impl ConsumerGroupState {
         let Some(member) = member.filter(|member| is_same(member)) else {
             return match (self.member_of(heartbeat.instance.as_deref()), heartbeat.epoch) {
                 (_, JOINS) if member.is_some() => {
-                    Err(ConsumerError::Invalid("a member cannot change its instance id"))
+                    Err(ConsumerGroupError::Invalid("a member cannot change its instance id"))
                 }
                 (Some((id, holder)), JOINS) if holder.is_paused => Ok(Some(id.clone())),
-                (Some(_), JOINS) => Err(ConsumerError::UnreleasedInstance),
+                (Some(_), JOINS) => Err(ConsumerGroupError::UnreleasedInstance),
                 (Some(_), _) => Err(GroupError::FencedInstance.into()),
-                (None, JOINS) if self.members.len() >= MEMBERS_MAX => Err(ConsumerError::Full),
+                (None, JOINS) if self.members.len() >= MEMBERS_MAX => Err(ConsumerGroupError::Full),
                 (None, JOINS) => Ok(None),
                 (None, _) => Err(GroupError::UnknownMember.into()),
             };
         };
         let is_current = [member.epoch, member.previous_epoch].contains(&heartbeat.epoch);
         if heartbeat.epoch > JOINS && (member.is_paused || !is_current) {
-            return Err(ConsumerError::FencedEpoch);
+            return Err(ConsumerGroupError::FencedEpoch);
         }
         Ok(Some(heartbeat.member.clone()))
     }
@@ -156,7 +157,7 @@ impl ConsumerGroupState {
         id: &str,
         before: Option<&str>,
         heartbeat: &ConsumerHeartbeat,
-        step: &mut GroupStep,
+        step: &mut GroupEventInputsAndEffects,
     ) {
         let now = step.now.monotonic;
         let mut member = before.and_then(|id| self.members.remove(id)).unwrap_or_else(|| {
@@ -191,9 +192,9 @@ impl ConsumerGroupState {
         id: &str,
         heartbeat: &ConsumerHeartbeat,
         subscription: Option<Subscription>,
-        step: &GroupStep,
-    ) -> HeartbeatEffect {
-        let Some(member) = self.members.get(id) else { return HeartbeatEffect::Nothing };
+        step: &GroupEventInputsAndEffects,
+    ) -> MemberChangeOnHeartbeat {
+        let Some(member) = self.members.get(id) else { return MemberChangeOnHeartbeat::Nothing };
         let kept = if heartbeat.epoch == JOINS { None } else { member.assignor };
         let assignor = heartbeat.assignor.as_deref().and_then(Assignor::named).or(kept);
         let is_resolved = subscription.is_some();
@@ -209,7 +210,9 @@ impl ConsumerGroupState {
             let what = if heartbeat.epoch == JOINS { "joined" } else { "changed its subscription" };
             self.invalidate_targets(format!("member {id} {what}"), step.now.monotonic);
         }
-        let Some(member) = self.members.get_mut(id) else { return HeartbeatEffect::Nothing };
+        let Some(member) = self.members.get_mut(id) else {
+            return MemberChangeOnHeartbeat::Nothing;
+        };
         member.assignor = assignor;
         if is_resolved {
             member.resolved = Some((self.topic_list.fingerprint, step.now.monotonic));
@@ -230,7 +233,7 @@ impl ConsumerGroupState {
             member.rack.clone_from(&heartbeat.rack);
             is_changed = true;
         }
-        if is_changed { HeartbeatEffect::Record } else { HeartbeatEffect::Nothing }
+        if is_changed { MemberChangeOnHeartbeat::Record } else { MemberChangeOnHeartbeat::Nothing }
     }
 
     fn heartbeat_response(
@@ -238,7 +241,7 @@ impl ConsumerGroupState {
         id: String,
         member: &ConsumerMemberState,
         heartbeat: &ConsumerHeartbeat,
-        step: &GroupStep,
+        step: &GroupEventInputsAndEffects,
     ) -> HeartbeatAssignment {
         let is_settled = !self.is_outdated && member.is_settled();
         let longest = if is_settled { INTERVAL_MAX } else { UNSETTLED_INTERVAL_MAX };
@@ -254,7 +257,7 @@ impl ConsumerGroupState {
         }
     }
 
-    fn leave(&mut self, heartbeat: &ConsumerHeartbeat, step: &mut GroupStep) {
+    fn leave(&mut self, heartbeat: &ConsumerHeartbeat, step: &mut GroupEventInputsAndEffects) {
         if heartbeat.epoch == LEAVES {
             return self.remove(&heartbeat.member, "left", step);
         }
@@ -270,7 +273,7 @@ impl ConsumerGroupState {
     pub(super) fn remove_by_operator(
         &mut self,
         members: Vec<LeavingMember>,
-        step: &mut GroupStep,
+        step: &mut GroupEventInputsAndEffects,
     ) -> GroupResponse {
         let left = members.into_iter().map(|LeavingMember { member, instance, .. }| {
             let found = match &instance {

@@ -29,11 +29,11 @@ pub use pattern::compile_pattern;
 pub use stored::reencode_member;
 pub use topic_list::{ListedTopic, TopicList};
 
-use super::step::GroupStep;
+use super::step::GroupEventInputsAndEffects;
 use super::stored::member_key;
 use assignors::Assignor;
-use duramen_api::groups::MemberExit;
-use duramen_api::groups::assigned::{ConsumerError, TopicIdPartitionSet};
+use duramen_api::groups::MemberDepartureReason;
+use duramen_api::groups::assigned::{ConsumerGroupError, TopicIdPartitionSet};
 use duramen_api::groups::{
     CommittedOffset, GroupError, GroupMemberIdentity, GroupState, TopicPartition,
 };
@@ -78,7 +78,7 @@ pub(super) struct ConsumerGroupState {
     matches: BTreeMap<String, PatternMatchCache>,
     /// The cause of the last rebalance, and the monotonic time at which it began.
     cause: (String, Duration),
-    last_exit: Option<MemberExit>,
+    last_exit: Option<MemberDepartureReason>,
     /// The monotonic time of the next check for timed-out members. No member can time out earlier.
     next_timeout_check_at: Option<Duration>,
 }
@@ -89,11 +89,11 @@ impl ConsumerGroupState {
     }
 
     /// Checks that `by` is an active member of the group, and that its epoch is valid for committing offsets.
-    pub fn check_epoch(&self, by: &GroupMemberIdentity) -> Result<(), ConsumerError> {
+    pub fn check_epoch(&self, by: &GroupMemberIdentity) -> Result<(), ConsumerGroupError> {
         let member = self.members.get(&by.member).filter(|member| !member.is_paused);
         let member = member.ok_or(GroupError::UnknownMember)?;
         let is_valid = (member.commits_from..=member.epoch).contains(&by.generation);
-        if is_valid { Ok(()) } else { Err(ConsumerError::StaleEpoch) }
+        if is_valid { Ok(()) } else { Err(ConsumerGroupError::StaleEpoch) }
     }
 
     /// Like [`ConsumerGroupState::check_epoch`], but also accepts an older epoch if the member has held all the
@@ -102,13 +102,13 @@ impl ConsumerGroupState {
         &self,
         by: &GroupMemberIdentity,
         offsets: &[(TopicPartition, CommittedOffset)],
-    ) -> Result<(), ConsumerError> {
+    ) -> Result<(), ConsumerGroupError> {
         let is_kept = |(at, _): &(TopicPartition, CommittedOffset)| {
             let known = self.members.get(&by.member).zip(self.topic_list.id_of(&at.topic));
             known.is_some_and(|(member, id)| member.holds_since((id, at.partition), by.generation))
         };
         match self.check_epoch(by) {
-            Err(ConsumerError::StaleEpoch) if offsets.iter().all(is_kept) => Ok(()),
+            Err(ConsumerGroupError::StaleEpoch) if offsets.iter().all(is_kept) => Ok(()),
             checked => checked,
         }
     }
@@ -131,7 +131,7 @@ impl ConsumerGroupState {
     }
 
     /// Removes members that have timed out, and recomputes the target assignments if that is due.
-    fn tick(&mut self, step: &mut GroupStep) {
+    fn tick(&mut self, step: &mut GroupEventInputsAndEffects) {
         let now = step.now.monotonic;
         let session = step.options.session_timeout;
         if self.next_timeout_check_at.is_some_and(|at| at <= now) {
@@ -148,7 +148,7 @@ impl ConsumerGroupState {
                 let was_closed = self.members.get(&id).is_some_and(|member| member.is_paused);
                 self.remove(&id, what, step);
                 if !was_closed {
-                    self.last_exit = Some(MemberExit::TimedOut);
+                    self.last_exit = Some(MemberDepartureReason::TimedOut);
                 }
             }
             self.next_timeout_check_at =
@@ -173,10 +173,11 @@ impl ConsumerGroupState {
     }
 
     /// Removes a member, which frees its partitions.
-    fn remove(&mut self, id: &str, what: &str, step: &mut GroupStep) {
+    fn remove(&mut self, id: &str, what: &str, step: &mut GroupEventInputsAndEffects) {
         self.invalidate_targets(format!("member {id} {what}"), step.now.monotonic);
         let Some(member) = self.members.remove(id) else { return };
-        self.last_exit = Some(MemberExit::Left { poll_interval: member.rebalance_timeout });
+        self.last_exit =
+            Some(MemberDepartureReason::Left { poll_interval: member.rebalance_timeout });
         for at in member.assigned.iter().chain(&member.revoking) {
             self.owned_partitions.remove(at);
         }
@@ -190,7 +191,7 @@ impl ConsumerGroupState {
         }
     }
 
-    fn store(&self, id: &str, step: &mut GroupStep) {
+    fn store(&self, id: &str, step: &mut GroupEventInputsAndEffects) {
         step.change(member_key(&self.group, id), self.members.get(id).map(stored::encode_member));
     }
 }

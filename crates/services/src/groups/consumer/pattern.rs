@@ -5,7 +5,7 @@
 //! translation. It drops all flags except `i`, ignores capturing and laziness, and represents every non-ASCII character
 //! by one byte that never occurs in a name.
 
-use duramen_api::groups::assigned::{ConsumerError, PATTERN_BYTES_MAX};
+use duramen_api::groups::assigned::{ConsumerGroupError, PATTERN_BYTES_MAX};
 use regex::bytes::{Regex, RegexBuilder};
 use std::collections::BTreeMap;
 
@@ -17,11 +17,11 @@ const NON_ASCII: &str = r"\xff";
 /// Compiles a subscription pattern into a regular expression that must match a whole topic name.
 ///
 /// # Errors
-/// Returns [`ConsumerError::InvalidPattern`] if the pattern is malformed or too large.
-pub fn compile_pattern(pattern: &str) -> Result<Regex, ConsumerError> {
+/// Returns [`ConsumerGroupError::InvalidPattern`] if the pattern is malformed or too large.
+pub fn compile_pattern(pattern: &str) -> Result<Regex, ConsumerGroupError> {
     if pattern.len() > PATTERN_BYTES_MAX {
         let reason = format!("it has more than {PATTERN_BYTES_MAX} bytes");
-        return Err(ConsumerError::InvalidPattern(reason));
+        return Err(ConsumerGroupError::InvalidPattern(reason));
     }
     let build = |pattern: &str| {
         let mut builder = RegexBuilder::new(pattern);
@@ -30,7 +30,7 @@ pub fn compile_pattern(pattern: &str) -> Result<Regex, ConsumerError> {
             // Keep only the error's last line, because the earlier lines repeat the pattern.
             let text = error.to_string();
             let reason = text.lines().last().unwrap_or_default().trim_start_matches("error: ");
-            ConsumerError::InvalidPattern(reason.to_owned())
+            ConsumerGroupError::InvalidPattern(reason.to_owned())
         })
     };
     let translated = Re2Translator { rest: pattern, unicode: BTreeMap::new() }.translate();

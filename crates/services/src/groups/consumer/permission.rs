@@ -5,7 +5,7 @@ use super::member::ConsumerMemberState;
 use super::topic_list::TopicList;
 use crate::groups::permission::{check_consume_all, check_consume_any, check_own_subscription};
 use duramen_api::groups::assigned::{ConsumerHeartbeat, JOINS};
-use duramen_api::groups::{GroupError, GroupRequest, Permissions};
+use duramen_api::groups::{GroupClientPermissions, GroupError, GroupRequest};
 
 impl ConsumerGroupState {
     /// Authorizes a heartbeat. Joining, leaving or changing a subscription can move any member's partitions, so for
@@ -13,7 +13,7 @@ impl ConsumerGroupState {
     pub(super) fn authorize_heartbeat(
         &self,
         heartbeat: &ConsumerHeartbeat,
-        client: &dyn Permissions,
+        client: &dyn GroupClientPermissions,
     ) -> Result<(), GroupError> {
         let list = &*self.topic_list;
         let member = self.members.get(&heartbeat.member);
@@ -39,7 +39,7 @@ impl ConsumerGroupState {
     pub fn authorize(
         &self,
         request: &GroupRequest,
-        client: &dyn Permissions,
+        client: &dyn GroupClientPermissions,
     ) -> Result<(), GroupError> {
         let list = &*self.topic_list;
         match request {
@@ -56,7 +56,7 @@ impl ConsumerGroupState {
 /// Checks that the client may affect these members, which requires permission to consume the topics that they read.
 fn check_members<'m>(
     members: impl IntoIterator<Item = &'m ConsumerMemberState>,
-    client: &dyn Permissions,
+    client: &dyn GroupClientPermissions,
     list: &TopicList,
 ) -> Result<(), GroupError> {
     let mut all: Vec<_> = members.into_iter().collect();

@@ -3,7 +3,7 @@
 use super::assignors::{Assignor, AssignorMember};
 use super::member::{CONFIRMATION_WAIT, ConsumerMemberState};
 use super::{ASSIGN_INTERVAL, ConsumerGroupState};
-use crate::groups::step::GroupStep;
+use crate::groups::step::GroupEventInputsAndEffects;
 use duramen_api::groups::assigned::TopicIdPartitionSet;
 use duramen_model::TopicId;
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ const PAUSED_CHANGED_MAX: usize = 4;
 
 /// The effect of a heartbeat on its member, ordered from least to most significant.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum HeartbeatEffect {
+pub(super) enum MemberChangeOnHeartbeat {
     Nothing,
     /// Only the member's metadata changed.
     Record,
@@ -27,7 +27,7 @@ pub(super) enum HeartbeatEffect {
 
 impl ConsumerGroupState {
     /// Recomputes the target assignments if members or topics have changed, at most once per `ASSIGN_INTERVAL`.
-    pub(super) fn assign_if_due(&mut self, step: &mut GroupStep) {
+    pub(super) fn assign_if_due(&mut self, step: &mut GroupEventInputsAndEffects) {
         let list = Arc::clone(&self.topic_list);
         let now = step.now.monotonic;
         if list.newest() < self.newest_topic {
@@ -95,8 +95,8 @@ impl ConsumerGroupState {
         &mut self,
         member: &mut ConsumerMemberState,
         owned: Option<&TopicIdPartitionSet>,
-        step: &mut GroupStep,
-    ) -> HeartbeatEffect {
+        step: &mut GroupEventInputsAndEffects,
+    ) -> MemberChangeOnHeartbeat {
         let list = Arc::clone(&self.topic_list);
         let now = step.now.monotonic;
         let is_deleted = |at: &(TopicId, u32)| list.get(at.0).is_none();
@@ -105,10 +105,13 @@ impl ConsumerGroupState {
             member.unconfirmed_until = now;
         }
         if !member.revoking.iter().all(|at| is_owned(at) == Some(false) || is_deleted(at)) {
-            return HeartbeatEffect::Nothing;
+            return MemberChangeOnHeartbeat::Nothing;
         }
-        let mut changed =
-            if self.release(member) { HeartbeatEffect::Released } else { HeartbeatEffect::Nothing };
+        let mut changed = if self.release(member) {
+            MemberChangeOnHeartbeat::Released
+        } else {
+            MemberChangeOnHeartbeat::Nothing
+        };
         if member.is_settled() {
             return changed;
         }
@@ -134,7 +137,7 @@ impl ConsumerGroupState {
             self.schedule_timeout_check(member.revocation_deadline);
         }
         if !deleted.is_empty() || member.assigned.len() != before {
-            changed = changed.max(HeartbeatEffect::Assignment);
+            changed = changed.max(MemberChangeOnHeartbeat::Assignment);
         }
         changed
     }
@@ -150,7 +153,11 @@ impl ConsumerGroupState {
 
     /// Frees the partitions in `taker`'s target assignment that are held by paused members (static members whose client
     /// has stopped). A paused member is not reading, so there is no need to wait for it to release them.
-    fn take_from_paused(&mut self, taker: &ConsumerMemberState, step: &mut GroupStep) {
+    fn take_from_paused(
+        &mut self,
+        taker: &ConsumerMemberState,
+        step: &mut GroupEventInputsAndEffects,
+    ) {
         let paused = self.members.iter_mut().filter(|(_, member)| member.is_paused);
         let givers = paused.filter(|(_, member)| !member.assigned.is_disjoint(&taker.target));
         let mut changed = Vec::new();

@@ -4,15 +4,17 @@ use super::member::CONFIRMATION_WAIT;
 use super::{ConsumerGroupState, heartbeat, stored};
 use crate::groups::GroupCoordinatorState;
 use crate::groups::group::{Group, RebalancePhase};
-use crate::groups::step::GroupStep;
+use crate::groups::step::GroupEventInputsAndEffects;
 use crate::groups::stored::{UnreadableGroupRecord, group_key};
-use crate::state_machine::ServiceStep;
+use crate::state_machine::StateChangesAndResponses;
 use bytes::Bytes;
 use duramen_api::groups::assigned::{
-    ConsumerError, ConsumerHeartbeat, ConsumerRequest, ConsumerResponse, HeartbeatAssignment, JOINS,
+    ConsumerGroupError, ConsumerGroupRequest, ConsumerGroupResponse, ConsumerHeartbeat,
+    HeartbeatAssignment, JOINS,
 };
 use duramen_api::groups::{
-    GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupError, GroupResponse, LeavingMember, Permissions,
+    GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupClientPermissions, GroupError, GroupResponse,
+    LeavingMember,
 };
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,16 +23,16 @@ impl GroupCoordinatorState {
     pub(in crate::groups) fn handle_consumer_request(
         &mut self,
         id: &str,
-        request: ConsumerRequest,
-        client: Option<&dyn Permissions>,
-        step: &mut GroupStep,
-    ) -> Result<ConsumerResponse, ConsumerError> {
+        request: ConsumerGroupRequest,
+        client: Option<&dyn GroupClientPermissions>,
+        step: &mut GroupEventInputsAndEffects,
+    ) -> Result<ConsumerGroupResponse, ConsumerGroupError> {
         if id.is_empty() || id.len() > GROUP_ID_BYTES_MAX {
             return Err(GroupError::InvalidGroupId.into());
         }
         if self.shares.has(id) {
             return match request {
-                ConsumerRequest::Heartbeat(_) => Err(ConsumerError::Share),
+                ConsumerGroupRequest::Heartbeat(_) => Err(ConsumerGroupError::Share),
                 _ => Err(GroupError::UnknownGroup.into()),
             };
         }
@@ -43,7 +45,7 @@ impl GroupCoordinatorState {
         let response = group.handle_consumer_request(request, client, step);
         if is_new && is_too_many && !group.has_no_state() {
             self.groups.remove(id);
-            step.output = ServiceStep::default();
+            step.output = StateChangesAndResponses::default();
             return Err(GroupError::TooManyGroups.into());
         }
         self.reschedule_group(id);
@@ -54,28 +56,28 @@ impl GroupCoordinatorState {
 impl Group {
     fn handle_consumer_request(
         &mut self,
-        request: ConsumerRequest,
-        client: Option<&dyn Permissions>,
-        step: &mut GroupStep,
-    ) -> Result<ConsumerResponse, ConsumerError> {
+        request: ConsumerGroupRequest,
+        client: Option<&dyn GroupClientPermissions>,
+        step: &mut GroupEventInputsAndEffects,
+    ) -> Result<ConsumerGroupResponse, ConsumerGroupError> {
         if self.is_unreadable {
             return Err(GroupError::Newer.into());
         }
         self.reconcile(step);
         match request {
-            ConsumerRequest::Heartbeat(heartbeat) => {
-                self.consumer_heartbeat(&heartbeat, client, step).map(ConsumerResponse::Assigned)
-            }
-            ConsumerRequest::CheckEpoch(by) => {
+            ConsumerGroupRequest::Heartbeat(heartbeat) => self
+                .consumer_heartbeat(&heartbeat, client, step)
+                .map(ConsumerGroupResponse::Assigned),
+            ConsumerGroupRequest::CheckEpoch(by) => {
                 self.consumers.iter().try_for_each(|all| all.check_epoch(&by))?;
-                Ok(ConsumerResponse::Checked)
+                Ok(ConsumerGroupResponse::Checked)
             }
-            ConsumerRequest::Describe if self.has_no_state() => {
+            ConsumerGroupRequest::Describe if self.has_no_state() => {
                 Err(GroupError::UnknownGroup.into())
             }
-            ConsumerRequest::Describe => {
+            ConsumerGroupRequest::Describe => {
                 let details = self.consumers.as_ref().map(|all| all.details());
-                Ok(ConsumerResponse::Described(Box::new((
+                Ok(ConsumerGroupResponse::Described(Box::new((
                     self.to_description(step.now.monotonic),
                     details,
                 ))))
@@ -86,9 +88,9 @@ impl Group {
     fn consumer_heartbeat(
         &mut self,
         heartbeat: &ConsumerHeartbeat,
-        client: Option<&dyn Permissions>,
-        step: &mut GroupStep,
-    ) -> Result<HeartbeatAssignment, ConsumerError> {
+        client: Option<&dyn GroupClientPermissions>,
+        step: &mut GroupEventInputsAndEffects,
+    ) -> Result<HeartbeatAssignment, ConsumerGroupError> {
         heartbeat::check(heartbeat)?;
         let response = match &mut self.consumers {
             Some(consumers) => consumers.heartbeat(heartbeat, client, step)?,
@@ -104,7 +106,7 @@ impl Group {
                 });
                 if heartbeat.epoch == JOINS && !self.members.is_empty() {
                     client.map_or(Ok(()), |client| new.authorize_heartbeat(heartbeat, client))?;
-                    return Err(ConsumerError::Classic);
+                    return Err(ConsumerGroupError::Classic);
                 }
                 let response = new.heartbeat(heartbeat, client, step)?;
                 new.is_record_due = true;
@@ -133,7 +135,7 @@ impl Group {
     pub fn remove_members(
         &mut self,
         members: Vec<LeavingMember>,
-        step: &mut GroupStep,
+        step: &mut GroupEventInputsAndEffects,
     ) -> GroupResponse {
         let Some(consumers) = &mut self.consumers else { return self.leave(members, step) };
         let response = consumers.remove_by_operator(members, step);
@@ -142,18 +144,18 @@ impl Group {
     }
 
     /// Gives the group the current topic list.
-    pub fn update_topic_list(&mut self, step: &GroupStep) {
+    pub fn update_topic_list(&mut self, step: &GroupEventInputsAndEffects) {
         self.consumers.iter_mut().for_each(|all| all.topic_list = Arc::clone(&step.topic_list));
     }
 
-    pub fn tick_consumers(&mut self, step: &mut GroupStep) {
+    pub fn tick_consumers(&mut self, step: &mut GroupEventInputsAndEffects) {
         self.update_topic_list(step);
         self.consumers.iter_mut().for_each(|consumers| consumers.tick(step));
         self.store_consumers(step);
     }
 
     /// Stores the group-level record of a KIP-848 group, if its epochs have changed.
-    fn store_consumers(&mut self, step: &mut GroupStep) {
+    fn store_consumers(&mut self, step: &mut GroupEventInputsAndEffects) {
         let Some(consumers) = self.consumers.as_mut().filter(|all| all.is_record_due) else {
             return;
         };

@@ -4,10 +4,10 @@ use super::ConsumerGroupState;
 use super::member::ConsumerMemberState;
 use super::pattern::compile_pattern;
 use super::topic_list::TopicList;
-use crate::groups::step::GroupStep;
-use duramen_api::groups::Permissions;
+use crate::groups::step::GroupEventInputsAndEffects;
+use duramen_api::groups::GroupClientPermissions;
 use duramen_api::groups::assigned::{
-    ConsumerError, ConsumerHeartbeat, SUBSCRIPTION_BYTES_MAX, SUBSCRIPTIONS_BYTES_MAX,
+    ConsumerGroupError, ConsumerHeartbeat, SUBSCRIPTION_BYTES_MAX, SUBSCRIPTIONS_BYTES_MAX,
 };
 use duramen_model::{TopicId, TopicName};
 use std::collections::{BTreeMap, BTreeSet};
@@ -61,9 +61,9 @@ impl ConsumerGroupState {
         &mut self,
         id: Option<&str>,
         heartbeat: &ConsumerHeartbeat,
-        client: Option<&dyn Permissions>,
-        step: &GroupStep,
-    ) -> Result<Option<Subscription>, ConsumerError> {
+        client: Option<&dyn GroupClientPermissions>,
+        step: &GroupEventInputsAndEffects,
+    ) -> Result<Option<Subscription>, ConsumerGroupError> {
         let list = &*Arc::clone(&self.topic_list);
         let member = id.and_then(|id| self.members.get(id));
         let is_current = |member: &ConsumerMemberState| {
@@ -105,7 +105,7 @@ impl ConsumerGroupState {
         if new.bytes > SUBSCRIPTION_BYTES_MAX
             || new.bytes > bytes_before && others() + new.bytes > SUBSCRIPTIONS_BYTES_MAX
         {
-            return Err(ConsumerError::Full);
+            return Err(ConsumerGroupError::Full);
         }
         Ok(Some(new))
     }
@@ -145,7 +145,11 @@ impl ConsumerGroupState {
     }
 
     /// Returns the ids of the topics that a pattern matches. Some of those topics may have been deleted.
-    fn matching(&mut self, pattern: &str, list: &TopicList) -> Result<Vec<TopicId>, ConsumerError> {
+    fn matching(
+        &mut self,
+        pattern: &str,
+        list: &TopicList,
+    ) -> Result<Vec<TopicId>, ConsumerGroupError> {
         if pattern.is_empty() {
             return Ok(Vec::new());
         }

@@ -1,18 +1,18 @@
 //! Administrative operations on a share group: describing it, changing its offsets and settings, and deleting it.
 
 use super::ShareGroupState;
-use super::deliveries::{InFlightRange, PartitionDeliveryState};
+use super::deliveries::{InFlightOffsetRange, PartitionDeliveryState};
 use super::members::ShareMemberState;
 use super::stored::{self, ShareRecordKind};
 use crate::groups::permission::check_consume_all;
-use crate::groups::step::GroupStep;
+use crate::groups::step::GroupEventInputsAndEffects;
 use duramen_api::groups::RestoredGroupOffsets;
 use duramen_api::groups::share::{
-    PARTITIONS_MAX, PROTOCOL_TYPE, RelayError, ShareError, ShareGroup, ShareMember, SharePartition,
-    UnsettledRecordRange,
+    PARTITIONS_MAX, PROTOCOL_TYPE, RelayError, ShareGroup, ShareGroupError, ShareMember,
+    SharePartition, UnsettledRecordRange,
 };
 use duramen_api::groups::{
-    DescribedGroup, DescribedMember, GroupError, GroupState, ListedGroup, Permissions,
+    DescribedGroup, DescribedMember, GroupClientPermissions, GroupError, GroupState, ListedGroup,
     TopicPartition,
 };
 use duramen_model::{Payload, TopicId, TopicName};
@@ -39,7 +39,10 @@ impl ShareGroupState {
         }
     }
 
-    pub(super) fn to_description(&self, step: &GroupStep) -> Result<ShareGroup, GroupError> {
+    pub(super) fn to_description(
+        &self,
+        step: &GroupEventInputsAndEffects,
+    ) -> Result<ShareGroup, GroupError> {
         let now = step.now.monotonic;
         let list = &step.topic_list;
         let members = self.members.iter().map(|(id, member)| DescribedMember {
@@ -82,7 +85,7 @@ impl ShareGroupState {
         })
     }
 
-    fn describe_partitions(&self, step: &GroupStep) -> Vec<SharePartition> {
+    fn describe_partitions(&self, step: &GroupEventInputsAndEffects) -> Vec<SharePartition> {
         let subscribed: BTreeSet<_> = self.members.values().flat_map(|it| &it.names).collect();
         let mut all = BTreeMap::new();
         let mut add = |(topic, partition): (TopicId, u32),
@@ -90,10 +93,12 @@ impl ShareGroupState {
                        next: Option<u64>| {
             let ago = |at: Duration| step.now.monotonic.saturating_sub(at);
             let unsettled = known.in_flight.iter().map(
-                |InFlightRange { offsets, delivery_count: count, lock, .. }| UnsettledRecordRange {
-                    offsets: offsets.clone(),
-                    deliveries: *count,
-                    lock: lock.as_ref().map(|lock| (lock.by.member.clone(), ago(lock.since))),
+                |InFlightOffsetRange { offsets, delivery_count: count, lock, .. }| {
+                    UnsettledRecordRange {
+                        offsets: offsets.clone(),
+                        deliveries: *count,
+                        lock: lock.as_ref().map(|lock| (lock.by.member.clone(), ago(lock.since))),
+                    }
                 },
             );
             let at = TopicPartition { topic: known.topic.clone(), partition };
@@ -132,7 +137,7 @@ impl ShareGroupState {
     pub(super) fn check_new_topics<'t>(
         &self,
         topics: impl IntoIterator<Item = &'t TopicName>,
-        client: Option<&dyn Permissions>,
+        client: Option<&dyn GroupClientPermissions>,
     ) -> Result<(), GroupError> {
         let Some(client) = client else { return Ok(()) };
         let present = self.topics();
@@ -147,7 +152,7 @@ impl ShareGroupState {
     fn check_idle<'t>(
         &self,
         topics: impl IntoIterator<Item = &'t TopicName>,
-        client: Option<&dyn Permissions>,
+        client: Option<&dyn GroupClientPermissions>,
     ) -> Result<(), GroupError> {
         client.map_or(Ok(()), |client| check_consume_all(topics, client))?;
         if self.members.is_empty() { Ok(()) } else { Err(GroupError::NonEmptyGroup) }
@@ -156,9 +161,9 @@ impl ShareGroupState {
     pub(super) fn set_start_offsets(
         &mut self,
         starts: Vec<(TopicPartition, u64)>,
-        client: Option<&dyn Permissions>,
-        step: &mut GroupStep,
-    ) -> Result<(), ShareError> {
+        client: Option<&dyn GroupClientPermissions>,
+        step: &mut GroupEventInputsAndEffects,
+    ) -> Result<(), ShareGroupError> {
         self.check_idle(starts.iter().map(|(at, _)| &at.topic), client)?;
         self.check_new_topics(starts.iter().map(|(at, _)| &at.topic), client)?;
         // The topic may have been deleted after the front end looked it up.
@@ -168,7 +173,7 @@ impl ShareGroupState {
         let starts: BTreeMap<_, _> = numbered.collect();
         let new = starts.keys().filter(|key| !self.partitions.contains_key(key));
         if self.partitions.len() + new.count() > PARTITIONS_MAX {
-            return Err(ShareError::TooLarge);
+            return Err(ShareGroupError::TooLarge);
         }
         if !starts.is_empty() {
             self.next_epoch(step);
@@ -187,7 +192,7 @@ impl ShareGroupState {
     pub(super) fn restore_start_offsets(
         &mut self,
         RestoredGroupOffsets { topic: (name, number), mut offsets, settings, .. }: RestoredGroupOffsets,
-        step: &mut GroupStep,
+        step: &mut GroupEventInputsAndEffects,
     ) -> Result<(), GroupError> {
         offsets.retain(|(partition, _)| !self.partitions.contains_key(&(number, *partition)));
         if self.partitions.len() + offsets.len() > PARTITIONS_MAX {
@@ -219,8 +224,8 @@ impl ShareGroupState {
     pub(super) fn delete_topic_offsets(
         &mut self,
         topics: &[TopicName],
-        client: Option<&dyn Permissions>,
-        step: &mut GroupStep,
+        client: Option<&dyn GroupClientPermissions>,
+        step: &mut GroupEventInputsAndEffects,
     ) -> Result<Vec<TopicName>, GroupError> {
         self.epoch.ok_or(GroupError::UnknownGroup)?;
         self.check_idle(topics, client)?;
@@ -231,8 +236,8 @@ impl ShareGroupState {
     /// Deletes the group. As in Kafka, its settings are kept.
     pub(super) fn delete(
         &mut self,
-        client: Option<&dyn Permissions>,
-        step: &mut GroupStep,
+        client: Option<&dyn GroupClientPermissions>,
+        step: &mut GroupEventInputsAndEffects,
     ) -> Result<(), GroupError> {
         self.check_idle(self.partitions.values().map(|known| &known.topic), client)?;
         self.remove_partitions(|_, _, _| true, step);
@@ -244,8 +249,8 @@ impl ShareGroupState {
     /// Removes the state of the matching partitions, and returns the names of their topics.
     pub(super) fn remove_partitions(
         &mut self,
-        is_removed: impl Fn(TopicId, &TopicName, &GroupStep) -> bool,
-        step: &mut GroupStep,
+        is_removed: impl Fn(TopicId, &TopicName, &GroupEventInputsAndEffects) -> bool,
+        step: &mut GroupEventInputsAndEffects,
     ) -> Vec<TopicName> {
         let removed = self.partitions.extract_if(.., |key, it| is_removed(key.0, &it.topic, step));
         let (keys, mut topics): (Vec<_>, Vec<_>) = removed.map(|(key, it)| (key, it.topic)).unzip();
@@ -261,7 +266,7 @@ impl ShareGroupState {
         edits: Vec<(String, Option<String>)>,
         resets_others: bool,
         is_dry_run: bool,
-        step: &mut GroupStep,
+        step: &mut GroupEventInputsAndEffects,
     ) -> Result<(), RelayError> {
         let mut settings = if resets_others { Default::default() } else { self.settings.clone() };
         for (name, value) in edits {

@@ -29,7 +29,7 @@ pub(super) struct PartitionDeliveryState {
     /// The highest Raft term in which a leader of the partition has reported its available offsets.
     pub term: u64,
     /// The unsettled records before `next`, in offset order.
-    pub in_flight: Vec<InFlightRange>,
+    pub in_flight: Vec<InFlightOffsetRange>,
     pub redelivered: u64,
     pub dropped: u64,
     pub last_dropped: Vec<ShareOffsetRange>,
@@ -43,7 +43,7 @@ pub(super) struct PartitionDeliveryState {
 
 /// A range of consecutive unsettled records that have the same delivery count and the same lock, if any.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct InFlightRange {
+pub(super) struct InFlightOffsetRange {
     pub offsets: ShareOffsetRange,
     pub delivery_count: u16,
     pub lock: Option<AcquisitionLock>,
@@ -62,12 +62,12 @@ pub(super) struct AcquisitionLock {
 
 /// The group's settings and the current time.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct DeliveryContext<'t> {
+pub(super) struct ShareGroupConfigAndTime<'t> {
     pub config: &'t ShareGroupConfig,
     pub now: Duration,
 }
 
-impl DeliveryContext<'_> {
+impl ShareGroupConfigAndTime<'_> {
     fn lock(self, by: &Arc<ShareFetchId>) -> Option<AcquisitionLock> {
         Some(AcquisitionLock {
             by: Arc::clone(by),
@@ -77,7 +77,7 @@ impl DeliveryContext<'_> {
     }
 }
 
-impl InFlightRange {
+impl InFlightOffsetRange {
     pub fn new(offsets: ShareOffsetRange, count: u16, lock: Option<AcquisitionLock>) -> Self {
         Self { offsets, delivery_count: count, lock, first_delivery_len: None }
     }
@@ -122,7 +122,7 @@ impl PartitionDeliveryState {
     /// Returns the number of further records that may be in flight before the group's lock limit is reached.
     pub fn remaining_capacity(&self, config: &ShareGroupConfig) -> u64 {
         u64::from(config.locks_max)
-            .saturating_sub(self.in_flight.iter().map(InFlightRange::len).sum())
+            .saturating_sub(self.in_flight.iter().map(InFlightOffsetRange::len).sum())
     }
 
     /// Returns whether a fetch would get a record from a partition that ends at `end`.
@@ -153,7 +153,7 @@ impl PartitionDeliveryState {
         else {
             return index;
         };
-        let rest = InFlightRange { offsets: offset..run.offsets.end, ..run.clone() };
+        let rest = InFlightOffsetRange { offsets: offset..run.offsets.end, ..run.clone() };
         run.offsets.end = offset;
         self.in_flight.insert(index + 1, rest);
         index + 1
@@ -170,8 +170,8 @@ impl PartitionDeliveryState {
     }
 
     /// Drops waiting records that have reached the delivery limit, and merges adjacent ranges with equal state.
-    pub fn drop_exhausted_and_merge(&mut self, at: DeliveryContext<'_>) {
-        let is_spent = |run: &mut InFlightRange| {
+    pub fn drop_exhausted_and_merge(&mut self, at: ShareGroupConfigAndTime<'_>) {
+        let is_spent = |run: &mut InFlightOffsetRange| {
             run.lock.is_none() && run.delivery_count >= at.config.deliveries_max
         };
         for run in self.in_flight.extract_if(.., is_spent) {
@@ -199,7 +199,7 @@ impl PartitionDeliveryState {
     pub fn release(
         &mut self,
         is_ended: impl Fn(&AcquisitionLock) -> bool,
-        at: DeliveryContext<'_>,
+        at: ShareGroupConfigAndTime<'_>,
     ) {
         for run in &mut self.in_flight {
             self.is_changed |= run.lock.take_if(|lock| is_ended(lock)).is_some();
@@ -214,7 +214,7 @@ impl PartitionDeliveryState {
         &mut self,
         term: u64,
         by: &ShareFetchId,
-        at: DeliveryContext<'_>,
+        at: ShareGroupConfigAndTime<'_>,
     ) {
         if term >= self.term {
             self.is_changed |= std::mem::replace(&mut self.term, term) < term;
@@ -228,7 +228,7 @@ impl PartitionDeliveryState {
         &mut self,
         acks: &[ShareAcknowledgement],
         by: &ShareFetchId,
-        at: DeliveryContext<'_>,
+        at: ShareGroupConfigAndTime<'_>,
     ) -> Result<(), AckError> {
         acks.iter().try_for_each(|ack| self.check(ack, by, at.config))?;
         for ShareAcknowledgement(offsets, kind) in acks {
@@ -330,7 +330,7 @@ impl PartitionDeliveryState {
         left: &mut u64,
         mut is_first: bool,
         by: &Arc<ShareFetchId>,
-        at: DeliveryContext<'_>,
+        at: ShareGroupConfigAndTime<'_>,
     ) {
         let end = readable.end;
         if self.in_flight.is_empty() && self.next >= end {
@@ -361,7 +361,12 @@ impl PartitionDeliveryState {
     }
 
     /// Locks records that were never delivered, up to `end` and the lock limit. Returns their number.
-    pub fn lock_new(&mut self, end: u64, by: &Arc<ShareFetchId>, at: DeliveryContext<'_>) -> u64 {
+    pub fn lock_new(
+        &mut self,
+        end: u64,
+        by: &Arc<ShareFetchId>,
+        at: ShareGroupConfigAndTime<'_>,
+    ) -> u64 {
         let taken = end.saturating_sub(self.next).min(self.remaining_capacity(at.config));
         if taken > 0 {
             let offsets = self.next..self.next + taken;
@@ -369,7 +374,7 @@ impl PartitionDeliveryState {
             self.is_changed = true;
             let own = self.in_flight.last().filter(|last| last.is_of_request(by));
             let lock = own.map_or_else(|| at.lock(by), |last| last.lock.clone());
-            self.in_flight.push(InFlightRange::new(offsets, 1, lock));
+            self.in_flight.push(InFlightOffsetRange::new(offsets, 1, lock));
         }
         taken
     }

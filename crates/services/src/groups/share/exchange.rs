@@ -1,15 +1,15 @@
 //! Handles the requests of partition leaders: acknowledging records, locking records, and waiting for records.
 
 use super::ShareGroupState;
-use super::deliveries::{DeliveryContext, PartitionDeliveryState};
+use super::deliveries::{PartitionDeliveryState, ShareGroupConfigAndTime};
 use super::stored::{self, ShareRecordKind};
 use crate::groups::GroupCoordinatorResponse;
-use crate::groups::step::GroupStep;
-use crate::state_machine::RequestTicket;
+use crate::groups::step::GroupEventInputsAndEffects;
+use crate::state_machine::PendingRequestId;
 use duramen_api::groups::share::{
-    AckAndAcquireRequest, AckAndAcquireResponse, AckError, AvailableOffsets, PARTITIONS_MAX,
+    AckAndAcquireRequest, AckAndAcquireResponse, AckError, LeaderReportedOffsets, PARTITIONS_MAX,
     PartitionAckAndAcquire, PartitionAcquireOutcome, RelayedShareResponse, ShareFetchId,
-    ShareOffsetReset, ShareWaitRequest,
+    ShareOffsetReset, WaitForRecordsRequest,
 };
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::TopicId;
@@ -23,14 +23,14 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 /// A share fetch that waits until records are released, or until the group is below its lock limit again.
 #[derive(Debug)]
 pub(super) struct PendingShareFetch {
-    ticket: RequestTicket,
+    ticket: PendingRequestId,
     pub until: Duration,
     /// The fetch's partitions, with their end offsets.
     ends: BTreeMap<(TopicId, u32), u64>,
 }
 
 impl PendingShareFetch {
-    fn wake(self, step: &mut GroupStep) {
+    fn wake(self, step: &mut GroupEventInputsAndEffects) {
         step.output.responses.push((
             self.ticket,
             GroupCoordinatorResponse::Relayed(Ok(RelayedShareResponse::Woken)),
@@ -42,11 +42,11 @@ impl ShareGroupState {
     pub(super) fn acknowledge_and_acquire(
         &mut self,
         request: AckAndAcquireRequest,
-        step: &mut GroupStep,
+        step: &mut GroupEventInputsAndEffects,
     ) -> AckAndAcquireResponse {
         let config = self.config;
         let by = Arc::new(request.by);
-        let at = DeliveryContext { config: &config, now: step.now.monotonic };
+        let at = ShareGroupConfigAndTime { config: &config, now: step.now.monotonic };
         // A retried request gets the records that it has already locked, and no more.
         let known = request
             .partitions
@@ -123,12 +123,12 @@ impl ShareGroupState {
     }
 
     /// Creates the group's delivery state for a partition, unless it exists already. Returns false if choosing the
-    /// start offset requires [`AvailableOffsets::begin`] and the request does not include it.
+    /// start offset requires [`LeaderReportedOffsets::begin`] and the request does not include it.
     fn begin(
         &mut self,
         partition_request: &PartitionAckAndAcquire,
-        offer: AvailableOffsets,
-        step: &GroupStep,
+        offer: LeaderReportedOffsets,
+        step: &GroupEventInputsAndEffects,
     ) -> bool {
         let key = (partition_request.topic, partition_request.partition);
         if self.partitions.contains_key(&key)
@@ -151,7 +151,11 @@ impl ShareGroupState {
     }
 
     /// Stores a partition's deliveries if they have changed, and wakes the fetches that can get records now.
-    pub(super) fn store_deliveries(&mut self, key: (TopicId, u32), step: &mut GroupStep) {
+    pub(super) fn store_deliveries(
+        &mut self,
+        key: (TopicId, u32),
+        step: &mut GroupEventInputsAndEffects,
+    ) {
         let Some(known) = self.partitions.get_mut(&key).filter(|known| known.is_changed) else {
             return;
         };
@@ -168,11 +172,11 @@ impl ShareGroupState {
     /// one, whose caller is no longer waiting.
     pub(super) fn wait(
         &mut self,
-        ticket: RequestTicket,
-        wait: ShareWaitRequest,
-        step: &mut GroupStep,
+        ticket: PendingRequestId,
+        wait: WaitForRecordsRequest,
+        step: &mut GroupEventInputsAndEffects,
     ) {
-        let ShareWaitRequest { by, partitions, at_most } = wait;
+        let WaitForRecordsRequest { by, partitions, at_most } = wait;
         let names = self.members.get(&by.member).map(|member| &member.names);
         let ends = partitions.into_iter().map(|(topic, partition, end)| ((topic, partition), end));
         let reads = |known: &&PartitionDeliveryState| {
@@ -190,7 +194,7 @@ impl ShareGroupState {
     }
 
     /// Releases the record locks that a share session holds when the session closes.
-    pub(super) fn close(&mut self, by: &ShareFetchId, step: &mut GroupStep) {
+    pub(super) fn close(&mut self, by: &ShareFetchId, step: &mut GroupEventInputsAndEffects) {
         let runs = self.partitions.values_mut().flat_map(|known| &mut known.in_flight);
         runs.filter_map(|run| run.lock.as_mut())
             .filter(|lock| lock.by.session == by.session && lock.by.member == by.member)
@@ -200,7 +204,7 @@ impl ShareGroupState {
 
     /// Releases expired locks, and responds to waiting fetches that have timed out. If this step reaches its size
     /// limit, a later tick does the remaining work.
-    pub(super) fn expire(&mut self, step: &mut GroupStep) {
+    pub(super) fn expire(&mut self, step: &mut GroupEventInputsAndEffects) {
         let config = self.config;
         let now = step.now.monotonic;
         let due =
@@ -212,7 +216,10 @@ impl ShareGroupState {
             let Some(known) = self.partitions.get_mut(&key) else {
                 break;
             };
-            known.release(|lock| lock.until <= now, DeliveryContext { config: &config, now });
+            known.release(
+                |lock| lock.until <= now,
+                ShareGroupConfigAndTime { config: &config, now },
+            );
             self.store_deliveries(key, step);
         }
         let over = self.waiters.extract_if(.., |_, waiter| waiter.until <= now);

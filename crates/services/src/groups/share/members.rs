@@ -3,11 +3,11 @@
 use super::ShareGroupState;
 use super::stored::{self, ShareRecordKind};
 use crate::groups::permission::check_consume_all;
-use crate::groups::step::GroupStep;
+use crate::groups::step::GroupEventInputsAndEffects;
 use duramen_api::groups::assigned::{HeartbeatAssignment, JOINS, LEAVES};
-use duramen_api::groups::share::{PARTITIONS_MAX, ShareError, ShareHeartbeat, TOPICS_MAX};
+use duramen_api::groups::share::{PARTITIONS_MAX, ShareGroupError, ShareHeartbeat, TOPICS_MAX};
 use duramen_api::groups::{
-    GroupError, MEMBER_TEXT_BYTES_MAX, MEMBERS_MAX, MemberExit, Permissions,
+    GroupClientPermissions, GroupError, MEMBER_TEXT_BYTES_MAX, MEMBERS_MAX, MemberDepartureReason,
 };
 use duramen_model::{TopicId, TopicName};
 use std::collections::BTreeSet;
@@ -35,18 +35,18 @@ pub(super) struct ShareMemberState {
     pub last_heartbeat_at: Duration,
 }
 
-fn check(heartbeat: &ShareHeartbeat) -> Result<(), ShareError> {
+fn check(heartbeat: &ShareHeartbeat) -> Result<(), ShareGroupError> {
     let texts = [&heartbeat.client, &heartbeat.host].into_iter().chain(&heartbeat.rack);
     if heartbeat.member.is_empty() || heartbeat.member.len() > MEMBER_ID_BYTES_MAX {
-        Err(ShareError::Invalid("a member's id must have 1 to 64 bytes"))
+        Err(ShareGroupError::Invalid("a member's id must have 1 to 64 bytes"))
     } else if { texts }.any(|text| text.len() > MEMBER_TEXT_BYTES_MAX) {
         Err(GroupError::InvalidMember.into())
     } else if heartbeat.epoch < LEAVES {
-        Err(ShareError::Invalid("a member's epoch must be at least -1"))
+        Err(ShareGroupError::Invalid("a member's epoch must be at least -1"))
     } else if heartbeat.epoch == JOINS && heartbeat.names.as_ref().is_none_or(Vec::is_empty) {
-        Err(ShareError::Invalid("a member must join with the topics that it subscribes to"))
+        Err(ShareGroupError::Invalid("a member must join with the topics that it subscribes to"))
     } else if heartbeat.names.as_ref().is_some_and(|names| names.len() > TOPICS_MAX) {
-        Err(ShareError::TooLarge)
+        Err(ShareGroupError::TooLarge)
     } else {
         Ok(())
     }
@@ -56,9 +56,9 @@ impl ShareGroupState {
     pub(super) fn heartbeat(
         &mut self,
         heartbeat: ShareHeartbeat,
-        client: Option<&dyn Permissions>,
-        step: &mut GroupStep,
-    ) -> Result<HeartbeatAssignment, ShareError> {
+        client: Option<&dyn GroupClientPermissions>,
+        step: &mut GroupEventInputsAndEffects,
+    ) -> Result<HeartbeatAssignment, ShareGroupError> {
         check(&heartbeat)?;
         let known = self.members.get(&heartbeat.member);
         if let Some(client) = client {
@@ -77,11 +77,13 @@ impl ShareGroupState {
             }
             None if heartbeat.epoch != JOINS => return Err(GroupError::UnknownMember.into()),
             None if self.members.len() >= MEMBERS_MAX => return Err(GroupError::GroupFull.into()),
-            Some(known) if heartbeat.epoch > known.epoch => return Err(ShareError::FencedEpoch),
+            Some(known) if heartbeat.epoch > known.epoch => {
+                return Err(ShareGroupError::FencedEpoch);
+            }
             known => known.cloned().unwrap_or_default(),
         };
         if heartbeat.epoch == LEAVES {
-            let exit = MemberExit::Left { poll_interval: POLL_INTERVAL_USUAL };
+            let exit = MemberDepartureReason::Left { poll_interval: POLL_INTERVAL_USUAL };
             self.remove_member(&heartbeat.member, exit, step);
             let interval = Duration::ZERO;
             return Ok(HeartbeatAssignment {
@@ -102,7 +104,7 @@ impl ShareGroupState {
         let all = assigned.iter().flat_map(|&(topic, count)| (0..count).map(move |at| (topic, at)));
         let new = all.clone().filter(|at| !self.partitions.contains_key(at));
         if assigned != member.assigned && self.partitions.len() + new.count() > PARTITIONS_MAX {
-            return Err(ShareError::TooLarge);
+            return Err(ShareGroupError::TooLarge);
         }
         if heartbeat.epoch == JOINS || assigned != member.assigned {
             member.epoch = self.next_epoch(step);
@@ -128,7 +130,7 @@ impl ShareGroupState {
     }
 
     /// Increments and stores the group's epoch, and returns the new value. Storing the first epoch creates the group.
-    pub(super) fn next_epoch(&mut self, step: &mut GroupStep) -> i32 {
+    pub(super) fn next_epoch(&mut self, step: &mut GroupEventInputsAndEffects) -> i32 {
         let epoch = self.epoch.map_or(1, |epoch| epoch.saturating_add(1));
         self.epoch = Some(epoch);
         step.change(
@@ -140,7 +142,12 @@ impl ShareGroupState {
 
     /// Removes a member but keeps its locks, because a client leaves while its last acknowledgements are still in
     /// flight.
-    pub(super) fn remove_member(&mut self, id: &str, exit: MemberExit, step: &mut GroupStep) {
+    pub(super) fn remove_member(
+        &mut self,
+        id: &str,
+        exit: MemberDepartureReason,
+        step: &mut GroupEventInputsAndEffects,
+    ) {
         self.last_exit = Some(exit);
         self.members.remove(id);
         step.change(stored::key(&self.id, ShareRecordKind::Member(id)), None);

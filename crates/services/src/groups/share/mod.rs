@@ -19,15 +19,15 @@ mod stored;
 
 pub use stored::reencode_share;
 
-use super::TopicsVersion;
-use super::step::GroupStep;
+use super::TopicMetadataVersion;
+use super::step::GroupEventInputsAndEffects;
 use super::stored::UnreadableGroupRecord;
 use bytes::Bytes;
 use deliveries::PartitionDeliveryState;
 use duramen_api::groups::ListedGroup;
-use duramen_api::groups::MemberExit;
+use duramen_api::groups::MemberDepartureReason;
 use duramen_api::groups::assigned::GroupType;
-use duramen_api::groups::share::{ShareGroupConfig, ShareSettings};
+use duramen_api::groups::share::{ShareGroupConfig, ShareSettingOverrides};
 use duramen_model::{Offset, TopicId, TopicName};
 use exchange::PendingShareFetch;
 use members::ShareMemberState;
@@ -51,15 +51,15 @@ struct ShareGroupState {
     epoch: Option<i32>,
     members: BTreeMap<String, ShareMemberState>,
     partitions: BTreeMap<(TopicId, u32), PartitionDeliveryState>,
-    settings: ShareSettings,
+    settings: ShareSettingOverrides,
     config: ShareGroupConfig,
     /// The waiting fetches, by session.
     waiters: BTreeMap<u64, PendingShareFetch>,
     /// The time since which the group has had members at this coordinator.
     has_members_since: Duration,
-    last_exit: Option<MemberExit>,
+    last_exit: Option<MemberDepartureReason>,
     /// The catalogue version that the group's partitions were last checked against.
-    reconciled: Option<TopicsVersion>,
+    reconciled: Option<TopicMetadataVersion>,
     next_tick_at: Option<Duration>,
     /// Whether a newer release wrote one of the group's records.
     is_unreadable: bool,
@@ -67,7 +67,7 @@ struct ShareGroupState {
 
 /// Returns whether a topic is known to be deleted. A topic that is newer than this node's catalogue does not count as
 /// deleted, because an earlier coordinator or a partition's leader may have learned of it first.
-fn is_deleted(topic: TopicId, name: &TopicName, step: &GroupStep) -> bool {
+fn is_deleted(topic: TopicId, name: &TopicName, step: &GroupEventInputsAndEffects) -> bool {
     let newest = step.topics.version().newest;
     topic <= newest && step.topics.id_of(name) != Some(topic)
 }
@@ -83,7 +83,7 @@ impl ShareGroupState {
     }
 
     /// Forgets the partitions of deleted topics.
-    fn reconcile(&mut self, step: &mut GroupStep) {
+    fn reconcile(&mut self, step: &mut GroupEventInputsAndEffects) {
         let version = Some(step.topics.version());
         if std::mem::replace(&mut self.reconciled, version) != version {
             self.remove_partitions(is_deleted, step);
@@ -102,14 +102,14 @@ impl ShareGroupState {
         sessions.chain(locks).chain(waits).chain(reconciles).min()
     }
 
-    fn tick(&mut self, step: &mut GroupStep) {
+    fn tick(&mut self, step: &mut GroupEventInputsAndEffects) {
         self.reconcile(step);
         let is_over = |it: &ShareMemberState| {
             it.last_heartbeat_at + self.config.session_timeout <= step.now.monotonic
         };
         let silent = self.members.iter().filter(|(_, member)| is_over(member));
         for id in silent.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
-            self.remove_member(&id, MemberExit::TimedOut, step);
+            self.remove_member(&id, MemberDepartureReason::TimedOut, step);
         }
         self.expire(step);
     }
@@ -242,7 +242,7 @@ impl ShareGroupTable {
         self.timers.first().map(|(due, _)| *due)
     }
 
-    pub fn tick(&mut self, step: &mut GroupStep) {
+    pub fn tick(&mut self, step: &mut GroupEventInputsAndEffects) {
         for _ in 0..super::TICKED_MAX {
             if step.is_full() {
                 break;
@@ -302,7 +302,7 @@ pub(super) fn stored_offset(key: &[u8], value: &[u8]) -> Option<super::StoredGro
 }
 
 /// Returns the group name and the settings, if the record is a share group's settings record.
-pub fn stored_share_settings(key: &[u8], value: &[u8]) -> Option<(String, ShareSettings)> {
+pub fn stored_share_settings(key: &[u8], value: &[u8]) -> Option<(String, ShareSettingOverrides)> {
     let (group, ShareRecordKind::Settings) = stored::read_key(key)? else { return None };
     Some((group.into(), stored::read_settings(value).ok()?))
 }

@@ -2,15 +2,15 @@
 
 use super::ShareGroupState;
 use crate::groups::GroupCoordinatorState;
-use crate::groups::step::GroupStep;
-use crate::state_machine::RequestTicket;
+use crate::groups::step::GroupEventInputsAndEffects;
+use crate::state_machine::PendingRequestId;
 use duramen_api::groups::share::{
-    RelayError, RelayedShareRequest, RelayedShareResponse, ShareError, ShareGroupResponse,
-    ShareRequest,
+    RelayError, RelayedShareRequest, RelayedShareResponse, ShareGroupError, ShareGroupRequest,
+    ShareGroupResponse,
 };
 use duramen_api::groups::{
-    GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupError, GroupRequest, GroupResponse, Permissions,
-    RestoredGroupOffsets,
+    GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupClientPermissions, GroupError, GroupRequest,
+    GroupResponse, RestoredGroupOffsets,
 };
 
 impl GroupCoordinatorState {
@@ -20,8 +20,8 @@ impl GroupCoordinatorState {
         &mut self,
         id: &str,
         creates: bool,
-        step: &mut GroupStep,
-        act: impl FnOnce(&mut ShareGroupState, &mut GroupStep) -> Result<A, E>,
+        step: &mut GroupEventInputsAndEffects,
+        act: impl FnOnce(&mut ShareGroupState, &mut GroupEventInputsAndEffects) -> Result<A, E>,
     ) -> Result<A, E> {
         if id.is_empty() || id.len() > GROUP_ID_BYTES_MAX {
             return Err(GroupError::InvalidGroupId.into());
@@ -43,27 +43,28 @@ impl GroupCoordinatorState {
     pub(in crate::groups) fn handle_share_request(
         &mut self,
         id: &str,
-        request: ShareRequest,
-        client: Option<&dyn Permissions>,
-        step: &mut GroupStep,
-    ) -> Result<ShareGroupResponse, ShareError> {
+        request: ShareGroupRequest,
+        client: Option<&dyn GroupClientPermissions>,
+        step: &mut GroupEventInputsAndEffects,
+    ) -> Result<ShareGroupResponse, ShareGroupError> {
         if !self.shares.has(id) && (self.groups.contains_key(id) || self.pending.has(id)) {
-            return Err(ShareError::OtherType);
+            return Err(ShareGroupError::OtherType);
         }
-        let creates = matches!(request, ShareRequest::Heartbeat(_) | ShareRequest::SetStarts(_));
+        let creates =
+            matches!(request, ShareGroupRequest::Heartbeat(_) | ShareGroupRequest::SetStarts(_));
         self.with_share(id, creates, step, |share, step| {
             Ok(match request {
-                ShareRequest::Heartbeat(heartbeat) => {
+                ShareGroupRequest::Heartbeat(heartbeat) => {
                     ShareGroupResponse::Assigned(share.heartbeat(heartbeat, client, step)?)
                 }
-                ShareRequest::Describe | ShareRequest::DescribeHint => {
+                ShareGroupRequest::Describe | ShareGroupRequest::DescribeHint => {
                     ShareGroupResponse::Described(Box::new(share.to_description(step)?))
                 }
-                ShareRequest::SetStarts(starts) => {
+                ShareGroupRequest::SetStarts(starts) => {
                     share.set_start_offsets(starts, client, step)?;
                     ShareGroupResponse::Done
                 }
-                ShareRequest::Forget(topics) => ShareGroupResponse::Forgotten(
+                ShareGroupRequest::Forget(topics) => ShareGroupResponse::Forgotten(
                     share.delete_topic_offsets(&topics, client, step)?,
                 ),
             })
@@ -74,7 +75,7 @@ impl GroupCoordinatorState {
         &mut self,
         id: &str,
         restored: RestoredGroupOffsets,
-        step: &mut GroupStep,
+        step: &mut GroupEventInputsAndEffects,
     ) -> Result<(), GroupError> {
         self.with_share(id, true, step, |share, step| share.restore_start_offsets(restored, step))
     }
@@ -82,10 +83,10 @@ impl GroupCoordinatorState {
     /// Handles a share group request that a partition leader has relayed. Returns `None` if the response is deferred.
     pub(in crate::groups) fn handle_relayed_request(
         &mut self,
-        ticket: RequestTicket,
+        ticket: PendingRequestId,
         id: &str,
         request: RelayedShareRequest,
-        step: &mut GroupStep,
+        step: &mut GroupEventInputsAndEffects,
     ) -> Result<Option<RelayedShareResponse>, RelayError> {
         if let RelayedShareRequest::Configured(_) = request {
             let all = self.shares.groups.values().filter(|share| !share.settings.0.is_empty());
@@ -127,8 +128,8 @@ impl GroupCoordinatorState {
         &mut self,
         id: &str,
         request: GroupRequest,
-        client: Option<&dyn Permissions>,
-        step: &mut GroupStep,
+        client: Option<&dyn GroupClientPermissions>,
+        step: &mut GroupEventInputsAndEffects,
     ) -> Result<GroupResponse, GroupError> {
         match request {
             GroupRequest::Delete => {

@@ -1,10 +1,10 @@
 //! The stored records of share groups. `docs/formats/groups.md` specifies the byte layout.
 
-use super::deliveries::{AcquisitionLock, InFlightRange, PartitionDeliveryState};
+use super::deliveries::{AcquisitionLock, InFlightOffsetRange, PartitionDeliveryState};
 use super::members::ShareMemberState;
 use crate::groups::stored::{UnreadableGroupRecord, ValueReader, put, put_len};
 use bytes::{Buf, BufMut, Bytes};
-use duramen_api::groups::share::{ShareFetchId, ShareOffsetRange, ShareSettings};
+use duramen_api::groups::share::{ShareFetchId, ShareOffsetRange, ShareSettingOverrides};
 use duramen_model::{TopicId, TopicName};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -78,7 +78,7 @@ pub(super) fn read_group(value: &[u8]) -> Result<i32, UnreadableGroupRecord> {
     reader.end(epoch)
 }
 
-pub(super) fn encode_settings(settings: &ShareSettings) -> Bytes {
+pub(super) fn encode_settings(settings: &ShareSettingOverrides) -> Bytes {
     let mut value = vec![VERSION];
     put_len(&mut value, settings.0.len());
     for text in settings.0.iter().flat_map(<[&String; 2]>::from) {
@@ -87,9 +87,9 @@ pub(super) fn encode_settings(settings: &ShareSettings) -> Bytes {
     value.into()
 }
 
-pub(super) fn read_settings(value: &[u8]) -> Result<ShareSettings, UnreadableGroupRecord> {
+pub(super) fn read_settings(value: &[u8]) -> Result<ShareSettingOverrides, UnreadableGroupRecord> {
     let mut reader = reader(value)?;
-    let settings = ShareSettings(list(&mut reader, |it| Ok((it.text()?, it.text()?)))?);
+    let settings = ShareSettingOverrides(list(&mut reader, |it| Ok((it.text()?, it.text()?)))?);
     reader.end(settings)
 }
 
@@ -149,7 +149,7 @@ pub(super) fn encode_deliveries(all: &PartitionDeliveryState) -> Bytes {
         *number = next;
     }
     put_len(&mut value, all.in_flight.len());
-    for InFlightRange { offsets, delivery_count: count, lock, .. } in &all.in_flight {
+    for InFlightOffsetRange { offsets, delivery_count: count, lock, .. } in &all.in_flight {
         put_offsets(&mut value, offsets);
         value.put_u16(*count);
         value.put_u32(lock.as_ref().map_or(0, |lock| members[lock.by.member.as_str()]));
@@ -177,14 +177,14 @@ pub(super) fn read_deliveries(
         let offsets = offsets(reader)?;
         let count = reader.0.try_get_u16()?;
         let Some(index) = reader.0.try_get_u32()?.checked_sub(1) else {
-            return Ok(InFlightRange::new(offsets, count, None));
+            return Ok(InFlightOffsetRange::new(offsets, count, None));
         };
         let member = members.get(index as usize).ok_or(UnreadableGroupRecord)?.clone();
         let session = reader.0.try_get_u64()?;
         let stamp = reader.0.try_get_u64()?;
         let by = Arc::new(ShareFetchId { member, session, stamp });
         let lock = Some(AcquisitionLock { by, since: Duration::ZERO, until: Duration::ZERO });
-        Ok(InFlightRange::new(offsets, count, lock))
+        Ok(InFlightOffsetRange::new(offsets, count, lock))
     })?;
     let bounds = all.in_flight.iter().flat_map(|run| [run.offsets.start, run.offsets.end]);
     if bounds.chain([all.next]).is_sorted() { reader.end(all) } else { Err(UnreadableGroupRecord) }

@@ -66,7 +66,7 @@ impl SimulatedConsumer {
     }
 
     /// Sends a heartbeat, and applies the response.
-    pub fn beat(&mut self, world: &mut GroupHarness) -> Result<(), ConsumerError> {
+    pub fn beat(&mut self, world: &mut GroupHarness) -> Result<(), ConsumerGroupError> {
         let heartbeat = match self.epoch {
             JOINS => self.full(),
             _ => ConsumerHeartbeat { owned: Some(self.owned.clone()), ..self.bare() },
@@ -78,7 +78,7 @@ impl SimulatedConsumer {
         Ok(())
     }
 
-    pub fn stop(&mut self, epoch: i32, world: &mut GroupHarness) -> Result<(), ConsumerError> {
+    pub fn stop(&mut self, epoch: i32, world: &mut GroupHarness) -> Result<(), ConsumerGroupError> {
         self.epoch = epoch;
         self.owned = TopicIdPartitionSet::new();
         self.beat(world)
@@ -89,9 +89,9 @@ impl GroupHarness {
     /// Sends a request to the group `g`. Returns `None` if the coordinator fails before it responds.
     pub fn ask_consumer(
         &mut self,
-        request: ConsumerRequest,
+        request: ConsumerGroupRequest,
         by: &CallerPermissions,
-    ) -> Option<Result<ConsumerResponse, ConsumerError>> {
+    ) -> Option<Result<ConsumerGroupResponse, ConsumerGroupError>> {
         let ticket = self.send(GroupCoordinatorRequest::Consumer {
             group: "g".into(),
             request,
@@ -107,12 +107,13 @@ impl GroupHarness {
         &mut self,
         heartbeat: ConsumerHeartbeat,
         by: &CallerPermissions,
-    ) -> Option<Result<HeartbeatAssignment, ConsumerError>> {
+    ) -> Option<Result<HeartbeatAssignment, ConsumerGroupError>> {
         let heartbeat =
             ConsumerHeartbeat { newest_topic: self.catalogue.version().newest.0, ..heartbeat };
-        let response = self.ask_consumer(ConsumerRequest::Heartbeat(Box::new(heartbeat)), by)?;
+        let response =
+            self.ask_consumer(ConsumerGroupRequest::Heartbeat(Box::new(heartbeat)), by)?;
         Some(response.map(|response| match response {
-            ConsumerResponse::Assigned(assigned) => assigned,
+            ConsumerGroupResponse::Assigned(assigned) => assigned,
             other => panic!("{other:?}"),
         }))
     }
@@ -131,8 +132,8 @@ impl GroupHarness {
 
     /// Returns the group's KIP-848 details, or `None` for a classic group.
     pub fn details(&mut self) -> Option<ConsumerGroup> {
-        match self.ask_consumer(ConsumerRequest::Describe, &None) {
-            Some(Ok(ConsumerResponse::Described(described))) => described.1,
+        match self.ask_consumer(ConsumerGroupRequest::Describe, &None) {
+            Some(Ok(ConsumerGroupResponse::Described(described))) => described.1,
             other => panic!("{other:?}"),
         }
     }

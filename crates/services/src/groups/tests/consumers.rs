@@ -3,7 +3,7 @@
 use super::consumer_world::*;
 use super::world::*;
 use crate::groups::GroupCoordinatorRequest;
-use crate::state_machine::{KeyChange, Service};
+use crate::state_machine::{KeyValueUpdate, Service};
 use bytes::Bytes;
 use duramen_api::groups::assigned::*;
 use duramen_api::groups::*;
@@ -138,7 +138,7 @@ fn a_commit_is_stale_once_its_member_has_released_its_partition() {
     SimulatedConsumer::new("a").beat(&mut world).unwrap();
     assert_eq!(world.ask(commit(earlier_life, "t", 0)), Err(GroupError::IllegalGeneration));
     b.epoch += 1;
-    assert_eq!(b.beat(&mut world), Err(ConsumerError::FencedEpoch));
+    assert_eq!(b.beat(&mut world), Err(ConsumerGroupError::FencedEpoch));
 }
 
 #[test]
@@ -151,7 +151,7 @@ fn a_static_member_comes_back_to_its_partitions() {
     let mut new = of("new");
     let owned = old.owned.clone();
     let generation = world.described().generation;
-    assert_eq!(new.beat(&mut world), Err(ConsumerError::UnreleasedInstance));
+    assert_eq!(new.beat(&mut world), Err(ConsumerGroupError::UnreleasedInstance));
     let mut late = old.clone();
     old.stop(PAUSES, &mut world).unwrap();
     world.change_coordinator();
@@ -196,12 +196,12 @@ fn an_invalid_heartbeat_leaves_nothing_behind() {
     for pattern in ["(", "a)|(b", "(?=a)", "(a{1000}){1000}", &"a".repeat(5_000)] {
         let response = SimulatedConsumer::with("a", |join| join.pattern = Some(pattern.into()))
             .beat(&mut world);
-        assert!(matches!(response, Err(ConsumerError::InvalidPattern(_))), "{response:?}");
+        assert!(matches!(response, Err(ConsumerGroupError::InvalidPattern(_))), "{response:?}");
     }
     let mut sticky = SimulatedConsumer::with("a", |join| join.assignor = Some("sticky".into()));
-    assert_eq!(sticky.beat(&mut world), Err(ConsumerError::UnknownAssignor));
+    assert_eq!(sticky.beat(&mut world), Err(ConsumerGroupError::UnknownAssignor));
     let response = SimulatedConsumer::with("a", |join| join.names = None).beat(&mut world);
-    assert!(matches!(response, Err(ConsumerError::Invalid(_))));
+    assert!(matches!(response, Err(ConsumerGroupError::Invalid(_))));
     assert_eq!(
         SimulatedConsumer::new("a").stop(7, &mut world),
         Err(GroupError::UnknownMember.into())
@@ -216,7 +216,7 @@ fn a_group_changes_its_type_only_while_empty_and_keeps_its_positions() {
     let mut a = SimulatedConsumer::new("a");
     let classic = world.stable(reader(&["t"]));
     world.ask(commit(Some(by(&classic)), "t", 5)).unwrap();
-    assert_eq!(a.beat(&mut world), Err(ConsumerError::Classic));
+    assert_eq!(a.beat(&mut world), Err(ConsumerGroupError::Classic));
     world.ask(leave(&classic.member, None)).unwrap();
     assert_eq!(world.settle([&mut a]), [4]);
     world.change_coordinator();
@@ -255,7 +255,7 @@ fn positions_of_subscribed_topics_stay_and_the_others_expire() {
 #[derive(Debug)]
 struct SingleTopicPermissions(&'static str);
 
-impl Permissions for SingleTopicPermissions {
+impl GroupClientPermissions for SingleTopicPermissions {
     fn name(&self) -> &str {
         self.0
     }
@@ -274,7 +274,8 @@ impl Permissions for SingleTopicPermissions {
 fn a_member_gets_only_topics_that_it_may_consume_and_strangers_cannot_disturb_it() {
     let mut world = GroupHarness::new(1);
     let denied = GroupError::Denied(String::new());
-    let by = |topic| Some(Arc::new(SingleTopicPermissions(topic)) as Arc<dyn Permissions>);
+    let by =
+        |topic| Some(Arc::new(SingleTopicPermissions(topic)) as Arc<dyn GroupClientPermissions>);
     let all = |join: &mut ConsumerHeartbeat| join.pattern = Some(".*".into());
     assert_eq!(
         SimulatedConsumer { by: by("u"), ..SimulatedConsumer::new("x") }.beat(&mut world),
@@ -313,7 +314,7 @@ fn a_thousand_members_share_ten_thousand_partitions_with_few_records() {
         world.pass(Duration::from_millis(500));
     }
     assert!(all.iter().all(|member| member.owned.len() == 10));
-    assert_eq!(SimulatedConsumer::new("more").beat(&mut world), Err(ConsumerError::Full));
+    assert_eq!(SimulatedConsumer::new("more").beat(&mut world), Err(ConsumerGroupError::Full));
     let written = world.log.len();
     all.pop().unwrap().stop(LEAVES, &mut world).unwrap();
     all.iter_mut().for_each(|member| member.beat(&mut world).unwrap());
@@ -326,14 +327,14 @@ fn damaged_records_are_kept_and_their_group_is_left_alone() {
     let (mut world, ..) = revoking();
     let log = world.log.clone();
     let mut rng = Chance::new(7);
-    for KeyChange { key, value } in &log {
+    for KeyValueUpdate { key, value } in &log {
         let value = value.clone().unwrap();
         for at in 0..value.len() {
             let mut changed = value.to_vec();
             changed[at] = rng.next_u64() as u8;
             for damaged in [Bytes::from(changed), value.slice(..at)] {
                 world.log.clone_from(&log);
-                world.log.push(KeyChange { key: key.clone(), value: Some(damaged.clone()) });
+                world.log.push(KeyValueUpdate { key: key.clone(), value: Some(damaged.clone()) });
                 world.load();
                 let response = world.ask(GroupRequest::Describe);
                 if damaged.len() < value.len() {

@@ -51,7 +51,7 @@ impl SlowConsumer {
                 self.pending_assignment = assigned.partitions.or(self.pending_assignment.take());
             }
             // A member that was killed keeps its instance id until its session expires.
-            None | Some(Err(ConsumerError::UnreleasedInstance)) => {}
+            None | Some(Err(ConsumerGroupError::UnreleasedInstance)) => {}
             Some(Err(error)) => panic!("{error}"),
         }
     }
@@ -79,8 +79,8 @@ impl ConsumerScenario {
             45..70 => client.follow(),
             70..76 => drop(client.late.take().and_then(|late| world.heartbeat(late, &None))),
             76..82 => {
-                world.fate =
-                    [NextStepOutcome::Lost, NextStepOutcome::Unanswered][rng.below(2) as usize];
+                world.fate = [CoordinatorCrashPlan::Lost, CoordinatorCrashPlan::Unanswered]
+                    [rng.below(2) as usize];
                 client.beat(false, world);
                 world.load();
             }

@@ -258,8 +258,8 @@ fn a_group_knows_whether_its_last_member_left_or_timed_out() {
     let mut world = GroupHarness::new(1);
     let poll_interval = client("a").rebalance_timeout;
     for (reason, exit) in [
-        ("the consumer is being closed", MemberExit::Left { poll_interval }),
-        ("consumer poll timeout has expired.", MemberExit::TimedOut),
+        ("the consumer is being closed", MemberDepartureReason::Left { poll_interval }),
+        ("consumer poll timeout has expired.", MemberDepartureReason::TimedOut),
     ] {
         let member = world.stable(client("a")).member;
         let leaving = LeavingMember { member, instance: None, reason: Some(reason.into()) };
@@ -270,5 +270,5 @@ fn a_group_knows_whether_its_last_member_left_or_timed_out() {
     world.ask(leave(&member, None)).unwrap();
     world.stable(client("a"));
     world.pass(client("a").session_timeout + seconds(1));
-    assert_eq!(world.described().last_exit, Some(MemberExit::TimedOut));
+    assert_eq!(world.described().last_exit, Some(MemberDepartureReason::TimedOut));
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub struct ConsumePermissions(pub &'static [&'static str]);
 
-impl Permissions for ConsumePermissions {
+impl GroupClientPermissions for ConsumePermissions {
     fn name(&self) -> &str {
         self.0.first().copied().unwrap_or_default()
     }

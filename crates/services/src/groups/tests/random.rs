@@ -2,7 +2,7 @@
 //! responses that the clients get must always be consistent.
 
 use super::world::*;
-use crate::state_machine::{RequestTicket, Service};
+use crate::state_machine::{PendingRequestId, Service};
 use duramen_api::groups::*;
 use duramen_model::Chance;
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ struct SimulatedGroupMember {
     place: Option<JoinGroupOutcome>,
     /// The client's assignment in this generation.
     assigned: Option<String>,
-    pending_request: Option<(RequestTicket, GroupRequest)>,
+    pending_request: Option<(PendingRequestId, GroupRequest)>,
 }
 
 /// Records the clients' responses, to detect contradictions.
@@ -189,9 +189,9 @@ fn run(seed: u64) -> u32 {
                     world.change_coordinator();
                 } else {
                     world.fate = if event == 2 {
-                        NextStepOutcome::Unanswered
+                        CoordinatorCrashPlan::Unanswered
                     } else {
-                        NextStepOutcome::Lost
+                        CoordinatorCrashPlan::Lost
                     };
                     client.act(&mut world, &mut checker, &mut rng);
                     world.load();

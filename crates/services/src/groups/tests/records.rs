@@ -2,7 +2,7 @@
 
 use super::world::*;
 use crate::groups::stored;
-use crate::state_machine::{KeyChange, Service};
+use crate::state_machine::{KeyValueUpdate, Service};
 use bytes::Bytes;
 use duramen_api::groups::*;
 use duramen_model::Chance;
@@ -13,10 +13,10 @@ fn a_group_whose_records_a_newer_program_wrote_is_left_as_it_is() {
         let mut world = GroupHarness::new(1);
         let place = world.stable(client("a"));
         world.ask(commit(Some(by(&place)), "t", 1)).unwrap();
-        let KeyChange { key, value } = world.log[number].clone();
+        let KeyValueUpdate { key, value } = world.log[number].clone();
         let mut newer = value.unwrap().to_vec();
         newer[0] += 1;
-        world.log.push(KeyChange { key: key.clone(), value: Some(newer.clone().into()) });
+        world.log.push(KeyValueUpdate { key: key.clone(), value: Some(newer.clone().into()) });
         world.load();
         for request in [GroupRequest::Fetch(None), GroupRequest::Delete, commit(None, "t", 2)] {
             assert_eq!(world.ask(request), Err(GroupError::Newer));
@@ -31,10 +31,10 @@ fn a_group_whose_records_a_newer_program_wrote_is_left_as_it_is() {
 #[test]
 fn records_of_an_unknown_kind_are_kept() {
     let mut world = GroupHarness::new(1);
-    world.log.push(KeyChange { key: "\u{7}x".into(), value: Some("y".into()) });
+    world.log.push(KeyValueUpdate { key: "\u{7}x".into(), value: Some("y".into()) });
     world.load();
     assert_eq!(world.groups.encoded(b"\x07x", &Bytes::new()).as_deref(), Some(&b"y"[..]));
-    world.log.push(KeyChange { key: "\u{7}x".into(), value: None });
+    world.log.push(KeyValueUpdate { key: "\u{7}x".into(), value: None });
     world.load();
     assert_eq!(world.groups.encoded(b"\x07x", &Bytes::new()), None);
 }
@@ -47,7 +47,7 @@ fn damaged_records_are_errors_and_take_no_memory() {
     let by = GroupMemberIdentity { instance: Some("i".into()), ..by(&place) };
     world.ask(commit(Some(by), "t", 1)).unwrap();
     let mut rng = Chance::new(5);
-    for KeyChange { key, value } in &world.log {
+    for KeyValueUpdate { key, value } in &world.log {
         let value = value.clone().unwrap();
         for length in 0..value.len() {
             let cut = value.slice(..length);

@@ -3,8 +3,8 @@
 use super::permission::ConsumePermissions;
 use super::world::*;
 use crate::groups::{GroupCoordinatorRequest, GroupCoordinatorResponse, correction};
-use crate::state_machine::RequestTicket;
-use duramen_api::end_offsets::PartitionExtent;
+use crate::state_machine::PendingRequestId;
+use duramen_api::end_offsets::PartitionOffsetBounds;
 use duramen_api::groups::assigned::HeartbeatAssignment;
 use duramen_api::groups::share::ShareAckKind::{Accept, Gap, Reject, Release, Renew};
 use duramen_api::groups::share::*;
@@ -43,7 +43,7 @@ impl ShareGroupFixture {
         shared
     }
 
-    fn ask(&mut self, request: ShareRequest) -> Result<ShareGroupResponse, ShareError> {
+    fn ask(&mut self, request: ShareGroupRequest) -> Result<ShareGroupResponse, ShareGroupError> {
         let ticket = self.world.send(GroupCoordinatorRequest::Share("g".into(), request, None));
         let Some(GroupCoordinatorResponse::Share(response)) = self.world.any_answer(ticket) else {
             panic!()
@@ -51,12 +51,12 @@ impl ShareGroupFixture {
         response
     }
 
-    fn beat(&mut self, member: &str, epoch: i32) -> Result<HeartbeatAssignment, ShareError> {
+    fn beat(&mut self, member: &str, epoch: i32) -> Result<HeartbeatAssignment, ShareGroupError> {
         let member = member.into();
         let names = (epoch == 0).then(|| vec![name("t")]);
         let heartbeat = ShareHeartbeat { member, epoch, names, ..ShareHeartbeat::default() };
         let ShareGroupResponse::Assigned(assigned) =
-            self.ask(ShareRequest::Heartbeat(heartbeat))?
+            self.ask(ShareGroupRequest::Heartbeat(heartbeat))?
         else {
             panic!()
         };
@@ -64,7 +64,7 @@ impl ShareGroupFixture {
     }
 
     fn described(&mut self) -> ShareGroup {
-        let Ok(ShareGroupResponse::Described(group)) = self.ask(ShareRequest::Describe) else {
+        let Ok(ShareGroupResponse::Described(group)) = self.ask(ShareGroupRequest::Describe) else {
             panic!()
         };
         *group
@@ -95,7 +95,7 @@ impl ShareGroupFixture {
         records_max: u32,
         one: PartitionAckAndAcquire,
     ) -> PartitionAcquireOutcome {
-        let offer = AvailableOffsets {
+        let offer = LeaderReportedOffsets {
             term: 1,
             start: 0,
             stable: self.end,
@@ -127,11 +127,14 @@ impl ShareGroupFixture {
             .unwrap()
     }
 
-    fn wait(&mut self, member: &str) -> RequestTicket {
+    fn wait(&mut self, member: &str) -> PendingRequestId {
         let by = self.by(member);
         let partitions = vec![(TopicId(1), 0, self.end)];
-        let wait =
-            RelayedShareRequest::Wait(ShareWaitRequest { by, partitions, at_most: seconds(1) });
+        let wait = RelayedShareRequest::Wait(WaitForRecordsRequest {
+            by,
+            partitions,
+            at_most: seconds(1),
+        });
         self.world.send(GroupCoordinatorRequest::Relayed("g".into(), wait))
     }
 
@@ -144,10 +147,10 @@ impl ShareGroupFixture {
     }
 
     fn findings(&mut self) -> Vec<(GroupDiagnosisKind, String)> {
-        self.findings_in(PartitionExtent::from_end_offset(Offset(self.end)))
+        self.findings_in(PartitionOffsetBounds::from_end_offset(Offset(self.end)))
     }
 
-    fn findings_in(&mut self, extent: PartitionExtent) -> Vec<(GroupDiagnosisKind, String)> {
+    fn findings_in(&mut self, extent: PartitionOffsetBounds) -> Vec<(GroupDiagnosisKind, String)> {
         let mut group = self.described();
         group.partitions.truncate(1);
         let extent = Some(extent);
@@ -171,7 +174,7 @@ impl ShareGroupFixture {
 fn members_get_all_partitions_and_again_after_a_lost_answer_or_a_new_partition() {
     let mut it = ShareGroupFixture::new(0, &[]);
     assert_eq!(it.beat("a", 1).unwrap().partitions, None);
-    assert_eq!(it.beat("a", 2), Err(ShareError::FencedEpoch));
+    assert_eq!(it.beat("a", 2), Err(ShareGroupError::FencedEpoch));
     it.world.catalogue.lock().partitions.insert(TopicId(1), 6);
     for _ in 0..2 {
         let told = it.beat("a", 1).unwrap();
@@ -248,7 +251,7 @@ fn a_members_locks_end_when_it_fetches_from_a_new_leader_but_not_from_a_deposed_
     );
     for (term, expected) in [(3, AcquiredRecordRange(0..2, 2)), (2, AcquiredRecordRange(4..6, 1))] {
         let by = ShareFetchId { session: term, ..it.by("a") };
-        let offer = Some(AvailableOffsets {
+        let offer = Some(LeaderReportedOffsets {
             term,
             start: 0,
             stable: 9,
@@ -294,7 +297,7 @@ fn a_group_that_has_not_begun_is_not_called_fine_and_no_offsets_create_none() {
         [(GroupDiagnosisKind::NoPosition, "no member has fetched from t/0 yet".into())]
     );
     it.world = GroupHarness::new(1);
-    it.ask(ShareRequest::SetStarts(Vec::new())).unwrap();
+    it.ask(ShareGroupRequest::SetStarts(Vec::new())).unwrap();
     assert!(it.stored().is_empty());
 }
 
@@ -346,7 +349,7 @@ fn holes_and_records_that_were_not_sent_do_not_count_as_deliveries() {
         it.fetch("b", 4),
         [AcquiredRecordRange(5..8, 1), AcquiredRecordRange(1_000_000..1_000_001, 1)]
     );
-    let offer = Some(AvailableOffsets {
+    let offer = Some(LeaderReportedOffsets {
         term: 1,
         start: 1_500_000,
         stable: it.end,
@@ -364,7 +367,7 @@ fn holes_and_records_that_were_not_sent_do_not_count_as_deliveries() {
 fn records_that_the_leader_cannot_read_yet_are_named_and_not_locked() {
     let mut it = ShareGroupFixture::new(9, &[]);
     let fetch_from = |it: &mut ShareGroupFixture, offset| {
-        let offer = AvailableOffsets {
+        let offer = LeaderReportedOffsets {
             term: 1,
             start: 0,
             stable: 9,
@@ -404,9 +407,9 @@ fn a_failing_store_is_not_blamed_on_the_members() {
     let mut it = ShareGroupFixture::new(9, &[]);
     it.fetch("a", 0);
     it.pass(40);
-    let failing = |before| PartitionExtent {
+    let failing = |before| PartitionOffsetBounds {
         unreadable_before: Some(Offset(before)),
-        ..PartitionExtent::from_end_offset(Offset(9))
+        ..PartitionOffsetBounds::from_end_offset(Offset(9))
     };
     let sentence = "its next records in t/0 are in the object store, which is failing";
     assert_eq!(it.findings_in(failing(5)), [(GroupDiagnosisKind::StoreFailing, sentence.into())]);
@@ -419,9 +422,9 @@ fn a_failing_store_is_not_blamed_on_the_members() {
 
 #[test]
 fn records_behind_an_open_transaction_are_not_called_settled() {
-    let extent = PartitionExtent {
+    let extent = PartitionOffsetBounds {
         uncommitted_end: Some(Offset(7)),
-        ..PartitionExtent::from_end_offset(Offset(0))
+        ..PartitionOffsetBounds::from_end_offset(Offset(0))
     };
     for (level, expected) in [
         ("read_uncommitted", "its members are working; 7 records to settle"),
@@ -438,11 +441,12 @@ fn records_behind_an_open_transaction_are_not_called_settled() {
 fn the_advice_for_a_group_without_members_names_a_topic_with_a_backlog() {
     let mut it = ShareGroupFixture::new(0, &[]);
     it.beat("a", -1).and(it.beat("b", -1)).unwrap();
-    it.ask(ShareRequest::SetStarts(vec![(partition("t", 0), 5), (partition("u", 0), 0)])).unwrap();
+    it.ask(ShareGroupRequest::SetStarts(vec![(partition("t", 0), 5), (partition("u", 0), 0)]))
+        .unwrap();
     let group = it.described();
     let mut measured = lag::share::progress_of(&group);
     for one in &mut measured {
-        one.extent = Some(PartitionExtent::from_end_offset(Offset(5)));
+        one.extent = Some(PartitionOffsetBounds::from_end_offset(Offset(5)));
     }
     let advice = lag::share::diagnose_share_group(&group, &measured).remove(0).advice;
     assert!(advice.contains("duramen consume u`"), "{advice}");
@@ -452,7 +456,7 @@ fn the_advice_for_a_group_without_members_names_a_topic_with_a_backlog() {
 fn a_stranger_cannot_add_its_topic_to_an_open_group() {
     let ask = |it: &mut ShareGroupFixture,
                topics: &'static [&'static str],
-               request: ShareRequest| {
+               request: ShareGroupRequest| {
         let by = Some(Arc::new(ConsumePermissions(topics)) as _);
         let ticket = it.world.send(GroupCoordinatorRequest::Share("g".into(), request, by));
         let Some(GroupCoordinatorResponse::Share(response)) = it.world.any_answer(ticket) else {
@@ -462,7 +466,7 @@ fn a_stranger_cannot_add_its_topic_to_an_open_group() {
     };
     let join = |member: &str, topic| {
         let names = Some(vec![name(topic)]);
-        ShareRequest::Heartbeat(ShareHeartbeat {
+        ShareGroupRequest::Heartbeat(ShareHeartbeat {
             member: member.into(),
             names,
             ..Default::default()
@@ -474,7 +478,7 @@ fn a_stranger_cannot_add_its_topic_to_an_open_group() {
     it.fetch("a", 1);
     it.beat("a", -1).and(it.beat("b", -1)).unwrap();
     assert_eq!(ask(&mut it, &["u"], join("x", "u")), denied, "nor while it has no members");
-    let starts = ShareRequest::SetStarts(vec![(partition("u", 0), 0)]);
+    let starts = ShareGroupRequest::SetStarts(vec![(partition("u", 0), 0)]);
     assert_eq!(ask(&mut it, &["u"], starts), denied);
     assert_eq!(ask(&mut it, &["t", "u"], join("owner", "u")), Ok(()));
     assert_eq!(ask(&mut it, &["u"], join("x", "u")), Ok(()), "the group has this topic now");
@@ -528,7 +532,7 @@ fn a_name_has_one_kind_of_group_and_settings_outlast_it() {
     assert_eq!(it.world.ask(join(reader(&["t"]))), Err(GroupError::InconsistentProtocol));
     assert_eq!(it.world.ask(commit(None, "t", 1)), Err(GroupError::UnknownGroup));
     assert_eq!(it.world.ask(GroupRequest::Delete), Err(GroupError::NonEmptyGroup));
-    let starts = ShareRequest::SetStarts(vec![(partition("t", 0), 3)]);
+    let starts = ShareGroupRequest::SetStarts(vec![(partition("t", 0), 3)]);
     assert_eq!(it.ask(starts.clone()), Err(GroupError::NonEmptyGroup.into()));
     it.beat("a", -1).and(it.beat("b", -1)).unwrap();
     it.ask(starts).unwrap();
@@ -536,7 +540,7 @@ fn a_name_has_one_kind_of_group_and_settings_outlast_it() {
     assert_eq!(it.world.ask(GroupRequest::Delete), Ok(GroupResponse::Done));
     assert_eq!(it.stored().len(), 1);
     it.world.ask(commit(None, "t", 1)).unwrap();
-    assert_eq!(it.beat("a", 0), Err(ShareError::OtherType));
+    assert_eq!(it.beat("a", 0), Err(ShareGroupError::OtherType));
 }
 
 #[test]
@@ -572,7 +576,7 @@ fn a_restore_removes_members_releases_locks_and_lowers_deliveries() {
     it.ack("a", &[ShareAcknowledgement(0..2, Accept)]).unwrap();
     let corrected = it.stored().into_iter().filter_map(|(key, value)| {
         let needed = correction(key, value, &|_, _| Some((TopicId(1), Offset(5))), Timestamp(0))?;
-        Some(crate::state_machine::KeyChange { key: key.to_vec().into(), value: needed.value })
+        Some(crate::state_machine::KeyValueUpdate { key: key.to_vec().into(), value: needed.value })
     });
     let corrected: Vec<_> = corrected.collect();
     it.world.log.extend(corrected);

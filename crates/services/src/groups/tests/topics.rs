@@ -3,7 +3,7 @@
 
 use super::world::*;
 use crate::groups::GroupCoordinatorRequest;
-use crate::state_machine::KeyChange;
+use crate::state_machine::KeyValueUpdate;
 use duramen_api::groups::*;
 
 fn recreate(world: &GroupHarness, topic: &str) {
@@ -72,7 +72,7 @@ fn positions_of_version_1_are_read_and_get_their_number_only_after_the_upgrade()
     let value = b"\x01\0\0\0\0\0\0\0\x07\0\0\0\x03\0\0\0\0\0\x0f\x42\x40\0\0\0\0";
     for partition in 0..2_500_u32 {
         let key = [&b"\x02\x01g"[..], &partition.to_be_bytes(), b"t"].concat().into();
-        world.log.push(KeyChange { key, value: Some(value[..].into()) });
+        world.log.push(KeyValueUpdate { key, value: Some(value[..].into()) });
     }
     let whole = world.catalogue.lock().clone();
     world.catalogue.lock().delete("t");
@@ -84,7 +84,7 @@ fn positions_of_version_1_are_read_and_get_their_number_only_after_the_upgrade()
     world.send(GroupCoordinatorRequest::CleanUp);
     world.ask(commit(None, "u", 1)).unwrap();
     world.pass(seconds(1));
-    let versions = |log: &[KeyChange], version| {
+    let versions = |log: &[KeyValueUpdate], version| {
         log.iter()
             .filter(|change| change.value.as_ref().is_some_and(|all| all[0] == version))
             .count()

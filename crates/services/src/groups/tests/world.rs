@@ -2,9 +2,11 @@
 
 use crate::groups::{
     GroupCoordinatorOptions, GroupCoordinatorRequest, GroupCoordinatorResponse,
-    GroupCoordinatorState, ListedTopic, TopicList, TopicLookup, TopicsVersion,
+    GroupCoordinatorState, ListedTopic, TopicList, TopicLookup, TopicMetadataVersion,
 };
-use crate::state_machine::{KeyChange, RequestTicket, Service, ServiceStep, StepTime};
+use crate::state_machine::{
+    KeyValueUpdate, MonotonicAndWallTime, PendingRequestId, Service, StateChangesAndResponses,
+};
 use bytes::Bytes;
 use duramen_api::groups::*;
 use duramen_model::{Timestamp, TopicId, TopicName};
@@ -17,7 +19,7 @@ pub type GroupTestResult = Result<GroupResponse, GroupError>;
 
 /// The outcome of the coordinator's next step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum NextStepOutcome {
+pub enum CoordinatorCrashPlan {
     /// The changes are stored, and the responses are sent.
     Done,
     /// The changes are stored, but the coordinator fails before it responds.
@@ -59,11 +61,11 @@ impl TopicLookup for Mutex<FakeTopicLookup> {
         self.lock().numbers.get(name).copied()
     }
 
-    fn version(&self) -> TopicsVersion {
+    fn version(&self) -> TopicMetadataVersion {
         let FakeTopicLookup { numbers, newest, stores_numbers, stores_epochs, .. } = &*self.lock();
         let deleted = *newest as usize - numbers.len();
         let stores_numbers = *stores_numbers;
-        TopicsVersion {
+        TopicMetadataVersion {
             newest: TopicId(*newest),
             deleted,
             stores_topic_ids: stores_numbers,
@@ -88,11 +90,11 @@ pub struct GroupHarness {
     pub catalogue: Arc<Mutex<FakeTopicLookup>>,
     pub groups: GroupCoordinatorState,
     pub now: Duration,
-    pub log: Vec<KeyChange>,
+    pub log: Vec<KeyValueUpdate>,
     /// The requests that have no response yet.
-    pub waiting: BTreeSet<RequestTicket>,
-    responses: BTreeMap<RequestTicket, GroupCoordinatorResponse>,
-    pub fate: NextStepOutcome,
+    pub waiting: BTreeSet<PendingRequestId>,
+    responses: BTreeMap<PendingRequestId, GroupCoordinatorResponse>,
+    pub fate: CoordinatorCrashPlan,
     /// The largest number of changes in any step so far.
     pub largest_step: usize,
     requests_sent: u64,
@@ -122,12 +124,13 @@ impl GroupHarness {
             seed,
             Arc::default(),
         );
-        groups.become_leader(StepTime { monotonic: Duration::ZERO, wall: Timestamp(0) });
+        groups
+            .become_leader(MonotonicAndWallTime { monotonic: Duration::ZERO, wall: Timestamp(0) });
         let log = Vec::new();
         let waiting = BTreeSet::new();
         let responses = BTreeMap::new();
         let now = Duration::ZERO;
-        let fate = NextStepOutcome::Done;
+        let fate = CoordinatorCrashPlan::Done;
         let asked = 0;
         Self {
             catalogue,
@@ -143,18 +146,18 @@ impl GroupHarness {
         }
     }
 
-    pub fn moment(&self) -> StepTime {
+    pub fn moment(&self) -> MonotonicAndWallTime {
         let wall = Timestamp(1_000_000 + i64::try_from(self.now.as_millis()).unwrap());
-        StepTime { monotonic: self.now, wall }
+        MonotonicAndWallTime { monotonic: self.now, wall }
     }
 
     /// Commits a step's changes, and sends its responses.
-    fn finish(&mut self, step: ServiceStep<GroupCoordinatorResponse>) {
+    fn finish(&mut self, step: StateChangesAndResponses<GroupCoordinatorResponse>) {
         self.largest_step = self.largest_step.max(step.changes.len());
-        if self.fate != NextStepOutcome::Lost {
+        if self.fate != CoordinatorCrashPlan::Lost {
             self.log.extend(step.changes);
         }
-        if self.fate != NextStepOutcome::Done {
+        if self.fate != CoordinatorCrashPlan::Done {
             return;
         }
         for (ticket, response) in step.responses {
@@ -163,9 +166,9 @@ impl GroupHarness {
         }
     }
 
-    pub fn send(&mut self, request: GroupCoordinatorRequest) -> RequestTicket {
+    pub fn send(&mut self, request: GroupCoordinatorRequest) -> PendingRequestId {
         self.requests_sent += 1;
-        let ticket = RequestTicket(self.requests_sent);
+        let ticket = PendingRequestId(self.requests_sent);
         self.waiting.insert(ticket);
         let step = self.groups.handle(ticket, request, self.moment());
         self.finish(step);
@@ -173,16 +176,16 @@ impl GroupHarness {
     }
 
     /// Sends a request to the group `g` without waiting for the response.
-    pub fn begin(&mut self, request: GroupRequest) -> RequestTicket {
+    pub fn begin(&mut self, request: GroupRequest) -> PendingRequestId {
         self.send(GroupCoordinatorRequest::Group { group: "g".into(), request, by: None })
     }
 
-    pub fn any_answer(&mut self, ticket: RequestTicket) -> Option<GroupCoordinatorResponse> {
+    pub fn any_answer(&mut self, ticket: PendingRequestId) -> Option<GroupCoordinatorResponse> {
         self.responses.remove(&ticket)
     }
 
     /// Returns the coordinator's response to the request `ticket`, if it has arrived.
-    pub fn answer(&mut self, ticket: RequestTicket) -> Option<GroupTestResult> {
+    pub fn answer(&mut self, ticket: PendingRequestId) -> Option<GroupTestResult> {
         match self.any_answer(ticket)? {
             GroupCoordinatorResponse::Group(response) => Some(response),
             other => panic!("{other:?}"),
@@ -211,7 +214,7 @@ impl GroupHarness {
         let empty = self.without_groups();
         let before = std::mem::replace(&mut self.groups, empty);
         self.load();
-        for KeyChange { key, .. } in &self.log {
+        for KeyValueUpdate { key, .. } in &self.log {
             assert_eq!(
                 self.groups.encoded(key, &Bytes::new()),
                 before.encoded(key, &Bytes::new()),
@@ -238,7 +241,7 @@ impl GroupHarness {
         }
         self.groups.become_leader(self.moment());
         self.waiting.clear();
-        self.fate = NextStepOutcome::Done;
+        self.fate = CoordinatorCrashPlan::Done;
     }
 
     /// Joins, waits for the initial rebalance delay, and returns the join response.

@@ -40,7 +40,7 @@ fn sweep(
     world: &mut QueueShardHarness,
     id: MessageId,
     queue: &str,
-    sweep: QueueSweepKind,
+    sweep: BulkQueueAction,
 ) -> Result<(), QueueError> {
     match world.ask(QueueShardRequest::SweepMessage(MessageRef { id, queue: queue.into() }, sweep))
     {
@@ -72,7 +72,7 @@ fn a_dead_letter_keeps_its_error_through_moves_in_the_log_and_leases_until_it_is
     assert_eq!(world.lease("q.dead", 1)[0].status.failure.as_deref(), Some(&expected));
     world.pass(seconds(31));
     assert_eq!(shown(&mut world, id).unwrap().0.failure.as_deref(), Some(&expected));
-    world.sweep("q.dead", QueueSweepKind::Redrive);
+    world.sweep("q.dead", BulkQueueAction::Redrive);
     assert_eq!(failure(&mut world, id), None);
 }
 
@@ -111,7 +111,7 @@ fn a_new_leader_knows_the_same_failures() {
                 }
                 5 => world.pass(seconds(rng.below(40))),
                 6 => drop(world.settle(one, SettleAction::Release)),
-                _ => drop(sweep(&mut world, one, "", QueueSweepKind::Redrive)),
+                _ => drop(sweep(&mut world, one, "", BulkQueueAction::Redrive)),
             }
             if round % 10 == 0 {
                 let all = |world: &mut QueueShardHarness| {
@@ -151,21 +151,21 @@ fn one_message_is_sent_back_or_removed_and_no_other() {
     let mut world = QueueShardHarness::new();
     let [back, gone, stays] = ["a", "b", "c"].map(|error| dead_letter(&mut world, error));
     assert!(matches!(
-        sweep(&mut world, back, "r.dead", QueueSweepKind::Purge),
+        sweep(&mut world, back, "r.dead", BulkQueueAction::Purge),
         Err(QueueError::InOtherQueue { .. })
     ));
-    assert_eq!(sweep(&mut world, back, "q.dead", QueueSweepKind::Redrive), Ok(()));
+    assert_eq!(sweep(&mut world, back, "q.dead", BulkQueueAction::Redrive), Ok(()));
     assert!(matches!(
-        sweep(&mut world, back, "", QueueSweepKind::Redrive),
+        sweep(&mut world, back, "", BulkQueueAction::Redrive),
         Err(QueueError::NotNow(_))
     ));
-    assert_eq!(sweep(&mut world, gone, "", QueueSweepKind::Purge), Ok(()));
+    assert_eq!(sweep(&mut world, gone, "", BulkQueueAction::Purge), Ok(()));
     world.change_leader();
     assert_eq!(shown(&mut world, gone), Err(QueueError::UnknownMessage(gone)));
     assert_eq!(shown(&mut world, back).unwrap().1, "q");
     assert_eq!(world.lease("q.dead", 9).iter().map(|dead| dead.id).collect::<Vec<_>>(), [stays]);
     assert!(matches!(
-        sweep(&mut world, stays, "", QueueSweepKind::Redrive),
+        sweep(&mut world, stays, "", BulkQueueAction::Redrive),
         Err(QueueError::NotNow(_))
     ));
 }

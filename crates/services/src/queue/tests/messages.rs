@@ -1,7 +1,7 @@
 //! Tests of the guarantees that producers and workers rely on.
 
 use super::world::*;
-use crate::queue::{QueueShardRequest, QueueShardResponse, SweepCursor};
+use crate::queue::{PurgeOrRedriveCursor, QueueShardRequest, QueueShardResponse};
 use crate::state_machine::Service;
 use duramen_api::queue::*;
 use std::time::Duration;
@@ -109,12 +109,12 @@ fn a_message_that_fails_too_often_waits_in_the_dead_letter_queue() {
             assert_eq!(world.lease("q.dead", 1).len(), 1, "there is no limit here");
             world.pass(seconds(31));
         }
-        assert_eq!(world.sweep("q.dead", QueueSweepKind::Redrive), 1);
+        assert_eq!(world.sweep("q.dead", BulkQueueAction::Redrive), 1);
         world.change_leader();
         assert_eq!(world.lease("q", 1)[0].attempt, 1);
         assert!(world.settle(id, SettleAction::Return(Duration::ZERO)));
         assert_eq!(world.work("q", 1), ["poison"]);
-        assert_eq!(world.sweep("q.dead", QueueSweepKind::Redrive), 0);
+        assert_eq!(world.sweep("q.dead", BulkQueueAction::Redrive), 0);
     }
 }
 
@@ -172,7 +172,7 @@ fn a_purged_queue_is_empty_and_leased_messages_stay() {
     let mut world = QueueShardHarness::new();
     world.enqueue(vec![message("q", "a"), message("q", "b"), message("other", "c")]);
     let leased = world.lease("q", 1);
-    assert_eq!(world.sweep("q", QueueSweepKind::Purge), 1);
+    assert_eq!(world.sweep("q", BulkQueueAction::Purge), 1);
     assert_eq!(world.status("q").unwrap().leased, 1);
     assert!(world.settle(leased[0].id, SettleAction::Done));
     assert_eq!(world.work("other", 1), ["c"]);
@@ -211,7 +211,7 @@ fn a_unique_key_is_taken_again_after_a_redrive() {
             world.work("other", 2_000);
             world.change_leader();
         }
-        assert_eq!(world.sweep("q.dead", QueueSweepKind::Redrive), 2);
+        assert_eq!(world.sweep("q.dead", BulkQueueAction::Redrive), 2);
         for _ in ids {
             let EnqueueOutcome { id, is_new } = world.enqueue(vec![keyed()])[0];
             assert!(!is_new && ids.contains(&id) && world.settle(id, SettleAction::Done));
@@ -263,15 +263,16 @@ fn a_fairness_key_for_each_message_is_no_more_work_for_a_longer_queue() {
     let mut world = QueueShardHarness::new();
     let keyed = |key: usize| NewMessage { fairness_key: key.to_string(), ..message("q", "x") };
     world.enqueue((0..MESSAGES).map(keyed).collect());
-    assert_eq!(world.sweep("q", QueueSweepKind::Purge), MESSAGES);
+    assert_eq!(world.sweep("q", BulkQueueAction::Purge), MESSAGES);
 }
 
 #[test]
 fn a_sweep_goes_in_steps_and_begins_again_with_another_leader() {
     let mut world = QueueShardHarness::new();
     world.enqueue(vec![message("q", "x"); 10_005]);
-    let purge = |cursor| QueueShardRequest::Sweep("q".into(), QueueSweepKind::Purge, cursor);
-    let QueueShardResponse::Swept(10_000, Some(cursor)) = world.ask(purge(SweepCursor::default()))
+    let purge = |cursor| QueueShardRequest::Sweep("q".into(), BulkQueueAction::Purge, cursor);
+    let QueueShardResponse::Swept(10_000, Some(cursor)) =
+        world.ask(purge(PurgeOrRedriveCursor::default()))
     else {
         panic!()
     };

@@ -4,7 +4,7 @@
 use super::world::*;
 use crate::queue::QueueShardResponse;
 use crate::queue::state::Message;
-use crate::state_machine::{RequestTicket, Service};
+use crate::state_machine::{PendingRequestId, Service};
 use duramen_api::queue::*;
 use duramen_model::Chance;
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,7 +32,7 @@ struct QueueScenario {
     chance: Chance,
     known: BTreeMap<MessageId, ModelMessage>,
     done: BTreeSet<MessageId>,
-    waiting: BTreeMap<RequestTicket, &'static str>,
+    waiting: BTreeMap<PendingRequestId, &'static str>,
 }
 
 impl QueueScenario {

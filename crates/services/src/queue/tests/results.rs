@@ -2,8 +2,8 @@
 
 use super::world::*;
 use crate::queue::{
-    OutboxProgress, OutgoingJobResult, QueueShardRequest, QueueShardResponse, RejectedJobResult,
-    ResultPartition, ResultRejectionCause,
+    JobResultAppendReport, OutgoingJobResult, QueueShardRequest, QueueShardResponse,
+    RejectedJobResult, ResultPartition, ResultRejectionCause,
 };
 use duramen_api::queue::*;
 use duramen_model::Payload;
@@ -47,8 +47,13 @@ fn with_results(count: usize, bytes: usize) -> (QueueShardHarness, Vec<MessageId
     (world, ids)
 }
 
-fn advance(world: &mut QueueShardHarness, progress: OutboxProgress) -> Vec<OutgoingJobResult> {
-    match world.ask(QueueShardRequest::Appended(OutboxProgress { target: TARGET, ..progress })) {
+fn advance(
+    world: &mut QueueShardHarness,
+    progress: JobResultAppendReport,
+) -> Vec<OutgoingJobResult> {
+    match world
+        .ask(QueueShardRequest::Appended(JobResultAppendReport { target: TARGET, ..progress }))
+    {
         QueueShardResponse::Outgoing(next) => next,
         other => panic!("{other:?}"),
     }
@@ -59,7 +64,10 @@ fn appended(
     results: &[OutgoingJobResult],
 ) -> Vec<OutgoingJobResult> {
     let appended = results.iter().map(|one| one.id.xid).collect();
-    advance(world, OutboxProgress { appended, is_upgraded: true, ..OutboxProgress::default() })
+    advance(
+        world,
+        JobResultAppendReport { appended, is_upgraded: true, ..JobResultAppendReport::default() },
+    )
 }
 
 fn refused(
@@ -69,7 +77,14 @@ fn refused(
     is_upgraded: bool,
 ) -> Vec<OutgoingJobResult> {
     let refused = Some(RejectedJobResult { id: result.id.xid, epoch: result.epoch, cause });
-    advance(world, OutboxProgress { rejected: refused, is_upgraded, ..OutboxProgress::default() })
+    advance(
+        world,
+        JobResultAppendReport {
+            rejected: refused,
+            is_upgraded,
+            ..JobResultAppendReport::default()
+        },
+    )
 }
 
 fn numbers(next: &[OutgoingJobResult]) -> Vec<(u32, i32)> {

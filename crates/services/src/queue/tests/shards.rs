@@ -5,7 +5,7 @@ use crate::queue::{QueueShardRequest, QueueShardResponse};
 use duramen_api::queue::*;
 
 fn look(wait: u64) -> QueueShardRequest {
-    QueueShardRequest::Preview(DeliveryPreviewRequest {
+    QueueShardRequest::Preview(PeekReadyMessagesRequest {
         queue: "q".into(),
         limit: 10,
         wait: seconds(wait),
@@ -22,7 +22,7 @@ fn an_offer_waits_for_a_message_and_changes_nothing() {
     world.pass(seconds(2));
     assert_eq!(
         world.responses[&short],
-        QueueShardResponse::Previewed(ShardDeliveryPreview::default())
+        QueueShardResponse::Previewed(PeekReadyMessagesResponse::default())
     );
     world.enqueue(vec![of("a"), of("a")]);
     let QueueShardResponse::Previewed(offer) = &world.responses[&long] else { panic!("no offer") };
@@ -30,7 +30,7 @@ fn an_offer_waits_for_a_message_and_changes_nothing() {
     world.add(of("b"));
     assert_eq!(
         world.ask(look(0)),
-        QueueShardResponse::Previewed(ShardDeliveryPreview {
+        QueueShardResponse::Previewed(PeekReadyMessagesResponse {
             ranks: vec![0; 3],
             fairness_key: None
         })

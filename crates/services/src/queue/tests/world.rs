@@ -1,9 +1,12 @@
 //! A test harness that runs a queue shard on an in-memory log, in place of the service host.
 
 use crate::queue::{
-    QueueShard, QueueShardRequest, QueueShardResponse, ShardLeasedMessage, SweepCursor,
+    PurgeOrRedriveCursor, QueueShard, QueueShardRequest, QueueShardResponse, ShardLeasedMessage,
 };
-use crate::state_machine::{KeyChange, LiveRecords, RequestTicket, Service, ServiceStep, StepTime};
+use crate::state_machine::{
+    KeyValueUpdate, LatestOffsetByKey, MonotonicAndWallTime, PendingRequestId, Service,
+    StateChangesAndResponses,
+};
 use bytes::Bytes;
 use duramen_api::queue::*;
 use duramen_model::{Offset, Timestamp};
@@ -15,9 +18,9 @@ pub const NUMBER: u32 = 7 << 8;
 pub struct QueueShardHarness {
     pub shard: QueueShard,
     pub now: Duration,
-    pub log: BTreeMap<Offset, KeyChange>,
-    live: LiveRecords<Xid>,
-    pub responses: BTreeMap<RequestTicket, QueueShardResponse>,
+    pub log: BTreeMap<Offset, KeyValueUpdate>,
+    live: LatestOffsetByKey<TimeOrderedUniqueId>,
+    pub responses: BTreeMap<PendingRequestId, QueueShardResponse>,
     requests_sent: u64,
 }
 
@@ -35,30 +38,30 @@ impl QueueShardHarness {
             shard: QueueShard::new(NUMBER, 1),
             now: seconds(1_000_000),
             log: BTreeMap::new(),
-            live: LiveRecords::from(Offset(0)),
+            live: LatestOffsetByKey::from(Offset(0)),
             responses: BTreeMap::new(),
             requests_sent: 0,
         }
     }
 
-    pub fn moment(&self) -> StepTime {
-        StepTime { monotonic: self.now, wall: Timestamp(self.now.as_millis() as i64) }
+    pub fn moment(&self) -> MonotonicAndWallTime {
+        MonotonicAndWallTime { monotonic: self.now, wall: Timestamp(self.now.as_millis() as i64) }
     }
 
     /// Stores a step's changes in the log. Like the service host, it appends old live records again if the log is long.
-    pub fn store(&mut self, step: ServiceStep<QueueShardResponse>) {
+    pub fn store(&mut self, step: StateChangesAndResponses<QueueShardResponse>) {
         let mut changes = step.changes;
         if self.live.needs_rewrite() {
             let oldest = self.log.range(self.live.needed_from()..).take(500);
             let moved = oldest.filter(|(offset, change)| {
-                let key = Xid::from(&change.key[..]);
+                let key = TimeOrderedUniqueId::from(&change.key[..]);
                 self.live.offset_of(&key) == Some(**offset)
                     && changes.iter().all(|new| new.key != change.key)
             });
             let moved = moved.map(|(_, change)| {
                 let stored = change.value.clone().unwrap_or_default();
                 let value = self.shard.encoded(&change.key, &stored);
-                KeyChange { key: change.key.clone(), value }
+                KeyValueUpdate { key: change.key.clone(), value }
             });
             changes.extend(moved.collect::<Vec<_>>());
         }
@@ -72,9 +75,9 @@ impl QueueShardHarness {
     }
 
     /// Sends a request without waiting for the response.
-    pub fn begin(&mut self, request: QueueShardRequest) -> RequestTicket {
+    pub fn begin(&mut self, request: QueueShardRequest) -> PendingRequestId {
         self.requests_sent += 1;
-        let ticket = RequestTicket(self.requests_sent);
+        let ticket = PendingRequestId(self.requests_sent);
         let step = self.shard.handle(ticket, request, self.moment());
         self.store(step);
         ticket
@@ -152,9 +155,9 @@ impl QueueShardHarness {
         }
     }
 
-    pub fn sweep(&mut self, queue: &str, sweep: QueueSweepKind) -> usize {
+    pub fn sweep(&mut self, queue: &str, sweep: BulkQueueAction) -> usize {
         let mut swept = 0;
-        let mut next = Some(SweepCursor::default());
+        let mut next = Some(PurgeOrRedriveCursor::default());
         while let Some(cursor) = next {
             match self.ask(QueueShardRequest::Sweep(queue.into(), sweep, cursor)) {
                 QueueShardResponse::Swept(count, rest) => (swept, next) = (swept + count, rest),

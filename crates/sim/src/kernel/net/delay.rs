@@ -6,7 +6,7 @@ use crate::machine::{Machine, with_kernel_mut};
 
 /// Selects whether a [`MessageDelay`] holds back the request or the response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum DelayedDirection {
+pub enum DelayedMessageKind {
     /// Holds back the matching write itself. The sender's connection is reset, but the receiver does not notice the
     /// reset.
     Request,
@@ -20,14 +20,14 @@ pub enum DelayedDirection {
 pub struct MessageDelay(usize);
 
 pub(super) enum MessageDelayState {
-    Waiting { pattern: Vec<u8>, direction: DelayedDirection },
+    Waiting { pattern: Vec<u8>, direction: DelayedMessageKind },
     Holding(SocketId),
     Ended,
 }
 
 impl MessageDelay {
     /// Starts watching for a write that contains `pattern`.
-    pub fn new(pattern: Vec<u8>, direction: DelayedDirection) -> Self {
+    pub fn new(pattern: Vec<u8>, direction: DelayedMessageKind) -> Self {
         with_kernel_mut(|kernel| {
             kernel.net.delays.push(MessageDelayState::Waiting { pattern, direction });
             Self(kernel.net.delays.len() - 1)
@@ -70,7 +70,7 @@ impl Kernel {
             MessageDelayState::Holding(_) | MessageDelayState::Ended => None,
         });
         let Some((at, direction)) = wanted else { return };
-        let held = if direction == DelayedDirection::Response {
+        let held = if direction == DelayedMessageKind::Response {
             receiver
         } else {
             self.replace_end(sender, receiver)

@@ -7,7 +7,7 @@ mod readiness;
 mod stream;
 
 pub(super) use calls::serve;
-pub use delay::{DelayedDirection, MessageDelay};
+pub use delay::{DelayedMessageKind, MessageDelay};
 pub(super) use readiness::poll;
 
 use super::threads::ThreadId;
