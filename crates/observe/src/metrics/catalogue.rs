@@ -84,14 +84,17 @@ catalogue! {
     JOURNAL_WRITTEN = "duramen_journal_written_bytes_total" Counter "By" []
         "Bytes written to the journal (the shared write-ahead log).";
     JOURNAL_REUSED = "duramen_journal_reused_files_total" Counter "{file}" []
-        "Number of times that the node reused a journal file by overwriting it from the beginning.";
+        "Number of times that the node reused a file of the journal (the shared write-ahead log) by overwriting it \
+         from the beginning.";
     JOURNAL_REPLAYED = "duramen_journal_replayed_entries_total" Counter "{entry}" []
-        "Entries that were missing from partition logs after a crash and were recovered from the journal.";
+        "Entries that were missing from partition logs after a crash and were recovered from the journal (the shared \
+         write-ahead log).";
     JOURNAL_LOGS = "duramen_journal_logs" Gauge "{log}" []
-        "Partition logs with entries that are synced to the journal but not yet to the log's own segment file.";
+        "Partition logs with entries that are synced to the journal (the shared write-ahead log) but not yet to the \
+         log's own segment file.";
     JOURNAL_UNUSABLE = "duramen_journal_unusable" Gauge "1" []
-        "1 while the journal has failed or is out of space. In that state, each partition syncs its own segment file \
-         instead.";
+        "1 while the journal (the shared write-ahead log) has failed or is out of space. In that state, each partition \
+         makes its writes durable by syncing its own segment file.";
     SLOW_FLUSHES = "duramen_slow_flushes_total" Counter "{flush}" ["behind"]
         "Disk flushes that took more than 50 ms. The `behind` label names the background work that was running during \
          the flush.";
@@ -162,8 +165,8 @@ catalogue! {
         "1 while this replica's key index is unavailable because there is not enough memory for it or a read of the \
          log has failed.";
     DAMAGED_FILES = "duramen_damaged_files" Gauge "{file}" []
-        "Files that are known to be damaged. At most 32 files are counted per replica, and a replica that failed to \
-         start counts as one damaged file.";
+        "Files that are known to be damaged. At most 32 files are counted per replica. A replica that failed to start \
+         counts as one damaged file.";
     CHECKED_BYTES = "duramen_check_read_bytes_total" Counter "By" []
         "Bytes of stored data that integrity checks have read and found intact.";
     CHECK_FINISHED = "duramen_check_finished_seconds" Gauge "s" []
@@ -172,7 +175,8 @@ catalogue! {
     TIERING_STORED_BYTES = "duramen_tiering_stored_bytes" Gauge "By" ["topic", "partition"]
         "Total size of the partition's objects, according to this replica's latest listing of the object store.";
     TIERING_PENDING_BYTES = "duramen_tiering_pending_bytes" Gauge "By" ["topic", "partition"]
-        "Bytes on the local disk, including the active segment, that are not yet confirmed to be in the object store.";
+        "Bytes on the local disk whose upload to the object store has not been confirmed yet. The active segment is \
+         included.";
     TIERING_UPLOADED_BYTES = "duramen_tiering_uploaded_bytes_total" Counter "By"
         ["topic", "partition"]
         "Bytes that this replica has uploaded to the object store.";
@@ -180,8 +184,8 @@ catalogue! {
         ["topic", "partition"]
         "Bytes that this replica has fetched from the object store for readers.";
     TIERING_FAILING = "duramen_tiering_failing" Gauge "1" ["topic", "partition"]
-        "1 while tiered storage is failing for the partition. The cause is an unconfigured or failing object store, \
-         or a missing or damaged object.";
+        "1 while tiered storage is failing for the partition. Possible causes are that no object store is configured, \
+         that the store is failing, or that an object is missing or damaged.";
     PRODUCER_DUPLICATES = "duramen_producer_duplicates_total" Counter "{batch}"
         ["topic", "partition"]
         "Batches that idempotent producers sent again although they were already stored.";
@@ -189,8 +193,8 @@ catalogue! {
         "Batches from idempotent producers that were rejected because they were out of sequence.";
 
     RAFT_DROPPED = "duramen_raft_dropped_messages_total" Counter "{message}" ["topic", "partition"]
-        "Raft messages to other replicas that were dropped because too many messages were already waiting for a disk \
-         write to finish.";
+        "Outgoing Raft messages that this replica dropped. Some messages can only be sent after a disk write finishes, \
+         and the replica drops them if too many are waiting.";
 
     FLUSH_DURATION = "duramen_flush_duration_seconds" Histogram "s" ["topic", "partition"]
         "Time to write one or more requests to disk, including the sync.";
@@ -215,7 +219,7 @@ catalogue! {
     HANDLING = "duramen_actor_handling_seconds_total" Counter "s" ["actor", "message"]
         "Time that actors have spent handling messages, by kind of actor and type of message.";
     RESTARTS = "duramen_actor_restarts_total" Counter "{restart}" ["actor"]
-        "Actor restarts, by kind of actor.";
+        "Restarts of the node's internal components (actors), by kind of actor.";
     EXITS = "duramen_actor_exits_total" Counter "{exit}" ["actor", "reason"]
         "Normal and abnormal actor exits, by kind of actor and reason.";
     QUARANTINED = "duramen_actors_quarantined" Gauge "{actor}" ["actor"]
@@ -225,7 +229,7 @@ catalogue! {
          written because the same actor had crashed shortly before.";
 
     REQUESTS = "duramen_requests_total" Counter "{request}" ["protocol", "method", "outcome"]
-        "Completed client requests. A streaming read counts as one request, when its first response is ready. On a \
+        "Completed client requests. A streaming read is counted once, as soon as its first response is ready. On a \
          produce stream, each request is counted separately.";
     REQUEST_DURATION = "duramen_request_duration_seconds" Histogram "s" ["protocol", "method"]
         "Duration of client requests. For a streaming read, the duration is the time until the first response is \
@@ -272,15 +276,16 @@ catalogue! {
     QUOTA_REJECTED = "duramen_quota_rejected_total" Counter "{request}" ["protocol", "quota"]
         "Requests rejected because their client was over its quota of requests or bytes per second.";
     QUOTA_THROTTLED = "duramen_quota_throttled_total" Counter "{request}" ["client", "quota"]
-        "Requests rejected or delayed by a quota, by the client's user name or address. A series expires ten minutes \
-         after its last increase. Once there are 100 series, additional clients are summed as `(other)`.";
+        "Requests that a quota rejected or delayed. The `client` label holds the client's user name or address. A \
+         series expires ten minutes after its last increase. Once there are 100 series, additional clients are summed \
+         as `(other)`.";
     RECEIVED = "duramen_network_received_bytes_total" Counter "By" ["protocol"]
         "Bytes received from clients.";
     SENT = "duramen_network_sent_bytes_total" Counter "By" ["protocol"]
         "Bytes sent to clients.";
 
     DENIED = "duramen_access_denied_total" Counter "{request}" ["protocol", "reason"]
-        "Requests denied by authentication or access control, by reason.";
+        "Requests that failed authentication or authorization, by reason.";
     FORBIDDEN = "duramen_access_forbidden_total" Counter "{request}" ["protocol", "action"]
         "Requests that were denied because the authenticated client lacked the necessary permission, by action.";
     FAILED_TOKENS = "duramen_access_failed_tokens_total" Counter "{token}" ["protocol"]
@@ -289,14 +294,14 @@ catalogue! {
         "IPv4 addresses and IPv6 networks that the node is tracking because they sent invalid tokens. The node tracks \
          at most 4096.";
     FORGOTTEN_SOURCES = "duramen_access_forgotten_sources_total" Counter "{source}" []
-        "Addresses that had sent invalid tokens, and that the node stopped tracking early because its tracking table \
-         was full.";
+        "Addresses evicted from the table in which the node tracks senders of invalid tokens. Evictions happen when \
+         the table is full.";
     POLICY_GENERATION = "duramen_access_policy_generation" Gauge "1" []
         "Version number (generation) of the cluster's access policy that this node is using.";
     ENFORCED = "duramen_access_enforced" Gauge "1" []
         "1 if access control is on at this node, 0 if every client may do everything.";
     UNUSABLE_FILES = "duramen_access_unusable_files_total" Counter "{read}" []
-        "Failed attempts to load the access policy or the key file that is used to verify tokens. If the policy is \
+        "Failed attempts to load either the access policy or the file of token verification keys. If the policy is \
          invalid, the node denies all requests. If the key file is invalid, the node rejects all tokens.";
     AUDIT_LINES = "duramen_audit_lines_total" Counter "{line}" ["outcome"]
         "Audit log lines, by outcome. The outcome `lost` means that a line was dropped because the write failed or \
@@ -304,7 +309,8 @@ catalogue! {
 
     GOSSIP_REFUSED = "duramen_gossip_refused_total" Counter "{message}" ["reason"]
         "Rejections by the cluster membership protocol (gossip), by reason. The count covers rejected packets, \
-         connections and nodes, as well as responses that this node withheld.";
+         connections and nodes. It also covers responses that were too large to send to an unknown address: the node \
+         limits their size to prevent amplification attacks.";
 
     NODE_INFO = "duramen_node_info" Gauge "1" ["node", "name"]
         "Maps the id of each cluster member to its name; the value is always 1. In every metric, the `node` label \
@@ -332,7 +338,8 @@ catalogue! {
     PEER_BYTES = "duramen_peer_sent_bytes_total" Counter "By" ["node"]
         "Bytes of replication traffic sent to another node.";
     PEER_DROPPED = "duramen_peer_dropped_messages_total" Counter "{message}" ["node"]
-        "Messages to another node that were dropped because there was no connection or the send queue was full.";
+        "Outgoing messages that this node dropped instead of sending them to another node, because there was no \
+         connection or the send queue was full.";
     PEER_CONNECTIONS = "duramen_peer_connections_total" Counter "{connection}" ["node"]
         "Connections established to another node; each one after the first is a reconnection.";
     PEER_QUEUE = "duramen_peer_queue_messages" Gauge "{message}" ["node"]
@@ -352,8 +359,8 @@ catalogue! {
         "Fetch requests that failed with a fetch session error. After this error, the client sends a full fetch \
          request that lists all its partitions.";
     FETCH_CACHED = "duramen_kafka_fetch_cached_partitions" Gauge "{partition}" []
-        "Partitions in the fetch cache, which keeps each connection's read state between fetch requests, even if the \
-         client uses no fetch session. The cache holds at most 250000 partitions.";
+        "Partitions in the fetch cache. This cache keeps each connection's read state between fetch requests, whether \
+         or not the client uses a fetch session. The cache holds at most 250000 partitions.";
     FETCH_EVICTIONS = "duramen_kafka_fetch_evictions_total" Counter "{eviction}" []
         "Idle connections whose partitions were evicted from the fetch cache to make room for other connections.";
     FETCH_UNCACHED = "duramen_kafka_fetch_uncached_total" Counter "{request}" []
@@ -368,18 +375,19 @@ catalogue! {
         "Rebalances of the groups that this node coordinates.";
     GROUP_LAG = "duramen_group_lag_records" Gauge "{record}" ["group", "topic"]
         "Records that a group has yet to read, as reported by the group's coordinator. A node exports at most 1000 \
-         series of this metric. Stuck groups have priority, followed by groups with members, and then by the groups \
-         that committed most recently.";
+         series of this metric. If there are more, the node first exports groups that have stopped making progress, \
+         then other groups with members, and then the groups that committed most recently.";
     GROUP_UNREAD = "duramen_group_unread_records" Gauge "{record}" ["group", "topic"]
-        "Stored records that a group has yet to read. Unlike `duramen_group_lag_records`, this metric includes all \
-         records of partitions that have no committed offset. It excludes records that retention has removed.";
+        "Stored records that a group has yet to read. Unlike `duramen_group_lag_records`, this metric also covers \
+         partitions in which the group has never committed an offset, and counts all their records as unread. Records \
+         that retention has removed are not counted.";
     GROUP_OLDEST_UNREAD = "duramen_group_oldest_unread_seconds" Gauge "s" ["group", "topic"]
         "Age of a group's oldest unread record, based on the record's timestamp. The value is 0 if the group has read \
          every record.";
     GROUPS_OMITTED = "duramen_groups_omitted" Gauge "{group}" []
         "Groups that this node coordinates but omits from the lag metrics, which are limited to 1000 series each.";
     SHARE_IN_FLIGHT = "duramen_share_group_in_flight_records" Gauge "{record}" ["group", "topic"]
-        "Records that members of a share group have locked.";
+        "Records that members of a share group have acquired but not yet acknowledged.";
     SHARE_REDELIVERED = "duramen_share_group_redeliveries_total" Counter "{record}" ["group", "topic"]
         "Number of times that a share group delivered a record again after its first delivery. If another node \
          becomes the group's coordinator, that node continues the count.";
@@ -405,17 +413,17 @@ catalogue! {
         "How long the next message due for delivery in a work queue namespace has been waiting for a worker.";
     QUEUE_BACKLOG = "duramen_queue_backlog_messages" Gauge "{message}" ["namespace", "queue", "state"]
         "Messages in each queue by state: ready, delayed, leased or dead. A node counts only the queue shards \
-         (partitions of the work queue) that it leads, and reports at most 200 queues. It first selects up to 100 \
-         queues with the most dead letters, and then adds the queues with the most messages. An empty queue has no \
-         series.";
+         (partitions of the work queue) that it leads, and reports at most 200 queues. If there are more queues, the \
+         node selects up to 100 that have the most dead letters, and fills the remaining places with those that have \
+         the most messages. An empty queue has no series.";
     QUEUE_BACKLOG_READY_FOR = "duramen_queue_backlog_ready_seconds" Gauge "s" ["namespace", "queue"]
         "How long the next message due for delivery in a queue has been waiting for a worker.";
     QUEUE_BACKLOG_OMITTED = "duramen_queue_backlog_omitted_queues" Gauge "{queue}" []
         "Non-empty queues that this node omits from its per-queue metrics, which are limited to 200 queues.";
 
     BACKUP_AGE = "duramen_backup_age_seconds" Gauge "s" []
-        "Age of the last complete backup that this node took part in, measured from the moment that the backup \
-         captured. The metric is absent until the first backup completes.";
+        "Age of the last complete backup that this node took part in. The age is measured from the point in time to \
+         which the backup would restore the data. The metric is absent until the first backup completes.";
     BACKUP_HOLDS = "duramen_backup_holds" Gauge "{backup}" []
         "Backups in progress. While a backup is in progress, the node suspends retention and compaction.";
 
@@ -423,15 +431,16 @@ catalogue! {
         "Produce requests submitted to a plugin, by outcome: the plugin accepted the request, rejected it, or was \
          unavailable.";
     ALERTS = "duramen_alerts" Gauge "{alert}" ["kind"]
-        "Active alerts with the severity `page`, which need immediate attention. The metric also includes four kinds \
-         of warning: `lagging_follower`, `flood`, `restarts` and `dead_letters`.";
+        "Active alerts with the severity `page`, which means that an operator must act immediately. The metric also \
+         includes four kinds of alert whose severity is only `warning`: `lagging_follower`, `flood`, `restarts` and \
+         `dead_letters`.";
     WARNINGS = "duramen_warnings" Gauge "{alert}" ["kind"]
         "Active alerts with the severity `warning`.";
     ALERT_CULPRIT = "duramen_alert_culprit" Gauge "1" ["kind", "node", "name", "topic", "group", "queue"]
         "Identifies each node, topic, group or queue that an active alert is about; the value is always 1. If the \
-         alert is about a lost or lagging node, the labels `node` and `name` identify that node. For all other \
-         alerts, they identify the reporting node. Each kind of alert has at most 100 series, plus one series \
-         labelled `(other)` for the rest.";
+         alert is about an unreachable or lagging node, the labels `node` and `name` identify that node. For all other \
+         alerts, they identify the reporting node. Each kind of alert has at most 100 series, plus one series labelled \
+         `(other)` for the rest.";
     DISK_FREE = "duramen_disk_free_bytes" Gauge "By" []
         "Free space on the disk that holds the data directory, including the space reserved by \
          `log.reserve_free_bytes`.";
@@ -442,11 +451,12 @@ catalogue! {
     LINES_DROPPED = "duramen_logger_dropped_lines_total" Counter "{line}" []
         "Log lines dropped because standard error was read too slowly.";
     UNLOGGED = "duramen_logger_unlogged_messages_total" Counter "{message}" []
-        "Messages between actors that were not logged because there were too many per second.";
+        "Messages between the node's internal components (actors) that were not logged because the logging rate limit \
+         was exceeded.";
     SPANS_EXPORTED = "duramen_telemetry_exported_spans_total" Counter "{span}" []
         "Spans exported to a collector or a debug file.";
     SPANS_DROPPED = "duramen_telemetry_dropped_spans_total" Counter "{span}" []
-        "Spans dropped because the queue was full or no collector accepted them.";
+        "Spans dropped because the export queue was full or no collector accepted them.";
     EXPORT_FAILURES = "duramen_telemetry_export_failures_total" Counter "{export}" []
         "Failed exports of spans or metrics.";
 }
