@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The replicas and placements that a catalogue plans for some topics.
 #[derive(Default)]
 pub(super) struct PlannedReplicas<'c> {
-    /// The replicas of one node.
+    /// The replicas that the catalogue assigns to this node.
     pub wanted: BTreeMap<ReplicaId, Hosted<'c>>,
     pub placements: BTreeMap<GroupId, &'c Placement>,
 }

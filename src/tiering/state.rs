@@ -51,7 +51,8 @@ pub struct TierState {
     pub(super) last_listing: Option<(Instant, Option<Term>)>,
     /// The time at which the last full listing began.
     pub(super) last_full_listing_at: Option<Instant>,
-    /// The interval at which a follower lists the objects. It doubles each time that a listing shows no change.
+    /// The interval at which a follower lists the objects. It doubles each time that a listing shows no change, up to
+    /// `POLL_MAX`.
     pub(super) poll_interval: Duration,
     /// Whether a reader has found the listing outdated.
     pub(super) is_listing_stale: bool,

@@ -1,4 +1,4 @@
-//! `duramen describe`: the state of a log on a running node, as a table or as JSON.
+//! `duramen describe` prints the state of a topic's partitions, as a table or as JSON.
 
 use crate::support::names::NodeNameMap;
 use crate::support::stdout;

@@ -8,7 +8,7 @@ use std::time::SystemTime;
 
 /// The maximum number of responses for one URL under one `PublicSiteAddress` (the site address that clients use).
 pub const VARIANTS_MAX: usize = 32;
-/// The maximum number of responses for one URL across all site addresses that clients use.
+/// The maximum number of cached responses for one URL, summed over every `PublicSiteAddress`.
 pub const RESPONSES_MAX: usize = 1024;
 /// The responses for one URL may use at most the cache's capacity divided by this number, unless there is only one
 /// response.

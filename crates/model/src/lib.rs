@@ -161,13 +161,17 @@ pub enum Disposition {
     Quarantine,
 }
 
-/// Formats an error and its causes on one line, for messages that outlive the error value.
+/// Formats an error and its causes on one line, for messages that outlive the error value. A cause is left out if
+/// the line already ends with its text.
 pub fn with_causes(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(next) = cause {
-        text.push_str(": ");
-        text.push_str(&next.to_string());
+        let message = next.to_string();
+        if !text.ends_with(&message) {
+            text.push_str(": ");
+            text.push_str(&message);
+        }
         cause = next.source();
     }
     text
@@ -184,5 +188,20 @@ impl Term {
     #[must_use]
     pub const fn after_restore(self) -> Self {
         Self((self.0 / TERM_STEP + 1).saturating_mul(TERM_STEP))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[derive(Debug, thiserror::Error)]
+    #[error("{0}")]
+    struct Wrapper(&'static str, #[source] std::io::Error);
+
+    #[test]
+    fn a_cause_is_printed_once() {
+        for outer in ["cannot connect", "cannot connect: refused"] {
+            let error = Wrapper(outer, std::io::Error::other("refused"));
+            assert_eq!(super::with_causes(&error), "cannot connect: refused");
+        }
     }
 }

@@ -1,14 +1,23 @@
 //! Explains why a compacted partition does not shrink.
 
 use super::wording::blank_explanation;
-use super::{Explanation, PartitionFacts, Reason};
+use super::{Explanation, NodeObservations, PartitionFacts, Reason};
 use duramen_api::compaction::CompactionState as State;
+use duramen_supervision::State as ActorState;
 
 /// Explains what compaction is doing or waiting for. The result is marked as a problem only if an operator must act.
-pub(super) fn compaction(partition_facts: &PartitionFacts) -> Option<Explanation> {
+pub(super) fn compaction(
+    partition_facts: &PartitionFacts,
+    facts: &NodeObservations,
+) -> Option<Explanation> {
     let status = partition_facts.compaction.as_ref()?;
     let topic = partition_facts.name().rsplit_once('/').map_or("TOPIC", |(topic, _)| topic);
     let compact = format!("`duramen topic compact {topic}` starts a compaction run now");
+    let compactor = facts.tree.path.child("compactor");
+    let is_quarantined = facts
+        .tree
+        .find(&compactor)
+        .is_some_and(|actor| matches!(actor.state, ActorState::Quarantined { .. }));
     let (reason, next, advice) = match status.state {
         State::DiskFull => (
             Reason::DiskFull,
@@ -22,6 +31,11 @@ pub(super) fn compaction(partition_facts: &PartitionFacts) -> Option<Explanation
                 "`duramen partition check {}` shows which replica is damaged",
                 partition_facts.name()
             ),
+        ),
+        State::Failed if is_quarantined => (
+            Reason::ServiceFailing,
+            "nothing is compacted on this node until the compactor is released",
+            format!("fix the cause, then run `duramen actor release {compactor}`"),
         ),
         State::Failed => (Reason::ServiceFailing, "it is tried again", compact),
         State::OpenSegment | State::DirtyRatio => {

@@ -5,7 +5,7 @@ use super::group::{RaftGroupProblem, group_problem, slow_replica, spare_replicas
 use super::rules::LISTED_PER_KIND_MAX;
 use super::wording::{blank_explanation, format_duration, format_waiting_count, plural};
 use super::{Explanation, NodeObservations, PartitionFacts, Reason};
-use duramen_api::partition::PartitionState;
+use duramen_api::partition::{PartitionState, ReplicaRole};
 use duramen_api::readers::ReaderWait;
 use duramen_observe::Wait;
 use duramen_supervision::{Load, TreeStatus};
@@ -83,7 +83,7 @@ pub(super) fn partition_at(
     found.extend(tiering.take_if(|finding| !finding.reason.is_well()));
     let mut index = super::table::explain_missing_index(partition_facts);
     found.extend(index.take_if(|finding| !finding.reason.is_well()));
-    let mut compaction = super::compaction::compaction(partition_facts);
+    let mut compaction = super::compaction::compaction(partition_facts, facts);
     let has_problem = !found.is_empty();
     found.extend(compaction.take_if(|one| has_problem || !one.reason.is_well()));
     if found.is_empty() {
@@ -351,7 +351,10 @@ fn readers_stuck(partition_facts: &PartitionFacts, facts: &NodeObservations) -> 
 }
 
 /// Explains what a healthy partition is doing.
-fn explain_healthy(partition_facts: &PartitionFacts, facts: &NodeObservations) -> Explanation {
+pub(super) fn explain_healthy(
+    partition_facts: &PartitionFacts,
+    facts: &NodeObservations,
+) -> Explanation {
     let path = partition_facts.path();
     let since = |at: Duration| Some(facts.now.saturating_sub(at));
     let requests = format_waiting_count("request", partition_facts.in_flight);
@@ -378,7 +381,12 @@ fn explain_healthy(partition_facts: &PartitionFacts, facts: &NodeObservations) -
             ..blank_explanation(path, Reason::Housekeeping)
         },
         ((_, at), _) if partition_facts.in_flight == 0 => Explanation {
-            sentence: "it serves, and waits for requests".into(),
+            sentence: if partition_facts.status.role == ReplicaRole::Leader {
+                "it serves, and waits for requests".into()
+            } else {
+                "it serves, and waits for requests; only the leader knows if replicas are missing"
+                    .into()
+            },
             since: since(at),
             next: "nothing, until a request arrives".into(),
             ..blank_explanation(path, Reason::Idle)

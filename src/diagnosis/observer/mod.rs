@@ -296,11 +296,11 @@ fn next_step_advice(action: Action, path: &str, affected: &[(String, &'static st
     };
     match action {
         Action::Restart => format!(
-            "it stops and starts again{with}; until then requests are rejected with a time to try \
-             again. `duramen ps` shows when it runs"
+            "it stops and starts again{with}; until then it is out of service. \
+             `duramen ps` shows when it runs"
         ),
         Action::Quarantine => format!(
-            "it stops{with} and accepts no more requests; what was committed can still be read. \
+            "it stops{with} and stays out of service. \
              Release it with `duramen actor release {path}`"
         ),
         Action::Release => format!(

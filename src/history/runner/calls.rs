@@ -21,7 +21,7 @@ pub(super) async fn run_compaction(
         // The compactor is out of service. Fail instead of waiting for it, because a queued run blocks retention.
         Err(AskError::Refused(refused)) if refused.retry_after().is_none() => {
             CompactionRunOutcome::Rejected(CompactionFailure::failed(format!(
-                "compaction cannot run: {refused}"
+                "the compactor is out of service: {refused}"
             )))
         }
         // The compactor dropped the run before starting it. A run that has started always sends a reply.

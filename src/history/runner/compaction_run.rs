@@ -26,8 +26,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// is dropped.
 #[derive(Debug)]
 pub(crate) struct ColdFileListChangeRequest {
-    /// The change to apply. It is shared so that the compaction run can take it back if it is not applied. Dropping a
-    /// change deletes its file, which is allowed only while holding the log's write fence.
+    /// The change to apply. Dropping an unapplied change deletes its file, which requires the log's write fence. The
+    /// compaction run therefore shares this slot, so that it can take an unapplied change back and drop it itself.
     pub(super) change: Arc<Mutex<Option<Change>>>,
     /// The channel that tells the compaction run whether the change was applied.
     pub(super) reply: SyncSender<Result<bool, LogError>>,

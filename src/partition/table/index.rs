@@ -76,7 +76,7 @@ pub enum KeyLookupResult {
     Behind,
 }
 
-/// A section of a key index: the records below the last stable offset, or those from there on.
+/// A section of a key index. `Stable` covers the records below the last stable offset, and `Unstable` covers the rest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RecordStability {
     Stable,

@@ -231,7 +231,7 @@ fn tls_advice(rejection: &TlsRejection) -> &'static str {
     match rejection {
         TlsRejection::NeedsTls => {
             "--tls-dir DIR with the certificate of a client: `duramen tls client NAME` makes one; or \
-             --ca FILE, if the node needs none"
+             --ca FILE, if the node does not require client certificates"
         }
         TlsRejection::NoTls => "remove --tls-dir and DURAMEN_TLS_DIR, or check the address",
         TlsRejection::Shown(_) if rejection.is_the_nodes_word() => {

@@ -131,7 +131,7 @@ struct BenchLoadArgs {
     /// with both. Print the ratios to the unsecured node
     #[arg(long, conflicts_with_all = ["rpc_addr", "cluster"])]
     guarded: bool,
-    /// Number of interleaved runs of each row; the median is reported
+    /// Number of times to run each benchmark. They take turns, and each reports its median
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
     runs: u32,
     /// Print JSON instead of a table

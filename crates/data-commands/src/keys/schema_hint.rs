@@ -9,7 +9,7 @@ use std::time::Duration;
 /// for long.
 const REGISTRY_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Whether the cluster's registry has a key schema for the topic. False if the registry does not respond in time.
+/// Whether the cluster's registry has a key schema for the topic. False on any error, including a timeout.
 pub async fn has_key_schema(cluster: &ClusterClient, topic: &str) -> bool {
     // A request for this topic has already succeeded, so its name is valid and needs no escaping in the URL.
     let target = format!("/subjects/{topic}-key/versions");

@@ -71,7 +71,8 @@ impl ProduceTracker {
         self.unresolved_records + self.records_stored_after_failure
     }
 
-    /// Returns whether any batch has failed, after which nothing more may be sent.
+    /// Returns whether any batch has failed, after which nothing more may be sent. Returns false again once
+    /// [`Self::take_failure`] has taken the failure.
     pub fn has_failed(&self) -> bool {
         self.failure.is_some()
     }

@@ -44,7 +44,7 @@ impl IdleConnectionTimer {
         }
     }
 
-    /// Polls for the next action. Must be polled again after it has returned one.
+    /// Polls for the next action. After `SendGoaway`, poll again to register the next wake-up. `Close` is final.
     pub fn poll_action(&mut self, cx: &mut Context<'_>) -> Poll<IdleAction> {
         loop {
             ready!(self.next_check.as_mut().poll(cx));

@@ -39,8 +39,8 @@ type PipelineKey = (u64, i32, i64);
 #[derive(Debug, Default)]
 struct ProducerInFlightBatches {
     in_flight: usize,
-    /// The first rejected batch, and the time until which it prevents later batches from setting a new starting
-    /// sequence number.
+    /// The rejected batch that the producer must retry first, and the deadline for that retry. Until then, later
+    /// batches cannot set a new starting sequence number.
     rejected: Option<(ProducerEpochAndSequence, Instant)>,
 }
 

@@ -38,7 +38,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The service name that marks the internal topic of transactions.
+/// The name of the transaction service. It identifies the internal topic that stores the coordinators' state.
 pub const SERVICE: &str = duramen_metadata::cluster::TRANSACTIONS_SERVICE;
 
 /// The idle time after which a transactional id expires when the coordinator is filling up. It applies instead of

@@ -431,3 +431,27 @@ fn every_reason_has_a_code_of_its_own_and_the_list_is_sorted_by_how_bad_it_is() 
     let listed = codes.iter().all(|code| guide.contains(&format!("`{code}`")));
     assert!(listed, "docs/monitoring.md lists them");
 }
+
+#[test]
+fn a_failed_compaction_advises_releasing_a_quarantined_compactor() {
+    use duramen_api::compaction::{CompactionState, CompactionStatus};
+    let mut facts = calm();
+    facts.partitions[0].compaction =
+        Some(CompactionStatus { state: CompactionState::Failed, ..Default::default() });
+    facts.tree.children.push(place("node/compactor", Kind::Actor, Vec::new()));
+    assert!(of_partition(&facts).advice.contains("duramen topic compact log"));
+    place_mut(&mut facts.tree, "node/compactor").state =
+        State::Quarantined { reason: "it crashed".into(), since: Timestamp(940_000) };
+    assert!(of_partition(&facts).advice.contains("duramen actor release node/compactor"));
+}
+
+#[test]
+fn an_idle_follower_says_that_only_the_leader_knows_of_missing_replicas() {
+    let mut facts = calm();
+    for (role, has_note) in [(ReplicaRole::Leader, false), (ReplicaRole::Follower, true)] {
+        facts.partitions[0].status.role = role;
+        let idle = super::partition::explain_healthy(&facts.partitions[0], &facts);
+        assert_eq!(idle.reason, Reason::Idle);
+        assert_eq!(idle.sentence.contains("only the leader knows"), has_note);
+    }
+}

@@ -111,6 +111,6 @@ fn missing_nodes_problem(status: &ClusterStatus, wanted: usize) -> Option<String
 fn unhealthy_failure() -> Failure {
     Failure::new(FailureClass::Temporary, "the cluster is not healthy").advice(
         "`duramen cluster status` shows details; `duramen cluster health --exit-when-healthy` \
-         waits until it is",
+         waits until the cluster is healthy",
     )
 }

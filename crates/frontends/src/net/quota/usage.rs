@@ -12,8 +12,8 @@ use std::time::Duration;
 /// The maximum number of tracked clients. Beyond it, those that have been idle longest are forgotten.
 const CLIENTS_MAX: usize = 4096;
 const SECOND: Duration = Duration::from_secs(1);
-/// How long a client must be idle before its debt, the bytes that it used beyond its quota, is forgiven. Kafka's quota
-/// window of 11 s has the same effect.
+/// How long a client must be nearly idle before its debt, the bytes that it used beyond its quota, is forgiven. It may
+/// use up to one second's quota in that time. Kafka's quota window of 11 s has the same effect.
 ///
 /// A client that honours throttle times gains nothing from this, because the responses to the requests that caused the
 /// debt already reported the full throttle time.
