@@ -335,7 +335,7 @@ fn a_registered_service_is_found_until_its_time_ends() {
 
     let refused = run(&["service", "register", "web", "db:80", "--addr", &node.rpc], b"");
     let error = String::from_utf8(refused.stderr).unwrap();
-    assert!(error.contains("give an IP address and a port"), "{error}");
+    assert!(error.contains("use an IP address and a port"), "{error}");
 }
 
 #[test]
