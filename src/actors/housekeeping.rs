@@ -29,7 +29,7 @@ pub fn spec() -> ChildSpec {
 
 /// A partition that housekeeping looks after.
 #[derive(Debug, Clone)]
-pub struct WatchedPartition {
+pub struct HousekeepingTarget {
     /// The log actor, which is periodically told to apply retention and write a checkpoint.
     pub log: ActorRef<LogActor>,
     /// The partition's handle, through which housekeeping detects consumers that have stopped reading.
@@ -41,7 +41,7 @@ pub struct WatchedPartition {
 }
 
 /// Lists the partitions of this node.
-pub type ListPartitions = Arc<dyn Fn() -> Vec<WatchedPartition> + Send + Sync>;
+pub type ListPartitions = Arc<dyn Fn() -> Vec<HousekeepingTarget> + Send + Sync>;
 
 /// An idle partition that has an age limit, or exceeds its size limit, applies retention once in this many housekeeping
 /// rounds. The partitions are staggered, so that they do not all use the same round.
@@ -130,7 +130,7 @@ impl HousekeepingActor {
     /// Returns the logs that should apply retention and write a checkpoint in this round, with their current state.
     fn due(
         &mut self,
-        partitions: &[WatchedPartition],
+        partitions: &[HousekeepingTarget],
     ) -> Vec<(ActorRef<LogActor>, StateAtLastHousekeeping)> {
         self.round += 1;
         // When disk space is short, logs must not wait for their turn to free some. A full disk accepts no writes, so
@@ -140,7 +140,7 @@ impl HousekeepingActor {
         let mut due = Vec::new();
         let mut changed = Vec::new();
         for (round, partition) in (self.round..).zip(partitions) {
-            let WatchedPartition { log, handle, has_age_limit, has_excess } = partition;
+            let HousekeepingTarget { log, handle, has_age_limit, has_excess } = partition;
             let published = handle.published();
             let view = published.view();
             let cold = published.history();
@@ -192,7 +192,7 @@ impl HousekeepingActor {
     }
 
     /// Tells each log that is due to run housekeeping. The requests are spaced out, but fit into one interval.
-    fn remind(&mut self, partitions: &[WatchedPartition], context: &mut Context<Self>) {
+    fn remind(&mut self, partitions: &[HousekeepingTarget], context: &mut Context<Self>) {
         let due = self.due(partitions);
         let apart = (self.interval / (due.len() as u32 + 1)).min(REMINDER_GAP_MAX);
         let turns = actix::fut::wrap_stream::<_, Self>(futures_util::stream::iter(due));
@@ -214,10 +214,10 @@ impl HousekeepingActor {
         }
     }
 
-    fn watch_readers(&mut self, partitions: &[WatchedPartition]) {
+    fn watch_readers(&mut self, partitions: &[HousekeepingTarget]) {
         let now = self.env.clock().monotonic();
         let mut stuck = BTreeSet::new();
-        for WatchedPartition { log, handle, .. } in partitions {
+        for HousekeepingTarget { log, handle, .. } in partitions {
             for reader in handle.published().readers().list() {
                 let waited = now.saturating_sub(reader.since);
                 if reader.wait != ReaderWait::Client || waited < CLIENT_STUCK {

@@ -14,12 +14,12 @@ use std::collections::BTreeSet;
 /// The maximum number of recent backups that are examined to find one of the same cluster.
 pub(super) const EARLIER_MAX: usize = 100;
 
-pub(super) struct IncrementalBase {
+pub(super) struct ReusableEarlierBackups {
     earlier: Option<Manifest>,
     pub failed: Option<UnfinishedBackup>,
 }
 
-impl IncrementalBase {
+impl ReusableEarlierBackups {
     /// Finds the backups whose files a new backup can reuse. `complete` lists the store's complete backups, oldest
     /// first. If `is_full` is set, only the files of a failed full backup are reused.
     pub async fn find(

@@ -7,7 +7,7 @@ use super::error::failed;
 use super::nodes::{ClusterRetentionHold, hold_request};
 use super::run::{BackupDestination, COPIES_MAX, run_with_lease};
 use super::unfinished::StoredPartitions;
-use super::{BackupError, BackupSource, Manifest, Partition, ProgressReporter};
+use super::{BackupError, ClusterBackupOptions, Manifest, Partition, ProgressReporter};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::TopicId;
 use duramen_store::Store;
@@ -29,7 +29,7 @@ const HOLD_IDLE_MAX: Duration = Duration::from_secs(30);
 /// [`BackupError`]. Earlier backups are unchanged, and the next backup reuses the files that this one uploaded.
 pub async fn create(
     store: &Store,
-    source: &BackupSource,
+    source: &ClusterBackupOptions,
     progress: &ProgressReporter,
 ) -> Result<Manifest, BackupError> {
     let mut attempts =
@@ -57,7 +57,7 @@ pub async fn create(
 }
 
 struct BackupRetryState<'m> {
-    source: BackupSource,
+    source: ClusterBackupOptions,
     progress: &'m ProgressReporter,
     attempts_left: usize,
 }

@@ -57,13 +57,13 @@ pub(super) struct ConsistentCut {
 
 type CutEndOffsets = BTreeMap<(u32, u32), (usize, pb::PartitionCut)>;
 
-enum CutAttemptError {
+enum ConsistentCutError {
     /// The attempt failed for this reason, and can be retried without taking new retention holds.
     Retry(String),
     Fatal(BackupError),
 }
 
-impl From<BackupError> for CutAttemptError {
+impl From<BackupError> for ConsistentCutError {
     fn from(error: BackupError) -> Self {
         Self::Fatal(error)
     }
@@ -74,8 +74,8 @@ pub(super) async fn take(cluster: &mut ClusterRetentionHold) -> Result<Consisten
     for _ in 0..TRIES_MAX {
         match try_once(cluster).await {
             Ok(cut) => return record_cut_id(cluster, cut).await,
-            Err(CutAttemptError::Retry(reason)) => why = reason,
-            Err(CutAttemptError::Fatal(error)) => return Err(error),
+            Err(ConsistentCutError::Retry(reason)) => why = reason,
+            Err(ConsistentCutError::Fatal(error)) => return Err(error),
         }
         tokio::time::sleep(RETRY_DELAY).await;
     }
@@ -114,7 +114,7 @@ async fn record_cut_id(
 async fn check_obstacles(
     cluster: &mut ClusterRetentionHold,
     catalogue: &Catalogue,
-) -> Result<(), CutAttemptError> {
+) -> Result<(), ConsistentCutError> {
     let topics = catalogue.topics.values().map(|topic| topic.id.0).collect();
     let step = pb::HoldRequest { topics, stuck_commits: true, ..hold_request(pb::HoldStep::Ends) };
     let started_at = Instant::now();
@@ -143,10 +143,10 @@ async fn check_obstacles(
              can be paused"
         ));
     }
-    if obstacles.is_empty() { Ok(()) } else { Err(CutAttemptError::Retry(obstacles.join("; "))) }
+    if obstacles.is_empty() { Ok(()) } else { Err(ConsistentCutError::Retry(obstacles.join("; "))) }
 }
 
-async fn try_once(cluster: &mut ClusterRetentionHold) -> Result<ConsistentCut, CutAttemptError> {
+async fn try_once(cluster: &mut ClusterRetentionHold) -> Result<ConsistentCut, ConsistentCutError> {
     let (before, _) = fetch_catalogue(cluster).await?;
     let transactions = before.topics.values().find(|it| it.internal() == Some(TRANSACTIONS));
     let Some(transactions) = transactions.filter(|_| !is_injected(InjectedBug::CutWithoutPause))
@@ -158,12 +158,14 @@ async fn try_once(cluster: &mut ClusterRetentionHold) -> Result<ConsistentCut, C
         let paused = run_on_all_nodes(cluster, &hold_request(pb::HoldStep::Pause)).await?;
         let paused: BTreeSet<u32> = paused.into_iter().flat_map(|it| it.coordinators).collect();
         if paused.len() < transactions.partitions.len() {
-            return Err(CutAttemptError::Retry("a transaction coordinator has no leader".into()));
+            return Err(ConsistentCutError::Retry(
+                "a transaction coordinator has no leader".into(),
+            ));
         }
         while_paused(cluster, &before).await
     };
     let cut = match cut.await {
-        Err(CutAttemptError::Fatal(error)) => return Err(error.into()),
+        Err(ConsistentCutError::Fatal(error)) => return Err(error.into()),
         cut => cut,
     };
     let resumed = run_on_all_nodes(cluster, &hold_request(pb::HoldStep::Resume)).await;
@@ -173,7 +175,7 @@ async fn try_once(cluster: &mut ClusterRetentionHold) -> Result<ConsistentCut, C
 async fn while_paused(
     cluster: &mut ClusterRetentionHold,
     before: &Catalogue,
-) -> Result<ConsistentCut, CutAttemptError> {
+) -> Result<ConsistentCut, ConsistentCutError> {
     let taken_ms = now_ms();
     let mut ends = CutEndOffsets::new();
     let of_users: fn(&Topic) -> bool = |topic| topic.internal().is_none();
@@ -187,7 +189,7 @@ async fn while_paused(
     // Read the catalogue again, so that it contains every topic that committed offsets and job results refer to.
     let (mut catalogue, users) = fetch_catalogue(cluster).await?;
     if !internal_topic_shapes(before).eq(internal_topic_shapes(&catalogue)) {
-        return Err(CutAttemptError::Retry(
+        return Err(ConsistentCutError::Retry(
             "an internal topic was created, resized or deleted".into(),
         ));
     }
@@ -198,7 +200,9 @@ async fn while_paused(
     for (name, topic) in &catalogue.topics {
         for (number, placement) in (0..).zip(&topic.partitions) {
             let missing = || {
-                CutAttemptError::Retry(format!("no leader of {name}/{number} reports its offsets"))
+                ConsistentCutError::Retry(format!(
+                    "no leader of {name}/{number} reports its offsets"
+                ))
             };
             let (node, mut cut) = ends.remove(&(topic.id.0, number)).ok_or_else(missing)?;
             // Transactional ids are not restored.
@@ -222,13 +226,13 @@ async fn add_schemas(
     cluster: &mut ClusterRetentionHold,
     known: &Catalogue,
     ends: &mut CutEndOffsets,
-) -> Result<(), CutAttemptError> {
+) -> Result<(), ConsistentCutError> {
     let of_schemas: fn(&Topic) -> bool = |topic| topic.internal() == Some(SCHEMAS);
     if known.topics.values().any(of_schemas) {
         return add_ends(cluster, known, of_schemas, ends).await;
     }
     if fetch_catalogue(cluster).await?.0.topics.values().any(of_schemas) {
-        Err(CutAttemptError::Retry("the first schema was registered".into()))
+        Err(ConsistentCutError::Retry("the first schema was registered".into()))
     } else {
         Ok(())
     }
@@ -259,7 +263,7 @@ async fn add_ends(
     catalogue: &Catalogue,
     is_wanted: fn(&Topic) -> bool,
     ends: &mut CutEndOffsets,
-) -> Result<(), CutAttemptError> {
+) -> Result<(), ConsistentCutError> {
     let topics = catalogue.topics.values().filter(|topic| is_wanted(topic));
     let topics = topics.map(|topic| topic.id.0).collect();
     let step = pb::HoldRequest { topics, ..hold_request(pb::HoldStep::Ends) };
@@ -275,17 +279,17 @@ async fn add_ends(
 async fn run_on_all_nodes(
     cluster: &mut ClusterRetentionHold,
     step: &pb::HoldRequest,
-) -> Result<Vec<pb::HoldResponse>, CutAttemptError> {
+) -> Result<Vec<pb::HoldResponse>, ConsistentCutError> {
     let responses = cluster.step(step).await?;
     match responses.iter().find(|response| !response.again.is_empty()) {
-        Some(response) => Err(CutAttemptError::Retry(response.again.clone())),
+        Some(response) => Err(ConsistentCutError::Retry(response.again.clone())),
         None => Ok(responses),
     }
 }
 
 async fn fetch_catalogue(
     cluster: &mut ClusterRetentionHold,
-) -> Result<(Catalogue, Users), CutAttemptError> {
+) -> Result<(Catalogue, Users), ConsistentCutError> {
     let response = cluster.nodes[0].step(hold_request(pb::HoldStep::Catalogue)).await?;
     if !response.again.is_empty() {
         // This node may be partitioned from the others. The next attempt starts with another node.

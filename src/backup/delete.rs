@@ -105,7 +105,7 @@ pub async fn collect(
     // every running backup that wrote a listed file.
     let listing = BackupDataFileListing::of(store).await?;
     let mut searches = 0;
-    let UnusedFileScan { unused, running, present, gone } = loop {
+    let UnusedBackupFiles { unused, running, present, gone } = loop {
         let doubt = match search(store, &listing, lease).await {
             Ok(found) => break found,
             Err(UnusedFileScanError::Fatal(error)) => return Err(error),
@@ -130,7 +130,7 @@ pub async fn collect(
     Ok(GarbageCollectionStats { files: unused.len() as u64, bytes, running })
 }
 
-struct UnusedFileScan<'l> {
+struct UnusedBackupFiles<'l> {
     unused: Vec<&'l Object>,
     running: u64,
     /// The names of the backups that are complete or running.
@@ -158,7 +158,7 @@ async fn search<'l>(
     store: &Store,
     listing: &'l BackupDataFileListing,
     lease: Duration,
-) -> Result<UnusedFileScan<'l>, UnusedFileScanError> {
+) -> Result<UnusedBackupFiles<'l>, UnusedFileScanError> {
     let backups = listed_names(store).await?;
     let progress_notes = unfinished::list_notes(store).await?;
     let BackupLeaseListing { running, leased } = leases(store, &backups, lease).await?;
@@ -216,7 +216,7 @@ async fn search<'l>(
     }
     let count = running.len() as u64;
     let present = backups.into_iter().chain(running).collect();
-    Ok(UnusedFileScan { unused, running: count, present, gone: gone.into_iter().collect() })
+    Ok(UnusedBackupFiles { unused, running: count, present, gone: gone.into_iter().collect() })
 }
 
 /// Lists `prefix`, and verifies that the listing includes a newly written probe object that sorts after all backups.

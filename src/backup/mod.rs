@@ -50,5 +50,5 @@ pub use into_cluster::{
 pub use layout::{names, open, unfinished_after};
 pub use lease::LEASE;
 pub use manifest::{LoweredPosition, Manifest, Partition, SettingsAccess, StoredFile, Unreadable};
-pub use nodes::BackupSource;
+pub use nodes::ClusterBackupOptions;
 pub use progress::ProgressReporter;

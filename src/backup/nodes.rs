@@ -23,7 +23,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The cluster to back up.
 #[derive(Debug, Clone)]
-pub struct BackupSource {
+pub struct ClusterBackupOptions {
     /// The addresses of some of the cluster's nodes. The others are discovered through them.
     pub addresses: Vec<String>,
     /// The client options for all connections.
@@ -117,7 +117,7 @@ impl NodeRetentionHold {
 impl ClusterRetentionHold {
     /// Suspends retention on all reachable nodes. It starts with the first of the given addresses that responds, and
     /// finds the other nodes in that node's catalogue.
-    pub async fn hold(source: &BackupSource) -> Result<Self, BackupError> {
+    pub async fn hold(source: &ClusterBackupOptions) -> Result<Self, BackupError> {
         let mut failure = failed("no node address was given");
         for address in &source.addresses {
             let held = match Client::connect(address, source.options.clone()).await {
@@ -137,7 +137,7 @@ impl ClusterRetentionHold {
 
     async fn hold_starting_from(
         client: Client,
-        source: &BackupSource,
+        source: &ClusterBackupOptions,
     ) -> Result<Self, BackupError> {
         let (mut first, cluster_id) = NodeRetentionHold::of(client).await?;
         let response = first.step(hold_request(pb::HoldStep::Catalogue)).await?;

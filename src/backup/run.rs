@@ -1,7 +1,7 @@
 //! The steps that backups of duramen and of Kafka have in common: finding an earlier backup to build on, taking a
 //! lease, and writing the manifest last.
 
-use super::base::IncrementalBase;
+use super::base::ReusableEarlierBackups;
 use super::error::failed;
 use super::layout::{manifest_key, names, new_name};
 use super::lease::{BackupLease, CLEANUP_TIMEOUT, now_ms};
@@ -65,7 +65,8 @@ pub(super) async fn run_with_lease<T>(
     let mut known = names(store).await?;
     let name = new_name(now_ms(), known.last().map(String::as_str));
     let mut base =
-        Box::pin(IncrementalBase::find(store, &known, cluster_id, is_full, progress)).await?;
+        Box::pin(ReusableEarlierBackups::find(store, &known, cluster_id, is_full, progress))
+            .await?;
     let lease = BackupLease::acquire(store, &name, base.writers()).await?;
     let notes = Arc::new(UploadCheckpointWriter::new(store, &name, cluster_id, is_full));
     let to = BackupDestination { store, name: &name, progress, notes: &notes, is_full };

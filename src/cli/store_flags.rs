@@ -10,7 +10,7 @@ use std::path::PathBuf;
 /// Keys are never flags, because other users of a machine can read a command line.
 #[derive(Debug, Default, clap::Args)]
 #[command(about = None, long_about = None)]
-pub struct StoreFlags {
+pub struct ObjectStoreFlags {
     /// Endpoint for s3:// URLs. Defaults to AWS_ENDPOINT_URL, or else Amazon S3.
     #[arg(long, value_name = "URL", help_heading = HEADING)]
     store_endpoint: Option<String>,
@@ -36,7 +36,7 @@ pub struct StoreFlags {
 
 const HEADING: &str = "Object storage";
 
-impl StoreFlags {
+impl ObjectStoreFlags {
     /// Opens the object store at `url` without sending a request. The URL is parsed here and must not be parsed by
     /// clap, whose error messages would reveal any password in the URL.
     pub fn open(&self, url: &str) -> Result<Store, Failure> {

@@ -3,20 +3,20 @@
 
 use crate::actors::log::{IoPool, OversizedReplicaReport};
 use crate::actors::tiering::SharedObjectStoreHandle;
-use crate::backup::node::LastBackup;
+use crate::backup::node::LastBackupTimeFile;
 use crate::clustering::advertise::is_loopback;
 use crate::diagnosis::explain::{
     ClusterObservations, EarlyWarningInputs, Explanation, NodeObservations, PartitionFacts,
     PortConnectionUsage, RemotePartitionInfo, Subject, ThrottledClientInfo, explain, symptoms,
 };
-use crate::history::runner::HistoryContext;
+use crate::history::runner::RecordLifecycleContext;
 use crate::hosting::groups::metrics::GroupMetrics;
-use crate::hosting::queues::failures::ResultAppendFailures;
+use crate::hosting::queues::failures::JobResultAppendFailures;
 use crate::integrity::IntegrityChecker;
 use crate::log::journal::LogKey;
 use crate::metrics::space::DiskSpaceMonitor;
 use crate::metrics::throughput::AppendThroughputCounter;
-use crate::ports::{PortState, Ports};
+use crate::ports::{Ports, RunningFrontendPort};
 use crate::replicas::LocalReplicaRegistry;
 use crate::replicas::group_health::{RaftGroupHealth, name_of};
 use crate::replicas::shards::ShardThreadsView;
@@ -66,10 +66,10 @@ pub(crate) struct NodeDiagnosticsCollector {
     pub checker: Arc<IntegrityChecker>,
     pub groups: RaftGroupHealth,
     pub consumer_groups: Arc<GroupMetrics>,
-    pub history: Arc<HistoryContext>,
+    pub history: Arc<RecordLifecycleContext>,
     /// The node's access to the object store, or `None` if it has no store.
     pub store: Option<Arc<SharedObjectStoreHandle>>,
-    pub result_failures: Arc<ResultAppendFailures>,
+    pub result_failures: Arc<JobResultAppendFailures>,
     pub transactions: Arc<TransactionMetrics>,
     pub invalid_requests: Arc<InvalidRequestLog>,
     pub settings: Arc<Settings>,
@@ -79,7 +79,7 @@ pub(crate) struct NodeDiagnosticsCollector {
     pub quotas: Quotas,
     pub space: Arc<DiskSpaceMonitor>,
     pub throughput: AppendThroughputCounter,
-    pub backup: Arc<LastBackup>,
+    pub backup: Arc<LastBackupTimeFile>,
     pub certificates: Option<Arc<NodeCertificates>>,
 }
 
@@ -226,15 +226,16 @@ impl NodeDiagnosticsCollector {
         let recorders = self.hub.recorders();
         let readings =
             recorders.iter().map(|known| (known.path_text().to_string(), known.reading()));
-        let ports = self.ports.0.iter().filter_map(|PortState { port, counters, .. }| {
-            let connections_max =
-                (port.connections_max)(&self.settings)? as usize + counters.extra();
-            Some(PortConnectionUsage {
-                name: port.section,
-                connections: counters.open(),
-                connections_max,
-            })
-        });
+        let ports =
+            self.ports.0.iter().filter_map(|RunningFrontendPort { port, counters, .. }| {
+                let connections_max =
+                    (port.connections_max)(&self.settings)? as usize + counters.extra();
+                Some(PortConnectionUsage {
+                    name: port.section,
+                    connections: counters.open(),
+                    connections_max,
+                })
+            });
         let clock = &self.groups.clock;
         NodeObservations {
             now: clock.monotonic(),

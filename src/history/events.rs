@@ -1,12 +1,14 @@
 //! The inputs (events and external state) and outputs (commands) of the state machine for a replica's old records.
 
 use super::{
-    ColdFileCopyOutcome, ColdFileCopySource, CompactionRunOutcome, HousekeepingOutcome,
-    TombstoneExpiryLimit, TopicCompactionPolicy,
+    ColdFileCopyOutcome, ColdFileCopySource, CompactionRunOutcome, LogHousekeepingOutcome,
+    TombstoneExpiryOffsetLimit, TopicCompactionPolicy,
 };
 use crate::log::cold::ColdList;
 use crate::log::{Local, LogError};
-use crate::tiering::{ObjectStoreResponse, StoreRequest, TierSettings, TieringDiagnosticEvent};
+use crate::tiering::{
+    ObjectStoreRequest, ObjectStoreResponse, TieringDiagnosticEvent, TopicTieringSettings,
+};
 use duramen_api::compaction::CompactionState;
 use duramen_api::names::NodeNameLookup;
 use duramen_model::{Offset, ReplicaId, Term, Timestamp, with_causes};
@@ -23,7 +25,7 @@ pub enum Event {
     SettingsChanged {
         policy: TopicCompactionPolicy,
         /// The tiering settings, or `None` if the topic is not tiered.
-        tier: Option<TierSettings>,
+        tier: Option<TopicTieringSettings>,
         /// Whether compaction would now keep or remove different records than before.
         has_new_rules: bool,
     },
@@ -31,7 +33,7 @@ pub enum Event {
     TieringBegan {
         floor: Option<Offset>,
     },
-    Housekept(HousekeepingOutcome),
+    Housekept(LogHousekeepingOutcome),
     PassBegan,
     PassEnded(CompactionRunOutcome),
     /// The leader has sent a snapshot that lists these cold files.
@@ -45,16 +47,16 @@ pub enum Event {
     ColdFileDamaged(String),
     /// The partition now has these replicas, according to the catalogue.
     ReplicasAre(Vec<ReplicaId>),
-    /// The response to [`HistoryCommand::RequestExpiryLimit`], which says which tombstones may expire. It also lists the queried
+    /// The response to [`RecordLifecycleCommand::RequestExpiryLimit`], which says which tombstones may expire. It also lists the queried
     /// replicas, in case an [`Event::ReplicasAre`] was lost.
-    ExpiryAllowed(TombstoneExpiryLimit, Vec<ReplicaId>),
-    /// The timer set by [`HistoryCommand::ScheduleCheck`] has expired.
+    ExpiryAllowed(TombstoneExpiryOffsetLimit, Vec<ReplicaId>),
+    /// The timer set by [`RecordLifecycleCommand::ScheduleCheck`] has expired.
     Look,
-    /// The replica has been granted the permit for object store requests that [`HistoryCommand::AcquireStorePermit`] asked for.
+    /// The replica has been granted the permit for object store requests that [`RecordLifecycleCommand::AcquireStorePermit`] asked for.
     StoreTurn {
         may_upload: bool,
     },
-    /// The response to [`HistoryCommand::Store`].
+    /// The response to [`RecordLifecycleCommand::Store`].
     Store(ObjectStoreResponse),
     /// A reader needs a tiered offset that no known object in the object store covers.
     ObjectUnlisted,
@@ -92,7 +94,7 @@ impl Event {
 }
 
 #[derive(Debug)]
-pub enum HistoryCommand {
+pub enum RecordLifecycleCommand {
     /// Start a housekeeping run.
     RunHousekeeping,
     /// Ask the other replicas which tombstones may expire.
@@ -113,7 +115,7 @@ pub enum HistoryCommand {
     AcquireStorePermit {
         may_upload: bool,
     },
-    Store(StoreRequest),
+    Store(ObjectStoreRequest),
     /// Release the replica's permit for requests to the object store.
     ReleaseStorePermit,
     /// Wake the readers that are waiting for the object store, and those waiting at the partition's start offset.
@@ -124,7 +126,7 @@ pub enum HistoryCommand {
 
 /// The external state at the time of an event.
 #[derive(Clone, Copy)]
-pub struct HistoryInputs<'f> {
+pub struct RecordLifecycleInputs<'f> {
     /// The node's monotonic time.
     pub now: Duration,
     pub wall: Timestamp,

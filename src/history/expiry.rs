@@ -16,14 +16,14 @@ const RESPONSE_AGE_MAX: Duration = Duration::from_secs(30);
 
 /// The limit that the other replicas place on tombstone expiry.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TombstoneExpiryLimit {
+pub struct TombstoneExpiryOffsetLimit {
     /// The offset from which all tombstones are kept.
     pub kept_from: Offset,
     /// The human-readable reason, which completes "tombstones stay because".
     pub reason: String,
 }
 
-impl TombstoneExpiryLimit {
+impl TombstoneExpiryOffsetLimit {
     /// Returns a limit under which no tombstone expires.
     pub fn not_yet(reason: impl Into<String>) -> Self {
         Self { kept_from: Offset(0), reason: reason.into() }
@@ -34,7 +34,7 @@ impl TombstoneExpiryLimit {
 #[derive(Debug, Clone, Default)]
 pub struct TombstoneExpiryState {
     requested_at: Option<Duration>,
-    response: Option<(TombstoneExpiryLimit, Duration)>,
+    response: Option<(TombstoneExpiryOffsetLimit, Duration)>,
     replicas: Vec<ReplicaId>,
     /// The last time that a replica was seen to leave the partition. Tombstones are kept for a full retention period
     /// from then, because that replica may have been serving the deleted keys until it left.
@@ -52,7 +52,7 @@ impl TombstoneExpiryState {
         &self.replicas
     }
 
-    pub(super) fn record_response(&mut self, limit: TombstoneExpiryLimit, now: Duration) {
+    pub(super) fn record_response(&mut self, limit: TombstoneExpiryOffsetLimit, now: Duration) {
         self.requested_at = None;
         self.response = Some((limit, now));
     }
@@ -76,10 +76,10 @@ impl TombstoneExpiryState {
         &mut self,
         retention: Duration,
         now: Duration,
-    ) -> Option<TombstoneExpiryLimit> {
+    ) -> Option<TombstoneExpiryOffsetLimit> {
         let age = |since: Duration| now.saturating_sub(since);
         if self.replica_left_at.is_some_and(|at| age(at) < retention) {
-            return Some(TombstoneExpiryLimit::not_yet(
+            return Some(TombstoneExpiryOffsetLimit::not_yet(
                 "a replica left the partition less than delete.retention.ms ago",
             ));
         }
@@ -87,8 +87,9 @@ impl TombstoneExpiryState {
         {
             return Some(limit);
         }
-        (age(*self.requested_at.get_or_insert(now)) >= RESPONSE_TIMEOUT)
-            .then(|| TombstoneExpiryLimit::not_yet("the other replicas have not reported yet"))
+        (age(*self.requested_at.get_or_insert(now)) >= RESPONSE_TIMEOUT).then(|| {
+            TombstoneExpiryOffsetLimit::not_yet("the other replicas have not reported yet")
+        })
     }
 }
 
@@ -104,7 +105,7 @@ mod tests {
         let kept_from = |expiry: &mut TombstoneExpiryState, now| {
             Some(expiry.take(at(60), at(now))?.kept_from.0)
         };
-        let allowed = TombstoneExpiryLimit { kept_from: Offset(9), reason: String::new() };
+        let allowed = TombstoneExpiryOffsetLimit { kept_from: Offset(9), reason: String::new() };
         let on = |nodes: [u32; 2]| nodes.map(|node| ReplicaId::new(NodeId(node), node)).to_vec();
         expiry.set_replicas(on([1, 2]), at(0));
         assert_eq!([0, 4, 5].map(|now| kept_from(&mut expiry, now)), [None, None, Some(0)]);

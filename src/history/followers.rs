@@ -10,17 +10,17 @@ const FOLLOWER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The followers that have responded to this leader.
 #[derive(Debug, Clone, Default)]
-pub struct FollowerTracker(Vec<TrackedFollower>);
+pub struct FollowerProgressTracker(Vec<TrackedFollowerProgress>);
 
 #[derive(Debug, Clone)]
-struct TrackedFollower {
+struct TrackedFollowerProgress {
     replica: ReplicaId,
     matched: RaftIndex,
     responded_at: Duration,
     is_connected: bool,
 }
 
-impl FollowerTracker {
+impl FollowerProgressTracker {
     /// Records the progress of the other replicas, and whether each is connected. `others` is empty unless this replica
     /// leads.
     pub fn update_progress(
@@ -35,8 +35,12 @@ impl FollowerTracker {
             let earlier = before.iter().find(|known| known.replica == replica);
             let responded_at =
                 if is_active { Some(now) } else { earlier.map(|it| it.responded_at) };
-            let follower =
-                |responded_at| TrackedFollower { replica, matched, responded_at, is_connected };
+            let follower = |responded_at| TrackedFollowerProgress {
+                replica,
+                matched,
+                responded_at,
+                is_connected,
+            };
             self.0.extend(responded_at.map(follower));
         }
     }
@@ -48,7 +52,7 @@ impl FollowerTracker {
         is_requested: bool,
         now: Duration,
     ) -> Option<(NodeId, RaftIndex)> {
-        let counts = |follower: &&TrackedFollower| {
+        let counts = |follower: &&TrackedFollowerProgress| {
             now.saturating_sub(follower.responded_at) < FOLLOWER_TIMEOUT
                 && (follower.is_connected || !is_requested)
         };

@@ -1,11 +1,11 @@
 //! Decides what housekeeping may remove and whether a replica needs compaction, and records why compaction is waiting.
 
 use super::{
-    CompactionFailure, FollowerTracker, HistoryCommand, HistoryInputs, HistoryStateMachine,
-    TombstoneExpiryLimit,
+    CompactionFailure, FollowerProgressTracker, RecordLifecycleCommand, RecordLifecycleInputs,
+    RecordLifecycleStateMachine, TombstoneExpiryOffsetLimit,
 };
 use crate::log::compact::{Backlog, Verdict, Wait};
-use crate::tiering::TierState;
+use crate::tiering::ReplicaTieringState;
 use duramen_api::compaction::CompactionState as State;
 use duramen_model::{NodeId, Offset, RaftIndex};
 use std::time::Duration;
@@ -18,7 +18,7 @@ const RETRY_AFTER_REJECTION: Duration = Duration::from_secs(2);
 
 /// The steps of one housekeeping run, which the open log executes in this order.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct HousekeepingPlan {
+pub struct LogHousekeepingPlan {
     /// Whether to remove the cold files that are not in the replica's list, such as copies for an abandoned snapshot.
     pub discards_copies: bool,
     /// The constraints on removing old records, or `None` if nothing may be removed because a backup is reading.
@@ -56,7 +56,7 @@ pub struct CompactionBacklogQuery {
 
 /// The result of a housekeeping run.
 #[derive(Debug, Default)]
-pub struct HousekeepingOutcome {
+pub struct LogHousekeepingOutcome {
     /// Whether retention was skipped because a backup is running.
     pub is_held_by_backup: bool,
     /// For a tiered replica, the offset below which local retention would remove records once they are uploaded.
@@ -98,7 +98,7 @@ pub enum CompactionRunOutcome {
 }
 
 #[derive(Debug, Clone)]
-pub(super) struct PendingBacklogMeasurement {
+pub(super) struct PendingCompactionBacklogQuery {
     keep_tombstones_from: Offset,
     /// The reason why tombstones must be kept although they are old enough to expire on this replica.
     hold_reason: Option<String>,
@@ -125,15 +125,15 @@ pub(super) enum CompactionRequestState {
     Compacted,
 }
 
-impl HistoryStateMachine {
+impl RecordLifecycleStateMachine {
     /// Plans a housekeeping run. The caller must report the outcome with
     /// [`Event::Housekept`](super::Event::Housekept) before calling this method again.
     pub fn plan_housekeeping(
         &mut self,
-        followers: &FollowerTracker,
-        inputs: &HistoryInputs<'_>,
-    ) -> (HousekeepingPlan, Vec<HistoryCommand>) {
-        let mut plan = HousekeepingPlan::default();
+        followers: &FollowerProgressTracker,
+        inputs: &RecordLifecycleInputs<'_>,
+    ) -> (LogHousekeepingPlan, Vec<RecordLifecycleCommand>) {
+        let mut plan = LogHousekeepingPlan::default();
         let mut commands = Vec::new();
         if inputs.is_held_by_backup {
             return (plan, commands);
@@ -146,7 +146,7 @@ impl HistoryStateMachine {
             applies_limits: !self.awaits_settings,
             keeps_list: self.pending_copy.is_some() || self.is_copying,
             is_compacting: self.compaction.is_some(),
-            uploaded_before: self.tier.as_ref().map(TierState::removable_before),
+            uploaded_before: self.tier.as_ref().map(ReplicaTieringState::removable_before),
         });
         if !self.is_busy() {
             self.take_request(inputs.compaction_requests);
@@ -162,11 +162,11 @@ impl HistoryStateMachine {
     }
 
     /// Cancels the compaction run, and discards any pending backlog measurement so that it cannot start another run.
-    pub(super) fn cancel_compaction(&mut self, out: &mut Vec<HistoryCommand>) {
+    pub(super) fn cancel_compaction(&mut self, out: &mut Vec<RecordLifecycleCommand>) {
         self.measuring = None;
         if let Some(pass) = self.compaction.as_mut().filter(|pass| !pass.is_cancelled) {
             pass.is_cancelled = true;
-            out.push(HistoryCommand::Cancel);
+            out.push(RecordLifecycleCommand::Cancel);
         }
     }
 
@@ -199,9 +199,9 @@ impl HistoryStateMachine {
 
     fn plan_measure(
         &mut self,
-        followers: &FollowerTracker,
-        inputs: &HistoryInputs<'_>,
-        out: &mut Vec<HistoryCommand>,
+        followers: &FollowerProgressTracker,
+        inputs: &RecordLifecycleInputs<'_>,
+        out: &mut Vec<RecordLifecycleCommand>,
     ) -> Option<CompactionBacklogQuery> {
         if !matches!(
             self.request,
@@ -239,22 +239,24 @@ impl HistoryStateMachine {
     /// Determines which tombstones must be kept. Returns `None` while waiting for the other replicas.
     fn resolve_tombstone_limit(
         &mut self,
-        inputs: &HistoryInputs<'_>,
-        out: &mut Vec<HistoryCommand>,
-    ) -> Option<PendingBacklogMeasurement> {
+        inputs: &RecordLifecycleInputs<'_>,
+        out: &mut Vec<RecordLifecycleCommand>,
+    ) -> Option<PendingCompactionBacklogQuery> {
         let due = |retention| Some((retention, inputs.cold.oldest_due(retention, inputs.wall)?));
         let Some((retention, due)) = self.policy.tombstone_retention.and_then(due) else {
-            return Some(PendingBacklogMeasurement {
+            return Some(PendingCompactionBacklogQuery {
                 keep_tombstones_from: Offset(0),
                 hold_reason: None,
             });
         };
         let limit = self.expiry.take(retention, inputs.now);
         out.extend(
-            self.expiry.is_awaiting_response().then_some(HistoryCommand::RequestExpiryLimit),
+            self.expiry
+                .is_awaiting_response()
+                .then_some(RecordLifecycleCommand::RequestExpiryLimit),
         );
-        let TombstoneExpiryLimit { kept_from: keep_tombstones_from, reason } = limit?;
-        Some(PendingBacklogMeasurement {
+        let TombstoneExpiryOffsetLimit { kept_from: keep_tombstones_from, reason } = limit?;
+        Some(PendingCompactionBacklogQuery {
             keep_tombstones_from,
             hold_reason: (keep_tombstones_from < due).then_some(reason),
         })
@@ -262,9 +264,9 @@ impl HistoryStateMachine {
 
     pub(super) fn on_housekeeping_done(
         &mut self,
-        done: HousekeepingOutcome,
-        inputs: &HistoryInputs<'_>,
-        out: &mut Vec<HistoryCommand>,
+        done: LogHousekeepingOutcome,
+        inputs: &RecordLifecycleInputs<'_>,
+        out: &mut Vec<RecordLifecycleCommand>,
     ) {
         let measuring = self.measuring.take();
         if let Some(end) = done.closed_at {
@@ -277,7 +279,7 @@ impl HistoryStateMachine {
         if done.is_held_by_backup || inputs.is_held_by_backup {
             return self.defer_for_backup();
         }
-        let Some(PendingBacklogMeasurement { keep_tombstones_from, hold_reason }) = measuring
+        let Some(PendingCompactionBacklogQuery { keep_tombstones_from, hold_reason }) = measuring
         else {
             return;
         };
@@ -292,7 +294,7 @@ impl HistoryStateMachine {
                 self.retry_at = Duration::ZERO;
                 self.enter_state(State::Queued, "compaction is queued behind other partitions");
                 self.end_request();
-                out.push(HistoryCommand::Compact { until, keep_tombstones_from });
+                out.push(RecordLifecycleCommand::Compact { until, keep_tombstones_from });
             }
             Err((state, reason)) => self.record_wait_reason(state, reason, hold_reason),
         }
@@ -303,7 +305,7 @@ impl HistoryStateMachine {
     fn decide(
         &mut self,
         it: &MeasuredCompactionBacklog,
-        inputs: &HistoryInputs<'_>,
+        inputs: &RecordLifecycleInputs<'_>,
     ) -> Result<(Offset, bool), (State, String)> {
         let backlog = &it.backlog;
         let now = inputs.now;
@@ -383,8 +385,8 @@ impl HistoryStateMachine {
     pub(super) fn on_compaction_ended(
         &mut self,
         outcome: CompactionRunOutcome,
-        inputs: &HistoryInputs<'_>,
-        out: &mut Vec<HistoryCommand>,
+        inputs: &RecordLifecycleInputs<'_>,
+        out: &mut Vec<RecordLifecycleCommand>,
     ) {
         let Some(pass) = self.compaction.take() else { return };
         let (has_ended, needs_pause) = match outcome {
@@ -412,7 +414,7 @@ impl HistoryStateMachine {
         if pass.is_requested && has_ended {
             self.request = CompactionRequestState::Compacted;
         }
-        out.push(HistoryCommand::RunHousekeeping);
+        out.push(RecordLifecycleCommand::RunHousekeeping);
     }
 }
 

@@ -1,6 +1,6 @@
 //! A pure state machine that manages a replica's old records. It decides when to compact them, copy the leader's cold
 //! files, and upload or delete tiered objects, and when a running backup defers such work. It turns events into
-//! commands. Start reading at `HistoryStateMachine::step`.
+//! commands. Start reading at `RecordLifecycleStateMachine::step`.
 //!
 //! The log actor runs the state machine (`runner/`), because the commands must be ordered with the log's appends and
 //! resets. After each event, the actor publishes a copy of the state for readers and status reports. The decisions
@@ -16,20 +16,24 @@ pub(crate) mod runner;
 mod tests;
 
 pub use copies::{ColdFileCopyOutcome, ColdFileCopySource};
-pub use events::{CompactionFailure, Event, HistoryCommand, HistoryInputs, LocalLogExtent};
-pub use expiry::{TombstoneExpiryLimit, TombstoneExpiryState};
-pub use followers::FollowerTracker;
+pub use events::{
+    CompactionFailure, Event, LocalLogExtent, RecordLifecycleCommand, RecordLifecycleInputs,
+};
+pub use expiry::{TombstoneExpiryOffsetLimit, TombstoneExpiryState};
+pub use followers::FollowerProgressTracker;
 pub use housekeeping_plan::{
-    CompactionBacklogQuery, CompactionRunOutcome, HousekeepingOutcome, HousekeepingPlan,
+    CompactionBacklogQuery, CompactionRunOutcome, LogHousekeepingOutcome, LogHousekeepingPlan,
     MeasuredCompactionBacklog, RecordRemovalConstraints,
 };
 
 use crate::log::cold::ColdList;
-use crate::tiering::{TierSettings, TierState};
+use crate::tiering::{ReplicaTieringState, TopicTieringSettings};
 use copies::PendingColdFileCopy;
 use duramen_api::compaction::{CompactionState, CompactionStatus};
 use duramen_metadata::injected;
-use housekeeping_plan::{CompactionRequestState, CompactionRunState, PendingBacklogMeasurement};
+use housekeeping_plan::{
+    CompactionRequestState, CompactionRunState, PendingCompactionBacklogQuery,
+};
 use std::time::Duration;
 
 /// The delay before a failed compaction run or a failed copy of cold files is retried automatically.
@@ -49,13 +53,13 @@ pub struct TopicCompactionPolicy {
 
 /// The state machine that manages one replica's old records. Its times come from the monotonic clock.
 #[derive(Debug, Clone, Default)]
-pub struct HistoryStateMachine {
+pub struct RecordLifecycleStateMachine {
     policy: TopicCompactionPolicy,
     /// The compaction status, without the fields that come from the list of cold files.
     status: CompactionStatus,
     /// The measurement of the compaction backlog that housekeeping is taking. It is cleared if an event makes the
     /// result obsolete.
-    measuring: Option<PendingBacklogMeasurement>,
+    measuring: Option<PendingCompactionBacklogQuery>,
     compaction: Option<CompactionRunState>,
     request: CompactionRequestState,
     /// The number of client requests for compaction that have been accepted.
@@ -73,14 +77,14 @@ pub struct HistoryStateMachine {
     damage: Option<String>,
     wants_reminder: bool,
     /// Whether the last housekeeping run skipped the retention limits because the settings may be outdated. See
-    /// [`HistoryInputs::has_current_settings`].
+    /// [`RecordLifecycleInputs::has_current_settings`].
     awaits_settings: bool,
     expiry: TombstoneExpiryState,
-    tier: Option<TierState>,
+    tier: Option<ReplicaTieringState>,
 }
 
-impl HistoryStateMachine {
-    pub fn new(policy: TopicCompactionPolicy, tier: Option<TierState>) -> Self {
+impl RecordLifecycleStateMachine {
+    pub fn new(policy: TopicCompactionPolicy, tier: Option<ReplicaTieringState>) -> Self {
         Self { policy, tier, ..Self::default() }
     }
 
@@ -92,23 +96,33 @@ impl HistoryStateMachine {
             accepted_requests: self.accepted_requests,
             damage: self.damage.clone(),
             expiry: self.expiry.clone(),
-            ..Self::new(self.policy, self.tier.as_ref().map(TierState::restarted))
+            ..Self::new(self.policy, self.tier.as_ref().map(ReplicaTieringState::restarted))
         }
     }
 
     /// Applies a topic's settings without cancelling any work. If work may be running, use [`Event::SettingsChanged`]
     /// instead. Tiering is never turned off, because the object store may have the only copy of the old records.
-    pub fn set_settings(&mut self, policy: TopicCompactionPolicy, tier: Option<TierSettings>) {
+    pub fn set_settings(
+        &mut self,
+        policy: TopicCompactionPolicy,
+        tier: Option<TopicTieringSettings>,
+    ) {
         self.policy = policy;
         let Some(settings) = tier else { return };
         match &mut self.tier {
             Some(tier) => tier.set_retention(settings.retention),
-            None => self.tier = Some(TierState::new(settings.retention, settings.has_store)),
+            None => {
+                self.tier = Some(ReplicaTieringState::new(settings.retention, settings.has_store))
+            }
         }
     }
 
     /// Cancels any compaction planned under the old rules, so that the next housekeeping run plans it afresh.
-    fn on_rules_changed(&mut self, inputs: &HistoryInputs<'_>, out: &mut Vec<HistoryCommand>) {
+    fn on_rules_changed(
+        &mut self,
+        inputs: &RecordLifecycleInputs<'_>,
+        out: &mut Vec<RecordLifecycleCommand>,
+    ) {
         self.cancel_compaction(out);
         self.retry_at = Duration::ZERO;
         self.pause_until = Duration::ZERO;
@@ -117,7 +131,11 @@ impl HistoryStateMachine {
         }
     }
 
-    pub fn step(&mut self, event: Event, inputs: &HistoryInputs<'_>) -> Vec<HistoryCommand> {
+    pub fn step(
+        &mut self,
+        event: Event,
+        inputs: &RecordLifecycleInputs<'_>,
+    ) -> Vec<RecordLifecycleCommand> {
         let mut commands = Vec::new();
         let out = &mut commands;
         match event {
@@ -157,7 +175,7 @@ impl HistoryStateMachine {
             Event::ExpiryAllowed(limit, replicas) => {
                 self.expiry.set_replicas(replicas, inputs.now);
                 self.expiry.record_response(limit, inputs.now);
-                out.push(HistoryCommand::RunHousekeeping);
+                out.push(RecordLifecycleCommand::RunHousekeeping);
             }
             Event::Look => self.with_tier(|tier| tier.check_for_work(inputs, out)),
             Event::StoreTurn { may_upload } => {
@@ -191,13 +209,13 @@ impl HistoryStateMachine {
         ]
     }
 
-    fn with_tier(&mut self, change: impl FnOnce(&mut TierState)) {
+    fn with_tier(&mut self, change: impl FnOnce(&mut ReplicaTieringState)) {
         if let Some(tier) = &mut self.tier {
             change(tier);
         }
     }
 
-    fn start_clean(&mut self, inputs: &HistoryInputs<'_>) {
+    fn start_clean(&mut self, inputs: &RecordLifecycleInputs<'_>) {
         self.wants_reminder = self.policy.is_compaction_enabled || !inputs.cold.is_empty();
         self.enter_state(CompactionState::Clean, String::new());
     }
@@ -223,7 +241,7 @@ impl HistoryStateMachine {
     }
 
     /// Returns the replica's tiering state, or `None` if its topic is not tiered.
-    pub fn tier(&self) -> Option<&TierState> {
+    pub fn tier(&self) -> Option<&ReplicaTieringState> {
         self.tier.as_ref()
     }
 
@@ -247,7 +265,7 @@ impl HistoryStateMachine {
     }
 
     /// Returns the compaction status, or `None` if the replica does not use cold files. `requests` is the number of
-    /// client requests for compaction, as in [`HistoryInputs::compaction_requests`].
+    /// client requests for compaction, as in [`RecordLifecycleInputs::compaction_requests`].
     pub fn status(&self, list: Option<&ColdList>, requests: u64) -> Option<CompactionStatus> {
         let is_in_use =
             self.policy.is_compaction_enabled || list.is_some_and(|list| !list.is_empty());

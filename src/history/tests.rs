@@ -5,7 +5,8 @@ use super::*;
 use crate::log::LogError;
 use crate::log::compact::{Backlog, Verdict, Wait};
 use crate::tiering::{
-    ObjectStoreResponse, PartitionObjectListing, StoreRequest, TieredObject, TieredRetentionLimits,
+    ObjectStoreRequest, ObjectStoreResponse, PartitionObjectListing, TieredObject,
+    TieredRetentionLimits,
 };
 use duramen_model::{Chance, GroupId, NodeId, Offset, Term, Timestamp};
 use std::collections::BTreeMap;
@@ -36,17 +37,17 @@ impl LocalLogExtent for FakeLocalLogExtent {
 
 /// The work that commands have started.
 #[derive(Default)]
-struct PendingHistoryTasks {
-    housekeeping: Option<HousekeepingPlan>,
+struct PendingRecordLifecycleTasks {
+    housekeeping: Option<LogHousekeepingPlan>,
     pass: bool,
     copy: Option<Arc<ColdFileCopySource>>,
     turns: Vec<bool>,
-    request: Option<StoreRequest>,
+    request: Option<ObjectStoreRequest>,
 }
 
-struct HistorySimulation {
-    history: HistoryStateMachine,
-    running: PendingHistoryTasks,
+struct RecordLifecycleSimulation {
+    history: RecordLifecycleStateMachine,
+    running: PendingRecordLifecycleTasks,
     disk: FakeLocalLogExtent,
     store: PartitionObjectListing,
     is_held: bool,
@@ -60,7 +61,7 @@ struct HistorySimulation {
     counts: BTreeMap<&'static str, u32>,
 }
 
-impl HistorySimulation {
+impl RecordLifecycleSimulation {
     fn new(seed: u64, is_tiered: bool) -> Self {
         let retention = TieredRetentionLimits { age_max: None, bytes_max: Some(5 * SEGMENT) };
         let policy = TopicCompactionPolicy {
@@ -68,11 +69,11 @@ impl HistorySimulation {
             ..TopicCompactionPolicy::default()
         };
         let mut world = Self {
-            history: HistoryStateMachine::new(
+            history: RecordLifecycleStateMachine::new(
                 policy,
-                is_tiered.then(|| TierState::new(retention, true)),
+                is_tiered.then(|| ReplicaTieringState::new(retention, true)),
             ),
-            running: PendingHistoryTasks::default(),
+            running: PendingRecordLifecycleTasks::default(),
             disk: FakeLocalLogExtent { start: Offset(0), closed_end: Offset(0) },
             store: PartitionObjectListing::default(),
             is_held: false,
@@ -91,9 +92,9 @@ impl HistorySimulation {
 
     fn decide<T>(
         &mut self,
-        decide: impl FnOnce(&mut HistoryStateMachine, &HistoryInputs<'_>) -> T,
+        decide: impl FnOnce(&mut RecordLifecycleStateMachine, &RecordLifecycleInputs<'_>) -> T,
     ) -> T {
-        let facts = HistoryInputs {
+        let facts = RecordLifecycleInputs {
             now: self.now,
             wall: Timestamp(0),
             instant: self.began + self.now,
@@ -118,22 +119,24 @@ impl HistorySimulation {
         for command in self.decide(|history, facts| history.step(event, facts)) {
             let running = &mut self.running;
             match command {
-                HistoryCommand::Compact { .. } => {
+                RecordLifecycleCommand::Compact { .. } => {
                     assert!(!running.pass && running.copy.is_none() && !self.is_held);
                     running.pass = true;
                 }
-                HistoryCommand::Copy(source) => {
+                RecordLifecycleCommand::Copy(source) => {
                     assert!(running.copy.replace(source).is_none() && !running.pass);
                 }
-                HistoryCommand::AcquireStorePermit { may_upload } => {
+                RecordLifecycleCommand::AcquireStorePermit { may_upload } => {
                     assert!(!running.turns.contains(&may_upload));
                     running.turns.push(may_upload);
                 }
-                HistoryCommand::Store(request) => {
-                    let removes =
-                        matches!(request, StoreRequest::StartAt(_) | StoreRequest::Delete(_));
+                RecordLifecycleCommand::Store(request) => {
+                    let removes = matches!(
+                        request,
+                        ObjectStoreRequest::StartAt(_) | ObjectStoreRequest::Delete(_)
+                    );
                     assert!(!(removes && self.is_held), "{request:?} during a backup");
-                    let writes = removes || matches!(request, StoreRequest::Upload(_));
+                    let writes = removes || matches!(request, ObjectStoreRequest::Upload(_));
                     assert!(self.leads || !writes, "{request:?} by a follower");
                     assert!(running.request.replace(request).is_none(), "one request at a time");
                 }
@@ -156,7 +159,7 @@ impl HistorySimulation {
             ..TopicCompactionPolicy::default()
         };
         let retention = TieredRetentionLimits { age_max: None, bytes_max: Some(5 * SEGMENT) };
-        let tier = self.history.tier().map(|_| TierSettings { retention, has_store: true });
+        let tier = self.history.tier().map(|_| TopicTieringSettings { retention, has_store: true });
         self.tell(Event::SettingsChanged { policy, tier, has_new_rules: true });
         assert!(!self.history.may_list(), "a pass goes on with the old rules");
     }
@@ -177,7 +180,7 @@ impl HistorySimulation {
             4 if self.fault(2) => self.tell(Event::Resetting),
             5 if self.fault(10) => {
                 self.history = self.history.restarted();
-                self.running = PendingHistoryTasks::default();
+                self.running = PendingRecordLifecycleTasks::default();
                 self.tell(Event::Opened { floor: None });
             }
             6..=8 => self.disk.closed_end.0 += SEGMENT,
@@ -226,7 +229,7 @@ impl HistorySimulation {
 
     fn housekeep(&mut self) -> Option<Event> {
         let Some(plan) = self.running.housekeeping.take() else {
-            let followers = FollowerTracker::default();
+            let followers = FollowerProgressTracker::default();
             let (plan, _) =
                 self.decide(|history, facts| history.plan_housekeeping(&followers, facts));
             assert_eq!(plan.removal.is_none(), self.is_held);
@@ -255,7 +258,7 @@ impl HistorySimulation {
             log_end: end,
             follower,
         };
-        Some(Event::Housekept(HousekeepingOutcome {
+        Some(Event::Housekept(LogHousekeepingOutcome {
             is_held_by_backup: plan.removal.is_none(),
             retention_target: granted.map(|_| end),
             closed_at: plan.closes_segment.then_some(end),
@@ -264,25 +267,25 @@ impl HistorySimulation {
         }))
     }
 
-    fn answer(&mut self, request: StoreRequest) -> ObjectStoreResponse {
+    fn answer(&mut self, request: ObjectStoreRequest) -> ObjectStoreResponse {
         if self.fault(10) {
             return ObjectStoreResponse::Unanswered;
         }
         let (store, answer) = match request {
-            StoreRequest::Check => (self.store.clone(), ObjectStoreResponse::Checked),
-            StoreRequest::Confirm => {
+            ObjectStoreRequest::Check => (self.store.clone(), ObjectStoreResponse::Checked),
+            ObjectStoreRequest::Confirm => {
                 (self.store.clone(), ObjectStoreResponse::Confirmed(!self.fault(3)))
             }
-            StoreRequest::List { .. } => {
+            ObjectStoreRequest::List { .. } => {
                 (self.store.clone(), ObjectStoreResponse::Listed(Box::new(self.store.clone())))
             }
-            StoreRequest::StartAt(at) => {
+            ObjectStoreRequest::StartAt(at) => {
                 (self.store.starting_at(at), ObjectStoreResponse::Started(at))
             }
-            StoreRequest::Delete(names) => {
+            ObjectStoreRequest::Delete(names) => {
                 (self.store.without(&names), ObjectStoreResponse::Deleted(names))
             }
-            StoreRequest::Upload(offsets) => {
+            ObjectStoreRequest::Upload(offsets) => {
                 let base = offsets.start.0;
                 let name = format!("{base:020}-{:020}-7-0123abcd.cold", base + SEGMENT);
                 let object = TieredObject::parse(&name, SEGMENT).unwrap();
@@ -318,10 +321,10 @@ fn some_instant() -> Instant {
     Instant::now()
 }
 
-fn search(is_tiered: bool, seen: &[&str], is_done: impl Fn(&HistorySimulation) -> bool) {
+fn search(is_tiered: bool, seen: &[&str], is_done: impl Fn(&RecordLifecycleSimulation) -> bool) {
     let mut counts = BTreeMap::<_, u32>::new();
     for seed in 0..100 {
-        let mut world = HistorySimulation::new(seed, is_tiered);
+        let mut world = RecordLifecycleSimulation::new(seed, is_tiered);
         assert!(world.run(&is_done), "seed {seed}: {:#?}", world.history);
         world.counts.into_iter().for_each(|(name, n)| *counts.entry(name).or_default() += n);
     }
@@ -338,7 +341,7 @@ fn passes_and_copies_never_meet_and_every_request_ends() {
 #[test]
 fn local_records_go_only_when_stored_and_the_store_ends_within_its_limit() {
     search(true, &["Uploaded", "ObjectsDeleted", "StoreFailed"], |world| {
-        let HistorySimulation { store, disk, .. } = world;
+        let RecordLifecycleSimulation { store, disk, .. } = world;
         let is_tidy = store.bytes() <= 5 * SEGMENT && store.obsolete_names(1).is_empty();
         is_tidy && store.end() == disk.closed_end && disk.start == disk.closed_end
     });
@@ -346,10 +349,10 @@ fn local_records_go_only_when_stored_and_the_store_ends_within_its_limit() {
 
 #[test]
 fn neither_retention_nor_a_pass_runs_on_settings_that_may_be_outdated() {
-    let mut world = HistorySimulation::new(1, false);
+    let mut world = RecordLifecycleSimulation::new(1, false);
     for is_current in [false, true] {
         world.has_current_settings = is_current;
-        let followers = FollowerTracker::default();
+        let followers = FollowerProgressTracker::default();
         let (plan, _) = world.decide(|history, facts| history.plan_housekeeping(&followers, facts));
         assert_eq!(plan.removal.unwrap().applies_limits, is_current);
         assert_eq!(plan.measure.is_some(), is_current);
@@ -359,11 +362,11 @@ fn neither_retention_nor_a_pass_runs_on_settings_that_may_be_outdated() {
 
 #[test]
 fn no_object_is_deleted_until_the_controller_confirms_the_settings() {
-    let mut world = HistorySimulation::new(1, true);
+    let mut world = RecordLifecycleSimulation::new(1, true);
     world.has_faults = false;
     world.disk.closed_end = Offset(10 * SEGMENT);
     for _ in 0..5_000 {
-        if world.running.request.take_if(|it| matches!(it, StoreRequest::Confirm)).is_some() {
+        if world.running.request.take_if(|it| matches!(it, ObjectStoreRequest::Confirm)).is_some() {
             world.tell(Event::Store(ObjectStoreResponse::Confirmed(false)));
         }
         world.step();
@@ -374,11 +377,11 @@ fn no_object_is_deleted_until_the_controller_confirms_the_settings() {
 
 #[test]
 fn a_confirmation_does_not_count_for_settings_that_came_meanwhile() {
-    let mut world = HistorySimulation::new(1, true);
+    let mut world = RecordLifecycleSimulation::new(1, true);
     world.has_faults = false;
     world.disk.closed_end = Offset(10 * SEGMENT);
     for _ in 0..5_000 {
-        if world.running.request.take_if(|it| matches!(it, StoreRequest::Confirm)).is_some() {
+        if world.running.request.take_if(|it| matches!(it, ObjectStoreRequest::Confirm)).is_some() {
             world.change_settings(false);
             world.tell(Event::Store(ObjectStoreResponse::Confirmed(true)));
         }

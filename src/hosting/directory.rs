@@ -1,7 +1,7 @@
 //! Hosts the directory of user-registered services on this node. The registrations are stored in an internal topic, of
 //! which most nodes have a replica.
 
-use super::hosts::{PerPartitionServiceActors, ServiceActorPlacement, ServiceTopicError};
+use super::hosts::{CreateServiceTopicError, PerPartitionServiceActors, ServiceActorPlacement};
 use super::leader_wait::LeaderChangeWaiter;
 use crate::replicas::topics::NodeTopicService;
 use crate::tree::task;
@@ -71,11 +71,11 @@ impl NodeServiceDirectory {
         let created = self.hosts.create_topic(name, 1, REPLICATION_FACTOR, None).await;
         created.map(drop).map_err(|error| {
             DirectoryError::NotNow(match error {
-                ServiceTopicError::UpgradeRequired => format!("services cannot be registered yet: {error}"),
-                ServiceTopicError::NameTaken => format!(
+                CreateServiceTopicError::UpgradeRequired => format!("services cannot be registered yet: {error}"),
+                CreateServiceTopicError::NameTaken => format!(
                     "the topic {DIRECTORY_TOPIC} is not internal: delete it, as registrations need its name"
                 ),
-                ServiceTopicError::Refused(error) => error.to_string(),
+                CreateServiceTopicError::Refused(error) => error.to_string(),
             })
         })
     }

@@ -34,7 +34,7 @@ const RESTART_DELAY: Duration = Duration::from_millis(50);
 
 /// An error that prevented the creation of a service's topic.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ServiceTopicError {
+pub(crate) enum CreateServiceTopicError {
     /// Some nodes do not support internal topics yet.
     #[error("upgrade all nodes, then run `duramen cluster finish-upgrade`")]
     UpgradeRequired,
@@ -76,9 +76,9 @@ impl ServiceActorPlacement {
 }
 
 /// Runs a function when dropped, including on a panic or when an actor stops.
-struct OnDrop<F: FnMut()>(F);
+struct RunOnDropGuard<F: FnMut()>(F);
 
-impl<F: FnMut()> Drop for OnDrop<F> {
+impl<F: FnMut()> Drop for RunOnDropGuard<F> {
     fn drop(&mut self) {
         (self.0)();
     }
@@ -166,11 +166,11 @@ impl<S: Service> PerPartitionServiceActors<S> {
         partitions: u32,
         replication_factor: u32,
         by: Option<OnBehalf>,
-    ) -> Result<TopicId, ServiceTopicError> {
+    ) -> Result<TopicId, CreateServiceTopicError> {
         until_complete(self.topics.control()).await;
         let control = self.topics.control();
         if control.catalogue().protocol < INTERNAL_SINCE {
-            return Err(ServiceTopicError::UpgradeRequired);
+            return Err(CreateServiceTopicError::UpgradeRequired);
         }
         let settings = TopicSettings([(INTERNAL.to_owned(), self.service.to_owned())].into());
         let command =
@@ -189,7 +189,7 @@ impl<S: Service> PerPartitionServiceActors<S> {
             return std::future::pending().await;
         };
         let topic = catalogue.topics.get(&name).filter(|it| it.internal() == Some(self.service));
-        topic.map(|topic| topic.id).ok_or(ServiceTopicError::NameTaken)
+        topic.map(|topic| topic.id).ok_or(CreateServiceTopicError::NameTaken)
     }
 
     /// Creates the service's single topic unless it exists. The topic gets the first of `names` that is free, or else
@@ -227,7 +227,7 @@ impl<S: Service> PerPartitionServiceActors<S> {
         self.task_incarnation.send_replace(Some(start));
         // On exit, mark the task as stopped only if it has not been restarted. A task on a hung thread may exit long
         // after its replacement has started.
-        let _running = OnDrop(|| {
+        let _running = RunOnDropGuard(|| {
             self.task_incarnation
                 .send_if_modified(|task| task.take_if(|it| *it == start).is_some());
         });
@@ -301,7 +301,7 @@ impl<S: Service> PerPartitionServiceActors<S> {
             self.topics.partitions.until_started(GroupId::partition_of(hosted.0, hosted.1)).await;
         let (handle, requests) = host::channel(recorder());
         self.update(|running| drop(running.insert(hosted, handle.clone())));
-        let _listed = OnDrop(|| {
+        let _listed = RunOnDropGuard(|| {
             self.update(|running| running.retain(|_, listed| *listed != handle));
         });
         let create = || (self.create)(hosted.0, hosted.1);

@@ -1,11 +1,11 @@
 //! Hosts the schema registry on this node. Its internal topic is created at the first write to the registry.
 
-use super::hosts::{PerPartitionServiceActors, ServiceActorPlacement, ServiceTopicError};
+use super::hosts::{CreateServiceTopicError, PerPartitionServiceActors, ServiceActorPlacement};
 use crate::replicas::topics::NodeTopicService;
 use crate::tree::task;
 use duramen_api::control::ControlError;
 use duramen_api::schemas::{
-    RegistryEdit, RegistryState, SERVICE, SchemasApi, SchemasError, SchemasFuture,
+    RegistryEdit, RegistryState, RegistryUnavailableError, SERVICE, SchemasApi, SchemasFuture,
 };
 use duramen_api::topics::TopicsApi;
 use duramen_model::TERM_STEP;
@@ -63,24 +63,28 @@ impl NodeSchemaRegistry {
         &self,
         name: &TopicName,
         id: TopicId,
-    ) -> Result<ServiceHandle<SchemaStoreService>, SchemasError> {
+    ) -> Result<ServiceHandle<SchemaStoreService>, RegistryUnavailableError> {
         let leader = self.topics.leader(name.as_str(), PARTITION);
         let me = self.topics.control().node();
         match leader.filter(|leader| Some(leader.node) != me) {
-            Some(leader) => Err(SchemasError::Elsewhere(leader)),
-            None => self.hosts.get(id, PARTITION).ok_or(SchemasError::NoLeader),
+            Some(leader) => Err(RegistryUnavailableError::Elsewhere(leader)),
+            None => self.hosts.get(id, PARTITION).ok_or(RegistryUnavailableError::NoLeader),
         }
     }
 
-    async fn snapshot(self) -> Result<Arc<RegistryState>, SchemasError> {
+    async fn snapshot(self) -> Result<Arc<RegistryState>, RegistryUnavailableError> {
         if self.topic().is_none() {
             // Bring the catalogue up to date, because the registry's topic may exist without this node knowing yet.
-            self.topics.control().confirm().await.map_err(|_| SchemasError::NoLeader)?;
+            self.topics
+                .control()
+                .confirm()
+                .await
+                .map_err(|_| RegistryUnavailableError::NoLeader)?;
         }
         let Some((name, id)) = self.topic() else { return Ok(Arc::default()) };
         match self.host(&name, id)?.request(SchemaStoreRequest::Read).await {
             Ok(SchemaStoreResponse::Snapshot(registry)) => Ok(registry),
-            _ => Err(SchemasError::NoLeader),
+            _ => Err(RegistryUnavailableError::NoLeader),
         }
     }
 
@@ -88,39 +92,39 @@ impl NodeSchemaRegistry {
         self,
         seen: Arc<RegistryState>,
         edits: Vec<RegistryEdit>,
-    ) -> Result<bool, SchemasError> {
+    ) -> Result<bool, RegistryUnavailableError> {
         let Some((name, id)) = self.topic() else { return self.create().await.map(|()| false) };
         match self.host(&name, id)?.request(SchemaStoreRequest::Write(seen, edits)).await {
             Ok(response) => Ok(matches!(response, SchemaStoreResponse::Written)),
-            Err(ServiceUnavailable::Busy) => Err(SchemasError::NoLeader),
-            Err(ServiceUnavailable::NotLeader) => Err(SchemasError::Unknown),
+            Err(ServiceUnavailable::Busy) => Err(RegistryUnavailableError::NoLeader),
+            Err(ServiceUnavailable::NotLeader) => Err(RegistryUnavailableError::Unknown),
         }
     }
 
-    async fn create(&self) -> Result<(), SchemasError> {
+    async fn create(&self) -> Result<(), RegistryUnavailableError> {
         let catalogue = self.topics.control().catalogue();
-        let not_now = |reason: &ServiceTopicError| {
-            SchemasError::NotNow(format!("schemas cannot be stored yet: {reason}"))
+        let not_now = |reason: &CreateServiceTopicError| {
+            RegistryUnavailableError::NotNow(format!("schemas cannot be stored yet: {reason}"))
         };
         if catalogue.protocol < SCHEMAS_SINCE {
-            return Err(not_now(&ServiceTopicError::UpgradeRequired));
+            return Err(not_now(&CreateServiceTopicError::UpgradeRequired));
         }
         let is_free = |name: &TopicName| {
             catalogue.topics.get(name).is_none_or(|topic| topic.internal() == Some(SERVICE))
         };
         let name = NAMES.iter().filter_map(|name| TopicName::new(name).ok()).find(is_free);
         let taken = || {
-            SchemasError::NotNow(format!(
+            RegistryUnavailableError::NotNow(format!(
                 "the registry needs a topic: delete {}",
                 NAMES.join(" or ")
             ))
         };
         match self.hosts.create_topic(name.ok_or_else(taken)?, 1, REPLICATION_FACTOR, None).await {
             Ok(_) => Ok(()),
-            Err(error @ ServiceTopicError::Refused(ControlError::Rejected(_))) => {
+            Err(error @ CreateServiceTopicError::Refused(ControlError::Rejected(_))) => {
                 Err(not_now(&error))
             }
-            Err(_) => Err(SchemasError::NoLeader),
+            Err(_) => Err(RegistryUnavailableError::NoLeader),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Serves requests from clients and other nodes to start integrity checks and to report their results.
 
-use super::{CheckRequestState, IntegrityCheckTarget, IntegrityChecker};
+use super::{IntegrityCheckRequestState, IntegrityCheckTarget, IntegrityChecker};
 use crate::replicas::topics::NodeTopicService;
 use duramen_api::partition::{PartitionApi, PartitionState};
 use duramen_api::topics::TopicsApi;
@@ -40,12 +40,14 @@ impl NodeIntegrityService {
         let size_bytes = status.as_ref().map_or(0, |status| status.size_bytes);
         let (check, checked_bytes, check_error) = match request {
             None => ("", 0, String::new()),
-            Some(CheckRequestState::Waiting) => ("running", 0, String::new()),
-            Some(CheckRequestState::Running { done_bytes }) => {
+            Some(IntegrityCheckRequestState::Waiting) => ("running", 0, String::new()),
+            Some(IntegrityCheckRequestState::Running { done_bytes }) => {
                 ("running", done_bytes, String::new())
             }
-            Some(CheckRequestState::Finished(Ok(()))) => ("done", size_bytes, String::new()),
-            Some(CheckRequestState::Finished(Err(reason))) => ("failed", 0, reason),
+            Some(IntegrityCheckRequestState::Finished(Ok(()))) => {
+                ("done", size_bytes, String::new())
+            }
+            Some(IntegrityCheckRequestState::Finished(Err(reason))) => ("failed", 0, reason),
         };
         let copying = target.handle.as_ref().and_then(|handle| handle.compaction());
         pb::ReplicaCheck {
@@ -89,7 +91,9 @@ impl IntegrityApi for NodeIntegrityService {
         requests.retain(|key, _| targets.binary_search_by_key(key, |target| target.key).is_ok());
         targets.retain(|target| groups.contains(&target.key.0));
         if start {
-            requests.extend(targets.iter().map(|target| (target.key, CheckRequestState::Waiting)));
+            requests.extend(
+                targets.iter().map(|target| (target.key, IntegrityCheckRequestState::Waiting)),
+            );
             self.checker.requested.notify_one();
         }
         drop(requests);

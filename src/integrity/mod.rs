@@ -25,7 +25,7 @@ use duramen_observe::metrics::Counter;
 use duramen_ops::settings::CheckSettings;
 use duramen_supervision::{State, Supervisor, TreeHandle};
 use parking_lot::Mutex;
-use record::PersistedCheckState;
+use record::PersistedIntegrityCheckState;
 use slog::{Logger, o};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -52,11 +52,11 @@ pub(crate) struct IntegrityChecker {
     logger: Logger,
     /// The path of the file that stores `record`.
     path: PathBuf,
-    persisted_state: Mutex<PersistedCheckState>,
+    persisted_state: Mutex<PersistedIntegrityCheckState>,
     /// The lock that is held while `record` is written to disk.
     save_lock: Arc<tokio::sync::Mutex<()>>,
     /// The requested checks, at most one per replica.
-    requests: Mutex<BTreeMap<CheckedReplicaKey, CheckRequestState>>,
+    requests: Mutex<BTreeMap<CheckedReplicaKey, IntegrityCheckRequestState>>,
     requested: Notify,
     read_bytes: Counter,
     tree: TreeHandle,
@@ -64,7 +64,7 @@ pub(crate) struct IntegrityChecker {
 
 /// The state of a client's request to check one replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum CheckRequestState {
+enum IntegrityCheckRequestState {
     Waiting,
     Running {
         done_bytes: u64,
@@ -134,7 +134,11 @@ impl IntegrityChecker {
             settings: context.settings.check.clone(),
             disk: Arc::clone(&context.disk),
             clock: Arc::clone(&context.clock),
-            persisted_state: Mutex::new(PersistedCheckState::load(&*context.disk, &path, &logger)),
+            persisted_state: Mutex::new(PersistedIntegrityCheckState::load(
+                &*context.disk,
+                &path,
+                &logger,
+            )),
             logger,
             path,
             save_lock: Arc::default(),
@@ -163,8 +167,8 @@ impl IntegrityChecker {
              there"
         );
         for request in self.requests.lock().values_mut() {
-            if !matches!(request, CheckRequestState::Finished(_)) {
-                *request = CheckRequestState::Finished(Err(why.clone()));
+            if !matches!(request, IntegrityCheckRequestState::Finished(_)) {
+                *request = IntegrityCheckRequestState::Finished(Err(why.clone()));
             }
         }
     }
@@ -199,12 +203,17 @@ impl IntegrityChecker {
     async fn run_requests(&self) {
         // If this task has restarted, the check that it was running starts over.
         for request in self.requests.lock().values_mut() {
-            if matches!(request, CheckRequestState::Running { .. }) {
-                *request = CheckRequestState::Waiting;
+            if matches!(request, IntegrityCheckRequestState::Running { .. }) {
+                *request = IntegrityCheckRequestState::Waiting;
             }
         }
         loop {
-            if self.requests.lock().values().any(|request| *request == CheckRequestState::Waiting) {
+            if self
+                .requests
+                .lock()
+                .values()
+                .any(|request| *request == IntegrityCheckRequestState::Waiting)
+            {
                 for target in self.targets() {
                     self.serve_request(&target).await;
                 }
@@ -215,13 +224,13 @@ impl IntegrityChecker {
 
     async fn serve_request(&self, target: &IntegrityCheckTarget) {
         match self.requests.lock().get_mut(&target.key) {
-            Some(request @ CheckRequestState::Waiting) => {
-                *request = CheckRequestState::Running { done_bytes: 0 }
+            Some(request @ IntegrityCheckRequestState::Waiting) => {
+                *request = IntegrityCheckRequestState::Running { done_bytes: 0 }
             }
             _ => return,
         }
         let count = |bytes| {
-            if let Some(CheckRequestState::Running { done_bytes }) =
+            if let Some(IntegrityCheckRequestState::Running { done_bytes }) =
                 self.requests.lock().get_mut(&target.key)
             {
                 *done_bytes += bytes;
@@ -229,10 +238,10 @@ impl IntegrityChecker {
         };
         let outcome = self.check_replica(target, &count).await;
         // Do not overwrite a new request that arrived during this check, because it needs a check of its own.
-        if let Some(request @ CheckRequestState::Running { .. }) =
+        if let Some(request @ IntegrityCheckRequestState::Running { .. }) =
             self.requests.lock().get_mut(&target.key)
         {
-            *request = CheckRequestState::Finished(outcome);
+            *request = IntegrityCheckRequestState::Finished(outcome);
         }
     }
 

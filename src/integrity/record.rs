@@ -20,7 +20,7 @@ const VERSION: u32 = 1;
 const DAMAGED_FILES_MAX: usize = 32;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct PersistedCheckState {
+pub(super) struct PersistedIntegrityCheckState {
     /// The start of the latest background scan, in wall-clock milliseconds, or 0 if there was none.
     pub began_ms: i64,
     /// The end of the last background scan that could read all files, or 0 if there was none.
@@ -53,7 +53,7 @@ pub(super) struct FileDamageRecord {
     pub reason: String,
 }
 
-impl PersistedCheckState {
+impl PersistedIntegrityCheckState {
     /// Loads the check state, blocking on disk I/O. An unreadable file yields an empty state. That is safe, because a
     /// new background scan then finds any damage again.
     pub fn load(disk: &dyn Disk, path: &Path, logger: &Logger) -> Self {

@@ -1,7 +1,7 @@
 //! Scans the files of all replicas for damage in the background, once per `check.interval`. A scan that a restart
 //! interrupts resumes from its saved position.
 
-use super::record::{IntegrityScanCursor, PersistedCheckState};
+use super::record::{IntegrityScanCursor, PersistedIntegrityCheckState};
 use super::{IntegrityCheckTarget, IntegrityChecker};
 use crate::log::scrub::FileToCheck;
 use duramen_model::{Offset, Timestamp};
@@ -89,7 +89,7 @@ impl IntegrityChecker {
 /// Returns the time until the next background scan. The result never exceeds `interval`, even if the wall clock was set
 /// back.
 fn time_until_next_round(
-    record: &PersistedCheckState,
+    record: &PersistedIntegrityCheckState,
     interval: Duration,
     now: Timestamp,
 ) -> Duration {
@@ -115,7 +115,11 @@ mod tests {
         let now = Timestamp(100_000);
         let due = |began_ms, cursor| {
             time_until_next_round(
-                &PersistedCheckState { began_ms, cursor, ..PersistedCheckState::default() },
+                &PersistedIntegrityCheckState {
+                    began_ms,
+                    cursor,
+                    ..PersistedIntegrityCheckState::default()
+                },
                 10 * second,
                 now,
             )

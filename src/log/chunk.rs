@@ -22,7 +22,7 @@ pub(super) struct OffsetRangeToRead {
 
 /// The result of extracting the batches from a buffer of frames.
 #[derive(Debug)]
-pub(super) struct ExtractedBatches {
+pub(super) struct BatchesReadFromFrames {
     /// The batches, when there were any.
     pub chunk: Option<Chunk>,
     /// The number of whole frames that were read.
@@ -39,10 +39,11 @@ pub(super) struct ExtractedBatches {
 pub(super) fn extract_batches(
     mut run: PooledReadBuffer,
     wanted: OffsetRangeToRead,
-) -> ExtractedBatches {
+) -> BatchesReadFromFrames {
     let mut source = 0;
     let mut shown = 0..0;
-    let mut out = ExtractedBatches { chunk: None, frames: 0, fault: None, reached_limit: false };
+    let mut out =
+        BatchesReadFromFrames { chunk: None, frames: 0, fault: None, reached_limit: false };
     let mut base: Option<Offset> = None;
     let mut next: Option<Offset> = None;
     while source < run.len() {

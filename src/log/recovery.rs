@@ -10,7 +10,7 @@ use super::error::{LogError, is_full};
 use super::index::{IndexEntry, SegmentIndex};
 use super::options::LogOptions;
 use super::producers;
-use super::recovery_plan::{LogDirectoryInspector, LogRecoveryPlan, SegmentInspection};
+use super::recovery_plan::{LogDirectoryInspector, LogRecoveryPlan, SegmentRecoveryFindings};
 use super::roll::{self, BLOCK_BYTES, NewSegmentMetadata};
 use super::segment::{Segment, SegmentFileKind};
 use duramen_model::{Clock, Offset, RaftIndex, Term};
@@ -178,7 +178,7 @@ impl LogRecoveryRunner<'_> {
 
     /// Truncates an incomplete write at the end of a segment, so that none of it is left behind the frames appended
     /// later. Returns the number of bytes removed.
-    fn truncate_torn_tail(&self, inspection: &SegmentInspection) -> Result<u64, LogError> {
+    fn truncate_torn_tail(&self, inspection: &SegmentRecoveryFindings) -> Result<u64, LogError> {
         let (path, file) = &inspection.store;
         file.set_len(inspection.extent.bytes)
             .map_err(|source| write_failed("cut", path, source))?;
@@ -188,7 +188,12 @@ impl LogRecoveryRunner<'_> {
 
     /// Rewrites the bytes that may not have been synced. After a failed sync, the page cache may mark pages as clean
     /// that never reached the disk.
-    fn rewrite(&self, inspection: &SegmentInspection, from: u64, to: u64) -> Result<u64, LogError> {
+    fn rewrite(
+        &self,
+        inspection: &SegmentRecoveryFindings,
+        from: u64,
+        to: u64,
+    ) -> Result<u64, LogError> {
         let (path, file) = &inspection.store;
         let mut position = from;
         let mut is_room_left = true;
@@ -211,7 +216,7 @@ impl LogRecoveryRunner<'_> {
     /// Opens a segment from the results of its inspection, and rebuilds its index if necessary.
     fn open_segment(
         &self,
-        inspection: SegmentInspection,
+        inspection: SegmentRecoveryFindings,
         is_active: bool,
         recovered: &mut Recovered,
     ) -> Result<Segment, LogError> {
@@ -237,7 +242,7 @@ impl LogRecoveryRunner<'_> {
                 .map_err(|source| write_failed("trim", &store.0, source))?;
         }
         let index = SegmentIndex::open(path.clone(), file).map_err(failed)?;
-        let SegmentInspection { base, first_index, extent, store, time_index: times, .. } =
+        let SegmentRecoveryFindings { base, first_index, extent, store, time_index: times, .. } =
             inspection;
         let segment = Segment::new(base, first_index, store, index, times, extent);
         segment.is_index_suspect.store(is_behind, Ordering::Relaxed);
@@ -277,7 +282,11 @@ impl LogRecoveryRunner<'_> {
 }
 
 /// Reads up to 1 MiB of a segment's data file, starting at `position_bytes` and ending no later than `to`.
-fn read(inspection: &SegmentInspection, position_bytes: u64, to: u64) -> Result<Vec<u8>, LogError> {
+fn read(
+    inspection: &SegmentRecoveryFindings,
+    position_bytes: u64,
+    to: u64,
+) -> Result<Vec<u8>, LogError> {
     let (path, file) = &inspection.store;
     let mut bytes = vec![0; (to - position_bytes).min(1 << 20) as usize];
     file.read_at(&mut bytes, position_bytes).map_err(|source| LogError::ReadFailed {
@@ -289,7 +298,7 @@ fn read(inspection: &SegmentInspection, position_bytes: u64, to: u64) -> Result<
 }
 
 /// Returns whether the bytes `from..to` of a segment's data file are the same on the device as in the page cache.
-fn is_on_disk(inspection: &SegmentInspection, from: u64, to: u64) -> Result<bool, LogError> {
+fn is_on_disk(inspection: &SegmentRecoveryFindings, from: u64, to: u64) -> Result<bool, LogError> {
     let checksum = || {
         let mut sum = 0;
         let mut position = from;

@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 
 /// The content of one segment, and the repairs that its files need.
 #[derive(Debug)]
-pub(super) struct SegmentInspection {
+pub(super) struct SegmentRecoveryFindings {
     pub base: Offset,
     pub first_index: RaftIndex,
     pub extent: SegmentExtent,
@@ -32,7 +32,7 @@ pub(super) struct SegmentInspection {
     pub terms: Vec<(RaftIndex, Term)>,
 }
 
-impl SegmentInspection {
+impl SegmentRecoveryFindings {
     pub fn last_index(&self) -> RaftIndex {
         RaftIndex(self.first_index.0 + self.extent.entries - 1)
     }
@@ -46,7 +46,7 @@ pub(super) struct LogRecoveryPlan {
     pub previous_term: Term,
     /// The segments in order, of which the last is active. The list is empty only for a new log or an interrupted
     /// reset.
-    pub segments: Vec<SegmentInspection>,
+    pub segments: Vec<SegmentRecoveryFindings>,
     /// The byte range of the active segment's frames that may not have been synced. Recovery writes them again.
     pub unsynced: Option<(u64, u64)>,
     /// True when a torn tail must be cut off the active segment.
@@ -182,7 +182,7 @@ impl LogDirectoryInspector<'_> {
         &mut self,
         base: Offset,
         expected: Option<RaftIndex>,
-    ) -> Result<SegmentInspection, LogError> {
+    ) -> Result<SegmentRecoveryFindings, LogError> {
         let (store, store_bytes) = self.open_store(base)?;
         let summary = self.summarize_segment(base, &store, store_bytes, None);
         if let Some(SegmentSummary { first_index, entries, last: end, terms }) = summary
@@ -193,7 +193,7 @@ impl LogDirectoryInspector<'_> {
             let extent = SegmentExtent { entries, bytes: store_bytes, next: end.next_offset() };
             let rebuilt = None;
             let times = None;
-            return Ok(SegmentInspection {
+            return Ok(SegmentRecoveryFindings {
                 base,
                 first_index,
                 extent,
@@ -244,7 +244,8 @@ impl LogDirectoryInspector<'_> {
             let reason = format!("it ends here, but was durable to byte {}", mark.position_bytes);
             return Err(self.corrupt(base, store_bytes, reason));
         }
-        let before = survey.segments.last().map_or(RaftIndex(0), SegmentInspection::last_index);
+        let before =
+            survey.segments.last().map_or(RaftIndex(0), SegmentRecoveryFindings::last_index);
         let floor = checkpoint.as_ref().map_or(before, |found| found.mark.index.max(before));
         let shortcut =
             mark.and_then(|mark| self.checkpointed_prefix(base, &store, mark, &checkpoint));
@@ -422,7 +423,7 @@ impl LogDirectoryInspector<'_> {
         store_bytes: u64,
         scan: FrameScanResult,
         shortcut: Option<CheckpointedSegmentPrefix>,
-    ) -> SegmentInspection {
+    ) -> SegmentRecoveryFindings {
         let (mut entries, mut terms, times, next) = match shortcut {
             Some((mark, entries, terms, times)) => (entries, terms, times, mark.next),
             None => (Vec::new(), Vec::new(), TimeIndex::new(self.segment_bytes), base),
@@ -442,7 +443,7 @@ impl LogDirectoryInspector<'_> {
         let extent = SegmentExtent { entries: entries.len() as u64, bytes: scan.end_bytes, next };
         let rebuilt = Some(entries);
         let times = Some(times);
-        SegmentInspection {
+        SegmentRecoveryFindings {
             base,
             first_index,
             extent,
@@ -484,7 +485,7 @@ struct SegmentSummary {
 type CheckpointedSegmentPrefix =
     (DurableLogPosition, Vec<IndexEntry>, Vec<(RaftIndex, Term)>, TimeIndex);
 
-fn last_term(inspection: &SegmentInspection) -> Term {
+fn last_term(inspection: &SegmentRecoveryFindings) -> Term {
     inspection.terms.last().map_or(Term(0), |(_, term)| *term)
 }
 

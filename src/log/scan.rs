@@ -113,13 +113,13 @@ pub(super) fn scan(
     {
         scan.end_bytes = dropped.position_bytes;
     }
-    let wanted = ExpectedFrame { index: expected, next, durable: scan.durable, identity };
+    let wanted = ExpectedFrameHeader { index: expected, next, durable: scan.durable, identity };
     scan.tail = classify_tail(&mut window, scan.end_bytes, wanted, fault)?;
     Ok(scan)
 }
 
 /// The frame that is expected at the first bad position.
-struct ExpectedFrame {
+struct ExpectedFrameHeader {
     index: Option<RaftIndex>,
     next: Offset,
     durable: RaftIndex,
@@ -130,7 +130,7 @@ struct ExpectedFrame {
 fn classify_tail(
     window: &mut FileScanWindow<'_>,
     place: u64,
-    wanted: ExpectedFrame,
+    wanted: ExpectedFrameHeader,
     fault: FrameFault,
 ) -> io::Result<Tail> {
     if let FrameFault::Version { found } = fault {

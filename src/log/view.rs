@@ -5,7 +5,7 @@
 
 use super::batch::BatchLimits;
 use super::buffer::PooledReadBuffer;
-use super::chunk::{ExtractedBatches, OffsetRangeToRead, extract_batches, truncate_chunk};
+use super::chunk::{BatchesReadFromFrames, OffsetRangeToRead, extract_batches, truncate_chunk};
 use super::disk::Disk;
 use super::early_roll::EarlySegmentRollThreshold;
 use super::entry::{ReadMode, ReadOutcome};
@@ -204,7 +204,7 @@ fn read_segment(
             return Ok(ReadOutcome::NeedsBlocking);
         }
         let index = RaftIndex(segment.first_index.0 + run.first);
-        let ExtractedBatches { chunk, frames, fault, reached_limit: bounded } =
+        let BatchesReadFromFrames { chunk, frames, fault, reached_limit: bounded } =
             extract_batches(bytes, OffsetRangeToRead { index, from, until });
         if let Some(chunk) = chunk {
             return Ok(ReadOutcome::Chunk(chunk));

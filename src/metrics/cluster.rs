@@ -45,8 +45,8 @@ fn read_partitions(
             && conditions.of(replica.node()).can_store(group)
             && !catalogue.is_damaged(group, replica)
     };
-    let mut leaderless = PartitionCounts::default();
-    let mut under_replicated = PartitionCounts::default();
+    let mut leaderless = PartitionCountsByTopic::default();
+    let mut under_replicated = PartitionCountsByTopic::default();
     for (group, name, topic, placement) in catalogue.partitions() {
         let reached = voters(placement).filter(|voter| reachable.contains(&voter.node())).count();
         // Also count the reachable voters, because an idle leader does not notice that it has lost its majority.
@@ -69,9 +69,9 @@ fn voters(placement: &Placement) -> impl Iterator<Item = ReplicaId> {
 
 /// Partition counts by topic.
 #[derive(Default)]
-struct PartitionCounts<'a>(BTreeMap<&'a str, u32>);
+struct PartitionCountsByTopic<'a>(BTreeMap<&'a str, u32>);
 
-impl<'a> PartitionCounts<'a> {
+impl<'a> PartitionCountsByTopic<'a> {
     fn add(&mut self, topic: &'a str) {
         *self.0.entry(topic).or_default() += 1;
     }
@@ -97,7 +97,7 @@ mod tests {
     #[test]
     fn the_topics_with_the_most_partitions_are_named_and_the_rest_is_summed() {
         let names: Vec<String> = (0..TOPICS_MAX + 5).map(|number| format!("t{number}")).collect();
-        let mut counts = PartitionCounts::default();
+        let mut counts = PartitionCountsByTopic::default();
         for name in names.iter().map(String::as_str).chain(["worst", "worst"]) {
             counts.add(name);
         }

@@ -19,7 +19,7 @@ use crate::hosting::groups::metrics::GroupMetrics;
 use crate::hosting::queues::metrics::QueueMetrics;
 use crate::mirror::MirrorProgressTracker;
 use crate::ports::limits::NodeWideRequestLimits;
-use crate::ports::{PortState, Ports};
+use crate::ports::{Ports, RunningFrontendPort};
 use crate::replicas::shards::ShardThreadsView;
 use crate::replicas::topics::status_of;
 use crate::replicas::{LocalReplica, LocalReplicaRegistry};
@@ -85,7 +85,7 @@ pub(crate) struct NodeMetrics {
     pub queue: Arc<QueueMetrics>,
     /// Transactions that this node coordinates.
     pub transactions: Arc<transactions::metrics::TransactionMetrics>,
-    pub backup: Arc<crate::backup::node::LastBackup>,
+    pub backup: Arc<crate::backup::node::LastBackupTimeFile>,
     pub space: Arc<space::DiskSpaceMonitor>,
     /// The alerts as of their latest evaluation.
     pub alerts: Arc<ArcSwap<Alerts>>,
@@ -134,7 +134,7 @@ impl NodeMetrics {
 
     fn read_connections(&self, snapshot: &mut Snapshot) {
         snapshot.number(&of::CONNECTIONS_GAVE_WAY, &[], 0.0);
-        for PortState { port, counters, .. } in &self.ports.0 {
+        for RunningFrontendPort { port, counters, .. } in &self.ports.0 {
             let labels = [port.protocol.name];
             snapshot.number(&of::CONNECTIONS_OPEN, &labels, counters.open() as f64);
             snapshot.number(&of::CONNECTIONS, &labels, counters.accepted() as f64);

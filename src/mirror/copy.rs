@@ -84,15 +84,15 @@ pub(super) async fn run(mirror: Arc<Mirror>, client: ClusterClient, partition: u
 }
 
 /// The chunks that are being stored, in order.
-struct InFlightChunks {
-    appends: FuturesOrdered<Pin<Box<dyn Future<Output = ChunkAppendOutcome>>>>,
+struct InFlightMirrorAppends {
+    appends: FuturesOrdered<Pin<Box<dyn Future<Output = MirrorAppendOutcome>>>>,
     bytes: usize,
     /// The first offset of the next chunk.
     next: Offset,
 }
 
 /// The outcome of storing a chunk.
-struct ChunkAppendOutcome {
+struct MirrorAppendOutcome {
     /// The chunk's first offset at the source.
     base: Offset,
     bytes: usize,
@@ -101,13 +101,13 @@ struct ChunkAppendOutcome {
 }
 
 /// The batches of a fetched chunk before its first gap in the offsets.
-struct ContiguousBatchPrefix {
+struct BatchesBeforeOffsetGap {
     bytes: usize,
     next: Offset,
     has_transactions: bool,
 }
 
-impl ContiguousBatchPrefix {
+impl BatchesBeforeOffsetGap {
     fn of(chunk: &Chunk) -> Self {
         let mut dense = Self { bytes: 0, next: chunk.base, has_transactions: false };
         for one in batch::batches(&chunk.batches) {
@@ -192,7 +192,7 @@ impl PartitionCopier {
                 Ok(chunks) => chunks,
                 Err(error) => return Err(self.diagnose_fetch_error(next, error).await),
             };
-        let mut open = InFlightChunks { appends: FuturesOrdered::new(), bytes: 0, next };
+        let mut open = InFlightMirrorAppends { appends: FuturesOrdered::new(), bytes: 0, next };
         let failure = loop {
             let step = tokio::select! {
                 biased;
@@ -211,7 +211,7 @@ impl PartitionCopier {
             }
         };
         // Wait for all pending writes before reading the end of the local log again.
-        while let Some(ChunkAppendOutcome { acked, .. }) = open.appends.next().await {
+        while let Some(MirrorAppendOutcome { acked, .. }) = open.appends.next().await {
             if let Err(error) = acked {
                 self.handle_append_error(&here, &error);
             }
@@ -224,7 +224,7 @@ impl PartitionCopier {
         &mut self,
         here: &PartitionHandle,
         chunk: Chunk,
-        open: &mut InFlightChunks,
+        open: &mut InFlightMirrorAppends,
     ) -> Result<(), MirrorError> {
         if chunk.base != open.next {
             return Err(MirrorError::Fatal(format!(
@@ -239,8 +239,8 @@ impl PartitionCopier {
             Some(chunk.high_watermark),
         );
         here.published().source_ends(chunk.high_watermark);
-        let ContiguousBatchPrefix { bytes, next, has_transactions } =
-            ContiguousBatchPrefix::of(&chunk);
+        let BatchesBeforeOffsetGap { bytes, next, has_transactions } =
+            BatchesBeforeOffsetGap::of(&chunk);
         if bytes > 0 {
             self.append(here, chunk.batches.slice(..bytes), next, has_transactions, open).await?;
         }
@@ -291,7 +291,7 @@ impl PartitionCopier {
         batches: Bytes,
         next: Offset,
         has_transactions: bool,
-        open: &mut InFlightChunks,
+        open: &mut InFlightMirrorAppends,
     ) -> Result<(), MirrorError> {
         if has_transactions && !self.has_new_format {
             // Raise the data directory's format version, so that releases without transaction support refuse to open
@@ -309,7 +309,7 @@ impl PartitionCopier {
         open.bytes += bytes;
         open.next = next;
         open.appends.push_back(Box::pin(async move {
-            ChunkAppendOutcome { base, bytes, records, acked: pending.await }
+            MirrorAppendOutcome { base, bytes, records, acked: pending.await }
         }));
         Ok(())
     }
@@ -318,9 +318,9 @@ impl PartitionCopier {
     fn note_stored(
         &mut self,
         here: &PartitionHandle,
-        stored: ChunkAppendOutcome,
+        stored: MirrorAppendOutcome,
     ) -> Result<(), MirrorError> {
-        let ChunkAppendOutcome { base, records, acked, .. } = stored;
+        let MirrorAppendOutcome { base, records, acked, .. } = stored;
         let ack = acked.map_err(|error| self.handle_append_error(here, &error))?;
         if ack.base_offset != base {
             return Err(MirrorError::Fatal(format!(

@@ -1,6 +1,6 @@
 //! Starts the housekeeping actor, and provides it with the list of logs to maintain.
 
-use crate::actors::housekeeping::{self, HousekeepingActor, WatchedPartition};
+use crate::actors::housekeeping::{self, HousekeepingActor, HousekeepingTarget};
 use crate::clustering::NodeFormationHost;
 use crate::log::SpaceAccount;
 use crate::replicas::LocalReplicaRegistry;
@@ -22,7 +22,7 @@ pub(crate) fn spawn(
         let all = partitions.all();
         let controller = home.as_ref().and_then(|home| home.group());
         let started = all.iter().filter_map(|(_, _, local)| local.started());
-        let watched = started.chain(&controller).map(|partition| WatchedPartition {
+        let watched = started.chain(&controller).map(|partition| HousekeepingTarget {
             log: partition.log.clone(),
             handle: partition.handle.clone(),
             has_age_limit: {

@@ -2,12 +2,12 @@
 //! actor, even while the actors restart.
 
 use super::table::Table;
-use crate::actors::raft::EntryLimits;
-use crate::history::runner::PublishedHistory;
+use crate::actors::raft::TopicAppendSettings;
+use crate::history::runner::PublishedRecordLifecycleState;
 use crate::log::scrub::DamageSink;
 use crate::log::{FreeSpaceWaiter, LogView};
 use crate::raft::Membership;
-use crate::tiering::{TierConfig, TieredReplica};
+use crate::tiering::{ReplicaTieringDeps, TieredReplica};
 use crate::transactions::settled::PublishedTransactions;
 use arc_swap::ArcSwapOption;
 use duramen_api::partition::{ReplicaProgress, ReplicaRole};
@@ -86,12 +86,12 @@ pub struct Published {
     flush_wait: Arc<WaitCell>,
     raft_wait: Arc<WaitCell>,
     readers: Arc<Readers>,
-    history: PublishedHistory,
+    history: PublishedRecordLifecycleState,
     tier: OnceLock<Box<TieredReplica>>,
     /// The table state. It is kept when the topic stops being a table, because the topic may become one again.
     table: OnceLock<Arc<Table>>,
     is_table: AtomicBool,
-    entry_limits: ArcSwapOption<EntryLimits>,
+    entry_limits: ArcSwapOption<TopicAppendSettings>,
     space_wait: ArcSwapOption<FreeSpaceWaiter>,
     damage: DamageSink,
     transactions: PublishedTransactions,
@@ -117,7 +117,7 @@ impl Default for Published {
             flush_wait: Arc::default(),
             raft_wait: Arc::default(),
             readers: Arc::default(),
-            history: PublishedHistory::default(),
+            history: PublishedRecordLifecycleState::default(),
             tier: OnceLock::new(),
             table: OnceLock::new(),
             is_table: AtomicBool::new(false),
@@ -246,7 +246,7 @@ impl Published {
     }
 
     /// Returns the published state of the replica's old records: its cold files, and the progress of work on them.
-    pub(crate) fn history(&self) -> &PublishedHistory {
+    pub(crate) fn history(&self) -> &PublishedRecordLifecycleState {
         &self.history
     }
 
@@ -261,7 +261,7 @@ impl Published {
     }
 
     /// Makes the replica tiered, or gives a tiered one new settings.
-    pub(crate) fn set_tier(&self, config: &Arc<TierConfig>) {
+    pub(crate) fn set_tier(&self, config: &Arc<ReplicaTieringDeps>) {
         let tier = self.tier.get_or_init(|| Box::new(TieredReplica::new(config)));
         tier.config.store(Arc::clone(config));
     }
@@ -284,11 +284,11 @@ impl Published {
     }
 
     /// Returns the entry limits from the topic's current settings, if any were set.
-    pub(crate) fn entry_limits(&self) -> Option<EntryLimits> {
+    pub(crate) fn entry_limits(&self) -> Option<TopicAppendSettings> {
         self.entry_limits.load().as_deref().copied()
     }
 
-    pub(crate) fn set_entry_limits(&self, limits: EntryLimits) {
+    pub(crate) fn set_entry_limits(&self, limits: TopicAppendSettings) {
         self.entry_limits.store(Some(Arc::new(limits)));
     }
 

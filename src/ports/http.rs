@@ -2,7 +2,7 @@
 
 use super::reports::NodeJsonReportSource;
 use super::{FrontendDeps, NodeBackend, NodeError, Port, Socket, grpc, port_limits};
-use duramen_admin::http::HttpRoutes;
+use duramen_admin::http::AdminRouteDependencies;
 use duramen_frontends::http::{AllowedHostNames, HttpFrontend, HttpLimits, PROTOCOL};
 use duramen_observe::metrics::MetricsSource;
 use duramen_ops::settings::Settings;
@@ -38,7 +38,7 @@ fn frontend(context: &FrontendDeps, backend: NodeBackend) -> HttpFrontend {
         directory: directory.clone(),
     }) as _);
     let schemas = context.admin.schemas.clone();
-    let admin = Arc::new(HttpRoutes { directory, schemas, reports });
+    let admin = Arc::new(AdminRouteDependencies { directory, schemas, reports });
     HttpFrontend { backend, limits, metrics_source: measure, queue, grpc, admin }
 }
 

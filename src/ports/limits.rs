@@ -1,6 +1,6 @@
 //! The limits that all ports of a node share. Front ends enforce them, and metrics and alerts read them.
 
-use duramen_frontends::net::call_limit::CallLimit;
+use duramen_frontends::net::call_limit::ConcurrentCallLimiter;
 use duramen_frontends::net::quota::{QuotaLimits, Quotas};
 use duramen_frontends::net::request_body::BodyMemoryBudget;
 use duramen_model::Clock;
@@ -15,7 +15,7 @@ pub(crate) struct NodeWideRequestLimits {
     /// The per-client quotas for appending and reading.
     pub quotas: Quotas,
     /// The limit on concurrent gRPC calls.
-    pub calls: CallLimit,
+    pub calls: ConcurrentCallLimiter,
 }
 
 impl NodeWideRequestLimits {
@@ -25,7 +25,7 @@ impl NodeWideRequestLimits {
         Self {
             request_budget: BodyMemoryBudget::new(admission.incoming_bytes_max.len()),
             quotas: Quotas::new(quota, Arc::clone(clock)),
-            calls: CallLimit::new(rpc.calls_max as usize),
+            calls: ConcurrentCallLimiter::new(rpc.calls_max as usize),
         }
     }
 }

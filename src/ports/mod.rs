@@ -112,7 +112,7 @@ impl Socket {
 
 /// A port of a running node.
 #[derive(Debug, Clone)]
-pub(crate) struct PortState {
+pub(crate) struct RunningFrontendPort {
     pub port: &'static Port,
     /// The bound address, or `None` if the port is disabled. A disabled port still has metrics.
     pub addr: Option<SocketAddr>,
@@ -123,7 +123,7 @@ pub(crate) struct PortState {
 
 /// The ports of a running node.
 #[derive(Debug, Clone)]
-pub struct Ports(pub(super) Vec<PortState>);
+pub struct Ports(pub(super) Vec<RunningFrontendPort>);
 
 /// The sockets of [`Ports`], in the same order.
 pub(crate) struct BoundListenerSockets(Vec<Option<Socket>>);
@@ -142,7 +142,7 @@ impl Ports {
                 Arc::new(ConnectionCounters::with_file_budget(files, port.serves_probes));
             let listeners = socket.iter().flat_map(|socket| socket.listeners.clone()).collect();
             let bound = socket.iter().flat_map(|socket| socket.bound.clone()).collect();
-            Ok((PortState { port, addr, listeners, bound, counters }, socket))
+            Ok((RunningFrontendPort { port, addr, listeners, bound, counters }, socket))
         };
         let opened: Result<_, NodeError> = PORTS.iter().chain(more).map(open).collect();
         opened.map(|(ports, sockets)| (Self(ports), BoundListenerSockets(sockets)))
@@ -191,7 +191,7 @@ impl Ports {
         frontends: &Supervisor,
         shards: &NodeShardThreads,
     ) {
-        for (PortState { port, counters, .. }, socket) in self.0.iter().zip(sockets) {
+        for (RunningFrontendPort { port, counters, .. }, socket) in self.0.iter().zip(sockets) {
             let Some(Socket { build, .. }) = socket else { continue };
             let serve = build(context, context.backend(port.protocol.name, counters));
             let place = if port.serves_probes { ActorThread::Control } else { shards.thread(0) };

@@ -4,7 +4,7 @@
 use duramen_frontends::grpc::RpcLimits;
 use duramen_frontends::http::{AllowedHostNames, HEADER_READ_MAX, HttpLimits};
 use duramen_frontends::kafka::{KafkaLimits, TopicDefaults};
-use duramen_frontends::net::call_limit::CallLimit;
+use duramen_frontends::net::call_limit::ConcurrentCallLimiter;
 use duramen_frontends::net::handshake::HANDSHAKE_MAX;
 use duramen_frontends::net::request_body::BodyMemoryBudget;
 use duramen_ops::settings::{ByteSize, Settings};
@@ -17,7 +17,7 @@ pub fn rpc(settings: &Settings) -> RpcLimits {
         connections_max: rpc.connections_max as usize,
         streams_max: rpc.streams_max,
         cancelled_max: 8 * rpc.streams_max as usize,
-        calls: CallLimit::new(rpc.calls_max as usize),
+        calls: ConcurrentCallLimiter::new(rpc.calls_max as usize),
         workers_max: admission.workers_max as usize,
         request_budget: BodyMemoryBudget::new(admission.incoming_bytes_max.len()),
         message_bytes_max: rpc.message_bytes_max.len(),

@@ -27,7 +27,7 @@ pub struct RaftConfig {
 
 /// Looks up the sizes of entries, so that messages keep to a byte limit. The Raft library cannot do that itself,
 /// because its entries hold placeholders instead of payloads.
-pub trait EntrySizes {
+pub trait RaftEntrySizeLookup {
     /// Returns how many of the first entries in `low..high` fit into `bytes_max`, but at least one. The range may
     /// include proposed entries that are not written yet.
     fn count_fitting(&self, low: RaftIndex, high: RaftIndex, bytes_max: u64) -> u64;
@@ -78,7 +78,7 @@ pub enum RaftEntryContent {
 
 /// An entry that the log must write.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NewEntry {
+pub struct RaftEntryToAppend {
     pub term: Term,
     /// The entry's index in the Raft log. If the log already has that index, it is truncated there first.
     pub index: RaftIndex,
@@ -88,7 +88,7 @@ pub struct NewEntry {
 
 /// The position at which the log restarts when a snapshot is installed. All existing entries are dropped.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LogStart {
+pub struct LogStartAfterSnapshot {
     /// The index just before the first new entry.
     pub index: RaftIndex,
     pub term: Term,
@@ -119,9 +119,9 @@ pub struct RaftStepEffects {
     /// The hard state, which must be made durable before `install` and `entries`.
     pub hard_state: Option<HardState>,
     /// A snapshot to install. The caller must empty the log and restart it at this position.
-    pub install: Option<LogStart>,
+    pub install: Option<LogStartAfterSnapshot>,
     /// The entries to make durable, in this order.
-    pub entries: Vec<NewEntry>,
+    pub entries: Vec<RaftEntryToAppend>,
     /// All entries up to this index are committed and durable on this replica, so their proposals may be acknowledged.
     /// After a restart, entries may be reported again.
     pub committed: Option<RaftIndex>,

@@ -45,7 +45,7 @@ pub enum InvalidPeerMessage {
 }
 
 /// The replica state against which a message is checked.
-pub(super) struct ReceivingReplicaState<'v> {
+pub(super) struct MessageRecipientRaftState<'v> {
     pub group: GroupId,
     pub me: ReplicaId,
     pub term: u64,
@@ -82,7 +82,7 @@ fn has_no_term(kind: PeerKind) -> bool {
 /// Validates a peer's message, and converts it to the Raft library's type.
 pub(super) fn to_engine_message(
     message: &PeerMessage,
-    view: &ReceivingReplicaState<'_>,
+    view: &MessageRecipientRaftState<'_>,
 ) -> Result<Message, InvalidPeerMessage> {
     if message.group != view.group || message.to != view.me || message.from == view.me {
         return Err(InvalidPeerMessage::WrongRecipient);
@@ -196,7 +196,7 @@ fn entries(message: &PeerMessage) -> Result<Vec<Entry>, InvalidPeerMessage> {
 fn to_engine_snapshot(
     snapshot: &PeerSnapshot,
     term: Term,
-    view: &ReceivingReplicaState<'_>,
+    view: &MessageRecipientRaftState<'_>,
 ) -> Result<Snapshot, InvalidPeerMessage> {
     let bounded = snapshot.index.0 <= NUMBER_MAX && snapshot.term <= term;
     if !bounded || snapshot.index == RaftIndex(0) || snapshot.term == Term(0) {
@@ -235,7 +235,7 @@ pub(super) fn decode_snapshot_data(snapshot: &Snapshot) -> Option<(Membership, R
 /// Rejects messages that would make the Raft library panic, or count entries that do not exist.
 fn check_against_log(
     message: &PeerMessage,
-    view: &ReceivingReplicaState<'_>,
+    view: &MessageRecipientRaftState<'_>,
 ) -> Result<(), InvalidPeerMessage> {
     let fits = match message.kind {
         PeerKind::Heartbeat => message.commit.0 <= view.last_index,

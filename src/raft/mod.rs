@@ -23,8 +23,9 @@ mod term_runs;
 mod tests;
 
 pub use effects::{
-    EntrySizes, LogStart, NewEntry, PayloadPlaceholder, RaftConfig, RaftEntryContent, RaftError,
-    RaftStepEffects, ReadIndexResult, RecoveredRaftState, ReplicaProgress, Role,
+    LogStartAfterSnapshot, PayloadPlaceholder, RaftConfig, RaftEntryContent, RaftEntrySizeLookup,
+    RaftEntryToAppend, RaftError, RaftStepEffects, ReadIndexResult, RecoveredRaftState,
+    ReplicaProgress, Role,
 };
 pub use hard_state::{
     HARD_STATE_FILE, HARD_STATE_MAGIC, HARD_STATE_VERSION, HardState, HardStateError, PendingChange,

@@ -12,13 +12,13 @@
 //! - A membership change is written to the hard state before its entry is written to the log.
 
 use super::effects::{
-    EntrySizes, PayloadPlaceholder, RaftConfig, RaftError, RecoveredRaftState, Role,
+    PayloadPlaceholder, RaftConfig, RaftEntrySizeLookup, RaftError, RecoveredRaftState, Role,
 };
 use super::followers::FollowerSendTracker;
 use super::hard_state::HardState;
 use super::membership::RaftMembership;
 use super::membership::{ChangeError, MemberStep, Membership, MembershipChange};
-use super::messages::{self, InvalidPeerMessage, ReceivingReplicaState};
+use super::messages::{self, InvalidPeerMessage, MessageRecipientRaftState};
 use super::outbox::RaftMessageOutbox;
 use super::storage::{RaftStorageState, SharedRaftStorage};
 use super::suspicion::LeaderFailureSuspicion;
@@ -89,7 +89,7 @@ impl PartitionRaft {
         config: RaftConfig,
         founders: &[ReplicaId],
         recovered: RecoveredRaftState,
-        sizes: Rc<dyn EntrySizes>,
+        sizes: Rc<dyn RaftEntrySizeLookup>,
         logger: &Logger,
     ) -> Result<Self, RaftError> {
         let RecoveredRaftState { hard_state, terms } = recovered;
@@ -219,7 +219,7 @@ impl PartitionRaft {
         let term_of = |index| raft.raft_log.term(index).ok().filter(|term| *term > 0);
         messages::to_engine_message(
             message,
-            &ReceivingReplicaState {
+            &MessageRecipientRaftState {
                 group: self.config.group,
                 me: self.config.me,
                 term: raft.term,

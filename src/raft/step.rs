@@ -2,7 +2,8 @@
 //! handle.
 
 use super::effects::{
-    LogStart, NewEntry, RaftEntryContent, RaftStepEffects, ReadIndexResult, Role,
+    LogStartAfterSnapshot, RaftEntryContent, RaftEntryToAppend, RaftStepEffects, ReadIndexResult,
+    Role,
 };
 use super::hard_state::PendingChange;
 use super::membership::RaftMembership;
@@ -82,7 +83,7 @@ impl PartitionRaft {
         changed
     }
 
-    fn note_start(&mut self, ready: &Ready) -> Option<LogStart> {
+    fn note_start(&mut self, ready: &Ready) -> Option<LogStartAfterSnapshot> {
         let meta = ready.snapshot().get_metadata();
         let index = RaftIndex(meta.index);
         let term = Term(meta.term);
@@ -98,12 +99,12 @@ impl PartitionRaft {
         state.hard_state.pending.clear();
         self.installing = Some((ready.number(), index));
         self.last_replace_step = ready.number();
-        Some(LogStart { index, term, membership, state: log })
+        Some(LogStartAfterSnapshot { index, term, membership, state: log })
     }
 
     /// Returns the entries to write, and whether a membership change is among them or among the entries that they
     /// replace.
-    fn note_entries(&mut self, ready: &mut Ready) -> (Vec<NewEntry>, bool) {
+    fn note_entries(&mut self, ready: &mut Ready) -> (Vec<RaftEntryToAppend>, bool) {
         let number = ready.number();
         let mut changes = false;
         // Record the entries in the storage now, because the Raft library looks for them there from its next call on.
@@ -132,7 +133,7 @@ impl PartitionRaft {
                     change: change.clone(),
                 });
             }
-            NewEntry { term, index, content }
+            RaftEntryToAppend { term, index, content }
         });
         (entries.collect(), changes)
     }

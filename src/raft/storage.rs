@@ -2,7 +2,7 @@
 //! payload, because the sender of a message reads payloads from the log. Entries that change the membership are marked
 //! as such, because the library counts the changes that are not applied yet.
 
-use super::effects::EntrySizes;
+use super::effects::RaftEntrySizeLookup;
 use super::hard_state::HardState;
 use super::membership::RaftMembership;
 use super::membership::encode_with_index;
@@ -19,7 +19,7 @@ const COMMITTED_PER_STEP_MAX: u64 = 4096;
 pub(super) struct RaftStorageState {
     pub terms: RunLengthTerms,
     pub hard_state: HardState,
-    pub sizes: Rc<dyn EntrySizes>,
+    pub sizes: Rc<dyn RaftEntrySizeLookup>,
 }
 
 /// The Raft state that the Raft library reads and [`super::PartitionRaft`] writes.

@@ -123,17 +123,17 @@ mod tests {
     }
 
     #[derive(Debug, Clone)]
-    enum TermLogOperation {
+    enum RunLengthTermsTestAction {
         Push { grow: u64 },
         Truncate { keep: u64 },
         Drop { upto: u64 },
     }
 
-    fn steps() -> impl Strategy<Value = Vec<TermLogOperation>> {
+    fn steps() -> impl Strategy<Value = Vec<RunLengthTermsTestAction>> {
         let step = prop_oneof![
-            6 => (0..3u64).prop_map(|grow| TermLogOperation::Push { grow: grow / 2 }),
-            1 => (0..8u64).prop_map(|keep| TermLogOperation::Truncate { keep }),
-            1 => (0..8u64).prop_map(|upto| TermLogOperation::Drop { upto }),
+            6 => (0..3u64).prop_map(|grow| RunLengthTermsTestAction::Push { grow: grow / 2 }),
+            1 => (0..8u64).prop_map(|keep| RunLengthTermsTestAction::Truncate { keep }),
+            1 => (0..8u64).prop_map(|upto| RunLengthTermsTestAction::Drop { upto }),
         ];
         proptest::collection::vec(step, 0..120)
     }
@@ -148,17 +148,17 @@ mod tests {
                 let first = list[0].0 + 1;
                 let last = list[list.len() - 1].0;
                 match step {
-                    TermLogOperation::Push { grow } => {
+                    RunLengthTermsTestAction::Push { grow } => {
                         term += grow;
                         list.push((last + 1, term));
                         runs.push(RaftIndex(last + 1), Term(term));
                     }
-                    TermLogOperation::Truncate { keep } => {
+                    RunLengthTermsTestAction::Truncate { keep } => {
                         let to = (first - 1 + keep).min(last);
                         list.retain(|(index, _)| *index <= to);
                         runs.truncate_after(RaftIndex(to));
                     }
-                    TermLogOperation::Drop { upto } => {
+                    RunLengthTermsTestAction::Drop { upto } => {
                         let to = (first + upto).min(last + 1);
                         list.retain(|(index, _)| index + 1 >= to);
                         runs.drop_before(RaftIndex(to));

@@ -6,7 +6,7 @@ use crate::actors::log::LogConfig;
 use crate::history::TopicCompactionPolicy;
 use crate::log::compact::{Mode, Rules};
 use crate::log::{FILES_PER_RETENTION, LogOptions, segment_bytes_for};
-use crate::tiering::{TierConfig, TieredRetentionLimits};
+use crate::tiering::{ReplicaTieringDeps, TieredRetentionLimits};
 use duramen_metadata::cluster::{LOCAL_RETENTION, LOCAL_RETENTION_BYTES, TopicSettings};
 use duramen_ops::settings::LogSettings;
 use std::sync::Arc;
@@ -70,7 +70,7 @@ fn tier(
     ReplicaStartSpec { group, topic_partition: place, settings, .. }: &ReplicaStartSpec,
     options: &mut LogOptions,
     context: &SharedReplicaDeps,
-) -> Option<Arc<TierConfig>> {
+) -> Option<Arc<ReplicaTieringDeps>> {
     if !settings.is_tiered() {
         return None;
     }
@@ -80,7 +80,7 @@ fn tier(
     options.retention_age_max = age_max.into_iter().chain(settings.duration(LOCAL_RETENTION)).min();
     let local_bytes = settings.bytes(LOCAL_RETENTION_BYTES);
     options.retention_bytes_max = bytes_max.into_iter().chain(local_bytes).min();
-    Some(Arc::new(TierConfig {
+    Some(Arc::new(ReplicaTieringDeps {
         group: *group,
         topic,
         partition,

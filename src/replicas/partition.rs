@@ -9,11 +9,13 @@ use crate::actors::log::{
     self as log_actor, IoPool, LogActor, LogPlan, RunRetention, SharedLogState,
 };
 use crate::actors::plugins::Plugins;
-use crate::actors::raft::{self as raft_actor, EntryLimits, RaftActor, RaftOptions, RaftPlan};
+use crate::actors::raft::{
+    self as raft_actor, RaftActor, RaftOptions, RaftPlan, TopicAppendSettings,
+};
 use crate::actors::tiering::SharedObjectStoreHandle;
 use crate::backup::restore::uploads::UploadedBackupFiles;
-use crate::history::HistoryStateMachine;
-use crate::history::runner::HistoryContext;
+use crate::history::RecordLifecycleStateMachine;
+use crate::history::runner::RecordLifecycleContext;
 use crate::log::batch::BatchLimits;
 use crate::log::disk::Disk;
 use crate::log::journal::LogKey;
@@ -26,7 +28,7 @@ use crate::partition::peers::PeerPost;
 use crate::partition::published::Published;
 use crate::partition::table::IndexMemory;
 use crate::replicas::shards::NodeShardThreads;
-use crate::tiering::TierState;
+use crate::tiering::ReplicaTieringState;
 use crate::tree::supervisor;
 use duramen_api::leadership::Leadership;
 use duramen_api::partition::Partition as PartitionObject;
@@ -71,7 +73,7 @@ pub(crate) struct SharedReplicaDeps {
     pub shard: ActorThread,
     pub shards: Arc<NodeShardThreads>,
     pub io_pool: Arc<IoPool>,
-    pub history: Arc<HistoryContext>,
+    pub history: Arc<RecordLifecycleContext>,
     pub index_memory: Arc<IndexMemory>,
     /// The node's access to the object store, or `None` if it has no store.
     pub store: Option<Arc<SharedObjectStoreHandle>>,
@@ -231,8 +233,9 @@ impl RunningReplica {
         let config = log_config(partition_plan, &log_settings, context);
         let limits = config.options.batch;
         let published = Arc::new(Published::default());
-        let tier = config.tier_settings().map(|it| TierState::new(it.retention, it.has_store));
-        published.history().begin(HistoryStateMachine::new(config.policy, tier));
+        let tier =
+            config.tier_settings().map(|it| ReplicaTieringState::new(it.retention, it.has_store));
+        published.history().begin(RecordLifecycleStateMachine::new(config.policy, tier));
         if let Some(tier) = &config.tier {
             published.set_tier(tier);
         }
@@ -338,7 +341,7 @@ impl RunningReplica {
         log: &LogSettings,
     ) -> Result<(), TreeError> {
         let options = raft_options(&context.settings, log, context.seed);
-        self.handle.published().set_entry_limits(EntryLimits::of(&options));
+        self.handle.published().set_entry_limits(TopicAppendSettings::of(&options));
         self.handle
             .set_record_rules(partition_plan.settings.record_rules(), log.retention_age.is_some());
         plugins::attach_plugins(&self.handle, &self.supervisor, context, partition_plan, log)?;

@@ -7,7 +7,7 @@ use crate::actors::task::{self as task_actor, TaskActor, TaskFactory};
 use crate::tree::task::until_stopped;
 use crate::tree::{CLOSE_GRACE, supervisor};
 use duramen_api::observe::ShardReport;
-use duramen_frontends::net::shards::{ShardConnections, ShardPool};
+use duramen_frontends::net::shards::{ShardPool, ShardThreadConnectionStats};
 use duramen_metadata::access::AUDIT_TOPIC;
 use duramen_metadata::cluster::INTERNAL;
 use duramen_ops::settings::Settings;
@@ -105,7 +105,7 @@ impl ShardThreadsView {
     /// Returns the load of each shard thread, indexed by its number. Sends no message to any actor.
     pub fn report(&self, partitions: &LocalReplicaRegistry) -> Vec<ShardReport> {
         let threads = self.threads.system_ids().into_iter();
-        let report = |(thread, connections): (Option<u32>, ShardConnections)| {
+        let report = |(thread, connections): (Option<u32>, ShardThreadConnectionStats)| {
             let mut report = ShardReport::default();
             report.busy = thread.and_then(thread_cpu_seconds).map(Duration::from_secs_f64);
             report.connections = connections.open;

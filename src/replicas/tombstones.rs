@@ -4,8 +4,8 @@
 use super::partition::RunningReplica;
 use super::topics::NodeTopicService;
 use crate::actors::task::TracedTaskStep;
-use crate::history::runner::HistoryContext;
-use crate::history::{Event, TombstoneExpiryLimit};
+use crate::history::runner::RecordLifecycleContext;
+use crate::history::{Event, TombstoneExpiryOffsetLimit};
 use crate::replicas::group_health::name_of;
 use crate::tree::task;
 use duramen_api::topics::TopicsApi;
@@ -29,7 +29,7 @@ pub(crate) fn spawn(
     root: &Supervisor,
     topics: NodeTopicService,
     compaction: Arc<dyn CompactionApi>,
-    history: Arc<HistoryContext>,
+    history: Arc<RecordLifecycleContext>,
 ) {
     task::spawn(root, "tombstones", move || {
         run(topics.clone(), Arc::clone(&compaction), Arc::clone(&history))
@@ -48,7 +48,7 @@ pub(super) fn due_before(replica: &RunningReplica) -> Offset {
 async fn run(
     topics: NodeTopicService,
     compaction: Arc<dyn CompactionApi>,
-    history: Arc<HistoryContext>,
+    history: Arc<RecordLifecycleContext>,
 ) {
     let mut catalogues = topics.control().watch();
     loop {
@@ -118,31 +118,34 @@ async fn send_expiry_limits(
 fn strictest_limit<'r>(
     catalogue: &Catalogue,
     others: impl Iterator<Item = &'r pb::ReplicaCompaction>,
-) -> TombstoneExpiryLimit {
+) -> TombstoneExpiryOffsetLimit {
     let limits = others.map(|other| {
         let node = name_of(catalogue, NodeId(other.node));
         match other.compaction.as_ref().map(|status| status.tombstones_due_before) {
-            Some(Some(offset)) => TombstoneExpiryLimit {
+            Some(Some(offset)) => TombstoneExpiryOffsetLimit {
                 kept_from: Offset(offset),
                 reason: format!(
                     "the replica on {node} still has the older records, or had them less than \
                      delete.retention.ms ago"
                 ),
             },
-            Some(None) => TombstoneExpiryLimit::not_yet(format!(
+            Some(None) => TombstoneExpiryOffsetLimit::not_yet(format!(
                 "{node} runs an older version, which does not report what it has removed"
             )),
-            None if other.error.is_empty() => {
-                TombstoneExpiryLimit::not_yet(format!("the replica on {node} does not compact yet"))
-            }
-            None => TombstoneExpiryLimit::not_yet(format!(
+            None if other.error.is_empty() => TombstoneExpiryOffsetLimit::not_yet(format!(
+                "the replica on {node} does not compact yet"
+            )),
+            None => TombstoneExpiryOffsetLimit::not_yet(format!(
                 "{node} is unreachable or not ready: {}",
                 other.error
             )),
         }
     });
     let strictest = limits.min_by_key(|limit| limit.kept_from);
-    strictest.unwrap_or(TombstoneExpiryLimit { kept_from: Offset(u64::MAX), reason: String::new() })
+    strictest.unwrap_or(TombstoneExpiryOffsetLimit {
+        kept_from: Offset(u64::MAX),
+        reason: String::new(),
+    })
 }
 
 #[cfg(test)]

@@ -3,9 +3,9 @@
 use super::address::free_port;
 use super::chance::seed;
 use super::control::ControlThread;
-use super::failure_output::NodeMessageLog;
+use super::failure_output::RecordedActorMessages;
 use super::node::{TestNode, TestNodeIncarnation};
-use super::switchable_disk::SwitchableDisk;
+use super::switchable_disk::PowerSwitchedDisk;
 use super::wait::{PATIENCE, until_or};
 use crate::log::disk::{Disk, RealDisk, SimDisk};
 use crate::node::{NodeError, Surroundings};
@@ -122,7 +122,7 @@ impl TestNodeBuilder {
         let directory = TempDir::with_prefix("duramen-test-")
             .expect("a test needs a directory for temporary files");
         settings.data_dir = directory.path().join("data");
-        let story = NodeMessageLog::begin(seed);
+        let story = RecordedActorMessages::begin(seed);
         let is_alone = !settings.gossip.joins();
         PersistentTestNodeState {
             _directory: directory,
@@ -149,7 +149,7 @@ pub(super) struct PersistentTestNodeState {
     log_control: Option<LogControl>,
     pub(super) seed: u64,
     pub(super) timeout: Duration,
-    pub(super) message_log: Arc<NodeMessageLog>,
+    pub(super) message_log: Arc<RecordedActorMessages>,
     /// Whether the node is a single-node cluster: it has no join addresses, and was the only member whenever it
     /// stopped.
     pub(super) is_alone: bool,
@@ -161,7 +161,7 @@ impl PersistentTestNodeState {
             Some(disk) => Arc::new(disk.clone()),
             None => Arc::new(RealDisk),
         };
-        let machine = SwitchableDisk::new(disk);
+        let machine = PowerSwitchedDisk::new(disk);
         let surroundings = || Surroundings {
             disk: Arc::new(machine.clone()),
             seed: Some(self.seed),

@@ -3,7 +3,7 @@
 
 use super::address::Subnet;
 use super::builder::TestNodeBuilder;
-use super::load::{Load, LoadPlan, LoadTarget};
+use super::load::{Load, LoadGeneratorTarget, LoadPlan};
 use super::node::TestNode;
 use super::settle;
 use super::stopped::Stopped;
@@ -272,7 +272,10 @@ impl Cluster {
 
     /// Starts producing to and consuming from partition 0 of a topic, rotating through the nodes.
     pub fn load(&self, topic: &str, plan: LoadPlan) -> Load {
-        let aim = LoadTarget { addresses: Arc::clone(&self.load_addresses), topic: topic.into() };
+        let aim = LoadGeneratorTarget {
+            addresses: Arc::clone(&self.load_addresses),
+            topic: topic.into(),
+        };
         Load::start(aim, plan, PATIENCE)
     }
 

@@ -11,13 +11,13 @@ const LINES_MAX: usize = 200;
 
 thread_local! {
     /// The nodes that this thread started, in order.
-    static STORIES: RefCell<Vec<Weak<NodeMessageLog>>> = const { RefCell::new(Vec::new()) };
+    static STORIES: RefCell<Vec<Weak<RecordedActorMessages>>> = const { RefCell::new(Vec::new()) };
     static IS_TOLD: Cell<bool> = const { Cell::new(false) };
 }
 
 /// The recorded actor messages of one node, across all its restarts.
 #[derive(Debug)]
-pub(super) struct NodeMessageLog {
+pub(super) struct RecordedActorMessages {
     /// The node's number among those that its thread started, counting from 1.
     number: usize,
     name: String,
@@ -27,7 +27,7 @@ pub(super) struct NodeMessageLog {
     past: Mutex<Vec<(Arc<str>, Entry)>>,
 }
 
-impl NodeMessageLog {
+impl RecordedActorMessages {
     /// Creates the message log of a node that the calling thread is starting.
     pub(super) fn begin(seed: u64) -> Arc<Self> {
         // Allow the messages to be printed again, because this thread may now be running another test.
@@ -85,13 +85,13 @@ pub(super) fn print_if_panicking() {
 
 /// The messages of all nodes of this thread, merged.
 pub(super) fn format_merged_messages() -> String {
-    let stories: Vec<Arc<NodeMessageLog>> =
+    let stories: Vec<Arc<RecordedActorMessages>> =
         STORIES.with_borrow(|stories| stories.iter().filter_map(Weak::upgrade).collect());
     let mut lines: Vec<(usize, Arc<str>, Entry)> = Vec::new();
     let mut text = String::new();
     let variable = super::SEED_VARIABLE;
     for (number, story) in stories.iter().enumerate() {
-        let NodeMessageLog { name, seed, .. } = &**story;
+        let RecordedActorMessages { name, seed, .. } = &**story;
         writeln!(text, "{name}: seed {seed}; the same again with {variable}={seed}")
             .expect("writing to a String cannot fail");
         lines.extend(story.entries().into_iter().map(|(path, entry)| (number, path, entry)));

@@ -137,9 +137,9 @@ impl SupervisionEventHistory {
 }
 
 /// Formats an event for the output of a failing test.
-pub(super) struct EventLine<'a>(pub(super) &'a Event);
+pub(super) struct SupervisionEventDisplay<'a>(pub(super) &'a Event);
 
-impl fmt::Display for EventLine<'_> {
+impl fmt::Display for SupervisionEventDisplay<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Event { path, generation, at, kind } = self.0;
         write!(f, "{:>10.3} ms  {path} (generation {generation}) ", at.as_secs_f64() * 1e3)?;

@@ -2,11 +2,11 @@
 
 use super::builder::{PersistentTestNodeState, TestNodeBuilder};
 use super::control::{ControlThread, TestNodeHandles};
-use super::history::{EventLine, Mark, What};
+use super::history::{Mark, SupervisionEventDisplay, What};
 use super::leaks::NodeLeakChecker;
-use super::load::{Load, LoadPlan, LoadTarget};
+use super::load::{Load, LoadGeneratorTarget, LoadPlan};
 use super::stopped::Stopped;
-use super::switchable_disk::SwitchableDisk;
+use super::switchable_disk::PowerSwitchedDisk;
 use super::wait::{block_on, until_or};
 use super::{failure_output, settle};
 use crate::actors::replicator::Peers;
@@ -35,7 +35,7 @@ const EVENTS_SHOWN: usize = 40;
 pub(super) struct TestNodeIncarnation {
     pub(super) thread: ControlThread,
     pub(super) handles: TestNodeHandles,
-    pub(super) disk: SwitchableDisk,
+    pub(super) disk: PowerSwitchedDisk,
 }
 
 /// A running node under test. Dropping it stops the node without further checks, and prints its messages if the test is
@@ -446,7 +446,7 @@ impl TestNode {
 
     /// Begins to produce and consume through gRPC clients.
     pub fn load(&self, plan: LoadPlan) -> Load {
-        Load::start(LoadTarget::at(self.rpc_addr()), plan, self.installation().timeout)
+        Load::start(LoadGeneratorTarget::at(self.rpc_addr()), plan, self.installation().timeout)
     }
 
     // Stopping
@@ -549,5 +549,5 @@ pub(super) fn flatten_tree(status: &TreeStatus) -> Vec<&TreeStatus> {
 }
 
 fn show(events: &[Event]) -> String {
-    events.iter().map(|event| format!("{}\n", EventLine(event))).collect()
+    events.iter().map(|event| format!("{}\n", SupervisionEventDisplay(event))).collect()
 }

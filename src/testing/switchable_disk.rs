@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 /// A disk with an off switch. Clones share the switch.
 #[derive(Debug, Clone)]
-pub(super) struct SwitchableDisk {
+pub(super) struct PowerSwitchedDisk {
     disk: Arc<dyn Disk>,
     switch: DiskPowerSwitch,
 }
@@ -37,7 +37,7 @@ impl fmt::Debug for DiskPowerSwitch {
     }
 }
 
-impl SwitchableDisk {
+impl PowerSwitchedDisk {
     pub(super) fn new(disk: Arc<dyn Disk>) -> Self {
         Self { disk, switch: DiskPowerSwitch::default() }
     }
@@ -47,11 +47,11 @@ impl SwitchableDisk {
     }
 
     fn file(&self, file: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
-        Arc::new(SwitchableDiskFile { file, switch: self.switch.clone() })
+        Arc::new(PowerSwitchedFile { file, switch: self.switch.clone() })
     }
 }
 
-impl Disk for SwitchableDisk {
+impl Disk for PowerSwitchedDisk {
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
         self.switch.check()?;
         self.disk.create_dir_all(path)
@@ -99,12 +99,12 @@ impl Disk for SwitchableDisk {
 }
 
 #[derive(Debug)]
-struct SwitchableDiskFile {
+struct PowerSwitchedFile {
     file: Arc<dyn DiskFile>,
     switch: DiskPowerSwitch,
 }
 
-impl DiskFile for SwitchableDiskFile {
+impl DiskFile for PowerSwitchedFile {
     fn len(&self) -> io::Result<u64> {
         self.switch.check()?;
         self.file.len()
@@ -148,17 +148,17 @@ impl DiskFile for SwitchableDiskFile {
     fn map(&self, len_bytes: usize) -> io::Result<Box<dyn Map>> {
         self.switch.check()?;
         let map = self.file.map(len_bytes)?;
-        Ok(Box::new(SwitchableMemoryMap { map, switch: self.switch.clone() }))
+        Ok(Box::new(PowerSwitchedMemoryMap { map, switch: self.switch.clone() }))
     }
 }
 
 #[derive(Debug)]
-struct SwitchableMemoryMap {
+struct PowerSwitchedMemoryMap {
     map: Box<dyn Map>,
     switch: DiskPowerSwitch,
 }
 
-impl Map for SwitchableMemoryMap {
+impl Map for PowerSwitchedMemoryMap {
     fn len(&self) -> usize {
         self.map.len()
     }

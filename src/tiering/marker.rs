@@ -6,11 +6,11 @@ use duramen_store::{Store, StoreError};
 
 /// The marker object that identifies a cluster's store. The object is empty, and its name carries all the information.
 #[derive(Debug)]
-pub(crate) struct StoreIdentityMarker {
+pub(crate) struct ObjectStoreIdentityMarker {
     key: String,
 }
 
-impl StoreIdentityMarker {
+impl ObjectStoreIdentityMarker {
     pub fn new(cluster_id: &str, id: &str) -> Self {
         Self { key: format!("{cluster_id}/marker-{id}") }
     }

@@ -1,8 +1,8 @@
 //! Decides which tiering work is due for a replica: listing, uploading or deleting objects.
 
-use super::TierState;
+use super::ReplicaTieringState;
 use super::state::PAUSE_MIN;
-use crate::history::{HistoryCommand, HistoryInputs};
+use crate::history::{RecordLifecycleCommand, RecordLifecycleInputs};
 use duramen_model::Offset;
 use std::ops::Range;
 use std::time::Duration;
@@ -43,7 +43,7 @@ impl DueTieringWork {
     }
 }
 
-impl TierState {
+impl ReplicaTieringState {
     /// The delay after an append before a replica checks for work, and the interval between checks while work is
     /// imminent.
     pub const ACTIVE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -52,8 +52,8 @@ impl TierState {
     /// object store. Also schedules the next check.
     pub(crate) fn check_for_work(
         &mut self,
-        inputs: &HistoryInputs<'_>,
-        out: &mut Vec<HistoryCommand>,
+        inputs: &RecordLifecycleInputs<'_>,
+        out: &mut Vec<RecordLifecycleCommand>,
     ) {
         if !self.has_store || !self.is_open {
             return;
@@ -64,12 +64,12 @@ impl TierState {
             for may_upload in [false, true] {
                 let kind = usize::from(may_upload);
                 if needs[kind] && !std::mem::replace(&mut self.requested_cycles[kind], true) {
-                    out.push(HistoryCommand::AcquireStorePermit { may_upload });
+                    out.push(RecordLifecycleCommand::AcquireStorePermit { may_upload });
                 }
             }
         }
         let is_at_rest = due.is_idle && needs == [false; 2];
-        out.push(HistoryCommand::ScheduleCheck(if is_at_rest {
+        out.push(RecordLifecycleCommand::ScheduleCheck(if is_at_rest {
             IDLE_CHECK_INTERVAL
         } else {
             Self::ACTIVE_CHECK_INTERVAL
@@ -81,7 +81,7 @@ impl TierState {
     pub(super) fn begin_listing(
         &mut self,
         local: Offset,
-        inputs: &HistoryInputs<'_>,
+        inputs: &RecordLifecycleInputs<'_>,
     ) -> Option<Offset> {
         let is_routine = self.last_full_listing_at.is_some_and(|at| inputs.instant - at < REFRESH)
             && self.last_listing.is_some_and(|(_, listed_as)| listed_as == inputs.leader_term)
@@ -97,8 +97,10 @@ impl TierState {
         first.map(|object| object.base)
     }
 
-    pub(super) fn due_work(&self, inputs: &HistoryInputs<'_>) -> DueTieringWork {
-        let HistoryInputs { instant: now, deleted_before: deleted, leader_term: led, .. } = *inputs;
+    pub(super) fn due_work(&self, inputs: &RecordLifecycleInputs<'_>) -> DueTieringWork {
+        let RecordLifecycleInputs {
+            instant: now, deleted_before: deleted, leader_term: led, ..
+        } = *inputs;
         let listing = &self.listing;
         if self.retry_at.is_some_and(|at| at > now) {
             return DueTieringWork::default();

@@ -23,7 +23,7 @@ const UNKNOWN: u64 = u64::MAX;
 
 /// A replica's tiering configuration, for one version of its topic's settings.
 #[derive(Debug)]
-pub(crate) struct TierConfig {
+pub(crate) struct ReplicaTieringDeps {
     pub group: GroupId,
     pub topic: TopicName,
     pub partition: u32,
@@ -35,7 +35,7 @@ pub(crate) struct TierConfig {
     pub access: Option<Arc<SharedObjectStoreHandle>>,
 }
 
-impl TierConfig {
+impl ReplicaTieringDeps {
     pub(crate) fn object_bytes_max(&self) -> u64 {
         self.segment_bytes_max.min(OBJECT_BYTES_MAX)
     }
@@ -47,7 +47,7 @@ pub(crate) struct TieredReplica {
     /// The partition's name, as `TOPIC/N`.
     pub name: String,
     /// The version of the configuration that the log actor has adopted.
-    pub config: ArcSwap<TierConfig>,
+    pub config: ArcSwap<ReplicaTieringDeps>,
     /// The node's access to the object store, or `None` if it has no store.
     pub access: Option<Arc<SharedObjectStoreHandle>>,
     pub(crate) uploaded_bytes: AtomicU64,
@@ -57,7 +57,7 @@ pub(crate) struct TieredReplica {
 }
 
 impl TieredReplica {
-    pub fn new(config: &Arc<TierConfig>) -> Self {
+    pub fn new(config: &Arc<ReplicaTieringDeps>) -> Self {
         Self {
             group: config.group,
             name: format!("{}/{}", config.topic, config.partition),

@@ -2,7 +2,7 @@
 //! are due, and `sync_cycle.rs` issues them one after another.
 
 use super::sync_cycle::TieringSyncCycle;
-use crate::history::{HistoryCommand, HistoryInputs};
+use crate::history::{RecordLifecycleCommand, RecordLifecycleInputs};
 use crate::tiering::{PartitionObjectListing, TieredRetentionLimits};
 use duramen_model::{Offset, Term};
 use std::ops::Range;
@@ -30,13 +30,13 @@ pub enum TieringDiagnosticEvent {
 
 /// The tiering settings of a topic and its node.
 #[derive(Debug, Clone, Copy)]
-pub struct TierSettings {
+pub struct TopicTieringSettings {
     pub retention: TieredRetentionLimits,
     pub has_store: bool,
 }
 
 #[derive(Debug, Clone, Default)]
-pub struct TierState {
+pub struct ReplicaTieringState {
     pub(super) retention: TieredRetentionLimits,
     pub(super) has_store: bool,
     /// Whether the log has been opened since the replica last restarted.
@@ -84,7 +84,7 @@ pub struct TierState {
     pub(super) damage: Option<(Offset, String)>,
 }
 
-impl TierState {
+impl ReplicaTieringState {
     pub fn new(retention: TieredRetentionLimits, has_store: bool) -> Self {
         Self { retention, has_store, ..Self::default() }
     }
@@ -122,8 +122,8 @@ impl TierState {
     pub(crate) fn on_log_opened(
         &mut self,
         floor: Option<Offset>,
-        inputs: &HistoryInputs<'_>,
-        out: &mut Vec<HistoryCommand>,
+        inputs: &RecordLifecycleInputs<'_>,
+        out: &mut Vec<RecordLifecycleCommand>,
     ) {
         self.is_open = true;
         self.floor = floor.unwrap_or(self.floor);
@@ -133,8 +133,8 @@ impl TierState {
     pub(crate) fn on_housekeeping_done(
         &mut self,
         wanted: Option<Offset>,
-        inputs: &HistoryInputs<'_>,
-        out: &mut Vec<HistoryCommand>,
+        inputs: &RecordLifecycleInputs<'_>,
+        out: &mut Vec<RecordLifecycleCommand>,
     ) {
         if wanted > Some(self.retention_target) {
             self.poll_interval = Duration::ZERO;
@@ -150,7 +150,7 @@ impl TierState {
         listing: PartitionObjectListing,
         local_start: Offset,
         leader_term: Option<Term>,
-        inputs: &HistoryInputs<'_>,
+        inputs: &RecordLifecycleInputs<'_>,
     ) -> bool {
         let is_same = self.last_listing.is_some() && *self.listing == listing;
         self.poll_interval =
@@ -182,8 +182,8 @@ impl TierState {
 
     pub(crate) fn mark_listing_suspect(
         &mut self,
-        inputs: &HistoryInputs<'_>,
-        out: &mut Vec<HistoryCommand>,
+        inputs: &RecordLifecycleInputs<'_>,
+        out: &mut Vec<RecordLifecycleCommand>,
     ) {
         self.is_listing_stale = true;
         self.check_for_work(inputs, out);
@@ -192,13 +192,15 @@ impl TierState {
     pub(crate) fn on_load_finished(
         &mut self,
         failure: Option<String>,
-        inputs: &HistoryInputs<'_>,
-        out: &mut Vec<HistoryCommand>,
+        inputs: &RecordLifecycleInputs<'_>,
+        out: &mut Vec<RecordLifecycleCommand>,
     ) {
         if self.load_failure.is_none()
             && let Some(reason) = &failure
         {
-            out.push(HistoryCommand::Log(TieringDiagnosticEvent::LoadFailed(reason.clone())));
+            out.push(RecordLifecycleCommand::Log(TieringDiagnosticEvent::LoadFailed(
+                reason.clone(),
+            )));
         }
         self.is_listing_stale |= failure.is_some();
         self.load_failure = failure.map(|failure| (inputs.instant, failure));
@@ -209,14 +211,14 @@ impl TierState {
         &mut self,
         at: Offset,
         damage: Option<String>,
-        out: &mut Vec<HistoryCommand>,
+        out: &mut Vec<RecordLifecycleCommand>,
     ) {
         let Some(damage) = damage else {
             self.damage.take_if(|(known, _)| *known == at);
             return;
         };
         if self.damage.replace((at, damage.clone())).is_none() {
-            out.push(HistoryCommand::Log(TieringDiagnosticEvent::ObjectDamaged(damage)));
+            out.push(RecordLifecycleCommand::Log(TieringDiagnosticEvent::ObjectDamaged(damage)));
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The status of a replica's objects, for readers, `describe`, `explain` and metrics.
 
-use super::TierState;
+use super::ReplicaTieringState;
 use crate::history::{Event, LocalLogExtent};
 use crate::tiering::TieredObject;
 use duramen_api::tiering::{TieringState as State, TieringStatus};
@@ -22,7 +22,7 @@ fn describe_gap(gap: &Range<Offset>) -> String {
     )
 }
 
-impl TierState {
+impl ReplicaTieringState {
     /// Returns the object that holds `offset`, which must be below the local start and not below the partition's start.
     pub fn object_containing(&self, offset: Offset) -> Option<TieredObject> {
         self.listing.object_containing(offset)

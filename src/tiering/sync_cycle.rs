@@ -1,9 +1,9 @@
 //! One sync cycle of a replica with the object store. The replica lists its objects and, if it leads, advances the
 //! start offset, deletes expired objects, and uploads one object.
 
-use super::TierState;
+use super::ReplicaTieringState;
 use super::state::{PAUSE_MIN, TieringDiagnosticEvent};
-use crate::history::{HistoryCommand, HistoryInputs};
+use crate::history::{RecordLifecycleCommand, RecordLifecycleInputs};
 use crate::tiering::{PartitionObjectListing, TieredObject};
 use duramen_guards::RetryPolicy;
 use duramen_model::{Offset, Term};
@@ -26,7 +26,7 @@ pub(super) struct TieringSyncCycle {
     pub has_new_settings: bool,
 }
 
-pub enum StoreRequest {
+pub enum ObjectStoreRequest {
     /// Verify that the object store belongs to this cluster.
     Check,
     /// List the objects from offset `from` on, or all objects if it is `None`. On a leader, also verify that no object
@@ -63,7 +63,7 @@ pub enum ObjectStoreResponse {
     Unanswered,
 }
 
-impl StoreRequest {
+impl ObjectStoreRequest {
     /// Returns the request's name as `duramen tap` shows it.
     pub fn name(&self) -> &'static str {
         match self {
@@ -77,7 +77,7 @@ impl StoreRequest {
     }
 }
 
-impl fmt::Debug for StoreRequest {
+impl fmt::Debug for ObjectStoreRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name())?;
         match self {
@@ -121,12 +121,12 @@ impl fmt::Debug for ObjectStoreResponse {
     }
 }
 
-impl TierState {
+impl ReplicaTieringState {
     pub(crate) fn begin_cycle(
         &mut self,
         may_upload: bool,
-        inputs: &HistoryInputs<'_>,
-        out: &mut Vec<HistoryCommand>,
+        inputs: &RecordLifecycleInputs<'_>,
+        out: &mut Vec<RecordLifecycleCommand>,
     ) {
         self.requested_cycles[usize::from(may_upload)] = false;
         let due = self.due_work(inputs);
@@ -138,17 +138,17 @@ impl TierState {
                 at_listing_start: (Offset(0), None),
                 has_new_settings: false,
             });
-            out.push(HistoryCommand::Store(StoreRequest::Check));
+            out.push(RecordLifecycleCommand::Store(ObjectStoreRequest::Check));
         } else {
-            out.push(HistoryCommand::ReleaseStorePermit);
+            out.push(RecordLifecycleCommand::ReleaseStorePermit);
         }
     }
 
     pub(crate) fn on_store_response(
         &mut self,
         response: ObjectStoreResponse,
-        inputs: &HistoryInputs<'_>,
-        out: &mut Vec<HistoryCommand>,
+        inputs: &RecordLifecycleInputs<'_>,
+        out: &mut Vec<RecordLifecycleCommand>,
     ) {
         let Some(cycle) = self.cycle else { return };
         let has_uploaded =
@@ -157,9 +157,11 @@ impl TierState {
         let failure = match self.next_request(response, cycle, inputs, out) {
             // An upload is due, but this cycle may not upload. Do not count the cycle as a success, because only a
             // successful upload may clear an earlier upload failure.
-            Ok(Some(StoreRequest::Upload(_))) if !cycle.may_upload => return self.abort_cycle(out),
+            Ok(Some(ObjectStoreRequest::Upload(_))) if !cycle.may_upload => {
+                return self.abort_cycle(out);
+            }
             Ok(None) if is_interrupted => return self.abort_cycle(out),
-            Ok(Some(request)) => return out.push(HistoryCommand::Store(request)),
+            Ok(Some(request)) => return out.push(RecordLifecycleCommand::Store(request)),
             Ok(None) => None,
             Err(reason) => Some(reason),
         };
@@ -169,7 +171,7 @@ impl TierState {
         if has_uploaded {
             self.check_for_work(inputs, out)
         } else {
-            out.push(HistoryCommand::ScheduleCheck(Self::ACTIVE_CHECK_INTERVAL))
+            out.push(RecordLifecycleCommand::ScheduleCheck(Self::ACTIVE_CHECK_INTERVAL))
         }
     }
 
@@ -178,9 +180,9 @@ impl TierState {
         &mut self,
         response: ObjectStoreResponse,
         cycle: TieringSyncCycle,
-        inputs: &HistoryInputs<'_>,
-        out: &mut Vec<HistoryCommand>,
-    ) -> Result<Option<StoreRequest>, String> {
+        inputs: &RecordLifecycleInputs<'_>,
+        out: &mut Vec<RecordLifecycleCommand>,
+    ) -> Result<Option<ObjectStoreRequest>, String> {
         Ok(match response {
             ObjectStoreResponse::Checked => {
                 self.list(cycle, inputs).or_else(|| self.confirm(inputs))
@@ -194,8 +196,8 @@ impl TierState {
             ObjectStoreResponse::Started(start) => {
                 self.set_listing(self.listing.starting_at(start));
                 out.extend([
-                    HistoryCommand::WakeReaders,
-                    HistoryCommand::Log(TieringDiagnosticEvent::StartAdvanced(start)),
+                    RecordLifecycleCommand::WakeReaders,
+                    RecordLifecycleCommand::Log(TieringDiagnosticEvent::StartAdvanced(start)),
                 ]);
                 self.delete(inputs)
             }
@@ -219,8 +221,8 @@ impl TierState {
     fn list(
         &mut self,
         cycle: TieringSyncCycle,
-        inputs: &HistoryInputs<'_>,
-    ) -> Option<StoreRequest> {
+        inputs: &RecordLifecycleInputs<'_>,
+    ) -> Option<ObjectStoreRequest> {
         let local = inputs.local?;
         if !self.due_work(inputs).needs_listing {
             return None;
@@ -230,15 +232,15 @@ impl TierState {
             Some(TieringSyncCycle { at_listing_start: (local_start, inputs.leader_term), ..cycle });
         let known = Arc::clone(&self.listing);
         let from = self.begin_listing(local_start, inputs);
-        Some(StoreRequest::List { known, from, leads: inputs.leader_term.is_some() })
+        Some(ObjectStoreRequest::List { known, from, leads: inputs.leader_term.is_some() })
     }
 
     fn on_listing_received(
         &mut self,
         listing: PartitionObjectListing,
         cycle: TieringSyncCycle,
-        inputs: &HistoryInputs<'_>,
-        out: &mut Vec<HistoryCommand>,
+        inputs: &RecordLifecycleInputs<'_>,
+        out: &mut Vec<RecordLifecycleCommand>,
     ) -> Result<(), String> {
         // Treat an unexpectedly empty listing as a failed request, not as lost data, which would make consumers fail.
         // SeaweedFS, for example, returns empty listings while it shuts down.
@@ -253,59 +255,63 @@ impl TierState {
         let (local_start, leader_term) = cycle.at_listing_start;
         out.extend(
             self.take_listing(listing, local_start, leader_term, inputs)
-                .then_some(HistoryCommand::RunHousekeeping),
+                .then_some(RecordLifecycleCommand::RunHousekeeping),
         );
         if was_whole && let Some(reason) = self.damage_in_store(inputs.deleted_before) {
-            out.push(HistoryCommand::Log(TieringDiagnosticEvent::Damaged(reason)));
+            out.push(RecordLifecycleCommand::Log(TieringDiagnosticEvent::Damaged(reason)));
         }
-        out.push(HistoryCommand::WakeReaders);
+        out.push(RecordLifecycleCommand::WakeReaders);
         Ok(())
     }
 
-    fn confirm(&self, inputs: &HistoryInputs<'_>) -> Option<StoreRequest> {
+    fn confirm(&self, inputs: &RecordLifecycleInputs<'_>) -> Option<ObjectStoreRequest> {
         if self.due_work(inputs).required_start.is_some() && !inputs.is_held_by_backup {
-            Some(StoreRequest::Confirm)
+            Some(ObjectStoreRequest::Confirm)
         } else {
             self.move_start(false, inputs)
         }
     }
 
-    fn move_start(&self, may_remove: bool, inputs: &HistoryInputs<'_>) -> Option<StoreRequest> {
+    fn move_start(
+        &self,
+        may_remove: bool,
+        inputs: &RecordLifecycleInputs<'_>,
+    ) -> Option<ObjectStoreRequest> {
         let due = self.due_work(inputs);
         let start =
             if may_remove { due.required_start.or(due.initial_start) } else { due.initial_start };
-        start.map(StoreRequest::StartAt).or_else(|| self.delete(inputs))
+        start.map(ObjectStoreRequest::StartAt).or_else(|| self.delete(inputs))
     }
 
-    fn delete(&self, inputs: &HistoryInputs<'_>) -> Option<StoreRequest> {
+    fn delete(&self, inputs: &RecordLifecycleInputs<'_>) -> Option<ObjectStoreRequest> {
         if self.due_work(inputs).needs_deletion && !inputs.is_held_by_backup {
-            Some(StoreRequest::Delete(self.listing.obsolete_names(DELETIONS_MAX)))
+            Some(ObjectStoreRequest::Delete(self.listing.obsolete_names(DELETIONS_MAX)))
         } else {
             self.upload(inputs)
         }
     }
 
-    fn upload(&self, inputs: &HistoryInputs<'_>) -> Option<StoreRequest> {
-        self.due_work(inputs).upload_range.map(StoreRequest::Upload)
+    fn upload(&self, inputs: &RecordLifecycleInputs<'_>) -> Option<ObjectStoreRequest> {
+        self.due_work(inputs).upload_range.map(ObjectStoreRequest::Upload)
     }
 
     /// Ends a sync cycle that has neither failed nor succeeded.
-    fn abort_cycle(&mut self, out: &mut Vec<HistoryCommand>) {
+    fn abort_cycle(&mut self, out: &mut Vec<RecordLifecycleCommand>) {
         self.cycle = None;
         out.extend([
-            HistoryCommand::ReleaseStorePermit,
-            HistoryCommand::ScheduleCheck(Self::ACTIVE_CHECK_INTERVAL),
+            RecordLifecycleCommand::ReleaseStorePermit,
+            RecordLifecycleCommand::ScheduleCheck(Self::ACTIVE_CHECK_INTERVAL),
         ]);
     }
 
     fn end_cycle(
         &mut self,
         failure: Option<String>,
-        inputs: &HistoryInputs<'_>,
-        out: &mut Vec<HistoryCommand>,
+        inputs: &RecordLifecycleInputs<'_>,
+        out: &mut Vec<RecordLifecycleCommand>,
     ) {
         if failure.is_some() != self.failure.is_some() {
-            out.push(HistoryCommand::Log(
+            out.push(RecordLifecycleCommand::Log(
                 failure
                     .clone()
                     .map_or(TieringDiagnosticEvent::Working, TieringDiagnosticEvent::Failing),
@@ -316,6 +322,6 @@ impl TierState {
         self.failures = failure.as_ref().map_or(0, |_| self.failures.saturating_add(1));
         self.failure = failure;
         self.cycle = None;
-        out.push(HistoryCommand::ReleaseStorePermit);
+        out.push(RecordLifecycleCommand::ReleaseStorePermit);
     }
 }

@@ -7,7 +7,7 @@ use duramen::log::disk::{Disk, RealDisk};
 use duramen::log::{Entry, EntryPayload, Log, LogOptions};
 use duramen::model::{Record, SystemClock, Term, Timestamp};
 use duramen::ops::data_dir::DataDir;
-use duramen_sim::{Machine, PowerCut, simulate};
+use duramen_sim::{Machine, PowerCutDataLoss, simulate};
 use std::sync::Arc;
 
 #[test]
@@ -29,7 +29,7 @@ fn the_directory_of_a_replica_survives_wherever_the_first_start_was_killed() {
             let is_interrupted = machine.is_paused();
             machine.kill();
             machine.spawn(start).join().unwrap();
-            machine.cut_power(PowerCut::Lost);
+            machine.cut_power(PowerCutDataLoss::Lost);
             assert!(replica().is_dir(), "after a kill at step {step}");
             if !is_interrupted {
                 return assert!(step > 4, "each of the four directories needs a sync");
@@ -69,7 +69,7 @@ fn a_synced_entry_survives_wherever_the_creation_of_its_log_was_killed() {
             let is_interrupted = machine.is_paused();
             machine.kill();
             let synced = machine.spawn(move || append(machine)).join().unwrap();
-            machine.cut_power(PowerCut::Lost);
+            machine.cut_power(PowerCutDataLoss::Lost);
             let next = machine.spawn(move || append(machine)).join().unwrap();
             assert_eq!(next, synced + 1, "after a kill at step {step}");
             machine.kill();

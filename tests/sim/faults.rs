@@ -8,7 +8,7 @@ use crate::{decay, story};
 use duramen::supervision;
 use duramen::testing::Chance;
 use duramen::wire::pb::duramen::v1 as pb;
-use duramen_sim::{Machine, PowerCut, SimulatedDiskFault};
+use duramen_sim::{Machine, PowerCutDataLoss, SimulatedDiskFault};
 use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
@@ -223,7 +223,7 @@ impl Fault {
     }
 
     async fn cut_power(&self, cluster: &Cluster, nodes: &[usize], chance: &mut Chance) {
-        let cut = pick(chance, &[PowerCut::Lost, PowerCut::Torn]);
+        let cut = pick(chance, &[PowerCutDataLoss::Lost, PowerCutDataLoss::Torn]);
         story::say(format!("unsynced changes are {cut:?}"));
         nodes.iter().for_each(|node| Machine::new(*node).cut_power(cut));
         self.keep_down(cluster, nodes).await;

@@ -3,7 +3,7 @@
 use crate::cluster::{ANSWER_MAX, Cluster};
 use crate::faults::until;
 use crate::regressions::{TOPIC, append, expect_end, leader_of, restart};
-use duramen_sim::{Machine, PowerCut};
+use duramen_sim::{Machine, PowerCutDataLoss};
 use futures_util::future::join_all;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -17,7 +17,7 @@ pub async fn of_a_joining_node(cluster: &Cluster, renames: u32) {
     cluster.add(|_| {});
     machine.pause_after_rename(renames);
     until(ANSWER_MAX, || machine.is_paused()).await;
-    machine.cut_power(PowerCut::Lost);
+    machine.cut_power(PowerCutDataLoss::Lost);
     restart(cluster, 2);
     timeout(RECOVERY_MAX, cluster.until_whole()).await.expect("the node joins");
 }
@@ -34,7 +34,7 @@ pub async fn of_busy_partitions(cluster: &Cluster) {
         }
     };
     join_all((0..PARTITIONS).map(fill)).await;
-    Machine::new(1).cut_power(PowerCut::Lost);
+    Machine::new(1).cut_power(PowerCutDataLoss::Lost);
     restart(cluster, 1);
     for partition in 0..PARTITIONS {
         expect_end(cluster, 1, partition, RECORDS).await;
@@ -47,7 +47,7 @@ pub async fn that_only_followers_survive(cluster: &Cluster) {
     let leader = leader_of(cluster, TOPIC).await;
     let end = append(cluster, leader, 0, 10).await;
     for node in cluster.nodes() {
-        Machine::new(node).cut_power(PowerCut::Lost);
+        Machine::new(node).cut_power(PowerCutDataLoss::Lost);
         cluster.hold(node);
     }
     for follower in cluster.nodes().into_iter().filter(|node| *node != leader) {

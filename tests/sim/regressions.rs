@@ -15,7 +15,7 @@ use duramen::wire::client::{
     Target,
 };
 use duramen::wire::pb::duramen::v1 as pb;
-use duramen_sim::{Machine, PowerCut, SimulatedDiskFault};
+use duramen_sim::{Machine, PowerCutDataLoss, SimulatedDiskFault};
 use futures_util::future::join_all;
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -284,7 +284,7 @@ async fn power_cut_while_the_first_node_joins(cluster: &Cluster, step: u32) {
     Machine::new(1).pause_at_disk_step(step);
     cluster.add(|_| {});
     until_paused(1).await;
-    Machine::new(1).cut_power(PowerCut::Lost);
+    Machine::new(1).cut_power(PowerCutDataLoss::Lost);
     restart(cluster, 1);
 }
 
@@ -298,7 +298,7 @@ async fn power_cut_after_a_kill_at_the_first_start(cluster: &Cluster) {
     restart(cluster, 2);
     machine.pause_at_disk_step(1);
     until_paused(2).await;
-    machine.cut_power(PowerCut::Torn);
+    machine.cut_power(PowerCutDataLoss::Torn);
     restart(cluster, 2);
 }
 
@@ -364,7 +364,7 @@ async fn full_disk_at_a_start(cluster: &Cluster) {
     };
     let ends = join_all((0..PARTITIONS).map(fill)).await;
     let machine = Machine::new(1);
-    machine.cut_power(PowerCut::Lost);
+    machine.cut_power(PowerCutDataLoss::Lost);
     machine.set_disk_fault(Some(SimulatedDiskFault::Full));
     restart(cluster, 1);
     story::until_logged("log recovery is waiting for disk space").await;
@@ -430,7 +430,7 @@ async fn retention_of_an_uncommitted_entry(cluster: &Cluster) {
         std::future::pending().await
     };
     tokio::select! { () = elected => {}, () = transfer => {} }
-    Machine::new(old).cut_power(PowerCut::Lost);
+    Machine::new(old).cut_power(PowerCutDataLoss::Lost);
     cluster.hold(old);
     sleep(RETENTION_RUNS).await;
     cluster.release(old);

@@ -10,7 +10,7 @@ use duramen::log::batch::{self, BatchBuilder, BatchLimits};
 use duramen::model::{Clock, Record, SystemClock};
 use duramen::wire::client::Target as Partition;
 use duramen::wire::pb::duramen::v1 as pb;
-use duramen_sim::{Machine, PowerCut, elapsed};
+use duramen_sim::{Machine, PowerCutDataLoss, elapsed};
 use futures_util::future::join_all;
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use kafka_protocol::messages::{
@@ -51,7 +51,7 @@ pub async fn one_disk_stalls(cluster: &Cluster, seed: u32) {
             return story::broken("all services fail over", story::Waiting::all());
         }
         if !(seed as usize + node).is_multiple_of(2) {
-            machine.cut_power(PowerCut::Lost);
+            machine.cut_power(PowerCutDataLoss::Lost);
             cluster.hold(node);
             machine.set_disk_stalled(false);
             cluster.release(node);

@@ -9,7 +9,7 @@ use std::fmt;
 /// not check the client's permissions, because the gRPC port has already done so.
 pub trait BackupApi: Send + Sync + fmt::Debug {
     /// Prevents the node from removing or compacting records until the returned value is dropped.
-    fn hold(&self) -> Box<dyn BackupHoldHandle>;
+    fn hold(&self) -> Box<dyn BackupRetentionGuard>;
 
     /// Returns the age of the state captured by the last backup, or `None` if this node knows of no backup.
     fn age_ms(&self) -> Option<u64>;
@@ -23,7 +23,7 @@ pub trait BackupApi: Send + Sync + fmt::Debug {
 }
 
 /// A handle that keeps a node from removing or compacting records for the duration of one backup.
-pub trait BackupHoldHandle: Send {
+pub trait BackupRetentionGuard: Send {
     /// Performs one step of the backup. After an error, the node no longer retains records for this backup.
     fn step(&mut self, step: pb::HoldRequest) -> BoxFuture<'_, Result<pb::HoldResponse, Refusal>>;
 }

@@ -72,7 +72,7 @@ impl Condition {
 
 /// A request to write one record with a key.
 #[derive(Debug, Clone)]
-pub struct KeyWrite {
+pub struct KeyWriteRequest {
     /// The record to write. A record without a value deletes the key.
     pub record: Record,
     /// The precondition, or `None` for an unconditional write.
@@ -81,7 +81,7 @@ pub struct KeyWrite {
     pub producer_sequence: Option<(i64, i32)>,
 }
 
-/// The outcome of a [`KeyWrite`].
+/// The outcome of a [`KeyWriteRequest`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KeyWriteOutcome {
     /// The record was stored, by this request or by an earlier request with the same sequence number.

@@ -3,8 +3,8 @@
 //! Front ends call [`PartitionApi`] on a [`Partition`], and know neither actors, mailboxes nor files.
 
 use super::append::{AppendError, AppendRequest};
-use super::current_topic::{FreshOrStaleTopic, FreshlyResolvedTopic};
-use super::keys::{KeyValueRequestError, KeyWrite, KeyWriteOutcome};
+use super::current_topic::{FreshlyResolvedTopic, TopicWithReadConsistency};
+use super::keys::{KeyValueRequestError, KeyWriteOutcome, KeyWriteRequest};
 pub use super::partition_errors::{ProduceError, ReadError, SequenceFault};
 pub use super::partition_object::Partition;
 use super::producers::{Marker, OpenTransaction, ProducerState, unsupported};
@@ -217,12 +217,12 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
     }
 
     /// Returns the newest committed record of each key, which may be a tombstone. The read sees every write
-    /// acknowledged before this call, unless the topic is [`FreshOrStaleTopic::Stale`].
+    /// acknowledged before this call, unless the topic is [`TopicWithReadConsistency::Stale`].
     #[doc(hidden)]
     fn read_keys(
         &self,
         _keys: &[Bytes],
-        _topic: FreshOrStaleTopic,
+        _topic: TopicWithReadConsistency,
     ) -> impl Future<Output = Result<Vec<Option<(Offset, Record)>>, KeyValueRequestError>> + Send
     {
         std::future::ready(Err(KeyValueRequestError::unsupported()))
@@ -232,7 +232,7 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
     #[doc(hidden)]
     fn write_key(
         &self,
-        _write: KeyWrite,
+        _write: KeyWriteRequest,
         _topic: FreshlyResolvedTopic,
     ) -> impl Future<Output = Result<KeyWriteOutcome, KeyValueRequestError>> + Send {
         std::future::ready(Err(KeyValueRequestError::unsupported()))

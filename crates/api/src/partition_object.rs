@@ -1,8 +1,8 @@
 //! [`Partition`], a type-erased wrapper around any implementation of [`PartitionApi`].
 
 use super::append::{AppendError, AppendRequest};
-use super::current_topic::{FreshOrStaleTopic, FreshlyResolvedTopic};
-use super::keys::{KeyValueRequestError, KeyWrite, KeyWriteOutcome};
+use super::current_topic::{FreshlyResolvedTopic, TopicWithReadConsistency};
+use super::keys::{KeyValueRequestError, KeyWriteOutcome, KeyWriteRequest};
 use super::partition::{
     Chunk, Isolation, Page, PartitionApi, PartitionStatus, PendingAck, ProduceError, ReadError,
     RecordFault,
@@ -57,7 +57,7 @@ macro_rules! forward_methods {
             fn read_keys<'a>(
                 &'a self,
                 keys: &'a [Bytes],
-                topic: FreshOrStaleTopic,
+                topic: TopicWithReadConsistency,
             ) -> BoxFuture<'a, KeysResult>;
         }
 
@@ -73,7 +73,7 @@ macro_rules! forward_methods {
             fn read_keys<'a>(
                 &'a self,
                 keys: &'a [Bytes],
-                topic: FreshOrStaleTopic,
+                topic: TopicWithReadConsistency,
             ) -> BoxFuture<'a, KeysResult> {
                 Box::pin(PartitionApi::read_keys(self, keys, topic))
             }
@@ -89,7 +89,7 @@ macro_rules! forward_methods {
                 DynPartition::$async_name(&*self.0 $(, $async_arg)*).await
             })*
 
-            async fn read_keys(&self, keys: &[Bytes], topic: FreshOrStaleTopic) -> KeysResult {
+            async fn read_keys(&self, keys: &[Bytes], topic: TopicWithReadConsistency) -> KeysResult {
                 DynPartition::read_keys(&*self.0, keys, topic).await
             }
         }
@@ -141,7 +141,7 @@ forward_methods! {
         fn read_page(
             &self, from: Offset, max_records: usize, max_bytes: usize
         ) -> Result<Page, ReadError>;
-        fn write_key(&self, write: KeyWrite, topic: FreshlyResolvedTopic) -> Result<KeyWriteOutcome, KeyValueRequestError>;
+        fn write_key(&self, write: KeyWriteRequest, topic: FreshlyResolvedTopic) -> Result<KeyWriteOutcome, KeyValueRequestError>;
         fn find_time(&self, at: Timestamp) -> Result<Offset, ReadError>;
         fn read_index(&self) -> Result<Offset, ReadError>;
     }

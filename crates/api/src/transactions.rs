@@ -2,7 +2,7 @@
 //! the id, tracks the participants of the id's transaction, and decides the outcome. Markers carry the outcome to the
 //! participants.
 
-use super::groups::{CommitOffsets, GROUP_ID_BYTES_MAX, GroupError, TopicPartition};
+use super::groups::{CommitGroupOffsetsRequest, GROUP_ID_BYTES_MAX, GroupError, TopicPartition};
 use duramen_model::batch::Marker;
 use duramen_model::{NodeId, Timestamp, TopicId};
 use std::fmt;
@@ -125,7 +125,7 @@ pub enum TransactionRequest {
         current: Option<ProducerIdAndEpoch>,
     },
     Enlist(AddTxnParticipantsRequest),
-    End(EndTransaction),
+    End(EndTransactionRequest),
     /// Aborts the open transaction as if it had timed out. If a number is given, the transaction is aborted only if it
     /// has that number.
     Abort(Option<u32>),
@@ -143,7 +143,7 @@ pub struct AddTxnParticipantsRequest {
 
 /// A request to end a transaction.
 #[derive(Debug, Clone, Copy)]
-pub struct EndTransaction {
+pub struct EndTransactionRequest {
     pub producer: ProducerIdAndEpoch,
     pub is_commit: bool,
     pub guard: EndTxnFencingMode,
@@ -252,7 +252,7 @@ pub enum TxnOffsetsRequest {
         producer_id: i64,
         /// The number of the transaction to which the consumer group has been added.
         transaction_number: u32,
-        commit: CommitOffsets,
+        commit: CommitGroupOffsetsRequest,
     },
     /// Delivers a transaction's commit or abort marker, which applies or discards the transaction's pending offsets.
     Mark(Marker),

@@ -27,7 +27,7 @@ struct ClusterAlerts {
     /// alerts here, so the rest go into `other_nodes`.
     alerts: Vec<Alert>,
     /// The node that the command connected to, if it could be identified among the members.
-    node: Option<NodeName>,
+    node: Option<NodeNameAndAddress>,
     other_nodes: Vec<NodeAlerts>,
     /// The cluster members whose alerts could not be fetched.
     unreachable: Vec<UnreachableNode>,
@@ -36,7 +36,7 @@ struct ClusterAlerts {
 }
 
 #[derive(Debug, Serialize)]
-struct NodeName {
+struct NodeNameAndAddress {
     id: u32,
     name: String,
     rpc_addr: String,
@@ -45,14 +45,14 @@ struct NodeName {
 #[derive(Debug, Serialize)]
 struct NodeAlerts {
     #[serde(flatten)]
-    node: NodeName,
+    node: NodeNameAndAddress,
     alerts: Vec<Alert>,
 }
 
 #[derive(Debug, Serialize)]
 struct UnreachableNode {
     #[serde(flatten)]
-    node: NodeName,
+    node: NodeNameAndAddress,
     error: String,
 }
 
@@ -110,7 +110,7 @@ impl ClusterAlerts {
     /// to. That node's reply is skipped, because its alerts are already in `self.alerts`.
     fn add(&mut self, entry: Option<u32>, replies: Vec<(Member, MemberReply<AlertsResponse>)>) {
         for (Member { id, name, rpc_addr }, reply) in replies {
-            let node = NodeName { id, name, rpc_addr };
+            let node = NodeNameAndAddress { id, name, rpc_addr };
             match reply {
                 _ if entry == Some(id) => self.node = Some(node),
                 MemberReply::Response(AlertsResponse { alerts }) => {
@@ -165,7 +165,7 @@ impl ClusterAlerts {
     }
 }
 
-impl NodeName {
+impl NodeNameAndAddress {
     fn full(&self) -> String {
         NodeId(self.id).named_at(&self.name, &self.rpc_addr)
     }
@@ -176,11 +176,11 @@ fn identity(alert: &Alert) -> (&str, &str, i64) {
     (&alert.kind, &alert.subject, alert.since_ms)
 }
 
-fn paragraph(alert: &Alert, node: Option<&NodeName>) -> String {
+fn paragraph(alert: &Alert, node: Option<&NodeNameAndAddress>) -> String {
     let time = |ms| Timestamp(ms).rfc3339();
     let mut text = format!("{}: {}\n", one_line(&alert.kind), one_line(&alert.sentence));
     for (label, value) in [
-        ("raised by", &node.map(NodeName::full).unwrap_or_default()),
+        ("raised by", &node.map(NodeNameAndAddress::full).unwrap_or_default()),
         ("severity", &alert.severity),
         ("since", &time(alert.since_ms)),
         ("ended", &alert.ended_ms.map(time).unwrap_or_default()),

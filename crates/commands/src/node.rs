@@ -210,7 +210,7 @@ fn as_text(done: &NodeActionResponse) -> String {
 }
 
 /// The user's confirmation, and the node that it applies to.
-struct UserConfirmationForNode {
+struct NodeOperationConfirmation {
     consent: UserConfirmation,
     /// Identifies the node in the request. This is the UUID if it is known, because two nodes may have the same name.
     /// Otherwise it is the name that the user typed.
@@ -223,9 +223,9 @@ fn confirm_node_action(
     node: String,
     is_sure: bool,
     what: &str,
-) -> Result<UserConfirmationForNode, Failure> {
+) -> Result<NodeOperationConfirmation, Failure> {
     if let Some(consent) = UserConfirmation::without_asking(is_sure) {
-        return Ok(UserConfirmationForNode { consent, node });
+        return Ok(NodeOperationConfirmation { consent, node });
     }
     let status =
         common.request_blocking(async |admin| admin.cluster_status(ClusterStatusRequest {}).await);
@@ -233,13 +233,13 @@ fn confirm_node_action(
         // The user may not read the cluster status, so the prompt can only show the node's name as it was typed.
         Err(Failure { class: FailureClass::Permission, .. }) if !node.is_empty() => {
             let consent = UserConfirmation::ask(&format!("node {node} {what}"), &node)?;
-            return Ok(UserConfirmationForNode { consent, node });
+            return Ok(NodeOperationConfirmation { consent, node });
         }
         status => status?,
     };
     let meant = find(&status, &node)?;
     let consent = UserConfirmation::ask(&confirmation_prompt(meant, what), &meant.name)?;
-    Ok(UserConfirmationForNode { consent, node: meant.uuid.clone() })
+    Ok(NodeOperationConfirmation { consent, node: meant.uuid.clone() })
 }
 
 fn find<'s>(status: &'s ClusterStatus, name_or_id: &str) -> Result<&'s NodeStatus, Failure> {

@@ -43,7 +43,7 @@ enum ServiceCommand {
         /// Keep running, run this health check three times per --ttl, and renew the registration whenever it passes;
         /// press Ctrl-C to exit.
         #[arg(long)]
-        check: Option<ServiceCheckKind>,
+        check: Option<ServiceHealthCheckKind>,
         #[command(flatten)]
         common: ClusterCommonArgs,
     },
@@ -66,7 +66,7 @@ enum ServiceCommand {
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
-enum ServiceCheckKind {
+enum ServiceHealthCheckKind {
     /// The address accepts TCP connections.
     Tcp,
 }
@@ -79,7 +79,7 @@ pub fn run(args: ServiceArgs) -> Result<(), Failure> {
                 let request =
                     RegisterServiceRequest { name, address, ttl_ms: ttl.as_millis() as u64 };
                 match (check, request.address.parse()) {
-                    (Some(ServiceCheckKind::Tcp), Ok(address)) => {
+                    (Some(ServiceHealthCheckKind::Tcp), Ok(address)) => {
                         keep_registered(&common, &request, address).await
                     }
                     // An invalid address is sent as it is, so that the node reports what is wrong with it.

@@ -4,7 +4,9 @@ use crate::support::path::path;
 use crate::support::stdout;
 use crate::{Failure, FailureClass};
 use clap::{Args, Subcommand, ValueEnum};
-use duramen_metadata::access::{KeyKind, RequiredTokenClaims, SigningKeys, new_token};
+use duramen_metadata::access::{
+    RequiredTokenClaims, SigningKeys, TokenSigningAlgorithm, new_token,
+};
 use duramen_model::{Clock, SystemClock, text_of};
 use duramen_ops::settings::parse_duration;
 use std::fs::{self, File};
@@ -119,8 +121,8 @@ fn read(file: &Path) -> Result<SigningKeys, Failure> {
 #[allow(clippy::disallowed_methods, reason = "writes token keys")]
 fn make(file: &Path, kid: Option<String>, kind: KeyAlgorithmArg) -> Result<(), Failure> {
     let kind = match kind {
-        KeyAlgorithmArg::Eddsa => KeyKind::EdDsa,
-        KeyAlgorithmArg::Hs256 => KeyKind::Hs256,
+        KeyAlgorithmArg::Eddsa => TokenSigningAlgorithm::EdDsa,
+        KeyAlgorithmArg::Hs256 => TokenSigningAlgorithm::Hs256,
     };
     let kid = kid.unwrap_or_else(|| uuid::Uuid::new_v4().to_string());
     let secret = SigningKeys::generate(kind, &kid).map_err(|error| bad_input(error.to_string()))?;

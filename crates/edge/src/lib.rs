@@ -21,7 +21,7 @@ mod stored;
 mod variants;
 
 use duramen_frontends::cache::Cache;
-use duramen_http_client::OriginClient;
+use duramen_http_client::SingleHostHttpClient;
 use duramen_model::{Clock, LogThrottle};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -52,7 +52,7 @@ const LISTED_MAX: usize = 10_000;
 
 /// The cache of one origin, shared by all connections.
 pub struct EdgeCache {
-    origin: OriginClient,
+    origin: SingleHostHttpClient,
     responses: Cache<Arc<ResponseVariants>>,
     /// The maximum memory for the responses of one URL, in bytes.
     url_bytes_max: u64,
@@ -105,7 +105,7 @@ pub struct CacheListing {
 impl EdgeCache {
     /// Creates an empty cache in front of `origin`.
     pub fn new(
-        origin: OriginClient,
+        origin: SingleHostHttpClient,
         capacity_bytes: u64,
         clock: Arc<dyn Clock>,
         logger: Logger,

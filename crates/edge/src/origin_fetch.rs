@@ -6,7 +6,7 @@ use super::handler::{CacheStatus, RESPONSE_TIMEOUT, full, origin_response, plain
 use super::headers::remove_hop_by_hop;
 use super::stored::{CacheRequest, CacheReuseReason, CachedResponse};
 use bytes::Bytes;
-use duramen_http_client::{Body, OriginError};
+use duramen_http_client::{Body, HttpTransportError};
 use duramen_model::with_causes;
 use futures_util::{StreamExt, stream};
 use http::header::CONTENT_LENGTH;
@@ -70,7 +70,7 @@ impl EdgeCache {
         cache_request: &CacheRequest,
         request: Request<Body>,
         response_timeout: Duration,
-    ) -> Result<(response::Parts, Incoming), OriginError> {
+    ) -> Result<(response::Parts, Incoming), HttpTransportError> {
         let (mut head, body) =
             self.origin.send_request(request, response_timeout).await?.into_parts();
         remove_hop_by_hop(&mut head.headers);
@@ -100,7 +100,7 @@ impl EdgeCache {
     async fn fetch_from_origin(
         &self,
         cache_request: &CacheRequest,
-    ) -> Result<(Response<Body>, bool), OriginError> {
+    ) -> Result<(Response<Body>, bool), HttpTransportError> {
         let purges = self.purge_counter(&cache_request.url).load(Ordering::SeqCst);
         let sent = self.now();
         let known = self.find(cache_request).await;
@@ -115,7 +115,7 @@ impl EdgeCache {
             if known.is_some_and(|known| {
                 known.permits(cache_request, CacheReuseReason::IfError, received)
             }) {
-                return Err(OriginError::Failed(head.status));
+                return Err(HttpTransportError::Failed(head.status));
             }
             return Ok((
                 CacheStatus::Miss.add_header(origin_response(head, body.boxed_unsync())),
@@ -204,13 +204,17 @@ impl EdgeCache {
 
     /// Reads a response body into memory so that it can be cached. If the body is too large, or other bodies have used
     /// up the buffer space, the inner `Err` returns the body as a stream instead.
-    async fn buffer_body(&self, mut body: Incoming) -> Result<Result<Bytes, Body>, OriginError> {
+    async fn buffer_body(
+        &self,
+        mut body: Incoming,
+    ) -> Result<Result<Bytes, Body>, HttpTransportError> {
         let mut bytes = Vec::new();
         let mut room = self.buffer_budget.try_acquire_many(0).ok();
         while room.is_some() && bytes.len() as u64 + body.size_hint().lower() <= BODY_BYTES_MAX {
             let frame = tokio::time::timeout(RESPONSE_TIMEOUT, body.frame()).await;
-            let frame = frame.map_err(|_| OriginError::TimedOut { after: RESPONSE_TIMEOUT })?;
-            let Some(frame) = frame.transpose().map_err(OriginError::Broken)? else {
+            let frame =
+                frame.map_err(|_| HttpTransportError::TimedOut { after: RESPONSE_TIMEOUT })?;
+            let Some(frame) = frame.transpose().map_err(HttpTransportError::Broken)? else {
                 return Ok(Ok(bytes.into_boxed_slice().into()));
             };
             let Ok(data) = frame.into_data() else { continue };
@@ -229,7 +233,7 @@ impl EdgeCache {
     /// Returns the response to send when the origin fails: `stale` if there is one, otherwise an error message.
     pub(super) fn origin_failure_response(
         &self,
-        error: &OriginError,
+        error: &HttpTransportError,
         stale: Option<Response<Body>>,
     ) -> Response<Body> {
         let mut logged = self.log_throttle.lock();
@@ -241,7 +245,7 @@ impl EdgeCache {
             return stale;
         }
         let status = match error {
-            OriginError::TimedOut { .. } => StatusCode::GATEWAY_TIMEOUT,
+            HttpTransportError::TimedOut { .. } => StatusCode::GATEWAY_TIMEOUT,
             _ => StatusCode::BAD_GATEWAY,
         };
         CacheStatus::Miss

@@ -96,7 +96,7 @@ impl FrontendDependencies {
     }
 
     /// Creates the listener that accepts the port's connections on `socket`. To enable TLS, pass the configuration that
-    /// [`tls_config`](Self::secured) returns.
+    /// [`tls_config`](Self::tls_config) returns.
     pub fn listener(
         &self,
         socket: TcpListener,

@@ -21,14 +21,14 @@ pub struct RequestMetricsRecorder {
 
 /// The method and trace context under which a request, or each request of a stream, is recorded.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct CallLabels {
+pub struct CallMethodAndTraceContext {
     /// The index of the method in the protocol's method table.
     pub method: usize,
     /// The trace context that the client sent.
     pub trace: Option<TraceContext>,
 }
 
-impl CallLabels {
+impl CallMethodAndTraceContext {
     /// Reads the `traceparent` header; an invalid one is ignored.
     pub fn new(method: usize, headers: &HeaderMap) -> Self {
         let text = headers.get("traceparent").and_then(|value| value.to_str().ok());
@@ -57,12 +57,15 @@ impl RequestMetricsRecorder {
 
     /// Starts recording a request, and returns a guard for it. If the guard is dropped before `finish` is called, the
     /// request is recorded as cancelled.
-    pub fn open(self: &Arc<Self>, head: CallLabels) -> InFlightCallGuard {
+    pub fn open(self: &Arc<Self>, head: CallMethodAndTraceContext) -> InFlightCallGuard {
         InFlightCallGuard { started_call: self.begin(head), recorder: Some(Arc::clone(self)) }
     }
 
     /// Starts recording a request for metrics and tracing.
-    pub fn begin(&self, CallLabels { method, trace }: CallLabels) -> Begun {
+    pub fn begin(
+        &self,
+        CallMethodAndTraceContext { method, trace }: CallMethodAndTraceContext,
+    ) -> Begun {
         self.instruments.begin(method, trace)
     }
 
@@ -123,8 +126,8 @@ mod tests {
     fn a_request_counts_once_whether_it_is_answered_or_dropped() {
         static MAIL: Protocol = Protocol { name: "mail", methods: &[("send", "SEND")] };
         let calls = Arc::new(RequestMetricsRecorder::new(Instruments::default(), &MAIL));
-        drop(calls.open(CallLabels::default()));
-        calls.open(CallLabels::default()).finish(Outcome::Ok, String::new);
+        drop(calls.open(CallMethodAndTraceContext::default()));
+        calls.open(CallMethodAndTraceContext::default()).finish(Outcome::Ok, String::new);
         let count = |outcome| calls.metrics.requests(0, outcome).get();
         assert_eq!(Outcome::ALL.map(count), [1, 0, 0, 0, 1]);
     }

@@ -8,11 +8,11 @@ use crate::refusal::Refusal;
 use crate::route::PartitionRouter;
 use bytes::Bytes;
 use duramen_api::current_topic::{
-    FreshOrStaleTopic, FreshlyResolvedTopic, ResolveTopicError, partition_by_id,
+    FreshlyResolvedTopic, ResolveTopicError, TopicWithReadConsistency, partition_by_id,
 };
 use duramen_api::keys::{
-    ANSWER_BYTES_MAX, Condition, KeyValueRequestError, KeyValueTopicMetadata, KeyWrite,
-    KeyWriteOutcome,
+    ANSWER_BYTES_MAX, Condition, KeyValueRequestError, KeyValueTopicMetadata, KeyWriteOutcome,
+    KeyWriteRequest,
 };
 use duramen_api::partition::{PartitionApi, ProduceError};
 use duramen_api::topics::LocalOrRemotePartition;
@@ -88,9 +88,9 @@ impl KeyValueRequestHandler {
     ) -> Result<Vec<pb::KeyState>, Refusal> {
         let to_read = if request.stale {
             let partition = request.partition.unwrap_or(0);
-            FreshOrStaleTopic::stale(&self.route.topics, &request.topic, partition).await?
+            TopicWithReadConsistency::stale(&self.route.topics, &request.topic, partition).await?
         } else {
-            FreshOrStaleTopic::Current(self.current_topic(by, &request.topic).await?)
+            TopicWithReadConsistency::Current(self.current_topic(by, &request.topic).await?)
         };
         let topic = to_read.layout();
         let all = || (0..request.keys.len()).collect::<Vec<_>>();
@@ -136,7 +136,7 @@ impl KeyValueRequestHandler {
         &self,
         by: &KeyValueCaller<'_>,
         args: &pb::GetKeysRequest,
-        to_read: FreshOrStaleTopic,
+        to_read: TopicWithReadConsistency,
         partition: u32,
         keys: Vec<Bytes>,
     ) -> Result<Vec<pb::KeyState>, Refusal> {
@@ -244,7 +244,7 @@ impl KeyValueRequestHandler {
             _ => return self.forward(by, request, current, partition).await,
         };
         let has_value = record.value.is_some();
-        let write = KeyWrite {
+        let write = KeyWriteRequest {
             record,
             condition,
             producer_sequence: request.producer_id.map(|id| (id, request.sequence)),

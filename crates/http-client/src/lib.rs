@@ -1,5 +1,5 @@
 //! An HTTP or HTTPS client for a single server that is not a duramen node: the origin server behind an edge cache, or
-//! another schema registry. Start with `OriginClient`. This crate is internal to duramen.
+//! another schema registry. Start with `SingleHostHttpClient`. This crate is internal to duramen.
 
 use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, HOST, HeaderValue, TRANSFER_ENCODING};
@@ -29,7 +29,7 @@ pub type Body = UnsyncBoxBody<Bytes, hyper::Error>;
 
 /// A failure to get a complete response from the server.
 #[derive(Debug, thiserror::Error)]
-pub enum OriginError {
+pub enum HttpTransportError {
     /// The connection could not be established, or broke before the response began.
     #[error("the origin cannot be reached")]
     Unreachable(#[source] legacy::Error),
@@ -50,12 +50,12 @@ pub enum OriginError {
 
 /// A client for one HTTP server. Clones share the connection pool.
 #[derive(Debug, Clone)]
-pub struct OriginClient {
+pub struct SingleHostHttpClient {
     address: Uri,
     client: Client<HttpsConnector<HttpConnector>, Body>,
 }
 
-impl OriginClient {
+impl SingleHostHttpClient {
     /// Creates a client for the server at `address`, which must have a scheme and a host. The client connects on the
     /// first request. A TLS server's certificate must be signed by a CA in `ca_file` or, without that file, by a CA
     /// that this machine trusts.
@@ -97,7 +97,7 @@ impl OriginClient {
         &self,
         request: Request<Body>,
         response_timeout: Duration,
-    ) -> Result<Response<Incoming>, OriginError> {
+    ) -> Result<Response<Incoming>, HttpTransportError> {
         let (head, body) = request.into_parts();
         let mut uri = self.address.clone().into_parts();
         let path = head.uri.path_and_query().cloned();
@@ -114,8 +114,8 @@ impl OriginClient {
             request.headers_mut().remove(CONTENT_LENGTH);
         }
         match tokio::time::timeout(response_timeout, self.client.request(request)).await {
-            Ok(response_result) => response_result.map_err(OriginError::Unreachable),
-            Err(_) => Err(OriginError::TimedOut { after: response_timeout }),
+            Ok(response_result) => response_result.map_err(HttpTransportError::Unreachable),
+            Err(_) => Err(HttpTransportError::TimedOut { after: response_timeout }),
         }
     }
 }

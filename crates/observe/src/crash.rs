@@ -167,19 +167,19 @@ impl RecorderDump {
 impl Serialize for RecorderDump {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         #[derive(Serialize)]
-        struct SerializedRecorderDump<'a> {
+        struct SerializedFlightRecorderDump<'a> {
             path: &'a str,
             #[serde(skip_serializing_if = "Option::is_none")]
             wait: Option<SerializedWaitReason>,
-            messages: Vec<SerializedRecorderEntry>,
+            messages: Vec<SerializedFlightRecorderEntry>,
         }
         let wait = self.wait.map(|(wait, since)| {
             let since_ns = u64::try_from(since.as_nanos()).unwrap_or(u64::MAX);
             SerializedWaitReason { what: wait.name(), since: self.wall(since_ns), since_ns }
         });
-        let message = |entry| SerializedRecorderEntry::of(entry, self.origin);
+        let message = |entry| SerializedFlightRecorderEntry::of(entry, self.origin);
         let messages = self.entries.iter().map(message).collect();
-        SerializedRecorderDump { path: &self.path, wait, messages }.serialize(serializer)
+        SerializedFlightRecorderDump { path: &self.path, wait, messages }.serialize(serializer)
     }
 }
 
@@ -194,7 +194,7 @@ struct SerializedWaitReason {
 
 /// The serialized form of an [`Entry`].
 #[derive(Serialize)]
-struct SerializedRecorderEntry {
+struct SerializedFlightRecorderEntry {
     id: u64,
     cause: u64,
     request: u64,
@@ -213,7 +213,7 @@ struct SerializedRecorderEntry {
     bytes: u64,
 }
 
-impl SerializedRecorderEntry {
+impl SerializedFlightRecorderEntry {
     fn of(entry: &Entry, origin: Timestamp) -> Self {
         let sender: PathId = entry.sender;
         Self {

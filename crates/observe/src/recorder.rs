@@ -2,7 +2,7 @@
 //!
 //! It is always on and survives restarts of the actor. The actor's thread writes it; any thread may read it.
 
-use super::ring::{PackedRecorderEntry, RecorderState};
+use super::ring::{MessageRecorderState, PackedRecorderEntry};
 use super::tap::{Hub, MessageSubscriberMask, TappedMessage};
 use super::{
     CurrentActorMessage, CurrentActorMessageGuard, MailLoad, MessageId, PathId, Stamp, Wait,
@@ -188,7 +188,7 @@ pub struct Recorder {
     wait: OnceLock<Arc<WaitCell>>,
     has_planned: AtomicBool,
     planned: Mutex<Vec<PendingFaultInjection>>,
-    state: Mutex<RecorderState>,
+    state: Mutex<MessageRecorderState>,
 }
 
 impl Recorder {

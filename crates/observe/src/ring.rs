@@ -11,7 +11,7 @@ const RATE_WINDOW_NS: u64 = 1_000_000_000;
 const SLOWEST_WINDOW_NS: u64 = 60_000_000_000;
 
 #[derive(Debug)]
-pub(super) struct MessageKind {
+pub(super) struct MessageStatsAndSubscribers {
     pub stats: KindStats,
     /// The cached set of outputs (taps and the log) that want messages of this name. The cache is valid while the hub's
     /// epoch equals `epoch`.
@@ -84,24 +84,24 @@ pub(super) struct PackedRecorderEntry {
     /// The payload size in bytes. A `u32` suffices, because no message reaches 4 GiB.
     pub bytes: u32,
     pub items: u32,
-    /// The message's index in [`RecorderState::kinds`].
+    /// The message's index in [`MessageRecorderState::kinds`].
     pub kind: u16,
     pub outcome: Outcome,
     pub response: Option<Answer>,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct RecorderState {
+pub(super) struct MessageRecorderState {
     pub ring: Vec<PackedRecorderEntry>,
     pub next: usize,
     pub handled: u64,
-    pub kinds: Vec<MessageKind>,
+    pub kinds: Vec<MessageStatsAndSubscribers>,
     pub handling: Option<(&'static str, MessageId, u64)>,
     pub window: MessageRateWindow,
     pub slowest: SlowestMessageTracker,
 }
 
-impl RecorderState {
+impl MessageRecorderState {
     pub fn entry(&self, packed: &PackedRecorderEntry) -> Entry {
         Entry {
             id: packed.id,
@@ -155,7 +155,7 @@ impl RecorderState {
         let known = known.unwrap_or_else(|| {
             let stats = KindStats { message, handled: 0, busy_ns: 0, slowest_ns: 0 };
             self.kinds.reserve_exact(1); // there are few, and thousands of recorders
-            self.kinds.push(MessageKind {
+            self.kinds.push(MessageStatsAndSubscribers {
                 stats,
                 interest: MessageSubscriberMask::default(),
                 epoch: u64::MAX,

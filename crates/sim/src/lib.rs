@@ -27,8 +27,8 @@ mod machine;
 #[cfg(all(target_os = "linux", target_arch = "x86_64", target_env = "gnu"))]
 pub use {
     boundary::unobserved,
-    kernel::files::{PowerCut, SimulatedDiskFault},
-    kernel::net::{DelayedMessageKind, MessageDelay},
+    kernel::files::{PowerCutDataLoss, SimulatedDiskFault},
+    kernel::net::{InjectedTcpDelayGuard, TcpDelayDirection},
     kernel::{LatencyAndFaultConfig, elapsed, set_timing},
     launch::{
         SEEDS_VARIABLE, SimulationLauncher, SimulationRunResult, TRACE_FILE, enter, launched_seed,

@@ -1,7 +1,7 @@
 //! The simulated machines, and the faults that a test can inject into them.
 
 use crate::boundary::unobserved;
-use crate::kernel::files::{PowerCut, ROOT, SimulatedDiskFault};
+use crate::kernel::files::{PowerCutDataLoss, ROOT, SimulatedDiskFault};
 use crate::kernel::{self, Kernel};
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
@@ -78,7 +78,7 @@ impl Machine {
 
     /// Simulates a power cut. This is like [`Machine::kill`], but the machine's TCP peers are not notified, and file
     /// changes that were not synced may be lost.
-    pub fn cut_power(self, cut: PowerCut) {
+    pub fn cut_power(self, cut: PowerCutDataLoss) {
         with_kernel_mut(|kernel| {
             kernel.machine(self).is_off = true;
             kernel.kill(self);

@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 const REDIRECTS_MAX: usize = 3;
 
 #[derive(Debug)]
-pub(crate) struct BucketHttpService {
+pub(crate) struct BucketHttpClient {
     pub transport: Transport,
     pub keys: AwsCredentialProvider,
     pub region: String,
@@ -25,13 +25,13 @@ pub(crate) struct BucketHttpService {
 }
 
 #[async_trait]
-impl HttpService for BucketHttpService {
+impl HttpService for BucketHttpClient {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         Ok(self.send(request).await?.map(Into::into))
     }
 }
 
-impl BucketHttpService {
+impl BucketHttpClient {
     async fn send(&self, mut request: HttpRequest) -> Result<Response<Bytes>, BackendError> {
         for _ in 0..=REDIRECTS_MAX {
             let response = self.transport.send(request.clone()).await?;

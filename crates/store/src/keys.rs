@@ -49,7 +49,7 @@ pub(crate) fn credential_provider(
         (None, None) if options.cloud_role => {
             let (builder, source, token) = choose_role_source(variables, builder)?;
             let client =
-                HttpClient::new(CredentialHttpService { transport: transport.clone(), token });
+                HttpClient::new(CredentialHttpClient { transport: transport.clone(), token });
             let client = builder.with_http_connector(Connector(client)).build()?;
             Ok(Arc::new(RoleCredentialProvider { keys: Arc::clone(client.credentials()), source }))
         }
@@ -109,7 +109,7 @@ fn choose_role_source(
     }
     if let Some(url) = url(FULL_URI, "")? {
         // Configure a dummy token file, because without one `object_store` would query the instance metadata service
-        // instead of the container's endpoint. `CredentialHttpService` adds the real token.
+        // instead of the container's endpoint. `CredentialHttpClient` adds the real token.
         let builder = builder.with_config(Key::ContainerAuthorizationTokenFile, "/dev/null");
         return Ok((builder.with_config(Key::ContainerCredentialsFullUri, url), container, token));
     }
@@ -157,13 +157,13 @@ impl ContainerAuthToken {
 
 /// The HTTP service that sends the requests for a role's credentials.
 #[derive(Debug)]
-struct CredentialHttpService {
+struct CredentialHttpClient {
     transport: Transport,
     token: Option<ContainerAuthToken>,
 }
 
 #[async_trait]
-impl HttpService for CredentialHttpService {
+impl HttpService for CredentialHttpClient {
     async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
         request.headers_mut().remove(AUTHORIZATION);
         if let Some(token) = &self.token {

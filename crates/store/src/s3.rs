@@ -3,7 +3,7 @@
 
 use crate::backend::{Backend, Writer};
 use crate::error::{BackendError, StoreErrorKind};
-use crate::exchange::BucketHttpService;
+use crate::exchange::BucketHttpClient;
 use crate::keys::{EnvLookup, credential_provider};
 use crate::rejection::is_region;
 use crate::retry::BucketRetryState;
@@ -70,7 +70,7 @@ impl BucketBackend {
             .with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() });
         let keys = credential_provider(options, variables, builder.clone(), &transport)?;
         let keeps_versions = Arc::new(AtomicBool::new(false));
-        let client = HttpClient::new(BucketHttpService {
+        let client = HttpClient::new(BucketHttpClient {
             transport,
             keys: Arc::clone(&keys),
             region: region.into(),

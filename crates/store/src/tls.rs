@@ -38,7 +38,7 @@ pub(crate) fn connector(
     let config = match ca_file {
         Some(file) => config
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(CaFileVerifier::read(file)?)),
+            .with_custom_certificate_verifier(Arc::new(CaFileServerCertVerifier::read(file)?)),
         None => config.with_root_certificates(RootCertStore::empty()),
     };
     Ok(builder.with_tls_config(config.with_no_client_auth()))
@@ -48,14 +48,14 @@ pub(crate) fn connector(
 /// certificates as its own. webpki alone would reject such a self-signed certificate from `openssl req -x509`, because
 /// that command marks it as a CA.
 #[derive(Debug)]
-pub struct CaFileVerifier {
+pub struct CaFileServerCertVerifier {
     certificates: Vec<CertificateDer<'static>>,
     webpki: Arc<WebPkiServerVerifier>,
     /// Whether the certificate must be for the host that was dialled.
     pub checks_name: bool,
 }
 
-impl CaFileVerifier {
+impl CaFileServerCertVerifier {
     fn read(file: &Path) -> io::Result<Self> {
         let certificates = CertificateDer::pem_file_iter(file).and_then(Iterator::collect);
         let trusted = certificates.map_err(|error| error.to_string()).and_then(Self::new);
@@ -84,7 +84,7 @@ impl CaFileVerifier {
     }
 }
 
-impl ServerCertVerifier for CaFileVerifier {
+impl ServerCertVerifier for CaFileServerCertVerifier {
     fn verify_server_cert(
         &self,
         own: &CertificateDer<'_>,

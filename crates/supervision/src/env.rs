@@ -1,6 +1,6 @@
 //! The environment that the tree gives an actor: its path, its generation, and a way to report a failure.
 
-use super::instance::InstanceState;
+use super::instance::SharedActorInstanceState;
 use super::{ActorPath, ActorRef, Envelope, ExitReason, InstanceAddr, Receives};
 use actix::{Actor, AsyncContext, Context};
 use duramen_model::{Clock, Disposition};
@@ -18,7 +18,7 @@ impl<A: Actor<Context = Context<A>>> Child for A {}
 pub struct ActorEnv<A: Child> {
     pub(super) me: ActorRef<A>,
     pub(super) generation: u64,
-    pub(super) state: Arc<InstanceState>,
+    pub(super) state: Arc<SharedActorInstanceState>,
     pub(super) mailbox: Arc<Mailbox>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) logger: Logger,

@@ -1,7 +1,7 @@
 //! Prevents threads that are left over from before an actor's restart from writing to the disk.
 //!
 //! A hung thread cannot be killed, and may resume its work at any time. Every call that modifies the disk is therefore
-//! made while holding a [`FenceGuard`], and a restarted writer first [advances](Fence::advance) the fence. From then
+//! made while holding a [`FencedDiskWriteGuard`], and a restarted writer first [advances](Fence::advance) the fence. From then
 //! on, older generations are rejected permanently, and the new generation gets its token only once no older guard is
 //! held.
 
@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 /// Allows only the newest generation of a partition's writer to modify the disk. It is kept across restarts.
 #[derive(Debug, Default)]
-pub struct DiskWriterFence {
+pub struct Fence {
     state: Mutex<FenceState>,
     released: Condvar,
 }
@@ -52,7 +52,7 @@ pub enum FenceError {
     },
 }
 
-impl DiskWriterFence {
+impl Fence {
     /// Creates a fence that no generation has advanced yet.
     pub fn new() -> Arc<Self> {
         Arc::new(Self::default())
@@ -95,7 +95,7 @@ impl DiskWriterFence {
     /// # Errors
     /// Returns [`FenceError::Fenced`] unless this generation was the last to advance the fence, and
     /// [`FenceError::Busy`] while an earlier generation holds a guard.
-    pub fn enter(&self, generation: u64) -> Result<FenceGuard<'_>, FenceError> {
+    pub fn enter(&self, generation: u64) -> Result<FencedDiskWriteGuard<'_>, FenceError> {
         let mut state = self.state.lock();
         if generation != state.current {
             return Err(FenceError::Fenced { generation, current: state.current });
@@ -107,14 +107,14 @@ impl DiskWriterFence {
         }
         state.holder = generation;
         state.held += 1;
-        Ok(FenceGuard { fence: self })
+        Ok(FencedDiskWriteGuard { fence: self })
     }
 }
 
 /// Proves that a generation has advanced the fence. The writer uses it to acquire a guard for each disk write.
 #[derive(Debug, Clone)]
 pub struct FenceToken {
-    fence: Arc<DiskWriterFence>,
+    fence: Arc<Fence>,
     generation: u64,
 }
 
@@ -127,8 +127,8 @@ impl FenceToken {
     /// Acquires a guard for one call that modifies the disk.
     ///
     /// # Errors
-    /// See [`DiskWriterFence::enter`].
-    pub fn enter(&self) -> Result<FenceGuard<'_>, FenceError> {
+    /// See [`Fence::enter`].
+    pub fn enter(&self) -> Result<FencedDiskWriteGuard<'_>, FenceError> {
         self.fence.enter(self.generation)
     }
 }
@@ -136,11 +136,11 @@ impl FenceToken {
 /// A guard that must be held while a call modifies the disk.
 #[must_use = "the call must happen while the guard is held"]
 #[derive(Debug)]
-pub struct FenceGuard<'a> {
-    fence: &'a DiskWriterFence,
+pub struct FencedDiskWriteGuard<'a> {
+    fence: &'a Fence,
 }
 
-impl Drop for FenceGuard<'_> {
+impl Drop for FencedDiskWriteGuard<'_> {
     fn drop(&mut self) {
         let mut state = self.fence.state.lock();
         state.held -= 1;
@@ -163,7 +163,7 @@ mod tests {
 
     #[test]
     fn only_the_last_generation_to_advance_may_enter() {
-        let fence = DiskWriterFence::new();
+        let fence = Fence::new();
         assert!(matches!(fence.enter(1), Err(FenceError::Fenced { current: 0, .. })));
         let old = fence.advance(1, LONG).unwrap();
         drop((old.enter().unwrap(), old.enter().unwrap()));
@@ -176,7 +176,7 @@ mod tests {
 
     #[test]
     fn a_new_generation_waits_until_the_old_one_is_out_of_its_disk_call() {
-        let fence = DiskWriterFence::new();
+        let fence = Fence::new();
         let old = fence.advance(1, LONG).unwrap();
         let (entered, has_entered) = mpsc::channel();
         let (leave, may_leave) = mpsc::channel::<()>();
@@ -201,7 +201,7 @@ mod tests {
     /// that advances the fence and writes its number until it is rejected.
     #[test]
     fn writes_of_many_threads_never_go_back_in_generation() {
-        let fence = DiskWriterFence::new();
+        let fence = Fence::new();
         let disk = AtomicU64::new(0);
         std::thread::scope(|scope| {
             for generation in 1..=8 {
@@ -228,9 +228,9 @@ mod tests {
         fn no_interleaving_lets_an_old_generation_in(
             calls in prop::collection::vec((0..3u8, 1..6u64), 0..60),
         ) {
-            let fence = DiskWriterFence::new();
+            let fence = Fence::new();
             let mut current = 0;
-            let mut inside = Vec::<(u64, FenceGuard<'_>)>::new();
+            let mut inside = Vec::<(u64, FencedDiskWriteGuard<'_>)>::new();
             for (call, generation) in calls {
                 match call {
                     0 => {

@@ -6,7 +6,7 @@
 
 use super::env::{ActorEnv, Child};
 use super::exit::contain;
-use super::run::{TreeInbox, TreeInput};
+use super::run::{TreeInbox, TreeInboxMessage};
 use super::shard::{ActorThread, Shard};
 use super::slot::{ActorSlot, InFlightRequests, LiveInstance, run_as};
 use super::{ActorRef, Admission, ExitReason, Load};
@@ -53,21 +53,21 @@ pub(super) enum InstanceControlMessage {
 }
 
 /// The state of an actor instance that both the instance and the supervision tree write to.
-pub(super) struct InstanceState {
+pub(super) struct SharedActorInstanceState {
     pub(super) account: Arc<InFlightRequests>,
     // `reason` and `final_stats` are boxed to save memory, because they stay empty until the instance exits.
     reason: Mutex<Option<Box<ExitReason>>>,
-    final_stats: Mutex<Option<Box<FinalInstanceStats>>>,
+    final_stats: Mutex<Option<Box<ActorStatsAtExit>>>,
 }
 
 /// A snapshot of an actor instance's statistics for the crash report. The live statistics are cleared when it exits.
 #[derive(Debug, Clone, Default)]
-pub(super) struct FinalInstanceStats {
+pub(super) struct ActorStatsAtExit {
     pub(super) reading: Reading,
     pub(super) in_flight: usize,
 }
 
-impl InstanceState {
+impl SharedActorInstanceState {
     /// Records the exit reason, unless one is already recorded.
     pub(super) fn set_reason(&self, reason: ExitReason) {
         self.reason.lock().get_or_insert_with(|| Box::new(reason));
@@ -78,11 +78,11 @@ impl InstanceState {
         self.final_stats.lock().get_or_insert_with(|| {
             let reading = recorder.reading();
             let in_flight = self.account.in_flight();
-            Box::new(FinalInstanceStats { reading, in_flight })
+            Box::new(ActorStatsAtExit { reading, in_flight })
         });
     }
 
-    pub(super) fn final_stats(&self) -> Option<FinalInstanceStats> {
+    pub(super) fn final_stats(&self) -> Option<ActorStatsAtExit> {
         self.final_stats.lock().as_deref().cloned()
     }
 
@@ -93,39 +93,39 @@ impl InstanceState {
 
 /// Progress indicators that other threads can read.
 #[derive(Default)]
-pub(super) struct ProgressCounters {
+pub(super) struct ActorLivenessCounters {
     pub(super) last_acked_ping: AtomicU64,
     pub(super) polls: AtomicU64,
     pub(super) in_poll: AtomicBool,
     pub(super) thread_polls: Arc<AtomicU64>,
 }
 
-impl ProgressCounters {
-    fn enter(&self) -> PollGuard<'_> {
+impl ActorLivenessCounters {
+    fn enter(&self) -> PollInProgressGuard<'_> {
         self.polls.fetch_add(1, Ordering::AcqRel);
         self.thread_polls.fetch_add(1, Ordering::AcqRel);
         self.in_poll.store(true, Ordering::Release);
-        PollGuard { progress: self }
+        PollInProgressGuard { progress: self }
     }
 }
 
-struct PollGuard<'a> {
-    progress: &'a ProgressCounters,
+struct PollInProgressGuard<'a> {
+    progress: &'a ActorLivenessCounters,
 }
 
-impl Drop for PollGuard<'_> {
+impl Drop for PollInProgressGuard<'_> {
     fn drop(&mut self) {
         self.progress.in_poll.store(false, Ordering::Release);
     }
 }
 
 /// The handle through which the tree controls an instance.
-pub(super) struct InstanceHandle {
+pub(super) struct ActorInstanceHandle {
     pub(super) generation: u64,
     pub(super) control: mpsc::UnboundedSender<InstanceControlMessage>,
     pub(super) kill: Option<oneshot::Sender<()>>,
-    pub(super) state: Arc<InstanceState>,
-    pub(super) progress: Arc<ProgressCounters>,
+    pub(super) state: Arc<SharedActorInstanceState>,
+    pub(super) progress: Arc<ActorLivenessCounters>,
     /// The thread that the instance runs on, if that thread can be abandoned.
     pub(super) thread: Option<(Arc<Shard>, u64)>,
 }
@@ -133,8 +133,13 @@ pub(super) struct InstanceHandle {
 /// A type-erased child that the tree can start.
 pub(super) trait ChildRunner: Send {
     /// Starts an instance of the child. The instance's exit is reported to `inbox`.
-    fn start(&self, id: u64, generation: u64, inbox: &TreeInbox, logger: &Logger)
-    -> InstanceHandle;
+    fn start(
+        &self,
+        id: u64,
+        generation: u64,
+        inbox: &TreeInbox,
+        logger: &Logger,
+    ) -> ActorInstanceHandle;
     /// Stops routing messages from the actor's references to the instance with this generation.
     fn retract(&self, generation: u64);
 }
@@ -157,7 +162,7 @@ impl<A: Child> ChildRunner for TypedChildRunner<A> {
         generation: u64,
         inbox: &TreeInbox,
         logger: &Logger,
-    ) -> InstanceHandle {
+    ) -> ActorInstanceHandle {
         let host = match &self.thread {
             ActorThread::Control => None,
             ActorThread::Shard(shard) => Some((Arc::clone(shard), shard.current())),
@@ -166,13 +171,15 @@ impl<A: Child> ChildRunner for TypedChildRunner<A> {
             None => Arc::default(),
             Some((shard, _)) => shard.polls(),
         };
-        let state = Arc::new(InstanceState {
+        let state = Arc::new(SharedActorInstanceState {
             account: InFlightRequests::open(),
             reason: Mutex::new(None),
             final_stats: Mutex::new(None),
         });
-        let progress =
-            Arc::new(ProgressCounters { thread_polls: polls, ..ProgressCounters::default() });
+        let progress = Arc::new(ActorLivenessCounters {
+            thread_polls: polls,
+            ..ActorLivenessCounters::default()
+        });
         // Avoid tokio's channel here. It preallocates room for 32 messages, which wastes memory with many idle actors.
         let (control, received) = mpsc::unbounded();
         let (kill, killed) = oneshot::channel();
@@ -206,7 +213,7 @@ impl<A: Child> ChildRunner for TypedChildRunner<A> {
                 Some((shard, thread))
             }
         };
-        InstanceHandle { generation, control, kill: Some(kill), state, progress, thread }
+        ActorInstanceHandle { generation, control, kill: Some(kill), state, progress, thread }
     }
 
     fn retract(&self, generation: u64) {
@@ -219,7 +226,7 @@ struct ExitGuard<A: Child> {
     id: u64,
     generation: u64,
     slot: Arc<ActorSlot<A>>,
-    state: Arc<InstanceState>,
+    state: Arc<SharedActorInstanceState>,
     inbox: TreeInbox,
 }
 
@@ -227,7 +234,7 @@ impl<A: Child> Drop for ExitGuard<A> {
     fn drop(&mut self) {
         self.slot.retract(self.generation);
         self.state.account.close();
-        self.inbox.send(TreeInput::Exited {
+        self.inbox.send(TreeInboxMessage::Exited {
             id: self.id,
             generation: self.generation,
             reason: self.state.reason(),
@@ -241,7 +248,7 @@ struct ActorInstanceStartArgs<A: Child> {
     mailbox: Arc<Mailbox>,
     control: mpsc::UnboundedReceiver<InstanceControlMessage>,
     killed: oneshot::Receiver<()>,
-    progress: Arc<ProgressCounters>,
+    progress: Arc<ActorLivenessCounters>,
     factory: Arc<Factory<A>>,
     mailbox_len_max: usize,
     logger: Logger,
@@ -271,7 +278,7 @@ impl<A: Child> ActorInstanceStartArgs<A> {
             logger,
         } = self;
         let state = Arc::clone(&exit_guard.state);
-        let bounds = InstanceLimits {
+        let bounds = InstanceRequestLimits {
             account: Arc::clone(&state.account),
             admission: exit_guard.slot.admission,
             mailbox_len_max,
@@ -327,13 +334,13 @@ impl<A: Child> ActorInstanceStartArgs<A> {
 }
 
 /// The limits for requests to one instance.
-struct InstanceLimits {
+struct InstanceRequestLimits {
     account: Arc<InFlightRequests>,
     admission: Admission,
     mailbox_len_max: usize,
 }
 
-impl InstanceLimits {
+impl InstanceRequestLimits {
     fn inject_overload<A: Child>(&self, what: Load, time: Duration, ctx: &mut Context<A>) {
         let Admission { messages_max, bytes_max } = self.admission;
         let injected = match what {
@@ -355,8 +362,8 @@ impl InstanceLimits {
 fn apply<A: Child>(
     control: InstanceControlMessage,
     ctx: &mut Context<A>,
-    progress: &ProgressCounters,
-    bounds: &InstanceLimits,
+    progress: &ActorLivenessCounters,
+    bounds: &InstanceRequestLimits,
 ) {
     match control {
         InstanceControlMessage::Stop | InstanceControlMessage::Inject(Fault::Exit) => ctx.stop(),
@@ -377,7 +384,7 @@ struct ActorInstanceFuture<A: Child> {
     /// compiler reserve space for it twice.
     actor: Option<Box<ContextFut<A, Context<A>>>>,
     killed: Option<oneshot::Receiver<()>>,
-    progress: Arc<ProgressCounters>,
+    progress: Arc<ActorLivenessCounters>,
     has_started: bool,
     /// The guard that reports the exit. It must be the last field, so that it is dropped after the actor.
     exit_guard: ExitGuard<A>,
@@ -443,7 +450,7 @@ impl<A: Child> Future for ActorInstanceFuture<A> {
                     this.has_started = true;
                     let id = this.exit_guard.id;
                     let generation = this.exit_guard.generation;
-                    this.exit_guard.inbox.send(TreeInput::Started { id, generation });
+                    this.exit_guard.inbox.send(TreeInboxMessage::Started { id, generation });
                 }
                 Poll::Pending
             }

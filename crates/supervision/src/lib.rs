@@ -113,7 +113,7 @@ pub use env::{ActorEnv, Child};
 pub use envelope::{Envelope, Receives};
 pub use error::{AskError, Escalation, Load, Refused, TreeError};
 pub use exit::{ExitReason, PanicTrace, contain};
-pub use fence::{DiskWriterFence, FenceError, FenceGuard, FenceToken};
+pub use fence::{Fence, FenceError, FenceToken, FencedDiskWriteGuard};
 pub use instance::Fault;
 pub use instance_addr::InstanceAddr;
 pub use path::ActorPath;

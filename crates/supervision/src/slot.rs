@@ -219,7 +219,7 @@ impl fmt::Debug for Permit {
 
 /// The lifecycle of an actor or supervisor. Only the tree writes it, and anyone may read it.
 #[derive(Debug, Clone)]
-pub(super) struct ActorLifecycle {
+pub(super) struct ActorLifecycleStatus {
     pub(super) state: State,
     pub(super) generation: u64,
     pub(super) restarts: u64,
@@ -237,7 +237,7 @@ pub(super) struct UntypedActorSlot {
     hub: Arc<Hub>,
     /// The actor's flight recorder. It is created lazily, because supervisors receive no messages and need no recorder.
     recorder: OnceLock<Arc<Recorder>>,
-    lifecycle: Mutex<ActorLifecycle>,
+    lifecycle: Mutex<ActorLifecycleStatus>,
     refused: AtomicU64,
     account: ArcSwapOption<InFlightRequests>,
 }
@@ -245,7 +245,7 @@ pub(super) struct UntypedActorSlot {
 impl UntypedActorSlot {
     pub(super) fn new(path: ActorPath, clock: Arc<dyn Clock>, hub: &Arc<Hub>) -> Arc<Self> {
         let hub = Arc::clone(hub);
-        let lifecycle = ActorLifecycle {
+        let lifecycle = ActorLifecycleStatus {
             state: State::Starting,
             generation: 0,
             restarts: 0,
@@ -268,7 +268,7 @@ impl UntypedActorSlot {
         self.recorder.get_or_init(|| self.hub.recorder(self.path.as_str(), &self.clock))
     }
 
-    pub(super) fn lifecycle(&self) -> MutexGuard<'_, ActorLifecycle> {
+    pub(super) fn lifecycle(&self) -> MutexGuard<'_, ActorLifecycleStatus> {
         self.lifecycle.lock()
     }
 

@@ -2,7 +2,7 @@
 
 use super::exit::install_hook;
 use super::instance::TypedChildRunner;
-use super::run::{SupervisionTree, TreeCommand, TreeInput};
+use super::run::{SupervisionTree, TreeCommand, TreeInboxMessage};
 use super::slot::ActorSlot;
 use super::tree::SharedTreeState;
 use super::{
@@ -62,7 +62,7 @@ impl Supervisor {
         let spec = Box::new(spec);
         let is_vital = false;
         let command = TreeCommand::AddSupervisor { id, parent, spec, slot_state, is_vital };
-        shared.inbox.send(TreeInput::Command(command));
+        shared.inbox.send(TreeInboxMessage::Command(command));
         Self { shared, id, path, adds_vital: false }
     }
 
@@ -91,7 +91,7 @@ impl Supervisor {
         let (id, slot_state) =
             self.shared.register(&path, parent, Kind::Supervisor, spec.is_one_domain())?;
         let spec = Box::new(spec);
-        self.shared.inbox.send(TreeInput::Command(TreeCommand::AddSupervisor {
+        self.shared.inbox.send(TreeInboxMessage::Command(TreeCommand::AddSupervisor {
             id,
             parent,
             spec,
@@ -140,7 +140,7 @@ impl Supervisor {
         let runner = Box::new(runner);
         let is_vital = self.adds_vital;
         let command = TreeCommand::AddActor { id, parent, spec, slot_state, runner, is_vital };
-        self.shared.inbox.send(TreeInput::Command(command));
+        self.shared.inbox.send(TreeInboxMessage::Command(command));
         Ok(actor)
     }
 

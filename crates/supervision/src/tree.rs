@@ -1,6 +1,6 @@
 //! The handle that inspects and controls a running tree, and waits for it to stop.
 
-use super::run::{TreeCommand, TreeInbox, TreeInput};
+use super::run::{TreeCommand, TreeInbox, TreeInboxMessage};
 use super::slot::UntypedActorSlot;
 use super::{
     ActorPath, Environment, Escalation, Event, EventKind, Fault, Kind, State, Supervisor, Tally,
@@ -30,7 +30,7 @@ pub(super) struct SharedTreeState {
     pub(super) environment: Environment,
     pub(super) inbox: TreeInbox,
     /// The receiving end of the tree's input channel, until the tree takes it at its start.
-    pub(super) inbox_receiver: Mutex<Option<mpsc::UnboundedReceiver<TreeInput>>>,
+    pub(super) inbox_receiver: Mutex<Option<mpsc::UnboundedReceiver<TreeInboxMessage>>>,
     pub(super) registry: Mutex<TreeMemberRegistry>,
     pub(super) events: broadcast::Sender<Event>,
     pub(super) tally: Mutex<Tally>,
@@ -302,7 +302,7 @@ impl TreeHandle {
     /// # Errors
     /// Fails if the root supervisor has already given up.
     pub async fn shutdown(&self) -> Result<(), Escalation> {
-        self.shared.inbox.send(TreeInput::Command(TreeCommand::Shutdown));
+        self.shared.inbox.send(TreeInboxMessage::Command(TreeCommand::Shutdown));
         self.outcome().await
     }
 
@@ -330,7 +330,7 @@ impl TreeHandle {
     ) -> Result<(), TreeError> {
         let (id, _) = self.shared.find(path)?;
         let (done, response) = oneshot::channel();
-        self.shared.inbox.send(TreeInput::Command(make(id, done)));
+        self.shared.inbox.send(TreeInboxMessage::Command(make(id, done)));
         tokio::select! {
             biased;
             response = response => response.unwrap_or(Err(TreeError::Ended)),

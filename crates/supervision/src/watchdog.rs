@@ -9,7 +9,7 @@
 //! - It was polled but could not reply, because it is waiting for itself.
 //! - Its whole thread made no progress.
 
-use super::instance::ProgressCounters;
+use super::instance::ActorLivenessCounters;
 use slog::Logger;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
@@ -144,7 +144,7 @@ impl InstanceWatchdog {
 }
 
 impl ProgressSnapshot {
-    pub(super) fn take(progress: &ProgressCounters, finished: u64) -> Self {
+    pub(super) fn take(progress: &ActorLivenessCounters, finished: u64) -> Self {
         Self {
             last_acked_ping: progress.last_acked_ping.load(Ordering::Acquire),
             finished,

@@ -2,7 +2,7 @@
 //! through this module.
 
 use super::calls::{PeerCalls, ReplicaControl};
-use super::confirmations::FreshnessCheckBatcher;
+use super::confirmations::CatalogueFreshnessChecker;
 use crate::partition::handle::PartitionHandle;
 use bytes::Bytes;
 use duramen_api::control::{
@@ -12,7 +12,7 @@ use duramen_api::leadership::Leadership;
 use duramen_api::partition::{PartitionApi, PendingAck, ProduceError, ReadError};
 use duramen_api::presence::{PresenceBoard, Seen};
 use duramen_metadata::cluster::{
-    Catalogue, CatalogueRecord, CatalogueReplay, Command, ForwardedCommandResponse, NodeState,
+    Catalogue, CatalogueLogReplayer, CatalogueRecord, Command, ForwardedCommandResponse, NodeState,
     OnBehalf, Outcome, QuotaChange, Rejection, UserChange, Users, controller_group,
 };
 use duramen_model::{Clock, GroupId, NodeId, Offset, Record, with_causes};
@@ -79,7 +79,7 @@ struct ControllerHandleState {
     /// The reason why applying records has stopped, or `None` while it continues.
     halt_reason: Mutex<Option<String>>,
     in_flight_permits: Semaphore,
-    confirmations: FreshnessCheckBatcher,
+    confirmations: CatalogueFreshnessChecker,
     join_state: Mutex<Option<Joining>>,
 }
 
@@ -109,7 +109,7 @@ impl Control {
             is_removed: AtomicBool::new(false),
             halt_reason: Mutex::default(),
             in_flight_permits: Semaphore::new(IN_FLIGHT_MAX),
-            confirmations: FreshnessCheckBatcher::default(),
+            confirmations: CatalogueFreshnessChecker::default(),
             join_state: Mutex::default(),
         }))
     }
@@ -179,7 +179,7 @@ impl Control {
     /// because callers look them up as soon as the `applied` offset changes.
     pub(super) fn publish(
         &self,
-        replay: &CatalogueReplay,
+        replay: &CatalogueLogReplayer,
         outcomes: Vec<(Offset, CommandApplyResult)>,
     ) {
         let mut kept = self.0.outcomes.lock();

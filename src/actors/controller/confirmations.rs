@@ -14,7 +14,7 @@ type ConfirmationRound = Shared<Answering<()>>;
 ///
 /// A round is a shared future that its callers drive, so it is cancelled when its last caller stops waiting.
 #[derive(Clone, Default)]
-pub(super) struct FreshnessCheckBatcher(Arc<Mutex<PendingFreshnessChecks>>);
+pub(super) struct CatalogueFreshnessChecker(Arc<Mutex<PendingFreshnessChecks>>);
 
 #[derive(Default)]
 struct PendingFreshnessChecks {
@@ -23,7 +23,7 @@ struct PendingFreshnessChecks {
     next: Option<WeakShared<Answering<()>>>,
 }
 
-impl FreshnessCheckBatcher {
+impl CatalogueFreshnessChecker {
     /// Returns a future for a confirmation that begins after this call. If another caller has already queued the next
     /// confirmation, that one is shared, and `confirm` is dropped without being run.
     pub fn join(
@@ -65,7 +65,7 @@ mod tests {
     struct FakeController(Arc<Mutex<Vec<oneshot::Sender<()>>>>);
 
     impl FakeController {
-        fn call(&self, confirmations: &FreshnessCheckBatcher) -> ConfirmationRound {
+        fn call(&self, confirmations: &CatalogueFreshnessChecker) -> ConfirmationRound {
             let begun = Arc::clone(&self.0);
             confirmations.join(async move {
                 let (complete, completed) = oneshot::channel();
@@ -87,7 +87,7 @@ mod tests {
 
     #[test]
     fn callers_share_the_next_round_and_never_the_running_one() {
-        let confirmations = FreshnessCheckBatcher::default();
+        let confirmations = CatalogueFreshnessChecker::default();
         let controller = FakeController::default();
         let early = controller.call(&confirmations);
         assert_eq!(poll(&early), None);
@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn a_round_that_fails_or_is_abandoned_does_not_affect_the_next() {
-        let confirmations = FreshnessCheckBatcher::default();
+        let confirmations = CatalogueFreshnessChecker::default();
         let controller = FakeController::default();
         drop(controller.call(&confirmations));
         let first = controller.call(&confirmations);

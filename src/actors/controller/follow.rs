@@ -3,7 +3,7 @@
 use super::change::Control;
 use crate::partition::handle::PartitionHandle;
 use duramen_api::partition::{PartitionApi, ReadError};
-use duramen_metadata::cluster::{CatalogueReplay, RecordReplayOutcome, ReplayError};
+use duramen_metadata::cluster::{CatalogueLogReplayer, RecordReplayOutcome, ReplayError};
 use duramen_model::{Offset, Record};
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ pub(super) async fn follow(control: Control) -> ReplayError {
     let handle = control.group().await;
     let mut committed = handle.watch();
     wait_readable(&handle).await;
-    let mut replay = CatalogueReplay::from(handle.start_offset());
+    let mut replay = CatalogueLogReplayer::from(handle.start_offset());
     let mut snapshot_proposed_at = Offset(0);
     loop {
         let end = *committed.borrow_and_update();
@@ -46,7 +46,7 @@ pub(super) async fn follow(control: Control) -> ReplayError {
                 }
             }
             Err(ReadError::OutOfRange { start, .. }) if start > replay.next() => {
-                replay = CatalogueReplay::from(start);
+                replay = CatalogueLogReplayer::from(start);
             }
             Err(error) => {
                 control.read_failed(&error);
@@ -71,7 +71,7 @@ pub(super) async fn follow(control: Control) -> ReplayError {
 
 fn apply_records(
     control: &Control,
-    replay: &mut CatalogueReplay,
+    replay: &mut CatalogueLogReplayer,
     records: Vec<(Offset, Record)>,
 ) -> Result<(), ReplayError> {
     let mut outcomes = Vec::new();

@@ -8,7 +8,7 @@ use super::plan::CounterGuard;
 use super::pool::PoolThreadHandle;
 use super::rounds::JOURNAL_BYTES_MAX;
 use super::worker::LogWorkerFailure;
-use super::{Append, SnapshotInstall, bytes_of};
+use super::{Append, SnapshotToInstall, bytes_of};
 use crate::actors::raft::{AppendRejection, AppendResult, FlushOutcome, Persisted};
 use crate::diagnosis::explain::SLOW_FLUSH;
 use crate::log::{Appended, Entry, LogError, Synced, Written, producers};
@@ -112,14 +112,14 @@ impl OpenLog {
     fn write(
         &mut self,
         hard_state: Option<&HardState>,
-        install: Option<Box<SnapshotInstall>>,
+        install: Option<Box<SnapshotToInstall>>,
         entries: &[Entry],
     ) -> Result<Option<Appended>, LogError> {
         self.set_wait_reason(Wait::Write);
         if let Some(state) = hard_state {
             self.write_hard_state(state)?;
         }
-        if let Some(SnapshotInstall { start, producers, cold, is_copying }) =
+        if let Some(SnapshotToInstall { start, producers, cold, is_copying }) =
             install.map(|install| *install)
         {
             let disk = self.plan.disk.as_ref();

@@ -68,7 +68,7 @@ pub struct Background(Mutex<BackgroundWorkState>);
 
 #[derive(Debug, Default)]
 struct BackgroundWorkState {
-    busy: [BusyPeriod; KINDS.len()],
+    busy: [BackgroundWorkPeriod; KINDS.len()],
     /// The number of slow flushes by kind of work. The last element counts flushes during which no work ran.
     counts: [u64; KINDS.len() + 1],
     slowest: Option<(Instant, SlowFlush)>,
@@ -79,7 +79,7 @@ struct BackgroundWorkState {
 
 /// The most recent uninterrupted period in which work of one kind ran.
 #[derive(Debug, Default)]
-struct BusyPeriod {
+struct BackgroundWorkPeriod {
     running: usize,
     span: Option<(Instant, Instant)>,
 }
@@ -88,7 +88,7 @@ struct BusyPeriod {
 #[derive(Debug)]
 pub struct Running(Arc<Background>, Work);
 
-impl BusyPeriod {
+impl BackgroundWorkPeriod {
     fn extend(&mut self, from: Instant, until: Instant) {
         self.span = Some(match self.span {
             Some((began, ended)) if self.running > 0 || from <= ended => (began, ended.max(until)),
@@ -106,7 +106,7 @@ impl BusyPeriod {
 impl BackgroundWorkState {
     fn record_slow_flush(&mut self, took: Duration, now: Instant) {
         let from = now.checked_sub(took).unwrap_or(now);
-        let ran = |busy: &BusyPeriod| busy.overlap(from, now) >= took / OVERLAP_DIVISOR;
+        let ran = |busy: &BackgroundWorkPeriod| busy.overlap(from, now) >= took / OVERLAP_DIVISOR;
         let place = self.busy.iter().position(ran);
         self.counts[place.unwrap_or(KINDS.len())] += 1;
         if self.slowest(now).is_none_or(|slowest| slowest.took < took) {

@@ -11,7 +11,7 @@ use super::{LogActor, LogPlan};
 use crate::history::{Event, TopicCompactionPolicy};
 use crate::log::LogOptions;
 use crate::log::compact::{Mode, Rules};
-use crate::tiering::{TierConfig, TierSettings};
+use crate::tiering::{ReplicaTieringDeps, TopicTieringSettings};
 use actix::Context;
 use arc_swap::ArcSwap;
 use duramen_model::Durability;
@@ -34,7 +34,7 @@ pub(crate) struct LogConfig {
     pub rules: Rules,
     pub policy: TopicCompactionPolicy,
     /// The tiering configuration, or `None` if the topic is not tiered.
-    pub tier: Option<Arc<TierConfig>>,
+    pub tier: Option<Arc<ReplicaTieringDeps>>,
 }
 
 impl LogConfig {
@@ -51,9 +51,9 @@ impl LogConfig {
         }
     }
 
-    pub fn tier_settings(&self) -> Option<TierSettings> {
+    pub fn tier_settings(&self) -> Option<TopicTieringSettings> {
         let tier = self.tier.as_ref()?;
-        Some(TierSettings { retention: tier.retention, has_store: tier.access.is_some() })
+        Some(TopicTieringSettings { retention: tier.retention, has_store: tier.access.is_some() })
     }
 
     /// Returns whether switching from `old` to this configuration requires housekeeping, even if the log is idle. A

@@ -3,8 +3,8 @@
 use super::plan::CounterGuard;
 use super::{Append, LogConfig, timers};
 use crate::actors::raft::LogReady;
-use crate::history::runner::{ColdFileCopyTask, ColdFileListChangeRequest, HistorySession};
-use crate::history::{HousekeepingOutcome, HousekeepingPlan};
+use crate::history::runner::{ColdFileCopyTask, ColdFileListChangeRequest, RecordLifecycleSession};
+use crate::history::{LogHousekeepingOutcome, LogHousekeepingPlan};
 use crate::log::producers::ProducerTable;
 use crate::log::{Entry, EntryPayload};
 use actix::Message;
@@ -29,7 +29,7 @@ pub(crate) enum LogJob {
     /// Switch to new settings of the topic.
     Configure(Arc<LogConfig>),
     /// Run housekeeping, after saving the producer table if one is given.
-    RunRetention(Option<(RaftIndex, ProducerTable)>, HousekeepingPlan),
+    RunRetention(Option<(RaftIndex, ProducerTable)>, LogHousekeepingPlan),
     /// Add the file that a compaction run has written to the list of cold files.
     SwitchCold(ColdFileListChangeRequest),
     /// Copy the leader's cold files, using the given tokio runtime.
@@ -41,9 +41,9 @@ pub(crate) enum LogJob {
 #[rtype(result = "()")]
 pub(crate) enum Report {
     /// The log is open.
-    Recovered(Box<LogReady>, Arc<HistorySession>),
+    Recovered(Box<LogReady>, Arc<RecordLifecycleSession>),
     /// Housekeeping is done.
-    RetentionDone(RetentionDone, HousekeepingOutcome),
+    RetentionDone(RetentionDone, LogHousekeepingOutcome),
     /// A compaction run has written a file, and waits for the file to be added to the list of cold files.
     ColdFileWritten(ColdFileListChangeRequest),
     /// The log has failed and cannot continue.

@@ -37,8 +37,8 @@ pub(crate) use rounds::JournalActorLink;
 pub use {plan::SharedLogState as Lives, pool::IoPool as Crew};
 
 use super::raft::{LogReady, RaftActor, RetentionDue};
-use crate::history::runner::HistoryRunner;
-use crate::history::{Event, FollowerTracker};
+use crate::history::runner::RecordLifecycleRunner;
+use crate::history::{Event, FollowerProgressTracker};
 use crate::log::cold::ColdList;
 use crate::log::producers::ProducerTable;
 use crate::log::{Entry, ResetTo};
@@ -94,7 +94,7 @@ pub struct Append {
     /// The new hard state, which is written first.
     pub hard_state: Option<HardState>,
     /// A snapshot that resets the log before the entries are written.
-    pub install: Option<Box<SnapshotInstall>>,
+    pub install: Option<Box<SnapshotToInstall>>,
     /// The consecutive entries to append. They replace any entries in the log at or after the first one's index.
     pub entries: Vec<Entry>,
     /// The trace spans that the flush belongs to, if any.
@@ -104,7 +104,7 @@ pub struct Append {
 /// A Raft snapshot that resets a follower's log. It is needed when the leader has already removed entries that the
 /// follower lacks.
 #[derive(Debug)]
-pub struct SnapshotInstall {
+pub struct SnapshotToInstall {
     /// The new start of the log.
     pub start: ResetTo,
     /// The producer table. It covers at least all entries before the log's new start.
@@ -147,7 +147,7 @@ pub struct RunRetention;
 pub struct SaveAndRetain {
     /// The producer table and the last entry that it covers, or `None` if the saved table is recent enough.
     pub producers: Option<(RaftIndex, ProducerTable)>,
-    pub followers: FollowerTracker,
+    pub followers: FollowerProgressTracker,
 }
 
 #[derive(Debug)]
@@ -168,7 +168,7 @@ pub struct LogActor {
     request_poll: Option<SpawnHandle>,
     /// Set when this actor instance stops, to cancel any compaction run or cold file copy that it has started.
     pub(crate) is_stopped: Arc<AtomicBool>,
-    pub(crate) history: HistoryRunner,
+    pub(crate) history: RecordLifecycleRunner,
 }
 
 impl LogActor {
@@ -183,7 +183,7 @@ impl LogActor {
             is_stopped: Arc::clone(&is_stopped),
         };
         let config = plan.config();
-        let history = HistoryRunner::new(&plan, &config, &env);
+        let history = RecordLifecycleRunner::new(&plan, &config, &env);
         let jobs = opening::start(Arc::clone(&plan), Arc::clone(&config), &env, reports);
         Self {
             env,
@@ -286,7 +286,7 @@ impl fmt::Debug for Append {
         if let Some(last) = entries.last() {
             write!(f, ", to term {} index {}", last.term.0, last.index.0)?;
         }
-        if let Some(SnapshotInstall { start, .. }) = install.as_deref() {
+        if let Some(SnapshotToInstall { start, .. }) = install.as_deref() {
             write!(f, ", reset after index {}", start.index)?;
         }
         f.write_str(if hard_state.is_some() { ", vote)" } else { ")" })

@@ -17,7 +17,7 @@ use super::rounds::LogAwaitingJournalSync;
 use super::saved_state::{read_hard_state, recover_producers};
 use super::worker::{LogWorker, LogWorkerFailure};
 use crate::actors::raft::{LogReady, WaitOver};
-use crate::history::runner::HistorySession;
+use crate::history::runner::RecordLifecycleSession;
 use crate::log::{FreeSpaceWaiter, Log, Priority, RESUME_BYTES, Recovered};
 use crate::partition::published::Phase;
 use crate::raft::RunLengthTerms;
@@ -42,7 +42,7 @@ pub(crate) struct OpenLog {
     pub config: Arc<LogConfig>,
     pub fence: FenceToken,
     pub log: Log,
-    pub cold: Arc<HistorySession>,
+    pub cold: Arc<RecordLifecycleSession>,
     /// The append that is waiting for the journal's next sync round. No other job begins until its result is reported.
     pub(super) staged: Option<AppendAwaitingJournalSync>,
     /// The time of the oldest unsynced write, if the durability is `interval`.
@@ -190,7 +190,7 @@ impl OpenLog {
             None => 0,
         };
         log.reconfigure(&config.running_options(), config.early_roll_bytes)?;
-        let cold = HistorySession::open(&worker, &fence, &log)?;
+        let cold = RecordLifecycleSession::open(&worker, &fence, &log)?;
         let hard_state = read_hard_state(&plan)?;
         let producers = recover_producers(&plan, &log.view(), &recovered)?;
         drop(fenced);

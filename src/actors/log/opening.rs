@@ -33,7 +33,7 @@ pub(super) fn start(
     let io_pool = Arc::clone(&plan.io_pool);
     let thread_guard = plan.count_thread();
     let worker = LogWorker { plan, first_config: config, env: env.clone(), reports, recorder };
-    let opening = OpenLogTask { thread_guard, worker, jobs, fence: None, shortage: None };
+    let opening = LogOpeningTask { thread_guard, worker, jobs, fence: None, shortage: None };
     if let Err(error) = io_pool.submit(IoTask::Open(Box::new(opening))) {
         // The panic crashes the actor, which restarts with backoff. By then a thread may be available.
         panic!("cannot start a thread that opens the log: {error}");
@@ -42,7 +42,7 @@ pub(super) fn start(
 }
 
 /// A pool task that opens a log.
-pub(super) struct OpenLogTask {
+pub(super) struct LogOpeningTask {
     thread_guard: CounterGuard,
     worker: LogWorker,
     jobs: Arc<LogJobQueue>,
@@ -53,7 +53,7 @@ pub(super) struct OpenLogTask {
     shortage: Option<ResourceShortage>,
 }
 
-impl OpenLogTask {
+impl LogOpeningTask {
     /// Whether this log is opened before other logs.
     pub fn is_urgent(&self) -> bool {
         self.worker.plan.is_urgent

@@ -3,7 +3,7 @@
 use super::background::{Running, Work};
 use super::config::LogConfig;
 use super::pool::IoPool;
-use crate::history::runner::HistoryContext;
+use crate::history::runner::RecordLifecycleContext;
 use crate::log::disk::Disk;
 use crate::log::journal::LogKey;
 use crate::log::{LogOptions, Priority, SpaceAccount};
@@ -12,7 +12,7 @@ use arc_swap::ArcSwap;
 use duramen_model::{Clock, Durability, ReplicaId};
 use duramen_observe::metrics::LogMetrics;
 use duramen_observe::{Instruments, Recorder};
-use duramen_supervision::DiskWriterFence;
+use duramen_supervision::Fence;
 use slog::Logger;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -52,7 +52,7 @@ pub struct LogPlan {
 #[derive(Debug, Default)]
 pub struct SharedLogState {
     /// Keeps threads of earlier incarnations from writing.
-    pub(crate) fence: Arc<DiskWriterFence>,
+    pub(crate) fence: Arc<Fence>,
     /// The node-wide accounting of free disk space, or `None` if the log tracks free space itself.
     pub(super) space: Option<Arc<SpaceAccount>>,
     /// Determines how much of the disk reserve the log's records may use.
@@ -65,13 +65,13 @@ pub struct SharedLogState {
     /// The log's key in the journal, or `None` if it never uses the journal.
     pub(super) journal_key: Option<LogKey>,
     /// The resources for handling old records, which all replicas on the node share.
-    pub(crate) history: Arc<HistoryContext>,
+    pub(crate) history: Arc<RecordLifecycleContext>,
     /// The newest version of the log's configuration. See [`LogPlan::config`].
     pub(crate) config: OnceLock<ArcSwap<LogConfig>>,
 }
 
 impl SharedLogState {
-    pub(crate) fn new(history: Arc<HistoryContext>, journal_key: Option<LogKey>) -> Self {
+    pub(crate) fn new(history: Arc<RecordLifecycleContext>, journal_key: Option<LogKey>) -> Self {
         Self { history, journal_key, ..Self::default() }
     }
 

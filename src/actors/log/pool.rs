@@ -4,12 +4,12 @@
 //! [`IoPoolScheduler`] decides what each thread does.
 
 use super::background::Background;
-use super::opening::OpenLogTask;
+use super::opening::LogOpeningTask;
 use super::queue::LogJobQueue;
 use super::rounds::{JournalActorLink, JournalGroupCommitter, LogAwaitingJournalSync};
 use super::scheduler::{
-    IoPoolScheduler, IoTaskPriority, LINGER, PoolWorkItem, SchedulerAction, SchedulerEpochStamp,
-    WokenThreadAction,
+    IoPoolScheduler, IoTaskOrJournalSync, IoTaskPriority, LINGER, RunningThreadToken,
+    SchedulerAction, WokenThreadAction,
 };
 use super::timers::{self, TimerRecipient, Timers};
 use crate::log::journal::Journal;
@@ -34,7 +34,7 @@ pub struct IoPool {
 
 /// A task for one of the threads.
 pub(super) enum IoTask {
-    Open(Box<OpenLogTask>),
+    Open(Box<LogOpeningTask>),
     /// Execute the queued jobs of an open log, or close the log if its actor has stopped.
     Run {
         queue: Arc<LogJobQueue>,
@@ -56,7 +56,7 @@ impl IoTask {
 /// A worker thread's handle to the pool, through which it declares that it may block.
 pub(super) struct PoolThreadHandle<'a> {
     pool: &'a Arc<IoPool>,
-    epoch: SchedulerEpochStamp,
+    epoch: RunningThreadToken,
 }
 
 impl PoolThreadHandle<'_> {
@@ -186,21 +186,21 @@ impl IoPool {
         Ok(())
     }
 
-    fn work(self: Arc<Self>, epoch: SchedulerEpochStamp) {
+    fn work(self: Arc<Self>, epoch: RunningThreadToken) {
         let mut slot = PoolThreadHandle { pool: &self, epoch };
         while let Some(work) = self.next(&mut slot.epoch) {
             match work {
-                PoolWorkItem::Task(IoTask::Open(opening)) => {
+                IoTaskOrJournalSync::Task(IoTask::Open(opening)) => {
                     slot.may_block();
                     if let Some(short) = opening.run(&self.files, &mut slot) {
                         let task = IoTask::Open(Box::new(short));
                         self.state.lock().defer(task.priority(), task, timers::now());
                     }
                 }
-                PoolWorkItem::Task(IoTask::Run { queue, priority }) => {
+                IoTaskOrJournalSync::Task(IoTask::Run { queue, priority }) => {
                     queue.run(priority, &mut slot)
                 }
-                PoolWorkItem::Round(logs) => {
+                IoTaskOrJournalSync::Round(logs) => {
                     self.rounds.sync(&logs, &self.background);
                     self.state.lock().round_ended();
                     logs.into_iter().for_each(LogAwaitingJournalSync::finish);
@@ -212,8 +212,8 @@ impl IoPool {
     /// Waits for the next unit of work. Returns `None` if the thread should exit.
     fn next(
         self: &Arc<Self>,
-        epoch: &mut SchedulerEpochStamp,
-    ) -> Option<PoolWorkItem<IoTask, LogAwaitingJournalSync>> {
+        epoch: &mut RunningThreadToken,
+    ) -> Option<IoTaskOrJournalSync<IoTask, LogAwaitingJournalSync>> {
         let mut state = self.state.lock();
         loop {
             let mut now = timers::now();

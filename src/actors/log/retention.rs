@@ -4,7 +4,7 @@ use super::background::Work;
 use super::jobs::{Report, RetentionDone};
 use super::open_log::OpenLog;
 use super::worker::LogWorkerFailure;
-use crate::history::{HousekeepingOutcome, HousekeepingPlan, RecordRemovalConstraints};
+use crate::history::{LogHousekeepingOutcome, LogHousekeepingPlan, RecordRemovalConstraints};
 use crate::log::cold::ColdList;
 use crate::log::producers::ProducerTable;
 use crate::log::{LogError, Priority, Removed};
@@ -20,7 +20,7 @@ impl OpenLog {
     pub fn run_retention(
         &mut self,
         producers: Option<(RaftIndex, ProducerTable)>,
-        plan: &HousekeepingPlan,
+        plan: &LogHousekeepingPlan,
     ) -> Result<(), LogWorkerFailure> {
         let fence = self.fence.clone();
         let _fenced = fence.enter()?;
@@ -37,7 +37,7 @@ impl OpenLog {
             let discarded = self.cold.store.discard_copies(&ColdList::default());
             self.unless_fatal(discarded, "copies of cold files stay on disk")?;
         }
-        let mut done = HousekeepingOutcome::default();
+        let mut done = LogHousekeepingOutcome::default();
         if let Some(removal) = plan.removal
             && !self.cold.is_held()
         {

@@ -58,9 +58,9 @@ pub(super) struct IoPoolScheduler<T, L, W> {
 /// The scheduler epoch in which a thread was counted as running, or `None` if it is not counted. The thread stops
 /// counting as running when the scheduler begins a new epoch.
 #[derive(Debug)]
-pub(super) struct SchedulerEpochStamp(Option<u64>);
+pub(super) struct RunningThreadToken(Option<u64>);
 
-pub(super) enum PoolWorkItem<T, L> {
+pub(super) enum IoTaskOrJournalSync<T, L> {
     Task(T),
     Round(Vec<L>),
 }
@@ -71,7 +71,7 @@ pub(super) enum SchedulerAction<W> {
     Nothing,
     Wake(W),
     /// Start a new thread. If that fails, call [`IoPoolScheduler::on_spawn_failed`].
-    Start(SchedulerEpochStamp),
+    Start(RunningThreadToken),
     /// Call [`IoPoolScheduler::alarm`] at this time.
     Alarm(Instant),
 }
@@ -102,7 +102,7 @@ impl<T, L, W> Default for IoPoolScheduler<T, L, W> {
     }
 }
 
-impl SchedulerEpochStamp {
+impl RunningThreadToken {
     pub fn is_running(&self) -> bool {
         self.0.is_some()
     }
@@ -153,7 +153,7 @@ impl<T, L, W> IoPoolScheduler<T, L, W> {
     /// Records that a thread may block on the disk, and returns the action that hands waiting work to another thread.
     pub fn may_block(
         &mut self,
-        thread: &mut SchedulerEpochStamp,
+        thread: &mut RunningThreadToken,
         now: Instant,
     ) -> SchedulerAction<W> {
         self.leave(thread);
@@ -183,10 +183,10 @@ impl<T, L, W> IoPoolScheduler<T, L, W> {
     /// Returns the next work for a thread. If there is none, the thread counts as asleep.
     pub fn next(
         &mut self,
-        thread: &mut SchedulerEpochStamp,
+        thread: &mut RunningThreadToken,
         waker: impl FnOnce() -> W,
         now: Instant,
-    ) -> Option<(PoolWorkItem<T, L>, SchedulerAction<W>)> {
+    ) -> Option<(IoTaskOrJournalSync<T, L>, SchedulerAction<W>)> {
         if thread.0.replace(self.epoch) != Some(self.epoch) {
             self.running += 1;
         }
@@ -196,7 +196,7 @@ impl<T, L, W> IoPoolScheduler<T, L, W> {
             self.check();
             return None;
         };
-        if matches!(work, PoolWorkItem::Round(_)) && self.waiting() > 0 {
+        if matches!(work, IoTaskOrJournalSync::Round(_)) && self.waiting() > 0 {
             self.leave(thread);
         }
         Some((work, self.dispatch(now)))
@@ -206,7 +206,7 @@ impl<T, L, W> IoPoolScheduler<T, L, W> {
     /// `has_lingered` means that the thread has been idle for [`LINGER`].
     pub fn on_wakeup(
         &mut self,
-        thread: &mut SchedulerEpochStamp,
+        thread: &mut RunningThreadToken,
         is_mine: impl FnMut(&W) -> bool,
         has_lingered: bool,
     ) -> WokenThreadAction {
@@ -228,7 +228,7 @@ impl<T, L, W> IoPoolScheduler<T, L, W> {
         next
     }
 
-    fn leave(&mut self, thread: &mut SchedulerEpochStamp) {
+    fn leave(&mut self, thread: &mut RunningThreadToken) {
         if thread.0.take() == Some(self.epoch) {
             self.running = self.running.saturating_sub(1);
         }
@@ -241,7 +241,7 @@ impl<T, L, W> IoPoolScheduler<T, L, W> {
         oldest.chain(round_since).min()
     }
 
-    fn take(&mut self, now: Instant) -> Option<PoolWorkItem<T, L>> {
+    fn take(&mut self, now: Instant) -> Option<IoTaskOrJournalSync<T, L>> {
         if let Some(due) = self.retry_at.take_if(|at| *at <= now) {
             for (priority, task) in self.deferred.drain(..) {
                 self.tasks[priority as usize].push_back((due, task));
@@ -255,12 +255,12 @@ impl<T, L, W> IoPoolScheduler<T, L, W> {
         {
             self.is_round_running = true;
             self.round_since = None;
-            return Some(PoolWorkItem::Round(std::mem::take(&mut self.round)));
+            return Some(IoTaskOrJournalSync::Round(std::mem::take(&mut self.round)));
         }
         self.tasks
             .iter_mut()
             .find_map(VecDeque::pop_front)
-            .map(|(_, task)| PoolWorkItem::Task(task))
+            .map(|(_, task)| IoTaskOrJournalSync::Task(task))
     }
 
     fn dispatch(&mut self, now: Instant) -> SchedulerAction<W> {
@@ -274,7 +274,7 @@ impl<T, L, W> IoPoolScheduler<T, L, W> {
         } else if self.threads < THREADS_MAX {
             self.threads += 1;
             self.running = 1;
-            SchedulerAction::Start(SchedulerEpochStamp(Some(self.epoch)))
+            SchedulerAction::Start(RunningThreadToken(Some(self.epoch)))
         } else {
             SchedulerAction::Nothing
         };

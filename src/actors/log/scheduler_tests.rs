@@ -16,7 +16,7 @@ enum ThreadActivity {
 
 struct PoolModel {
     pool: IoPoolScheduler<u32, u32, usize>,
-    threads: BTreeMap<usize, (SchedulerEpochStamp, ThreadActivity)>,
+    threads: BTreeMap<usize, (RunningThreadToken, ThreadActivity)>,
     started: usize,
     alarm: Option<Instant>,
     unfinished: BTreeSet<u32>,
@@ -88,7 +88,7 @@ impl PoolModel {
     fn advance(
         &mut self,
         id: usize,
-        epoch: &mut SchedulerEpochStamp,
+        epoch: &mut RunningThreadToken,
         activity: ThreadActivity,
     ) -> Option<ThreadActivity> {
         Some(match activity {
@@ -98,8 +98,8 @@ impl PoolModel {
                 };
                 self.act(action);
                 match work {
-                    PoolWorkItem::Task(task) => ThreadActivity::Task(task),
-                    PoolWorkItem::Round(logs) => ThreadActivity::Round(logs),
+                    IoTaskOrJournalSync::Task(task) => ThreadActivity::Task(task),
+                    IoTaskOrJournalSync::Round(logs) => ThreadActivity::Round(logs),
                 }
             }
             ThreadActivity::Task(task) => self.work_on(task, epoch),
@@ -125,7 +125,7 @@ impl PoolModel {
         })
     }
 
-    fn work_on(&mut self, task: u32, epoch: &mut SchedulerEpochStamp) -> ThreadActivity {
+    fn work_on(&mut self, task: u32, epoch: &mut RunningThreadToken) -> ThreadActivity {
         if self.rng.below(4) == 0 {
             let action = self.pool.may_block(epoch, self.now);
             self.act(action);
@@ -188,8 +188,8 @@ fn votes_of_partitions_do_not_overtake_the_controllers_log() {
     let _ = pool.submit(IoTaskPriority::Controller, "controller", now);
     let _ = pool.submit(IoTaskPriority::Awaited, "second vote", now);
     let next = || match pool.next(&mut thread, || (), now)?.0 {
-        PoolWorkItem::Task(task) => Some(task),
-        PoolWorkItem::Round(_) => None,
+        IoTaskOrJournalSync::Task(task) => Some(task),
+        IoTaskOrJournalSync::Round(_) => None,
     };
     let done: Vec<_> = std::iter::from_fn(next).collect();
     assert_eq!(done, ["controller", "first vote", "second vote", "open"]);

@@ -37,18 +37,18 @@ pub use messages::{
 pub(crate) use messages::{
     Committed, ConditionsChanged, IndexChanged, Precondition, ProposeIf, UnmetPrecondition,
 };
-pub(crate) use plan::EntryLimits;
+pub(crate) use plan::TopicAppendSettings;
 pub use plan::{RaftOptions, RaftPlan};
 
-use super::log::{Append, Attach, AwaitSpace, LogActor, SnapshotInstall, WaitAwhile};
+use super::log::{Append, Attach, AwaitSpace, LogActor, SnapshotToInstall, WaitAwhile};
 use super::partition::ProduceError;
-use crate::history::FollowerTracker;
+use crate::history::FollowerProgressTracker;
 use crate::log::{Entry, EntryPayload, LogView, Placed, ResetTo};
 use crate::partition::gather::FlushDecision;
 use crate::partition::published::Phase;
 use crate::raft::{
-    HardState, LogStart, NewEntry, PartitionRaft, RaftEntryContent, RaftError, RaftStepEffects,
-    Role,
+    HardState, LogStartAfterSnapshot, PartitionRaft, RaftEntryContent, RaftEntryToAppend,
+    RaftError, RaftStepEffects, Role,
 };
 use crate::transactions::sequences::ProducerSequenceTracker;
 use actix::prelude::*;
@@ -56,7 +56,7 @@ use duramen_api::leadership::ElectionPermit;
 use duramen_model::{Disposition, Durability, RaftIndex, ReplicaId, Term};
 use duramen_observe::{Mail, Wait};
 use duramen_supervision::{ActorEnv, ActorRef, ChildSpec, Receives};
-use proposals::{BatchedProposalsEntry, ProposalOutcomes, ProposalQueue};
+use proposals::{ProposalBatch, ProposalOutcomes, ProposalQueue};
 use reads::PendingReadQueue;
 use replica::PublishedRole;
 use slog::{debug, info, warn};
@@ -138,7 +138,7 @@ pub struct RaftActor {
     hand_over: Option<Box<send::DeferredLeadershipTransfer>>,
     hand_over_attempts: unhealthy_node::LeadershipTransferAttempts,
     /// The progress of followers, tracked only while the replica has or creates cold files.
-    followers: FollowerTracker,
+    followers: FollowerProgressTracker,
     pump_queued: bool,
     is_linger_requested: bool,
     has_lingered: bool,
@@ -159,7 +159,7 @@ impl RaftActor {
             log,
             plan,
             raft: None,
-            followers: FollowerTracker::default(),
+            followers: FollowerProgressTracker::default(),
             view: None,
             tail: Rc::new(RefCell::new(tail)),
             staged_payloads: BTreeMap::new(),
@@ -245,8 +245,7 @@ impl RaftActor {
         self.evaluate_conditions();
         let (gathered, outcomes) = self.proposals.gather(&mut self.sequences);
         self.record_outcomes(outcomes);
-        let Some(BatchedProposalsEntry { payload, requesters, placeholder: handle }) = gathered
-        else {
+        let Some(ProposalBatch { payload, requesters, placeholder: handle }) = gathered else {
             return Ok(());
         };
         let Some(raft) = &mut self.raft else { return Ok(()) };
@@ -308,8 +307,8 @@ impl RaftActor {
     }
 
     /// Resets the log to where the leader's log starts.
-    fn reset_log(&mut self, start: LogStart) -> SnapshotInstall {
-        let LogStart { index, term, state, .. } = start;
+    fn reset_log(&mut self, start: LogStartAfterSnapshot) -> SnapshotToInstall {
+        let LogStartAfterSnapshot { index, term, state, .. } = start;
         self.resets.begin(index, std::mem::take(&mut self.sequences));
         self.forget_from(RaftIndex(0));
         self.tail.borrow_mut().clear();
@@ -318,7 +317,7 @@ impl RaftActor {
         self.sequences.reset_to_snapshot(index, producers.clone());
         info!(self.env.logger(), "the log is reset to where the leader's log begins";
             "index" => index.0, "term" => term.0, "offset" => offset.0);
-        SnapshotInstall {
+        SnapshotToInstall {
             start: ResetTo { index, term, offset },
             producers,
             cold,
@@ -327,8 +326,8 @@ impl RaftActor {
     }
 
     /// Joins an entry of the state machine with the payload that was staged for it.
-    fn payload_of(&mut self, new: NewEntry) -> Entry {
-        let NewEntry { term, index, content } = new;
+    fn payload_of(&mut self, new: RaftEntryToAppend) -> Entry {
+        let RaftEntryToAppend { term, index, content } = new;
         let payload = match content {
             RaftEntryContent::Internal(bytes) => EntryPayload::Internal(bytes),
             RaftEntryContent::Data(_) => self

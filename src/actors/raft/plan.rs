@@ -45,13 +45,13 @@ pub struct RaftOptions {
 
 /// The part of [`RaftOptions`] that a topic's settings can change while its replicas run.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct EntryLimits {
+pub(crate) struct TopicAppendSettings {
     pub entry_bytes_max: usize,
     pub payload_bytes_max: usize,
     pub durability: Durability,
 }
 
-impl EntryLimits {
+impl TopicAppendSettings {
     pub fn of(options: &RaftOptions) -> Self {
         let RaftOptions { entry_bytes_max, payload_bytes_max, durability, .. } = *options;
         Self { entry_bytes_max, payload_bytes_max, durability }
@@ -86,8 +86,8 @@ pub struct RaftPlan {
 
 impl RaftPlan {
     /// Returns the current entry limits, which differ from those in `options` if the topic's settings have changed.
-    pub(super) fn entry_limits(&self) -> EntryLimits {
-        self.published.entry_limits().unwrap_or_else(|| EntryLimits::of(&self.options))
+    pub(super) fn entry_limits(&self) -> TopicAppendSettings {
+        self.published.entry_limits().unwrap_or_else(|| TopicAppendSettings::of(&self.options))
     }
 
     /// Returns the human-readable name of a node.

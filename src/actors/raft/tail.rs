@@ -2,7 +2,7 @@
 //! and does not have to read them back. Older entries are read from the log.
 
 use crate::log::{EntryPayload, LogView};
-use crate::raft::EntrySizes;
+use crate::raft::RaftEntrySizeLookup;
 use bytes::Bytes;
 use duramen_model::{PeerEntry, PeerPayload, RaftIndex, Term};
 use std::cell::RefCell;
@@ -14,7 +14,7 @@ use std::sync::Arc;
 /// A cache of the newest contiguous Raft entries. No entry is evicted before it has been written to the log.
 #[derive(Debug)]
 pub struct TailCache {
-    entries: VecDeque<TailEntry>,
+    entries: VecDeque<CachedRaftEntry>,
     bytes: u64,
     /// The cache size above which entries are evicted, provided that they have been written to the log.
     bytes_max: u64,
@@ -23,7 +23,7 @@ pub struct TailCache {
 }
 
 #[derive(Debug)]
-struct TailEntry {
+struct CachedRaftEntry {
     index: RaftIndex,
     term: Term,
     payload: EntryPayload,
@@ -44,7 +44,7 @@ impl TailCache {
         }
         let bytes = payload.len_bytes();
         self.bytes += bytes;
-        self.entries.push_back(TailEntry { index, term, payload, bytes });
+        self.entries.push_back(CachedRaftEntry { index, term, payload, bytes });
     }
 
     /// Forgets entries from `index` on.
@@ -144,7 +144,7 @@ impl fmt::Debug for EntrySizeLookup {
     }
 }
 
-impl EntrySizes for EntrySizeLookup {
+impl RaftEntrySizeLookup for EntrySizeLookup {
     fn count_fitting(&self, low: RaftIndex, high: RaftIndex, bytes_max: u64) -> u64 {
         let tail = self.tail.borrow();
         tail.fit(low, high, bytes_max).unwrap_or_else(|| {

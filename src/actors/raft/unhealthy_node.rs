@@ -32,7 +32,7 @@ pub(super) struct LeadershipTransferAttempts {
 
 /// Another member of the group, as its leader sees it.
 #[derive(Debug)]
-struct PeerHealth {
+struct FollowerProgressAndHealth {
     progress: ReplicaProgress,
     condition: Arc<NodeSelfReportedHealth>,
 }
@@ -48,7 +48,7 @@ struct GroupWithUnhealthyLeader<'a> {
     /// The replicas in order of preference.
     preferred_replicas: &'a [ReplicaId],
     /// The members that respond.
-    peers: Vec<PeerHealth>,
+    peers: Vec<FollowerProgressAndHealth>,
 }
 
 impl GroupWithUnhealthyLeader<'_> {
@@ -66,8 +66,9 @@ impl GroupWithUnhealthyLeader<'_> {
         if !self.members.has_majority(can_vote) {
             return None;
         }
-        let is_near =
-            |peer: &PeerHealth| peer.progress.matched.0 + SUCCESSOR_LAG_MAX >= self.last_index.0;
+        let is_near = |peer: &FollowerProgressAndHealth| {
+            peer.progress.matched.0 + SUCCESSOR_LAG_MAX >= self.last_index.0
+        };
         let candidates = working().filter(|peer| {
             self.members.voters.contains(&peer.progress.replica)
                 && peer.condition.handicap() < self.condition.handicap()
@@ -85,7 +86,7 @@ impl GroupWithUnhealthyLeader<'_> {
 
     /// Returns whether a peer can store this Raft group's entries. On a full disk only the controller's group can: it
     /// may use the reserved space, because freeing space requires the controller.
-    fn can_write(&self, peer: &PeerHealth) -> bool {
+    fn can_write(&self, peer: &FollowerProgressAndHealth) -> bool {
         let condition = &peer.condition;
         !condition.is_disk_stalled
             && !condition.failed_replicas.contains(&self.group)
@@ -149,7 +150,7 @@ impl RaftActor {
                 && self.plan.post.reaches(progress.replica.node())
         };
         let peers = raft.progress().into_iter().filter(responds);
-        let peers = peers.map(|progress| PeerHealth {
+        let peers = peers.map(|progress| FollowerProgressAndHealth {
             progress,
             condition: self.condition_of(progress.replica),
         });
@@ -217,7 +218,11 @@ mod tests {
         NodeSelfReportedHealth { ports_out_of_service: ["kafka".to_owned()].into(), ..well() }
     }
 
-    fn peer(node: u32, condition: NodeSelfReportedHealth, matched: u64) -> PeerHealth {
+    fn peer(
+        node: u32,
+        condition: NodeSelfReportedHealth,
+        matched: u64,
+    ) -> FollowerProgressAndHealth {
         let progress = ReplicaProgress {
             replica: replica(node),
             is_learner: false,
@@ -225,14 +230,14 @@ mod tests {
             is_active: true,
             needs_snapshot: false,
         };
-        PeerHealth { progress, condition: Arc::new(condition) }
+        FollowerProgressAndHealth { progress, condition: Arc::new(condition) }
     }
 
     /// Returns the successor that node 1 chooses as the leader of a group on the nodes from 1 to `voters`.
     fn successor(
         voters: u32,
         condition: &NodeSelfReportedHealth,
-        peers: Vec<PeerHealth>,
+        peers: Vec<FollowerProgressAndHealth>,
     ) -> Option<u32> {
         successor_in(GroupId::LOG, voters, condition, peers)
     }
@@ -241,7 +246,7 @@ mod tests {
         group: GroupId,
         voters: u32,
         condition: &NodeSelfReportedHealth,
-        peers: Vec<PeerHealth>,
+        peers: Vec<FollowerProgressAndHealth>,
     ) -> Option<u32> {
         let wanted: Vec<_> = (1..=voters).map(replica).collect();
         let members =

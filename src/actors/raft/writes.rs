@@ -1,6 +1,6 @@
 //! Collects a replica's writes while an append is in flight, so that one flush covers them all. Does no I/O.
 
-use crate::actors::log::SnapshotInstall;
+use crate::actors::log::SnapshotToInstall;
 use crate::log::Entry;
 use crate::raft::HardState;
 use duramen_model::RaftIndex;
@@ -12,7 +12,7 @@ pub struct BufferedWrites {
     /// The newest hard state, which is written before the entries. It is boxed because it is rarely set.
     pub hard_state: Option<Box<HardState>>,
     /// A snapshot that resets the log before the entries are written.
-    pub install: Option<Box<SnapshotInstall>>,
+    pub install: Option<Box<SnapshotToInstall>>,
     /// Contiguous entries to append. If the log already has the first entry's index, it is truncated there first.
     pub entries: Vec<Entry>,
     /// The highest commit index that the hard state may carry. The hard state is written before the entries, so after a
@@ -26,7 +26,7 @@ impl BufferedWrites {
         &mut self,
         number: u64,
         hard_state: Option<HardState>,
-        install: Option<SnapshotInstall>,
+        install: Option<SnapshotToInstall>,
         entries: Vec<Entry>,
     ) {
         self.step_number = number;
@@ -113,7 +113,7 @@ mod tests {
             offset: duramen_model::Offset(80),
         };
         let mut writes = BufferedWrites::default();
-        let install = SnapshotInstall {
+        let install = SnapshotToInstall {
             start,
             producers: Default::default(),
             cold: Default::default(),

@@ -69,7 +69,7 @@ impl From<ClientError> for DisconnectReason {
 struct SendQueue {
     ready: VecDeque<DequeuedMessage>,
     ready_bytes: u64,
-    reported_leaderships: ReportedLeaderships,
+    reported_leaderships: LeadershipsSentToPeer,
     /// Whether this node's condition, or the set of Raft groups that it leads, may have changed since the last report.
     is_report_due: bool,
     /// The condition of this node, as last reported to the peer.
@@ -79,9 +79,9 @@ struct SendQueue {
 
 /// The Raft groups that this node leads, as last reported to the peer.
 #[derive(Default)]
-struct ReportedLeaderships(BTreeMap<GroupId, (Term, ReplicaId)>);
+struct LeadershipsSentToPeer(BTreeMap<GroupId, (Term, ReplicaId)>);
 
-impl ReportedLeaderships {
+impl LeadershipsSentToPeer {
     /// Returns the leadership changes since the last report.
     fn take_changes(&mut self, leadership: &Leadership) -> Vec<pb::Leads> {
         let here = leadership.led_here().into_iter();

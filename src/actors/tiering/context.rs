@@ -1,7 +1,7 @@
 //! The dependencies of the tiering actor, and its background work.
 
 use super::SharedObjectStoreHandle;
-use super::store_marker::ProposedObjectStoreId;
+use super::store_marker::StoreIdProposalLock;
 use crate::history::runner::RetentionHoldCounter;
 use crate::partition::handle::PartitionHandle;
 use duramen_api::control::ControlApi;
@@ -21,7 +21,7 @@ pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) struct TieringActorDeps {
     pub store: Store,
     pub is_directory: bool,
-    pub proposed_marker: Arc<ProposedObjectStoreId>,
+    pub proposed_marker: Arc<StoreIdProposalLock>,
     pub access: Arc<SharedObjectStoreHandle>,
     /// Lists the replicas that run on this node.
     pub replicas: Arc<dyn Fn() -> Vec<PartitionHandle> + Send + Sync>,

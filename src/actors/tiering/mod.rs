@@ -17,7 +17,7 @@ pub(crate) use context::TieringActorDeps;
 
 use super::task::{self, TracedTaskStep, with_recorder};
 use crate::partition::published::Published;
-use crate::tiering::{ObjectStoreResponse, StoreRequest};
+use crate::tiering::{ObjectStoreRequest, ObjectStoreResponse};
 use actix::prelude::*;
 use duramen_observe::Mail;
 use duramen_supervision::{ActorEnv, Admission, ChildSpec, Reply, receives};
@@ -49,7 +49,7 @@ pub(crate) fn spec(shutdown_grace: Duration) -> ChildSpec {
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct CallStore {
-    pub request: StoreRequest,
+    pub request: ObjectStoreRequest,
     pub replica: Arc<Published>,
     pub reply: Reply<ObjectStoreResponse>,
 }
@@ -110,14 +110,14 @@ impl TieringActorState {
 
     async fn execute(
         &self,
-        request: StoreRequest,
+        request: ObjectStoreRequest,
         replica: &Arc<Published>,
     ) -> ObjectStoreResponse {
         let Some(cluster_id) = self.cluster_id().await else {
             return ObjectStoreResponse::Unanswered;
         };
         let _upload_permit = match &request {
-            StoreRequest::Upload(_) => self.uploads.acquire().await.ok(),
+            ObjectStoreRequest::Upload(_) => self.uploads.acquire().await.ok(),
             _ => None,
         };
         self.tiering.execute(cluster_id, request, replica).await

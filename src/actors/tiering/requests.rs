@@ -4,7 +4,7 @@ use super::context::{LONG_REQUEST_TIMEOUT, REQUEST_TIMEOUT, TieringActorDeps, re
 use crate::actors::task::blocking;
 use crate::partition::published::Published;
 use crate::tiering::{
-    ObjectStoreResponse, PartitionObjectListing, StoreRequest, TieredObject, TieredReplica,
+    ObjectStoreRequest, ObjectStoreResponse, PartitionObjectListing, TieredObject, TieredReplica,
     conflict_name, list_again, partition_prefix, start_name,
 };
 use bytes::Bytes;
@@ -23,7 +23,7 @@ impl TieringActorDeps {
     pub(super) async fn execute(
         &self,
         cluster: &str,
-        request: StoreRequest,
+        request: ObjectStoreRequest,
         published: &Arc<Published>,
     ) -> ObjectStoreResponse {
         let Some(tier) = published.tier() else { return ObjectStoreResponse::Unanswered };
@@ -40,43 +40,45 @@ struct StoreRequestExecutor<'w> {
 }
 
 impl StoreRequestExecutor<'_> {
-    async fn execute(&self, store_request: StoreRequest) -> Result<ObjectStoreResponse, String> {
+    async fn execute(
+        &self,
+        store_request: ObjectStoreRequest,
+    ) -> Result<ObjectStoreResponse, String> {
         Ok(match store_request {
-            StoreRequest::Check => {
+            ObjectStoreRequest::Check => {
                 self.node.check_store(self.cluster).await?;
                 ObjectStoreResponse::Checked
             }
-            StoreRequest::List { known, from, leads } => {
+            ObjectStoreRequest::List { known, from, leads } => {
                 ObjectStoreResponse::Listed(Box::new(self.list(&known, from, leads).await?))
             }
-            StoreRequest::Confirm => {
+            ObjectStoreRequest::Confirm => {
                 ObjectStoreResponse::Confirmed(self.has_current_settings().await)
             }
             // A backup may have begun since the replica decided to remove records.
-            StoreRequest::StartAt(_) | StoreRequest::Delete(_)
+            ObjectStoreRequest::StartAt(_) | ObjectStoreRequest::Delete(_)
                 if self.conflicts_with_backup(&store_request) =>
             {
                 ObjectStoreResponse::Unanswered
             }
-            StoreRequest::StartAt(start) => {
+            ObjectStoreRequest::StartAt(start) => {
                 self.put_empty(&start_name(start)).await?;
                 ObjectStoreResponse::Started(start)
             }
-            StoreRequest::Delete(names) => {
+            ObjectStoreRequest::Delete(names) => {
                 for name in &names {
                     request(REQUEST_TIMEOUT, Box::pin(self.node.store.delete(&self.key(name))))
                         .await?;
                 }
                 ObjectStoreResponse::Deleted(names)
             }
-            StoreRequest::Upload(offsets) => self.upload(offsets).await?,
+            ObjectStoreRequest::Upload(offsets) => self.upload(offsets).await?,
         })
     }
 
     /// Returns whether the request would remove records while a running backup has suspended their removal.
-    fn conflicts_with_backup(&self, store_request: &StoreRequest) -> bool {
-        let removes =
-            !matches!(store_request, StoreRequest::StartAt(at) if Some(*at) <= self.tier.start());
+    fn conflicts_with_backup(&self, store_request: &ObjectStoreRequest) -> bool {
+        let removes = !matches!(store_request, ObjectStoreRequest::StartAt(at) if Some(*at) <= self.tier.start());
         removes && self.node.backup_holds.is_held()
     }
 

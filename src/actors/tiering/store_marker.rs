@@ -4,7 +4,9 @@
 //! The marker is uploaded before its id is added to the catalogue, so a store without that marker is the wrong store.
 
 use super::context::{LONG_REQUEST_TIMEOUT, REQUEST_TIMEOUT, TieringActorDeps, request};
-use crate::tiering::{PartitionObjectListing, StoreIdentityMarker, TierState, list_objects};
+use crate::tiering::{
+    ObjectStoreIdentityMarker, PartitionObjectListing, ReplicaTieringState, list_objects,
+};
 use bytes::Bytes;
 use duramen_api::control::until_catalogue;
 use duramen_api::partition::PartitionState;
@@ -22,9 +24,9 @@ const RETRIES: RetryPolicy = RetryPolicy::doubling(POLL_INTERVAL, Duration::from
 
 /// The id that this node proposes for the store's marker. The lock is held while the proposal is in progress.
 #[derive(Debug)]
-pub(crate) struct ProposedObjectStoreId(tokio::sync::Mutex<String>);
+pub(crate) struct StoreIdProposalLock(tokio::sync::Mutex<String>);
 
-impl Default for ProposedObjectStoreId {
+impl Default for StoreIdProposalLock {
     fn default() -> Self {
         Self(uuid::Uuid::new_v4().to_string().into())
     }
@@ -50,7 +52,7 @@ impl TieringActorDeps {
             Some(id) => id.to_owned(),
             None => self.write_marker(cluster).await?,
         };
-        let marker = StoreIdentityMarker::new(cluster, &id);
+        let marker = ObjectStoreIdentityMarker::new(cluster, &id);
         if request(REQUEST_TIMEOUT, Box::pin(marker.is_in(&self.store))).await? {
             Ok(())
         } else {
@@ -124,7 +126,7 @@ impl TieringActorDeps {
             return Ok(id);
         }
         self.check_earlier_objects(cluster).await?;
-        let marker = StoreIdentityMarker::new(cluster, &own);
+        let marker = ObjectStoreIdentityMarker::new(cluster, &own);
         request(REQUEST_TIMEOUT, Box::pin(marker.write(&self.store))).await?;
         let changed = self.control.change(Command::keep_store_marker(&own)).await;
         changed.map_err(|error| format!("{}: {}", unconfirmed(), with_causes(&error)))?;
@@ -146,7 +148,8 @@ impl TieringActorDeps {
         for replica in (self.replicas)() {
             let published = replica.published();
             let Some(tier) = published.tier() else { continue };
-            let is_open = || published.history().state().tier().is_some_and(TierState::is_open);
+            let is_open =
+                || published.history().state().tier().is_some_and(ReplicaTieringState::is_open);
             while !is_open() && replica.state().0 == PartitionState::Recovering {
                 sleep(POLL_INTERVAL).await;
             }

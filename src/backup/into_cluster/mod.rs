@@ -20,7 +20,7 @@ use duramen_metadata::cluster::{Catalogue, Topic};
 use duramen_model::{Term, TopicName};
 use duramen_store::Store;
 use futures_util::{StreamExt, stream};
-use schemas::{BackupSchemas, SchemaSelection};
+use schemas::{BackupSchemas, SchemasToRestore};
 use serde::Serialize;
 use std::cell::Cell;
 use std::time::Duration;
@@ -103,7 +103,7 @@ struct ClusterRestoreRun<'r> {
     committed_offsets: OffsetsToRestore,
     /// The backup's schemas, or `None` if it has none or they were not requested.
     schemas: Option<&'r BackupSchemas>,
-    schema_selection: Option<SchemaSelection>,
+    schema_selection: Option<SchemasToRestore>,
     restored_schemas: usize,
     /// The time of the last progress, that is, when a file, a partition or a group's offsets were last restored.
     last_progress_at: Cell<Instant>,

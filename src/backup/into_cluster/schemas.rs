@@ -46,7 +46,7 @@ pub(super) struct BackupSchemas {
 
 /// The schemas that the restore adds to the cluster's registry. The selection is kept across retries, so that the
 /// backup's records are scanned for schema ids only once.
-pub(super) struct SchemaSelection {
+pub(super) struct SchemasToRestore {
     is_same_cluster: bool,
     versions: Vec<VersionKey>,
     /// The schema ids that restored records use and that the cluster lacks.
@@ -143,12 +143,15 @@ impl ClusterRestoreRun<'_> {
         Ok(())
     }
 
-    async fn select_schemas(&self, backup: &BackupSchemas) -> Result<SchemaSelection, BackupError> {
+    async fn select_schemas(
+        &self,
+        backup: &BackupSchemas,
+    ) -> Result<SchemasToRestore, BackupError> {
         let is_same_cluster = cluster_id(self.nodes.current_node()?).await? == backup.cluster_id;
         let nothing =
-            || SchemaSelection { is_same_cluster, versions: Vec::new(), required_ids: [].into() };
+            || SchemasToRestore { is_same_cluster, versions: Vec::new(), required_ids: [].into() };
         let versions = backup.registry.all_ids().filter_map(|id| backup.version_with(id)).collect();
-        let all = SchemaSelection { versions, ..nothing() };
+        let all = SchemasToRestore { versions, ..nothing() };
         let Some(survey) = self.send_schemas(backup, &all, true).await? else {
             if self.ids_in_records(backup, &backup.registry.all_ids().collect()).await?.is_empty() {
                 return Ok(nothing());
@@ -182,7 +185,7 @@ impl ClusterRestoreRun<'_> {
         // Add the other schemas that the records use. Their subjects need not be named after the topic, for example
         // with Confluent's RecordNameStrategy.
         versions.extend(required_ids.difference(&ids).filter_map(|id| backup.version_with(*id)));
-        Ok(SchemaSelection { is_same_cluster, versions, required_ids })
+        Ok(SchemasToRestore { is_same_cluster, versions, required_ids })
     }
 
     /// Maps the topics' subjects in the backup to their names in the cluster. Permissions are based on these names.
@@ -247,7 +250,7 @@ impl ClusterRestoreRun<'_> {
     async fn send_schemas(
         &self,
         backup: &BackupSchemas,
-        selection: &SchemaSelection,
+        selection: &SchemasToRestore,
         is_dry_run: bool,
     ) -> Result<Option<RestoreResponse>, BackupError> {
         let registry = &backup.registry;

@@ -5,7 +5,7 @@ use super::connection::{BrokerConnection, CLIENT_ID};
 use super::error::check;
 use super::selection::unmatched;
 use super::throttle::{HasThrottleTime, SharedFetchMaxBytes};
-use super::{KafkaError, KafkaFault, KafkaSource};
+use super::{KafkaBackupOptions, KafkaError, KafkaFault};
 use crate::backup::ProgressReporter;
 use duramen_model::TopicName;
 use kafka_protocol::error::ResponseError as Code;
@@ -32,8 +32,8 @@ const THROTTLE_MAX: Duration = Duration::from_secs(60);
 const QUOTA_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 const GROUPS_TOPIC: &str = "__consumer_offsets";
 
-pub(super) struct SourceBrokers<'s> {
-    pub source: &'s KafkaSource,
+pub(super) struct SourceKafkaClient<'s> {
+    pub source: &'s KafkaBackupOptions,
     /// The cluster id under which backups of this Kafka cluster are stored.
     pub cluster_id: String,
     pub fetch_size: SharedFetchMaxBytes,
@@ -146,10 +146,10 @@ impl SourceTopic {
     }
 }
 
-impl<'s> SourceBrokers<'s> {
+impl<'s> SourceKafkaClient<'s> {
     /// Connects to the cluster and fetches its id. Each of the given brokers is tried at most once.
     pub async fn connect(
-        source: &'s KafkaSource,
+        source: &'s KafkaBackupOptions,
         progress: &'s ProgressReporter,
     ) -> Result<Self, KafkaError> {
         let mut brokers = Self {

@@ -1,7 +1,7 @@
 //! Builds the cluster metadata for a backup of Kafka. The catalogue is built by applying ordinary catalogue commands,
 //! and Kafka's committed offsets are written as records of the internal topic for consumer groups.
 
-use super::brokers::{SourceBrokers, SourceTopic};
+use super::brokers::{SourceKafkaClient, SourceTopic};
 use super::error::check;
 use super::source_snapshot::SourceMetadataSnapshot;
 use super::{KafkaError, KafkaFault};
@@ -49,14 +49,14 @@ const FINAL_LABEL: &str = "final";
 
 /// The kind of a backup of Kafka: final or preliminary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum KafkaBackupKind {
+pub enum KafkaBackupFinality {
     /// Kafka was verified not to change during the copy.
     Final,
     /// Kafka's clients may have been running, or the backup is from an older version that did not record its kind.
     Preliminary,
 }
 
-impl KafkaBackupKind {
+impl KafkaBackupFinality {
     /// Returns the kind of a backup of Kafka, or `None` for a backup of a duramen cluster.
     pub fn of(manifest: &Manifest) -> Option<Self> {
         let (catalogue, _) = manifest.snapshot().ok()?;
@@ -94,7 +94,7 @@ impl<'s> KafkaBackupCatalogue<'s> {
     /// Assigns ids to the topics and builds the catalogue. `stored` holds the partitions of earlier backups of this
     /// Kafka cluster.
     pub async fn of(
-        brokers: &SourceBrokers<'_>,
+        brokers: &SourceKafkaClient<'_>,
         survey: &'s SourceMetadataSnapshot,
         stored: &StoredPartitions,
         not_copied: &mut Vec<String>,
@@ -199,7 +199,7 @@ impl<'s> KafkaBackupCatalogue<'s> {
 
 /// Returns each topic's settings, and the names of the settings that are not copied.
 async fn settings(
-    brokers: &SourceBrokers<'_>,
+    brokers: &SourceKafkaClient<'_>,
     topics: &[(&TopicName, &SourceTopic)],
 ) -> Result<Vec<(TopicSettings, Vec<String>)>, KafkaError> {
     let resources = topics.iter().map(|(name, _)| {

@@ -1,6 +1,6 @@
 //! Copies one partition of Kafka into files.
 
-use super::brokers::SourceBrokers;
+use super::brokers::SourceKafkaClient;
 use super::catalogue::CopiedTopic;
 use super::reader::{FetchOutcome, FetchSizeMode, PartitionReader};
 use super::source_snapshot::SourceOffsetBounds;
@@ -59,7 +59,7 @@ pub(super) struct KafkaPartitionCopier<'c> {
 impl<'c> KafkaPartitionCopier<'c> {
     pub fn new(
         to: BackupDestination<'c>,
-        brokers: &'c SourceBrokers<'c>,
+        brokers: &'c SourceKafkaClient<'c>,
         topic: &'c CopiedTopic<'c>,
         number: usize,
         progress: &'c CopyProgress<'c>,

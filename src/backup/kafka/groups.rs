@@ -1,6 +1,6 @@
 //! Reads the committed offsets of Kafka's groups for the selected topics.
 
-use super::brokers::{SourceBrokers, SourceTopicListing, kafka_name};
+use super::brokers::{SourceKafkaClient, SourceTopicListing, kafka_name};
 use super::earlier_copies::EarlierKafkaBackupContents;
 use super::error::check;
 use super::{KafkaError, KafkaFault};
@@ -38,7 +38,7 @@ impl SourceGroupOffsets {
     /// Fetches the consumer groups and their committed offsets from all brokers. A group that is in an `earlier` backup
     /// but no longer listed is requested by name. Fails if the group coordinators change during the call.
     pub async fn read(
-        brokers: &SourceBrokers<'_>,
+        brokers: &SourceKafkaClient<'_>,
         listing: &SourceTopicListing,
         earlier: &EarlierKafkaBackupContents,
     ) -> Result<Self, KafkaError> {
@@ -86,7 +86,7 @@ impl SourceGroupOffsets {
     /// still exists.
     async fn add_unlisted(
         &mut self,
-        brokers: &SourceBrokers<'_>,
+        brokers: &SourceKafkaClient<'_>,
         name: &str,
         listing: &SourceTopicListing,
         earlier: &EarlierKafkaBackupContents,
@@ -108,7 +108,7 @@ impl SourceGroupOffsets {
     /// the partitions whose offset commit is pending in an open transaction.
     async fn fetch_offsets(
         &mut self,
-        brokers: &SourceBrokers<'_>,
+        brokers: &SourceKafkaClient<'_>,
         address: &str,
         name: &str,
         listing: &SourceTopicListing,
@@ -225,7 +225,7 @@ fn check_not_hidden(
 
 /// Returns whether the user is known to have `Describe` on the cluster. Brokers before Kafka 2.8 cannot report this.
 async fn may_describe_cluster(
-    brokers: &SourceBrokers<'_>,
+    brokers: &SourceKafkaClient<'_>,
     listing: &SourceTopicListing,
 ) -> Result<bool, KafkaError> {
     let Some(address) = listing.brokers.first() else { return Ok(false) };

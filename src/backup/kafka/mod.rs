@@ -22,7 +22,7 @@ mod source_snapshot;
 mod tests;
 mod throttle;
 
-pub use catalogue::KafkaBackupKind;
+pub use catalogue::KafkaBackupFinality;
 pub use error::{KafkaError, KafkaFault};
 pub use security::KafkaSecurityConfig;
 pub use selection::TopicSelection;
@@ -33,7 +33,7 @@ use super::run::{BackupDestination, COPIES_MAX, run_with_lease};
 use super::unfinished::StoredPartitions;
 use super::{BackupError, Manifest, ProgressReporter, SettingsAccess};
 use crate::log::batch::BatchLimits;
-use brokers::SourceBrokers;
+use brokers::SourceKafkaClient;
 use catalogue::KafkaBackupCatalogue;
 use copy::{CopyProgress, KafkaPartitionCopier};
 use duramen_store::Store;
@@ -51,7 +51,7 @@ const NEVER_COPIED: &str = "users, ACLs, quotas and transactional ids";
 
 /// The Kafka cluster to copy, and the options of the copy.
 #[derive(Debug, Clone)]
-pub struct KafkaSource {
+pub struct KafkaBackupOptions {
     /// The bootstrap addresses. The other brokers are discovered through them.
     pub addresses: Vec<String>,
     /// The TLS and SASL settings for all connections.
@@ -79,10 +79,10 @@ pub struct KafkaSource {
 /// [`BackupError`]. Earlier backups are unchanged, and the next backup reuses the files that this one uploaded.
 pub async fn create(
     store: &Store,
-    source: &KafkaSource,
+    source: &KafkaBackupOptions,
     progress: &ProgressReporter,
 ) -> Result<(Manifest, Vec<String>), BackupError> {
-    let brokers = SourceBrokers::connect(source, progress).await?;
+    let brokers = SourceKafkaClient::connect(source, progress).await?;
     let mut not_copied = Vec::new();
     let copy = async |to: BackupDestination<'_>, stored| {
         Ok((Box::pin(copy_all(to, &brokers, stored, &mut not_copied)).await?, ()))
@@ -103,7 +103,7 @@ pub async fn create(
 /// end offsets and committed offsets that were read at the beginning are then invalid.
 async fn copy_all(
     to: BackupDestination<'_>,
-    brokers: &SourceBrokers<'_>,
+    brokers: &SourceKafkaClient<'_>,
     mut stored: StoredPartitions,
     not_copied: &mut Vec<String>,
 ) -> Result<Manifest, BackupError> {
@@ -138,7 +138,7 @@ async fn copy_all(
 
 async fn attempt(
     to: BackupDestination<'_>,
-    brokers: &SourceBrokers<'_>,
+    brokers: &SourceKafkaClient<'_>,
     earlier: &EarlierKafkaBackupContents,
     stored: &StoredPartitions,
     not_copied: &mut Vec<String>,

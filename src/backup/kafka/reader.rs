@@ -4,7 +4,7 @@
 //! leader epoch, a log only grows. Whenever the epoch changes between two fetches, or a request fails, the reader
 //! therefore checks that the leader still has the batch that was read last. This works with every version of `Fetch`.
 
-use super::brokers::{SourceBrokers, kafka_name};
+use super::brokers::{SourceKafkaClient, kafka_name};
 use super::catalogue::CopiedTopic;
 use super::committed::{CommittedBatches, extract_committed};
 use super::error::check;
@@ -25,7 +25,7 @@ const SLACK_BYTES: usize = 8 << 20;
 const FETCH_WAIT_MS: i32 = 500;
 
 pub(super) struct PartitionReader<'r> {
-    brokers: &'r SourceBrokers<'r>,
+    brokers: &'r SourceKafkaClient<'r>,
     topic: &'r CopiedTopic<'r>,
     partition: usize,
     /// The leader's address, or `None` after a failure.
@@ -51,7 +51,11 @@ pub(super) enum FetchSizeMode {
 }
 
 impl<'r> PartitionReader<'r> {
-    pub fn new(brokers: &'r SourceBrokers<'r>, topic: &'r CopiedTopic<'r>, number: usize) -> Self {
+    pub fn new(
+        brokers: &'r SourceKafkaClient<'r>,
+        topic: &'r CopiedTopic<'r>,
+        number: usize,
+    ) -> Self {
         let leader = Some(topic.source.leaders[number].address.clone());
         Self { brokers, topic, partition: number, leader, last_batch: None, was_interrupted: false }
     }

@@ -5,7 +5,7 @@ use super::properties::{self, Properties, jaas_options};
 use super::{KafkaError, KafkaFault};
 use duramen_metadata::access::scram::Scram;
 use duramen_model::unmarked;
-use duramen_store::{CaFileVerifier, outdated_certificate};
+use duramen_store::{CaFileServerCertVerifier, outdated_certificate};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -173,7 +173,7 @@ fn tls(properties: &mut Properties) -> Result<ClientConfig, String> {
             all
         }
     };
-    let mut trusted = CaFileVerifier::new(authorities).map_err(|reason| {
+    let mut trusted = CaFileServerCertVerifier::new(authorities).map_err(|reason| {
         format!("the trust store cannot be used, so name one in ssl.truststore.location: {reason}")
     })?;
     trusted.checks_name =

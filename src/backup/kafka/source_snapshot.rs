@@ -1,7 +1,7 @@
 //! Reads the state of the source cluster: first its topics, then the groups' committed offsets, and then the
 //! partitions' offsets.
 
-use super::brokers::{SourceBrokers, SourceTopic, SourceTopicListing, kafka_name};
+use super::brokers::{SourceKafkaClient, SourceTopic, SourceTopicListing, kafka_name};
 use super::earlier_copies::EarlierKafkaBackupContents;
 use super::error::check;
 use super::groups::SourceGroupOffsets;
@@ -46,7 +46,7 @@ impl SourceMetadataSnapshot {
     /// Reads the state of the source cluster. Fails if a topic or group of the `earlier` backups is missing although it
     /// is not known to have been deleted.
     pub async fn take(
-        brokers: &SourceBrokers<'_>,
+        brokers: &SourceKafkaClient<'_>,
         earlier: &EarlierKafkaBackupContents,
     ) -> Result<Self, KafkaError> {
         let attempt = async || {
@@ -143,7 +143,7 @@ impl SourceMetadataSnapshot {
 
 /// Checks for signs that Kafka has left topics out of the listing.
 async fn check_complete(
-    brokers: &SourceBrokers<'_>,
+    brokers: &SourceKafkaClient<'_>,
     listing: &SourceTopicListing,
     earlier: &EarlierKafkaBackupContents,
 ) -> Result<(), KafkaError> {
@@ -163,7 +163,7 @@ async fn check_complete(
 }
 
 async fn fetch_offset_bounds(
-    brokers: &SourceBrokers<'_>,
+    brokers: &SourceKafkaClient<'_>,
     topics: &BTreeMap<TopicName, SourceTopic>,
 ) -> Result<BTreeMap<TopicName, Vec<SourceOffsetBounds>>, KafkaError> {
     let mut led = BTreeMap::<&str, Vec<(&TopicName, usize)>>::new();
@@ -197,7 +197,7 @@ async fn fetch_offset_bounds(
 
 /// Returns the current start offset of a partition.
 pub(super) async fn start_of(
-    brokers: &SourceBrokers<'_>,
+    brokers: &SourceKafkaClient<'_>,
     leader: &str,
     partition: (&TopicName, usize),
 ) -> Result<Offset, KafkaError> {
@@ -206,7 +206,7 @@ pub(super) async fn start_of(
 
 /// Returns the current last stable offset of a partition.
 pub(super) async fn stable_end_of(
-    brokers: &SourceBrokers<'_>,
+    brokers: &SourceKafkaClient<'_>,
     leader: &str,
     partition: (&TopicName, usize),
 ) -> Result<Offset, KafkaError> {
@@ -215,7 +215,7 @@ pub(super) async fn stable_end_of(
 
 /// Returns one offset for each of the partitions, which must be sorted by topic.
 async fn list_offsets(
-    brokers: &SourceBrokers<'_>,
+    brokers: &SourceKafkaClient<'_>,
     address: &str,
     partitions: &[(&TopicName, usize)],
     timestamp: i64,

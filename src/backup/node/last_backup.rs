@@ -15,7 +15,7 @@ const NAME: &str = "last-backup";
 const MAGIC: [u8; 4] = *b"DBKP";
 const VERSION: u32 = 1;
 
-pub(crate) struct LastBackup {
+pub(crate) struct LastBackupTimeFile {
     disk: Arc<dyn Disk>,
     path: PathBuf,
     clock: Arc<dyn Clock>,
@@ -24,7 +24,7 @@ pub(crate) struct LastBackup {
     write_lock: Mutex<()>,
 }
 
-impl LastBackup {
+impl LastBackupTimeFile {
     /// Loads the time of the last backup. An unreadable file counts as no backup. This function blocks.
     pub fn load(context: &SharedReplicaDeps, clock: &Arc<dyn Clock>) -> Arc<Self> {
         let disk = Arc::clone(&context.disk);

@@ -5,7 +5,7 @@ mod cut_history;
 mod last_backup;
 mod restores;
 
-pub(crate) use last_backup::LastBackup;
+pub(crate) use last_backup::LastBackupTimeFile;
 pub(crate) use restores::NodeRestoreService;
 
 use crate::actors::log::Work;
@@ -19,7 +19,7 @@ use crate::transactions::pause::CommitPauseGuard;
 use crate::tree::task::blocking;
 use bytes::Bytes;
 use cut_history::BackupCutHistory;
-use duramen_admin::backup::{BackupApi, BackupHoldHandle};
+use duramen_admin::backup::{BackupApi, BackupRetentionGuard};
 use duramen_api::confirm::confirm_leadership;
 use duramen_api::partition::PartitionApi;
 use duramen_api::schemas;
@@ -53,7 +53,7 @@ struct NodeBackupsInner {
     topics: NodeTopicService,
     transactions: NodeTransactionCoordinators,
     holds: RetentionHoldCounter,
-    last: Arc<LastBackup>,
+    last: Arc<LastBackupTimeFile>,
     cut_history: BackupCutHistory,
     access: pb::AccessSetting,
     disk: Arc<dyn Disk>,
@@ -75,7 +75,7 @@ impl NodeBackups {
         SharedReplicaDeps { settings, disk, history, .. }: &SharedReplicaDeps,
         topics: NodeTopicService,
         transactions: NodeTransactionCoordinators,
-        last: Arc<LastBackup>,
+        last: Arc<LastBackupTimeFile>,
         logger: Logger,
     ) -> Self {
         Self(Arc::new(NodeBackupsInner {
@@ -236,8 +236,8 @@ async fn cut_of(
 }
 
 impl BackupApi for NodeBackups {
-    fn hold(&self) -> Box<dyn BackupHoldHandle> {
-        Box::new(RetentionHoldSession {
+    fn hold(&self) -> Box<dyn BackupRetentionGuard> {
+        Box::new(NodeBackupSession {
             node: self.clone(),
             _records: self.0.holds.acquire(),
             pause: None,
@@ -256,13 +256,13 @@ impl BackupApi for NodeBackups {
     }
 }
 
-struct RetentionHoldSession {
+struct NodeBackupSession {
     node: NodeBackups,
     _records: RetentionHoldGuard,
     pause: Option<CommitPauseGuard>,
 }
 
-impl RetentionHoldSession {
+impl NodeBackupSession {
     /// Performs one step of choosing a backup's end offsets, such as pausing transaction commits. After an error, the
     /// backup command must start again from the first step.
     async fn run_cut_step(
@@ -296,7 +296,7 @@ impl RetentionHoldSession {
     }
 }
 
-impl BackupHoldHandle for RetentionHoldSession {
+impl BackupRetentionGuard for NodeBackupSession {
     fn step(
         &mut self,
         request: pb::HoldRequest,

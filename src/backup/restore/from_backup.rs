@@ -5,7 +5,7 @@ use super::node::{DataDirBuilder, OldClusterState};
 use super::parallel::in_parallel;
 use super::replica::ReplicaBuilder;
 use super::{OnProgress, RestoreError, Restored, check_target};
-use crate::backup::kafka::KafkaBackupKind;
+use crate::backup::kafka::KafkaBackupFinality;
 use crate::backup::{self, BackupError, Manifest, StoredFile, VerifyDepth};
 use crate::log::cold::{ColdFile, ColdReader};
 use crate::log::disk::RealDisk;
@@ -66,7 +66,7 @@ pub(super) fn build(
         return Err(RestoreError::Unknown { what: "topic", name: name.to_string() });
     }
     let mut chosen = chosen.to_vec();
-    if chosen.is_empty() && KafkaBackupKind::of(&manifest).is_some() {
+    if chosen.is_empty() && KafkaBackupFinality::of(&manifest).is_some() {
         // Skip a Kafka topic with the name of the audit topic, which the node would mistake for its own audit log.
         chosen.extend(catalogue.topics.keys().filter(|name| name.as_str() != AUDIT_TOPIC).cloned());
     }

@@ -18,7 +18,7 @@ use crate::log::journal::{JournalFiles, LogKey};
 use crate::replicas::files::{CONTROLLER, PARTITIONS, ReplicaDirectoryMarker};
 use crate::security::ACCESS_MARKER_FILE;
 use crate::tiering;
-use duramen_metadata::cluster::{Catalogue, CatalogueReplay, ReplicaState, Topic, Users};
+use duramen_metadata::cluster::{Catalogue, CatalogueLogReplayer, ReplicaState, Topic, Users};
 use duramen_model::{GroupId, NodeId, Offset, ReplicaId, Term, TopicName};
 use duramen_ops::data_dir;
 use duramen_services::groups;
@@ -167,7 +167,7 @@ impl<'s> Survivor<'s> {
         }
         let marked = self.tier.zip(self.catalogue.store_marker());
         let Some(((store, runtime), id)) = marked else { return Ok(()) };
-        let marker = tiering::StoreIdentityMarker::new(&self.catalogue.cluster_id, id);
+        let marker = tiering::ObjectStoreIdentityMarker::new(&self.catalogue.cluster_id, id);
         if runtime.block_on(marker.is_in(store))? {
             Ok(())
         } else {
@@ -377,7 +377,7 @@ fn read_catalogue(
     let log = SurvivingReplicaLog::open(&path.join(CONTROLLER), journal, key, Offset(0))
         .map_err(failed)?;
     let mut from = log.offsets.start;
-    let mut replay = CatalogueReplay::from(log.offsets.start);
+    let mut replay = CatalogueLogReplayer::from(log.offsets.start);
     let most = usize::MAX;
     let limits =
         BatchLimits { batch_bytes_max: most, record_bytes_max: most, ..BatchLimits::default() };

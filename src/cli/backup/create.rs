@@ -4,8 +4,8 @@ use super::report::{BackupCreateReport, BackupDeleteReport, BackupSummary, age_m
 use super::{BackupLocationArgs, delete, failure, parse_interval, with_progress};
 use crate::cli::store_flags::note;
 use clap::{Args, value_parser};
-use duramen::backup::kafka::{self, KafkaSecurityConfig, KafkaSource, TopicSelection};
-use duramen::backup::{self, BackupError, BackupSource, Manifest, ProgressReporter};
+use duramen::backup::kafka::{self, KafkaBackupOptions, KafkaSecurityConfig, TopicSelection};
+use duramen::backup::{self, BackupError, ClusterBackupOptions, Manifest, ProgressReporter};
 use duramen::log::batch::BatchLimits;
 use duramen_client::wire::notes::two_replicas_warning;
 use duramen_commands::support::path;
@@ -78,8 +78,8 @@ fn parse_size_limit(text: &str) -> Result<usize, String> {
 }
 
 enum BackupSourceKind {
-    Cluster(BackupSource),
-    Kafka(KafkaSource),
+    Cluster(ClusterBackupOptions),
+    Kafka(KafkaBackupOptions),
 }
 
 impl CreateArgs {
@@ -88,7 +88,7 @@ impl CreateArgs {
         let defaults = BatchLimits::default();
         if kafka.from_kafka.is_empty() {
             let (addresses, options) = self.cluster.nodes().await?;
-            return Ok(BackupSourceKind::Cluster(BackupSource {
+            return Ok(BackupSourceKind::Cluster(ClusterBackupOptions {
                 addresses,
                 options,
                 is_full: *is_full,
@@ -101,7 +101,7 @@ impl CreateArgs {
             note(&format!("these properties have no effect here: {}", unused.join(", ")));
         }
         let batch_bytes_max = kafka.batch_bytes_max.unwrap_or(defaults.batch_bytes_max);
-        Ok(BackupSourceKind::Kafka(KafkaSource {
+        Ok(BackupSourceKind::Kafka(KafkaBackupOptions {
             addresses: kafka.from_kafka.clone(),
             security,
             topics: TopicSelection {
@@ -234,7 +234,7 @@ impl BackupRunner<'_> {
     }
 }
 
-fn note_first_copy(manifest: &Manifest, source: &KafkaSource) {
+fn note_first_copy(manifest: &Manifest, source: &KafkaBackupOptions) {
     if !source.is_final {
         note(
             "while Kafka's clients run, a transaction can be torn between partitions: stop them, and copy with --final last",

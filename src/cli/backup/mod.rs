@@ -4,7 +4,7 @@ mod create;
 pub(super) mod failure;
 pub(super) mod report;
 
-use super::store_flags::{StoreFlags, note};
+use super::store_flags::{ObjectStoreFlags, note};
 use clap::{ArgGroup, Args, Subcommand, value_parser};
 use duramen::backup::{self, BackupError, LEASE, ProgressReporter, VerifyDepth};
 use duramen_commands::support::progress::ProgressLine;
@@ -84,7 +84,7 @@ struct BackupLocationArgs {
     #[command(flatten)]
     shape: OutputFormatArgs,
     #[command(flatten)]
-    store: StoreFlags,
+    store: ObjectStoreFlags,
 }
 
 impl BackupLocationArgs {

@@ -12,7 +12,7 @@ use duramen_commands::{Failure, FailureClass, block_on};
 use duramen_edge::{CacheListing, EdgeCache, LIST_PATH};
 use duramen_frontends::net::drain::GracefulShutdownSignal;
 use duramen_frontends::net::listener::listen;
-use duramen_http_client::{OriginClient, OriginError};
+use duramen_http_client::{HttpTransportError, SingleHostHttpClient};
 use duramen_model::{SystemClock, with_causes};
 use duramen_ops::logger;
 use duramen_ops::settings::{ByteSize, LoggerSettings};
@@ -109,8 +109,8 @@ async fn serve_clients(args: EdgeArgs, logger: &Logger) -> Result<(), Failure> {
     let mut signals =
         Signals::listen().map_err(|error| Failure::io("cannot listen for signals", &error))?;
     let address_of_origin = origin.expect("clap requires --origin");
-    let origin =
-        OriginClient::new(address_of_origin.clone(), origin_ca.as_deref()).map_err(|error| {
+    let origin = SingleHostHttpClient::new(address_of_origin.clone(), origin_ca.as_deref())
+        .map_err(|error| {
             let file = origin_ca.as_ref().map(|file| format!(" from {}", file.display()));
             let what = format!("cannot read the CA certificates{}", file.unwrap_or_default());
             Failure::io(what, &error).advice(
@@ -161,13 +161,14 @@ async fn fetch_listing(address: SocketAddr) -> Result<CacheListing, Failure> {
             .advice("give the address of an edge on this machine as --listen HOST:PORT")
     };
     let uri = Uri::try_from(format!("http://{address}")).expect("an address is a host and a port");
-    let edge = OriginClient::new(uri, None).map_err(|error| failed(error.to_string()))?;
+    let edge = SingleHostHttpClient::new(uri, None).map_err(|error| failed(error.to_string()))?;
     let body = Empty::<Bytes>::new().map_err(|never| match never {}).boxed_unsync();
     let request = Request::get(LIST_PATH).body(body).expect("it is a path");
     let response = edge.send_request(request, LIST_TIMEOUT).await;
-    // Show the underlying cause. The message of `OriginError` speaks of an origin server, but this request goes to the
+    // Show the underlying cause. The message of `HttpTransportError` speaks of an origin server, but this request goes to the
     // edge cache.
-    let cause = |error: OriginError| error.source().map_or_else(|| error.to_string(), with_causes);
+    let cause =
+        |error: HttpTransportError| error.source().map_or_else(|| error.to_string(), with_causes);
     let response = response.map_err(|error| failed(cause(error)))?;
     let body = response.collect().await.map_err(|error| failed(error.to_string()))?.to_bytes();
     serde_json::from_slice(&body).map_err(|_| failed("another program is listening there".into()))

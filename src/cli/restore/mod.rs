@@ -10,7 +10,7 @@ mod standby;
 pub use recover::{RecoverArgs, run_recover};
 
 use super::backup::failure::backup_failure;
-use super::store_flags::StoreFlags;
+use super::store_flags::ObjectStoreFlags;
 use clap::ArgGroup;
 use duramen::backup::restore::{
     LoweredPosition, OnProgress, RestoreError, Restored, RestoredAccess, check_target,
@@ -97,7 +97,7 @@ pub struct RestoreArgs {
     #[command(flatten)]
     cluster: ClusterAddress,
     #[command(flatten)]
-    flags: StoreFlags,
+    flags: ObjectStoreFlags,
 }
 
 /// Runs `duramen restore`.

@@ -1,7 +1,7 @@
 //! `duramen recover`: builds a new cluster's first node from a surviving node of a cluster that has lost its majority.
 
 use super::{lowered_text, note_access, outcome_text, print_json, restore_failure, run_blocking};
-use crate::cli::store_flags::StoreFlags;
+use crate::cli::store_flags::ObjectStoreFlags;
 use duramen::backup::restore::{Findings, FoundPartition, Survivor, check_target};
 use duramen_commands::support::consent::UserConfirmation;
 use duramen_commands::support::progress::ProgressLine;
@@ -34,7 +34,7 @@ pub struct RecoverArgs {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    flags: StoreFlags,
+    flags: ObjectStoreFlags,
 }
 
 /// Runs `duramen recover`.

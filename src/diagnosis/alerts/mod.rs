@@ -16,12 +16,12 @@ use duramen_model::{Clock, RaftIndex, ReplicaId};
 use duramen_observe::Wait;
 use duramen_observe::alerts::kinds::Kind;
 use duramen_observe::alerts::{
-    Alerts, Cause, Condition, Finding, PartitionBaselines, PlannedStops, ReplicaCounterSample,
-    ServiceAlert, SymptomTracker,
+    Alerts, AnnouncedNodeShutdowns, Cause, Condition, Finding, ReplicaCounterSample,
+    ReplicaMetricBaselines, ServiceAlert, SymptomTracker,
 };
 use duramen_ops::settings::AlertSettings;
 use duramen_supervision::Supervisor;
-use reactions::{AlertReaction, HandOverLeadership, ThrottleFloodingClients};
+use reactions::{AlertReaction, AvoidLeadershipReaction, ThrottleClientReaction};
 use slog::{Logger, info, warn};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -54,12 +54,12 @@ impl AlertEvaluator {
         let quotas = self.metrics.limits.quotas.clone();
         let AlertSettings { hand_over_leadership, throttle_floods, .. } = self.settings;
         vec![
-            Box::new(HandOverLeadership::new(
+            Box::new(AvoidLeadershipReaction::new(
                 hand_over_leadership,
                 Arc::clone(&self.control),
                 Arc::clone(&self.metrics.checker),
             )),
-            Box::new(ThrottleFloodingClients {
+            Box::new(ThrottleClientReaction {
                 is_enabled: throttle_floods,
                 quotas,
                 clock: Arc::clone(&self.clock),
@@ -107,7 +107,7 @@ impl AlertEvaluator {
     async fn evaluate_alerts(&self, symptoms: &RefCell<SymptomTracker>) {
         let mut watches = BTreeMap::new();
         let mut reactions = self.reactions();
-        let mut stops = PlannedStops::default();
+        let mut stops = AnnouncedNodeShutdowns::default();
         loop {
             tokio::time::sleep(self.settings.interval).await;
             let step = task::TracedTaskStep::named("JudgeAlerts");
@@ -158,8 +158,8 @@ impl AlertEvaluator {
 
     fn diagnose_partitions(
         &self,
-        watches: &mut BTreeMap<ReplicaId, Box<PartitionBaselines>>,
-        stops: &PlannedStops,
+        watches: &mut BTreeMap<ReplicaId, Box<ReplicaMetricBaselines>>,
+        stops: &AnnouncedNodeShutdowns,
     ) -> Vec<Finding> {
         let mut before = std::mem::take(watches);
         let mut found = Vec::new();
@@ -172,7 +172,8 @@ impl AlertEvaluator {
             // and its first load does not raise a flood alert.
             let is_used = sample.records + sample.errors + sample.restarts > 0;
             let since = now.saturating_sub(self.settings.interval);
-            let new = || is_used.then(|| Box::new(PartitionBaselines::new((topic, number), since)));
+            let new =
+                || is_used.then(|| Box::new(ReplicaMetricBaselines::new((topic, number), since)));
             if let Some(mut watch) = before.remove(&me).or_else(new) {
                 found.extend(watch.observe(sample, now));
                 watches.insert(me, watch);

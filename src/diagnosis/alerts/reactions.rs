@@ -27,7 +27,7 @@ pub(super) trait AlertReaction {
 ///
 /// Leaders on a node with a slow disk do not wait for the label. They transfer leadership based on the node's in-memory
 /// health state, which needs no disk write.
-pub(super) struct HandOverLeadership {
+pub(super) struct AvoidLeadershipReaction {
     /// Whether to label the node while its disk is slow. If `false`, a label left from before a restart is removed.
     is_enabled: bool,
     control: Arc<dyn ControlApi>,
@@ -35,7 +35,7 @@ pub(super) struct HandOverLeadership {
     label_updates: JoinSet<()>,
 }
 
-impl HandOverLeadership {
+impl AvoidLeadershipReaction {
     pub fn new(
         is_enabled: bool,
         control: Arc<dyn ControlApi>,
@@ -45,7 +45,7 @@ impl HandOverLeadership {
     }
 }
 
-impl AlertReaction for HandOverLeadership {
+impl AlertReaction for AvoidLeadershipReaction {
     fn react(&mut self, active: &mut BTreeMap<Cause, Alert>) {
         let catalogue = self.control.catalogue();
         let me = self.control.node().and_then(|me| catalogue.nodes.get(&me));
@@ -85,14 +85,14 @@ impl AlertReaction for HandOverLeadership {
 
 /// Finds the busiest client of each partition with a `flood` alert, which reports an unusually high append rate, and
 /// throttles that client to the alert's threshold.
-pub(super) struct ThrottleFloodingClients {
+pub(super) struct ThrottleClientReaction {
     /// Whether to throttle. If not, the alert only names the client.
     pub is_enabled: bool,
     pub quotas: Quotas,
     pub clock: Arc<dyn Clock>,
 }
 
-impl AlertReaction for ThrottleFloodingClients {
+impl AlertReaction for ThrottleClientReaction {
     fn react(&mut self, active: &mut BTreeMap<Cause, Alert>) {
         let floods = self.quotas.floods();
         let mut lasting = Vec::new();

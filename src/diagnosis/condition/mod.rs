@@ -5,7 +5,7 @@
 mod stall;
 
 use crate::actors::raft::ConditionsChanged;
-use crate::log::disk::PendingWrites;
+use crate::log::disk::DiskWriteStallTracker;
 use crate::metrics::NodeMetrics;
 use crate::partition::handle::PartitionHandle;
 use crate::partition::published::Phase;
@@ -34,7 +34,7 @@ const ROUNDS_PER_REPLICA_SCAN: u64 = 4;
 #[derive(Clone)]
 pub(crate) struct NodeConditionMonitor {
     pub context: SharedReplicaDeps,
-    pub pending_writes: Arc<PendingWrites>,
+    pub pending_writes: Arc<DiskWriteStallTracker>,
     pub metrics: Arc<NodeMetrics>,
     pub control: Arc<dyn ControlApi>,
     /// This node's replica of the controller's Raft group.

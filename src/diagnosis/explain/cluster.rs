@@ -3,7 +3,7 @@
 
 use super::wording::blank_explanation;
 use super::{
-    Explanation, NodeObservations, PortConnectionUsage, QueueResultAppendFailure, Reason,
+    Explanation, JobResultWriteFailure, NodeObservations, PortConnectionUsage, Reason,
     RemotePartitionInfo,
 };
 use duramen_api::control::Joining;
@@ -93,7 +93,7 @@ pub(super) fn removed(facts: &NodeObservations) -> Explanation {
 }
 
 fn explain_result_failure(
-    QueueResultAppendFailure { partition, error, failing_for: lasts }: &QueueResultAppendFailure,
+    JobResultWriteFailure { partition, error, failing_for: lasts }: &JobResultWriteFailure,
     facts: &NodeObservations,
 ) -> Explanation {
     Explanation {

@@ -70,7 +70,7 @@ pub struct ClusterObservations {
     /// Partitions that this node has no replica of.
     pub remote_partitions: Vec<RemotePartitionInfo>,
     /// The partitions to which the work queue on this node keeps failing to append job results.
-    pub result_failures: Vec<QueueResultAppendFailure>,
+    pub result_failures: Vec<JobResultWriteFailure>,
     /// The transactions that this node coordinates and whose commit or abort markers repeatedly fail to be written.
     pub stuck_markers: Vec<StuckTransactionMarker>,
     pub transactions: TransactionNames,
@@ -113,7 +113,7 @@ pub struct DamagedReplicaInfo {
 
 /// A partition to which results of the work queue cannot be appended.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct QueueResultAppendFailure {
+pub struct JobResultWriteFailure {
     /// The partition's name, for example `orders/3`.
     pub partition: String,
     /// The last error from appending a result.

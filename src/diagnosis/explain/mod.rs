@@ -26,8 +26,8 @@ pub(crate) mod wording;
 pub use duramen_api::observe::{Explanation, Reason, Subject};
 pub use early_warnings::{CERTIFICATE_WARNING_PERIOD, EarlyWarningInputs};
 pub use facts::{
-    ClusterObservations, DamagedReplicaInfo, GroupFacts, NodeObservations, OverloadFacts,
-    PartitionFacts, PortConnectionUsage, QueueResultAppendFailure, RemotePartitionInfo,
+    ClusterObservations, DamagedReplicaInfo, GroupFacts, JobResultWriteFailure, NodeObservations,
+    OverloadFacts, PartitionFacts, PortConnectionUsage, RemotePartitionInfo,
     StuckTransactionMarker, TransactionNames,
 };
 pub use group::{RaftGroupProblem, group_problem};

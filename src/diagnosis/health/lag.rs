@@ -12,13 +12,13 @@ pub(super) const LAG_MAX: Duration = Duration::from_secs(10);
 
 /// Samples of a leader's log end during the last [`LAG_MAX`], plus one older sample.
 #[derive(Debug, Default)]
-pub(super) struct LogEndSamples {
+pub(super) struct LeaderLogEndSamples {
     term: Term,
     /// Each log end with the time at which it was first seen, oldest first.
     samples: VecDeque<(Duration, RaftIndex)>,
 }
 
-impl LogEndSamples {
+impl LeaderLogEndSamples {
     /// Records that the log now ends at `last`. Returns the index that every follower should have reached by now.
     pub fn observe(&mut self, term: Term, last: RaftIndex, now: Duration) -> Option<RaftIndex> {
         if self.term != term {
@@ -41,13 +41,13 @@ impl LogEndSamples {
 mod tests {
     use super::*;
 
-    fn due(ends: &mut LogEndSamples, term: u64, last: u64, second: u64) -> Option<u64> {
+    fn due(ends: &mut LeaderLogEndSamples, term: u64, last: u64, second: u64) -> Option<u64> {
         ends.observe(Term(term), RaftIndex(last), Duration::from_secs(second)).map(|index| index.0)
     }
 
     #[test]
     fn under_load_only_entries_older_than_the_limit_are_due() {
-        let mut ends = LogEndSamples::default();
+        let mut ends = LeaderLogEndSamples::default();
         for second in 0..60_u64 {
             let expected = second.checked_sub(10).map(|then| then * 1000);
             assert_eq!(due(&mut ends, 1, second * 1000, second), expected);
@@ -57,7 +57,7 @@ mod tests {
 
     #[test]
     fn the_last_entry_of_an_idle_log_stays_due_until_the_term_changes() {
-        let mut ends = LogEndSamples::default();
+        let mut ends = LeaderLogEndSamples::default();
         assert_eq!(due(&mut ends, 1, 7, 0), None);
         assert_eq!(due(&mut ends, 1, 7, 500), Some(7));
         assert_eq!(due(&mut ends, 1, 8, 501), Some(7));

@@ -17,7 +17,7 @@ use duramen_frontends::cluster::health::HealthApi;
 use duramen_metadata::cluster::NodeState;
 use duramen_model::{GroupId, NodeId, RaftIndex};
 use duramen_supervision::{State, TreeHandle, TreeStatus};
-use lag::LogEndSamples;
+use lag::LeaderLogEndSamples;
 use parking_lot::Mutex;
 use problems::NodeHealthProblems;
 use std::collections::BTreeMap;
@@ -53,7 +53,7 @@ pub(crate) struct HealthCheck {
     checker: Arc<IntegrityChecker>,
     space: Arc<SpaceAccount>,
     /// Samples of the last log index, for each Raft group that this node leads.
-    log_ends: Mutex<BTreeMap<GroupId, LogEndSamples>>,
+    log_ends: Mutex<BTreeMap<GroupId, LeaderLogEndSamples>>,
 }
 
 impl fmt::Debug for HealthCheck {

@@ -6,7 +6,7 @@ use crate::actors::compactor::{CompactorActor, QueuePass};
 use crate::actors::tiering::{CallStore, TieringActor};
 use crate::history::{CompactionFailure, CompactionRunOutcome};
 use crate::partition::published::Published;
-use crate::tiering::{ObjectStoreResponse, StoreRequest};
+use crate::tiering::{ObjectStoreRequest, ObjectStoreResponse};
 use duramen_observe::Mail;
 use duramen_supervision::{ActorRef, AskError, Receives, Refused, Reply};
 use std::sync::Arc;
@@ -32,7 +32,7 @@ pub(super) async fn run_compaction(
 /// Asks the tiering actor to make a request to the store.
 pub(super) async fn call_store(
     tiering: ActorRef<TieringActor>,
-    request: StoreRequest,
+    request: ObjectStoreRequest,
     replica: Arc<Published>,
 ) -> ObjectStoreResponse {
     match call(tiering, |reply| CallStore { request, replica, reply }).await {

@@ -1,6 +1,6 @@
 //! Executes one compaction run of a replica, on a thread that the compactor starts.
 
-use super::HistorySession;
+use super::RecordLifecycleSession;
 use crate::actors::log::Work;
 use crate::actors::log::jobs::Report;
 use crate::history::{CompactionFailure, CompactionRunOutcome, Event};
@@ -37,7 +37,7 @@ pub(crate) struct ColdFileListChangeRequest {
 pub(crate) struct CompactionRunTask {
     /// The partition's name, as `TOPIC/N`.
     pub partition: String,
-    pub session: Arc<HistorySession>,
+    pub session: Arc<RecordLifecycleSession>,
     pub cancel: Arc<AtomicBool>,
     pub log: Arc<LogView>,
     /// The compaction rules. The run is cancelled if they change.

@@ -2,19 +2,20 @@
 //! new state, and executes the resulting commands.
 
 use super::compaction_run::CompactionRunTask;
-use super::{ColdFileCopyTask, ColdFileListChangeRequest, HistorySession, calls};
+use super::{ColdFileCopyTask, ColdFileListChangeRequest, RecordLifecycleSession, calls};
 use crate::actors::compactor::{CancelPass, CompactorActor};
 use crate::actors::log::jobs::LogJob;
 use crate::actors::log::{LogActor, LogConfig, LogPlan};
 use crate::actors::tiering::SharedObjectStoreHandle;
 use crate::history::{
-    ColdFileCopyOutcome, ColdFileCopySource, CompactionRunOutcome, Event, FollowerTracker,
-    HistoryCommand, HistoryInputs, HistoryStateMachine, HousekeepingPlan, LocalLogExtent,
+    ColdFileCopyOutcome, ColdFileCopySource, CompactionRunOutcome, Event, FollowerProgressTracker,
+    LocalLogExtent, LogHousekeepingPlan, RecordLifecycleCommand, RecordLifecycleInputs,
+    RecordLifecycleStateMachine,
 };
 use crate::log::cold::ColdList;
 use crate::log::compact::CompactionRunProgress;
 use crate::partition::published::{Phase, Published};
-use crate::tiering::{StoreRequest, TierState, TieringDiagnosticEvent};
+use crate::tiering::{ObjectStoreRequest, ReplicaTieringState, TieringDiagnosticEvent};
 use actix::prelude::*;
 use duramen_model::{Offset, Term};
 use duramen_observe::Mail;
@@ -65,11 +66,11 @@ impl Handler<HistoryEvent> for LogActor {
 }
 
 #[derive(Debug)]
-pub(crate) struct HistoryRunner {
-    state: Arc<HistoryStateMachine>,
+pub(crate) struct RecordLifecycleRunner {
+    state: Arc<RecordLifecycleStateMachine>,
     me: Arc<ActorRef<LogActor>>,
     /// The context in which compaction runs and copies of cold files work. It is set once the log is open.
-    session: Option<Arc<HistorySession>>,
+    session: Option<Arc<RecordLifecycleSession>>,
     /// The flag that cancels the current compaction run or copy of cold files. The two never run at the same time.
     cancel: Option<Arc<AtomicBool>>,
     /// The concurrency permits that this replica holds during its current series of object store requests.
@@ -78,7 +79,7 @@ pub(crate) struct HistoryRunner {
     check_timer: Option<(SpawnHandle, Duration)>,
 }
 
-impl HistoryRunner {
+impl RecordLifecycleRunner {
     pub fn new(plan: &LogPlan, config: &LogConfig, env: &ActorEnv<LogActor>) -> Self {
         let me = Arc::new(env.me().clone());
         if let Some(tier) = &config.tier {
@@ -108,7 +109,7 @@ impl LogActor {
 
     pub(crate) fn history_opened(
         &mut self,
-        session: Arc<HistorySession>,
+        session: Arc<RecordLifecycleSession>,
         context: &mut Context<Self>,
     ) {
         let floor = self.history.session.insert(session).floor;
@@ -117,9 +118,9 @@ impl LogActor {
 
     pub(crate) fn plan_housekeeping(
         &mut self,
-        followers: &FollowerTracker,
+        followers: &FollowerProgressTracker,
         context: &mut Context<Self>,
-    ) -> HousekeepingPlan {
+    ) -> LogHousekeepingPlan {
         let (plan, commands) =
             self.decide(|history, inputs| history.plan_housekeeping(followers, inputs));
         self.execute_commands(commands, context);
@@ -135,7 +136,7 @@ impl LogActor {
         // Check for tiering work soon. The append may close a segment or be a new leader's first entry, and either can
         // make an upload due.
         if self.history.check_timer.is_some() {
-            self.schedule_check(TierState::ACTIVE_CHECK_INTERVAL, context);
+            self.schedule_check(ReplicaTieringState::ACTIVE_CHECK_INTERVAL, context);
         }
         resets && self.history.state.is_copying()
     }
@@ -155,7 +156,7 @@ impl LogActor {
 
     fn decide<T>(
         &mut self,
-        decide: impl FnOnce(&mut HistoryStateMachine, &HistoryInputs<'_>) -> T,
+        decide: impl FnOnce(&mut RecordLifecycleStateMachine, &RecordLifecycleInputs<'_>) -> T,
     ) -> T {
         let plan = &self.plan;
         let published = &self.plan.published;
@@ -163,7 +164,7 @@ impl LogActor {
         let local = published.local();
         let no_files = ColdList::default();
         let bounds = published.settled();
-        let inputs = HistoryInputs {
+        let inputs = RecordLifecycleInputs {
             now: plan.clock.monotonic(),
             wall: plan.clock.wall(),
             instant: tokio::time::Instant::now().into_std(),
@@ -180,42 +181,48 @@ impl LogActor {
             deleted_before: published.deleted_before(),
             leader_term: active_leader_term(published),
         };
-        let HistoryRunner { state, me, .. } = &mut self.history;
+        let RecordLifecycleRunner { state, me, .. } = &mut self.history;
         let decided = decide(Arc::make_mut(state), &inputs);
         published.history().publish(me, state);
-        if let Some((tier, start)) = published.tier().zip(state.tier().and_then(TierState::start)) {
+        if let Some((tier, start)) =
+            published.tier().zip(state.tier().and_then(ReplicaTieringState::start))
+        {
             tier.set_start(start);
         }
         decided
     }
 
-    fn execute_commands(&mut self, commands: Vec<HistoryCommand>, context: &mut Context<Self>) {
+    fn execute_commands(
+        &mut self,
+        commands: Vec<RecordLifecycleCommand>,
+        context: &mut Context<Self>,
+    ) {
         for command in commands {
             match command {
-                HistoryCommand::RunHousekeeping => self.run_retention(),
-                HistoryCommand::RequestExpiryLimit => {
+                RecordLifecycleCommand::RunHousekeeping => self.run_retention(),
+                RecordLifecycleCommand::RequestExpiryLimit => {
                     self.plan.shared.history.expiry_limit_requested.notify_one()
                 }
-                HistoryCommand::Compact { until, keep_tombstones_from } => {
+                RecordLifecycleCommand::Compact { until, keep_tombstones_from } => {
                     self.queue_compaction(until, keep_tombstones_from, context)
                 }
-                HistoryCommand::Copy(source) => self.queue_copy(source, context),
-                HistoryCommand::Cancel => self.cancel(),
-                HistoryCommand::ScheduleCheck(time) => self.schedule_check(time, context),
-                HistoryCommand::AcquireStorePermit { may_upload } => {
+                RecordLifecycleCommand::Copy(source) => self.queue_copy(source, context),
+                RecordLifecycleCommand::Cancel => self.cancel(),
+                RecordLifecycleCommand::ScheduleCheck(time) => self.schedule_check(time, context),
+                RecordLifecycleCommand::AcquireStorePermit { may_upload } => {
                     self.await_store_permit(may_upload, context)
                 }
-                HistoryCommand::Store(request) => self.call_store(request, context),
-                HistoryCommand::ReleaseStorePermit => self.history.store_permits.clear(),
-                HistoryCommand::WakeReaders => self.plan.published.readers().changed(),
-                HistoryCommand::Log(note) => self.log_note(note),
+                RecordLifecycleCommand::Store(request) => self.call_store(request, context),
+                RecordLifecycleCommand::ReleaseStorePermit => self.history.store_permits.clear(),
+                RecordLifecycleCommand::WakeReaders => self.plan.published.readers().changed(),
+                RecordLifecycleCommand::Log(note) => self.log_note(note),
             }
         }
     }
 
     /// Resets the published progress before a compaction run or a copy of cold files starts. Returns the session and a
     /// new cancel flag for that work, or `None` if the log is not open.
-    fn begin_work(&mut self) -> Option<(Arc<HistorySession>, Arc<AtomicBool>)> {
+    fn begin_work(&mut self) -> Option<(Arc<RecordLifecycleSession>, Arc<AtomicBool>)> {
         self.plan.published.history().set_progress(CompactionRunProgress::default());
         let cancel = Arc::clone(self.history.cancel.insert(Arc::default()));
         Some((self.history.session.clone()?, cancel))
@@ -338,7 +345,7 @@ impl LogActor {
         }));
     }
 
-    fn call_store(&self, request: StoreRequest, context: &mut Context<Self>) {
+    fn call_store(&self, request: ObjectStoreRequest, context: &mut Context<Self>) {
         let Some(tiering) = self.store_access().and_then(|access| access.actor()) else { return };
         let call = calls::call_store(tiering.clone(), request, Arc::clone(&self.plan.published));
         self.report_when_done(call, Event::Store, context);

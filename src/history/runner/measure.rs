@@ -2,7 +2,7 @@
 
 use crate::actors::log::open_log::OpenLog;
 use crate::history::{
-    CompactionBacklogQuery, HousekeepingOutcome, HousekeepingPlan, MeasuredCompactionBacklog,
+    CompactionBacklogQuery, LogHousekeepingOutcome, LogHousekeepingPlan, MeasuredCompactionBacklog,
 };
 use crate::log::LogError;
 use crate::log::compact::{Backlog, Verdict, Wait};
@@ -15,8 +15,8 @@ impl OpenLog {
     /// Fails only if the log cannot continue.
     pub(crate) fn prepare_compaction(
         &mut self,
-        plan: &HousekeepingPlan,
-        done: &mut HousekeepingOutcome,
+        plan: &LogHousekeepingPlan,
+        done: &mut LogHousekeepingOutcome,
     ) -> Result<(), LogError> {
         if plan.closes_segment {
             let end = self.log.next_offset();

@@ -2,7 +2,7 @@
 
 use super::HistoryEvent;
 use crate::actors::log::{LogActor, LogConfig};
-use crate::history::{Event, HistoryStateMachine};
+use crate::history::{Event, RecordLifecycleStateMachine};
 use crate::log::cold::{ColdStore, ColdView};
 use crate::log::compact::CompactionRunProgress;
 use crate::log::{Local, LogAndColdFileReader, LogView};
@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 #[derive(Debug, Default)]
-pub(crate) struct PublishedHistory {
+pub(crate) struct PublishedRecordLifecycleState {
     store: ArcSwapOption<ColdStore>,
     is_compaction_enabled: AtomicBool,
     /// Whether the log is being reset, during which its start offset and the list of cold files may be inconsistent.
@@ -27,12 +27,12 @@ pub(crate) struct PublishedHistory {
     /// The completed and total bytes of the active compaction run or copy of cold files.
     progress: [AtomicU64; 2],
     /// The latest published state, and the log actor that is currently allowed to update it.
-    current: RwLock<(Arc<HistoryStateMachine>, Weak<ActorRef<LogActor>>)>,
+    current: RwLock<(Arc<RecordLifecycleStateMachine>, Weak<ActorRef<LogActor>>)>,
 }
 
-impl PublishedHistory {
+impl PublishedRecordLifecycleState {
     /// Sets the initial state. Called once, before the log is opened.
-    pub fn begin(&self, history: HistoryStateMachine) {
+    pub fn begin(&self, history: RecordLifecycleStateMachine) {
         self.current.write().0 = Arc::new(history);
     }
 
@@ -40,7 +40,7 @@ impl PublishedHistory {
         self.is_compaction_enabled.store(is_enabled, Ordering::Relaxed);
     }
 
-    pub fn state(&self) -> Arc<HistoryStateMachine> {
+    pub fn state(&self) -> Arc<RecordLifecycleStateMachine> {
         Arc::clone(&self.current.read().0)
     }
 
@@ -111,7 +111,7 @@ impl PublishedHistory {
         &self,
         actor: &Arc<ActorRef<LogActor>>,
         config: &LogConfig,
-    ) -> Arc<HistoryStateMachine> {
+    ) -> Arc<RecordLifecycleStateMachine> {
         let mut current = self.current.write();
         let mut state = current.0.restarted();
         state.set_settings(config.policy, config.tier_settings());
@@ -123,7 +123,7 @@ impl PublishedHistory {
     pub(super) fn publish(
         &self,
         actor: &Arc<ActorRef<LogActor>>,
-        state: &Arc<HistoryStateMachine>,
+        state: &Arc<RecordLifecycleStateMachine>,
     ) {
         let mut current = self.current.write();
         if current.1.as_ptr() == Arc::as_ptr(actor) {

@@ -1,7 +1,7 @@
 //! The context in which compaction runs and copies of cold files write to a replica's directory. It is valid until the
 //! log actor stops.
 
-use super::{HistoryContext, HistoryEvent, PublishedHistory};
+use super::{HistoryEvent, PublishedRecordLifecycleState, RecordLifecycleContext};
 use crate::actors::log::plan::{CounterGuard, LogPlan};
 use crate::actors::log::worker::LogWorker;
 use crate::history::{CompactionFailure, Event};
@@ -9,12 +9,12 @@ use crate::log::cold::ColdStore;
 use crate::log::{Log, LogError};
 use crate::tiering::{read_floor, save_floor};
 use duramen_model::{Offset, with_causes};
-use duramen_supervision::{FenceGuard, FenceToken};
+use duramen_supervision::{FenceToken, FencedDiskWriteGuard};
 use slog::warn;
 use std::fmt;
 use std::sync::Arc;
 
-pub(crate) struct HistorySession {
+pub(crate) struct RecordLifecycleSession {
     pub(super) worker: LogWorker,
     fence: FenceToken,
     pub store: Arc<ColdStore>,
@@ -22,13 +22,13 @@ pub(crate) struct HistorySession {
     pub(super) floor: Option<Offset>,
 }
 
-impl fmt::Debug for HistorySession {
+impl fmt::Debug for RecordLifecycleSession {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("HistorySession")
+        f.write_str("RecordLifecycleSession")
     }
 }
 
-impl HistorySession {
+impl RecordLifecycleSession {
     /// Opens the cold files and publishes them. This function blocks. The caller must hold the log's write fence, and
     /// must have opened the log.
     pub(crate) fn open(
@@ -57,11 +57,11 @@ impl HistorySession {
         self.report(Event::TieringBegan { floor });
     }
 
-    pub(super) fn node(&self) -> &HistoryContext {
+    pub(super) fn node(&self) -> &RecordLifecycleContext {
         &self.worker.plan.shared.history
     }
 
-    pub(super) fn published(&self) -> &PublishedHistory {
+    pub(super) fn published(&self) -> &PublishedRecordLifecycleState {
         self.worker.plan.published.history()
     }
 
@@ -76,7 +76,7 @@ impl HistorySession {
 
     /// Acquires the guards needed to write to the replica's directory, or returns `None` if the log actor has stopped.
     /// While they are held, the log counts as open, so the directory cannot be deleted or reused by another replica.
-    pub(super) fn enter(&self) -> Option<(FenceGuard<'_>, CounterGuard)> {
+    pub(super) fn enter(&self) -> Option<(FencedDiskWriteGuard<'_>, CounterGuard)> {
         // Mark the log as open before checking the actor. A log is closed only after its actor has stopped, so if the
         // actor is still running, the code that later closes the log is sure to see the mark.
         let open = self.worker.plan.count_open();

@@ -31,9 +31,9 @@ use duramen_model::{
 };
 use duramen_services::groups::SERVICE;
 use duramen_services::groups::{
-    GroupCoordinatorOptions, GroupCoordinatorRequest, GroupCoordinatorResponse,
-    GroupCoordinatorState, NAMES, PARTITIONS, TopicList, TopicLookup, TopicMetadataVersion,
-    partition_of_group,
+    ClusterTopicsSnapshot, GroupCoordinatorOptions, GroupCoordinatorRequest,
+    GroupCoordinatorResponse, GroupCoordinatorState, NAMES, PARTITIONS, TopicLookup,
+    TopicMetadataVersion, partition_of_group,
 };
 use duramen_services::host::{ServiceHandle, ServiceUnavailable};
 use duramen_supervision::Supervisor;
@@ -500,7 +500,7 @@ fn without_types(listed: Vec<(ListedGroup, GroupType)>) -> Vec<ListedGroup> {
 }
 
 impl TopicLookup for NodeTopicService {
-    fn list(&self, known: &TopicList) -> Option<TopicList> {
+    fn list(&self, known: &ClusterTopicsSnapshot) -> Option<ClusterTopicsSnapshot> {
         known.rebuild_if_changed(&self.control().catalogue_with_restoring())
     }
 

@@ -1,6 +1,6 @@
 //! Tracks the partitions to which the work queue repeatedly fails to append results, for the log and for `explain`.
 
-use crate::diagnosis::explain::QueueResultAppendFailure;
+use crate::diagnosis::explain::JobResultWriteFailure;
 use duramen_model::LogThrottle;
 use duramen_services::queue::ResultPartition;
 use parking_lot::{Mutex, MutexGuard};
@@ -19,15 +19,15 @@ const LOG_INTERVAL: Duration = Duration::from_secs(30);
 type ResultFailureKey = (u32, ResultPartition);
 
 #[derive(Debug, Default)]
-pub(crate) struct ResultAppendFailures(Mutex<BTreeMap<ResultFailureKey, QueueResultAppendFailure>>);
+pub(crate) struct JobResultAppendFailures(Mutex<BTreeMap<ResultFailureKey, JobResultWriteFailure>>);
 
-impl ResultAppendFailures {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<ResultFailureKey, QueueResultAppendFailure>> {
+impl JobResultAppendFailures {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<ResultFailureKey, JobResultWriteFailure>> {
         self.0.lock()
     }
 
     /// Returns the failure series that are currently reported.
-    pub fn list(&self) -> Vec<QueueResultAppendFailure> {
+    pub fn list(&self) -> Vec<JobResultWriteFailure> {
         self.lock().values().cloned().collect()
     }
 
@@ -48,7 +48,7 @@ impl ResultAppendFailures {
 
 /// A series of consecutive failures to append results to one partition. Dropping it clears the report.
 pub(crate) struct ConsecutiveAppendFailures {
-    all: Arc<ResultAppendFailures>,
+    all: Arc<JobResultAppendFailures>,
     key: ResultFailureKey,
     since: Duration,
     log_throttle: LogThrottle,
@@ -66,7 +66,7 @@ impl ConsecutiveAppendFailures {
         }
         self.all
             .lock()
-            .insert(self.key, QueueResultAppendFailure { partition, error, failing_for: lasts });
+            .insert(self.key, JobResultWriteFailure { partition, error, failing_for: lasts });
     }
 }
 

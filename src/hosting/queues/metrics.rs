@@ -4,7 +4,7 @@
 use super::backlogs::{STATES, TopQueueBacklogs};
 use crate::hosting::queues::NodeQueues;
 use crate::hosting::queues::dead_letters::DeadLetterTracker;
-use crate::hosting::queues::failures::ResultAppendFailures;
+use crate::hosting::queues::failures::JobResultAppendFailures;
 use crate::hosting::queues::slow_shards::SlowQueueShards;
 use arc_swap::ArcSwap;
 use duramen_api::queue::{DEAD_SUFFIX, QueueApi, QueueStatus};
@@ -26,18 +26,18 @@ const NAMESPACES_MAX: usize = 1_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct QueueMetrics {
-    latest: ArcSwap<Vec<NamespaceMetrics>>,
+    latest: ArcSwap<Vec<QueueNamespaceMetrics>>,
     backlogs: ArcSwap<TopQueueBacklogs>,
     dead_letters: ArcSwap<DeadLetterTracker>,
     /// The time of the first collection.
     started_at: OnceLock<Instant>,
     /// The failures to append results, for `explain`.
-    pub failures: Arc<ResultAppendFailures>,
+    pub failures: Arc<JobResultAppendFailures>,
     pub slow_shards: SlowQueueShards,
 }
 
 #[derive(Debug, PartialEq)]
-struct NamespaceMetrics {
+struct QueueNamespaceMetrics {
     namespace: TopicName,
     /// The number of messages in each state, in the order of `STATES`.
     messages: [usize; 4],
@@ -64,10 +64,10 @@ impl QueueMetrics {
                 let led: Vec<_> = shards.into_iter().flatten().collect();
                 if !led.is_empty() {
                     backlogs.add(&namespace.name, led.iter().flatten());
-                    gathered.push(NamespaceMetrics::of(namespace.name, &led.concat()));
+                    gathered.push(QueueNamespaceMetrics::of(namespace.name, &led.concat()));
                 }
             }
-            gathered.sort_by_key(|one: &NamespaceMetrics| Reverse(one.messages));
+            gathered.sort_by_key(|one: &QueueNamespaceMetrics| Reverse(one.messages));
             gathered.truncate(NAMESPACES_MAX);
             self.backlogs.store(Arc::new(backlogs));
             self.dead_letters.store(Arc::new(dead));
@@ -83,7 +83,7 @@ impl QueueMetrics {
     /// Adds the metrics to a snapshot.
     pub fn add_to_snapshot(&self, snapshot: &mut Snapshot) {
         self.backlogs.load().add_to_snapshot(snapshot);
-        for NamespaceMetrics { namespace, messages, ready_for } in &**self.latest.load() {
+        for QueueNamespaceMetrics { namespace, messages, ready_for } in &**self.latest.load() {
             for (state, count) in STATES.iter().zip(messages) {
                 let labels = [namespace.as_str(), state];
                 snapshot.number(&of::QUEUE_MESSAGES, &labels, *count as f64);
@@ -94,7 +94,7 @@ impl QueueMetrics {
     }
 }
 
-impl NamespaceMetrics {
+impl QueueNamespaceMetrics {
     fn of(namespace: TopicName, queues: &[QueueStatus]) -> Self {
         let mut messages = [0; 4];
         let mut ready_for = Duration::ZERO;
@@ -128,7 +128,7 @@ mod tests {
             next_in: None,
         };
         let queues = [status("a", 5, 1), status("b", 6, 9), status("a.dead", 7, 100)];
-        let metrics = NamespaceMetrics::of(TopicName::new("n").unwrap(), &queues);
+        let metrics = QueueNamespaceMetrics::of(TopicName::new("n").unwrap(), &queues);
         assert_eq!((metrics.messages, metrics.ready_for.as_secs()), ([11, 2, 4, 10], 9));
     }
 }

@@ -10,7 +10,7 @@ mod reads;
 mod results;
 mod slow_shards;
 
-use super::hosts::{PerPartitionServiceActors, ServiceActorPlacement, ServiceTopicError};
+use super::hosts::{CreateServiceTopicError, PerPartitionServiceActors, ServiceActorPlacement};
 use super::leader_wait::LeaderChangeWaiter;
 use crate::hosting::queues::metrics::QueueMetrics;
 use crate::replicas::topics::NodeTopicService;
@@ -19,8 +19,8 @@ use duramen_api::confirm::is_confirmed;
 use duramen_api::control::{ControlError, until_complete};
 use duramen_api::partition::{LeaderHint, PartitionApi};
 use duramen_api::queue::{
-    BulkQueueAction, Delivery, EnqueueOutcome, LeaseMessagesRequest, ListCursor, ListRequest,
-    MessageId, MessageRef, Namespace, NewMessage, PeekReadyMessagesRequest,
+    BulkQueueAction, Delivery, EnqueueOutcome, LeaseMessagesRequest, ListDelayedOrLeasedRequest,
+    MessageId, MessageListingCursor, MessageRef, Namespace, NewMessage, PeekReadyMessagesRequest,
     PeekReadyMessagesResponse, QueueApi, QueueError, QueueFuture, QueueStatus, SERVICE,
     SettleMessageRequest,
 };
@@ -37,7 +37,7 @@ use duramen_services::queue::{
 use duramen_supervision::Supervisor;
 use headroom::QueueDiskReserve;
 use parking_lot::Mutex;
-use results::QueueResultsTask;
+use results::JobResultDeliveryTask;
 use slog::Logger;
 use std::fmt;
 use std::sync::Arc;
@@ -109,12 +109,20 @@ impl NodeQueues {
         metrics: &QueueMetrics,
         clock: Arc<dyn Clock>,
         logger: Logger,
-    ) -> QueueResultsTask {
+    ) -> JobResultDeliveryTask {
         let hosts = Arc::clone(&self.hosts);
         let wanted = Arc::clone(&self.results_pending);
         let failures = Arc::clone(&metrics.failures);
         let control = Arc::clone(&self.topics.groups.view.control);
-        QueueResultsTask { hosts, route, control, results_pending: wanted, failures, clock, logger }
+        JobResultDeliveryTask {
+            hosts,
+            route,
+            control,
+            results_pending: wanted,
+            failures,
+            clock,
+            logger,
+        }
     }
 
     /// Starts the task that runs the queue namespaces, as a child of `root`. The namespaces run on a shard thread, like
@@ -123,7 +131,7 @@ impl NodeQueues {
         &self,
         root: &Supervisor,
         place: ServiceActorPlacement,
-        results: QueueResultsTask,
+        results: JobResultDeliveryTask,
         metrics: &Arc<QueueMetrics>,
     ) {
         let queues = self.clone();
@@ -210,17 +218,17 @@ impl NodeQueues {
     ) -> Result<Namespace, QueueError> {
         until_complete(self.topics.control()).await;
         if shards > 1 && self.topics.control().catalogue().protocol < SHARDS_SINCE {
-            let advice = ServiceTopicError::UpgradeRequired;
+            let advice = CreateServiceTopicError::UpgradeRequired;
             return Err(QueueError::NotNow(format!("several shards cannot be used yet: {advice}")));
         }
         let created =
             self.hosts.create_topic(name.clone(), shards, self.replication_factor, by).await;
         created.map_err(|error| match error {
-            ServiceTopicError::NameTaken => QueueError::NameTaken,
-            ServiceTopicError::UpgradeRequired => {
+            CreateServiceTopicError::NameTaken => QueueError::NameTaken,
+            CreateServiceTopicError::UpgradeRequired => {
                 QueueError::NotNow(format!("the work queue cannot be used yet: {error}"))
             }
-            ServiceTopicError::Refused(error) => namespace_change_error(error),
+            CreateServiceTopicError::Refused(error) => namespace_change_error(error),
         })?;
         self.wait_until_started(&name).await
     }
@@ -553,8 +561,8 @@ impl QueueApi for NodeQueues {
         &self,
         namespace: &Namespace,
         shard: u32,
-        list: ListRequest,
-    ) -> QueueFuture<(Vec<Delivery>, Option<ListCursor>)> {
+        list: ListDelayedOrLeasedRequest,
+    ) -> QueueFuture<(Vec<Delivery>, Option<MessageListingCursor>)> {
         let queues = self.clone();
         let at = (TopicId(namespace.id), shard);
         Box::pin(async move {

@@ -4,7 +4,7 @@ use super::{NodeQueues, QueueShardKey, namespace_by_number};
 use bytes::Bytes;
 use duramen_api::partition::PartitionApi;
 use duramen_api::queue::{Delivery, QueueError, TimeOrderedUniqueId};
-use duramen_services::queue::{QueueShardRequest, ShardLeasedMessage};
+use duramen_services::queue::{MessageLeasedFromShard, QueueShardRequest};
 
 /// The maximum number of messages, and the approximate number of bytes, in one read from the log.
 const READ_AT_ONCE: (usize, usize) = (100, 1 << 20);
@@ -18,7 +18,7 @@ impl NodeQueues {
     pub(super) async fn load_deliveries(
         &self,
         at: QueueShardKey,
-        messages: Vec<ShardLeasedMessage>,
+        messages: Vec<MessageLeasedFromShard>,
         are_leased: bool,
     ) -> Result<Vec<Delivery>, QueueError> {
         let mut deliveries = Vec::new();

@@ -5,7 +5,7 @@
 //! While results are waiting, each pair of a shard and a target partition has its own task, so a hung partition does
 //! not delay the others.
 
-use super::failures::{ConsecutiveAppendFailures, ResultAppendFailures};
+use super::failures::{ConsecutiveAppendFailures, JobResultAppendFailures};
 use crate::hosting::hosts::PerPartitionServiceActors;
 use crate::log::batch::BatchBuilder;
 use duramen_api::append::AppendError;
@@ -17,8 +17,8 @@ use duramen_metadata::cluster::Catalogue;
 use duramen_model::{Chance, Clock, Record, TopicName, with_causes};
 use duramen_services::host::ServiceHandle;
 use duramen_services::queue::{
-    JobResultAppendReport, OutgoingJobResult, QueueShard, QueueShardRequest, QueueShardResponse,
-    RejectedJobResult, ResultPartition, ResultRejectionCause,
+    JobResultAppendReport, JobResultRejectionCause, OutgoingJobResult, QueueShard,
+    QueueShardRequest, QueueShardResponse, RejectedJobResult, ResultPartition,
 };
 use futures_util::future::join_all;
 use slog::{Logger, warn};
@@ -48,20 +48,20 @@ const NOT_UPGRADED: &str = "they need new sequence numbers, and too many wait fo
      protocol to allow that: upgrade all nodes, then run `duramen cluster finish-upgrade`";
 
 #[derive(Clone)]
-pub(crate) struct QueueResultsTask {
+pub(crate) struct JobResultDeliveryTask {
     pub hosts: Arc<PerPartitionServiceActors<QueueShard>>,
     pub route: PartitionRouter,
     pub control: Arc<dyn ControlApi>,
     /// Notified when a message is finished with a result.
     pub results_pending: Arc<Notify>,
-    pub failures: Arc<ResultAppendFailures>,
+    pub failures: Arc<JobResultAppendFailures>,
     pub clock: Arc<dyn Clock>,
     pub logger: Logger,
 }
 
 /// Appends the job results of one queue shard to one target partition.
-struct QueueResultAppender {
-    results: QueueResultsTask,
+struct JobResultAppender {
+    results: JobResultDeliveryTask,
     host: ServiceHandle<QueueShard>,
     request_permits: Arc<Semaphore>,
     shard: u32,
@@ -70,7 +70,7 @@ struct QueueResultAppender {
 
 /// An error that prevented a result from being appended.
 #[derive(Debug, thiserror::Error)]
-enum ResultAppendError {
+enum JobResultAppendError {
     #[error("its topic was deleted")]
     TopicDeleted,
     #[error("this node does not know its topic yet")]
@@ -81,7 +81,7 @@ enum ResultAppendError {
     Append(#[from] RoutedAppendError),
 }
 
-impl ResultAppendError {
+impl JobResultAppendError {
     fn is_invalid_timestamp(&self) -> bool {
         matches!(
             self,
@@ -90,20 +90,22 @@ impl ResultAppendError {
     }
 
     /// Returns the rejection to report to the queue shard, or `None` if the append can be retried unchanged.
-    fn cause(&self) -> Option<ResultRejectionCause> {
+    fn cause(&self) -> Option<JobResultRejectionCause> {
         use ProduceError::{Denied, Invalid, Sequence, TooLarge};
         match self {
-            Self::TopicDeleted => Some(ResultRejectionCause::Deleted),
-            Self::TooLarge => Some(ResultRejectionCause::Rejected),
+            Self::TopicDeleted => Some(JobResultRejectionCause::Deleted),
+            Self::TooLarge => Some(JobResultRejectionCause::Rejected),
             Self::Append(RoutedAppendError::Produce(AppendError::Transaction { .. })) => {
-                Some(ResultRejectionCause::Rejected)
+                Some(JobResultRejectionCause::Rejected)
             }
             Self::Append(RoutedAppendError::Produce(AppendError::Other(error))) => match error {
                 Denied { .. } | Invalid { .. } | TooLarge { .. } => {
-                    Some(ResultRejectionCause::Rejected)
+                    Some(JobResultRejectionCause::Rejected)
                 }
-                Sequence { fault: SequenceFault::Fenced, .. } => Some(ResultRejectionCause::Fenced),
-                Sequence { .. } => Some(ResultRejectionCause::OutOfSequence),
+                Sequence { fault: SequenceFault::Fenced, .. } => {
+                    Some(JobResultRejectionCause::Fenced)
+                }
+                Sequence { .. } => Some(JobResultRejectionCause::OutOfSequence),
                 _ => None,
             },
             Self::TopicNotKnownYet | Self::Append(_) => None,
@@ -111,7 +113,7 @@ impl ResultAppendError {
     }
 }
 
-impl QueueResultsTask {
+impl JobResultDeliveryTask {
     /// Appends results for as long as the node runs.
     pub async fn run(self) {
         let mut tasks = JoinSet::new();
@@ -130,7 +132,7 @@ impl QueueResultsTask {
                     let host = host.clone();
                     let request_permits = Arc::clone(&request_permits);
                     tasks.spawn(async move {
-                        QueueResultAppender { results, host, request_permits, shard, target }
+                        JobResultAppender { results, host, request_permits, shard, target }
                             .run()
                             .await;
                         (shard, target)
@@ -154,10 +156,10 @@ impl QueueResultsTask {
     }
 }
 
-impl QueueResultAppender {
+impl JobResultAppender {
     /// Appends results until none are waiting or the queue shard stops responding.
     async fn run(self) {
-        let QueueResultsTask { failures, clock, logger, .. } = &self.results;
+        let JobResultDeliveryTask { failures, clock, logger, .. } = &self.results;
         let mut appended = Vec::new();
         let mut refused = None;
         let mut series = None::<ConsecutiveAppendFailures>;
@@ -180,13 +182,13 @@ impl QueueResultAppender {
             let mut error = with_causes(&error);
             let renumbers = matches!(
                 cause,
-                Some(ResultRejectionCause::OutOfSequence | ResultRejectionCause::Fenced)
+                Some(JobResultRejectionCause::OutOfSequence | JobResultRejectionCause::Fenced)
             );
-            if cause == Some(ResultRejectionCause::Rejected) {
+            if cause == Some(JobResultRejectionCause::Rejected) {
                 warn!(logger, "the result of a message is dropped";
                     "partition" => self.partition(), "message" => %first.id, "error" => error);
                 series = None;
-            } else if cause == Some(ResultRejectionCause::Deleted) {
+            } else if cause == Some(JobResultRejectionCause::Deleted) {
                 warn!(logger, "the results that wait for a partition are dropped";
                     "partition" => self.partition(), "first" => %first.id, "error" => error);
                 series = None;
@@ -235,12 +237,12 @@ impl QueueResultAppender {
 
     /// Appends results in order, and returns how many were stored. An error describes only the first result. The
     /// outcome of the others is then unknown, and a later call sends them again.
-    async fn append_some(&self, next: &[OutgoingJobResult]) -> Result<usize, ResultAppendError> {
+    async fn append_some(&self, next: &[OutgoingJobResult]) -> Result<usize, JobResultAppendError> {
         let mut outcome = self.append_together(next).await;
         let mut next = Cow::Borrowed(next);
         // If the topic rejects the results' timestamps as too old, retry with the current time. This creates no
         // duplicates, because a stored result is recognised by its sequence number.
-        if outcome.as_ref().is_err_and(ResultAppendError::is_invalid_timestamp) {
+        if outcome.as_ref().is_err_and(JobResultAppendError::is_invalid_timestamp) {
             let now = self.results.clock.wall();
             for outgoing in next.to_mut() {
                 outgoing.at = now;
@@ -250,7 +252,7 @@ impl QueueResultAppender {
         match outcome {
             // The rejection may apply to another result in the same write, so retry the first one alone.
             Err(error)
-                if next.len() > 1 && error.cause() == Some(ResultRejectionCause::Rejected) =>
+                if next.len() > 1 && error.cause() == Some(JobResultRejectionCause::Rejected) =>
             {
                 self.append_together(&next[..1]).await
             }
@@ -261,7 +263,7 @@ impl QueueResultAppender {
     async fn append_together(
         &self,
         next: &[OutgoingJobResult],
-    ) -> Result<usize, ResultAppendError> {
+    ) -> Result<usize, JobResultAppendError> {
         let topic = self.topic()?;
         let mut pending = Vec::new();
         for outgoing in next {
@@ -286,7 +288,7 @@ impl QueueResultAppender {
         &self,
         topic: &TopicName,
         outgoing: &OutgoingJobResult,
-    ) -> Result<PendingAck, ResultAppendError> {
+    ) -> Result<PendingAck, JobResultAppendError> {
         let OutgoingJobResult { id, produce, at, sequence, .. } = outgoing;
         let (number, epoch) = outgoing.producer();
         let seed = PRODUCER_ID_SALT ^ u64::from(id.shard) ^ (u64::from(number) << 32);
@@ -299,12 +301,13 @@ impl QueueResultAppender {
             headers: Vec::new(),
         };
         let batch = batch.push(&record).ok().and_then(|()| batch.finish());
-        let what = AppendPayload::Batches(batch.ok_or(ResultAppendError::TooLarge)?.into_bytes());
+        let what =
+            AppendPayload::Batches(batch.ok_or(JobResultAppendError::TooLarge)?.into_bytes());
         let forward_for = Some(produce.on_behalf_of.as_str());
         Ok(self.results.route.append(topic.as_str(), produce.partition, what, forward_for, None)?)
     }
 
-    fn topic(&self) -> Result<TopicName, ResultAppendError> {
+    fn topic(&self) -> Result<TopicName, JobResultAppendError> {
         topic_with_id(&self.results.control.catalogue(), self.target.0)
     }
 
@@ -318,12 +321,12 @@ impl QueueResultAppender {
     }
 }
 
-fn topic_with_id(catalogue: &Catalogue, number: u32) -> Result<TopicName, ResultAppendError> {
+fn topic_with_id(catalogue: &Catalogue, number: u32) -> Result<TopicName, JobResultAppendError> {
     match catalogue.topics.iter().find(|(_, topic)| topic.id.0 == number) {
         Some((name, _)) => Ok(name.clone()),
         // Topic ids are assigned in order and never reused, so a missing id up to `last_topic` has been deleted.
-        None if number <= catalogue.last_topic => Err(ResultAppendError::TopicDeleted),
-        None => Err(ResultAppendError::TopicNotKnownYet),
+        None if number <= catalogue.last_topic => Err(JobResultAppendError::TopicDeleted),
+        None => Err(JobResultAppendError::TopicNotKnownYet),
     }
 }
 
@@ -334,7 +337,10 @@ mod tests {
     #[test]
     fn results_are_not_dropped_for_a_topic_that_is_newer_than_the_catalogue() {
         let catalogue = Catalogue { last_topic: 6, ..Catalogue::default() };
-        assert!(matches!(topic_with_id(&catalogue, 6), Err(ResultAppendError::TopicDeleted)));
-        assert!(matches!(topic_with_id(&catalogue, 7), Err(ResultAppendError::TopicNotKnownYet)));
+        assert!(matches!(topic_with_id(&catalogue, 6), Err(JobResultAppendError::TopicDeleted)));
+        assert!(matches!(
+            topic_with_id(&catalogue, 7),
+            Err(JobResultAppendError::TopicNotKnownYet)
+        ));
     }
 }

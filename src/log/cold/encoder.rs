@@ -1,7 +1,7 @@
 //! Builds a cold file of batches in memory, for destinations other than the node's disk.
 
 use super::file::{ColdFile, ColdFileLayout, HEADER_BYTES, NUMBER_MAX};
-use super::table::{self, ColdBlockEntry};
+use super::table::{self, ColdFileBlockMetadata};
 use super::writer::BLOCK_BYTES;
 use crate::log::LogError;
 use crate::log::batch::BatchHeader;
@@ -17,7 +17,7 @@ pub struct ColdEncoder {
     next: Offset,
     records: u64,
     bytes: Vec<u8>,
-    blocks: Vec<ColdBlockEntry>,
+    blocks: Vec<ColdFileBlockMetadata>,
     block_at: usize,
     block_newest: Timestamp,
 }
@@ -103,7 +103,7 @@ impl ColdEncoder {
         if block.is_empty() {
             return;
         }
-        self.blocks.push(ColdBlockEntry {
+        self.blocks.push(ColdFileBlockMetadata {
             next: self.next,
             newest: self.block_newest,
             position_bytes: self.block_at as u64,

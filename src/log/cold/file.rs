@@ -1,7 +1,7 @@
 //! The header of a cold file. The header also determines the file's name, and serves as the file's entry in the
 //! replica's list of cold files.
 
-use super::rows::FixedRowLayout;
+use super::rows::FixedLengthRowLayout;
 use super::table::ENTRY_BYTES;
 use bytes::{Buf, BufMut};
 use duramen_model::{Offset, Timestamp};
@@ -38,7 +38,7 @@ pub(super) enum ColdFileLayout {
     /// Blocks of record batches, followed by a table that describes each block.
     Batches { blocks: u32 },
     /// Blocks of fixed-length rows.
-    Rows(FixedRowLayout),
+    Rows(FixedLengthRowLayout),
 }
 
 impl ColdFile {
@@ -107,7 +107,8 @@ impl ColdFile {
         if base >= end || end.max(bytes) > NUMBER_MAX || !(1..=end - base).contains(&records) {
             return Err("the header has impossible offsets");
         }
-        let rows = FixedRowLayout { record_bytes, per_block: count, has_append_time: kind == 2 };
+        let rows =
+            FixedLengthRowLayout { record_bytes, per_block: count, has_append_time: kind == 2 };
         let table_bytes = u64::from(count) * ENTRY_BYTES as u64;
         let layout = match kind {
             0 if record_bytes == 0 && count > 0 && HEADER_BYTES as u64 + table_bytes < bytes => {

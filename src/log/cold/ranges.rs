@@ -2,7 +2,7 @@
 //! them.
 
 use super::file::{ColdFile, ColdFileLayout, HEADER_BYTES};
-use super::table::{self, ColdBlockEntry, ENTRY_BYTES};
+use super::table::{self, ColdFileBlockMetadata, ENTRY_BYTES};
 use super::{ColdReader, corrupt};
 use crate::log::LogError;
 use bytes::Bytes;
@@ -16,7 +16,7 @@ pub struct ColdIndex {
     path: PathBuf,
     file: ColdFile,
     /// The file's blocks. There is at least one.
-    blocks: Vec<ColdBlockEntry>,
+    blocks: Vec<ColdFileBlockMetadata>,
 }
 
 /// Neighbouring blocks, which are fetched together.
@@ -82,7 +82,7 @@ impl ColdIndex {
     pub fn part(&self, offset: Offset, part_bytes: u64) -> ColdBlockRange {
         let all = &self.blocks;
         let holding = all.partition_point(|block| block.next <= offset).min(all.len() - 1);
-        let number = |block: &ColdBlockEntry| block.position_bytes / part_bytes;
+        let number = |block: &ColdFileBlockMetadata| block.position_bytes / part_bytes;
         let wanted = number(&all[holding]);
         let first = all.partition_point(|block| number(block) < wanted);
         let end = all.partition_point(|block| number(block) <= wanted);

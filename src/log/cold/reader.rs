@@ -1,8 +1,8 @@
 //! Reads one cold file. No byte is returned before the checksum of its block has been verified.
 
 use super::file::{ColdFile, ColdFileLayout, HEADER_BYTES, VERSION};
-use super::rows::{self, FixedRowLayout};
-use super::table::{self, ColdBlockEntry, ENTRY_BYTES};
+use super::rows::{self, FixedLengthRowLayout};
+use super::table::{self, ColdFileBlockMetadata, ENTRY_BYTES};
 use super::{corrupt, read_failed};
 use crate::log::batch::{self, BatchHeader};
 use crate::log::buffer::PooledReadBuffer;
@@ -25,14 +25,14 @@ const DAMAGED: &str = "the checksum of the block does not match";
 #[derive(Debug)]
 pub struct ColdReader {
     path: PathBuf,
-    source: ColdReaderSource,
+    source: ColdFileByteSource,
     file: ColdFile,
     /// The block table. Empty for a file of rows.
-    blocks: Vec<ColdBlockEntry>,
+    blocks: Vec<ColdFileBlockMetadata>,
 }
 
 #[derive(Debug)]
-enum ColdReaderSource {
+enum ColdFileByteSource {
     Disk(Arc<dyn DiskFile>),
     /// A part of the file that is held in memory: its starting position in the file, and its bytes.
     Memory(u64, Bytes),
@@ -43,11 +43,11 @@ impl ColdReader {
     pub(super) fn in_memory(
         path: PathBuf,
         file: ColdFile,
-        blocks: Vec<ColdBlockEntry>,
+        blocks: Vec<ColdFileBlockMetadata>,
         position_bytes: u64,
         bytes: Bytes,
     ) -> Self {
-        Self { path, source: ColdReaderSource::Memory(position_bytes, bytes), file, blocks }
+        Self { path, source: ColdFileByteSource::Memory(position_bytes, bytes), file, blocks }
     }
 
     /// Opens a cold file, and verifies its header and block table. If the expected description `listed` is given, the
@@ -92,7 +92,7 @@ impl ColdReader {
             handle.read_at(&mut table, at).map_err(|source| read_failed(path, at, source))?;
             blocks = table::decode(&file, &table).map_err(|reason| corrupt(path, at, reason))?;
         }
-        Ok(Self { path: path.to_owned(), source: ColdReaderSource::Disk(handle), file, blocks })
+        Ok(Self { path: path.to_owned(), source: ColdFileByteSource::Disk(handle), file, blocks })
     }
 
     /// Returns the description in the file's header.
@@ -174,13 +174,13 @@ impl ColdReader {
     ) -> Result<Option<PooledReadBuffer>, LogError> {
         let mut bytes = PooledReadBuffer::take((range.end - range.start) as usize);
         let is_read = match (&self.source, mode) {
-            (ColdReaderSource::Disk(file), ReadMode::Cached) => {
+            (ColdFileByteSource::Disk(file), ReadMode::Cached) => {
                 file.read_cached_at(&mut bytes, range.start)
             }
-            (ColdReaderSource::Disk(file), _) => {
+            (ColdFileByteSource::Disk(file), _) => {
                 file.read_at(&mut bytes, range.start).map(|()| true)
             }
-            (ColdReaderSource::Memory(at, held), _) => {
+            (ColdFileByteSource::Memory(at, held), _) => {
                 let mut rest = held.get((range.start - at) as usize..).unwrap_or_default();
                 rest.read_exact(&mut bytes).map(|()| true)
             }
@@ -207,7 +207,7 @@ impl ColdReader {
         else {
             return Ok(Some(ReadOutcome::NeedsBlocking));
         };
-        let within = |block: &ColdBlockEntry| {
+        let within = |block: &ColdFileBlockMetadata| {
             (block.position_bytes - start) as usize..(block.end_bytes() - start) as usize
         };
         let intact =
@@ -282,7 +282,7 @@ impl ColdReader {
 
     fn read_rows(
         &self,
-        rows: FixedRowLayout,
+        rows: FixedLengthRowLayout,
         from: Offset,
         until: Offset,
         max_bytes: usize,
@@ -318,17 +318,21 @@ impl ColdReader {
         Ok(Some(ReadOutcome::Chunk(chunk)))
     }
 
-    fn first_row(&self, rows: FixedRowLayout, block: u64) -> Offset {
+    fn first_row(&self, rows: FixedLengthRowLayout, block: u64) -> Offset {
         self.file.base.plus(block * u64::from(rows.per_block))
     }
 
-    fn range_of(&self, rows: FixedRowLayout, blocks: Range<u64>) -> Range<u64> {
+    fn range_of(&self, rows: FixedLengthRowLayout, blocks: Range<u64>) -> Range<u64> {
         rows.position_bytes(blocks.start)..rows.position_bytes(blocks.end).min(self.file.bytes)
     }
 
     /// Reads and verifies a block of rows, and returns the fields of its trailer: the newest timestamp in this or any
     /// earlier block, and the block's checksum.
-    fn trailer(&self, rows: FixedRowLayout, block: u64) -> Result<(Timestamp, u32), LogError> {
+    fn trailer(
+        &self,
+        rows: FixedLengthRowLayout,
+        block: u64,
+    ) -> Result<(Timestamp, u32), LogError> {
         let range = self.range_of(rows, block..block + 1);
         let bytes = self.read_unverified(range.clone(), ReadMode::Blocking)?;
         let checked = bytes.and_then(|bytes| rows::check(self.first_row(rows, block), &bytes));

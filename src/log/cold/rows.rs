@@ -23,7 +23,7 @@ const NO_EPOCH: u32 = u32::MAX;
 
 /// The layout of the fixed-length rows in one cold file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct FixedRowLayout {
+pub(super) struct FixedLengthRowLayout {
     pub record_bytes: u32,
     /// The number of rows in each block but the last.
     pub per_block: u32,
@@ -31,7 +31,7 @@ pub(super) struct FixedRowLayout {
     pub has_append_time: bool,
 }
 
-impl FixedRowLayout {
+impl FixedLengthRowLayout {
     pub fn row_bytes(&self) -> u64 {
         TIMESTAMP_BYTES as u64 + u64::from(self.record_bytes)
     }
@@ -154,7 +154,7 @@ mod tests {
         }
         block.extend([0; TRAILER_BYTES]);
         for has_append_time in [false, true] {
-            let rows = FixedRowLayout { record_bytes: 1, per_block: ROWS, has_append_time };
+            let rows = FixedLengthRowLayout { record_bytes: 1, per_block: ROWS, has_append_time };
             let chunk = rows.to_chunk(&block, 0..ROWS as usize, Offset(0), 200_000);
             assert!((199_000..=200_000).contains(&chunk.batches.len()), "{}", chunk.batches.len());
             let mut next = Offset(0);

@@ -8,7 +8,7 @@ pub(super) const ENTRY_BYTES: usize = 24;
 
 /// The description of one block, which is a sequence of whole batches that share a checksum.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct ColdBlockEntry {
+pub(super) struct ColdFileBlockMetadata {
     /// The offset after the block's last record.
     pub next: Offset,
     pub newest: Timestamp,
@@ -18,13 +18,13 @@ pub(super) struct ColdBlockEntry {
     pub crc: u32,
 }
 
-impl ColdBlockEntry {
+impl ColdFileBlockMetadata {
     pub fn end_bytes(&self) -> u64 {
         self.position_bytes + u64::from(self.bytes)
     }
 }
 
-pub(super) fn encode(blocks: &[ColdBlockEntry]) -> Vec<u8> {
+pub(super) fn encode(blocks: &[ColdFileBlockMetadata]) -> Vec<u8> {
     let mut table = Vec::with_capacity(blocks.len() * ENTRY_BYTES);
     for block in blocks {
         table.put_u64(block.next.0);
@@ -37,7 +37,10 @@ pub(super) fn encode(blocks: &[ColdBlockEntry]) -> Vec<u8> {
 
 /// Decodes the block table of `file`. Checks that the blocks are in ascending order of offsets, and that they exactly
 /// fill the space between the header and the table.
-pub(super) fn decode(file: &ColdFile, table: &[u8]) -> Result<Vec<ColdBlockEntry>, &'static str> {
+pub(super) fn decode(
+    file: &ColdFile,
+    table: &[u8],
+) -> Result<Vec<ColdFileBlockMetadata>, &'static str> {
     if crc32c::crc32c(table) != file.content_crc {
         return Err("the checksum of the table does not match");
     }
@@ -47,7 +50,7 @@ pub(super) fn decode(file: &ColdFile, table: &[u8]) -> Result<Vec<ColdBlockEntry
     for mut entry in table.chunks_exact(ENTRY_BYTES) {
         let next = Offset(entry.get_u64());
         let newest = Timestamp(entry.get_i64());
-        let block = ColdBlockEntry {
+        let block = ColdFileBlockMetadata {
             next,
             newest,
             position_bytes,

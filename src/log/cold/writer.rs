@@ -1,8 +1,8 @@
 //! Writes one cold file under a temporary name. The file is removed on drop unless it has been added to the list.
 
 use super::file::{ColdFile, ColdFileLayout, EXTENSION, HEADER_BYTES};
-use super::rows::{self, FixedRowLayout};
-use super::table::{self, ColdBlockEntry};
+use super::rows::{self, FixedLengthRowLayout};
+use super::table::{self, ColdFileBlockMetadata};
 use super::{ColdStore, SYNC_BYTES, write_error};
 use crate::log::LogError;
 use crate::log::batch::BatchHeader;
@@ -73,8 +73,8 @@ pub(in crate::log) struct ColdFileWriter {
     block_newest: Timestamp,
     written_bytes: u64,
     synced_bytes: u64,
-    blocks: Vec<ColdBlockEntry>,
-    rows: Option<FixedRowLayout>,
+    blocks: Vec<ColdFileBlockMetadata>,
+    rows: Option<FixedLengthRowLayout>,
     rows_crc: u32,
 }
 
@@ -129,7 +129,7 @@ impl ColdFileWriter {
 
     /// Returns whether a row with this offset and this kind of timestamp can be appended next.
     pub fn takes_row(&self, offset: Offset, has_append_time: bool) -> bool {
-        let is_alike = |rows: FixedRowLayout| rows.has_append_time == has_append_time;
+        let is_alike = |rows: FixedLengthRowLayout| rows.has_append_time == has_append_time;
         offset == self.next && self.rows.map_or(self.records == 0, is_alike)
     }
 
@@ -137,10 +137,13 @@ impl ColdFileWriter {
     /// [`ColdFileWriter::write_if_due`] afterwards.
     pub fn push_row(&mut self, timestamp: Timestamp, value: &[u8], has_append_time: bool) {
         let rows = self.rows.unwrap_or_else(|| {
-            let single_row =
-                FixedRowLayout { record_bytes: value.len() as u32, per_block: 1, has_append_time };
+            let single_row = FixedLengthRowLayout {
+                record_bytes: value.len() as u32,
+                per_block: 1,
+                has_append_time,
+            };
             let per_block = self.block_bytes(ROW_BLOCK_BYTES) / single_row.row_bytes();
-            FixedRowLayout { per_block: per_block.max(1) as u32, ..single_row }
+            FixedLengthRowLayout { per_block: per_block.max(1) as u32, ..single_row }
         });
         assert_eq!(value.len(), rows.record_bytes as usize, "rows have one length");
         self.rows = Some(rows);
@@ -215,7 +218,7 @@ impl ColdFileWriter {
                 self.pending.put_u32(crc);
                 self.rows_crc = crc32c::crc32c_append(self.rows_crc, &crc.to_be_bytes());
             }
-            None => self.blocks.push(ColdBlockEntry {
+            None => self.blocks.push(ColdFileBlockMetadata {
                 next: self.next,
                 newest: self.block_newest,
                 position_bytes: self.written_bytes + self.block_at as u64,

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use duramen_model::{Offset, Timestamp};
 use std::ops::Range;
 
-pub(super) struct KeyCompactionRound {
+pub(super) struct KeyCompactionState {
     map: CompactionOffsetMap,
     /// The offsets of the records whose keys are in the key map.
     dirty: Range<Offset>,
@@ -34,7 +34,7 @@ enum BatchCompactionOutcome {
     Rebuilt,
 }
 
-impl KeyCompactionRound {
+impl KeyCompactionState {
     /// Starts a compaction round by building its key map. Reads from the first uncompacted offset up to `until`, or
     /// until the map is full. The round keeps tombstones at or after `kept_from`, however old they are.
     pub fn begin(

@@ -1,6 +1,6 @@
 //! A compaction run, which proceeds in steps.
 
-use super::by_key::KeyCompactionRound;
+use super::by_key::KeyCompactionState;
 use super::convert::convert;
 use super::source::{CompactionBatchScanner, CompactionStopReason};
 use super::{Mode, Rules};
@@ -23,7 +23,7 @@ pub struct CompactionRun {
     /// The generation and list of cold files that the next step expects to find. If it finds others, the compaction run
     /// ends as superseded.
     expected: Option<(u64, ColdList)>,
-    round: Option<KeyCompactionRound>,
+    round: Option<KeyCompactionState>,
     rounds: u32,
     progress: CompactionRunProgress,
 }
@@ -200,7 +200,7 @@ impl CompactionRun {
                     let to_read =
                         list.size_bytes() + 2 * source.records.log_bytes(list.end..self.until);
                     source.progress.total_bytes = source.progress.done_bytes + to_read;
-                    let round = KeyCompactionRound::begin(
+                    let round = KeyCompactionState::begin(
                         source,
                         &list,
                         &self.rules,

@@ -23,7 +23,7 @@ pub use real::RealDisk;
 #[cfg(test)]
 pub(in crate::log) use real::write_all;
 pub use sim::SimDisk;
-pub(crate) use stall_tracking::{PendingWrites, StallTrackingDisk};
+pub(crate) use stall_tracking::{DiskWriteStallTracker, StallTrackingDisk};
 
 use std::fmt;
 use std::io;

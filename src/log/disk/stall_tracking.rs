@@ -11,7 +11,7 @@ use std::sync::Arc;
 /// A call's age is measured in *rounds*, the number of periodic stall checks since it began. Disk calls therefore need
 /// not read a clock, and a pause of the whole process is not mistaken for a disk stall.
 #[derive(Debug, Default)]
-pub(crate) struct PendingWrites(Mutex<PendingWriteAges>);
+pub(crate) struct DiskWriteStallTracker(Mutex<PendingWriteAges>);
 
 #[derive(Debug, Default)]
 struct PendingWriteAges {
@@ -20,7 +20,7 @@ struct PendingWriteAges {
     start_rounds: Vec<u64>,
 }
 
-impl PendingWrites {
+impl DiskWriteStallTracker {
     /// Begins the next round of stall checks. Returns how many whole rounds the oldest call has been pending for.
     pub(crate) fn next_round(&self) -> u64 {
         let mut rounds = self.0.lock();
@@ -37,12 +37,12 @@ impl PendingWrites {
 
 /// Counts a call as pending until it returns or panics.
 struct PendingDiskCallGuard<'a> {
-    writes: &'a PendingWrites,
+    writes: &'a DiskWriteStallTracker,
     round: u64,
 }
 
 impl<'a> PendingDiskCallGuard<'a> {
-    fn begin(writes: &'a PendingWrites) -> Self {
+    fn begin(writes: &'a DiskWriteStallTracker) -> Self {
         let mut rounds = writes.0.lock();
         let round = rounds.current;
         rounds.start_rounds.push(round);
@@ -59,15 +59,15 @@ impl Drop for PendingDiskCallGuard<'_> {
     }
 }
 
-/// Wraps a disk, a file or a mapping, and tracks its mutating calls in [`PendingWrites`] so that stalls are detected.
+/// Wraps a disk, a file or a mapping, and tracks its mutating calls in [`DiskWriteStallTracker`] so that stalls are detected.
 #[derive(Debug)]
 pub(crate) struct StallTrackingDisk<T> {
     inner: T,
-    pending: Arc<PendingWrites>,
+    pending: Arc<DiskWriteStallTracker>,
 }
 
 impl<T> StallTrackingDisk<T> {
-    pub(crate) fn new(inner: T, pending: &Arc<PendingWrites>) -> Self {
+    pub(crate) fn new(inner: T, pending: &Arc<DiskWriteStallTracker>) -> Self {
         Self { inner, pending: Arc::clone(pending) }
     }
 }
@@ -185,7 +185,7 @@ mod tests {
     #[test]
     fn a_sync_ages_until_it_returns_whatever_other_calls_do() {
         let disk = SimDisk::new();
-        let pending = Arc::<PendingWrites>::default();
+        let pending = Arc::<DiskWriteStallTracker>::default();
         let inner: Arc<dyn Disk> = Arc::new(disk.clone());
         let watched = StallTrackingDisk::new(inner, &pending);
         watched.create_dir_all(Path::new("/data")).unwrap();

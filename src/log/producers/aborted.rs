@@ -13,24 +13,24 @@ const BLOCK_RANGES: usize = 256;
 /// The offsets of an aborted transaction, from its first record to its abort marker. The range may also contain
 /// batches of other producers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct AbortedRange {
+pub(super) struct AbortedTransactionRange {
     pub producer_id: i64,
     pub first: Offset,
     pub marker: Offset,
 }
 
 #[derive(Clone)]
-struct AbortedRangeBlock {
+struct AbortedTransactionBlock {
     /// The lowest first offset of the block's ranges.
     first: Offset,
     /// The ranges. There is at least one.
-    ranges: Arc<Vec<AbortedRange>>,
+    ranges: Arc<Vec<AbortedTransactionRange>>,
 }
 
 /// A partition's aborted transactions, in the order of their markers.
 #[derive(Clone, Default)]
 pub struct Aborted {
-    blocks: Option<Arc<Vec<AbortedRangeBlock>>>,
+    blocks: Option<Arc<Vec<AbortedTransactionBlock>>>,
     len: usize,
 }
 
@@ -38,7 +38,7 @@ pub struct Aborted {
 #[derive(Debug, Default)]
 pub struct AbortedWithin {
     /// The ranges, sorted by producer id and first offset.
-    ranges: Vec<AbortedRange>,
+    ranges: Vec<AbortedTransactionRange>,
 }
 
 impl Aborted {
@@ -56,11 +56,14 @@ impl Aborted {
     pub fn within(&self, offsets: Range<Offset>) -> AbortedWithin {
         let mut ranges = Vec::new();
         for block in self.blocks_from(offsets.start).iter().filter(|b| b.first < offsets.end) {
-            let touches =
-                |range: &&AbortedRange| range.first < offsets.end && range.marker > offsets.start;
+            let touches = |range: &&AbortedTransactionRange| {
+                range.first < offsets.end && range.marker > offsets.start
+            };
             ranges.extend(block.ranges.iter().filter(touches));
         }
-        ranges.sort_unstable_by_key(|range: &AbortedRange| (range.producer_id, range.first));
+        ranges.sort_unstable_by_key(|range: &AbortedTransactionRange| {
+            (range.producer_id, range.first)
+        });
         AbortedWithin { ranges }
     }
 
@@ -71,21 +74,22 @@ impl Aborted {
         self.len - later.sum::<usize>()
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &AbortedRange> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = &AbortedTransactionRange> {
         self.blocks_from(Offset(0)).iter().flat_map(|block| block.ranges.iter())
     }
 
     /// Adds an aborted transaction. Its abort marker must have a higher offset than all those added before.
-    pub(super) fn push(&mut self, range: AbortedRange) {
+    pub(super) fn push(&mut self, range: AbortedTransactionRange) {
         let blocks = Arc::make_mut(self.blocks.get_or_insert_default());
         match blocks.last_mut().filter(|last| last.ranges.len() < BLOCK_RANGES) {
             Some(last) => {
                 last.first = last.first.min(range.first);
                 Arc::make_mut(&mut last.ranges).push(range);
             }
-            None => {
-                blocks.push(AbortedRangeBlock { first: range.first, ranges: Arc::new(vec![range]) })
-            }
+            None => blocks.push(AbortedTransactionBlock {
+                first: range.first,
+                ranges: Arc::new(vec![range]),
+            }),
         }
         self.len += 1;
     }
@@ -105,10 +109,11 @@ impl Aborted {
     }
 
     /// Returns the blocks that contain a transaction whose abort marker is at or after `offset`.
-    fn blocks_from(&self, offset: Offset) -> &[AbortedRangeBlock] {
+    fn blocks_from(&self, offset: Offset) -> &[AbortedTransactionBlock] {
         let blocks = self.blocks.as_deref().map_or(&[][..], Vec::as_slice);
-        let is_before =
-            |block: &AbortedRangeBlock| block.ranges.last().is_none_or(|last| last.marker < offset);
+        let is_before = |block: &AbortedTransactionBlock| {
+            block.ranges.last().is_none_or(|last| last.marker < offset)
+        };
         &blocks[blocks.partition_point(is_before)..]
     }
 }

@@ -5,7 +5,7 @@
 //! base offset u64, latest timestamp i64. That is format 1. Once a partition has seen a transaction its table has
 //! format 2, which appends the fields described in [`super::transactions_codec`].
 
-use super::table::{BATCHES_KEPT, ProducerSequenceState, ProducerTable, RecentBatch};
+use super::table::{BATCHES_KEPT, ProducerSequenceState, ProducerTable, RecentProducerBatch};
 use super::transactions::PartitionTransactionTable;
 use crate::log::stable;
 use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
@@ -136,7 +136,7 @@ fn decode_producer(
     let mut recent_batches = VecDeque::with_capacity(BATCHES_KEPT);
     let mut next = Offset(0);
     for _ in 0..count {
-        let batch = RecentBatch {
+        let batch = RecentProducerBatch {
             first_sequence: bytes.try_get_i32()?,
             last_sequence: bytes.try_get_i32()?,
             base_offset: Offset(bytes.try_get_u64()?),

@@ -20,7 +20,7 @@ pub(crate) use file::load_matching;
 pub(super) use file::{PENDING_TABLE_NAME, install_snapshot_table};
 pub use file::{load, save, save_ahead};
 pub use table::{BATCHES_KEPT, PRODUCERS_MAX, ProducerTable, Verdict};
-pub(crate) use transactions::{PartitionTransactionsSnapshot, TransactionState};
+pub(crate) use transactions::{PartitionTransactionsSnapshot, ProducerTransactionState};
 
 #[cfg(test)]
 mod tests;

@@ -41,7 +41,7 @@ pub enum Verdict {
 
 /// A batch that was stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct RecentBatch {
+pub(super) struct RecentProducerBatch {
     pub first_sequence: i32,
     pub last_sequence: i32,
     pub base_offset: Offset,
@@ -53,11 +53,11 @@ pub(super) struct RecentBatch {
 pub(super) struct ProducerSequenceState {
     pub epoch: i16,
     /// The last batches, oldest first.
-    pub recent_batches: VecDeque<RecentBatch>,
+    pub recent_batches: VecDeque<RecentProducerBatch>,
 }
 
 impl ProducerSequenceState {
-    fn newest(&self) -> &RecentBatch {
+    fn newest(&self) -> &RecentProducerBatch {
         self.recent_batches.back().expect("a producer has at least one batch")
     }
 }
@@ -126,7 +126,7 @@ impl ProducerTable {
         if batch.first_sequence == expected {
             return Verdict::New;
         }
-        let is_same = |kept: &&RecentBatch| {
+        let is_same = |kept: &&RecentProducerBatch| {
             kept.first_sequence == batch.first_sequence
                 && kept.last_sequence == batch.last_sequence()
         };
@@ -146,7 +146,7 @@ impl ProducerTable {
             return;
         }
         self.applied = base_offset.plus(u64::from(batch.record_count));
-        let kept = RecentBatch {
+        let kept = RecentProducerBatch {
             first_sequence: batch.first_sequence,
             last_sequence: batch.last_sequence(),
             base_offset,

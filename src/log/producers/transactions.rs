@@ -1,7 +1,7 @@
 //! The part of the producer table about transactions: which are open, each producer's last marker, and which were
 //! aborted.
 
-use super::aborted::{Aborted, AbortedRange};
+use super::aborted::{Aborted, AbortedTransactionRange};
 use super::table::ProducerTable;
 use crate::log::batch::{BatchFacts, BatchKind, OpenTransaction, ProducerBatch};
 use duramen_model::{Offset, Timestamp};
@@ -40,7 +40,7 @@ pub(super) struct PartitionTransactionTable {
 
 /// A producer's transaction state in one partition.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct TransactionState {
+pub(crate) struct ProducerTransactionState {
     /// The producer's highest transactional epoch, below which batches are fenced. `None` if the producer has used no
     /// transactions in this partition.
     pub epoch: Option<i16>,
@@ -50,7 +50,7 @@ pub(crate) struct TransactionState {
     pub open_epoch: Option<i16>,
 }
 
-impl TransactionState {
+impl ProducerTransactionState {
     /// Returns the transaction state that the producer will have once `batch` is stored.
     pub fn after(self, batch: &ProducerBatch) -> Self {
         let epoch = self.epoch.max(Some(batch.facts.epoch));
@@ -114,7 +114,7 @@ impl PartitionTransactionTable {
         let Ok(at) = self.find_open(producer_id) else { return };
         let first = Arc::make_mut(&mut self.open).remove(at).first_offset;
         if !is_commit {
-            self.aborted.push(AbortedRange { producer_id, first, marker });
+            self.aborted.push(AbortedTransactionRange { producer_id, first, marker });
         }
     }
 }
@@ -196,11 +196,17 @@ impl ProducerTable {
         }
     }
 
-    pub(crate) fn transaction_state(&self, id: i64) -> TransactionState {
+    pub(crate) fn transaction_state(&self, id: i64) -> ProducerTransactionState {
         let all = &self.transactions;
-        let Some(known) = all.producers.get(&id) else { return TransactionState::default() };
+        let Some(known) = all.producers.get(&id) else {
+            return ProducerTransactionState::default();
+        };
         let open_epoch = all.find_open(id).ok().map(|at| all.open[at].epoch);
-        TransactionState { epoch: Some(known.epoch), last_marker: known.last_marker, open_epoch }
+        ProducerTransactionState {
+            epoch: Some(known.epoch),
+            last_marker: known.last_marker,
+            open_epoch,
+        }
     }
 
     /// Returns the number of open transactions and of remembered aborted ones.

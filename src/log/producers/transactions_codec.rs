@@ -4,7 +4,7 @@
 //! marker u32, its time i64, open u8 (0 or 1), and if open: epoch i16, first offset u64, since i64 | aborted u32 |
 //! per aborted transaction, by ascending marker: producer id i64, first offset u64, the marker's offset u64.
 
-use super::aborted::AbortedRange;
+use super::aborted::AbortedTransactionRange;
 use super::codec::{ProducersError, damaged};
 use super::transactions::{PartitionTransactionTable, TransactionalProducerEntry};
 use crate::log::batch::OpenTransaction;
@@ -83,7 +83,7 @@ impl PartitionTransactionTable {
                 return Err(damaged("an aborted transaction is invalid"));
             }
             before = marker;
-            all.aborted.push(AbortedRange { producer_id, first, marker });
+            all.aborted.push(AbortedTransactionRange { producer_id, first, marker });
         }
         Ok(all)
     }

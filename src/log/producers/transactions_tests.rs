@@ -1,6 +1,6 @@
 //! Tests how the producer table tracks transactions.
 
-use super::aborted::AbortedRange;
+use super::aborted::AbortedTransactionRange;
 use super::transactions::{MARKER_RETENTION_MS, MARKERS_MAX};
 use super::*;
 use crate::log::batch::{BatchBuilder, BatchFacts, BatchKind, ProducerBatch};
@@ -71,7 +71,7 @@ fn copies_of_the_aborted_ranges_keep_what_they_had() {
     let mut copies = Vec::new();
     for marker in (1..1500).map(|number| Offset(2 * number)) {
         let first = Offset(marker.0.saturating_sub(1 + rng.below(700)));
-        all.push(AbortedRange { producer_id: marker.0 as i64, first, marker });
+        all.push(AbortedTransactionRange { producer_id: marker.0 as i64, first, marker });
         aborted.push(all[all.len() - 1]);
         if rng.below(100) == 0 {
             let start = Offset(rng.below(marker.0));

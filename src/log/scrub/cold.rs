@@ -8,7 +8,7 @@ use duramen_model::Offset;
 use std::sync::Arc;
 
 #[derive(Debug)]
-pub(super) struct ColdFileCheck {
+pub(super) struct ColdFileIntegrityCheck {
     log: Arc<LogView>,
     store: Arc<ColdStore>,
     file: ColdFile,
@@ -17,7 +17,7 @@ pub(super) struct ColdFileCheck {
     pub next: Offset,
 }
 
-impl ColdFileCheck {
+impl ColdFileIntegrityCheck {
     pub fn new(log: &Arc<LogView>, store: &Arc<ColdStore>, name: &str) -> Option<Self> {
         let file = *store.view().list().files.iter().find(|file| file.name() == name)?;
         let log = Arc::clone(log);

@@ -14,10 +14,10 @@ pub use suspects::{DamageSink, SuspectFiles};
 use super::cold::ColdStore;
 use super::segment::SegmentFileKind;
 use super::{LogError, LogView};
-use cold::ColdFileCheck;
+use cold::ColdFileIntegrityCheck;
 use duramen_model::{Offset, with_causes};
 use rustix::io::Errno;
-use segment::SegmentCheck;
+use segment::SegmentIntegrityCheck;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
@@ -51,8 +51,8 @@ pub struct FileCheck(FileCheckKind);
 
 #[derive(Debug)]
 enum FileCheckKind {
-    Segment(SegmentCheck),
-    Cold(ColdFileCheck),
+    Segment(SegmentIntegrityCheck),
+    Cold(ColdFileIntegrityCheck),
 }
 
 /// The result of one step of a file's integrity check.
@@ -119,8 +119,12 @@ impl ReplicaFileSet {
     /// Prepares the check of a file. Returns `None` if the replica does not have the file. Does no I/O.
     pub fn check(&self, name: &str) -> Option<FileCheck> {
         let kind = match SegmentFileKind::parse(name) {
-            Some((_, base)) => FileCheckKind::Segment(SegmentCheck::new(&self.log, base)?),
-            None => FileCheckKind::Cold(ColdFileCheck::new(&self.log, self.cold.as_ref()?, name)?),
+            Some((_, base)) => FileCheckKind::Segment(SegmentIntegrityCheck::new(&self.log, base)?),
+            None => FileCheckKind::Cold(ColdFileIntegrityCheck::new(
+                &self.log,
+                self.cold.as_ref()?,
+                name,
+            )?),
         };
         Some(FileCheck(kind))
     }

@@ -17,7 +17,7 @@ use std::sync::atomic::Ordering;
 const TIMES_BYTES_MAX: u64 = 1 << 20;
 
 #[derive(Debug)]
-pub(super) struct SegmentCheck {
+pub(super) struct SegmentIntegrityCheck {
     log: Arc<LogView>,
     segment: Arc<Segment>,
     /// The segment's extent when the check began.
@@ -33,7 +33,7 @@ pub(super) struct SegmentCheck {
     pub has_new_times: bool,
 }
 
-impl SegmentCheck {
+impl SegmentIntegrityCheck {
     pub fn new(log: &Arc<LogView>, base: Offset) -> Option<Self> {
         let segment = log.segments.load().iter().find(|segment| segment.base == base)?.clone();
         Some(Self {

@@ -63,7 +63,7 @@ fn frame_places(store: &[u8]) -> Vec<usize> {
 
 /// The content of a file after the point at which a write was torn.
 #[derive(Clone, Copy)]
-enum TrailingFileContent {
+enum ContentAfterTornWrite {
     /// The file ends at the tear.
     Nothing,
     /// Zeros follow the tear, because the file's length reached the disk before its bytes.
@@ -72,7 +72,7 @@ enum TrailingFileContent {
 
 /// Simulates a torn write at every byte of the segment's last three entries. Fails unless recovery keeps exactly the
 /// entries that are complete.
-fn tear_all(behind: TrailingFileContent) -> Result<(), String> {
+fn tear_all(behind: ContentAfterTornWrite) -> Result<(), String> {
     let (files, model, options) = one_segment(12);
     let name = store(0);
     let places = frame_places(&files[&name]);
@@ -81,14 +81,15 @@ fn tear_all(behind: TrailingFileContent) -> Result<(), String> {
         let mut torn = files.clone();
         let bytes = torn.get_mut(&name).unwrap();
         match behind {
-            TrailingFileContent::Nothing => bytes.truncate(cut),
-            TrailingFileContent::Zeros => bytes[cut..].fill(0),
+            ContentAfterTornWrite::Nothing => bytes.truncate(cut),
+            ContentAfterTornWrite::Zeros => bytes[cut..].fill(0),
         }
         let is_whole = |frame: &&[usize]| {
             bytes.get(frame[0]..frame[1]) == files[&name].get(frame[0]..frame[1])
         };
         let lost = model.last() - places.windows(2).take_while(is_whole).count() as u64;
-        let wanted = if lost == 0 { OpenOutcome::Whole } else { OpenOutcome::Cut(lost) };
+        let wanted =
+            if lost == 0 { DamagedLogOpenOutcome::Whole } else { DamagedLogOpenOutcome::Cut(lost) };
         let opened = outcome_of_open(&torn, &model, &options);
         if opened != Ok(wanted) {
             return Err(format!("torn at {cut}: {opened:?}, not {wanted:?}"));
@@ -99,16 +100,17 @@ fn tear_all(behind: TrailingFileContent) -> Result<(), String> {
 
 #[test]
 fn a_store_torn_at_any_byte_of_its_last_entries_keeps_the_longest_whole_prefix() {
-    tear_all(TrailingFileContent::Nothing).unwrap();
-    tear_all(TrailingFileContent::Zeros).unwrap();
+    tear_all(ContentAfterTornWrite::Nothing).unwrap();
+    tear_all(ContentAfterTornWrite::Zeros).unwrap();
 }
 
 /// Negative controls: the torn-write check must fail if recovery keeps a partial entry or drops a complete one.
 #[test]
 fn a_recovery_that_keeps_more_or_less_than_the_whole_prefix_is_caught() {
-    let kept = with_injected(InjectedBug::IgnoreChecksums, || tear_all(TrailingFileContent::Zeros));
+    let kept =
+        with_injected(InjectedBug::IgnoreChecksums, || tear_all(ContentAfterTornWrite::Zeros));
     assert!(kept.is_err());
-    for behind in [TrailingFileContent::Nothing, TrailingFileContent::Zeros] {
+    for behind in [ContentAfterTornWrite::Nothing, ContentAfterTornWrite::Zeros] {
         let dropped = with_injected(InjectedBug::DropWholeFrame, || tear_all(behind));
         assert!(dropped.is_err());
     }
@@ -125,7 +127,7 @@ fn cut_indexes(
             let mut files = files.clone();
             files.get_mut(name).unwrap().truncate(cut);
             let opened = outcome_of_open(&files, model, options);
-            if opened != Ok(OpenOutcome::Whole) {
+            if opened != Ok(DamagedLogOpenOutcome::Whole) {
                 return Err(format!("{name} cut at {cut}: {opened:?}"));
             }
         }
@@ -142,7 +144,7 @@ fn an_index_cut_at_any_byte_or_gone_loses_nothing() {
         files.remove(name);
         assert_eq!(
             outcome_of_open(&files, &model, &options),
-            Ok(OpenOutcome::Whole),
+            Ok(DamagedLogOpenOutcome::Whole),
             "{name} gone"
         );
     }
@@ -159,7 +161,11 @@ fn an_index_whose_places_no_file_can_have_loses_nothing() {
             let bytes = &mut files.get_mut(name).unwrap()[entry * 12 + 4..entry * 12 + 12];
             bytes.copy_from_slice(&place.to_be_bytes());
             let opened = outcome_of_open(&files, &model, &options);
-            assert_eq!(opened, Ok(OpenOutcome::Whole), "{name}, entry {entry} at {place}");
+            assert_eq!(
+                opened,
+                Ok(DamagedLogOpenOutcome::Whole),
+                "{name}, entry {entry} at {place}"
+            );
         }
     }
 }
@@ -183,7 +189,7 @@ fn a_store_cut_below_its_checkpoint_is_refused() {
         files.get_mut(&store(0)).unwrap().truncate(cut);
         assert_eq!(
             outcome_of_open(&files, &model, &options),
-            Ok(OpenOutcome::Refused),
+            Ok(DamagedLogOpenOutcome::Refused),
             "cut at {cut}"
         );
     }
@@ -196,7 +202,7 @@ fn flip_all(
     bits: impl Iterator<Item = usize>,
     model: &ExpectedLogModel,
     options: &LogOptions,
-    allowed: impl Fn(usize, OpenOutcome) -> bool,
+    allowed: impl Fn(usize, DamagedLogOpenOutcome) -> bool,
 ) -> Result<(), String> {
     let mut files = files.clone();
     for bit in bits {
@@ -219,12 +225,19 @@ fn after_a_crash_each_flipped_bit_is_corruption_but_in_the_last_entry_which_is_c
     let end = places[places.len() - 1];
     let bits = (last - 1000) * 8..end * 8;
     flip_all(&files, &store(0), bits, &model, &options, |byte, opened| {
-        opened == if byte < last { OpenOutcome::Refused } else { OpenOutcome::Cut(1) }
+        opened
+            == if byte < last {
+                DamagedLogOpenOutcome::Refused
+            } else {
+                DamagedLogOpenOutcome::Cut(1)
+            }
     })
     .unwrap();
     let zeros = (end * 8..files[&store(0)].len() * 8).step_by(13);
-    flip_all(&files, &store(0), zeros, &model, &options, |_, opened| opened == OpenOutcome::Whole)
-        .unwrap();
+    flip_all(&files, &store(0), zeros, &model, &options, |_, opened| {
+        opened == DamagedLogOpenOutcome::Whole
+    })
+    .unwrap();
 }
 
 #[test]
@@ -233,7 +246,7 @@ fn after_an_orderly_stop_no_flipped_bit_shows_wrong_bytes_or_cuts_anything() {
     let files = closed(&files, &options);
     let end = *frame_places(&files[&store(0)]).last().unwrap();
     flip_all(&files, &store(0), (0..end * 8).step_by(3), &model, &options, |_, opened| {
-        matches!(opened, OpenOutcome::Refused | OpenOutcome::ReadRefused)
+        matches!(opened, DamagedLogOpenOutcome::Refused | DamagedLogOpenOutcome::ReadRefused)
     })
     .unwrap();
 }
@@ -252,7 +265,12 @@ fn ten_thousand_flipped_bits_anywhere_in_a_log_of_several_segments_are_found() {
         let count = (FLIPS * end).div_ceil(all);
         let bits: Vec<_> = (0..count).map(|_| dice.below(end as u64 * 8) as usize).collect();
         flip_all(&files, name, bits.into_iter(), &model, &options, |_, opened| {
-            matches!(opened, OpenOutcome::Refused | OpenOutcome::ReadRefused | OpenOutcome::Cut(1))
+            matches!(
+                opened,
+                DamagedLogOpenOutcome::Refused
+                    | DamagedLogOpenOutcome::ReadRefused
+                    | DamagedLogOpenOutcome::Cut(1)
+            )
         })
         .unwrap();
     }
@@ -265,7 +283,7 @@ fn a_flipped_bit_in_an_index_or_a_time_index_changes_nothing_that_is_read() {
         for name in files.keys().filter(|n| n.ends_with(".index") || n.ends_with(".time")) {
             let bits = (0..files[name].len() * 8).step_by(5);
             flip_all(&files, name, bits, &model, &options, |_, opened| {
-                opened == OpenOutcome::Whole
+                opened == DamagedLogOpenOutcome::Whole
             })
             .unwrap();
         }
@@ -277,7 +295,7 @@ fn each_flipped_bit_of_the_checkpoint_is_refused() {
     let (files, model, options) = one_segment(6);
     let files = closed(&files, &options);
     let bits = 0..files["checkpoint"].len() * 8;
-    let refused = |_, opened| opened == OpenOutcome::Refused;
+    let refused = |_, opened| opened == DamagedLogOpenOutcome::Refused;
     flip_all(&files, "checkpoint", bits, &model, &options, refused).unwrap();
 }
 
@@ -289,7 +307,7 @@ fn a_recovery_that_ignores_checksums_is_caught() {
     let bits = (places[8] * 8..places[11] * 8).step_by(5);
     let outcome = with_injected(InjectedBug::IgnoreChecksums, || {
         flip_all(&files, &store(0), bits, &model, &options, |_, opened| {
-            opened == OpenOutcome::Refused
+            opened == DamagedLogOpenOutcome::Refused
         })
     });
     assert!(outcome.is_err());
@@ -334,8 +352,8 @@ fn mix_all(files: &Files, model: &ExpectedLogModel, options: &LogOptions) -> Res
         // damaged data had been synced. No checkpoint provides that proof here.
         let is_detectable = last_frame >= (last_block + 1) * 512;
         let right = match opened {
-            Ok(OpenOutcome::Refused) => true,
-            Ok(OpenOutcome::Cut(_)) => !is_detectable,
+            Ok(DamagedLogOpenOutcome::Refused) => true,
+            Ok(DamagedLogOpenOutcome::Cut(_)) => !is_detectable,
             _ => false,
         };
         if !right {
@@ -354,7 +372,10 @@ fn zeroed_swapped_and_doubled_blocks_are_never_taken_for_data() {
     for (_, what, mixed) in mixed_blocks(&files, &store(0), blocks) {
         let opened = outcome_of_open(&mixed, &model, &options);
         assert!(
-            matches!(opened, Ok(OpenOutcome::Refused | OpenOutcome::ReadRefused)),
+            matches!(
+                opened,
+                Ok(DamagedLogOpenOutcome::Refused | DamagedLogOpenOutcome::ReadRefused)
+            ),
             "{what}: {opened:?}"
         );
     }
@@ -380,7 +401,7 @@ fn repeat_all(files: &Files, model: &ExpectedLogModel, options: &LogOptions) -> 
         bytes.truncate(*places.last().unwrap());
         bytes.extend_from_within(frame[0]..frame[1]);
         let opened = outcome_of_open(&stale, model, options);
-        if opened != Ok(OpenOutcome::Whole) {
+        if opened != Ok(DamagedLogOpenOutcome::Whole) {
             return Err(format!("{frame:?} again: {opened:?}"));
         }
     }
@@ -411,7 +432,7 @@ fn zeros_behind_the_end_are_the_end() {
         bytes.resize(bytes.len() + extra, 0);
         assert_eq!(
             outcome_of_open(&longer, &model, &options),
-            Ok(OpenOutcome::Whole),
+            Ok(DamagedLogOpenOutcome::Whole),
             "{extra} zeros"
         );
     }
@@ -429,7 +450,7 @@ fn a_segment_that_is_missing_empty_or_another_is_refused() {
         empty.get_mut(name).unwrap().clear();
         assert_eq!(
             outcome_of_open(&empty, &model, &options),
-            Ok(OpenOutcome::Refused),
+            Ok(DamagedLogOpenOutcome::Refused),
             "{name} empty"
         );
         for other in stores.iter().filter(|other| *other != name) {
@@ -437,7 +458,7 @@ fn a_segment_that_is_missing_empty_or_another_is_refused() {
             let bytes = mixed[other].clone();
             mixed.insert(name.clone(), bytes);
             let opened = outcome_of_open(&mixed, &model, &options);
-            assert_eq!(opened, Ok(OpenOutcome::Refused), "{other} as {name}");
+            assert_eq!(opened, Ok(DamagedLogOpenOutcome::Refused), "{other} as {name}");
         }
     }
     for name in &sealed[1..] {
@@ -445,7 +466,7 @@ fn a_segment_that_is_missing_empty_or_another_is_refused() {
         missing.remove(name);
         assert_eq!(
             outcome_of_open(&missing, &model, &options),
-            Ok(OpenOutcome::Refused),
+            Ok(DamagedLogOpenOutcome::Refused),
             "{name} missing"
         );
     }
@@ -455,7 +476,7 @@ fn a_segment_that_is_missing_empty_or_another_is_refused() {
         missing.remove(name);
         assert_eq!(
             outcome_of_open(&missing, &model, &options),
-            Ok(OpenOutcome::Refused),
+            Ok(DamagedLogOpenOutcome::Refused),
             "{name} missing"
         );
     }
@@ -481,10 +502,10 @@ fn a_log_stored_as_a_record_is_not_taken_for_frames_of_this_log() {
     let at = frame_places(bytes)[1] + 100;
     bytes[at] ^= 1;
     model.propose(1, 10);
-    assert_eq!(outcome_of_open(&files, &model, &options), Ok(OpenOutcome::Cut(1)));
+    assert_eq!(outcome_of_open(&files, &model, &options), Ok(DamagedLogOpenOutcome::Cut(1)));
     // Negative control: if recovery ignores log ids, the embedded frames make the torn entry appear to have been
     // synced.
     let opened =
         with_injected(InjectedBug::IgnoreIdentity, || outcome_of_open(&files, &model, &options));
-    assert_ne!(opened, Ok(OpenOutcome::Cut(1)));
+    assert_ne!(opened, Ok(DamagedLogOpenOutcome::Cut(1)));
 }

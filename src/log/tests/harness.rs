@@ -297,7 +297,7 @@ pub fn disk_of(files: &Files) -> SimDisk {
 
 /// The outcome of opening a log whose files were tampered with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum OpenOutcome {
+pub enum DamagedLogOpenOutcome {
     /// Opening failed, and left every byte as it was.
     Refused,
     /// All entries are there.
@@ -313,7 +313,7 @@ pub fn outcome_of_open(
     files: &Files,
     model: &ExpectedLogModel,
     options: &LogOptions,
-) -> Result<OpenOutcome, String> {
+) -> Result<DamagedLogOpenOutcome, String> {
     let disk = disk_of(files);
     let (log, recovered) = match open(&disk, options) {
         Ok(opened) => opened,
@@ -324,7 +324,7 @@ pub fn outcome_of_open(
         ) => {
             let same = files_of(&disk) == *files;
             return if same {
-                Ok(OpenOutcome::Refused)
+                Ok(DamagedLogOpenOutcome::Refused)
             } else {
                 Err("refused, but changed".into())
             };
@@ -343,9 +343,9 @@ pub fn outcome_of_open(
     model.start = (0, 0);
     let lost = model.last() - last;
     match model.check_recovered(&log, &recovered) {
-        Ok(()) if lost == 0 => Ok(OpenOutcome::Whole),
-        Ok(()) => Ok(OpenOutcome::Cut(lost)),
-        Err(error) if error.contains("is corrupt") => Ok(OpenOutcome::ReadRefused),
+        Ok(()) if lost == 0 => Ok(DamagedLogOpenOutcome::Whole),
+        Ok(()) => Ok(DamagedLogOpenOutcome::Cut(lost)),
+        Err(error) if error.contains("is corrupt") => Ok(DamagedLogOpenOutcome::ReadRefused),
         Err(error) => Err(error),
     }
 }

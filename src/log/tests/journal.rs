@@ -79,7 +79,7 @@ struct ExpectedLogContent {
     before: Option<EntriesByIndex>,
 }
 
-struct JournalTestMachine {
+struct JournalTestHarness {
     disk: SimDisk,
     journal: Arc<Journal>,
     logs: BTreeMap<u64, Log>,
@@ -95,7 +95,7 @@ fn directory(number: u64) -> PathBuf {
     Path::new(DATA_DIR).join(format!("log-{number}"))
 }
 
-impl JournalTestMachine {
+impl JournalTestHarness {
     fn start(
         disk: &SimDisk,
         expected: BTreeMap<u64, ExpectedLogContent>,
@@ -246,10 +246,10 @@ fn entries_of(log: &Log) -> EntriesByIndex {
     (log.first_index().0..=log.last_index().0).map(read).collect()
 }
 
-fn new_machine() -> JournalTestMachine {
+fn new_machine() -> JournalTestHarness {
     let disk = SimDisk::new();
     disk.create_dir_all(Path::new(DATA_DIR)).unwrap();
-    JournalTestMachine::start(&disk, BTreeMap::new()).unwrap()
+    JournalTestHarness::start(&disk, BTreeMap::new()).unwrap()
 }
 
 /// Runs the script with a power cut at every `stride`-th disk change in turn. Returns the total number of entries
@@ -302,7 +302,7 @@ fn control_each_rule_of_the_journal_is_needed() {
 
 /// Leaves an entry of log 1 in the first journal file and drops that log, so it cannot sync. Other logs then cycle
 /// through the journal, and the entry must still survive a power cut.
-fn quiet_log_among_busy_ones() -> Result<JournalTestMachine, String> {
+fn quiet_log_among_busy_ones() -> Result<JournalTestHarness, String> {
     let mut machine = new_machine();
     machine.round(&[0, 1]).unwrap();
     machine.logs.remove(&1);
@@ -363,7 +363,7 @@ fn a_truncation_that_a_kill_left_unsynced_is_not_undone_by_a_later_power_cut() {
     power_cut_after_an_unsynced_truncation().unwrap();
 }
 
-fn power_cut_after_an_unsynced_truncation() -> Result<JournalTestMachine, String> {
+fn power_cut_after_an_unsynced_truncation() -> Result<JournalTestHarness, String> {
     let mut machine = new_machine();
     machine.take(JournalTestAction::Alone(0)).unwrap();
     machine.take(JournalTestAction::Checkpoint(0)).unwrap();
@@ -418,12 +418,12 @@ fn an_orderly_stop_leaves_nothing_to_read() {
     assert_eq!((next.journal.status().files, files(&next)), (0, vec![]));
 }
 
-fn files(machine: &JournalTestMachine) -> Vec<String> {
+fn files(machine: &JournalTestHarness) -> Vec<String> {
     machine.disk.list(&Path::new(DATA_DIR).join("journal")).unwrap()
 }
 
 /// Returns whether any journal file still contains the record value that was generated from `number`.
-fn has_copy(machine: &JournalTestMachine, number: u64) -> bool {
+fn has_copy(machine: &JournalTestHarness, number: u64) -> bool {
     files(machine).iter().any(|name| {
         let file = machine.disk.open(&Path::new(DATA_DIR).join("journal").join(name)).unwrap();
         let mut bytes = vec![0; file.len().unwrap() as usize];

@@ -50,7 +50,7 @@ impl Node {
 #[allow(clippy::disallowed_methods, reason = "tests write files of access control")]
 mod tests {
     use super::*;
-    use duramen_metadata::access::{KeyKind, SigningKeys};
+    use duramen_metadata::access::{SigningKeys, TokenSigningAlgorithm};
     use duramen_model::NodeId;
     use duramen_ops::data_dir::{Cluster, DataDir};
     use std::fs;
@@ -93,7 +93,7 @@ mod tests {
         );
         assert_eq!(problems.len(), 2);
 
-        let keys = SigningKeys::generate(KeyKind::EdDsa, "k1").unwrap().for_nodes();
+        let keys = SigningKeys::generate(TokenSigningAlgorithm::EdDsa, "k1").unwrap().for_nodes();
         fs::write(file("keys.json"), &keys).unwrap();
         let model = "[request_definition]\nr = sub, obj, act\n[policy_definition]\np = sub, obj, act\n\
             [policy_effect]\ne = some(where (p.eft == allow))\n[matchers]\n\

@@ -21,11 +21,11 @@ use crate::diagnosis::condition::NodeConditionMonitor;
 use crate::diagnosis::explainer::{NodeDiagnosticsCollector, NodeLogLevelControl};
 use crate::diagnosis::health::HealthCheck;
 use crate::diagnosis::observer::NodeObserver;
-use crate::history::runner::HistoryContext;
+use crate::history::runner::RecordLifecycleContext;
 use crate::hosting::groups::metrics::GroupMetrics;
 use crate::integrity::IntegrityChecker;
 use crate::log::SpaceAccount;
-use crate::log::disk::{Disk, PendingWrites, StallTrackingDisk};
+use crate::log::disk::{Disk, DiskWriteStallTracker, StallTrackingDisk};
 use crate::metrics::space::DiskSpaceMonitor;
 use crate::metrics::{NodeMetrics, instruments, open_files};
 use crate::mirror;
@@ -86,7 +86,7 @@ struct NodeStartupDeps {
     peers: Arc<Peers>,
     links: PeerConnectionPool,
     partition_context: SharedReplicaDeps,
-    pending_writes: Arc<PendingWrites>,
+    pending_writes: Arc<DiskWriteStallTracker>,
     ports: Ports,
     limits: NodeWideRequestLimits,
     rpc_addr: SocketAddr,
@@ -221,7 +221,7 @@ impl NodeStartupDeps {
         files: Arc<OpenFiles>,
     ) -> Result<Self, NodeError> {
         let Surroundings { disk, clock, logger, log_control, seed, mirror: _ } = surroundings;
-        let pending_writes = Arc::<PendingWrites>::default();
+        let pending_writes = Arc::<DiskWriteStallTracker>::default();
         let disk: Arc<dyn Disk> = Arc::new(StallTrackingDisk::new(disk, &pending_writes));
         let own = logger.new(o!("actor" => "node"));
         let rpc_addr = ports.addr("rpc").unwrap_or(settings.rpc.addr);
@@ -261,7 +261,7 @@ impl NodeStartupDeps {
             shard: shards.thread(0),
             shards,
             io_pool: Arc::new(IoPool::new(files, journal)),
-            history: Arc::new(HistoryContext::new(leadership.names().clone(), compactor)),
+            history: Arc::new(RecordLifecycleContext::new(leadership.names().clone(), compactor)),
             index_memory: Arc::new(IndexMemory::new(settings.tables.index_bytes_max.len())),
             store: settings.store.url.as_ref().map(|_| Arc::default()),
             suspect_files: Arc::default(),
@@ -513,7 +513,10 @@ impl NodeStartupDeps {
             groups: Arc::new(GroupMetrics::new(Arc::clone(&self.clock))),
             queue: Arc::default(),
             transactions: Arc::default(),
-            backup: crate::backup::node::LastBackup::load(&self.partition_context, &self.clock),
+            backup: crate::backup::node::LastBackupTimeFile::load(
+                &self.partition_context,
+                &self.clock,
+            ),
             space: DiskSpaceMonitor::new(context),
             alerts: Arc::default(),
             plugins: Arc::clone(&self.partition_context.plugins),

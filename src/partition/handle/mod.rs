@@ -24,8 +24,8 @@ use bytes::Bytes;
 use check::{check_batches, check_records, check_request};
 use decode::decode;
 use duramen_api::append::{AppendError, AppendRequest};
-use duramen_api::current_topic::{FreshOrStaleTopic, FreshlyResolvedTopic};
-use duramen_api::keys::{KeyValueRequestError, KeyWrite, KeyWriteOutcome};
+use duramen_api::current_topic::{FreshlyResolvedTopic, TopicWithReadConsistency};
+use duramen_api::keys::{KeyValueRequestError, KeyWriteOutcome, KeyWriteRequest};
 use duramen_api::partition::{
     AckSender, Chunk, Isolation, Page, PartitionApi, PartitionState, PartitionStatus, PendingAck,
     ProduceError, ReadError, RecordFault,
@@ -69,7 +69,7 @@ pub(crate) struct PartitionHandleInner {
     cold_reads: Semaphore,
     rejected_requests: AtomicU64,
     service_failures: ServiceFailures,
-    overload: Mutex<OverloadRejectionLog>,
+    overload: Mutex<OverloadRejectionTracker>,
     /// The times of the first and the last error in the latest series of reads that hit damaged data.
     damage_seen_at: Mutex<Option<(Duration, Duration)>>,
     logger: Logger,
@@ -82,7 +82,7 @@ pub(crate) struct PartitionHandleInner {
 
 /// Tracks the latest requests that were rejected due to overload, and counts the rejections that are not logged yet.
 #[derive(Debug, Default)]
-struct OverloadRejectionLog {
+struct OverloadRejectionTracker {
     streak: Option<OverloadFacts>,
     last_logged: LogThrottle,
     unlogged: u64,
@@ -459,14 +459,14 @@ impl PartitionApi for PartitionHandle {
     async fn read_keys(
         &self,
         keys: &[Bytes],
-        topic: FreshOrStaleTopic,
+        topic: TopicWithReadConsistency,
     ) -> Result<Vec<Option<(Offset, Record)>>, KeyValueRequestError> {
-        self.newest_of(keys, matches!(topic, FreshOrStaleTopic::Stale(_))).await
+        self.newest_of(keys, matches!(topic, TopicWithReadConsistency::Stale(_))).await
     }
 
     async fn write_key(
         &self,
-        write: KeyWrite,
+        write: KeyWriteRequest,
         _: FreshlyResolvedTopic,
     ) -> Result<KeyWriteOutcome, KeyValueRequestError> {
         self.write(write).await

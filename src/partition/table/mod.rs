@@ -11,7 +11,7 @@ pub(crate) use index::{KeyHash, KeyLookupResult};
 pub use memory::IndexMemory;
 
 use duramen_model::{Offset, partition_of_key};
-use index::{KeyIndex, KeyedRecord, RecordStability};
+use index::{KeyIndex, KeyedRecord, StableOrUnstableRecords};
 use parking_lot::RwLock;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -81,7 +81,7 @@ pub struct IndexStatus {
 }
 
 #[derive(Debug, Default)]
-struct TableIndexData {
+struct KeyIndexWithStatus {
     index: KeyIndex,
     state: IndexState,
     /// Counts how often the index was discarded.
@@ -95,7 +95,7 @@ struct TableIndexData {
 #[derive(Debug)]
 pub struct Table {
     pub placement: Placement,
-    indexed: RwLock<TableIndexData>,
+    indexed: RwLock<KeyIndexWithStatus>,
     memory: Arc<IndexMemory>,
     changes: watch::Sender<()>,
     /// Wakes the indexing task when the index is discarded.
@@ -135,7 +135,7 @@ impl Table {
         self.is_awaited.store(true, Ordering::SeqCst);
         let indexed = self.indexed.read();
         (indexed.state == IndexState::Ready)
-            .then(|| indexed.index.end_of(RecordStability::Unstable))
+            .then(|| indexed.index.end_of(StableOrUnstableRecords::Unstable))
     }
 
     /// Returns the offset below which compaction must stay, so that it never removes a tombstone that the index has
@@ -144,7 +144,7 @@ impl Table {
         let indexed = self.indexed.read();
         match indexed.state {
             IndexState::Building | IndexState::Ready => {
-                indexed.index.end_of(RecordStability::Stable)
+                indexed.index.end_of(StableOrUnstableRecords::Stable)
             }
             IndexState::NoRoom { .. } | IndexState::Failed(_) => Offset(u64::MAX),
         }
@@ -155,7 +155,8 @@ impl Table {
     }
 
     pub fn status(&self) -> IndexStatus {
-        let TableIndexData { index, state, bytes, evicted_at_bytes, .. } = &*self.indexed.read();
+        let KeyIndexWithStatus { index, state, bytes, evicted_at_bytes, .. } =
+            &*self.indexed.read();
         // Keep reporting the lack of memory during a rebuild, because the rebuilt index may not fit either.
         let state = match (state, *evicted_at_bytes) {
             (IndexState::Building, Some(bytes)) => {
@@ -167,7 +168,7 @@ impl Table {
             state,
             keys: index.keys(),
             bytes: *bytes,
-            end: index.end_of(RecordStability::Stable),
+            end: index.end_of(StableOrUnstableRecords::Stable),
         }
     }
 
@@ -193,7 +194,7 @@ impl Table {
     }
 
     /// Replaces the index by an empty one.
-    fn replace(&self, state: impl FnOnce(&TableIndexData) -> IndexState) {
+    fn replace(&self, state: impl FnOnce(&KeyIndexWithStatus) -> IndexState) {
         let mut indexed = self.indexed.write();
         let state = state(&indexed);
         let evicted_at_bytes = match state {
@@ -201,8 +202,12 @@ impl Table {
             _ => indexed.evicted_at_bytes,
         };
         let generation = indexed.generation + 1;
-        let empty =
-            TableIndexData { state, generation, evicted_at_bytes, ..TableIndexData::default() };
+        let empty = KeyIndexWithStatus {
+            state,
+            generation,
+            evicted_at_bytes,
+            ..KeyIndexWithStatus::default()
+        };
         let old = std::mem::replace(&mut *indexed, empty);
         self.memory.record_resize(old.bytes, 0);
         drop(indexed);
@@ -214,7 +219,7 @@ impl Table {
     }
 
     /// Changes the index, unless it was discarded since `generation`.
-    fn change(&self, generation: u64, change: impl FnOnce(&mut TableIndexData)) {
+    fn change(&self, generation: u64, change: impl FnOnce(&mut KeyIndexWithStatus)) {
         let mut indexed = self.indexed.write();
         if indexed.generation == generation {
             change(&mut indexed);
@@ -222,7 +227,13 @@ impl Table {
     }
 
     /// Adds the records up to `end` to the stable or unstable section of the index.
-    fn add(&self, generation: u64, section: RecordStability, records: &[KeyedRecord], end: Offset) {
+    fn add(
+        &self,
+        generation: u64,
+        section: StableOrUnstableRecords,
+        records: &[KeyedRecord],
+        end: Offset,
+    ) {
         for some in records.chunks(RECORDS_AT_ONCE) {
             self.change(generation, |indexed| indexed.index.add(section, some));
         }
@@ -233,13 +244,13 @@ impl Table {
         self.memory.enforce();
     }
 
-    fn recount(&self, indexed: &mut TableIndexData) {
+    fn recount(&self, indexed: &mut KeyIndexWithStatus) {
         let bytes = indexed.index.bytes();
         self.memory.record_resize(std::mem::replace(&mut indexed.bytes, bytes), bytes);
     }
 }
 
-impl TableIndexData {
+impl KeyIndexWithStatus {
     /// Marks the index as ready, once it has reached the end of the partition.
     fn complete(&mut self) {
         self.state = IndexState::Ready;

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 #[derive(Clone)]
 pub enum SimulatedRaftWrite {
     Hard(HardState),
-    Start(LogStart),
+    Start(LogStartAfterSnapshot),
     Entry(RaftIndex, Term, PeerPayload),
     Done(u64),
 }

@@ -33,7 +33,7 @@ fn an_election_writes_the_vote_with_or_before_its_no_op_and_commits_nothing_yet(
     assert_eq!((state.term, state.vote), (Term(1), Some(replica(1))));
     assert_eq!(state.membership, Membership::lone(replica(1)));
     let content = RaftEntryContent::Internal(bytes::Bytes::new());
-    let expected = NewEntry { term: Term(1), index: RaftIndex(1), content };
+    let expected = RaftEntryToAppend { term: Term(1), index: RaftIndex(1), content };
     assert_eq!(effects[noop].entries, [expected]);
     assert!(effects.iter().all(|e| e.committed.is_none()), "{effects:?}");
     assert_eq!(raft.role(), Role::Leader);

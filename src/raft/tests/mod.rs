@@ -25,7 +25,7 @@ pub fn replica(node: u32) -> ReplicaId {
 /// Entries of such a size that three fit into one message.
 pub struct ThreeEntriesPerMessage;
 
-impl EntrySizes for ThreeEntriesPerMessage {
+impl RaftEntrySizeLookup for ThreeEntriesPerMessage {
     fn count_fitting(&self, low: RaftIndex, high: RaftIndex, _: u64) -> u64 {
         (high.0 - low.0).clamp(1, 3)
     }

@@ -208,7 +208,7 @@ impl SimulatedRaftGroup {
                 self.counts.installs += 1;
             }
             let node = self.nodes.get_mut(&id).expect("a node");
-            for NewEntry { term, index, content } in effects.entries {
+            for RaftEntryToAppend { term, index, content } in effects.entries {
                 let payload = match content {
                     RaftEntryContent::Internal(bytes) => PeerPayload::Internal(bytes),
                     RaftEntryContent::Data(_) => match node.proposed.remove(&index.0) {

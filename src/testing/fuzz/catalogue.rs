@@ -1,8 +1,8 @@
 //! Fuzzes the records of the controller's log, which every node applies to its catalogue.
 
 use duramen_metadata::cluster::{
-    Catalogue, CatalogueRecord, CatalogueReplay, Command, ForwardedCommandResponse, NodeLiveness,
-    NodeReport, PROTOCOL, PROTOCOL_MIN, RecordReplayOutcome, TopicSettings, plan,
+    Catalogue, CatalogueLogReplayer, CatalogueRecord, Command, ForwardedCommandResponse,
+    NodeLiveness, NodeReport, PROTOCOL, PROTOCOL_MIN, RecordReplayOutcome, TopicSettings, plan,
 };
 use duramen_model::{NodeId, Offset, ReplicaId, Term, TopicName};
 use duramen_ops::settings::{ByteSize, Value};
@@ -11,8 +11,8 @@ use std::time::Duration;
 
 /// Decodes a record from each line, and applies it to two catalogues, which must stay equal.
 pub(super) fn run(bytes: &[u8]) {
-    let mut one = CatalogueReplay::from(Offset(0));
-    let mut other = CatalogueReplay::from(Offset(0));
+    let mut one = CatalogueLogReplayer::from(Offset(0));
+    let mut other = CatalogueLogReplayer::from(Offset(0));
     for line in bytes.split(|byte| *byte == b'\n') {
         if let Some(response) = ForwardedCommandResponse::decode(line) {
             assert_eq!(

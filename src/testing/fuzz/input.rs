@@ -1,7 +1,7 @@
 //! Fuzzes the file readers of `duramen produce --input`: CSV, JSON Lines and exported records.
 
 use duramen_data_commands::input::{
-    CsvEscapes, CsvQuote, InputError, InputFileReader, InputFormat, InputOptions, InputRecord,
+    CsvEscapeStyle, CsvQuote, InputError, InputFileReader, InputFormat, InputOptions, InputRecord,
     InputRecordSink,
 };
 use serde::de::IgnoredAny;
@@ -49,10 +49,10 @@ pub(super) fn run(bytes: &[u8]) {
         3 => (InputFormat::Jsonl, InputOptions { key_field: Some("a.b[0]".into()), ..plain }),
         4 => (InputFormat::Records, plain),
         5 => (InputFormat::Csv, InputOptions { quote: Some(CsvQuote::None), ..plain }),
-        6 => (InputFormat::Csv, InputOptions { escapes: Some(CsvEscapes::Spark), ..plain }),
+        6 => (InputFormat::Csv, InputOptions { escapes: Some(CsvEscapeStyle::Spark), ..plain }),
         _ => {
             let quote = Some(CsvQuote::Character(b'\''));
-            let escapes = Some(CsvEscapes::Mysql);
+            let escapes = Some(CsvEscapeStyle::Mysql);
             (InputFormat::Csv, InputOptions { quote, escapes, ..plain })
         }
     };
@@ -62,7 +62,7 @@ pub(super) fn run(bytes: &[u8]) {
         match format {
             // Skip the round-trip check for MySQL's dialect, which can contain nulls and carriage returns that other
             // CSV files cannot.
-            InputFormat::Csv if options.escapes == Some(CsvEscapes::Mysql) => {
+            InputFormat::Csv if options.escapes == Some(CsvEscapeStyle::Mysql) => {
                 serde_json::from_slice::<IgnoredAny>(value).expect("JSON");
             }
             InputFormat::Csv => check_csv_round_trip(value),

@@ -1,7 +1,7 @@
 //! The clients of a load: producers that give every record a unique name, and consumers that tail the log.
 
 use super::ledger::{Ledger, LoadRecordId};
-use super::{LoadPlan, LoadTarget};
+use super::{LoadGeneratorTarget, LoadPlan};
 use crate::log::batch::{self, BatchBuilder, BatchLimits};
 use bytes::Bytes;
 use duramen_client::{
@@ -22,8 +22,8 @@ const PAUSE: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 
 /// The state shared by the test, the load's clients, and the thread that runs those clients.
-pub(super) struct SharedLoadState {
-    target: LoadTarget,
+pub(super) struct LoadGeneratorSharedState {
+    target: LoadGeneratorTarget,
     /// A connection counter, used to rotate through the nodes.
     connection_count: AtomicUsize,
     plan: LoadPlan,
@@ -38,8 +38,8 @@ pub(super) struct SharedLoadState {
     ledger: Mutex<Ledger>,
 }
 
-impl SharedLoadState {
-    pub(super) fn new(target: LoadTarget, plan: LoadPlan) -> Self {
+impl LoadGeneratorSharedState {
+    pub(super) fn new(target: LoadGeneratorTarget, plan: LoadPlan) -> Self {
         static RUNS: AtomicU64 = AtomicU64::new(1);
         Self {
             target,
@@ -90,7 +90,7 @@ impl SharedLoadState {
 
 /// Runs all clients to completion, and then reads everything back.
 #[allow(clippy::disallowed_methods, reason = "a client of a test, which is awaited")]
-pub(super) async fn run(shared: Arc<SharedLoadState>, wait_timeout: Duration) -> Ledger {
+pub(super) async fn run(shared: Arc<LoadGeneratorSharedState>, wait_timeout: Duration) -> Ledger {
     let (goal, goals) = watch::channel(None);
     let Ok(begin) = tokio::time::timeout(wait_timeout, end_of_log(&shared)).await else {
         panic!(
@@ -143,7 +143,7 @@ pub(super) async fn run(shared: Arc<SharedLoadState>, wait_timeout: Duration) ->
 }
 
 /// The current end of the log. Retries until it is known.
-async fn end_of_log(shared: &SharedLoadState) -> u64 {
+async fn end_of_log(shared: &LoadGeneratorSharedState) -> u64 {
     loop {
         let described = async { shared.connect().await?.describe(&shared.target.topic).await };
         match described.await {
@@ -157,7 +157,7 @@ async fn end_of_log(shared: &SharedLoadState) -> u64 {
     }
 }
 
-async fn produce(shared: Arc<SharedLoadState>, producer: u32) {
+async fn produce(shared: Arc<LoadGeneratorSharedState>, producer: u32) {
     let target = Target::topic(&shared.target.topic);
     let mut builder = BatchBuilder::new();
     let now = SystemClock::new().wall();
@@ -217,11 +217,11 @@ async fn produce(shared: Arc<SharedLoadState>, producer: u32) {
 /// Tails the log until the final end offset is known and reached. Returns how far the consumer read, and the digest of
 /// the records.
 async fn consume(
-    shared: Arc<SharedLoadState>,
+    shared: Arc<LoadGeneratorSharedState>,
     begin: u64,
     mut goals: watch::Receiver<Option<u64>>,
-) -> DigestingLogReader {
-    let mut reader = DigestingLogReader::at(begin);
+) -> ReadPositionWithDigest {
+    let mut reader = ReadPositionWithDigest::at(begin);
     loop {
         let next = reader.next;
         let mut goal = goals.clone();
@@ -245,8 +245,8 @@ async fn wait_until_goal_reached(goals: &mut watch::Receiver<Option<u64>>, next:
 }
 
 async fn follow(
-    shared: &SharedLoadState,
-    reader: &mut DigestingLogReader,
+    shared: &LoadGeneratorSharedState,
+    reader: &mut ReadPositionWithDigest,
     goals: &mut watch::Receiver<Option<u64>>,
 ) -> Result<(), ClientError> {
     let mut client = shared.connect().await?;
@@ -269,11 +269,11 @@ async fn follow(
 
 /// Reads everything from `begin` on, and collects this load's records. Retries until it succeeds.
 async fn read_back(
-    shared: &SharedLoadState,
+    shared: &LoadGeneratorSharedState,
     begin: u64,
     found: &mut Vec<(u64, LoadRecordId)>,
-) -> DigestingLogReader {
-    let mut reader = DigestingLogReader::at(begin);
+) -> ReadPositionWithDigest {
+    let mut reader = ReadPositionWithDigest::at(begin);
     loop {
         match read_on(shared, &mut reader, found).await {
             Ok(()) => return reader,
@@ -286,8 +286,8 @@ async fn read_back(
 }
 
 async fn read_on(
-    shared: &SharedLoadState,
-    reader: &mut DigestingLogReader,
+    shared: &LoadGeneratorSharedState,
+    reader: &mut ReadPositionWithDigest,
     found: &mut Vec<(u64, LoadRecordId)>,
 ) -> Result<(), ClientError> {
     let mut client = shared.connect().await?;
@@ -311,14 +311,14 @@ fn fetch_from(next: u64, follow: bool) -> FetchOptions {
 
 /// A resumable read position, with a digest of the records read so far.
 #[derive(Debug, Default)]
-struct DigestingLogReader {
+struct ReadPositionWithDigest {
     next: u64,
     digest: u64,
     /// The first offset that was missing or could not be read.
     gap: Option<u64>,
 }
 
-impl DigestingLogReader {
+impl ReadPositionWithDigest {
     fn at(next: u64) -> Self {
         Self { next, ..Self::default() }
     }

@@ -7,7 +7,7 @@ mod ledger;
 pub use ledger::{Ledger, Violation};
 
 use super::wait::until_or;
-use clients::SharedLoadState;
+use clients::LoadGeneratorSharedState;
 use duramen_model::FIRST_TOPIC;
 use std::fmt;
 use std::net::SocketAddr;
@@ -37,14 +37,14 @@ impl Default for LoadPlan {
 
 /// The target of a load.
 #[derive(Debug, Clone)]
-pub(super) struct LoadTarget {
+pub(super) struct LoadGeneratorTarget {
     /// The addresses of the currently running nodes. After an error, a client moves on to another one.
     pub addresses: Arc<RwLock<Vec<String>>>,
     /// The topic; only partition 0 is used.
     pub topic: String,
 }
 
-impl LoadTarget {
+impl LoadGeneratorTarget {
     /// The topic `log` at one node.
     pub fn at(addr: SocketAddr) -> Self {
         let addresses = Arc::new(RwLock::new(vec![addr.to_string()]));
@@ -54,14 +54,14 @@ impl LoadTarget {
 
 /// A running load, which continues until `finish` is called.
 pub struct Load {
-    shared: Arc<SharedLoadState>,
+    shared: Arc<LoadGeneratorSharedState>,
     thread: Option<JoinHandle<Ledger>>,
     timeout: Duration,
 }
 
 impl Load {
-    pub(super) fn start(target: LoadTarget, plan: LoadPlan, timeout: Duration) -> Self {
-        let shared = Arc::new(SharedLoadState::new(target, plan));
+    pub(super) fn start(target: LoadGeneratorTarget, plan: LoadPlan, timeout: Duration) -> Self {
+        let shared = Arc::new(LoadGeneratorSharedState::new(target, plan));
         let mine = Arc::clone(&shared);
         let body = move || {
             let runtime = tokio::runtime::Builder::new_current_thread()

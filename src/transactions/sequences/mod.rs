@@ -10,7 +10,7 @@ mod rules;
 
 use crate::log::batch::{BatchFacts, BatchKind, ProducerBatch, sequence_after};
 use crate::log::producers::{
-    PartitionTransactionsSnapshot, ProducerTable, TransactionState, Verdict,
+    PartitionTransactionsSnapshot, ProducerTable, ProducerTransactionState, Verdict,
 };
 use crate::log::{EntryPayload, Placed};
 use duramen_api::append::AppendError;
@@ -37,7 +37,7 @@ pub struct RecoveredProducerState {
 
 /// An entry with idempotent batches that is not known to be committed.
 #[derive(Debug)]
-struct UncommittedEntry {
+struct UncommittedProducerBatches {
     index: RaftIndex,
     /// The entry's base offset, which is known once the entry is in the log.
     base: Option<Offset>,
@@ -74,7 +74,7 @@ pub(crate) struct ProducerSequenceTracker {
     committed: ProducerTable,
     /// The index of the last applied entry.
     applied_index: RaftIndex,
-    uncommitted: VecDeque<UncommittedEntry>,
+    uncommitted: VecDeque<UncommittedProducerBatches>,
     /// The in-flight batches of each producer, oldest first. The limit on pending proposals bounds their number.
     in_flight: BTreeMap<i64, VecDeque<ProducerBatch>>,
     /// The log's last index when this replica became the leader. The producer table is complete once that entry is
@@ -121,10 +121,8 @@ impl ProducerSequenceTracker {
     /// they are known to be committed.
     pub fn recovered(found: RecoveredProducerState) -> Self {
         let RecoveredProducerState { upto, table, behind } = found;
-        let uncommitted = behind.into_iter().map(|(index, base, facts)| UncommittedEntry {
-            index,
-            base: Some(base),
-            batches: facts,
+        let uncommitted = behind.into_iter().map(|(index, base, facts)| {
+            UncommittedProducerBatches { index, base: Some(base), batches: facts }
         });
         let uncommitted = uncommitted.collect();
         let is_unpublished = table.has_transactions();
@@ -154,7 +152,11 @@ impl ProducerSequenceTracker {
         self.forget_from(index);
         let facts = facts_of(payload);
         if !facts.is_empty() {
-            self.uncommitted.push_back(UncommittedEntry { index, base: None, batches: facts });
+            self.uncommitted.push_back(UncommittedProducerBatches {
+                index,
+                base: None,
+                batches: facts,
+            });
         }
     }
 
@@ -268,7 +270,8 @@ impl ProducerSequenceTracker {
         if under_way.clone().any(|other| is_duplicate_of(other, batch)) {
             return BatchAdmissionDecision::InFlight;
         }
-        let state = under_way.fold(self.committed.transaction_state(id), TransactionState::after);
+        let state =
+            under_way.fold(self.committed.transaction_state(id), ProducerTransactionState::after);
         let decision = match batch.kind {
             BatchKind::Marker { number, .. }
                 if number <= state.last_marker && !is_injected(InjectedBug::StoreLateMarkers) =>
@@ -291,7 +294,7 @@ impl ProducerSequenceTracker {
         &self,
         batch: &ProducerBatch,
         claim: BatchTransactionInfo,
-        state: TransactionState,
+        state: ProducerTransactionState,
     ) -> BatchAdmissionDecision {
         let facts = &batch.facts;
         let under_way = self.in_flight.get(&facts.producer_id).into_iter().flatten();

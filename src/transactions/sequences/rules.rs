@@ -1,7 +1,7 @@
 //! Checks whether a batch is valid for its producer's transaction state.
 
 use crate::log::batch::{BatchFacts, BatchKind, ProducerBatch};
-use crate::log::producers::TransactionState;
+use crate::log::producers::ProducerTransactionState;
 use duramen_api::append::AppendError;
 use duramen_api::partition::ProduceError;
 use duramen_api::producers::TransactionFault;
@@ -23,7 +23,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 pub(super) fn admit(
     batch: &ProducerBatch,
     number: Option<u32>,
-    state: TransactionState,
+    state: ProducerTransactionState,
     (open, aborted): (usize, usize),
 ) -> Result<(), AppendError> {
     let BatchFacts { producer_id: id, epoch, .. } = batch.facts;

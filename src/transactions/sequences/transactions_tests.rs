@@ -161,7 +161,7 @@ fn a_plain_batch_does_not_fence_a_producer_before_its_first_transaction_here() {
 #[test]
 fn at_the_limits_no_transaction_opens_but_open_ones_go_on() {
     let batch = facts(&records(7, 0, 0));
-    let idle = TransactionState::default();
+    let idle = ProducerTransactionState::default();
     for counts in [(rules::OPEN_MAX, 0), (0, rules::ABORTED_MAX)] {
         let refused = rules::admit(&batch, Some(1), idle, counts);
         assert!(

@@ -23,7 +23,7 @@ mod transactions;
 mod unknown_policy;
 mod without_rules;
 
-use duramen::access::{KeyKind, RequiredTokenClaims, SigningKeys, new_token};
+use duramen::access::{RequiredTokenClaims, SigningKeys, TokenSigningAlgorithm, new_token};
 use duramen::model::{Clock, SystemClock};
 use duramen::ops::settings::Settings;
 use duramen::testing::{block_on, until};
@@ -56,7 +56,7 @@ pub struct Issuer {
 impl Issuer {
     pub fn new() -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let secret = SigningKeys::generate(KeyKind::EdDsa, "k1").unwrap();
+        let secret = SigningKeys::generate(TokenSigningAlgorithm::EdDsa, "k1").unwrap();
         std::fs::write(directory.path().join("keys.json"), secret.for_nodes()).unwrap();
         Self { directory, secret }
     }

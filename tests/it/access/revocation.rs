@@ -3,7 +3,7 @@
 
 use super::{FOLLOW, Issuer, batch, code, raw};
 use bytes::Bytes;
-use duramen::access::{KeyKind, SigningKeys};
+use duramen::access::{SigningKeys, TokenSigningAlgorithm};
 use duramen::testing::{PATIENCE, TestNode, block_on, until};
 use duramen::wire::client::{Answer, Target};
 use duramen::wire::pb::duramen::v1 as pb;
@@ -144,7 +144,7 @@ fn streams_of_a_token_end_when_its_key_is_taken_out() {
         block_on(async move { tokio::time::timeout(PATIENCE, reading.next()).await })
     });
     // A different key with the same name.
-    let another = SigningKeys::generate(KeyKind::EdDsa, "k1").unwrap();
+    let another = SigningKeys::generate(TokenSigningAlgorithm::EdDsa, "k1").unwrap();
     let next = issuer.keys_file().with_extension("next");
     std::fs::write(&next, another.for_nodes()).unwrap();
     std::fs::rename(next, issuer.keys_file()).unwrap();
@@ -168,7 +168,7 @@ fn streams_of_a_token_go_on_when_another_key_comes_beside_its_own() {
     issuer.enforce(node.rpc_addr(), "p, alice, log, *");
     let mut alice = issuer.client(node.rpc_addr(), "alice");
     let (mut sink, mut acks) = block_on(alice.produce_stream(Target::topic("log"), 4)).unwrap();
-    let another = SigningKeys::generate(KeyKind::EdDsa, "k2").unwrap();
+    let another = SigningKeys::generate(TokenSigningAlgorithm::EdDsa, "k2").unwrap();
     let key = |set: &str| {
         let set: serde_json::Value = serde_json::from_str(set).unwrap();
         set["keys"][0].clone()

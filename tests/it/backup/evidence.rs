@@ -5,7 +5,8 @@ use crate::harness::binary::run;
 use crate::harness::bucket::{Bucket, Fault};
 use bytes::Bytes;
 use duramen::backup::{
-    self, BackupError, BackupSource, LEASE, LatestBackupDownloader, Manifest, ProgressReporter,
+    self, BackupError, ClusterBackupOptions, LEASE, LatestBackupDownloader, Manifest,
+    ProgressReporter,
 };
 use duramen::testing::{Cluster, block_on};
 use duramen_store::{Location, Store, StoreOptions};
@@ -16,7 +17,7 @@ fn two_backups(store: &Store) -> (Manifest, Manifest) {
     let cluster = Cluster::start(1);
     append(&cluster, "log", &["a"]);
     let first = create(store, &cluster);
-    let full = BackupSource { is_full: true, ..source(&cluster) };
+    let full = ClusterBackupOptions { is_full: true, ..source(&cluster) };
     (first, block_on(backup::create(store, &full, &ProgressReporter::default())).unwrap())
 }
 
@@ -100,7 +101,7 @@ fn a_standby_keeps_its_backup_until_a_newer_one_is_whole() {
     let first = create(&remote, &cluster);
     assert!(catch_up().unwrap());
 
-    let full = BackupSource { is_full: true, ..source(&cluster) };
+    let full = ClusterBackupOptions { is_full: true, ..source(&cluster) };
     let second = block_on(backup::create(&remote, &full, &ProgressReporter::default())).unwrap();
     lose_a_file(&remote, &second);
     catch_up().unwrap_err();

@@ -15,7 +15,9 @@ mod store;
 
 use crate::harness::PATIENCE;
 use duramen::api::partition::PartitionApi;
-use duramen::backup::{self, BackupError, BackupSource, Manifest, ProgressReporter, VerifyDepth};
+use duramen::backup::{
+    self, BackupError, ClusterBackupOptions, Manifest, ProgressReporter, VerifyDepth,
+};
 use duramen::log::batch::{self, BatchLimits};
 use duramen::model::{Offset, Record, Timestamp, TopicName};
 use duramen::testing::{Cluster, block_on, until_ok};
@@ -26,9 +28,9 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::task::Poll;
 
-fn source(cluster: &Cluster) -> BackupSource {
+fn source(cluster: &Cluster) -> ClusterBackupOptions {
     let addresses = cluster.nodes().map(|(_, node)| node.rpc_addr().to_string()).collect();
-    BackupSource { addresses, options: ClientOptions::default(), is_full: false }
+    ClusterBackupOptions { addresses, options: ClientOptions::default(), is_full: false }
 }
 
 fn try_create(store: &Store, cluster: &Cluster) -> Result<Manifest, BackupError> {
@@ -42,7 +44,7 @@ fn create(store: &Store, cluster: &Cluster) -> Manifest {
 /// A backup that stands still after its cut while `meanwhile` runs, and its notes.
 fn create_around(
     store: &Store,
-    source: &BackupSource,
+    source: &ClusterBackupOptions,
     meanwhile: impl FnOnce(),
 ) -> (Manifest, String) {
     let meter = ProgressReporter::default();

@@ -2,12 +2,12 @@
 
 use super::{all_whole, append, create, source, values};
 use crate::harness::bucket::{Bucket, Fault};
-use duramen::backup::{self, BackupSource, LEASE, Manifest, ProgressReporter};
+use duramen::backup::{self, ClusterBackupOptions, LEASE, Manifest, ProgressReporter};
 use duramen::testing::{Cluster, block_on};
 use std::time::Duration;
 
 /// Makes a backup fail when it would store its manifest. Returns the keys of its files.
-fn fail_at_the_end(bucket: &Bucket, source: &BackupSource) -> Vec<String> {
+fn fail_at_the_end(bucket: &Bucket, source: &ClusterBackupOptions) -> Vec<String> {
     let before = bucket.keys("p/data/");
     bucket.disturb(|request| {
         let is_manifest = request.method == "PUT" && request.key.starts_with("p/backups/");
@@ -64,7 +64,7 @@ fn the_files_of_failed_backups_are_judged_like_any_that_are_shared() {
     let bucket = Bucket::start();
     let store = bucket.store("p");
     let plain = source(&cluster);
-    let full = BackupSource { is_full: true, ..plain.clone() };
+    let full = ClusterBackupOptions { is_full: true, ..plain.clone() };
     let create_full =
         || block_on(backup::create(&store, &full, &ProgressReporter::default())).unwrap();
     let fail_after = |value, source| {

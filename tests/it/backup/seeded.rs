@@ -7,7 +7,9 @@ use crate::harness::binary::run;
 use crate::harness::bucket::{Bucket, Fault, Request};
 use duramen::api::partition::PartitionApi;
 use duramen::backup::restore::restore;
-use duramen::backup::{self, BackupError, BackupSource, LEASE, ProgressReporter, VerifyDepth};
+use duramen::backup::{
+    self, BackupError, ClusterBackupOptions, LEASE, ProgressReporter, VerifyDepth,
+};
 use duramen::model::Chance;
 use duramen::ops::settings::Value;
 use duramen::testing::{Cluster, block_on, runtime};
@@ -99,7 +101,7 @@ fn run_seed(seed: u64) {
         cluster.until("records have left the node", |cluster| {
             cluster.node(1).partition("t", 0).tiering().is_some_and(|it| it.local_start.0 > 0)
         });
-        let source = BackupSource { is_full: chance.below(3) == 0, ..source(&cluster) };
+        let source = ClusterBackupOptions { is_full: chance.below(3) == 0, ..source(&cluster) };
         let created = block_on(backup::create(&store, &source, &ProgressReporter::default()));
         backups.push((created.unwrap(), records.len()));
         if let Err(error) = block_on(prune(&store)) {

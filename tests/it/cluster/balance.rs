@@ -1,7 +1,7 @@
 // Balancing: which partitions a new node gets, and that stored commands are still answered as they were.
 
 use super::*;
-use duramen::cluster::CatalogueReplay;
+use duramen::cluster::CatalogueLogReplayer;
 use duramen::model::NodeId;
 use duramen_sim::simulate;
 use serde_json::{Value, json};
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 /// `tests/fixtures/make-controller-log` has made both files.
 #[test]
 fn a_controllers_log_of_765f2046_gives_the_same_replicas() {
-    let mut replay = CatalogueReplay::from(Offset(0));
+    let mut replay = CatalogueLogReplayer::from(Offset(0));
     let mut placed = 0;
     for record in include_str!("../../fixtures/controller-log/records.jsonl").lines() {
         replay.apply_record(replay.next(), record.as_bytes()).unwrap();

@@ -11,7 +11,7 @@ use duramen::net::drain::{GracefulShutdownSignal, GracefulShutdownTrigger};
 use duramen::net::listener::ConnectionCounters;
 use duramen::net::quota::Quotas;
 use duramen::observe::metrics::{Metrics, Outcome, ProtocolMetrics};
-use duramen_admin::http::HttpRoutes;
+use duramen_admin::http::AdminRouteDependencies;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::{Arc, Mutex};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -99,7 +99,7 @@ impl HttpServer {
             metrics_source: measure,
             queue: None,
             grpc: None,
-            admin: Arc::new(HttpRoutes::default()),
+            admin: Arc::new(AdminRouteDependencies::default()),
         };
         let serving = tokio::spawn(frontend.serve(socket, drain));
         let drain = drain_switch;

@@ -7,9 +7,9 @@ use crate::plan::up_to;
 use crate::rights::client_options;
 use crate::story::{self, Waiting};
 use duramen::backup::restore::restore;
-use duramen::backup::{self, BackupSource, ProgressReporter, VerifyDepth};
+use duramen::backup::{self, ClusterBackupOptions, ProgressReporter, VerifyDepth};
 use duramen::testing::Chance;
-use duramen_sim::{Machine, PowerCut, elapsed};
+use duramen_sim::{Machine, PowerCutDataLoss, elapsed};
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
@@ -103,7 +103,7 @@ impl Backups {
         let began = elapsed();
         let meter = ProgressReporter::default();
         let addresses = cluster.nodes().into_iter().map(rpc_address).collect();
-        let source = BackupSource { addresses, options: client_options(), is_full: false };
+        let source = ClusterBackupOptions { addresses, options: client_options(), is_full: false };
         story::say("a backup begins");
         cluster.beginnings.send_replace(cluster.any_node());
         cluster.hurry();
@@ -132,7 +132,7 @@ impl Backups {
             Ok(restored) => restored.lowered_positions,
             Err(error) => return story::broken("a backup can be restored", error),
         };
-        machine.cut_power(PowerCut::Lost);
+        machine.cut_power(PowerCutDataLoss::Lost);
         self.cluster.start_alone(node);
         self.cluster.restored.borrow_mut().push(Restored { node, began, lowered_positions });
         story::count(RESTORED, 1);

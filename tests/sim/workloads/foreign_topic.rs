@@ -4,7 +4,7 @@ use super::schemas::send;
 use crate::cluster::{Cluster, connect, rpc_address, unless_it_exists};
 use crate::rights::client_options;
 use crate::story;
-use duramen::backup::{self, BackupSource, Manifest, ProgressReporter};
+use duramen::backup::{self, ClusterBackupOptions, Manifest, ProgressReporter};
 use duramen::log::batch::BatchBuilder;
 use duramen::model::{Clock, Record, SystemClock};
 use duramen::wire::client::Target;
@@ -34,7 +34,7 @@ pub async fn back_up(cluster: &Cluster) -> (Store, Manifest) {
     }
     cluster.retry("the other cluster stores a record", async || append().await).await;
     let store = Store::in_memory().0;
-    let source = BackupSource {
+    let source = ClusterBackupOptions {
         addresses: vec![rpc_address(MACHINE)],
         options: client_options(),
         is_full: false,

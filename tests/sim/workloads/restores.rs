@@ -8,7 +8,7 @@ use crate::rights::client_options;
 use crate::{kafka, read, story};
 use bytes::Bytes;
 use duramen::backup::{
-    self, BackupError, BackupSource, ClusterRestoreOptions, Manifest, ProgressReporter,
+    self, BackupError, ClusterBackupOptions, ClusterRestoreOptions, Manifest, ProgressReporter,
 };
 use duramen::log::batch::{self, BatchBuilder, BatchLimits};
 use duramen::model::{Clock, Record, SystemClock, TopicName};
@@ -81,7 +81,7 @@ impl Workload for Restores {
             let mut client = kafka::Client::new(cluster);
             client.commit(GROUP, (-1, ""), (TOPIC, 1), POSITION).await.unwrap();
             while self.backup.get().is_none() {
-                let source = BackupSource {
+                let source = ClusterBackupOptions {
                     addresses: self.addresses(),
                     options: client_options(),
                     is_full: false,

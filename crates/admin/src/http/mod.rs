@@ -1,4 +1,4 @@
-//! The administrative routes of the HTTP port. Start with `HttpRoutes`, which builds the router. Their OpenAPI
+//! The administrative routes of the HTTP port. Start with `AdminRouteDependencies`, which builds the router. Their OpenAPI
 //! description is in `http/openapi/` of `duramen-frontends`.
 
 mod directory;
@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 /// The node components that the administrative routes are built from.
 #[derive(Default)]
-pub struct HttpRoutes {
+pub struct AdminRouteDependencies {
     /// The service directory, if the node has one.
     pub directory: Option<Arc<dyn DirectoryApi>>,
     /// The schema registry, if the node has one.
@@ -40,7 +40,7 @@ struct AdminHttpState {
     reports: Option<Arc<dyn NodeReportSource>>,
 }
 
-impl AdminRoutes for HttpRoutes {
+impl AdminRoutes for AdminRouteDependencies {
     fn router(&self, backend: &FrontendDependencies, limits: &HttpLimits) -> Router {
         let app = AdminHttpState {
             backend: backend.clone(),
@@ -91,8 +91,8 @@ mod tests {
     fn described_queries_have_the_parameters_that_the_handlers_read() {
         let description = description();
         for (path, fields) in [
-            ("/observe/tree", fields_of::<observe::TreeQuery>()),
-            ("/observe/explain", fields_of::<observe::ExplainQuery>()),
+            ("/observe/tree", fields_of::<observe::ActorTreeQueryParams>()),
+            ("/observe/explain", fields_of::<observe::ExplainQueryParams>()),
         ] {
             let all = description["paths"][path]["get"]["parameters"].as_array().unwrap();
             let described = all.iter().filter(|one| one["in"] == "query");

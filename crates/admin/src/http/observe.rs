@@ -8,7 +8,7 @@ use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
 use duramen_api::observe::{ObserveApi, Subject};
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_frontends::http::error::{ErrorLogText, HttpError};
+use duramen_frontends::http::error::{HttpError, InvalidRequestLogText};
 use duramen_observe::Pattern;
 use http::StatusCode;
 use serde::Deserialize;
@@ -17,7 +17,7 @@ use std::sync::Arc;
 /// The query of `/observe/tree`.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct TreeQuery {
+pub struct ActorTreeQueryParams {
     pattern: Option<String>,
 }
 
@@ -25,7 +25,7 @@ pub struct TreeQuery {
 /// whole node is explained.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct ExplainQuery {
+pub struct ExplainQueryParams {
     partition: Option<String>,
     actor: Option<String>,
 }
@@ -33,9 +33,9 @@ pub struct ExplainQuery {
 /// Serves `/observe/tree[?pattern=GLOB]`.
 pub(super) async fn tree(
     State(app): State<Arc<AdminHttpState>>,
-    query: Result<Query<TreeQuery>, QueryRejection>,
+    query: Result<Query<ActorTreeQueryParams>, QueryRejection>,
 ) -> Result<Json<pb::TreeResponse>, HttpError> {
-    let Query(TreeQuery { pattern }) = query.map_err(invalid_query_error)?;
+    let Query(ActorTreeQueryParams { pattern }) = query.map_err(invalid_query_error)?;
     let pattern = pattern
         .map(|text| Pattern::new(&text).ok_or_else(|| HttpError::invalid("the pattern is empty")));
     let pattern = pattern.transpose()?;
@@ -46,9 +46,9 @@ pub(super) async fn tree(
 /// Serves `/observe/explain[?partition=NAME|actor=PATH]`.
 pub(super) async fn explain(
     State(app): State<Arc<AdminHttpState>>,
-    query: Result<Query<ExplainQuery>, QueryRejection>,
+    query: Result<Query<ExplainQueryParams>, QueryRejection>,
 ) -> Result<Json<pb::Explanation>, HttpError> {
-    let Query(ExplainQuery { partition, actor }) = query.map_err(invalid_query_error)?;
+    let Query(ExplainQueryParams { partition, actor }) = query.map_err(invalid_query_error)?;
     let subject = match (partition, actor) {
         (None, None) => Subject::Node,
         (Some(name), None) => Subject::Partition(name),
@@ -75,5 +75,5 @@ fn observer(app: &AdminHttpState) -> Result<&dyn ObserveApi, HttpError> {
 }
 
 fn invalid_query_error(rejection: QueryRejection) -> HttpError {
-    HttpError { log_text: ErrorLogText::Nothing, ..HttpError::query(&rejection) }
+    HttpError { log_text: InvalidRequestLogText::Nothing, ..HttpError::query(&rejection) }
 }

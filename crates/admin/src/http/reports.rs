@@ -3,7 +3,7 @@
 use super::AdminHttpState;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
-use duramen_frontends::http::error::{ErrorLogText, HttpError, no_such_path};
+use duramen_frontends::http::error::{HttpError, InvalidRequestLogText, no_such_path};
 use http::{StatusCode, Uri, header};
 use std::io;
 use std::sync::Arc;
@@ -53,5 +53,5 @@ pub(super) async fn serve(State(app): State<Arc<AdminHttpState>>, uri: Uri) -> R
         _ => (StatusCode::INTERNAL_SERVER_ERROR, "unreadable"),
     };
     let error = HttpError::new(status, code, error.to_string());
-    HttpError { log_text: ErrorLogText::Nothing, ..error }.into_response()
+    HttpError { log_text: InvalidRequestLogText::Nothing, ..error }.into_response()
 }

@@ -1,6 +1,6 @@
 //! Requests that create topics and partitions. Any node accepts them.
 
-use super::configs::{ConfigEdit, TopicConfigs};
+use super::configs::{ConfigEdit, TopicSettingsWithDefaults};
 use super::topics::{
     Deadline, NAMED_TWICE, check_may_change, deadline_of, run_concurrently, topic_error_to_kafka,
     until_current,
@@ -234,9 +234,9 @@ fn configs_with<'s>(
     session: &'s KafkaSession,
     stored: &'s TopicSettings,
     replicas: usize,
-) -> TopicConfigs<'s> {
+) -> TopicSettingsWithDefaults<'s> {
     let protocol = session.app.control.catalogue().protocol;
-    TopicConfigs { stored, replicas, defaults: &session.app.limits.defaults, protocol }
+    TopicSettingsWithDefaults { stored, replicas, defaults: &session.app.limits.defaults, protocol }
 }
 
 /// Builds the result for a new topic. Its layout and settings are included only if the client may describe it.

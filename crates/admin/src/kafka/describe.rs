@@ -1,6 +1,6 @@
 //! The requests that describe and alter configs, and `DescribeCluster`.
 
-use super::configs::{ConfigEdit, ConfigEdits, KafkaConfigEntry, TopicConfigs};
+use super::configs::{ConfigEdit, ConfigEdits, KafkaConfigEntry, TopicSettingsWithDefaults};
 use super::group_settings::{alter_group, configs_of_group, configured_groups};
 use super::operators::configs_of_node;
 use super::topics::{check_may_change, until_current};
@@ -45,7 +45,7 @@ const CONTROLLERS: i8 = 2;
 fn with_configs<R>(
     session: &KafkaSession,
     topic: &str,
-    read_configs: impl FnOnce(TopicConfigs<'_>) -> R,
+    read_configs: impl FnOnce(TopicSettingsWithDefaults<'_>) -> R,
 ) -> Result<R, KafkaError> {
     let catalogue = session.app.control.catalogue();
     let unknown = || (Code::UnknownTopicOrPartition, format!("there is no topic {topic:?}"));
@@ -54,7 +54,7 @@ fn with_configs<R>(
     let replicas = partitions.iter().flatten().next().map_or(1, |first| first.replicas.len());
     let defaults = &session.app.limits.defaults;
     let protocol = catalogue.protocol;
-    Ok(read_configs(TopicConfigs { stored, replicas, defaults, protocol }))
+    Ok(read_configs(TopicSettingsWithDefaults { stored, replicas, defaults, protocol }))
 }
 
 /// Returns all settings of a topic.

@@ -1,7 +1,7 @@
 //! Serves Kafka's config requests for the resource type `GROUP`. Any node accepts these requests, and relays them to
 //! the group coordinator, which stores the settings.
 
-use crate::kafka::configs::{ConfigEdit, ConfigEdits, ConfigType, KafkaConfigEntry};
+use crate::kafka::configs::{ConfigEdit, ConfigEdits, ConfigValueType, KafkaConfigEntry};
 use duramen_api::groups::share::{
     RelayError, RelayedShareRequest, RelayedShareResponse, SHARE_SETTINGS, ShareSettingOverrides,
 };
@@ -47,9 +47,9 @@ pub async fn configs_of_group(
         is_override: own.contains_key(setting.name),
         is_read_only: false,
         kind: match setting.default {
-            _ if setting.bounds.is_some() => ConfigType::Int,
-            "true" | "false" => ConfigType::Boolean,
-            _ => ConfigType::Text,
+            _ if setting.bounds.is_some() => ConfigValueType::Int,
+            "true" | "false" => ConfigValueType::Boolean,
+            _ => ConfigValueType::Text,
         },
         broker_default: None,
     });

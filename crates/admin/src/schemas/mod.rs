@@ -19,7 +19,7 @@ mod work;
 #[cfg(test)]
 mod tests;
 
-use duramen_api::schemas::{RegistryState, SchemasApi, SchemasError};
+use duramen_api::schemas::{RegistryState, RegistryUnavailableError, SchemasApi};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::net::authenticator::CallerAuthorizer;
 use duramen_frontends::peers::connection_pool::{PeerCallError, PeerConnectionPool};
@@ -67,13 +67,13 @@ pub struct SchemaRegistry {
 }
 
 /// The reason why one attempt to serve a registry request failed.
-enum RegistryAttemptError {
-    Store(SchemasError),
+enum RegistryStoreErrorOrRefusal {
+    Store(RegistryUnavailableError),
     Refused(Refusal),
 }
 
-impl From<SchemasError> for RegistryAttemptError {
-    fn from(error: SchemasError) -> Self {
+impl From<RegistryUnavailableError> for RegistryStoreErrorOrRefusal {
+    fn from(error: RegistryUnavailableError) -> Self {
         Self::Store(error)
     }
 }
@@ -125,20 +125,24 @@ impl SchemaRegistry {
         let is_repeatable = raw_request.method != "DELETE";
         loop {
             let attempt = match self.serve_locally(client, request).await {
-                Err(RegistryAttemptError::Store(SchemasError::Elsewhere(leader)))
-                    if !client.is_forwarded =>
-                {
+                Err(RegistryStoreErrorOrRefusal::Store(RegistryUnavailableError::Elsewhere(
+                    leader,
+                ))) if !client.is_forwarded => {
                     self.forward(&leader.rpc_addr, client, raw_request.clone(), deadline).await
                 }
                 attempt => attempt,
             };
             match attempt {
                 Ok(response) => return Ok(response),
-                Err(RegistryAttemptError::Refused(refusal)) => return Err(refusal),
-                Err(RegistryAttemptError::Store(SchemasError::NotNow(reason))) => {
+                Err(RegistryStoreErrorOrRefusal::Refused(refusal)) => return Err(refusal),
+                Err(RegistryStoreErrorOrRefusal::Store(RegistryUnavailableError::NotNow(
+                    reason,
+                ))) => {
                     return RegistryApiError::not_permitted(reason).into();
                 }
-                Err(RegistryAttemptError::Store(SchemasError::Unknown)) if !is_repeatable => {
+                Err(RegistryStoreErrorOrRefusal::Store(RegistryUnavailableError::Unknown))
+                    if !is_repeatable =>
+                {
                     return Err(Refusal::registry_timeout());
                 }
                 Err(_) if client.is_forwarded || Instant::now() >= give_up_at => {
@@ -155,18 +159,18 @@ impl SchemaRegistry {
         &self,
         client: &RegistryCaller,
         request: &Arc<RegistryRequest>,
-    ) -> Result<pb::SchemaResponse, RegistryAttemptError> {
+    ) -> Result<pb::SchemaResponse, RegistryStoreErrorOrRefusal> {
         let mut writing = None;
         loop {
             let read = tokio::time::timeout(LEADER_WAIT_MAX, self.api.read()).await;
-            let snapshot = read.unwrap_or(Err(SchemasError::NoLeader))?;
-            let RegistryResponseWithEdits { body, edits, change } = match self
-                .execute_on_snapshot(&snapshot, client, request)
-                .await
-            {
-                Ok(outcome) => outcome,
-                Err(error) => return Result::from(error).map_err(RegistryAttemptError::Refused),
-            };
+            let snapshot = read.unwrap_or(Err(RegistryUnavailableError::NoLeader))?;
+            let RegistryResponseWithEdits { body, edits, change } =
+                match self.execute_on_snapshot(&snapshot, client, request).await {
+                    Ok(outcome) => outcome,
+                    Err(error) => {
+                        return Result::from(error).map_err(RegistryStoreErrorOrRefusal::Refused);
+                    }
+                };
             if !edits.is_empty() && writing.is_none() {
                 writing = Some(self.writer.lock().await);
             }
@@ -234,7 +238,7 @@ impl SchemaRegistry {
         client: &RegistryCaller,
         raw_request: pb::SchemaRequest,
         deadline: Instant,
-    ) -> Result<pb::SchemaResponse, RegistryAttemptError> {
+    ) -> Result<pb::SchemaResponse, RegistryStoreErrorOrRefusal> {
         let time = deadline.saturating_duration_since(Instant::now());
         let response =
             self.links.call(address, time, client.auth.name(), raw_request, |to, request| async {
@@ -244,11 +248,11 @@ impl SchemaRegistry {
                     .await
             });
         response.await.map_err(|error| match error {
-            PeerCallError::NoResponse { .. } => SchemasError::Unknown.into(),
+            PeerCallError::NoResponse { .. } => RegistryUnavailableError::Unknown.into(),
             error if error.code().is_none_or(|code| code == Code::Unavailable) => {
-                SchemasError::NoLeader.into()
+                RegistryUnavailableError::NoLeader.into()
             }
-            error => RegistryAttemptError::Refused(error.into()),
+            error => RegistryStoreErrorOrRefusal::Refused(error.into()),
         })
     }
 }

@@ -113,7 +113,7 @@ pub struct ConsumerHeartbeat {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ConsumerGroupResponse {
-    Assigned(HeartbeatAssignment),
+    Assigned(MemberHeartbeatResponse),
     Checked,
     /// The group's description and, unless the group is classic, the details specific to its type.
     Described(Box<(DescribedGroup, Option<ConsumerGroup>)>),
@@ -121,7 +121,7 @@ pub enum ConsumerGroupResponse {
 
 /// The response to a heartbeat.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct HeartbeatAssignment {
+pub struct MemberHeartbeatResponse {
     /// The member's id.
     pub member: String,
     /// The epoch for the member's next requests.
@@ -140,12 +140,12 @@ pub struct ConsumerGroup {
     /// group as stable even while partitions are being reassigned, because the members keep consuming.
     pub state: GroupState,
     /// The members, in the order of [`DescribedGroup::members`].
-    pub members: Vec<ConsumerMember>,
+    pub members: Vec<ConsumerGroupMemberDetails>,
 }
 
 /// The details specific to a member of a `ConsumerGroup`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ConsumerMember {
+pub struct ConsumerGroupMemberDetails {
     pub epoch: i32,
     pub rack: Option<String>,
     /// The topics that the member subscribes to by name.

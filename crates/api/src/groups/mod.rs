@@ -207,7 +207,7 @@ pub enum GroupRequest {
     /// Removes members. Returns [`GroupResponse::Left`].
     Leave(Vec<LeavingMember>),
     /// Commits offsets. Returns [`GroupResponse::Done`].
-    Commit(CommitOffsets),
+    Commit(CommitGroupOffsetsRequest),
     /// Reads the committed offsets of these partitions, or all of the group's offsets for `None`. Returns
     /// [`GroupResponse::Positions`].
     Fetch(Option<Vec<TopicPartition>>),
@@ -293,7 +293,7 @@ pub struct LeavingMember {
 
 /// A request to commit offsets.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct CommitOffsets {
+pub struct CommitGroupOffsetsRequest {
     /// The committing member. Standalone consumers and operators pass `None`, which is allowed while the group has no
     /// members.
     pub by: Option<GroupMemberIdentity>,

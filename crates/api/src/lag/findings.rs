@@ -1,7 +1,7 @@
 //! Diagnoses a consumer group from its current state and its history.
 
 use super::history::{GroupLagHistory, OffsetSampleSeries, REBALANCE_USUAL, REBALANCE_WINDOW};
-use super::rates::{ReadAndArrivalRates, trend};
+use super::rates::{ConsumeAndProduceRates, trend};
 use super::wording::{
     format_partition, format_partitions, join_names, rate, start_consumers_advice, time,
 };
@@ -217,7 +217,7 @@ struct GroupDiagnosisInput<'a> {
 #[derive(Default)]
 struct MemberLagTrend<'a> {
     partitions: Vec<&'a GroupPartitionProgress>,
-    rates: ReadAndArrivalRates,
+    rates: ConsumeAndProduceRates,
     /// The time until the last of these members has caught up, in seconds.
     catch_up_seconds: f64,
 }
@@ -441,7 +441,7 @@ impl<'a> GroupDiagnosisInput<'a> {
                 // the records that are waiting now.
                 let trend = if is_busy { trend(&all_series) } else { None };
                 let (kind, pace) = trend
-                    .unwrap_or((GroupDiagnosisKind::Observing, ReadAndArrivalRates::default()));
+                    .unwrap_or((GroupDiagnosisKind::Observing, ConsumeAndProduceRates::default()));
                 let left = unread(partitions.iter().copied()).unwrap_or(0) as f64;
                 let same = trends.entry(kind).or_default();
                 same.partitions.extend(partitions);

@@ -11,7 +11,7 @@ const SPAN_USUAL: Duration = Duration::from_secs(30);
 
 /// The rates at which records are read and arrive, in records per second.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct ReadAndArrivalRates {
+pub(super) struct ConsumeAndProduceRates {
     pub read: f64,
     pub arriving: f64,
 }
@@ -20,7 +20,7 @@ pub(super) struct ReadAndArrivalRates {
 /// if too few of its commits were observed.
 pub(super) fn trend(
     all_series: &[&OffsetSampleSeries],
-) -> Option<(GroupDiagnosisKind, ReadAndArrivalRates)> {
+) -> Option<(GroupDiagnosisKind, ConsumeAndProduceRates)> {
     // Measure from commit to commit, because between commits the committed offset says nothing about how much was read.
     let sums = sums(all_series);
     let commits = sums.windows(2).filter(|pair| pair[0].committed > pair[1].committed);
@@ -31,13 +31,13 @@ pub(super) fn trend(
     if whole < SPAN_MIN {
         return None;
     }
-    let mut rates = ReadAndArrivalRates::default();
+    let mut rates = ConsumeAndProduceRates::default();
     // Use the shortest time span in which the read rate clearly differs from the arrival rate, because a short span
     // reveals a change of trend soonest.
     for from in commits.iter().filter(|from| from.at + whole.min(SPAN_USUAL) <= last.at) {
         let span = last.at.saturating_sub(from.at).as_secs_f64();
         let rate = |to: u64, from: u64| to.saturating_sub(from) as f64 / span;
-        rates = ReadAndArrivalRates {
+        rates = ConsumeAndProduceRates {
             read: rate(last.committed, from.committed),
             arriving: rate(last.end, from.end),
         };

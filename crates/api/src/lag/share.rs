@@ -61,7 +61,8 @@ pub fn diagnose_share_group(
     group: &ShareGroup,
     measured: &[GroupPartitionProgress],
 ) -> Vec<GroupDiagnosis> {
-    let case = ShareDiagnosisInput { group, all: group.partitions.iter().zip(measured).collect() };
+    let case =
+        ShareGroupDiagnosisInput { group, all: group.partitions.iter().zip(measured).collect() };
     let mut found = case.diagnose_backlog();
     found.extend(GroupDiagnosis::store_failing(measured));
     found.extend(case.diagnose_redeliveries().take(SAME_KIND_MAX));
@@ -85,12 +86,12 @@ pub fn diagnose_share_group(
     found
 }
 
-struct ShareDiagnosisInput<'a> {
+struct ShareGroupDiagnosisInput<'a> {
     group: &'a ShareGroup,
     all: Vec<(&'a SharePartition, &'a GroupPartitionProgress)>,
 }
 
-impl<'a> ShareDiagnosisInput<'a> {
+impl<'a> ShareGroupDiagnosisInput<'a> {
     /// Returns the partitions that satisfy the predicate `is` and have unsettled records. Also returns the total number
     /// of those records.
     fn waiting(

@@ -178,8 +178,8 @@ pub trait QueueApi: Send + Sync + fmt::Debug {
         &self,
         namespace: &Namespace,
         shard: u32,
-        list: ListRequest,
-    ) -> QueueFuture<(Vec<Delivery>, Option<ListCursor>)>;
+        list: ListDelayedOrLeasedRequest,
+    ) -> QueueFuture<(Vec<Delivery>, Option<MessageListingCursor>)>;
 }
 
 /// A set of queues that share one internal topic.
@@ -308,17 +308,17 @@ pub struct MessageRef {
 
 /// A request for the delayed or the leased messages of a queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ListRequest {
+pub struct ListDelayedOrLeasedRequest {
     pub queue: String,
     /// Whether to list leased messages instead of delayed messages.
     pub leased: bool,
     pub limit: usize,
-    pub from: ListCursor,
+    pub from: MessageListingCursor,
 }
 
 /// The position at which a listing continues within a shard. The default is the beginning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct ListCursor {
+pub struct MessageListingCursor {
     /// Identifies the shard leader that issued the cursor. The position is meaningful only to that leader, because
     /// another leader keeps the messages at different positions.
     pub leader: u64,

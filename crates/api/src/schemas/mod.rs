@@ -20,7 +20,8 @@ use std::sync::Arc;
 pub const SERVICE: &str = "schemas";
 
 /// A pending response from the registry.
-pub type SchemasFuture<T> = Pin<Box<dyn Future<Output = Result<T, SchemasError>> + Send>>;
+pub type SchemasFuture<T> =
+    Pin<Box<dyn Future<Output = Result<T, RegistryUnavailableError>> + Send>>;
 
 /// Reads and writes the schema registry. Callable from any thread. The caller must apply a timeout.
 pub trait SchemasApi: fmt::Debug + Send + Sync {
@@ -38,7 +39,7 @@ pub trait SchemasApi: fmt::Debug + Send + Sync {
 
 /// The reason why the registry could not be read or written.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum SchemasError {
+pub enum RegistryUnavailableError {
     /// Another node leads the registry.
     Elsewhere(LeaderHint),
     /// The registry has no leader that a majority has confirmed. Nothing was stored.

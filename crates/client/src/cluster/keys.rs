@@ -3,7 +3,7 @@
 
 use super::fetch::unresponsive_node_error;
 use super::stamp::sequence_after;
-use super::{AppendDestination, ClusterClient};
+use super::{AppendTargetNode, ClusterClient};
 use crate::wire::pb::duramen::v1 as pb;
 use crate::{ClientError, Refusal, Target};
 use bytes::Bytes;
@@ -141,7 +141,7 @@ impl TopicKeys {
         target.partition = partition.unwrap_or(target.partition);
         let request =
             pb::GetKeysRequest { topic: self.topic.clone(), keys, partition, stale: is_stale };
-        let get = |to: AppendDestination| {
+        let get = |to: AppendTargetNode| {
             let request = request.clone();
             async move { to.client.keys().get_keys(request).await }
         };
@@ -205,7 +205,7 @@ impl TopicKeys {
             sequence,
             no_forward: false,
         };
-        let put = |to: AppendDestination| {
+        let put = |to: AppendTargetNode| {
             let request = pb::PutKeyRequest { no_forward: to.no_forward, ..request.clone() };
             async move { to.client.keys().put_key(request).await }
         };
@@ -267,7 +267,7 @@ impl TopicKeys {
         &self,
         target: &Target,
         limits: RetryLimits,
-        call: impl Fn(AppendDestination) -> F,
+        call: impl Fn(AppendTargetNode) -> F,
         is_unknown: &mut bool,
     ) -> Result<A, ClientError> {
         let cluster = &self.cluster;

@@ -105,7 +105,7 @@ struct NodeConnectionState {
 
 /// A node to send appends to.
 #[derive(Debug)]
-struct AppendDestination {
+struct AppendTargetNode {
     client: Client,
     /// Whether the node must refuse appends instead of forwarding them if it is not the leader. The refusal tells this
     /// client who the leader is.
@@ -439,7 +439,7 @@ impl ClusterClient {
 
     /// Returns the destination for appends: the leader if it is known, or else any node, which may redirect or forward
     /// them.
-    async fn destination_of(&self, target: &Target) -> Result<AppendDestination, ClientError> {
+    async fn destination_of(&self, target: &Target) -> Result<AppendTargetNode, ClientError> {
         let mut unreachable = None;
         for is_fresh in [false, true] {
             if is_fresh {
@@ -448,20 +448,20 @@ impl ClusterClient {
             let leader = self.routes().leader(target);
             if let Some(leader) = leader.filter(|leader| unreachable.as_ref() != Some(leader)) {
                 match self.node(&leader).await {
-                    Ok(client) => return Ok(AppendDestination { client, no_forward: true }),
+                    Ok(client) => return Ok(AppendTargetNode { client, no_forward: true }),
                     Err(_) => unreachable = Some(leader),
                 }
             }
         }
         let client = self.connect_next_replica(target).await?;
-        Ok(AppendDestination { client, no_forward: unreachable.is_none() })
+        Ok(AppendTargetNode { client, no_forward: unreachable.is_none() })
     }
 
     /// Returns the destination for appends if `follow_leader` is off. This is always the first seed address, whose node
     /// refuses appends to partitions that it does not lead.
-    async fn only_destination(&self) -> Result<AppendDestination, ClientError> {
+    async fn only_destination(&self) -> Result<AppendTargetNode, ClientError> {
         let address = self.0.seeds.first().cloned().unwrap_or_default();
-        Ok(AppendDestination { client: self.node(&address).await?, no_forward: true })
+        Ok(AppendTargetNode { client: self.node(&address).await?, no_forward: true })
     }
 
     /// Connects to the partition's next reachable replica, in round-robin order. If no replicas are known, all nodes

@@ -3,7 +3,7 @@
 
 use super::producer::{Delivered, ProducerOptions, QuotaListener};
 use super::window::InFlightWindow;
-use super::{AppendDestination, ClusterClient};
+use super::{AppendTargetNode, ClusterClient};
 use crate::{Acks, Answer, ClientError, ProducerSink, Refusal, Target};
 use bytes::Bytes;
 use duramen_guards::{Classify, ErrorClass, chance_of_machine};
@@ -147,8 +147,8 @@ impl PartitionSender {
         tokio::time::timeout(left, work).await.ok()
     }
 
-    async fn stream(&mut self, destination: AppendDestination) -> ProduceStreamEndReason {
-        let AppendDestination { mut client, no_forward } = destination;
+    async fn stream(&mut self, destination: AppendTargetNode) -> ProduceStreamEndReason {
+        let AppendTargetNode { mut client, no_forward } = destination;
         let opening = client.produce_stream(self.target.clone(), self.options.outstanding_max);
         let opened = match self
             .before_deadline(tokio::time::timeout(self.options.answer_max, opening))

@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[derive(Debug, Clone)]
-    enum WindowTestStep {
+    enum InFlightWindowTestAction {
         Push,
         Send,
         Store,
@@ -264,8 +264,8 @@ mod tests {
         #[test]
         fn a_batch_that_a_server_may_have_keeps_its_number_and_order_holds(
             steps in proptest::collection::vec(prop_oneof![
-                Just(WindowTestStep::Push), Just(WindowTestStep::Send), Just(WindowTestStep::Store),
-                any::<bool>().prop_map(WindowTestStep::Refuse), Just(WindowTestStep::Begin), Just(WindowTestStep::GiveUp),
+                Just(InFlightWindowTestAction::Push), Just(InFlightWindowTestAction::Send), Just(InFlightWindowTestAction::Store),
+                any::<bool>().prop_map(InFlightWindowTestAction::Refuse), Just(InFlightWindowTestAction::Begin), Just(InFlightWindowTestAction::GiveUp),
             ], 1..120),
         ) {
             let mut window = InFlightWindow::new(Some(0));
@@ -277,24 +277,24 @@ mod tests {
             let mut on_stream: VecDeque<u32> = VecDeque::new();
             for step in steps {
                 match step {
-                    WindowTestStep::Push => {
+                    InFlightWindowTestAction::Push => {
                         let bytes = batch(1, &pushed.to_be_bytes()).freeze();
                         window.push(bytes, 1, Duration::ZERO, pushed);
                         pushed += 1;
                     }
-                    WindowTestStep::Send => if let Some(bytes) = window.send() {
+                    InFlightWindowTestAction::Send => if let Some(bytes) = window.send() {
                         let number = u32::from_be_bytes(bytes[61..65].try_into().unwrap());
                         let name = stamped(&bytes);
                         prop_assert_eq!(*names.entry(number).or_insert(name), name);
                         prop_assert!(on_stream.back().is_none_or(|last| *last < number));
                         on_stream.push_back(number);
                     },
-                    WindowTestStep::Store => {
+                    InFlightWindowTestAction::Store => {
                         let acknowledged = window.stored();
                         prop_assert_eq!(acknowledged, on_stream.pop_front());
                         if let Some(number) = acknowledged { names.remove(&number); }
                     }
-                    WindowTestStep::Refuse(definite) => {
+                    InFlightWindowTestAction::Refuse(definite) => {
                         let was_unknown = window.batches.get(window.refused)
                             .is_some_and(|pending| pending.is_maybe_stored);
                         window.refused(refusal(definite));
@@ -302,8 +302,8 @@ mod tests {
                             names.remove(&number);
                         }
                     }
-                    WindowTestStep::Begin => { window.begin(); on_stream.clear(); }
-                    WindowTestStep::GiveUp => {
+                    InFlightWindowTestAction::Begin => { window.begin(); on_stream.clear(); }
+                    InFlightWindowTestAction::GiveUp => {
                         generation += 1;
                         for given_up in window.give_up(generation) {
                             prop_assert_eq!(

@@ -24,39 +24,39 @@ const PROBLEMS_MAX: usize = 20;
 
 /// The audit lines read from the topic, grouped by the node that wrote them.
 #[derive(Debug, Default)]
-pub(super) struct AuditChainsByNode {
-    nodes: BTreeMap<String, NodeAuditChain>,
+pub(super) struct AuditHashChainsByNode {
+    nodes: BTreeMap<String, AuditLogHashChain>,
     /// The hash chains of the clusters from which this one was restored. They are kept apart, because the nodes of
     /// those clusters had the same ids as the current nodes, but different audit logs.
-    chains_before_restore: Vec<(String, NodeAuditChain)>,
+    chains_before_restore: Vec<(String, AuditLogHashChain)>,
     /// The names of the current cluster's nodes.
     names: NodeNameMap,
     /// The cluster's restore count as of the batch that was read last. It is derived from the batch's Raft term rather
     /// than from the audit lines, because a node that copies its lines cannot forge the term.
     restores: u64,
-    problems: Vec<(AuditLineAuthor, String)>,
+    problems: Vec<(AuditEntrySourceNode, String)>,
     omitted_problems: u64,
 }
 
 /// The node that wrote a line.
 #[derive(Debug, Clone)]
-pub(super) struct AuditLineAuthor {
+pub(super) struct AuditEntrySourceNode {
     /// The node's id, such as `n2`. The node uses it as the key of its records in the audit topic.
     pub label: String,
-    /// The value of [`AuditChainsByNode::restores`] when the line was read.
+    /// The value of [`AuditHashChainsByNode::restores`] when the line was read.
     restores: u64,
 }
 
 /// The hash chain formed by the audit lines that one node has copied to the topic.
 #[derive(Debug, Default)]
-struct NodeAuditChain {
+struct AuditLogHashChain {
     first: u64,
     /// The hash fingerprints of consecutive audit lines, starting with line number `first`.
     fingerprints: Vec<u64>,
     last_hash: String,
 }
 
-impl NodeAuditChain {
+impl AuditLogHashChain {
     fn last(&self) -> u64 {
         self.first + self.fingerprints.len() as u64 - 1
     }
@@ -79,16 +79,16 @@ pub(super) fn hash_fingerprint(hash: &str) -> u64 {
     hash.bytes().take(10).fold(0, |fingerprint, byte| fingerprint << 6 ^ u64::from(byte))
 }
 
-impl AuditChainsByNode {
+impl AuditHashChainsByNode {
     /// Reads the whole audit topic. Calls `each` once for every distinct audit line, with the node that wrote the line.
     ///
     /// # Errors
     /// Fails if the topic cannot be read. Inconsistent lines do not cause an error here, but are listed by
-    /// [`AuditChainsByNode::report`].
+    /// [`AuditHashChainsByNode::report`].
     pub async fn read(
         &mut self,
         address: &ClusterAddress,
-        mut each: impl FnMut(AuditLineAuthor, AuditEntry),
+        mut each: impl FnMut(AuditEntrySourceNode, AuditEntry),
     ) -> Result<(), Failure> {
         let cluster = address.connect(None).await?;
         self.names = NodeNameMap::of(&cluster);
@@ -110,7 +110,7 @@ impl AuditChainsByNode {
     fn process_chunk(
         &mut self,
         chunk: &Chunk,
-        each: &mut impl FnMut(AuditLineAuthor, AuditEntry),
+        each: &mut impl FnMut(AuditEntrySourceNode, AuditEntry),
     ) -> Result<(), Failure> {
         let damaged =
             |what: String| Failure::new(FailureClass::Io, format!("{AUDIT_TOPIC}/0: {what}"));
@@ -127,7 +127,7 @@ impl AuditChainsByNode {
                 let node = text(record.key);
                 let line = text(record.value);
                 if let Some(entry) = self.check_line(offset, &node, &line) {
-                    each(AuditLineAuthor { label: node, restores: self.restores }, entry);
+                    each(AuditEntrySourceNode { label: node, restores: self.restores }, entry);
                 }
             }
         }
@@ -184,7 +184,7 @@ impl AuditChainsByNode {
         } else if number != known.last() + 1 {
             let from = known.last() + 1;
             let to = number - 1;
-            *known = NodeAuditChain { first: number, ..NodeAuditChain::default() };
+            *known = AuditLogHashChain { first: number, ..AuditLogHashChain::default() };
             self.record_problem(node, format!("lines {from} to {to} were not copied"));
         } else if entry.previous != known.last_hash {
             self.record_problem(
@@ -204,7 +204,7 @@ impl AuditChainsByNode {
     fn record_problem(&mut self, node: &str, what: String) {
         if self.problems.len() < PROBLEMS_MAX {
             self.problems
-                .push((AuditLineAuthor { label: node.into(), restores: self.restores }, what));
+                .push((AuditEntrySourceNode { label: node.into(), restores: self.restores }, what));
         } else {
             self.omitted_problems += 1;
         }
@@ -212,7 +212,7 @@ impl AuditChainsByNode {
 
     /// Returns the name of the node that wrote an audit line. Returns `None` if the line was written before a restore,
     /// because that node's id now belongs to another node.
-    pub fn name(&self, writer: &AuditLineAuthor) -> Option<&str> {
+    pub fn name(&self, writer: &AuditEntrySourceNode) -> Option<&str> {
         if writer.restores != self.restores {
             return None;
         }
@@ -221,7 +221,7 @@ impl AuditChainsByNode {
     }
 
     /// Returns a human-readable name for the node that wrote an audit line.
-    pub fn display_name(&self, writer: &AuditLineAuthor) -> String {
+    pub fn display_name(&self, writer: &AuditEntrySourceNode) -> String {
         self.display_label(&writer.label, writer.restores == self.restores)
     }
 
@@ -236,7 +236,7 @@ impl AuditChainsByNode {
 
     /// Returns the hash chains of all nodes, starting with those from before a restore. Each item has the node's
     /// display name, a flag that is true if the node belongs to the current cluster, and the chain.
-    fn chains(&self) -> impl Iterator<Item = (String, bool, &NodeAuditChain)> {
+    fn chains(&self) -> impl Iterator<Item = (String, bool, &AuditLogHashChain)> {
         let earlier = self.chains_before_restore.iter().map(|(node, lines)| (node, false, lines));
         let current = self.nodes.iter().map(|(node, lines)| (node, true, lines));
         let all = earlier.chain(current);
@@ -289,7 +289,7 @@ impl AuditChainsByNode {
     /// Fails if a local line differs from its copy, if the topic has none of the local lines, or if the copies continue
     /// past the last local line.
     pub fn compare(&self, own: &[(u64, u64)]) -> Result<(String, u64), Failure> {
-        let of = |lines: &NodeAuditChain| {
+        let of = |lines: &AuditLogHashChain| {
             own.iter()
                 .filter(|(number, fingerprint)| lines.fingerprint_at(*number) == Some(*fingerprint))
                 .count() as u64
@@ -351,7 +351,7 @@ mod tests {
 
     /// Feeds `lines` to `copies` as if node n1 had copied them. Returns the numbers of the lines that were accepted as
     /// new.
-    fn take(copies: &mut AuditChainsByNode, lines: &[String]) -> Vec<u64> {
+    fn take(copies: &mut AuditHashChainsByNode, lines: &[String]) -> Vec<u64> {
         let new = lines.iter().filter_map(|line| copies.check_line(Offset(0), "n1", line));
         new.map(|entry| entry.number).collect()
     }
@@ -373,7 +373,7 @@ mod tests {
         let mut chain = AuditHashChain::default();
         let copied = lines(&mut chain, 41, "a");
         let next = lines(&mut chain, 2, "a");
-        let mut copies = AuditChainsByNode::default();
+        let mut copies = AuditHashChainsByNode::default();
         assert_eq!(take(&mut copies, &copied).len(), 41);
         assert_eq!(copies.compare(&own(&copied)).unwrap(), ("node 1".into(), 41));
         assert_eq!(copies.compare(&own(&[copied.clone(), next].concat())).unwrap().1, 41);
@@ -388,7 +388,7 @@ mod tests {
         let kept = lines(&mut before, 20, "a");
         let gone = lines(&mut before.clone(), 21, "a");
         let anew = lines(&mut before, 30, "b");
-        let mut copies = AuditChainsByNode::default();
+        let mut copies = AuditHashChainsByNode::default();
         take(&mut copies, &[&kept[..], &gone[..]].concat());
         assert_eq!(take(&mut copies, &anew), (21..=50).collect::<Vec<_>>());
         assert!(take(&mut copies, &anew[25..]).is_empty(), "copied twice after a crash");
@@ -404,7 +404,7 @@ mod tests {
 
     #[test]
     fn a_log_that_began_anew_where_its_first_copies_are_gone_is_one_fault() {
-        let mut copies = AuditChainsByNode::default();
+        let mut copies = AuditHashChainsByNode::default();
         take(&mut copies, &lines(&mut AuditHashChain::default(), 9, "a")[4..]);
         let anew = lines(&mut AuditHashChain::default(), 3, "b");
         assert_eq!(take(&mut copies, &anew), [1, 2, 3]);

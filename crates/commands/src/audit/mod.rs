@@ -9,7 +9,7 @@ use crate::support::shape::json_line;
 use crate::support::stdout;
 use crate::{ClusterAddress, DataDirectoryArgs, Failure, FailureClass, block_on};
 use clap::{Args, Subcommand};
-use copies::{AuditChainsByNode, hash_fingerprint};
+use copies::{AuditHashChainsByNode, hash_fingerprint};
 use duramen_metadata::access::{AuditEntry, AuditHashChain};
 use duramen_model::{Timestamp, escape};
 use duramen_ops::audit;
@@ -105,7 +105,7 @@ pub fn run(args: AuditArgs) -> Result<(), Failure> {
             tail(lines, json, &dir_args, cluster.then_some(&address))
         }
         AuditCommand::Verify { cluster: true, dir_args, address } => {
-            let mut copies = AuditChainsByNode::default();
+            let mut copies = AuditHashChainsByNode::default();
             block_on(copies.read(&address, |_, _| {}))?;
             let mut same = String::new();
             // Compare the local log with its copies before building the report. The report fails for as long as the
@@ -158,13 +158,13 @@ fn tail(
     cluster: Option<&ClusterAddress>,
 ) -> Result<(), Failure> {
     let mut last = VecDeque::new();
-    let mut keep = |node: Option<copies::AuditLineAuthor>, entry: AuditEntry| {
+    let mut keep = |node: Option<copies::AuditEntrySourceNode>, entry: AuditEntry| {
         last.push_back((node, entry));
         if last.len() > lines {
             last.pop_front();
         }
     };
-    let mut copies = AuditChainsByNode::default();
+    let mut copies = AuditHashChainsByNode::default();
     let read = if let Some(address) = cluster {
         block_on(copies.read(address, |node, entry| keep(Some(node), entry)))
     } else {

@@ -18,7 +18,7 @@ struct ParsedCrashReport {
     restarts: u64,
     mailbox: u64,
     in_flight: u64,
-    in_hand: Option<CurrentMessage>,
+    in_hand: Option<MessageInProgressAtCrash>,
     exits: Vec<ActorExit>,
     recorders: Vec<ActorStateAtCrash>,
     recorders_left_out: usize,
@@ -40,7 +40,7 @@ struct ParsedBacktraceFrame {
 }
 
 #[derive(Deserialize)]
-struct CurrentMessage {
+struct MessageInProgressAtCrash {
     message: String,
     id: u64,
 }
@@ -56,19 +56,19 @@ struct ActorExit {
 #[derive(Deserialize)]
 struct ActorStateAtCrash {
     path: String,
-    wait: Option<ActorWaitAtCrash>,
-    messages: Vec<RecordedMessage>,
+    wait: Option<ActorWaitReasonAtCrash>,
+    messages: Vec<RecordedActorMessage>,
 }
 
 #[derive(Deserialize)]
-struct ActorWaitAtCrash {
+struct ActorWaitReasonAtCrash {
     #[serde(rename = "for")]
     what: String,
     since: String,
 }
 
 #[derive(Deserialize)]
-struct RecordedMessage {
+struct RecordedActorMessage {
     id: u64,
     cause: u64,
     request: u64,
@@ -143,7 +143,7 @@ fn head(report: &ParsedCrashReport) -> String {
         vec![event.clone(), format!("{}: {}", reason.kind, reason.text)],
     ];
     rows.extend(report.shard.map(|shard| vec!["shard".into(), shard.to_string()]));
-    if let Some(CurrentMessage { message, id }) = &report.in_hand {
+    if let Some(MessageInProgressAtCrash { message, id }) = &report.in_hand {
         rows.push(vec!["message".into(), format!("{message}, id {id}")]);
     }
     rows.push(vec![
@@ -151,7 +151,7 @@ fn head(report: &ParsedCrashReport) -> String {
         format!("{mailbox} messages in the mailbox, {in_flight} requests in flight"),
     ]);
     for ActorStateAtCrash { path, wait, .. } in &report.recorders {
-        if let Some(ActorWaitAtCrash { what, since }) = wait {
+        if let Some(ActorWaitReasonAtCrash { what, since }) = wait {
             rows.push(vec!["waits".into(), format!("{path} for {what}, since {since}")]);
         }
     }
@@ -171,7 +171,7 @@ fn exits(exits: &[ActorExit]) -> String {
     indented(&exits.iter().map(row).collect::<Vec<_>>())
 }
 
-fn rows(messages: &[RecordedMessage]) -> String {
+fn rows(messages: &[RecordedActorMessage]) -> String {
     let mut rows = vec![
         [
             "SENT", "ID", "CAUSE", "REQUEST", "MESSAGE", "FROM", "WAITED", "HANDLED", "OUTCOME",

@@ -73,7 +73,7 @@ struct GroupResetArgs {
     /// The new committed offset: start, end, an offset, @TIME as in `duramen consume`, or -N or +N to move back or
     /// forward by N records. The result is clamped to the log's offset range.
     #[arg(long, value_name = "POSITION", value_parser = reset_target, allow_hyphen_values = true)]
-    to: ResetTarget,
+    to: OffsetResetTarget,
     /// Only show what would change.
     #[arg(long)]
     dry_run: bool,
@@ -105,27 +105,27 @@ fn parse_topic_partition(text: &str) -> Result<(String, Option<u32>), String> {
 
 /// The target of an offset reset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum ResetTarget {
+enum OffsetResetTarget {
     /// An absolute position in the log.
     At(Position),
     /// A number of records relative to the current committed offset.
     By(i64),
 }
 
-fn reset_target(text: &str) -> Result<ResetTarget, String> {
+fn reset_target(text: &str) -> Result<OffsetResetTarget, String> {
     let (sign, digits) = match text.split_at_checked(1) {
         Some(("-", digits)) => (-1, digits),
         Some(("+", digits)) => (1, digits),
         _ => {
             let position = parse_position(text, &now(&SystemClock::new()));
-            return position.map(ResetTarget::At).map_err(|ParsePositionError { .. }| {
+            return position.map(OffsetResetTarget::At).map_err(|ParsePositionError { .. }| {
                 format!("{text:?} is none of start, end, an offset, @TIME, -N and +N")
             });
         }
     };
     let count =
         digits.parse::<u32>().map_err(|_| format!("{text:?} is not a valid number of records"))?;
-    Ok(ResetTarget::By(sign * i64::from(count)))
+    Ok(OffsetResetTarget::By(sign * i64::from(count)))
 }
 
 /// A partition's committed offset before and after a reset.
@@ -331,14 +331,14 @@ async fn resolve_reset_offset(
     cluster: &ClusterClient,
     at: &Target,
     before: Option<i64>,
-    to: ResetTarget,
+    to: OffsetResetTarget,
 ) -> Result<Offset, ClientError> {
     let offset_of = async |position| cluster.offset_of(at, position, RETRY_TIMEOUT).await;
     let wanted = match to {
-        ResetTarget::At(Position::Offset(offset)) => offset.0,
-        ResetTarget::At(position) => return offset_of(position).await,
+        OffsetResetTarget::At(Position::Offset(offset)) => offset.0,
+        OffsetResetTarget::At(position) => return offset_of(position).await,
         // Without a committed offset, the shift is relative to offset 0.
-        ResetTarget::By(count) => {
+        OffsetResetTarget::By(count) => {
             let before = before.and_then(|before| u64::try_from(before).ok()).unwrap_or(0);
             before.saturating_add_signed(count)
         }
@@ -465,10 +465,10 @@ mod tests {
     #[test]
     fn a_position_is_a_place_in_the_log_or_a_shift() {
         for (text, expected) in [
-            ("start", ResetTarget::At(Position::Start)),
-            ("17", ResetTarget::At(Position::Offset(Offset(17)))),
-            ("-10", ResetTarget::By(-10)),
-            ("+3", ResetTarget::By(3)),
+            ("start", OffsetResetTarget::At(Position::Start)),
+            ("17", OffsetResetTarget::At(Position::Offset(Offset(17)))),
+            ("-10", OffsetResetTarget::By(-10)),
+            ("+3", OffsetResetTarget::By(3)),
         ] {
             assert_eq!(reset_target(text), Ok(expected), "{text}");
         }

@@ -40,7 +40,7 @@ impl SearchCursor {
     }
 }
 
-struct RecordSearch<'a> {
+struct RecordSearchState<'a> {
     arguments: &'a ToolArguments,
     pattern: Option<Regex>,
     deadline: Instant,
@@ -64,7 +64,7 @@ pub async fn read(
             .ok_or("error: cursor is not valid\ntry:   pass the arguments in `next` unchanged")?,
     };
     let deadline = Instant::now() + SEARCH_TIME_MAX;
-    let mut search = RecordSearch {
+    let mut search = RecordSearchState {
         arguments,
         pattern,
         deadline,
@@ -123,7 +123,7 @@ fn parse_record_as_text(printed: &[u8]) -> Result<Value, String> {
     fields.iter().map(field).collect::<Result<_, String>>().map(Value::Object)
 }
 
-impl RecordSearch<'_> {
+impl RecordSearchState<'_> {
     /// Searches one partition. Returns the offset at which the search stopped, or `None` if it reached the end.
     async fn search_partition(
         &mut self,

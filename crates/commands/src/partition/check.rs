@@ -1,6 +1,6 @@
 //! `duramen partition check`: makes the nodes verify the files of their replicas, and waits for the result.
 
-use super::{ReplicaCheckClient, as_text, place, replica_label};
+use super::{ReplicaIntegrityClient, as_text, place, replica_label};
 use crate::support::admin::ClusterCommonArgs;
 use crate::support::names::NodeNameMap;
 use crate::support::progress::ProgressLine;
@@ -60,7 +60,8 @@ async fn check(
     progress: &ProgressLine,
 ) -> Result<(ReplicaChecks, NodeNameMap), Failure> {
     let replicas =
-        ReplicaCheckClient::connect(&args.common, args.place.as_ref(), args.node.as_ref()).await?;
+        ReplicaIntegrityClient::connect(&args.common, args.place.as_ref(), args.node.as_ref())
+            .await?;
     let names = NodeNameMap::of(&replicas.cluster);
     let poll = async |start| {
         let mut all = replicas.fetch_checks(start).await?;

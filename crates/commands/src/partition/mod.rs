@@ -49,12 +49,12 @@ fn place(text: &str) -> Result<(String, Option<u32>), String> {
 }
 
 /// A client that queries the integrity checks of the replicas that the user selected.
-struct ReplicaCheckClient {
+struct ReplicaIntegrityClient {
     cluster: ClusterClient,
     request: CheckReplicasRequest,
 }
 
-impl ReplicaCheckClient {
+impl ReplicaIntegrityClient {
     async fn connect(
         common: &ClusterCommonArgs,
         place: Option<&(String, Option<u32>)>,

@@ -4,7 +4,7 @@
 //! The cluster does the work, so the command can be interrupted at any time, and a second run waits for the same
 //! repairs.
 
-use super::{ReplicaCheckClient, is_retriable, place, replica_label, to_failure};
+use super::{ReplicaIntegrityClient, is_retriable, place, replica_label, to_failure};
 use crate::support::admin::{ClusterCommonArgs, with_admin_timeout};
 use crate::support::duration::duration;
 use crate::support::names::NodeNameMap;
@@ -113,7 +113,7 @@ impl RepairTracker {
         progress: &ProgressLine,
     ) -> Result<(), Failure> {
         let replicas =
-            ReplicaCheckClient::connect(&args.common, args.place.as_ref(), args.node.as_ref())
+            ReplicaIntegrityClient::connect(&args.common, args.place.as_ref(), args.node.as_ref())
                 .await?;
         self.names = NodeNameMap::of(&replicas.cluster);
         let mut all = replicas.fetch_checks(false).await?;
@@ -156,7 +156,7 @@ impl RepairTracker {
     /// `node` is 0. An error means that the caller should retry the step.
     async fn advance(
         &mut self,
-        replicas: &ReplicaCheckClient,
+        replicas: &ReplicaIntegrityClient,
         partition: &[ReplicaCheck],
         node: u32,
     ) -> Result<(), Failure> {

@@ -21,16 +21,16 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A queue within its namespace.
 #[derive(Debug, Clone)]
-pub struct QueuePath {
+pub struct NamespacedQueueName {
     pub namespace: String,
     pub queue: String,
 }
 
 /// Parses `NAMESPACE/QUEUE`.
-pub fn queue_path(text: &str) -> Result<QueuePath, String> {
+pub fn queue_path(text: &str) -> Result<NamespacedQueueName, String> {
     match text.split_once('/') {
         Some((namespace, queue)) if !namespace.is_empty() && !queue.is_empty() => {
-            Ok(QueuePath { namespace: namespace.into(), queue: queue.into() })
+            Ok(NamespacedQueueName { namespace: namespace.into(), queue: queue.into() })
         }
         _ => Err("expected NAMESPACE/QUEUE, for example mail/welcome".into()),
     }
@@ -48,7 +48,7 @@ pub struct QueueStatsArgs {
 pub struct QueuePurgeArgs {
     /// The queue, as NAMESPACE/QUEUE.
     #[arg(value_parser = queue_path)]
-    queue: QueuePath,
+    queue: NamespacedQueueName,
     /// Do not ask for confirmation.
     #[arg(short, long)]
     yes: bool,
@@ -71,7 +71,7 @@ pub fn stats(QueueStatsArgs { namespace, common }: QueueStatsArgs) -> Result<(),
 
 /// Removes the waiting messages of a queue.
 pub fn purge(QueuePurgeArgs { queue, yes, common }: QueuePurgeArgs) -> Result<(), Failure> {
-    let QueuePath { namespace, queue } = queue;
+    let NamespacedQueueName { namespace, queue } = queue;
     let what = format!("this removes all waiting messages of {namespace}/{queue}");
     let consent = UserConfirmation::obtain(&what, &queue, yes)?;
     let request = pb::SweepQueueRequest { namespace, queue };

@@ -1,6 +1,6 @@
 //! Formats the output of `duramen queue stats` and `duramen explain queue`.
 
-use super::{QueuePath, send_idempotent};
+use super::{NamespacedQueueName, send_idempotent};
 use crate::support::admin::ClusterCommonArgs;
 use crate::support::table::{align, dash};
 use crate::{Failure, FailureClass};
@@ -52,7 +52,7 @@ fn as_table(stats: &pb::DescribeQueuesResponse) -> String {
 
 /// Explains from a queue's statistics why its workers receive no messages.
 pub fn explain_queue(path: &str, common: &ClusterCommonArgs) -> Result<pb::Explanation, Failure> {
-    let QueuePath { namespace, queue } =
+    let NamespacedQueueName { namespace, queue } =
         super::queue_path(path).map_err(|error| Failure::new(FailureClass::BadInput, error))?;
     let request = pb::DescribeQueuesRequest { namespace };
     let stats =

@@ -19,7 +19,7 @@ use duramen_model::escape::one_line;
 use duramen_schemas::{Definition, Format};
 use file::SchemaFile;
 use http::Method;
-use registry::{RegistryRejection, escaped};
+use registry::{RegistryErrorResponse, escaped};
 use retry::RetryLimits;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
@@ -306,7 +306,7 @@ fn check(subject: &str, definition: &Definition, common: &SchemaCommonArgs) -> R
     common.output_format.print(&compatibility, |_| String::new())?;
     let reasons: Vec<_> =
         compatibility["messages"].as_array().into_iter().flatten().map(cell).collect();
-    let failure = Failure::from(RegistryRejection {
+    let failure = Failure::from(RegistryErrorResponse {
         code: 409,
         message: format!("the schema is not compatible with {subject}"),
     });
@@ -327,9 +327,9 @@ fn delete(
     let consent = UserConfirmation::obtain(&consequence, subject, *yes || !permanent)?;
     let registry = common.registry()?;
     let deleted: Value = match registry.send(Method::DELETE, &path, &Value::Null)? {
-        Ok(_) | Err(RegistryRejection { code: 40404 | 40406, .. }) if *permanent => registry
+        Ok(_) | Err(RegistryErrorResponse { code: 40404 | 40406, .. }) if *permanent => registry
             .send_or_fail(Method::DELETE, &format!("{path}?permanent=true"), &Value::Null)?,
-        Err(RegistryRejection { code: 40404 | 40406, .. }) => {
+        Err(RegistryErrorResponse { code: 40404 | 40406, .. }) => {
             return Err(Failure::new(FailureClass::BadInput, format!("{what} is deleted already"))
                 .advice("--permanent also deletes its schemas"));
         }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use clap::Args;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::{Client, ClusterClient};
-use duramen_http_client::OriginClient;
+use duramen_http_client::SingleHostHttpClient;
 use duramen_model::{Clock, SystemClock, with_causes};
 use duramen_schemas::{Definition, Reference, Schema};
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, RETRY_AFTER};
@@ -71,7 +71,7 @@ impl RegistryArgs {
 
 enum RegistryTransport {
     Cluster(ClusterAddress, OnceCell<ClusterClient>),
-    Http { origin: OriginClient, prefix: String, authorization: Option<String> },
+    Http { origin: SingleHostHttpClient, prefix: String, authorization: Option<String> },
 }
 
 /// A blocking registry client. It has its own runtime, so it must not be called from asynchronous code.
@@ -94,7 +94,7 @@ struct RegistryResponse {
 
 /// An error response from the registry.
 #[derive(Debug, Deserialize)]
-pub struct RegistryRejection {
+pub struct RegistryErrorResponse {
     #[serde(rename = "error_code")]
     pub code: u32,
     pub message: String,
@@ -117,8 +117,8 @@ pub fn escaped(subject: &str) -> String {
     utf8_percent_encode(subject, RESERVED).to_string()
 }
 
-impl From<RegistryRejection> for Failure {
-    fn from(RegistryRejection { code, message }: RegistryRejection) -> Self {
+impl From<RegistryErrorResponse> for Failure {
+    fn from(RegistryErrorResponse { code, message }: RegistryErrorResponse) -> Self {
         let failure = |class| Self::new(class, &message);
         match if code < 1_000 { code } else { code / 100 } {
             401 | 403 => failure(FailureClass::Permission)
@@ -184,7 +184,7 @@ impl RegistryClient {
         let authorization =
             user.filter(|it| !it.is_empty()).map(|it| format!("Basic {}", STANDARD.encode(it)));
         let prefix = uri.path().trim_end_matches('/').to_owned();
-        let origin = OriginClient::new(uri, ca)
+        let origin = SingleHostHttpClient::new(uri, ca)
             .map_err(|error| Failure::io("cannot read the registry's CA", &error))?;
         Self::new(RegistryTransport::Http { origin, prefix, authorization })
     }
@@ -198,7 +198,7 @@ impl RegistryClient {
         method: Method,
         target: &str,
         body: &Value,
-    ) -> Result<Result<T, RegistryRejection>, Failure> {
+    ) -> Result<Result<T, RegistryErrorResponse>, Failure> {
         self.send_with_retries(method, target, body)?.parse()
     }
 
@@ -208,7 +208,7 @@ impl RegistryClient {
         target: &str,
     ) -> Result<Option<T>, Failure> {
         match self.send(Method::GET, target, &Value::Null)? {
-            Err(RegistryRejection { code: 404 | 40400..40500, .. }) => Ok(None),
+            Err(RegistryErrorResponse { code: 404 | 40400..40500, .. }) => Ok(None),
             result => Ok(Some(result?)),
         }
     }
@@ -347,14 +347,14 @@ impl RegistryClient {
 }
 
 impl RegistryResponse {
-    fn parse<T: DeserializeOwned>(&self) -> Result<Result<T, RegistryRejection>, Failure> {
+    fn parse<T: DeserializeOwned>(&self) -> Result<Result<T, RegistryErrorResponse>, Failure> {
         let status = self.status;
         let read = match status {
             200 => serde_json::from_slice(&self.body).map(Ok),
             _ => serde_json::from_slice(&self.body).map(Err),
         };
         read.or_else(|error| match status {
-            401 | 403 | 408 | 429 | 500.. => Ok(Err(RegistryRejection {
+            401 | 403 | 408 | 429 | 500.. => Ok(Err(RegistryErrorResponse {
                 code: status,
                 message: format!("HTTP status {status}"),
             })),

@@ -16,7 +16,7 @@ const ENDPOINT_VARIABLE: &str = "OTEL_EXPORTER_OTLP_ENDPOINT";
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
-pub struct CommandSpan {
+pub struct CommandTraceSpan {
     telemetry: Telemetry,
     endpoint: String,
     metrics: Arc<Metrics>,
@@ -25,7 +25,7 @@ pub struct CommandSpan {
     started_at: Duration,
 }
 
-impl CommandSpan {
+impl CommandTraceSpan {
     /// Starts a span. Returns `None` if there is no usable collector.
     pub fn begin(clock: &Arc<dyn Clock>) -> Option<Self> {
         let endpoint = std::env::var(ENDPOINT_VARIABLE).ok().filter(|text| !text.is_empty())?;

@@ -19,7 +19,7 @@ pub const SENT: &str = "Carry";
 
 /// Merges the tapped messages of several nodes into one stream, keeping each node's order.
 #[derive(Debug, Default)]
-pub struct TapMerger {
+pub struct TappedMessageMerger {
     /// One queue per source, holding each message with its local arrival time.
     sources: Vec<VecDeque<(Envelope, Duration)>>,
     /// Whether any source has reported a send. If not, the user's filter may exclude sends, so receipts do not wait
@@ -32,7 +32,7 @@ pub struct TapMerger {
     unmatched_sends: HashMap<String, usize>,
 }
 
-impl TapMerger {
+impl TappedMessageMerger {
     /// Creates a merger for the given number of sources.
     pub fn new(sources: usize) -> Self {
         Self { sources: vec![VecDeque::new(); sources], ..Self::default() }
@@ -141,7 +141,7 @@ mod tests {
     }
 
     fn merged(all: Vec<Vec<Envelope>>) -> Vec<(usize, u64)> {
-        let mut merge = TapMerger::new(all.len());
+        let mut merge = TappedMessageMerger::new(all.len());
         for (source, envelope) in all.into_iter().enumerate() {
             envelope.into_iter().for_each(|envelope| merge.push(source, envelope, Duration::ZERO));
         }
@@ -179,7 +179,7 @@ mod tests {
 
     #[test]
     fn what_is_too_new_waits() {
-        let mut merge = TapMerger::new(1);
+        let mut merge = TappedMessageMerger::new(1);
         merge.push(0, sent(1, 20, VOTE), Duration::ZERO);
         assert_eq!(merge.next(HOLD_BACK / 2), None);
         assert!(merge.next(HOLD_BACK).is_some());
@@ -187,10 +187,10 @@ mod tests {
 
     #[test]
     fn a_received_message_waits_for_a_slow_sender_but_not_for_ever() {
-        let ids = |merge: &mut TapMerger, now| -> Vec<u64> {
+        let ids = |merge: &mut TappedMessageMerger, now| -> Vec<u64> {
             std::iter::from_fn(|| merge.next(now)).map(|(_, envelope)| envelope.id).collect()
         };
-        let mut merge = TapMerger::new(2);
+        let mut merge = TappedMessageMerger::new(2);
         let late = HOLD_BACK * 4;
         for envelope in [sent(1, 10, VOTE), received(2, 13, ANSWER), received(3, 14, ANSWER)] {
             merge.push(0, envelope, Duration::ZERO);

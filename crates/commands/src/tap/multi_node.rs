@@ -1,7 +1,7 @@
 //! Merges the actor messages of several nodes into one stream. The messages come from the nodes' log files, or from
 //! taps, which are live streams of the messages that a node's actors handle.
 
-use super::merge::{HOLD_BACK, RECEIVED, TapMerger};
+use super::merge::{HOLD_BACK, RECEIVED, TappedMessageMerger};
 use super::{TapArgs, as_text};
 use crate::support::names::NodeNameMap;
 use crate::support::observer::observe_failure;
@@ -193,7 +193,7 @@ async fn print(
     mut writer: MergedTapWriter,
     mut responses: TapResponseReceiver,
 ) -> Result<(), Failure> {
-    let mut merge = TapMerger::new(writer.names.len());
+    let mut merge = TappedMessageMerger::new(writer.names.len());
     let mut dropped = vec![0; writer.names.len()];
     let clock = SystemClock::new();
     loop {
@@ -241,7 +241,7 @@ pub fn from_logs(args: &TapArgs) -> Result<(), Failure> {
     }
     let names = args.from_log.iter().map(|path| stem(path)).collect();
     let mut writer = MergedTapWriter::open(args, names, &NodeNameMap::default())?;
-    let mut merge = TapMerger::new(logs.len());
+    let mut merge = TappedMessageMerger::new(logs.len());
     let wanted = |envelope: &Envelope| {
         pattern.covers(&envelope.path)
             && (args.messages.is_empty() || args.messages.contains(&envelope.message))

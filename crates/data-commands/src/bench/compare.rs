@@ -4,7 +4,7 @@
 use super::BenchError;
 use super::case::{BenchCase, BenchTrafficPattern};
 use super::connects;
-use super::disk_floor::{self, DiskBaseline, FilePreallocationMode};
+use super::disk_floor::{self, DiskFlushBaseline, FilePreallocationMode};
 use super::load::{self, LoadGeneratorStats, MeasurementWindow, ProducerStopCondition};
 use super::multi_partition::{self, ProduceRequestTemplate};
 use super::process::{BenchServer, LogGrpcClient};
@@ -46,7 +46,7 @@ pub struct ProcessResourceUsage {
 /// The result of one workload, and the resources that each node used. The first entry of `resource_usage` belongs to the node
 /// that received the requests.
 #[derive(Debug)]
-pub struct LoadMeasurement {
+pub struct LoadStatsAndResourceUsage {
     pub sample: LoadGeneratorStats,
     pub resource_usage: Vec<ProcessResourceUsage>,
 }
@@ -56,11 +56,11 @@ pub struct LoadMeasurement {
 pub struct BenchRunResult {
     pub node: LoadGeneratorStats,
     pub resource_usage: ProcessResourceUsage,
-    pub cluster: Option<LoadMeasurement>,
+    pub cluster: Option<LoadStatsAndResourceUsage>,
     /// The results of the same load on a node with each security configuration.
-    pub secured: Vec<(BenchSecurityMode, LoadMeasurement)>,
+    pub secured: Vec<(BenchSecurityMode, LoadStatsAndResourceUsage)>,
     pub echo: Option<LoadGeneratorStats>,
-    pub disk: Vec<(FilePreallocationMode, DiskBaseline)>,
+    pub disk: Vec<(FilePreallocationMode, DiskFlushBaseline)>,
 }
 
 /// Runs a case against the node, and against the baselines if there is an echo server.
@@ -70,7 +70,7 @@ pub async fn run(
     target: &BenchServer,
     echo: Option<&BenchServer>,
 ) -> Result<BenchRunResult, BenchError> {
-    let LoadMeasurement { sample: node, mut resource_usage } =
+    let LoadStatsAndResourceUsage { sample: node, mut resource_usage } =
         measure(case, plan, &[target]).await?;
     let resource_usage = resource_usage.pop().expect("one node was loaded");
     let mut run = BenchRunResult {
@@ -127,7 +127,7 @@ pub async fn measure(
     case: &BenchCase,
     plan: &BenchSettings,
     nodes: &[&BenchServer],
-) -> Result<LoadMeasurement, BenchError> {
+) -> Result<LoadStatsAndResourceUsage, BenchError> {
     let loaded = nodes[0];
     let stored = match case.load {
         BenchTrafficPattern::CatchUp { .. } => Some(fill(case, plan, loaded).await?),
@@ -137,7 +137,7 @@ pub async fn measure(
     let producers = connect_lock_step_producers(case, &route).await?;
     let mut before = Vec::new();
     for node in nodes {
-        before.push(NodeCounters::of(node, &route.topic).await?);
+        before.push(NodeCpuAndWriteCounters::of(node, &route.topic).await?);
     }
     let mut threads = vec![None; nodes.len()];
     let mut loading = Box::pin(async {
@@ -157,7 +157,7 @@ pub async fn measure(
     };
     let mut resource_usage = Vec::new();
     for ((node, before), threads) in nodes.iter().zip(before).zip(threads) {
-        let after = NodeCounters::of(node, &route.topic).await?;
+        let after = NodeCpuAndWriteCounters::of(node, &route.topic).await?;
         resource_usage.push(ProcessResourceUsage {
             threads,
             ..ProcessResourceUsage::between(&before, &after, &sample, node)
@@ -166,11 +166,11 @@ pub async fn measure(
     if let Some(stored) = &stored {
         stored.check(&sample)?;
     }
-    Ok(LoadMeasurement { sample, resource_usage })
+    Ok(LoadStatsAndResourceUsage { sample, resource_usage })
 }
 
 /// A snapshot of a node's cumulative counters, summed over all partitions of a topic.
-struct NodeCounters {
+struct NodeCpuAndWriteCounters {
     cpu_seconds: Option<f64>,
     disk_syncs: Option<u64>,
     records: u64,
@@ -178,7 +178,7 @@ struct NodeCounters {
     bytes: u64,
 }
 
-impl NodeCounters {
+impl NodeCpuAndWriteCounters {
     async fn of(node: &BenchServer, topic: &str) -> Result<Self, BenchError> {
         let cpu_seconds = node.cpu_seconds();
         let disk_syncs = node.disk_syncs();
@@ -196,8 +196,8 @@ impl NodeCounters {
 
 impl ProcessResourceUsage {
     fn between(
-        before: &NodeCounters,
-        after: &NodeCounters,
+        before: &NodeCpuAndWriteCounters,
+        after: &NodeCpuAndWriteCounters,
         sample: &LoadGeneratorStats,
         node: &BenchServer,
     ) -> Self {

@@ -32,7 +32,7 @@ impl FilePreallocationMode {
 
 /// The measured flush rate and latency of the disk.
 #[derive(Debug, Clone, Copy)]
-pub struct DiskBaseline {
+pub struct DiskFlushBaseline {
     pub flushes_per_second: f64,
     pub p50_us: f64,
 }
@@ -47,7 +47,7 @@ pub fn measure(
     file_state: FilePreallocationMode,
     bytes: usize,
     time: Duration,
-) -> Result<DiskBaseline, BenchError> {
+) -> Result<DiskFlushBaseline, BenchError> {
     let failed = || BenchError::io(format!("cannot write in {}", directory.display()));
     let block = vec![0xA5; bytes];
     // Size the file for 4096 flushes, so that it is quick to prepare when writes are small.
@@ -73,7 +73,10 @@ pub fn measure(
         latency.saturating_record(u64::try_from(took.as_nanos()).unwrap_or(u64::MAX));
     }
     let flushes_per_second = latency.len() as f64 / spent.as_secs_f64();
-    Ok(DiskBaseline { flushes_per_second, p50_us: latency.value_at_quantile(0.5) as f64 / 1e3 })
+    Ok(DiskFlushBaseline {
+        flushes_per_second,
+        p50_us: latency.value_at_quantile(0.5) as f64 / 1e3,
+    })
 }
 
 fn prepare(

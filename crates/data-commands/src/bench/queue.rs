@@ -227,7 +227,7 @@ async fn one_by_one(target: &BenchServer, args: &QueueArgs) -> Result<f64, Bench
     Ok(cycles.into_inner() as f64 / args.seconds)
 }
 
-struct BacklogBenchResult {
+struct QueueBacklogBenchResult {
     bytes_each: Option<f64>,
     dequeue_us: u64,
     dequeue_empty_us: u64,
@@ -240,7 +240,7 @@ struct BacklogBenchResult {
 async fn measure_backlog(
     target: BenchServer,
     args: &QueueArgs,
-) -> Result<BacklogBenchResult, BenchError> {
+) -> Result<QueueBacklogBenchResult, BenchError> {
     let clock = SystemClock::new();
     let mut queue = connect(&target).await?;
     let mut tomorrow = messages("many", 1, args.size);
@@ -273,7 +273,7 @@ async fn measure_backlog(
     let restart_ms = (clock.monotonic() - started_at).as_secs_f64() * 1e3;
     let bytes_each = grown.map(|grown| grown / args.waiting as f64);
     let disk_bytes_done = finish_all(&target, disk_bytes).await?;
-    Ok(BacklogBenchResult {
+    Ok(QueueBacklogBenchResult {
         bytes_each,
         dequeue_us,
         dequeue_empty_us,

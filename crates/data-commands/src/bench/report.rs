@@ -2,7 +2,7 @@
 //! computed within each run first, so that both sides were measured under the same conditions.
 
 use super::case::{BenchCase, BenchTrafficPattern};
-use super::compare::{BenchRunResult, LoadMeasurement, ProcessResourceUsage};
+use super::compare::{BenchRunResult, LoadStatsAndResourceUsage, ProcessResourceUsage};
 use super::disk_floor::FilePreallocationMode;
 use super::load::LoadGeneratorStats;
 use super::secured::BenchSecurityMode;
@@ -63,10 +63,10 @@ impl BenchReportRow {
 
     /// The cluster's results under the same load, and their ratios to the single node.
     fn cluster_figures(&self) -> MetricColumns {
-        let of = |figure: fn(&BenchRunResult, &LoadMeasurement) -> Option<f64>| {
+        let of = |figure: fn(&BenchRunResult, &LoadStatsAndResourceUsage) -> Option<f64>| {
             self.figure(|run| figure(run, run.cluster.as_ref()?))
         };
-        let cost = |figure: fn(&LoadMeasurement) -> Option<f64>| {
+        let cost = |figure: fn(&LoadStatsAndResourceUsage) -> Option<f64>| {
             self.figure(|run| figure(run.cluster.as_ref()?))
         };
         vec![
@@ -93,7 +93,7 @@ impl BenchReportRow {
 
     /// Returns the metrics of the node with this security configuration, and their ratios to the unsecured node's.
     fn secured_figures(&self, security_mode: BenchSecurityMode) -> MetricColumns {
-        let of = |figure: &dyn Fn(&BenchRunResult, &LoadMeasurement) -> Option<f64>| {
+        let of = |figure: &dyn Fn(&BenchRunResult, &LoadStatsAndResourceUsage) -> Option<f64>| {
             self.figure(|run| {
                 figure(run, &run.secured.iter().find(|(at, _)| *at == security_mode)?.1)
             })
@@ -257,7 +257,7 @@ fn connection_count(sample: &LoadGeneratorStats) -> Option<f64> {
 
 /// Returns the mean of a metric over the followers.
 fn of_followers(
-    cluster: &LoadMeasurement,
+    cluster: &LoadStatsAndResourceUsage,
     figure: fn(&ProcessResourceUsage) -> Option<f64>,
 ) -> Option<f64> {
     let followers: Option<Vec<f64>> = cluster.resource_usage.iter().skip(1).map(figure).collect();

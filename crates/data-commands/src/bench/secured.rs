@@ -9,8 +9,8 @@ use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::{Bearer, Client, ClientError, ClientOptions};
 use duramen_guards::tls::{Authority, CertificateOwner, ClientTls, Host, TlsFiles};
 use duramen_metadata::access::{
-    Effect, KeyKind, Membership, Policy, RULES_MAX, RequiredTokenClaims, Rule, SigningKeys,
-    new_token,
+    Effect, Membership, Policy, RULES_MAX, RequiredTokenClaims, Rule, SigningKeys,
+    TokenSigningAlgorithm, new_token,
 };
 use duramen_model::{Clock, SystemClock};
 use pb::change_access_request::Change;
@@ -105,7 +105,7 @@ impl BenchCredentials {
         }
         let tls = TlsFiles::in_dir(dir, "client").load().map_err(|error| odd(error.to_string()))?;
         let tls = ClientTls::new(&tls).map_err(odd)?;
-        let key = SigningKeys::generate(KeyKind::EdDsa, "bench");
+        let key = SigningKeys::generate(TokenSigningAlgorithm::EdDsa, "bench");
         let key = key.map_err(|error| odd(error.to_string()))?;
         put(&dir.join("keys.json"), &key.for_nodes())?;
         let time = Duration::from_secs(u64::from(VALIDITY_DAYS) * 86_400);

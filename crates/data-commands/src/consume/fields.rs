@@ -7,14 +7,14 @@ use duramen_model::Offset;
 /// Writes the JSON fields selected by `--columns` as CSV rows. It remembers which problems it has reported, so that the
 /// user sees each note only once.
 #[derive(Debug)]
-pub struct JsonColumnWriter {
+pub struct JsonToCsvWriter {
     paths: Vec<String>,
     /// For each field, whether any record has lacked it so far.
     was_missing: Vec<bool>,
     has_seen_non_object: bool,
 }
 
-impl JsonColumnWriter {
+impl JsonToCsvWriter {
     pub fn new(paths: Vec<String>) -> Self {
         Self { was_missing: vec![false; paths.len()], paths, has_seen_non_object: false }
     }

@@ -52,7 +52,7 @@ pub enum TemplateToken {
 
 /// The error for an invalid format.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum FormatError {
+pub enum ParseOutputFormatError {
     /// The text is neither the name of a format nor a template.
     #[error(
         "\"{text}\" is not a format; write text, raw, json, csv, or a template such as '%o %v%n'"
@@ -74,21 +74,21 @@ pub enum FormatError {
 }
 
 impl FromStr for RecordOutputFormat {
-    type Err = FormatError;
+    type Err = ParseOutputFormatError;
 
-    fn from_str(text: &str) -> Result<Self, FormatError> {
+    fn from_str(text: &str) -> Result<Self, ParseOutputFormatError> {
         match text {
             "text" => Ok(Self::Text),
             "raw" => Ok(Self::Raw),
             "json" => Ok(Self::Json),
             "csv" => Ok(Self::Csv),
             template if template.contains('%') => parse_template(template).map(Self::Template),
-            _ => Err(FormatError::UnknownName { text: text.into() }),
+            _ => Err(ParseOutputFormatError::UnknownName { text: text.into() }),
         }
     }
 }
 
-fn parse_template(template: &str) -> Result<Vec<TemplateToken>, FormatError> {
+fn parse_template(template: &str) -> Result<Vec<TemplateToken>, ParseOutputFormatError> {
     let mut pieces = Vec::new();
     let mut literal = Vec::new();
     let mut rest = template.chars();
@@ -114,7 +114,7 @@ fn parse_template(template: &str) -> Result<Vec<TemplateToken>, FormatError> {
                 }
                 other => {
                     let letter = other.map(String::from).unwrap_or_default();
-                    return Err(FormatError::UnknownLetter { letter });
+                    return Err(ParseOutputFormatError::UnknownLetter { letter });
                 }
             },
             '\\' => {

@@ -3,8 +3,8 @@
 //! Offsets are committed only after their records have been written to standard output, so no record is ever skipped,
 //! and few are read twice.
 
-use super::print::{ChunkToPrint, PrintedOffsets};
-use super::read::{ConsumeSession, FOLLOWED_PER_CONNECTION, PartitionReadRange};
+use super::print::{FetchedRecordsToPrint, PrintedOffsets};
+use super::read::{ConsumeCommandState, FOLLOWED_PER_CONNECTION, PartitionReadRange};
 use duramen_client::{ClientError, ClusterClient, GroupEvent, GroupMember, Position, Target};
 use duramen_commands::Failure;
 use duramen_model::Offset;
@@ -33,10 +33,10 @@ const FINAL_COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 type PartitionReadFutures<'r> =
     FuturesUnordered<Pin<Box<dyn Future<Output = Result<(), Failure>> + 'r>>>;
 
-pub struct GroupReader<'r> {
-    session: &'r ConsumeSession<'r>,
+pub struct ConsumerGroupReader<'r> {
+    session: &'r ConsumeCommandState<'r>,
     member: GroupMember,
-    to_print: Sender<ChunkToPrint>,
+    to_print: Sender<FetchedRecordsToPrint>,
     printed: PrintedOffsets,
     /// The group's committed offsets for the assigned partitions.
     committed_offsets: BTreeMap<u32, Offset>,
@@ -44,11 +44,11 @@ pub struct GroupReader<'r> {
     commit_in_flight: Option<BTreeMap<u32, Offset>>,
 }
 
-impl<'r> GroupReader<'r> {
+impl<'r> ConsumerGroupReader<'r> {
     pub fn new(
-        session: &'r ConsumeSession<'r>,
+        session: &'r ConsumeCommandState<'r>,
         group: &str,
-        to_print: Sender<ChunkToPrint>,
+        to_print: Sender<FetchedRecordsToPrint>,
         printed: PrintedOffsets,
     ) -> Self {
         let topics = vec![session.topic().to_owned()];

@@ -24,13 +24,13 @@ use duramen_commands::support::time::{self, now};
 use duramen_commands::{ClusterAddress, Failure, FailureClass, block_on};
 use duramen_model::{SystemClock, Timestamp};
 use duramen_schemas::limits::STACK_BYTES;
-use fields::JsonColumnWriter;
+use fields::JsonToCsvWriter;
 use filter::Filter;
 use format::RecordOutputFormat;
-use group::GroupReader;
+use group::ConsumerGroupReader;
 use jiff::Zoned;
-use print::{ChunkToPrint, PrintedOffsets, RecordPrinter};
-use read::ConsumeSession;
+use print::{FetchedRecordsToPrint, PrintedOffsets, RecordPrinter};
+use read::ConsumeCommandState;
 use std::io::{self, IsTerminal};
 use std::sync::Arc;
 use std::thread;
@@ -200,7 +200,7 @@ async fn consume(
 ) -> Result<(), Failure> {
     let (to_print, printing) = mpsc::channel(CHUNKS_WAITING_MAX);
     let Some(group) = &args.group else {
-        let session = ConsumeSession::begin(&args, position, until).await?;
+        let session = ConsumeCommandState::begin(&args, position, until).await?;
         let printer = start_printer(&args, printing, None)?;
         let received = tokio::select! {
             biased;
@@ -211,10 +211,10 @@ async fn consume(
         let printed = printer.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         return printed.and(received);
     };
-    let session = ConsumeSession::of_group(&args, position).await?;
+    let session = ConsumeCommandState::of_group(&args, position).await?;
     let printed = PrintedOffsets::default();
     let printer = start_printer(&args, printing, Some(Arc::clone(&printed)))?;
-    let ended = GroupReader::new(&session, group, to_print, printed).run(args.follow).await;
+    let ended = ConsumerGroupReader::new(&session, group, to_print, printed).run(args.follow).await;
     if let Ok(Some(signal)) = ended {
         // Exit without joining the printer thread, which may be blocked on a pipe that nobody reads.
         std::process::exit(signal.exit_code().into());
@@ -225,7 +225,7 @@ async fn consume(
 
 fn start_printer(
     args: &ConsumeArgs,
-    pieces: mpsc::Receiver<ChunkToPrint>,
+    pieces: mpsc::Receiver<FetchedRecordsToPrint>,
     printed: Option<PrintedOffsets>,
 ) -> Result<thread::JoinHandle<Result<(), Failure>>, Failure> {
     let for_terminal = io::stdout().is_terminal();
@@ -236,7 +236,7 @@ fn start_printer(
     let filter = args.filter.clone();
     let format = args.format.clone();
     let remaining_records = args.count;
-    let fields = args.columns.clone().map(|columns| JsonColumnWriter::new(columns.0));
+    let fields = args.columns.clone().map(|columns| JsonToCsvWriter::new(columns.0));
     let decoder =
         args.registry.open(&args.cluster, args.decode, "--decode")?.map(RegistryRecordDecoder::new);
     let print = move || {

@@ -2,7 +2,7 @@
 //! count. It runs on its own thread, separate from the one that receives chunks.
 
 use super::decode::{DecodedKeyAndValue, RegistryRecordDecoder};
-use super::fields::JsonColumnWriter;
+use super::fields::JsonToCsvWriter;
 use super::filter::Filter;
 use super::format::{RecordOutputFormat, RecordPosition, write_json};
 use duramen_client::Chunk;
@@ -21,7 +21,7 @@ const WRITE_BUFFER_BYTES: usize = 64 << 10;
 
 /// A chunk, and which of its records to print.
 #[derive(Debug)]
-pub struct ChunkToPrint {
+pub struct FetchedRecordsToPrint {
     pub partition: u32,
     /// The first offset to print. Batches arrive whole, and may begin earlier.
     pub first: Offset,
@@ -44,7 +44,7 @@ pub struct RecordPrinter<W> {
     /// The output format.
     pub format: RecordOutputFormat,
     /// The columns from `--columns`, which replace those of the format.
-    pub fields: Option<JsonColumnWriter>,
+    pub fields: Option<JsonToCsvWriter>,
     /// Whether the output is a terminal.
     pub for_terminal: bool,
     /// The number of records still to print, or `None` for no limit.
@@ -68,13 +68,16 @@ pub enum ContinueOrStopPrinting {
 impl<W: Write> RecordPrinter<W> {
     /// Prints chunks until the channel is closed or no more records are wanted. Flushes the output whenever no further
     /// chunk is waiting. This method blocks.
-    pub fn run(mut self, mut pieces: mpsc::Receiver<ChunkToPrint>) -> Result<(), Failure> {
+    pub fn run(mut self, mut pieces: mpsc::Receiver<FetchedRecordsToPrint>) -> Result<(), Failure> {
         let outcome = self.run_through(&mut pieces);
         self.progress.end();
         outcome
     }
 
-    fn run_through(&mut self, pieces: &mut mpsc::Receiver<ChunkToPrint>) -> Result<(), Failure> {
+    fn run_through(
+        &mut self,
+        pieces: &mut mpsc::Receiver<FetchedRecordsToPrint>,
+    ) -> Result<(), Failure> {
         let header = match &self.fields {
             Some(fields) => fields.header(self.for_terminal),
             None => self.format.header().into(),
@@ -105,8 +108,11 @@ impl<W: Write> RecordPrinter<W> {
     ///
     /// # Errors
     /// Fails if a batch has a wrong checksum or offset. None of that batch's records are printed.
-    pub fn print(&mut self, piece: ChunkToPrint) -> Result<ContinueOrStopPrinting, Failure> {
-        let ChunkToPrint { partition, first, end, chunk } = piece;
+    pub fn print(
+        &mut self,
+        piece: FetchedRecordsToPrint,
+    ) -> Result<ContinueOrStopPrinting, Failure> {
+        let FetchedRecordsToPrint { partition, first, end, chunk } = piece;
         let mut next = chunk.base;
         let mut text = Vec::with_capacity(WRITE_BUFFER_BYTES * 2);
         let bytes = chunk.batches.len() as u64;
@@ -245,8 +251,8 @@ mod tests {
     }
 
     /// Wraps a chunk of partition 0 so that all its records are printed.
-    fn everything(chunk: Chunk) -> ChunkToPrint {
-        ChunkToPrint { partition: 0, first: Offset(0), end: Offset(u64::MAX), chunk }
+    fn everything(chunk: Chunk) -> FetchedRecordsToPrint {
+        FetchedRecordsToPrint { partition: 0, first: Offset(0), end: Offset(u64::MAX), chunk }
     }
 
     fn printer<W: Write>(output: W, wanted: Option<u64>) -> RecordPrinter<W> {
@@ -278,7 +284,8 @@ mod tests {
         for chunk in chunks {
             let first = Offset(range.start);
             let end = Offset(range.end);
-            demand = printer.print(ChunkToPrint { first, end, ..everything(chunk) }).unwrap();
+            demand =
+                printer.print(FetchedRecordsToPrint { first, end, ..everything(chunk) }).unwrap();
             if demand == ContinueOrStopPrinting::Enough {
                 break;
             }

@@ -1,6 +1,6 @@
 //! Fetches the records for `duramen consume`. Partitions are read one after another, or concurrently with `--follow`.
 
-use super::print::ChunkToPrint;
+use super::print::FetchedRecordsToPrint;
 use super::{ConsumeArgs, PartitionSelector};
 use duramen_client::{
     ClientError, ClusterClient, Consistency, FetchFilter, FetchOptions, Position, Target,
@@ -30,7 +30,7 @@ const FOLLOWED_MAX: usize = 500;
 /// The interval between checks for new partitions, when following all partitions of a topic.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
-pub struct ConsumeSession<'a> {
+pub struct ConsumeCommandState<'a> {
     address: &'a ClusterAddress,
     cluster: ClusterClient,
     topic: &'a str,
@@ -57,7 +57,7 @@ pub struct PartitionReadRange {
     pub end: Option<Offset>,
 }
 
-impl<'a> ConsumeSession<'a> {
+impl<'a> ConsumeCommandState<'a> {
     /// Connects, and determines which partitions to read.
     pub async fn begin(
         args: &'a ConsumeArgs,
@@ -128,12 +128,12 @@ impl<'a> ConsumeSession<'a> {
 
     /// Reads the selected partitions until they have no more records or the printer stops. With `--follow`, waits for
     /// new records instead of stopping at the end of the log.
-    pub async fn run(self, to_print: &Sender<ChunkToPrint>) -> Result<(), Failure> {
+    pub async fn run(self, to_print: &Sender<FetchedRecordsToPrint>) -> Result<(), Failure> {
         if self.follow { self.follow(to_print).await } else { self.read_through(to_print).await }
     }
 
     /// Reads the partitions one after another. The offset ranges of all partitions are resolved before reading begins.
-    async fn read_through(&self, to_print: &Sender<ChunkToPrint>) -> Result<(), Failure> {
+    async fn read_through(&self, to_print: &Sender<FetchedRecordsToPrint>) -> Result<(), Failure> {
         let parts = stream::iter(&self.partitions).map(|partition| self.locate(*partition));
         let parts: Vec<PartitionReadRange> =
             parts.buffered(CONCURRENT_LOOKUPS_MAX).try_collect().await?;
@@ -163,7 +163,7 @@ impl<'a> ConsumeSession<'a> {
     }
 
     /// Follows all partitions concurrently, including those that are added later.
-    async fn follow(&self, to_print: &Sender<ChunkToPrint>) -> Result<(), Failure> {
+    async fn follow(&self, to_print: &Sender<FetchedRecordsToPrint>) -> Result<(), Failure> {
         let mut clients = vec![self.cluster.clone()];
         let mut readers = FuturesUnordered::new();
         let mut position = self.position;
@@ -198,7 +198,7 @@ impl<'a> ConsumeSession<'a> {
         &self,
         cluster: &ClusterClient,
         part: PartitionReadRange,
-        to_print: &Sender<ChunkToPrint>,
+        to_print: &Sender<FetchedRecordsToPrint>,
     ) -> Result<(), Failure> {
         let PartitionReadRange { partition, position, end } = part;
         let failed = |error| self.partition_failure(partition, error);
@@ -229,7 +229,8 @@ impl<'a> ConsumeSession<'a> {
             };
             let Some(chunk) = chunk else { break };
             next = chunk.next;
-            if to_print.send(ChunkToPrint { partition, first, end, chunk }).await.is_err() {
+            if to_print.send(FetchedRecordsToPrint { partition, first, end, chunk }).await.is_err()
+            {
                 break;
             }
             self.delivered_offsets.borrow_mut().insert(partition, next);

@@ -59,7 +59,7 @@ pub struct InputOptions {
     pub quote: Option<CsvQuote>,
     /// CSV: the style of backslash escapes. If `None`, the reader assumes that there are no escapes, and reports a note
     /// if the file suggests otherwise.
-    pub escapes: Option<CsvEscapes>,
+    pub escapes: Option<CsvEscapeStyle>,
     /// JSON Lines: whether lines that are not valid JSON are accepted as records. If so, lines are not trimmed.
     pub allows_text: bool,
     /// JSON Lines: whether a file that is a single array is a record, rather than an error.
@@ -86,7 +86,7 @@ impl CsvQuote {
 
 /// The style of backslash escapes in a CSV file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum CsvEscapes {
+pub enum CsvEscapeStyle {
     /// Backslashes are ordinary characters.
     None,
     /// Inside quotes, a backslash escapes a quote or a backslash. Elsewhere it is an ordinary character.
@@ -183,7 +183,7 @@ impl InputFileReader {
         };
         // MySQL escapes a line feed inside a value but not a carriage return, so a lone carriage return must not end
         // the line.
-        let is_cr_text = options.escapes == Some(CsvEscapes::Mysql);
+        let is_cr_text = options.escapes == Some(CsvEscapeStyle::Mysql);
         Self { lines: InputLineSplitter::new(options.encoding, line_bytes_max, is_cr_text), parser }
     }
 

@@ -187,17 +187,21 @@ fn flags_read_other_quotes_and_escapes() {
     for (options, file, values) in [
         (apostrophes, "'a','b'\n1,'it''s, \"so\"'\n", r#""it's, \"so\"""#),
         (
-            escaped(CsvEscapes::Spark),
+            escaped(CsvEscapeStyle::Spark),
             "a,b\n1,\"5\\\", \\\\\"\n2,C:\\new\n",
             r#""5\", \\" "C:\\new""#,
         ),
-        (escaped(CsvEscapes::Mysql), "a\tb\n1\tx\\\ty\r\\\nz\\0\\\\\r\n", r#""x\ty\r\nz\u0000\\""#),
         (
-            escaped(CsvEscapes::Mysql),
+            escaped(CsvEscapeStyle::Mysql),
+            "a\tb\n1\tx\\\ty\r\\\nz\\0\\\\\r\n",
+            r#""x\ty\r\nz\u0000\\""#,
+        ),
+        (
+            escaped(CsvEscapeStyle::Mysql),
             "a,b\n\\N,\\N\n2,\"\\\"\\n\"\n3,\\\\N\n",
             r#"null "\"\n" "\\N""#,
         ),
-        (escaped(CsvEscapes::None), "a,b\n1,\\N\n", r#""\\N""#),
+        (escaped(CsvEscapeStyle::None), "a,b\n1,\\N\n", r#""\\N""#),
     ] {
         let found = read(InputFormat::Csv, &options, file);
         assert_eq!((&*column_b(&found), &*found.error), (values, ""), "{file}");
@@ -322,7 +326,7 @@ proptest! {
         cells in proptest::collection::vec("[a-cnNé,\t\"' \n\\\\]{0,6}", 1..8),
         is_quoted: bool,
     ) {
-        let (escapes, quote) = if is_quoted { (CsvEscapes::Spark, "\"") } else { (CsvEscapes::Mysql, "") };
+        let (escapes, quote) = if is_quoted { (CsvEscapeStyle::Spark, "\"") } else { (CsvEscapeStyle::Mysql, "") };
         let mut file = String::from("a\tb\n");
         let mut expected = Vec::new();
         for cell in &cells {

@@ -1,13 +1,13 @@
 //! The flags that control how an input file is parsed, and the validation of their combinations.
 
-use crate::input::{CsvEscapes, CsvQuote, Encoding, InputFormat, InputOptions};
+use crate::input::{CsvEscapeStyle, CsvQuote, Encoding, InputFormat, InputOptions};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, ValueEnum, value_parser};
 use duramen_commands::{Failure, FailureClass};
 
 /// The format of the input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum InputFileKind {
+enum InputFormatArg {
     /// Each line is a record, byte for byte
     Lines,
     /// Each row becomes a JSON object with string values
@@ -20,7 +20,7 @@ enum InputFileKind {
 
 /// The convention for backslash escapes in a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum EscapeStyle {
+enum CsvEscapeStyleArg {
     /// Backslashes are ordinary characters
     None,
     /// Within quotes, a backslash escapes a quote or a backslash
@@ -35,7 +35,7 @@ enum EscapeStyle {
 pub struct FileArgs {
     /// Input format [default: lines].
     #[arg(long, value_name = "FORMAT", conflicts_with = "values")]
-    input: Option<InputFileKind>,
+    input: Option<InputFormatArg>,
     /// csv, jsonl: take the key from this column, or from a JSON path such as user.id, and partition by key.
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     key_field: Option<String>,
@@ -50,7 +50,7 @@ pub struct FileArgs {
     quote: Option<CsvQuote>,
     /// csv: the style of backslash escapes, named after the program that wrote the file [default: none].
     #[arg(long, value_name = "STYLE")]
-    escapes: Option<EscapeStyle>,
+    escapes: Option<CsvEscapeStyleArg>,
     /// csv: line number of the header; earlier lines are skipped.
     #[arg(long, value_name = "LINE", value_parser = value_parser!(u64).range(1..))]
     header_line: Option<u64>,
@@ -74,15 +74,15 @@ impl FileArgs {
     /// Returns the input format, or `None` for plain lines.
     pub fn format(&self) -> Option<InputFormat> {
         match self.input? {
-            InputFileKind::Lines => None,
-            InputFileKind::Csv => Some(InputFormat::Csv),
-            InputFileKind::Jsonl => Some(InputFormat::Jsonl),
-            InputFileKind::Records => Some(InputFormat::Records),
+            InputFormatArg::Lines => None,
+            InputFormatArg::Csv => Some(InputFormat::Csv),
+            InputFormatArg::Jsonl => Some(InputFormat::Jsonl),
+            InputFormatArg::Records => Some(InputFormat::Records),
         }
     }
 
     pub fn default_to_jsonl(&mut self) {
-        self.input.get_or_insert(InputFileKind::Jsonl);
+        self.input.get_or_insert(InputFormatArg::Jsonl);
     }
 
     pub fn has_key_field(&self) -> bool {
@@ -100,9 +100,9 @@ impl FileArgs {
             pads_rows: self.pad_rows,
             quote: self.quote,
             escapes: self.escapes.map(|writer| match writer {
-                EscapeStyle::None => CsvEscapes::None,
-                EscapeStyle::Spark => CsvEscapes::Spark,
-                EscapeStyle::Mysql => CsvEscapes::Mysql,
+                CsvEscapeStyleArg::None => CsvEscapeStyle::None,
+                CsvEscapeStyleArg::Spark => CsvEscapeStyle::Spark,
+                CsvEscapeStyleArg::Mysql => CsvEscapeStyle::Mysql,
             }),
             ..InputOptions::default()
         }
@@ -110,8 +110,8 @@ impl FileArgs {
 
     /// Rejects flags that would have no effect on this format.
     pub fn check(&self, has_record_key: bool, has_key_separator: bool) -> Result<(), Failure> {
-        use InputFileKind::{Csv, Jsonl, Lines, Records};
-        let flags: [(&str, bool, &[InputFileKind]); 11] = [
+        use InputFormatArg::{Csv, Jsonl, Lines, Records};
+        let flags: [(&str, bool, &[InputFormatArg]); 11] = [
             ("--key-field", self.key_field.is_some(), &[Csv, Jsonl]),
             ("--columns", self.columns.is_some(), &[Csv]),
             ("--separator", self.separator.is_some(), &[Csv]),
@@ -125,7 +125,7 @@ impl FileArgs {
             ("--key-separator", has_key_separator, &[Lines]),
         ];
         let kind = self.input.unwrap_or(Lines);
-        let name = |kind: &InputFileKind| format!("--input {kind:?}").to_lowercase();
+        let name = |kind: &InputFormatArg| format!("--input {kind:?}").to_lowercase();
         match flags.iter().find(|(_, is_given, kinds)| *is_given && !kinds.contains(&kind)) {
             None => self.check_separator(),
             Some((flag, _, kinds)) => {
@@ -138,7 +138,7 @@ impl FileArgs {
     }
 
     fn check_separator(&self) -> Result<(), Failure> {
-        let has_escapes = self.escapes.is_some_and(|writer| writer != EscapeStyle::None);
+        let has_escapes = self.escapes.is_some_and(|writer| writer != CsvEscapeStyleArg::None);
         let other = match self.separator {
             Some(separator) if self.quote == Some(CsvQuote::Character(separator)) => "--quote",
             Some(b'\\') if has_escapes => "--escapes",

@@ -19,7 +19,7 @@ use crate::input::{InputFileReader, InputFormat};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args};
 use duramen_client::{ClusterClient, ProducerOptions};
-use duramen_commands::support::command_span::CommandSpan;
+use duramen_commands::support::command_span::CommandTraceSpan;
 use duramen_commands::support::path::path_text;
 use duramen_commands::support::progress::ProgressLine;
 use duramen_commands::support::stdout;
@@ -40,7 +40,7 @@ use std::num::{NonZeroU32, NonZeroUsize};
 use std::os::unix::ffi::OsStringExt;
 use std::sync::{Arc, Once};
 use std::time::Duration;
-use tracker::ProduceTracker;
+use tracker::ProduceAckTracker;
 
 /// Arguments of `duramen produce`.
 #[derive(Debug, Args)]
@@ -207,13 +207,13 @@ pub fn run(mut args: ProduceArgs) -> Result<(), Failure> {
     let mut state = ProduceCommandState {
         partition: args.single_partition(),
         is_input_bad: false,
-        tracker: ProduceTracker::default(),
+        tracker: ProduceAckTracker::default(),
         progress,
     };
     let outcome = block_on(async {
         // Connect before reading, so that nothing is consumed from a pipe if no node is reachable.
-        let traced = CommandSpan::begin(&clock);
-        let traceparent = traced.as_ref().map(CommandSpan::traceparent);
+        let traced = CommandTraceSpan::begin(&clock);
+        let traceparent = traced.as_ref().map(CommandTraceSpan::traceparent);
         let outcome = send(&args, input, schemas, &mut state, traceparent).await;
         if let Some(traced) = traced {
             let records = state.tracker.totals().records;

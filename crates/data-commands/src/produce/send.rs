@@ -1,7 +1,7 @@
-//! Sends encoded batches to the cluster, and records their outcome in a `ProduceTracker`.
+//! Sends encoded batches to the cluster, and records their outcome in a `ProduceAckTracker`.
 
-use super::encode::EncodedBatchGroup;
-use super::tracker::{FailedBatchGroup, InFlightBatchGroup, ProduceTracker};
+use super::encode::EncodedInputChunk;
+use super::tracker::{FailedInputChunk, InFlightInputChunk, ProduceAckTracker};
 use duramen_client::{ClientError, ClusterProducer, Delivered, Partitioning};
 use duramen_commands::support::progress::ProgressLine;
 use duramen_commands::{Failure, FailureClass};
@@ -12,12 +12,12 @@ use futures_util::stream::FuturesOrdered;
 use tokio::sync::mpsc;
 use tonic::Code;
 
-/// The maximum number of `EncodedBatchGroup` values that have been sent and await their outcome. This is only a backstop,
+/// The maximum number of `EncodedInputChunk` values that have been sent and await their outcome. This is only a backstop,
 /// because the partitions' limits on in-flight batches are lower.
 const IN_FLIGHT_BATCH_GROUPS_MAX: usize = 1024;
 
 /// The batches to send.
-pub type EncodedRunReceiver = mpsc::Receiver<Result<EncodedBatchGroup, Failure>>;
+pub type EncodedRunReceiver = mpsc::Receiver<Result<EncodedInputChunk, Failure>>;
 
 /// The state of one `produce` command, from the first batch to the last response.
 #[derive(Debug)]
@@ -27,7 +27,7 @@ pub struct ProduceCommandState {
     /// Whether the input could not be read to its end or converted to records.
     pub is_input_bad: bool,
     /// Tracks which input lines have been acknowledged.
-    pub tracker: ProduceTracker,
+    pub tracker: ProduceAckTracker,
     /// The progress display.
     pub progress: ProgressLine,
 }
@@ -93,7 +93,7 @@ impl ProduceCommandState {
                 },
             }
         }
-        if let Some(FailedBatchGroup { error, is_overtaken, largest }) = self.tracker.take_failure()
+        if let Some(FailedInputChunk { error, is_overtaken, largest }) = self.tracker.take_failure()
         {
             let is_too_large = is_too_large(&error);
             let mut failure = Failure::from(error);
@@ -113,7 +113,7 @@ impl ProduceCommandState {
 
     fn record_outcome(
         &mut self,
-        sent: InFlightBatchGroup,
+        sent: InFlightInputChunk,
         outcomes: Vec<Result<Delivered, ClientError>>,
     ) {
         if let Some((records, bytes)) = self.tracker.record_outcome(sent, outcomes) {

@@ -5,7 +5,7 @@
 //! Invariant: the totals cover a prefix of the input in which every line is acknowledged. After a failure, the user can
 //! therefore resume at the first line after that prefix.
 
-use super::encode::{EncodedBatchGroup, LargestLine};
+use super::encode::{EncodedInputChunk, LargestInputLine};
 use duramen_client::{ClientError, Delivered};
 use duramen_model::{Durability, Offset};
 
@@ -32,34 +32,34 @@ pub struct ProduceTotals {
 
 /// The record count and line numbers of batches that were sent together, kept until their outcome is known.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct InFlightBatchGroup {
+pub struct InFlightInputChunk {
     records: u64,
     input_bytes: u64,
-    largest: LargestLine,
+    largest: LargestInputLine,
     last_line: u64,
 }
 
 #[derive(Debug, Default)]
-pub struct ProduceTracker {
+pub struct ProduceAckTracker {
     totals: ProduceTotals,
     /// The number of records that have no response yet, or whose outcome is unknown.
     unresolved_records: u64,
     /// The number of records that were stored although earlier input lines failed. They are not included in the totals.
     records_stored_after_failure: u64,
-    failure: Option<FailedBatchGroup>,
+    failure: Option<FailedInputChunk>,
 }
 
 /// The error of the first group of batches that could not be stored.
 #[derive(Debug)]
-pub struct FailedBatchGroup {
+pub struct FailedInputChunk {
     pub error: ClientError,
     /// Whether records from later input lines were stored despite this failure.
     pub is_overtaken: bool,
     /// The largest input line in the failed batches.
-    pub largest: LargestLine,
+    pub largest: LargestInputLine,
 }
 
-impl ProduceTracker {
+impl ProduceAckTracker {
     /// Returns the totals of the acknowledged prefix.
     pub fn totals(&self) -> ProduceTotals {
         self.totals
@@ -78,23 +78,23 @@ impl ProduceTracker {
     }
 
     /// Takes the first failure. A second call returns `None`.
-    pub fn take_failure(&mut self) -> Option<FailedBatchGroup> {
+    pub fn take_failure(&mut self) -> Option<FailedInputChunk> {
         let is_overtaken = self.records_stored_after_failure > 0;
-        self.failure.take().map(|failed| FailedBatchGroup { is_overtaken, ..failed })
+        self.failure.take().map(|failed| FailedInputChunk { is_overtaken, ..failed })
     }
 
     /// Records that the batches in `encoded` are being sent. Calls must be made in input order.
-    pub fn record_sent(&mut self, encoded: &EncodedBatchGroup) -> InFlightBatchGroup {
+    pub fn record_sent(&mut self, encoded: &EncodedInputChunk) -> InFlightInputChunk {
         self.unresolved_records += encoded.records;
-        let EncodedBatchGroup { records, input_bytes, largest, last_line, .. } = *encoded;
-        InFlightBatchGroup { records, input_bytes, largest, last_line }
+        let EncodedInputChunk { records, input_bytes, largest, last_line, .. } = *encoded;
+        InFlightInputChunk { records, input_bytes, largest, last_line }
     }
 
     /// Records the outcome of batches that were sent together. Outcomes must be recorded in the order of sending.
     /// Returns the batches' numbers of records and bytes if they and all earlier batches were acknowledged.
     pub fn record_outcome(
         &mut self,
-        sent: InFlightBatchGroup,
+        sent: InFlightInputChunk,
         outcomes: Vec<Result<Delivered, ClientError>>,
     ) -> Option<(u64, u64)> {
         let is_stored = outcomes.iter().any(Result::is_ok);
@@ -108,7 +108,7 @@ impl ProduceTracker {
                     self.unresolved_records -= sent.records;
                 }
                 let largest = sent.largest;
-                self.failure.get_or_insert(FailedBatchGroup {
+                self.failure.get_or_insert(FailedInputChunk {
                     error,
                     is_overtaken: false,
                     largest,
@@ -145,10 +145,10 @@ mod tests {
     use duramen_model::Timestamp;
     use std::time::Duration;
 
-    fn batch(records: u64) -> EncodedBatchGroup {
+    fn batch(records: u64) -> EncodedInputChunk {
         let batches = vec![(None, Bytes::from_static(b"batch"))];
-        let largest = LargestLine { line: records, bytes: 10 };
-        EncodedBatchGroup {
+        let largest = LargestInputLine { line: records, bytes: 10 };
+        EncodedInputChunk {
             batches,
             records,
             input_bytes: records * 10,
@@ -182,7 +182,7 @@ mod tests {
 
     #[test]
     fn acknowledged_batches_add_up_to_the_line_to_resume_behind() {
-        let mut ledger = ProduceTracker::default();
+        let mut ledger = ProduceAckTracker::default();
         let first = ledger.record_sent(&batch(5));
         let second = ledger.record_sent(&batch(3));
         assert_eq!(
@@ -200,8 +200,8 @@ mod tests {
 
     #[test]
     fn offsets_of_several_partitions_are_not_reported_as_those_of_one() {
-        let mut ledger = ProduceTracker::default();
-        let sent: Vec<InFlightBatchGroup> =
+        let mut ledger = ProduceAckTracker::default();
+        let sent: Vec<InFlightInputChunk> =
             [1, 1, 1].map(|records| ledger.record_sent(&batch(records))).into();
         ledger.record_outcome(sent[0], vec![stored_in(1, 0, Durability::Fsync)]);
         ledger.record_outcome(sent[1], vec![stored_in(1, 1, Durability::Fsync)]);
@@ -212,8 +212,8 @@ mod tests {
 
     #[test]
     fn nothing_counts_after_a_failed_batch_and_what_may_be_stored_is_reported() {
-        let mut ledger = ProduceTracker::default();
-        let sent: Vec<InFlightBatchGroup> =
+        let mut ledger = ProduceAckTracker::default();
+        let sent: Vec<InFlightInputChunk> =
             [1, 2, 4].map(|records| ledger.record_sent(&batch(records))).into();
         ledger.record_outcome(sent[0], vec![failed(true)]);
         ledger.record_outcome(sent[1], vec![failed(false)]);
@@ -227,7 +227,7 @@ mod tests {
 
     #[test]
     fn a_run_counts_only_when_all_of_its_batches_are_stored() {
-        let mut ledger = ProduceTracker::default();
+        let mut ledger = ProduceAckTracker::default();
         let first = ledger.record_sent(&batch(5));
         let second = ledger.record_sent(&batch(3));
         let stored = |partition| stored_in(partition, 0, Durability::Fsync);

@@ -5,7 +5,7 @@ use clap::Args;
 use duramen_api::queue::{DEAD_SUFFIX, MessageId};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_commands::queue::{
-    QueuePath, change, print_message_count, queue_path, send_idempotent,
+    NamespacedQueueName, change, print_message_count, queue_path, send_idempotent,
 };
 use duramen_commands::support::admin::ClusterCommonArgs;
 use duramen_commands::support::consent::UserConfirmation;
@@ -21,7 +21,7 @@ const PAGE_MAX: u32 = 1_000;
 pub(super) struct QueuePeekArgs {
     /// The queue, as NAMESPACE/QUEUE.
     #[arg(value_parser = queue_path)]
-    queue: QueuePath,
+    queue: NamespacedQueueName,
     /// Maximum number of messages to print.
     #[arg(short = 'n', long, default_value_t = 10)]
     limit: u32,
@@ -47,7 +47,7 @@ pub(super) struct QueueShowArgs {
 pub(super) struct QueueRedriveArgs {
     /// The dead-letter queue, as NAMESPACE/QUEUE.dead.
     #[arg(value_parser = queue_path, required_unless_present = "id")]
-    queue: Option<QueuePath>,
+    queue: Option<NamespacedQueueName>,
     /// Redrive only the message with this id.
     #[arg(long)]
     id: Option<MessageId>,
@@ -67,8 +67,13 @@ pub(super) struct QueueDeleteArgs {
 }
 
 pub(super) fn peek(args: QueuePeekArgs) -> Result<(), Failure> {
-    let QueuePeekArgs { queue: QueuePath { namespace, queue }, limit, delayed, leased, common } =
-        args;
+    let QueuePeekArgs {
+        queue: NamespacedQueueName { namespace, queue },
+        limit,
+        delayed,
+        leased,
+        common,
+    } = args;
     if delayed || leased {
         let request = pb::ListMessagesRequest { namespace, queue, leased, limit: 0, from: None };
         return list(&common, request, limit.max(1));

@@ -11,8 +11,8 @@ mod work;
 use clap::{Args, Subcommand};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_commands::queue::{
-    QueuePath, QueuePurgeArgs, QueueStatsArgs, change, namespace, print_message_count, purge,
-    queue_path, send_idempotent, stats,
+    NamespacedQueueName, QueuePurgeArgs, QueueStatsArgs, change, namespace, print_message_count,
+    purge, queue_path, send_idempotent, stats,
 };
 use duramen_commands::support::admin::ClusterCommonArgs;
 use duramen_commands::support::duration::duration;
@@ -64,7 +64,7 @@ enum QueueSubcommand {
 struct EnqueueArgs {
     /// The queue, as NAMESPACE/QUEUE.
     #[arg(value_parser = queue_path)]
-    to: QueuePath,
+    to: NamespacedQueueName,
     /// The message; without one, each line of standard input is a message.
     text: Option<String>,
     /// Message priority; lower numbers are delivered first.
@@ -93,7 +93,7 @@ struct EnqueueArgs {
 struct DequeueArgs {
     /// The queue, as NAMESPACE/QUEUE.
     #[arg(value_parser = queue_path)]
-    from: QueuePath,
+    from: NamespacedQueueName,
     /// Maximum number of messages to lease.
     #[arg(short = 'n', long, default_value_t = 1)]
     limit: u32,
@@ -176,7 +176,7 @@ fn warn(warnings: &[String]) {
 }
 
 fn enqueue(args: EnqueueArgs) -> Result<(), Failure> {
-    let QueuePath { namespace, queue } = args.to;
+    let NamespacedQueueName { namespace, queue } = args.to;
     let message = pb::QueueMessage {
         queue,
         priority: args.priority,
@@ -205,8 +205,14 @@ fn enqueue(args: EnqueueArgs) -> Result<(), Failure> {
 }
 
 fn dequeue(args: DequeueArgs) -> Result<(), Failure> {
-    let DequeueArgs { from: QueuePath { namespace, queue }, limit, wait, lease, ack, common } =
-        args;
+    let DequeueArgs {
+        from: NamespacedQueueName { namespace, queue },
+        limit,
+        wait,
+        lease,
+        ack,
+        common,
+    } = args;
     let mut left = wait;
     let messages = loop {
         let at_once = left.min(LONG_POLL_MAX);

@@ -62,14 +62,14 @@ impl ClusterDnsName {
 }
 
 #[derive(Debug)]
-pub struct ClusterZone {
+pub struct ClusterDnsZone {
     pub topics: Topics,
     pub control: Arc<dyn ControlApi>,
     /// The service directory, or `None` if there are no services.
     pub directory: Option<Arc<dyn DirectoryApi>>,
 }
 
-impl ClusterZone {
+impl ClusterDnsZone {
     /// Returns the records of a name, or `None` if there is no such node or topic.
     pub fn records(&self, name: &Name, zone_name: &ClusterDnsName) -> Option<Vec<Record>> {
         let data: Vec<RData> = match zone_name {

@@ -2,13 +2,13 @@
 
 use super::PROTOCOL;
 use super::faults::{DnsFaultKind, DnsFaults};
-use super::members::{self, ClusterDnsName, ClusterZone, soa};
+use super::members::{self, ClusterDnsName, ClusterDnsZone, soa};
 use super::records::{self, DnsRecordFile};
 use super::system_resolver::SystemResolver;
 use super::upstream::{UDP_BYTES_MAX, UpstreamResolver};
-use crate::calls::{CallLabels, RequestMetricsRecorder};
+use crate::calls::{CallMethodAndTraceContext, RequestMetricsRecorder};
 use crate::net::authenticator::{Authenticator, Credentials};
-use crate::net::quota::{ClientQuotaIdentity, QuotaUsage};
+use crate::net::quota::{ClientQuotaIdentity, QuotaUsageByClient};
 use arc_swap::ArcSwap;
 use duramen_metadata::access::{ANYONE, Action};
 use duramen_model::{Caller, Chance, Clock, LogThrottle};
@@ -37,7 +37,7 @@ pub enum Transport {
 
 pub struct Resolver {
     pub records: Arc<ArcSwap<DnsRecordFile>>,
-    pub cluster_zone: ClusterZone,
+    pub cluster_zone: ClusterDnsZone,
     /// The upstream server for names that this node does not serve. If `None`, queries for such names are refused.
     pub upstream: Option<UpstreamResolver>,
     pub system_resolver: SystemResolver,
@@ -47,7 +47,7 @@ pub struct Resolver {
     pub response_count: AtomicU64,
     pub faults: DnsFaults,
     /// The query quota usage of each remote machine.
-    pub usage: Mutex<QuotaUsage>,
+    pub usage: Mutex<QuotaUsageByClient>,
     pub authenticator: Arc<Authenticator>,
     pub calls: Arc<RequestMetricsRecorder>,
     pub clock: Arc<dyn Clock>,
@@ -87,7 +87,8 @@ impl Resolver {
             return None;
         }
         let name = query.queries.first().map(|question| question.name.clone()).unwrap_or_default();
-        let call = self.calls.open(CallLabels { method: self.method(&name), trace: None });
+        let call =
+            self.calls.open(CallMethodAndTraceContext { method: self.method(&name), trace: None });
         let mut response = self.build_response(&query, client).await;
         match self.faults.draw(&name) {
             Some(DnsFaultKind::Delay(time)) => tokio::time::sleep(time).await,

@@ -2,7 +2,7 @@
 
 use super::PROTOCOL;
 use super::faults::DnsFaults;
-use super::members::ClusterZone;
+use super::members::ClusterDnsZone;
 use super::records::DnsRecordFile;
 use super::resolver::{Resolver, Transport};
 use super::system_resolver::SystemResolver;
@@ -12,7 +12,7 @@ use crate::calls::RequestMetricsRecorder;
 use crate::net::counted::with_byte_counts;
 use crate::net::drain::GracefulShutdownSignal;
 use crate::net::listener::AcceptedConnection;
-use crate::net::quota::{QuotaLimits, QuotaUsage};
+use crate::net::quota::{QuotaLimits, QuotaUsageByClient};
 use arc_swap::ArcSwap;
 use duramen_api::control::ControlApi;
 use duramen_api::directory::DirectoryApi;
@@ -134,13 +134,17 @@ impl DnsFrontend {
         let requests = Some(self.limits.queries_per_second);
         Resolver {
             records: self.records,
-            cluster_zone: ClusterZone { topics, control: self.control, directory: self.directory },
+            cluster_zone: ClusterDnsZone {
+                topics,
+                control: self.control,
+                directory: self.directory,
+            },
             upstream: self.upstream.map(|addr| UpstreamResolver::new(addr, Arc::clone(&clock))),
             system_resolver: SystemResolver::default(),
             open_recursion: self.open_recursion,
             response_count: AtomicU64::new(0),
             faults: self.faults,
-            usage: Mutex::new(QuotaUsage::new(QuotaLimits { requests, bytes: None })),
+            usage: Mutex::new(QuotaUsageByClient::new(QuotaLimits { requests, bytes: None })),
             authenticator,
             calls: Arc::new(RequestMetricsRecorder::new(instruments, &PROTOCOL)),
             clock,

@@ -4,8 +4,8 @@
 //! stream reads requests, passes them to the partition, and waits for the oldest response. Its queue is bounded: when
 //! it is full, reading stops, and HTTP/2 flow control holds the client back.
 
-use super::pauses::{PausedPartitions, TooManyPausedPartitions};
-use crate::calls::{CallLabels, RequestMetricsRecorder};
+use super::pauses::{PartitionsInProduceBackoff, TooManyPartitionsInBackoff};
+use crate::calls::{CallMethodAndTraceContext, RequestMetricsRecorder};
 use crate::net::drain::{DrainPoller, GracefulShutdownSignal};
 use crate::refusal::Refusal;
 use duramen_api::partition::{Ack, PendingAck, ProduceError};
@@ -60,7 +60,7 @@ pub trait ProduceStreamProtocol: Send + Unpin + 'static {
     ) -> Result<Self::Response, Status>;
 }
 
-enum OutstandingAck {
+enum OutstandingProduceAck {
     Ack(PendingAck),
     Done(Option<Result<Ack, Refusal>>),
 }
@@ -72,21 +72,21 @@ enum RequestStreamState {
 }
 
 /// The stream of responses to a stream of produce requests.
-pub struct AckStream<D: ProduceStreamProtocol> {
+pub struct ProduceResponseStream<D: ProduceStreamProtocol> {
     protocol: D,
     requests: Streaming<D::Request>,
     input: RequestStreamState,
     preparing: Option<(D::Request, PrepareFuture)>,
-    outstanding: VecDeque<(D::Tag, u64, Begun, OutstandingAck)>,
+    outstanding: VecDeque<(D::Tag, u64, Begun, OutstandingProduceAck)>,
     outstanding_max: usize,
-    pauses: PausedPartitions,
+    pauses: PartitionsInProduceBackoff,
     drain: DrainPoller,
     calls: Arc<RequestMetricsRecorder>,
     /// The method and trace context under which each request is recorded.
-    labels: CallLabels,
+    labels: CallMethodAndTraceContext,
 }
 
-impl<D: ProduceStreamProtocol> AckStream<D> {
+impl<D: ProduceStreamProtocol> ProduceResponseStream<D> {
     /// Creates the response stream of a call, with at most `outstanding_max` requests in flight.
     pub fn new(
         protocol: D,
@@ -103,7 +103,7 @@ impl<D: ProduceStreamProtocol> AckStream<D> {
             preparing: None,
             outstanding: VecDeque::new(),
             outstanding_max: outstanding_max.max(1),
-            pauses: PausedPartitions::default(),
+            pauses: PartitionsInProduceBackoff::default(),
             drain: drain.clone().poller(),
             calls: Arc::clone(calls),
             labels,
@@ -164,8 +164,8 @@ impl<D: ProduceStreamProtocol> AckStream<D> {
         let begun = self.calls.begin(self.labels);
         self.pause_if_newest_rejected(lane, cx);
         let waiting = match self.propose(prepared.map(|()| request), lane, &begun) {
-            Ok(ack) => OutstandingAck::Ack(ack),
-            Err(refusal) => OutstandingAck::Done(Some(Err(refusal))),
+            Ok(ack) => OutstandingProduceAck::Ack(ack),
+            Err(refusal) => OutstandingProduceAck::Done(Some(Err(refusal))),
         };
         self.outstanding.push_back((tag, lane, begun, waiting));
     }
@@ -175,7 +175,7 @@ impl<D: ProduceStreamProtocol> AckStream<D> {
     /// request had overtaken the rejected one.
     fn pause_if_newest_rejected(&mut self, lane: u64, cx: &mut Context<'_>) {
         if let Some((.., waiting)) = self.outstanding.iter_mut().rfind(|(_, of, ..)| *of == lane)
-            && let OutstandingAck::Ack(ack) = waiting
+            && let OutstandingProduceAck::Ack(ack) = waiting
             && let Poll::Ready(outcome) = Pin::new(ack).poll(cx)
         {
             let outcome = outcome.map_err(|error| self.protocol.to_rejection(error));
@@ -183,7 +183,7 @@ impl<D: ProduceStreamProtocol> AckStream<D> {
                 Ok(_) => Ok(()),
                 Err(refusal) => self.pauses.begin(lane, refusal, Instant::now()),
             };
-            *waiting = OutstandingAck::Done(Some(outcome));
+            *waiting = OutstandingProduceAck::Done(Some(outcome));
             self.end_if_pause_failed(paused);
         }
     }
@@ -220,20 +220,20 @@ impl<D: ProduceStreamProtocol> AckStream<D> {
 
     /// Ends the stream if a partition could not be paused because too many are paused already. Without the pause, the
     /// order of the partition's requests cannot be guaranteed.
-    fn end_if_pause_failed(&mut self, paused: Result<(), TooManyPausedPartitions>) {
+    fn end_if_pause_failed(&mut self, paused: Result<(), TooManyPartitionsInBackoff>) {
         if let Err(too_many) = paused {
             self.input = RequestStreamState::Ended(Some(Refusal::from(too_many).into()));
         }
     }
 }
 
-impl<D: ProduceStreamProtocol> Drop for AckStream<D> {
+impl<D: ProduceStreamProtocol> Drop for ProduceResponseStream<D> {
     fn drop(&mut self) {
         self.cancel_outstanding();
     }
 }
 
-impl<D: ProduceStreamProtocol> Stream for AckStream<D> {
+impl<D: ProduceStreamProtocol> Stream for ProduceResponseStream<D> {
     type Item = Result<D::Response, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
@@ -246,11 +246,11 @@ impl<D: ProduceStreamProtocol> Stream for AckStream<D> {
             };
         };
         let outcome = match waiting {
-            OutstandingAck::Ack(ack) => match Pin::new(ack).poll(cx) {
+            OutstandingProduceAck::Ack(ack) => match Pin::new(ack).poll(cx) {
                 Poll::Pending => return Poll::Pending,
                 Poll::Ready(outcome) => outcome.map_err(|error| this.protocol.to_rejection(error)),
             },
-            OutstandingAck::Done(outcome) => {
+            OutstandingProduceAck::Done(outcome) => {
                 outcome.take().expect("an outcome is taken once, then leaves the queue")
             }
         };

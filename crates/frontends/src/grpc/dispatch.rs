@@ -7,13 +7,14 @@ use super::log_v1::LogV1Service;
 use super::methods::{self, PROTOCOL};
 use super::reauthorize::ReauthorizingRequestBody;
 use super::relay::{self, GrpcCallForwarder};
-use super::reply::{self, ReplyBody, rewrite_response};
+use super::reply::{self, StatusRewritingResponseBody, rewrite_response};
 use crate::calls::{
-    CallLabels, InFlightCallGuard, RequestMetricsRecorder, basic_auth_header, credentials,
+    CallMethodAndTraceContext, InFlightCallGuard, RequestMetricsRecorder, basic_auth_header,
+    credentials,
 };
 use crate::net::authenticator::{Authenticator, Credentials, PasswordCheckResult, RequiredAccess};
-use crate::net::call_limit::{CallLimit, CallPermit, OpenCallCounter, TooManyCalls};
-use crate::net::connections::{ConnectionCallGuard, ConnectionUsageTracker};
+use crate::net::call_limit::{CallPermit, ConcurrentCallLimiter, OpenCallCounter, TooManyCalls};
+use crate::net::connections::{ConnectionActivityTracker, ConnectionCallGuard};
 use crate::net::drain_on_drop::DrainOnDropBody;
 use crate::net::request_body::{BodyError, BodyMemoryBudget, MessageSizeLimit, RequestBody};
 use crate::peers::connection_pool::is_forwarded;
@@ -82,17 +83,18 @@ pub struct GrpcAdmissionLimits {
     /// The maximum size of a `duramen.v1.Log` message.
     pub bytes_max: MessageSizeLimit,
     /// The limit on open calls from clients.
-    pub calls: CallLimit,
+    pub calls: ConcurrentCallLimiter,
     /// The separate limit on open calls from other nodes.
-    pub peer_calls: CallLimit,
+    pub peer_calls: ConcurrentCallLimiter,
     /// A separate allowance of open calls for queue workers. Workers' calls beyond it count against `calls`.
-    pub worker_calls: CallLimit,
+    pub worker_calls: ConcurrentCallLimiter,
 }
 
 impl GrpcAdmissionLimits {
     /// Returns the call limits for a new connection.
     fn for_connection(&self) -> [OpenCallCounter; 3] {
-        [&self.calls, &self.peer_calls, &self.worker_calls].map(CallLimit::for_connection)
+        [&self.calls, &self.peer_calls, &self.worker_calls]
+            .map(ConcurrentCallLimiter::for_connection)
     }
 }
 
@@ -132,7 +134,7 @@ pub struct ConnectedClient {
     /// The log in which the client's invalid requests are recorded.
     pub invalid_requests: Arc<InvalidRequestLog>,
     /// Tracks the calls on the client's connection.
-    pub slot: ConnectionUsageTracker,
+    pub slot: ConnectionActivityTracker,
 }
 
 impl ConnectedClient {
@@ -226,7 +228,7 @@ impl GrpcDispatcher {
 }
 
 impl hyper::service::Service<http::Request<Incoming>> for GrpcDispatcher {
-    type Response = http::Response<ReplyBody>;
+    type Response = http::Response<StatusRewritingResponseBody>;
     type Error = Infallible;
     type Future = Either<GrpcResponseFuture, BoxFuture<Self::Response, Infallible>>;
 
@@ -421,7 +423,7 @@ impl GrpcDispatcher {
         let path = call.uri().path();
         let counts_requests = methods::counts_requests(path);
         let method = methods::index(path);
-        let head = CallLabels::new(method, call.headers());
+        let head = CallMethodAndTraceContext::new(method, call.headers());
         if counts_requests {
             call.extensions_mut().insert(head);
             return None;
@@ -478,7 +480,7 @@ pub struct GrpcResponseFuture {
 }
 
 impl Future for GrpcResponseFuture {
-    type Output = Result<http::Response<ReplyBody>, Infallible>;
+    type Output = Result<http::Response<StatusRewritingResponseBody>, Infallible>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let Poll::Ready(Ok(reply)) = self.reply.as_mut().poll(cx) else { return Poll::Pending };

@@ -1,7 +1,7 @@
 //! Closes gRPC connections that have had no calls for a while, because the number of connections to the port is
 //! limited.
 
-use crate::net::connections::ConnectionUsageTracker;
+use crate::net::connections::ConnectionActivityTracker;
 use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -11,7 +11,7 @@ use tokio::time::{Sleep, sleep};
 /// Watches one connection for idleness.
 #[derive(Debug)]
 pub struct IdleConnectionTimer {
-    slot: ConnectionUsageTracker,
+    slot: ConnectionActivityTracker,
     idle_timeout: Duration,
     grace: Duration,
     next_check: Pin<Box<Sleep>>,
@@ -22,7 +22,7 @@ pub struct IdleConnectionTimer {
 
 /// The action to take on an idle connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum IdleAction {
+pub enum IdleConnectionAction {
     /// Send GOAWAY, which asks the client to close the connection.
     SendGoaway,
     /// Close the connection, because the client has ignored the GOAWAY.
@@ -32,7 +32,7 @@ pub enum IdleAction {
 impl IdleConnectionTimer {
     /// Starts watching a connection. Activity is checked once every `max`, so an idle connection is detected between
     /// `max` and twice `max` after its last call. The client then has the time `grace` to close the connection.
-    pub fn new(slot: ConnectionUsageTracker, max: Duration, grace: Duration) -> Self {
+    pub fn new(slot: ConnectionActivityTracker, max: Duration, grace: Duration) -> Self {
         let next_check = Box::pin(sleep(max));
         Self {
             slot,
@@ -45,7 +45,7 @@ impl IdleConnectionTimer {
     }
 
     /// Polls for the next action. After `SendGoaway`, poll again to register the next wake-up. `Close` is final.
-    pub fn poll_action(&mut self, cx: &mut Context<'_>) -> Poll<IdleAction> {
+    pub fn poll_action(&mut self, cx: &mut Context<'_>) -> Poll<IdleConnectionAction> {
         loop {
             ready!(self.next_check.as_mut().poll(cx));
             let begun = self.slot.calls_started();
@@ -53,7 +53,7 @@ impl IdleConnectionTimer {
             self.calls_started = begun;
             // Close only once the connection is unused, so that calls sent before the client saw GOAWAY can finish.
             if !is_used && self.has_sent_goaway {
-                return Poll::Ready(IdleAction::Close);
+                return Poll::Ready(IdleConnectionAction::Close);
             }
             let asks_to_close = !is_used;
             self.has_sent_goaway |= asks_to_close;
@@ -63,7 +63,7 @@ impl IdleConnectionTimer {
                 self.idle_timeout
             }));
             if asks_to_close {
-                return Poll::Ready(IdleAction::SendGoaway);
+                return Poll::Ready(IdleConnectionAction::SendGoaway);
             }
         }
     }
@@ -77,20 +77,20 @@ mod tests {
     const SHORT: Duration = Duration::from_millis(20);
     const LONG: Duration = Duration::from_secs(3_600);
 
-    fn idle(max: Duration, grace: Duration) -> (IdleConnectionTimer, ConnectionUsageTracker) {
-        let slot = ConnectionUsageTracker::default();
+    fn idle(max: Duration, grace: Duration) -> (IdleConnectionTimer, ConnectionActivityTracker) {
+        let slot = ConnectionActivityTracker::default();
         (IdleConnectionTimer::new(slot.clone(), max, grace), slot)
     }
 
-    async fn action(idle: &mut IdleConnectionTimer) -> IdleAction {
+    async fn action(idle: &mut IdleConnectionTimer) -> IdleConnectionAction {
         poll_fn(|cx| idle.poll_action(cx)).await
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_connection_without_calls_is_asked_to_close_and_then_closed() {
         let (mut idle, _slot) = idle(SHORT, SHORT);
-        assert_eq!(action(&mut idle).await, IdleAction::SendGoaway);
-        assert_eq!(action(&mut idle).await, IdleAction::Close);
+        assert_eq!(action(&mut idle).await, IdleConnectionAction::SendGoaway);
+        assert_eq!(action(&mut idle).await, IdleConnectionAction::Close);
     }
 
     #[tokio::test(start_paused = true)]
@@ -105,17 +105,17 @@ mod tests {
         drop(slot.call());
         idle.next_check.set(sleep(Duration::ZERO));
         assert!(tokio::time::timeout(SHORT / 2, action(&mut idle)).await.is_err());
-        assert_eq!(action(&mut idle).await, IdleAction::SendGoaway);
+        assert_eq!(action(&mut idle).await, IdleConnectionAction::SendGoaway);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_call_that_crosses_the_request_to_close_keeps_its_connection_open() {
         let (mut idle, slot) = idle(SHORT, SHORT);
         let mut open = None;
-        assert_eq!(action(&mut idle).await, IdleAction::SendGoaway);
+        assert_eq!(action(&mut idle).await, IdleConnectionAction::SendGoaway);
         open.replace(slot.call());
         assert!(tokio::time::timeout(5 * SHORT, action(&mut idle)).await.is_err());
         drop(open);
-        assert_eq!(action(&mut idle).await, IdleAction::Close);
+        assert_eq!(action(&mut idle).await, IdleConnectionAction::Close);
     }
 }

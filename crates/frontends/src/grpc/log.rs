@@ -1,6 +1,6 @@
 //! The `duramen.v1.Log` service, with batches, keys, headers and flow-controlled streams.
 
-use super::acks::{AckStream, PrepareFuture, ProduceStreamProtocol};
+use super::acks::{PrepareFuture, ProduceResponseStream, ProduceStreamProtocol};
 use super::fetch::{FetchLimits, FetchPermissionsAndLimits, GrpcFetchState};
 use super::message_limit::ClientMessageSizeLimit;
 use super::{ConnectedClient, GrpcClusterDeps, GrpcResponseStream, GrpcResult, deadline};
@@ -95,7 +95,7 @@ impl DuramenLogService {
 
 #[tonic::async_trait]
 impl pb::log_server::Log for DuramenLogService {
-    type ProduceStream = AckStream<GrpcProduceHandler>;
+    type ProduceStream = ProduceResponseStream<GrpcProduceHandler>;
 
     async fn produce(
         &self,
@@ -113,7 +113,13 @@ impl pb::log_server::Log for DuramenLogService {
             permissions,
             ..self.proposer.clone()
         };
-        let acks = AckStream::new(dialect, request, self.outstanding_max, &self.drain, &self.calls);
+        let acks = ProduceResponseStream::new(
+            dialect,
+            request,
+            self.outstanding_max,
+            &self.drain,
+            &self.calls,
+        );
         Ok(Response::new(acks))
     }
 

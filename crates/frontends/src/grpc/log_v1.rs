@@ -1,7 +1,7 @@
 //! `log.v1`, the API of proglog, the final program of *Distributed Services with Go*. Its server is the reference
 //! implementation, and its clients work unmodified.
 
-use super::acks::{AckStream, ProduceStreamProtocol};
+use super::acks::{ProduceResponseStream, ProduceStreamProtocol};
 use super::cursor::PartitionReadCursor;
 use super::message_limit::ClientMessageSizeLimit;
 use super::{ConnectedClient, GrpcResponseStream, GrpcResult, deadline, reply};
@@ -147,7 +147,7 @@ impl pb::log_server::Log for LogV1Service {
         Ok(Response::new(Box::pin(records)))
     }
 
-    type ProduceStreamStream = AckStream<LogV1ProduceStream>;
+    type ProduceStreamStream = ProduceResponseStream<LogV1ProduceStream>;
 
     async fn produce_stream(
         &self,
@@ -158,7 +158,13 @@ impl pb::log_server::Log for LogV1Service {
         let is_forwarded = is_forwarded(request.metadata().as_ref());
         let permissions = CallerAuthorizer::of(request.extensions()).cached_permissions(false);
         let dialect = LogV1ProduceStream { route, clock, is_forwarded, permissions };
-        let acks = AckStream::new(dialect, request, self.outstanding_max, &self.drain, &self.calls);
+        let acks = ProduceResponseStream::new(
+            dialect,
+            request,
+            self.outstanding_max,
+            &self.drain,
+            &self.calls,
+        );
         Ok(Response::new(acks))
     }
 

@@ -11,16 +11,16 @@ const PAUSES_MAX: usize = 1024;
 
 /// The paused lanes of a produce stream. A lane identifies a partition, whose requests must not overtake one another.
 #[derive(Debug, Default)]
-pub struct PausedPartitions(HashMap<u64, PartitionPause>);
+pub struct PartitionsInProduceBackoff(HashMap<u64, PartitionProduceBackoff>);
 
 #[derive(Debug)]
-struct PartitionPause {
+struct PartitionProduceBackoff {
     refusal: Refusal,
     /// The time at which the client may retry. `None` until the rejection has been sent to it.
     until: Option<Instant>,
 }
 
-impl PartitionPause {
+impl PartitionProduceBackoff {
     fn is_expired(&self, now: Instant) -> bool {
         self.until.is_some_and(|until| now >= until)
     }
@@ -29,15 +29,15 @@ impl PartitionPause {
 /// The error when a produce stream has reached its limit on paused partitions. The stream must end, because later
 /// requests could otherwise overtake a rejected one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct TooManyPausedPartitions;
+pub struct TooManyPartitionsInBackoff;
 
-impl From<TooManyPausedPartitions> for Refusal {
-    fn from(_: TooManyPausedPartitions) -> Self {
+impl From<TooManyPartitionsInBackoff> for Refusal {
+    fn from(_: TooManyPartitionsInBackoff) -> Self {
         Self::too_many_paused(PAUSES_MAX)
     }
 }
 
-impl PausedPartitions {
+impl PartitionsInProduceBackoff {
     /// Whether no lane is paused.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
@@ -57,35 +57,37 @@ impl PausedPartitions {
     /// rejection are rejected too.
     ///
     /// # Errors
-    /// Returns [`TooManyPausedPartitions`] if the limit on paused lanes has been reached.
+    /// Returns [`TooManyPartitionsInBackoff`] if the limit on paused lanes has been reached.
     pub fn begin(
         &mut self,
         lane: u64,
         refusal: &Refusal,
         now: Instant,
-    ) -> Result<(), TooManyPausedPartitions> {
+    ) -> Result<(), TooManyPartitionsInBackoff> {
         if refusal.retry_after().is_none() || self.0.contains_key(&lane) {
             return Ok(());
         }
-        self.insert(lane, PartitionPause { refusal: refusal.clone(), until: None }, now)
+        self.insert(lane, PartitionProduceBackoff { refusal: refusal.clone(), until: None }, now)
     }
 
     /// Records that a rejection was sent to the client. The first rejection sent for a paused partition starts the
     /// retry delay, after which the pause ends.
     ///
     /// # Errors
-    /// Returns [`TooManyPausedPartitions`] if the limit on paused lanes has been reached.
+    /// Returns [`TooManyPartitionsInBackoff`] if the limit on paused lanes has been reached.
     pub fn record_rejection_sent(
         &mut self,
         lane: u64,
         refusal: &Refusal,
         now: Instant,
-    ) -> Result<(), TooManyPausedPartitions> {
+    ) -> Result<(), TooManyPartitionsInBackoff> {
         let Some(after) = refusal.retry_after() else { return Ok(()) };
         let until = Some(now + after);
         match self.0.get_mut(&lane) {
             Some(pause) => pause.until = pause.until.or(until),
-            None => self.insert(lane, PartitionPause { refusal: refusal.clone(), until }, now)?,
+            None => {
+                self.insert(lane, PartitionProduceBackoff { refusal: refusal.clone(), until }, now)?
+            }
         }
         Ok(())
     }
@@ -93,14 +95,14 @@ impl PausedPartitions {
     fn insert(
         &mut self,
         lane: u64,
-        pause: PartitionPause,
+        pause: PartitionProduceBackoff,
         now: Instant,
-    ) -> Result<(), TooManyPausedPartitions> {
+    ) -> Result<(), TooManyPartitionsInBackoff> {
         if self.0.len() >= PAUSES_MAX {
             self.0.retain(|_, pause| !pause.is_expired(now));
         }
         if self.0.len() >= PAUSES_MAX {
-            return Err(TooManyPausedPartitions);
+            return Err(TooManyPartitionsInBackoff);
         }
         self.0.insert(lane, pause);
         Ok(())
@@ -124,7 +126,7 @@ mod tests {
 
     #[test]
     fn nothing_overtakes_what_was_refused_before_the_client_could_know() {
-        let mut pauses = PausedPartitions::default();
+        let mut pauses = PartitionsInProduceBackoff::default();
         let no = for_now();
         let start = Instant::now();
         let at = |milliseconds: u64| start + Duration::from_millis(milliseconds);
@@ -147,13 +149,13 @@ mod tests {
 
     #[test]
     fn the_lanes_of_a_client_are_limited_and_old_ones_are_dropped() {
-        let mut pauses = PausedPartitions::default();
+        let mut pauses = PartitionsInProduceBackoff::default();
         let no = for_now();
         let now = Instant::now();
         let max = PAUSES_MAX as u64;
         assert!((0..max).all(|lane| pauses.record_rejection_sent(lane, &no, now).is_ok()));
-        assert_eq!(pauses.record_rejection_sent(max, &no, now), Err(TooManyPausedPartitions));
-        assert_eq!(pauses.begin(max, &no, now), Err(TooManyPausedPartitions));
+        assert_eq!(pauses.record_rejection_sent(max, &no, now), Err(TooManyPartitionsInBackoff));
+        assert_eq!(pauses.begin(max, &no, now), Err(TooManyPartitionsInBackoff));
         assert_eq!(pauses.begin(0, &no, now), Ok(()), "one that is known takes no room");
         pauses.begin(max, &no, now + Duration::from_millis(100)).unwrap();
         assert_eq!(pauses.0.len(), 1);

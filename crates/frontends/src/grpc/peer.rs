@@ -289,7 +289,7 @@ pub(super) struct DrainablePeerService {
 }
 
 /// A peer's stream of frames.
-struct PeerFrameStream {
+struct InboundPeerFrameStream {
     service: PeerService,
     drain: GracefulShutdownSignal,
     /// The peer's permission, checked again when the policy changes.
@@ -304,7 +304,7 @@ struct PeerFrameStream {
     next_ack_at: Instant,
 }
 
-impl PeerFrameStream {
+impl InboundPeerFrameStream {
     /// Receives frames until an acknowledgement is due, and returns the acknowledgement. Returns `None` when the peer
     /// has closed its stream.
     async fn next(&mut self) -> Result<Option<pb::PeerNotice>, Status> {
@@ -388,7 +388,7 @@ impl Peer for DrainablePeerService {
         let drain = self.drain.clone();
         let changes = service.deps.addresses.changes();
         let due = Instant::now();
-        let exchange = PeerFrameStream {
+        let exchange = InboundPeerFrameStream {
             service,
             drain,
             permissions,

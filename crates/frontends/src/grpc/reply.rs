@@ -58,14 +58,14 @@ pub fn rewrite_response(
     reply: http::Response<tonic::body::Body>,
     client: &Option<ConnectedClient>,
     guards: CallGuards,
-) -> http::Response<ReplyBody> {
+) -> http::Response<StatusRewritingResponseBody> {
     let (mut head, body) = reply.into_parts();
     if head.headers.contains_key(STATUS) {
         rewrite(&mut head.headers);
         record_invalid_request(&head.headers, client.as_ref());
     }
     let client = client.clone();
-    http::Response::from_parts(head, ReplyBody { body, client, _guards: guards })
+    http::Response::from_parts(head, StatusRewritingResponseBody { body, client, _guards: guards })
 }
 
 /// Records an invalid request, if the reply's status indicates one.
@@ -90,13 +90,13 @@ pub type CallGuards = (Option<CallPermit>, Option<ConnectionCallGuard>);
 
 /// A response body that passes messages through unchanged, and rewrites the gRPC status in the trailers.
 #[derive(Debug)]
-pub struct ReplyBody {
+pub struct StatusRewritingResponseBody {
     body: tonic::body::Body,
     client: Option<ConnectedClient>,
     _guards: CallGuards,
 }
 
-impl Body for ReplyBody {
+impl Body for StatusRewritingResponseBody {
     type Data = Bytes;
     type Error = Status;
 

@@ -6,7 +6,7 @@ use super::dispatch::{GrpcAdmissionLimits, GrpcDispatcher, MESSAGE_BYTES_MAX, Re
 use super::fetch::FetchLimits;
 use super::groups::{GroupsService, GroupsServiceDeps};
 use super::health::HealthStatusHandle;
-use super::idle::{IdleAction, IdleConnectionTimer};
+use super::idle::{IdleConnectionAction, IdleConnectionTimer};
 use super::keys::KeysService;
 use super::log::{DuramenLogService, GrpcProduceHandler};
 use super::log_v1::LogV1Service;
@@ -19,7 +19,7 @@ use crate::backend::FrontendDependencies;
 use crate::calls::RequestMetricsRecorder;
 use crate::cluster::ClusterView;
 use crate::cluster::health::HealthApi;
-use crate::net::call_limit::CallLimit;
+use crate::net::call_limit::ConcurrentCallLimiter;
 use crate::net::counted::with_byte_counts;
 use crate::net::drain::GracefulShutdownSignal;
 use crate::net::listener::{AcceptedConnection, Listener};
@@ -99,7 +99,7 @@ pub struct RpcLimits {
     /// and starts new ones while the node is busy.
     pub cancelled_max: usize,
     /// The limit on open client calls across all connections.
-    pub calls: CallLimit,
+    pub calls: ConcurrentCallLimiter,
     /// The maximum number of open calls from queue workers, in addition to `calls`.
     pub workers_max: usize,
     /// Whether to forward appends to leaders on other nodes.
@@ -130,8 +130,8 @@ impl RpcLimits {
             receive_timeout: self.request_deadline,
             bytes_max: MessageSizeLimit::Configured(self.message_bytes_max),
             calls: self.calls.clone(),
-            peer_calls: CallLimit::new(PEER_CALLS_MAX),
-            worker_calls: CallLimit::strict(self.workers_max),
+            peer_calls: ConcurrentCallLimiter::new(PEER_CALLS_MAX),
+            worker_calls: ConcurrentCallLimiter::strict(self.workers_max),
         }
     }
 }
@@ -365,7 +365,7 @@ where
             connection.as_mut().graceful_shutdown();
         }
         while let Poll::Ready(over) = idle.poll_action(cx) {
-            if over == IdleAction::Close {
+            if over == IdleConnectionAction::Close {
                 return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
             }
             is_notified = true;

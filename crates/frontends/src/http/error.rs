@@ -18,7 +18,7 @@ use tonic::Code;
 
 /// The text that is recorded for the operator when a client sends an invalid request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ErrorLogText {
+pub enum InvalidRequestLogText {
     /// The error message is recorded.
     Message,
     /// This text is recorded instead of the error message. The message quotes the request's data, which must not appear
@@ -35,7 +35,7 @@ pub struct HttpError {
     /// A machine-readable code, more precise than the status.
     pub code: String,
     pub message: String,
-    pub log_text: ErrorLogText,
+    pub log_text: InvalidRequestLogText,
     pub retry_after: Option<Duration>,
 }
 
@@ -44,7 +44,7 @@ impl HttpError {
     pub fn new(status: StatusCode, code: &str, message: impl Into<String>) -> Self {
         let code = code.to_owned();
         let message = message.into();
-        Self { status, code, message, log_text: ErrorLogText::Message, retry_after: None }
+        Self { status, code, message, log_text: InvalidRequestLogText::Message, retry_after: None }
     }
 
     /// Creates the error for an invalid request.
@@ -54,13 +54,14 @@ impl HttpError {
 
     /// Creates the error for an invalid JSON body.
     pub fn malformed(error: &serde_json::Error) -> Self {
-        let noted = ErrorLogText::Unquoted(without_quotes(error));
+        let noted = InvalidRequestLogText::Unquoted(without_quotes(error));
         Self { log_text: noted, ..Self::invalid(error.to_string()) }
     }
 
     /// Creates the error for an invalid query string.
     pub fn query(rejection: &QueryRejection) -> Self {
-        let noted = ErrorLogText::Unquoted("the query string is invalid for this path".into());
+        let noted =
+            InvalidRequestLogText::Unquoted("the query string is invalid for this path".into());
         // Reword the parser's message, so that it tells the user what is invalid and what is expected.
         let message = rejection
             .body_text()
@@ -116,9 +117,9 @@ impl HttpError {
     pub fn into_response_with(self, mut body: Value) -> Response {
         let mistake = match &self.log_text {
             _ if !self.is_invalid_request() => None,
-            ErrorLogText::Message => Some(InvalidRequestReason(self.message.clone())),
-            ErrorLogText::Unquoted(words) => Some(InvalidRequestReason(words.clone())),
-            ErrorLogText::Nothing => None,
+            InvalidRequestLogText::Message => Some(InvalidRequestReason(self.message.clone())),
+            InvalidRequestLogText::Unquoted(words) => Some(InvalidRequestReason(words.clone())),
+            InvalidRequestLogText::Nothing => None,
         };
         body["error"] = self.json();
         let mut response = (self.status, Json(body)).into_response();
@@ -162,16 +163,16 @@ impl From<Refusal> for HttpError {
         };
         let code = refusal.reason.to_ascii_lowercase();
         let Refusal { message, retry_after, .. } = refusal;
-        Self { status, code, message, log_text: ErrorLogText::Message, retry_after }
+        Self { status, code, message, log_text: InvalidRequestLogText::Message, retry_after }
     }
 }
 
-/// Implements the conversion to `HttpError` for each error type, with the given `ErrorLogText` variant.
+/// Implements the conversion to `HttpError` for each error type, with the given `InvalidRequestLogText` variant.
 macro_rules! impl_from_errors {
     ($($error:ty: $noted:ident,)*) => {$(
         impl From<$error> for HttpError {
             fn from(error: $error) -> Self {
-                Self { log_text: ErrorLogText::$noted, ..Refusal::from(error).into() }
+                Self { log_text: InvalidRequestLogText::$noted, ..Refusal::from(error).into() }
             }
         }
     )*};

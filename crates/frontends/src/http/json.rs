@@ -12,9 +12,9 @@ use std::marker::PhantomData;
 
 /// Bytes that are represented in JSON as a string or as a base64 object.
 #[derive(Debug, PartialEq, Eq)]
-pub struct JsonBytes(pub Payload);
+pub struct TextOrBase64Bytes(pub Payload);
 
-impl Serialize for JsonBytes {
+impl Serialize for TextOrBase64Bytes {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match std::str::from_utf8(&self.0) {
             Ok(text) => serializer.serialize_str(text),
@@ -27,30 +27,30 @@ impl Serialize for JsonBytes {
     }
 }
 
-impl<'de> Deserialize<'de> for JsonBytes {
+impl<'de> Deserialize<'de> for TextOrBase64Bytes {
     fn deserialize<D: Deserializer<'de>>(decoder: D) -> Result<Self, D::Error> {
-        decoder.deserialize_any(JsonBytesVisitor)
+        decoder.deserialize_any(TextOrBase64Visitor)
     }
 }
 
-struct JsonBytesVisitor;
+struct TextOrBase64Visitor;
 
-impl<'de> Visitor<'de> for JsonBytesVisitor {
-    type Value = JsonBytes;
+impl<'de> Visitor<'de> for TextOrBase64Visitor {
+    type Value = TextOrBase64Bytes;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(r#"a string or {"base64": "…"}"#)
     }
 
-    fn visit_str<E: Error>(self, text: &str) -> Result<JsonBytes, E> {
-        Ok(JsonBytes(text.as_bytes().to_vec().into()))
+    fn visit_str<E: Error>(self, text: &str) -> Result<TextOrBase64Bytes, E> {
+        Ok(TextOrBase64Bytes(text.as_bytes().to_vec().into()))
     }
 
-    fn visit_string<E: Error>(self, text: String) -> Result<JsonBytes, E> {
-        Ok(JsonBytes(text.into_bytes().into()))
+    fn visit_string<E: Error>(self, text: String) -> Result<TextOrBase64Bytes, E> {
+        Ok(TextOrBase64Bytes(text.into_bytes().into()))
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<JsonBytes, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<TextOrBase64Bytes, A::Error> {
         let wrong = || {
             A::Error::custom(r#"expected a string or {"base64": "…"}: send other JSON as a string"#)
         };
@@ -60,7 +60,7 @@ impl<'de> Visitor<'de> for JsonBytesVisitor {
             return Err(wrong());
         }
         let bytes = STANDARD.decode(encoded).map_err(A::Error::custom)?;
-        Ok(JsonBytes(bytes.into()))
+        Ok(TextOrBase64Bytes(bytes.into()))
     }
 }
 
@@ -71,16 +71,16 @@ pub fn list_of_at_most<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
     what: &'static str,
     decoder: D,
 ) -> Result<Vec<T>, D::Error> {
-    decoder.deserialize_seq(ListVisitor { max, what, item: PhantomData })
+    decoder.deserialize_seq(BoundedListVisitor { max, what, item: PhantomData })
 }
 
-struct ListVisitor<T> {
+struct BoundedListVisitor<T> {
     max: usize,
     what: &'static str,
     item: PhantomData<T>,
 }
 
-impl<'de, T: Deserialize<'de>> Visitor<'de> for ListVisitor<T> {
+impl<'de, T: Deserialize<'de>> Visitor<'de> for BoundedListVisitor<T> {
     type Value = Vec<T>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -107,15 +107,15 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for ListVisitor<T> {
 #[serde(deny_unknown_fields)]
 pub struct JsonHeader {
     key: String,
-    value: Option<JsonBytes>,
+    value: Option<TextOrBase64Bytes>,
 }
 
 /// A record as a client sends it.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct JsonInputRecord {
-    key: Option<JsonBytes>,
-    value: Option<JsonBytes>,
+    key: Option<TextOrBase64Bytes>,
+    value: Option<TextOrBase64Bytes>,
     #[serde(default)]
     headers: Vec<JsonHeader>,
     timestamp_ms: Option<i64>,
@@ -142,21 +142,23 @@ impl JsonInputRecord {
 pub struct JsonOutputRecord {
     offset: u64,
     timestamp_ms: i64,
-    key: Option<JsonBytes>,
-    value: Option<JsonBytes>,
+    key: Option<TextOrBase64Bytes>,
+    value: Option<TextOrBase64Bytes>,
     headers: Vec<JsonHeader>,
 }
 
 impl JsonOutputRecord {
     /// Converts a stored record.
     pub fn new(offset: Offset, record: Record) -> Self {
-        let header =
-            |header: Header| JsonHeader { key: header.key, value: header.value.map(JsonBytes) };
+        let header = |header: Header| JsonHeader {
+            key: header.key,
+            value: header.value.map(TextOrBase64Bytes),
+        };
         Self {
             offset: offset.0,
             timestamp_ms: record.timestamp.0,
-            key: record.key.map(JsonBytes),
-            value: record.value.map(JsonBytes),
+            key: record.key.map(TextOrBase64Bytes),
+            value: record.value.map(TextOrBase64Bytes),
             headers: record.headers.into_iter().map(header).collect(),
         }
     }
@@ -170,16 +172,16 @@ mod tests {
     proptest! {
         #[test]
         fn bytes_survive_json(bytes in proptest::collection::vec(any::<u8>(), 0..40)) {
-            let text = JsonBytes(bytes.into());
+            let text = TextOrBase64Bytes(bytes.into());
             let json = serde_json::to_string(&text).unwrap();
-            prop_assert_eq!(serde_json::from_str::<JsonBytes>(&json).unwrap(), text);
+            prop_assert_eq!(serde_json::from_str::<TextOrBase64Bytes>(&json).unwrap(), text);
         }
     }
 
     #[test]
     fn other_forms_are_refused_with_a_hint() {
         for json in [r#"7"#, r#"{}"#, r#"{"hex":"00"}"#, r#"{"base64":"?"}"#, r#"["a"]"#] {
-            let error = serde_json::from_str::<JsonBytes>(json).unwrap_err().to_string();
+            let error = serde_json::from_str::<TextOrBase64Bytes>(json).unwrap_err().to_string();
             assert!(error.contains("base64") || error.contains("symbol"), "{json}: {error}");
         }
     }

@@ -1,7 +1,7 @@
 //! Serves `/v1/topics/{topic}/keys/{key}`. The body is the raw value, and the `ETag` is its version.
 
 use super::body;
-use super::error::{ErrorLogText, HttpError};
+use super::error::{HttpError, InvalidRequestLogText};
 use super::serve::HttpAppState;
 use crate::keys::KeyValueCaller;
 use crate::net::authenticator::CallerAuthorizer;
@@ -198,7 +198,7 @@ fn condition(headers: &HeaderMap) -> Result<Option<Condition>, HttpError> {
 
 /// Creates an error that is a normal outcome, and is not recorded as an invalid request.
 fn expected_error(status: StatusCode, code: &str, message: &str) -> HttpError {
-    HttpError { log_text: ErrorLogText::Nothing, ..HttpError::new(status, code, message) }
+    HttpError { log_text: InvalidRequestLogText::Nothing, ..HttpError::new(status, code, message) }
 }
 
 fn conflict(current: &str) -> Response {

@@ -21,7 +21,7 @@ use std::sync::atomic::Ordering;
 use tokio::time::{Instant, timeout_at};
 
 /// A request whose records may go to several partitions.
-pub struct MultiPartitionAppend<'a> {
+pub struct MultiPartitionAppendRequest<'a> {
     pub topic: &'a str,
     /// Whether records are partitioned by key. If `false`, keys are ignored.
     pub by_key: bool,
@@ -41,7 +41,7 @@ struct PartitionAppendResult {
 }
 
 #[derive(Serialize)]
-struct PartitionResultJson<'a> {
+struct PartitionAppendResultJson<'a> {
     partition: u32,
     records: &'a [usize],
     outcome: &'static str,
@@ -52,14 +52,14 @@ struct PartitionResultJson<'a> {
 }
 
 #[derive(Serialize)]
-struct MultiAppendResponseBody<'a> {
-    partitions: Vec<PartitionResultJson<'a>>,
+struct MultiPartitionAppendResponse<'a> {
+    partitions: Vec<PartitionAppendResultJson<'a>>,
 }
 
 /// Appends each record to its partition, and responds once the appends to all partitions have finished.
 pub async fn append(
     app: &HttpAppState,
-    MultiPartitionAppend { topic, by_key, forward_for, auth, call }: MultiPartitionAppend<'_>,
+    MultiPartitionAppendRequest { topic, by_key, forward_for, auth, call }: MultiPartitionAppendRequest<'_>,
     records: Vec<Record>,
 ) -> Result<Response, HttpError> {
     let route = &app.route;
@@ -112,13 +112,13 @@ fn partitions(topics: &Topics, topic: &str) -> Result<u32, Refusal> {
 }
 
 fn build_response(parts: &[PartitionAppendResult]) -> Response {
-    let partitions: Vec<PartitionResultJson<'_>> =
+    let partitions: Vec<PartitionAppendResultJson<'_>> =
         parts.iter().map(PartitionAppendResult::to_json).collect();
     let failed = parts.iter().filter_map(|part| Some((part, part.result.as_ref().err()?)));
     // Report an error with an unknown outcome in preference to others, because every other error tells clients that
     // nothing was stored.
     let Some((part, error)) = failed.min_by_key(|(_, error)| is_definite(error)) else {
-        return Json(MultiAppendResponseBody { partitions }).into_response();
+        return Json(MultiPartitionAppendResponse { partitions }).into_response();
     };
     let error = if parts.iter().any(|part| part.result.is_ok()) {
         // Do not use the failed partition's HTTP status. Clients resend the whole request after 429 and 503, which
@@ -140,13 +140,13 @@ fn is_definite(error: &RoutedAppendError) -> bool {
 }
 
 impl PartitionAppendResult {
-    fn to_json(&self) -> PartitionResultJson<'_> {
+    fn to_json(&self) -> PartitionAppendResultJson<'_> {
         let outcome = match &self.result {
             Ok(_) => "stored",
             Err(error) if is_definite(error) => "rejected",
             Err(_) => "unknown",
         };
-        PartitionResultJson {
+        PartitionAppendResultJson {
             partition: self.partition,
             records: &self.record_indexes,
             outcome,

@@ -3,7 +3,7 @@
 use super::body;
 use super::error::HttpError;
 use super::json::{JsonInputRecord, JsonOutputRecord, list_of_at_most};
-use super::multi_partition::{self, MultiPartitionAppend};
+use super::multi_partition::{self, MultiPartitionAppendRequest};
 use super::serve::HttpAppState;
 use crate::net::authenticator::CallerAuthorizer;
 use crate::route::AppendPayload;
@@ -165,7 +165,7 @@ pub async fn append(
     let Some(partition) = number else {
         let by_key = partition == PartitionParam::Key;
         let multi_append =
-            MultiPartitionAppend { topic: &topic, by_key, forward_for, auth: &auth, call };
+            MultiPartitionAppendRequest { topic: &topic, by_key, forward_for, auth: &auth, call };
         return multi_partition::append(&app, multi_append, records).await;
     };
     let pending = {

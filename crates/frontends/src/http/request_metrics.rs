@@ -1,7 +1,7 @@
 //! Serves `/metrics`, and records the metrics of each request to the HTTP port.
 
 use super::serve::HttpAppState;
-use crate::calls::{CallLabels, RequestMetricsRecorder};
+use crate::calls::{CallMethodAndTraceContext, RequestMetricsRecorder};
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
@@ -44,7 +44,7 @@ pub async fn instrument_request(
     next: Next,
 ) -> Response {
     let method = PROTOCOL.method(method_of(request.method(), request.uri().path()));
-    let open = calls.open(CallLabels::new(method, request.headers()));
+    let open = calls.open(CallMethodAndTraceContext::new(method, request.headers()));
     request.extensions_mut().insert(open.call());
     let response = next.run(request).await;
     let status = response.status();

@@ -12,7 +12,7 @@ use crate::calls::RequestMetricsRecorder;
 use crate::grpc::{ConnectedClient, GrpcFrontend, GrpcWebEndpoint};
 use crate::keys::KeyValueRequestHandler;
 use crate::net::authenticator::{Authenticator, RequiredAccess};
-use crate::net::connections::ConnectionUsageTracker;
+use crate::net::connections::ConnectionActivityTracker;
 use crate::net::counted::with_byte_counts;
 use crate::net::drain::GracefulShutdownSignal;
 use crate::net::drain_on_drop::DrainOnDropBody;
@@ -207,7 +207,7 @@ impl HttpFrontend {
 struct AcceptedHttpConnection {
     stream: MaybeTlsStream,
     metrics: Arc<ProtocolMetrics>,
-    slot: ConnectionUsageTracker,
+    slot: ConnectionActivityTracker,
 }
 
 fn router(app: HttpAppState, admin: Arc<dyn AdminRoutes>) -> Router {

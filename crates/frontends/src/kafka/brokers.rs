@@ -1,6 +1,6 @@
 //! The cluster's nodes as Kafka brokers, each with an address that the client can reach.
 
-use super::session::{KafkaPortState, KafkaSession};
+use super::session::{KafkaSession, SharedKafkaFrontendState};
 use crate::net::bound_socket::BoundSocket;
 use duramen_api::topics::NodeEndpoint;
 use duramen_model::NodeId;
@@ -66,7 +66,7 @@ pub fn broker_id(node: NodeId) -> i32 {
 
 /// The route by which a client reached this node. It determines which broker addresses the client receives.
 pub struct BrokerAddressResolver {
-    pub app: Arc<KafkaPortState>,
+    pub app: Arc<SharedKafkaFrontendState>,
     /// The address that the client connected to.
     pub local: SocketAddr,
     /// The named listener that the client connected to, or `None` for the main address, `kafka.addr`.
@@ -76,7 +76,7 @@ pub struct BrokerAddressResolver {
 }
 
 impl BrokerAddressResolver {
-    pub fn new(app: Arc<KafkaPortState>, peer: SocketAddr, local: SocketAddr) -> Self {
+    pub fn new(app: Arc<SharedKafkaFrontendState>, peer: SocketAddr, local: SocketAddr) -> Self {
         let listener = app.listeners.iter().find(|named| named.accepts_at(local)).cloned();
         let peer = peer.ip().to_canonical();
         let is_here = peer.is_loopback() || peer == local.ip().to_canonical();

@@ -4,7 +4,7 @@ use super::fields::{FatalRequestError, KafkaFieldReader, KafkaFieldWriter};
 use super::memory::{
     MemoryReservation, RequestMemoryLimiter, ReservationFuture, UNRESERVED_BYTES_MAX,
 };
-use crate::net::request_body::{BodyError, IncomingRequestLimiter};
+use crate::net::request_body::{BodyError, RequestMemoryAndTimeLimiter};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use duramen_observe::metrics::Outcome;
 use futures_util::FutureExt;
@@ -69,7 +69,7 @@ pub struct RequestFrameReader<S> {
     /// Whether the next frame is a raw SASL token, which has no header and a much lower size limit than a request.
     pub expects_raw_token: bool,
     buffer: BytesMut,
-    limiter: IncomingRequestLimiter,
+    limiter: RequestMemoryAndTimeLimiter,
     memory: RequestMemoryLimiter,
     pending_reservation: Option<ReservationFuture>,
     /// The memory reserved for the request that is arriving.
@@ -83,7 +83,7 @@ impl<S: AsyncRead + Unpin> RequestFrameReader<S> {
     /// Creates a reader that accepts requests of at most `bytes_max` bytes.
     pub fn new(
         stream: S,
-        limiter: IncomingRequestLimiter,
+        limiter: RequestMemoryAndTimeLimiter,
         memory: RequestMemoryLimiter,
         bytes_max: usize,
     ) -> Self {

@@ -5,12 +5,12 @@ use super::fetch::FetchSessionCache;
 use super::frame::{FrameError, RequestFrameReader};
 use super::memory::RequestMemoryLimiter;
 use super::serve::KafkaConnection;
-use super::session::{KafkaLimits, KafkaPortState, KafkaSession};
+use super::session::{KafkaLimits, KafkaSession, SharedKafkaFrontendState};
 use super::table::PROTOCOL;
 use super::topics::TopicIdCache;
 use crate::calls::RequestMetricsRecorder;
 use crate::net::authenticator::CallerAuthorizer;
-use crate::net::connections::ConnectionUsageTracker;
+use crate::net::connections::ConnectionActivityTracker;
 use crate::net::drain::GracefulShutdownSignal;
 use crate::net::quota::Quotas;
 use duramen_api::control::ControlApi;
@@ -42,7 +42,7 @@ pub async fn serve_stream(
     let calls = Arc::new(calls);
     let drained = drain.clone();
     let quotas = Quotas::default();
-    let app = Arc::new(KafkaPortState {
+    let app = Arc::new(SharedKafkaFrontendState {
         invalid_requests: None,
         topics,
         control,
@@ -68,7 +68,7 @@ pub async fn serve_stream(
     let auth = CallerAuthorizer::of(&http::Extensions::new());
     let here = SocketAddr::from((Ipv4Addr::LOCALHOST, 9092));
     let session = KafkaSession::new(app, here, here, auth);
-    let slot = ConnectionUsageTracker::default();
+    let slot = ConnectionActivityTracker::default();
     let waiting = VecDeque::new();
     KafkaConnection { session, frames, slot, pending_responses: waiting }.run(drained).await
 }

@@ -8,7 +8,7 @@
 use super::batch_rejection::BatchRejection;
 use super::brokers::BrokerAddressResolver;
 use super::errors::{Code, OK, denial_error_code, topic_error_code};
-use super::faults::{FaultTargetKind, InjectedFaultEffects};
+use super::faults::{FaultableRequestKind, InjectedFaultEffects};
 use super::fields::{FatalRequestError, KafkaFieldWriter};
 use super::frame::{KafkaRequest, ResponseFrame};
 use super::memory::UNRESERVED_BYTES_MAX;
@@ -179,7 +179,7 @@ async fn inject(
 ) -> Result<InjectedFaultEffects, FatalRequestError> {
     session.client = request.client_id()?;
     let names = |name: &str| topic_batches.iter().any(|(topic, _)| topic.name() == Ok(name));
-    let injected = session.inject(FaultTargetKind::Produce, names).await;
+    let injected = session.inject(FaultableRequestKind::Produce, names).await;
     session.close_after_response |=
         !injected.as_ref().is_ok_and(|injected| !injected.drops_response);
     injected

@@ -10,7 +10,7 @@ use super::fields::FatalRequestError;
 use super::frame::ResponseFrame;
 use super::session::KafkaSession;
 use crate::cluster::wait_until;
-use crate::net::authenticator::{CallerAuthorizer, PendingScram};
+use crate::net::authenticator::{CallerAuthorizer, ScramExchangeAwaitingProof};
 use duramen_metadata::access::scram::{Scram, ScramError};
 use duramen_metadata::access::{Denied, TokenError, is_token};
 use duramen_model::Proof;
@@ -32,7 +32,7 @@ const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub struct SaslState {
     mechanism: Option<Mechanism>,
-    scram: Option<PendingScram>,
+    scram: Option<ScramExchangeAwaitingProof>,
     framing: SaslFraming,
     /// Passes the client's authentication to the code that closes the connection once that authentication becomes
     /// invalid. It is used at most once. See [`until_invalid`].

@@ -7,16 +7,16 @@ use super::fields::FatalRequestError;
 use super::frame::{FrameError, KafkaRequest, RequestFrame, RequestFrameReader, ResponseFrame};
 use super::memory::{MemoryReservation, RequestMemoryLimiter};
 use super::sasl;
-use super::session::{KafkaLimits, KafkaPortState, KafkaSession};
+use super::session::{KafkaLimits, KafkaSession, SharedKafkaFrontendState};
 use super::table::{
     KafkaApiHandler, KafkaApiSpec, KafkaResponseFuture, PROTOCOL, RequestStartFuture,
 };
 use super::topics::TopicIdCache;
 use super::transactions::StaleEndTxnDetector;
 use crate::backend::FrontendDependencies;
-use crate::calls::{CallLabels, InFlightCallGuard, RequestMetricsRecorder};
+use crate::calls::{CallMethodAndTraceContext, InFlightCallGuard, RequestMetricsRecorder};
 use crate::net::authenticator::{Authenticator, CallerAuthorizer, Credentials, RequiredAccess};
-use crate::net::connections::{ConnectionCallGuard, ConnectionUsageTracker};
+use crate::net::connections::{ConnectionActivityTracker, ConnectionCallGuard};
 use crate::net::counted::with_byte_counts;
 use crate::net::drain::GracefulShutdownSignal;
 use crate::net::handshake::HANDSHAKE_MAX;
@@ -122,7 +122,7 @@ impl KafkaFrontend {
         let calls = Arc::new(RequestMetricsRecorder::new(instruments, &PROTOCOL));
         let ids = TopicIdCache::default();
         let memory = RequestMemoryLimiter::new(limits.request_bytes_max);
-        let app = Arc::new(KafkaPortState {
+        let app = Arc::new(SharedKafkaFrontendState {
             invalid_requests: Some(Arc::clone(&invalid_requests)),
             topics,
             control,
@@ -166,7 +166,7 @@ impl KafkaFrontend {
 }
 
 async fn serve_connection(
-    app: Arc<KafkaPortState>,
+    app: Arc<SharedKafkaFrontendState>,
     AcceptedConnection { stream, peer, caller, drain, slot, .. }: AcceptedConnection,
     authenticator: &Arc<Authenticator>,
     metrics: Arc<ProtocolMetrics>,
@@ -189,7 +189,7 @@ async fn serve_connection(
 pub(super) struct KafkaConnection<S> {
     pub session: KafkaSession,
     pub frames: RequestFrameReader<S>,
-    pub slot: ConnectionUsageTracker,
+    pub slot: ConnectionActivityTracker,
     /// The pending responses, in request order.
     pub pending_responses: VecDeque<PendingKafkaResponse>,
 }
@@ -260,7 +260,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> KafkaConnection<S> {
     async fn serve_raw_token(&mut self, token: RequestFrame) -> Result<(), FrameError> {
         let found = KafkaApiSpec::find(ApiKey::SaslAuthenticate as i16);
         let method = found.map_or(KafkaApiSpec::ALL.len(), |(method, _)| method);
-        let call = self.session.app.calls.open(CallLabels { method, trace: None });
+        let call = self.session.app.calls.open(CallMethodAndTraceContext { method, trace: None });
         let _on_connection = self.slot.call();
         let stops = wait_for_shutdown(self.session.app.drain.clone());
         let reply = tokio::select! {
@@ -277,7 +277,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> KafkaConnection<S> {
         let request = KafkaRequest::of(bytes)?;
         let found = KafkaApiSpec::find(request.key);
         let method = found.map_or(KafkaApiSpec::ALL.len(), |(method, _)| method);
-        let call = self.session.app.calls.open(CallLabels { method, trace: None });
+        let call = self.session.app.calls.open(CallMethodAndTraceContext { method, trace: None });
         let (api, on_connection) = match self.admit(&request, found.map(|(_, api)| api)) {
             Ok(admitted) => admitted,
             Err(error) => return Ok(finish(call, Err(error)).map(drop)?),

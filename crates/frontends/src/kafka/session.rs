@@ -14,7 +14,7 @@ use super::sasl::SaslState;
 use super::share::{ConnectionShareSessions, ShareSessions};
 use super::topic_defaults::TopicDefaults;
 use super::topics::TopicIdCache;
-use super::transactions::{ApiVersionsTimestamp, LastTransactionByProducer, StaleEndTxnDetector};
+use super::transactions::{ApiVersionsRespondedAt, LastTransactionByProducer, StaleEndTxnDetector};
 use crate::calls::RequestMetricsRecorder;
 use crate::cluster::{CATALOGUE_BEHIND, wait_until};
 use crate::groups::caller_permissions;
@@ -85,7 +85,7 @@ pub struct KafkaLimits {
 }
 
 /// The state shared by all connections.
-pub struct KafkaPortState {
+pub struct SharedKafkaFrontendState {
     /// Finds partitions and their leaders.
     pub topics: Topics,
     /// The API for reading and changing the catalogue.
@@ -117,7 +117,7 @@ pub struct KafkaPortState {
 
 /// The state of one client connection.
 pub struct KafkaSession {
-    pub app: Arc<KafkaPortState>,
+    pub app: Arc<SharedKafkaFrontendState>,
     /// The client's address.
     pub peer: SocketAddr,
     pub route: Arc<BrokerAddressResolver>,
@@ -142,7 +142,7 @@ pub struct KafkaSession {
     /// The connection's transactional producers.
     pub producers: LastTransactionByProducer,
     /// The time of the response to the connection's `ApiVersions` request, used to detect delayed `EndTxn` requests.
-    pub api_versions_time: ApiVersionsTimestamp,
+    pub api_versions_time: ApiVersionsRespondedAt,
     /// Whether the client identified itself as librdkafka in `ApiVersions`.
     pub is_librdkafka: bool,
     /// Whether the client has sent a `Produce` request.
@@ -157,7 +157,7 @@ pub struct KafkaSession {
 
 impl KafkaSession {
     pub fn new(
-        app: Arc<KafkaPortState>,
+        app: Arc<SharedKafkaFrontendState>,
         peer: SocketAddr,
         local: SocketAddr,
         auth: CallerAuthorizer,
@@ -177,7 +177,7 @@ impl KafkaSession {
             close_after_response: false,
             pipelines: InFlightBatchTracker::default(),
             producers: LastTransactionByProducer::default(),
-            api_versions_time: ApiVersionsTimestamp::default(),
+            api_versions_time: ApiVersionsRespondedAt::default(),
             is_librdkafka: false,
             has_produced: false,
             racks: ReadReplicaCheckSchedule::default(),

@@ -2,7 +2,7 @@
 
 use super::errors::{Code, control_error_code, denial_error_code};
 use super::fields::{FatalRequestError, KafkaFieldReader, KafkaFieldWriter};
-use super::session::{KafkaLimits, KafkaPortState, KafkaSession};
+use super::session::{KafkaLimits, KafkaSession, SharedKafkaFrontendState};
 use crate::cluster::{self, wait_until};
 use crate::kafka::topic_uuid::topic_uuid;
 use arc_swap::ArcSwap;
@@ -73,7 +73,7 @@ pub struct TopicIdTable {
     source_catalogue: Weak<Catalogue>,
 }
 
-impl KafkaPortState {
+impl SharedKafkaFrontendState {
     /// Returns the UUID of the topic with this numeric id.
     pub fn id_of(&self, number: u32) -> TopicUuid {
         topic_uuid(&self.control.catalogue().cluster_id, number)

@@ -26,10 +26,10 @@ pub struct TooManyCalls {
 
 /// The call limit of a port. Clones share it.
 #[derive(Debug, Clone)]
-pub struct CallLimit(Arc<CallLimitState>);
+pub struct ConcurrentCallLimiter(Arc<ConcurrentCallLimiterState>);
 
 #[derive(Debug)]
-struct CallLimitState {
+struct ConcurrentCallLimiterState {
     calls_max: usize,
     /// The number of calls that a connection may always open, even at the limit.
     guaranteed_calls: usize,
@@ -43,7 +43,7 @@ pub struct OpenCallCounter(Arc<OpenCallCounterState>);
 
 #[derive(Debug)]
 struct OpenCallCounterState {
-    port: CallLimit,
+    port: ConcurrentCallLimiter,
     open_calls: AtomicUsize,
 }
 
@@ -51,7 +51,7 @@ struct OpenCallCounterState {
 #[derive(Debug)]
 pub struct CallPermit(OpenCallCounter);
 
-impl CallLimit {
+impl ConcurrentCallLimiter {
     /// Creates a limit of `calls_max` open calls.
     pub fn new(calls_max: usize) -> Self {
         Self::with(calls_max, GUARANTEED_CALLS)
@@ -65,7 +65,7 @@ impl CallLimit {
     fn with(calls_max: usize, few: usize) -> Self {
         let taken = AtomicUsize::new(0);
         let refused = Counter::default();
-        Self(Arc::new(CallLimitState {
+        Self(Arc::new(ConcurrentCallLimiterState {
             calls_max,
             guaranteed_calls: few,
             open_calls: taken,
@@ -93,8 +93,12 @@ impl OpenCallCounter {
     /// Returns [`TooManyCalls`] if the port is at its limit and this connection has used its guaranteed calls.
     pub fn try_acquire(&self) -> Result<CallPermit, TooManyCalls> {
         let OpenCallCounterState { port, open_calls: taken } = &*self.0;
-        let CallLimitState { calls_max, guaranteed_calls: few, open_calls: all, refused } =
-            &*port.0;
+        let ConcurrentCallLimiterState {
+            calls_max,
+            guaranteed_calls: few,
+            open_calls: all,
+            refused,
+        } = &*port.0;
         let own = taken.load(Ordering::Relaxed);
         if own >= *few && all.load(Ordering::Relaxed) >= *calls_max {
             refused.one();
@@ -124,7 +128,7 @@ mod tests {
 
     #[test]
     fn at_the_limit_a_connection_with_few_calls_is_served_and_one_with_many_is_refused() {
-        let places = CallLimit::new(100);
+        let places = ConcurrentCallLimiter::new(100);
         let greedy = places.for_connection();
         let other = places.for_connection();
         let all = held(&greedy, 1_000);
@@ -142,7 +146,7 @@ mod tests {
 
     #[test]
     fn a_permit_is_free_again_when_its_call_ends() {
-        let places = CallLimit::new(10);
+        let places = ConcurrentCallLimiter::new(10);
         let connections: Vec<_> = (0..20).map(|_| places.for_connection()).collect();
         let all: Vec<_> = connections.iter().flat_map(|own| held(own, 20)).collect();
         assert_eq!(all.len(), 10 + 19 * GUARANTEED_CALLS, "the first took all, and each has a few");

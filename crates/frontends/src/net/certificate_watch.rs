@@ -24,7 +24,7 @@ pub(super) struct ClientCertificateChain {
 }
 
 /// Watches one TLS connection for certificates that expire or are replaced.
-pub(super) struct CertificateWatch {
+pub(super) struct ConnectionCertificateWatcher {
     pub tls_config: Arc<PortTlsConfig>,
     pub client_chain: ClientCertificateChain,
     pub peer: SocketAddr,
@@ -34,7 +34,7 @@ pub(super) struct CertificateWatch {
     pub logger: Logger,
 }
 
-impl CertificateWatch {
+impl ConnectionCertificateWatcher {
     /// Closes the connection once its certificates no longer allow it to stay open. Returns early if the connection
     /// ends by itself, which drops the sender of `ended`.
     pub async fn run(

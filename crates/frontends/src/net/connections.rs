@@ -18,10 +18,10 @@ const IDLE_MIN: Duration = Duration::from_secs(30);
 
 /// Tracks the activity of one connection, which determines whether it can be evicted. Clones share their state.
 #[derive(Debug, Clone)]
-pub struct ConnectionUsageTracker(Arc<ConnectionUsage>);
+pub struct ConnectionActivityTracker(Arc<ConnectionActivity>);
 
 #[derive(Debug)]
-struct ConnectionUsage {
+struct ConnectionActivity {
     clock: Arc<dyn Clock>,
     /// The number of open calls.
     open: AtomicUsize,
@@ -35,12 +35,12 @@ struct ConnectionUsage {
     is_closed: AtomicBool,
 }
 
-impl ConnectionUsageTracker {
+impl ConnectionActivityTracker {
     /// Creates the slot of a new connection.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
         let (open, authorized) = Default::default();
         let (begun, used_ms, is_closed) = Default::default();
-        Self(Arc::new(ConnectionUsage {
+        Self(Arc::new(ConnectionActivity {
             clock,
             open,
             calls_started: begun,
@@ -84,7 +84,7 @@ impl ConnectionUsageTracker {
     }
 }
 
-impl Default for ConnectionUsageTracker {
+impl Default for ConnectionActivityTracker {
     /// Returns a slot for a request that has no connection.
     fn default() -> Self {
         Self::new(Arc::new(SystemClock::new()))
@@ -94,7 +94,7 @@ impl Default for ConnectionUsageTracker {
 /// A guard that keeps a call counted as open on its connection.
 #[derive(Debug)]
 pub struct ConnectionCallGuard {
-    slot: ConnectionUsageTracker,
+    slot: ConnectionActivityTracker,
     is_authorized: bool,
 }
 
@@ -111,7 +111,7 @@ impl ConnectionCallGuard {
 
 impl Drop for ConnectionCallGuard {
     fn drop(&mut self) {
-        let ConnectionUsage { open, authorized, last_used_ms: used_ms, .. } = &*self.slot.0;
+        let ConnectionActivity { open, authorized, last_used_ms: used_ms, .. } = &*self.slot.0;
         open.fetch_sub(1, Ordering::Relaxed);
         if self.is_authorized {
             authorized.fetch_sub(1, Ordering::Relaxed);
@@ -122,12 +122,12 @@ impl Drop for ConnectionCallGuard {
 
 /// A guard that counts a connection as open until the guard is dropped.
 #[derive(Debug)]
-pub(super) struct OpenConnection {
-    slot: ConnectionUsageTracker,
+pub(super) struct OpenConnectionGuard {
+    slot: ConnectionActivityTracker,
     counters: Arc<ConnectionCounters>,
 }
 
-impl Drop for OpenConnection {
+impl Drop for OpenConnectionGuard {
     fn drop(&mut self) {
         if !self.slot.0.is_closed.swap(true, Ordering::Relaxed) {
             self.counters.record_closed();
@@ -158,7 +158,7 @@ pub(super) struct ConnectionTable {
 }
 
 struct ConnectionTableEntry {
-    slot: ConnectionUsageTracker,
+    slot: ConnectionActivityTracker,
     connection: AbortHandle,
     class: ConnectionSlotKind,
     /// The runtime of the shard thread that serves the connection, or `None` if the connection runs on the acceptor's
@@ -231,7 +231,7 @@ impl ConnectionTable {
         let ConnectionTableEntry { slot, connection, lease, .. } = self.open.remove(at);
         connection.abort();
         self.evicted = lease.filter(|lease| !lease.is_unresponsive()).map(|_| connection);
-        drop(OpenConnection { slot, counters: Arc::clone(&self.counters) });
+        drop(OpenConnectionGuard { slot, counters: Arc::clone(&self.counters) });
         let crowded = &self.counters.evicted;
         crowded.one();
         if crowded.get().is_power_of_two() {
@@ -254,20 +254,20 @@ impl ConnectionTable {
         };
         for ConnectionTableEntry { slot, connection, .. } in self.open.extract_if(.., is_stranded) {
             connection.abort();
-            drop(OpenConnection { slot, counters: Arc::clone(&self.counters) });
+            drop(OpenConnectionGuard { slot, counters: Arc::clone(&self.counters) });
         }
     }
 
     /// Counts a new connection as open until the returned value is dropped.
-    pub fn track_open(&self, slot: &ConnectionUsageTracker) -> OpenConnection {
+    pub fn track_open(&self, slot: &ConnectionActivityTracker) -> OpenConnectionGuard {
         self.counters.record_opened();
-        OpenConnection { slot: slot.clone(), counters: Arc::clone(&self.counters) }
+        OpenConnectionGuard { slot: slot.clone(), counters: Arc::clone(&self.counters) }
     }
 
     /// Adds a new connection, with the handle that closes it.
     pub fn insert(
         &mut self,
-        slot: ConnectionUsageTracker,
+        slot: ConnectionActivityTracker,
         class: ConnectionSlotKind,
         connection: AbortHandle,
         lease: Option<Arc<RegisteredShardRuntime>>,
@@ -287,7 +287,7 @@ mod tests {
     use duramen_model::ManualClock;
 
     /// A port that serves nothing, with two connections reserved beyond its limit.
-    struct TestPort {
+    struct ConnectionTableFixture {
         table: ConnectionTable,
         counters: Arc<ConnectionCounters>,
         clock: Arc<ManualClock>,
@@ -295,7 +295,7 @@ mod tests {
 
     type Connection = tokio::task::JoinHandle<()>;
 
-    impl TestPort {
+    impl ConnectionTableFixture {
         fn new(limit: usize, counters: ConnectionCounters) -> Self {
             let clock = Arc::new(ManualClock::default());
             let counters = Arc::new(counters);
@@ -305,9 +305,11 @@ mod tests {
         }
 
         #[allow(clippy::disallowed_methods, reason = "a task of a test")]
-        fn connect(&mut self) -> Option<(ConnectionSlotKind, ConnectionUsageTracker, Connection)> {
+        fn connect(
+            &mut self,
+        ) -> Option<(ConnectionSlotKind, ConnectionActivityTracker, Connection)> {
             let (class, _) = self.table.make_room()?;
-            let slot = ConnectionUsageTracker::new(self.clock.clone());
+            let slot = ConnectionActivityTracker::new(self.clock.clone());
             let open = self.table.track_open(&slot);
             let connection = tokio::spawn(async move {
                 let _open = open;
@@ -317,7 +319,7 @@ mod tests {
             Some((class, slot, connection))
         }
 
-        fn ordinary(&mut self) -> (ConnectionUsageTracker, Connection) {
+        fn ordinary(&mut self) -> (ConnectionActivityTracker, Connection) {
             let (class, slot, connection) = self.connect().unwrap();
             assert_eq!(class, ConnectionSlotKind::Ordinary);
             (slot, connection)
@@ -331,7 +333,7 @@ mod tests {
 
     #[tokio::test]
     async fn at_the_limit_the_oldest_connection_without_an_authorized_call_is_closed() {
-        let mut port = TestPort::new(3, ConnectionCounters::default());
+        let mut port = ConnectionTableFixture::new(3, ConnectionCounters::default());
         let (user, used) = port.ordinary();
         drop(user.call().authorized());
         let (refused, first) = port.ordinary();
@@ -350,7 +352,7 @@ mod tests {
 
     #[tokio::test]
     async fn at_the_limit_the_connection_idle_for_longest_is_closed_and_none_in_use() {
-        let mut port = TestPort::new(3, ConnectionCounters::default());
+        let mut port = ConnectionTableFixture::new(3, ConnectionCounters::default());
         let open: Vec<_> = (0..3).map(|_| port.ordinary()).collect();
         port.clock.advance(Duration::from_secs(1));
         let busy = open[0].0.call().authorized();
@@ -373,7 +375,7 @@ mod tests {
 
     #[tokio::test]
     async fn with_all_connections_in_use_only_the_reserved_ones_are_accepted() {
-        let mut port = TestPort::new(2, ConnectionCounters::default());
+        let mut port = ConnectionTableFixture::new(2, ConnectionCounters::default());
         let mut all = Vec::new();
         for expected in [
             ConnectionSlotKind::Ordinary,
@@ -398,7 +400,8 @@ mod tests {
     async fn where_files_run_short_a_new_connection_closes_an_unused_one_and_takes_no_file_of_a_log()
      {
         let few = Arc::new(OpenFiles::new(|| Some(FileUsage { open: 79, limit: 100 })));
-        let mut port = TestPort::new(100, ConnectionCounters::with_file_budget(&few, false));
+        let mut port =
+            ConnectionTableFixture::new(100, ConnectionCounters::with_file_budget(&few, false));
         let _open: Vec<_> = (0..5).map(|_| port.ordinary()).collect();
         assert_eq!(port.counters.short_of_files.get(), 0);
         for _ in 0..5 {

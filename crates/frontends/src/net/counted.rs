@@ -1,6 +1,6 @@
 //! Counts a connection's bytes in both directions. A connection counts as in use while a response is being written.
 
-use super::connections::ConnectionUsageTracker;
+use super::connections::ConnectionActivityTracker;
 use super::stream::MaybeTlsStream;
 use duramen_observe::metrics::ProtocolMetrics;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use tokio_util::io::{InspectReader, InspectWriter};
 pub fn with_byte_counts(
     stream: MaybeTlsStream,
     metrics: Arc<ProtocolMetrics>,
-    slot: ConnectionUsageTracker,
+    slot: ConnectionActivityTracker,
 ) -> impl AsyncRead + AsyncWrite + Unpin + use<> {
     let sent = Arc::clone(&metrics);
     let writer = InspectWriter::new(stream, move |bytes: &[u8]| {

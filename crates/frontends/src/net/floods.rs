@@ -44,7 +44,7 @@ impl HotPartitionThrottles {
     }
 
     /// Like [`HotPartitionThrottles::find`], but creates the counters if the partition has none. New counters only take effect once
-    /// they are passed to [`set`](Floods::set).
+    /// they are passed to [`Self::set`].
     pub fn find_or_create(
         &self,
         partition: &PartitionName,

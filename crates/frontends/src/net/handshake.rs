@@ -90,7 +90,7 @@ pub(super) struct AcceptedTlsConnection {
 }
 
 /// A client that passed the handshake, on its way to the serving thread. Its socket is not registered with any runtime.
-pub(super) struct TlsConnectionHandoff {
+pub(super) struct DetachedTlsConnection {
     tcp: std::net::TcpStream,
     tls: ServerConnection,
     pub peer: SocketAddr,
@@ -98,7 +98,7 @@ pub(super) struct TlsConnectionHandoff {
     client_chain: ClientCertificateChain,
 }
 
-impl TlsConnectionHandoff {
+impl DetachedTlsConnection {
     fn new(finished: FinishedHandshake) -> io::Result<Self> {
         let FinishedHandshake { stream, peer, caller, client_chain: shown } = finished;
         let (tcp, tls) = stream.into_inner();
@@ -133,7 +133,7 @@ struct FinishedHandshake {
 
 /// Receives the clients of a port that passed the handshake. Dropping it ends the handshakes and their thread.
 pub(super) struct TlsListener {
-    clients: mpsc::Receiver<Box<TlsConnectionHandoff>>,
+    clients: mpsc::Receiver<Box<DetachedTlsConnection>>,
     /// Resolves when the thread has closed its socket.
     socket_closed: oneshot::Receiver<()>,
 }
@@ -173,7 +173,7 @@ impl TlsListener {
     ///
     /// # Errors
     /// Fails if the handshake thread has exited.
-    pub async fn next(&mut self) -> io::Result<Box<TlsConnectionHandoff>> {
+    pub async fn next(&mut self) -> io::Result<Box<DetachedTlsConnection>> {
         let passed = self.clients.recv().await;
         passed.ok_or_else(|| io::Error::other("the TLS handshake thread has exited"))
     }
@@ -184,7 +184,7 @@ struct HandshakeRunner {
     tls_config: Arc<PortTlsConfig>,
     log: Arc<HandshakeFailureLogger>,
     counters: Arc<ConnectionCounters>,
-    in_progress: JoinSet<Option<Box<TlsConnectionHandoff>>>,
+    in_progress: JoinSet<Option<Box<DetachedTlsConnection>>>,
     by_age: VecDeque<AbortHandle>,
 }
 
@@ -212,7 +212,7 @@ impl HandshakeRunner {
     async fn run(
         mut self,
         sockets: Vec<std::net::TcpListener>,
-        clients: mpsc::Sender<Box<TlsConnectionHandoff>>,
+        clients: mpsc::Sender<Box<DetachedTlsConnection>>,
     ) {
         let mut listener = match Acceptor::new(sockets) {
             Ok(listener) => listener,
@@ -257,7 +257,7 @@ impl HandshakeRunner {
             let handshake = perform_handshake(&tls_config, stream, peer);
             let mut left = None;
             let failed = match tokio::time::timeout(tls_config.handshake_max, handshake).await {
-                Ok(Ok(clients)) => match TlsConnectionHandoff::new(clients) {
+                Ok(Ok(clients)) => match DetachedTlsConnection::new(clients) {
                     Ok(passed) => {
                         counters.handshakes_ok.one();
                         return Some(Box::new(passed));
@@ -288,7 +288,7 @@ impl HandshakeRunner {
     }
 
     /// Returns the next client that completes the handshake. Never resolves while no handshake is in progress.
-    async fn next(&mut self) -> Box<TlsConnectionHandoff> {
+    async fn next(&mut self) -> Box<DetachedTlsConnection> {
         loop {
             let Some(ended) = self.in_progress.join_next().await else {
                 return std::future::pending().await;

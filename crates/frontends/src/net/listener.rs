@@ -2,10 +2,10 @@
 //! grace period to finish.
 
 use super::acceptor::Acceptor;
-use super::certificate_watch::CertificateWatch;
-use super::connections::{ConnectionSlotKind, ConnectionTable, ConnectionUsageTracker};
+use super::certificate_watch::ConnectionCertificateWatcher;
+use super::connections::{ConnectionActivityTracker, ConnectionSlotKind, ConnectionTable};
 use super::drain::GracefulShutdownSignal;
-use super::handshake::{AcceptedTlsConnection, PortTlsConfig, TlsConnectionHandoff, TlsListener};
+use super::handshake::{AcceptedTlsConnection, DetachedTlsConnection, PortTlsConfig, TlsListener};
 use super::shards::{ShardConnectionCountGuard, ShardPool};
 use super::stream::MaybeTlsStream;
 use duramen_guards::{FileClaim, OpenFiles};
@@ -199,7 +199,7 @@ pub struct AcceptedConnection {
     /// The signal that the connection should close gracefully.
     pub drain: GracefulShutdownSignal,
     /// Records the calls on the connection.
-    pub slot: ConnectionUsageTracker,
+    pub slot: ConnectionActivityTracker,
     /// Whether the connection was accepted beyond the limit, so that only other nodes and health probes may use it.
     pub is_reserved: bool,
 }
@@ -243,11 +243,11 @@ impl Listener {
         let sockets = std::mem::take(&mut self.sockets);
         sockets.iter().try_for_each(|socket| socket.set_nonblocking(true))?;
         let mut entry = match &self.tls_config {
-            None => ConnectionSource::Open(Acceptor::new(sockets)?),
+            None => PlainOrTlsAcceptor::Open(Acceptor::new(sockets)?),
             Some(tls_config) => {
                 let counters = Arc::clone(&self.counters);
                 let logger = self.logger.clone();
-                ConnectionSource::Tls(TlsListener::open(
+                PlainOrTlsAcceptor::Tls(TlsListener::open(
                     sockets,
                     Arc::clone(tls_config),
                     counters,
@@ -282,9 +282,9 @@ impl Listener {
                         IncomingConnection::Accepted(found) => {
                             let found = handle_accept_result(found, &self.counters, &self.logger).await;
                             let Some((stream, peer)) = found else { continue };
-                            UnassignedConnection::Plain(stream, peer)
+                            ConnectionAwaitingThread::Plain(stream, peer)
                         }
-                        IncomingConnection::TlsClient(client) => UnassignedConnection::Tls(client),
+                        IncomingConnection::TlsClient(client) => ConnectionAwaitingThread::Tls(client),
                     };
                     match shards.assign_if_single_shard() {
                         Some(placed) => self.admit(&mut open, &serve, client, placed),
@@ -329,7 +329,7 @@ impl Listener {
         &self,
         open: &mut ActiveConnections,
         serve: ServeConnectionFn<'_>,
-        client: UnassignedConnection,
+        client: ConnectionAwaitingThread,
         assignment: ShardConnectionCountGuard,
     ) {
         // Enter the shard thread's runtime, because sockets, timers and tasks belong to the runtime that is current
@@ -337,14 +337,14 @@ impl Listener {
         let runtime = assignment.runtime();
         let _entered = runtime.as_ref().map(Handle::enter);
         let (peer, admitted) = match client {
-            UnassignedConnection::Plain(stream, peer) => {
+            ConnectionAwaitingThread::Plain(stream, peer) => {
                 let stream = match runtime {
                     Some(_) => stream.into_std().and_then(TcpStream::from_std),
                     None => Ok(stream),
                 };
                 (peer, stream.map(|stream| self.admit_plain(open, serve, stream, peer, assignment)))
             }
-            UnassignedConnection::Tls(client) => {
+            ConnectionAwaitingThread::Tls(client) => {
                 let peer = client.peer;
                 (
                     peer,
@@ -400,7 +400,7 @@ impl Listener {
         };
         let handle = open.begin(slot, class, assignment, Some(alive_guard), connection);
         let logger = self.logger.clone();
-        let watch = CertificateWatch {
+        let watch = ConnectionCertificateWatcher {
             tls_config,
             client_chain: shown,
             peer,
@@ -413,8 +413,8 @@ impl Listener {
         tokio::spawn(watch.run(handle, ended, self.drain.clone()));
     }
 
-    fn slot(&self) -> ConnectionUsageTracker {
-        ConnectionUsageTracker::new(Arc::clone(&self.clock))
+    fn slot(&self) -> ConnectionActivityTracker {
+        ConnectionActivityTracker::new(Arc::clone(&self.clock))
     }
 
     async fn drain_connections(&self, mut connections: JoinSet<()>) {
@@ -444,7 +444,7 @@ impl ActiveConnections {
     /// Spawns the task that serves a connection on the current runtime. `alive_guard` is dropped when the connection closes.
     fn begin(
         &mut self,
-        slot: ConnectionUsageTracker,
+        slot: ConnectionActivityTracker,
         class: ConnectionSlotKind,
         assignment: ShardConnectionCountGuard,
         alive_guard: Option<oneshot::Sender<()>>,
@@ -476,30 +476,30 @@ impl ActiveConnections {
 }
 
 /// A connection that has not been assigned to a shard thread yet.
-enum UnassignedConnection {
+enum ConnectionAwaitingThread {
     Plain(TcpStream, SocketAddr),
-    Tls(Box<TlsConnectionHandoff>),
+    Tls(Box<DetachedTlsConnection>),
 }
 
 async fn assign_shard(
-    client: UnassignedConnection,
+    client: ConnectionAwaitingThread,
     shards: &ShardPool,
-) -> (UnassignedConnection, ShardConnectionCountGuard) {
+) -> (ConnectionAwaitingThread, ShardConnectionCountGuard) {
     (client, shards.assign().await)
 }
 
 /// The source of new connections: the sockets themselves, or the handshake thread of a TLS port.
-enum ConnectionSource {
+enum PlainOrTlsAcceptor {
     Open(Acceptor),
     Tls(TlsListener),
 }
 
 enum IncomingConnection {
     Accepted(io::Result<(TcpStream, SocketAddr)>),
-    TlsClient(Box<TlsConnectionHandoff>),
+    TlsClient(Box<DetachedTlsConnection>),
 }
 
-impl ConnectionSource {
+impl PlainOrTlsAcceptor {
     async fn next(&mut self) -> io::Result<IncomingConnection> {
         match self {
             Self::Open(listener) => Ok(IncomingConnection::Accepted(listener.accept().await)),

@@ -59,7 +59,7 @@ pub(super) struct ShardConnectionCountGuard(Arc<RegisteredShardRuntime>);
 
 /// A snapshot of one shard's connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct ShardConnections {
+pub struct ShardThreadConnectionStats {
     /// The number of open connections.
     pub open: usize,
     /// How long the shard has been unresponsive to a new connection, or `None` if it is responsive.
@@ -104,8 +104,8 @@ impl ShardPool {
     }
 
     /// Returns the connections of each shard, indexed by shard number.
-    pub fn connections(&self) -> Vec<ShardConnections> {
-        let read = |lease: Arc<RegisteredShardRuntime>| ShardConnections {
+    pub fn connections(&self) -> Vec<ShardThreadConnectionStats> {
+        let read = |lease: Arc<RegisteredShardRuntime>| ShardThreadConnectionStats {
             open: lease.open(),
             silent_for: lease.unresponsive_since.lock().map(|since| since.elapsed()),
         };

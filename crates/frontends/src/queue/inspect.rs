@@ -1,10 +1,12 @@
 //! Handles the work queue's requests that get, delete or redrive a single message, or list delayed or leased messages.
 
 use super::convert::{limit, message_id, wire_delivery};
-use super::shard::AuthorizedNamespace;
+use super::shard::AuthorizedNamespaceAccess;
 use super::{QueueCaller, QueueRouter};
 use crate::refusal::Refusal;
-use duramen_api::queue::{BulkQueueAction, ListCursor, ListRequest, MessageRef, QueueError};
+use duramen_api::queue::{
+    BulkQueueAction, ListDelayedOrLeasedRequest, MessageListingCursor, MessageRef, QueueError,
+};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::access::Action;
 use duramen_model::DetailedReason;
@@ -49,7 +51,7 @@ impl QueueRouter {
 
     async fn sweep_found(
         &self,
-        scope: &AuthorizedNamespace,
+        scope: &AuthorizedNamespaceAccess,
         message: MessageRef,
         request: pb::MessageRequest,
         sweep: BulkQueueAction,
@@ -95,7 +97,7 @@ impl QueueRouter {
 
     async fn list_at(
         &self,
-        scope: &AuthorizedNamespace,
+        scope: &AuthorizedNamespaceAccess,
         shard: u32,
         request: pb::ListMessagesRequest,
     ) -> Result<pb::ListMessagesResponse, Refusal> {
@@ -103,12 +105,21 @@ impl QueueRouter {
             return link.send_request(request, async |to, ask| to.list_messages(ask).await).await;
         }
         let pb::ListPosition { leader, due, place, .. } = request.from.unwrap_or_default();
-        let from = ListCursor { leader, due, place };
+        let from = MessageListingCursor { leader, due, place };
         let limit = limit(request.limit);
-        let list = ListRequest { queue: request.queue, leased: request.leased, limit, from };
+        let list = ListDelayedOrLeasedRequest {
+            queue: request.queue,
+            leased: request.leased,
+            limit,
+            from,
+        };
         let (deliveries, next) = self.queue.list(&scope.namespace, shard, list).await?;
-        let position =
-            |ListCursor { leader, due, place }| pb::ListPosition { shard, leader, due, place };
+        let position = |MessageListingCursor { leader, due, place }| pb::ListPosition {
+            shard,
+            leader,
+            due,
+            place,
+        };
         let messages = deliveries.into_iter().map(wire_delivery).collect();
         Ok(pb::ListMessagesResponse { messages, next: next.map(position) })
     }
@@ -119,7 +130,7 @@ impl QueueRouter {
         &self,
         request: &pb::MessageRequest,
         client: &mut QueueCaller,
-    ) -> Result<(AuthorizedNamespace, MessageRef), Refusal> {
+    ) -> Result<(AuthorizedNamespaceAccess, MessageRef), Refusal> {
         let named = match request.namespace.as_str() {
             "" => None,
             name => Some(self.find(name, Action::Consume, client).await?.namespace),

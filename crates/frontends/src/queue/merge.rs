@@ -9,7 +9,7 @@ use super::QueueRouter;
 use super::convert::{millis, parse_settlement};
 use super::order::ShardDeliveryOrder;
 use super::previews::with_shard_timeout;
-use super::shard::AuthorizedNamespace;
+use super::shard::AuthorizedNamespaceAccess;
 use super::slow_shards::{DequeueOrPeek, SlowShardTracker};
 use crate::refusal::Refusal;
 use duramen_api::queue::ANSWER_BYTES_MAX;
@@ -61,7 +61,7 @@ impl CrossShardDequeueState {
         Chance::new(self.seed_counter.fetch_add(1, Ordering::Relaxed)).below(shards as u64) as usize
     }
 
-    fn wait_list(&self, scope: &AuthorizedNamespace, queue: &str) -> Arc<DequeueWaiters> {
+    fn wait_list(&self, scope: &AuthorizedNamespaceAccess, queue: &str) -> Arc<DequeueWaiters> {
         let mut wait_lists = self.wait_lists.lock();
         if wait_lists.len() == wait_lists.capacity() {
             wait_lists.retain(|_, wait_list| wait_list.strong_count() > 0);
@@ -78,7 +78,7 @@ impl QueueRouter {
     /// monotonic time `until`.
     pub(super) async fn dequeue_merged(
         &self,
-        mut scope: AuthorizedNamespace,
+        mut scope: AuthorizedNamespaceAccess,
         request: &pb::DequeueRequest,
         until: Duration,
     ) -> DequeueResult {
@@ -120,7 +120,7 @@ impl QueueRouter {
 
     pub(super) async fn peek_merged(
         &self,
-        scope: &AuthorizedNamespace,
+        scope: &AuthorizedNamespaceAccess,
         request: &pb::PeekQueueRequest,
     ) -> DequeueResult {
         let (order, away) =
@@ -141,7 +141,7 @@ impl QueueRouter {
     /// Waits until a shard reports that it has messages to deliver.
     async fn wait_for_offer(
         &self,
-        scope: &mut AuthorizedNamespace,
+        scope: &mut AuthorizedNamespaceAccess,
         request: &pb::DequeueRequest,
     ) -> Result<ShardDeliveryOrder, Refusal> {
         let wait_list = self.merge_state.get().wait_list(scope, &request.queue);
@@ -163,7 +163,12 @@ impl QueueRouter {
     /// Starts a long poll on each queue shard that is not being polled yet. A poll wakes the first request in
     /// `wait_list` when its shard has a message. Polls outlive the request that started them, and serve the next one.
     #[allow(clippy::disallowed_methods, reason = "one request to a shard")]
-    fn watch(&self, scope: &AuthorizedNamespace, queue: &str, wait_list: &Arc<DequeueWaiters>) {
+    fn watch(
+        &self,
+        scope: &AuthorizedNamespaceAccess,
+        queue: &str,
+        wait_list: &Arc<DequeueWaiters>,
+    ) {
         let mut watched = wait_list.polled_shards.lock();
         let workers = Arc::strong_count(wait_list).saturating_sub(watched.len()) as u32;
         let queue = queue.into();
@@ -183,7 +188,11 @@ impl QueueRouter {
     }
 
     /// Releases leased messages that do not fit into the response. If that fails, their leases simply expire.
-    async fn release(&self, scope: &AuthorizedNamespace, messages: Vec<pb::DeliveredMessage>) {
+    async fn release(
+        &self,
+        scope: &AuthorizedNamespaceAccess,
+        messages: Vec<pb::DeliveredMessage>,
+    ) {
         let mut by_shard = vec![(Vec::new(), Vec::new()); scope.shards().len()];
         for pb::DeliveredMessage { id, attempt, .. } in messages {
             let settlement = pb::SettledMessage {
@@ -213,7 +222,7 @@ impl QueueRouter {
 /// Calls `take` to fetch from each queue shard the number of messages that `order` assigns to it, and merges the
 /// results. A shard's failure is only reported if no other shard returns a message.
 async fn gather<'r>(
-    scope: &AuthorizedNamespace,
+    scope: &AuthorizedNamespaceAccess,
     order: &ShardDeliveryOrder,
     take: &(dyn Fn(u32, u32) -> BoxFuture<'r, DequeueResult> + Sync),
 ) -> DequeueResult {

@@ -40,7 +40,7 @@ use duramen_model::released_texts::NO_TOPIC;
 use duramen_model::{Clock, DetailedReason, Payload, TopicName};
 use duramen_observe::{TraceContext, Tracer};
 use futures_util::future::join_all;
-use shard::AuthorizedNamespace;
+use shard::AuthorizedNamespaceAccess;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -65,13 +65,13 @@ impl QueueCaller {
         &mut self,
         action: Action,
         namespace: Namespace,
-    ) -> Result<AuthorizedNamespace, Refusal> {
+    ) -> Result<AuthorizedNamespaceAccess, Refusal> {
         let client =
             self.permissions.check_for(&self.on_behalf_of, action, namespace.name.as_str())?;
         if self.namespace_id.is_some_and(|id| id != namespace.id) {
             return Err(ResolveTopicError::Recreated { topic: namespace.name.to_string() }.into());
         }
-        Ok(AuthorizedNamespace { namespace, client, forwarded_to: self.forwarded_to })
+        Ok(AuthorizedNamespaceAccess { namespace, client, forwarded_to: self.forwarded_to })
     }
 
     /// Audits a purge or redrive, but only on the node that the client contacted.
@@ -116,7 +116,7 @@ impl QueueRouter {
         name_or_id: &str,
         action: Action,
         client: &mut QueueCaller,
-    ) -> Result<AuthorizedNamespace, Refusal> {
+    ) -> Result<AuthorizedNamespaceAccess, Refusal> {
         let mut found = self.queue.namespace(name_or_id);
         if found.is_err() {
             client.permissions.check_for(&client.on_behalf_of, action, name_or_id)?;

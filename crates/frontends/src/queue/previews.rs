@@ -3,7 +3,7 @@
 use super::QueueRouter;
 use super::convert::limit;
 use super::order::ShardDeliveryOrder;
-use super::shard::AuthorizedNamespace;
+use super::shard::AuthorizedNamespaceAccess;
 use super::slow_shards::{DequeueOrPeek, LATE_AFTER, QueueShardsToQuery, RESPONSE_TIMEOUT};
 use crate::refusal::Refusal;
 use duramen_api::queue::QueueError;
@@ -32,7 +32,7 @@ impl QueueRouter {
     /// Asks a shard which messages it would deliver next. The returned future may outlive the client's request.
     pub(super) fn offer_of(
         &self,
-        scope: &AuthorizedNamespace,
+        scope: &AuthorizedNamespaceAccess,
         shard: u32,
         request: pb::GetOfferRequest,
     ) -> BoxFuture<'static, ShardPreviewResult> {
@@ -50,7 +50,7 @@ impl QueueRouter {
     pub(super) async fn poll_shards(
         &self,
         purpose: DequeueOrPeek,
-        scope: &AuthorizedNamespace,
+        scope: &AuthorizedNamespaceAccess,
         queue: &str,
         requested_count: u32,
     ) -> Result<(ShardDeliveryOrder, Option<Refusal>), Refusal> {
@@ -109,7 +109,7 @@ impl QueueRouter {
     #[allow(clippy::disallowed_methods, reason = "one request to a shard")]
     async fn collect_prompt_offers(
         &self,
-        scope: &AuthorizedNamespace,
+        scope: &AuthorizedNamespaceAccess,
         mut missing: Vec<u32>,
         request: &pb::GetOfferRequest,
         sent_at: Duration,
@@ -154,7 +154,7 @@ impl QueueRouter {
     /// Queries these slow shards for the messages they would deliver next, each within its own timeout.
     async fn collect_slow_offers(
         &self,
-        scope: &AuthorizedNamespace,
+        scope: &AuthorizedNamespaceAccess,
         shards: Vec<(u32, Duration)>,
         request: &pb::GetOfferRequest,
     ) -> Vec<ShardPreviewResult> {

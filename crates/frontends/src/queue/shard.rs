@@ -16,7 +16,7 @@ use std::time::Duration;
 
 /// The namespace of an authorized request.
 #[derive(Debug, Clone)]
-pub struct AuthorizedNamespace {
+pub struct AuthorizedNamespaceAccess {
     pub namespace: Namespace,
     /// The name of the client.
     pub client: Arc<str>,
@@ -24,7 +24,7 @@ pub struct AuthorizedNamespace {
     pub forwarded_to: Option<u32>,
 }
 
-impl AuthorizedNamespace {
+impl AuthorizedNamespaceAccess {
     /// Returns the shards that the request is for.
     pub fn shards(&self) -> Range<u32> {
         self.forwarded_to.map_or(0..self.namespace.shards.used, |shard| shard..shard + 1)
@@ -38,7 +38,7 @@ impl AuthorizedNamespace {
 
 impl QueueRouter {
     /// Reloads the namespace in `scope`, because its number of queue shards may have changed.
-    pub(super) fn refresh(&self, scope: &mut AuthorizedNamespace) -> Result<(), Refusal> {
+    pub(super) fn refresh(&self, scope: &mut AuthorizedNamespaceAccess) -> Result<(), Refusal> {
         scope.namespace = self.queue.namespace(scope.namespace.name.as_str())?;
         Ok(())
     }
@@ -50,7 +50,7 @@ impl QueueRouter {
     /// Returns the link over which to forward a request, or `None` if this node handles it.
     pub(super) fn link<'r>(
         &'r self,
-        scope: &'r AuthorizedNamespace,
+        scope: &'r AuthorizedNamespaceAccess,
         shard: u32,
     ) -> Result<Option<RemoteQueueShard<'r>>, Refusal> {
         let Some(leader) = self.queue.remote_leader(&scope.namespace, shard) else {
@@ -84,7 +84,7 @@ impl QueueRouter {
 
     pub(super) async fn enqueue_at(
         &self,
-        scope: &AuthorizedNamespace,
+        scope: &AuthorizedNamespaceAccess,
         shard: u32,
         messages: Vec<pb::QueueMessage>,
     ) -> Result<Vec<pb::EnqueuedMessage>, Refusal> {
@@ -107,7 +107,7 @@ impl QueueRouter {
 
     pub(super) async fn dequeue_at(
         &self,
-        scope: &AuthorizedNamespace,
+        scope: &AuthorizedNamespaceAccess,
         shard: u32,
         request: pb::DequeueRequest,
     ) -> Result<Vec<pb::DeliveredMessage>, Refusal> {
@@ -155,7 +155,7 @@ impl QueueRouter {
 
     pub(super) async fn offer_at(
         &self,
-        scope: &AuthorizedNamespace,
+        scope: &AuthorizedNamespaceAccess,
         shard: u32,
         request: pb::GetOfferRequest,
     ) -> Result<pb::ShardOffer, Refusal> {
@@ -181,7 +181,7 @@ impl QueueRouter {
     /// messages as protobuf for forwarding.
     pub(super) async fn settle_at(
         &self,
-        scope: &AuthorizedNamespace,
+        scope: &AuthorizedNamespaceAccess,
         shard: u32,
         messages: Vec<SettleMessageRequest>,
         to_wire_messages: &(dyn Fn() -> Vec<pb::SettledMessage> + Sync),
@@ -196,7 +196,7 @@ impl QueueRouter {
 
     pub(super) async fn describe_at(
         &self,
-        scope: &AuthorizedNamespace,
+        scope: &AuthorizedNamespaceAccess,
         shard: u32,
     ) -> Result<Vec<pb::QueueStatus>, Refusal> {
         if let Some(link) = self.link(scope, shard)? {
@@ -210,7 +210,7 @@ impl QueueRouter {
 
     pub(super) async fn peek_at(
         &self,
-        scope: &AuthorizedNamespace,
+        scope: &AuthorizedNamespaceAccess,
         shard: u32,
         request: pb::PeekQueueRequest,
     ) -> Result<Vec<pb::DeliveredMessage>, Refusal> {
@@ -226,7 +226,7 @@ impl QueueRouter {
 
     pub(super) async fn sweep_at(
         &self,
-        scope: &AuthorizedNamespace,
+        scope: &AuthorizedNamespaceAccess,
         shard: u32,
         request: pb::SweepQueueRequest,
         sweep: BulkQueueAction,

@@ -2,7 +2,7 @@
 
 use super::QueueRouter;
 use super::previews::with_shard_timeout;
-use super::shard::AuthorizedNamespace;
+use super::shard::AuthorizedNamespaceAccess;
 use crate::refusal::Refusal;
 use duramen_api::queue::QueueError;
 use duramen_client::partition_of_key;
@@ -17,7 +17,7 @@ impl QueueRouter {
     /// that failed halfway can therefore be retried without storing anything twice.
     pub(super) async fn enqueue_spread(
         &self,
-        scope: &AuthorizedNamespace,
+        scope: &AuthorizedNamespaceAccess,
         messages: Vec<pb::QueueMessage>,
     ) -> Result<Vec<pb::EnqueuedMessage>, Refusal> {
         let shard_of = |message: &pb::QueueMessage| {
@@ -53,7 +53,7 @@ impl QueueRouter {
     /// Stores messages in the first of these shards that accepts them.
     async fn enqueue_at_first(
         &self,
-        scope: &AuthorizedNamespace,
+        scope: &AuthorizedNamespaceAccess,
         shards: Vec<u32>,
         messages: Vec<pb::QueueMessage>,
     ) -> Result<Vec<pb::EnqueuedMessage>, Refusal> {
@@ -76,7 +76,7 @@ impl QueueRouter {
     /// Returns the statistics of each queue, summed over all shards that respond. Fails if no shard responds.
     pub(super) async fn describe_all(
         &self,
-        scope: &AuthorizedNamespace,
+        scope: &AuthorizedNamespaceAccess,
     ) -> Result<pb::DescribeQueuesResponse, Refusal> {
         let pending =
             scope.shards().map(|shard| with_shard_timeout(self.describe_at(scope, shard)));

@@ -52,12 +52,12 @@ pub enum Evaluator {
 pub struct Index {
     rules: HashMap<String, Vec<(String, Actions, Effect)>>,
     roles: HashMap<String, Vec<String>>,
-    named: Vec<NamedResourceAcl>,
+    named: Vec<GroupOrTransactionalIdAcl>,
 }
 
 /// An ACL for groups or transactional ids.
 #[derive(Debug)]
-struct NamedResourceAcl {
+struct GroupOrTransactionalIdAcl {
     kind: Named,
     pattern: String,
     subject: String,
@@ -118,7 +118,13 @@ impl Evaluator {
                     let pattern = pattern.to_owned();
                     let subject = rule.subject.clone();
                     let actions = acl.actions(effect).collect();
-                    named.push(NamedResourceAcl { kind, pattern, subject, actions, effect });
+                    named.push(GroupOrTransactionalIdAcl {
+                        kind,
+                        pattern,
+                        subject,
+                        actions,
+                        effect,
+                    });
                 }
                 Some(acl) => of_subject.extend(acl.actions(effect).filter_map(|action| {
                     Some((acl.object(action)?.to_owned(), Actions::One(action), effect))

@@ -170,10 +170,10 @@ fn denied_to_all(caller: &Caller, action: Action) -> Denied {
 
 /// Authorizes requests against the policies in force on this node. Clones share their state.
 #[derive(Debug, Clone)]
-pub struct Gate(Arc<GateInner>);
+pub struct Gate(Arc<AccessGateState>);
 
 #[derive(Debug)]
-struct GateInner {
+struct AccessGateState {
     state: ArcSwap<ActiveAccessPolicies>,
     generation: AtomicU64,
     changes: watch::Sender<u64>,
@@ -191,7 +191,7 @@ impl Gate {
         let state = ActiveAccessPolicies { is_open: policies.are_off(), policies };
         let generation = AtomicU64::new(0);
         let changes = watch::Sender::new(0);
-        Self(Arc::new(GateInner { state: ArcSwap::from_pointee(state), generation, changes }))
+        Self(Arc::new(AccessGateState { state: ArcSwap::from_pointee(state), generation, changes }))
     }
 
     /// Replaces the policies. Must not be called from two threads at once.

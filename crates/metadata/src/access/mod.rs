@@ -26,8 +26,8 @@ pub use policy::{
     ANYONE, Effect, Membership, Policy, PolicyError, ROLE_PREFIX, RULES_MAX, Rule, is_subject,
 };
 pub use token::{
-    KeyFingerprint, KeyKind, RequiredTokenClaims, SigningKeys, TokenError, TokenKeys,
-    TokenKeysError, VerifiedToken, is_token, new_token,
+    KeyFingerprint, RequiredTokenClaims, SigningKeys, TokenError, TokenKeyFileError, TokenKeys,
+    TokenSigningAlgorithm, VerifiedToken, is_token, new_token,
 };
 
 // Aliases that keep the type names of earlier releases working. The types are reachable through `duramen::node`.

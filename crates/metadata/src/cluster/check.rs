@@ -26,7 +26,7 @@ const REPLICA_LIST_BYTES_MAX: usize = 4096;
 
 /// The type of a topic's setting.
 #[derive(Clone, Copy)]
-pub(super) enum TopicSettingKind {
+pub(super) enum TopicSettingValueType {
     Size,
     Age,
     Durability,
@@ -51,16 +51,16 @@ pub(super) enum TopicSettingKind {
 /// Adding a setting requires a new protocol version. Rejected commands stay in the controller's log, and are validated
 /// again whenever a node starts. If a newer release accepted a topic creation that was once rejected, all later topics
 /// would get different ids.
-const SETTINGS: [(&str, TopicSettingKind, u32); 9] = [
-    ("retention_bytes", TopicSettingKind::Size, PROTOCOL_MIN),
-    ("retention_age", TopicSettingKind::Age, PROTOCOL_MIN),
-    ("segment_bytes_max", TopicSettingKind::Size, PROTOCOL_MIN),
-    ("durability", TopicSettingKind::Durability, PROTOCOL_MIN),
-    ("segment_age_max", TopicSettingKind::Age, 4),
-    (INTERNAL, TopicSettingKind::Service, INTERNAL_SINCE),
-    ("plugins", TopicSettingKind::Plugins, 6),
-    ("plugin_deadline", TopicSettingKind::Age, 6),
-    ("plugin_unavailable", TopicSettingKind::OneOf(&["reject", "skip"]), 6),
+const SETTINGS: [(&str, TopicSettingValueType, u32); 9] = [
+    ("retention_bytes", TopicSettingValueType::Size, PROTOCOL_MIN),
+    ("retention_age", TopicSettingValueType::Age, PROTOCOL_MIN),
+    ("segment_bytes_max", TopicSettingValueType::Size, PROTOCOL_MIN),
+    ("durability", TopicSettingValueType::Durability, PROTOCOL_MIN),
+    ("segment_age_max", TopicSettingValueType::Age, 4),
+    (INTERNAL, TopicSettingValueType::Service, INTERNAL_SINCE),
+    ("plugins", TopicSettingValueType::Plugins, 6),
+    ("plugin_deadline", TopicSettingValueType::Age, 6),
+    ("plugin_unavailable", TopicSettingValueType::OneOf(&["reject", "skip"]), 6),
 ];
 
 /// The value that means "unlimited" for each retention setting. It is the largest value that a node accepts.
@@ -233,41 +233,41 @@ pub fn check_topic_settings(
 }
 
 /// Returns a description of the expected values if `value` is not valid for `kind`.
-fn expected_instead(kind: TopicSettingKind, value: &str) -> Option<String> {
+fn expected_instead(kind: TopicSettingValueType, value: &str) -> Option<String> {
     let integer = if is_text(value) { value.parse::<i64>().ok() } else { None };
     let (is_sound, expected) = match kind {
-        TopicSettingKind::Size => {
+        TopicSettingValueType::Size => {
             (parse_quantity(value, &SIZE_UNITS).is_some(), "a size, such as 64MiB")
         }
-        TopicSettingKind::Age => {
+        TopicSettingValueType::Age => {
             (parse_quantity(value, &AGE_UNITS).is_some(), "a duration, such as 7d or 12h")
         }
-        TopicSettingKind::Durability => {
+        TopicSettingValueType::Durability => {
             let levels = [Durability::Fsync, Durability::Interval, Durability::Os];
             (levels.iter().any(|level| level.name() == value), "fsync, interval or os")
         }
-        TopicSettingKind::Service => (is_name(value), "the name of a service"),
-        TopicSettingKind::Plugins => {
+        TopicSettingValueType::Service => (is_name(value), "the name of a service"),
+        TopicSettingValueType::Plugins => {
             let are_names = value.split(',').all(|name| is_name(name.trim()));
             (is_text(value) && are_names, "names of plugins, such as schema,redact")
         }
-        TopicSettingKind::OneOf(choices) => {
+        TopicSettingValueType::OneOf(choices) => {
             return (!choices.contains(&value)).then(|| choices.join(" or "));
         }
-        TopicSettingKind::Integer => (integer.is_some(), "a whole number"),
-        TopicSettingKind::Count => {
+        TopicSettingValueType::Integer => (integer.is_some(), "a whole number"),
+        TopicSettingValueType::Count => {
             (integer.is_some() && !value.starts_with('-'), "a whole number from 0")
         }
-        TopicSettingKind::Length => {
+        TopicSettingValueType::Length => {
             let fits = integer.is_some_and(|n| (1..=i64::from(RECORD_BYTES_MAX)).contains(&n));
             (fits, "a number of bytes from 1 to 1048576, without a unit")
         }
-        TopicSettingKind::Ratio => {
+        TopicSettingValueType::Ratio => {
             let is_ratio = value.parse::<f64>().is_ok_and(|ratio| (0.0..=1.0).contains(&ratio));
             (is_text(value) && is_ratio, "a number from 0 to 1")
         }
-        TopicSettingKind::Version => (is_name(value), "a version, such as 3.0-IV1"),
-        TopicSettingKind::Replicas => {
+        TopicSettingValueType::Version => (is_name(value), "a version, such as 3.0-IV1"),
+        TopicSettingValueType::Replicas => {
             let is_list =
                 value.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b':' | b',' | b'*'));
             let fits = (1..=REPLICA_LIST_BYTES_MAX).contains(&value.len());

@@ -4,7 +4,7 @@
 //! API and cannot be extended.
 
 use super::catalogue::{Catalogue, TopicSettings};
-use super::check::TopicSettingKind;
+use super::check::TopicSettingValueType;
 use super::command::Command;
 use super::tables::TABLE_PARTITIONS;
 use duramen_model::{FIRST_TOPIC, TABLES_SINCE, TopicName};
@@ -29,11 +29,11 @@ pub fn is_hidden_setting(name: &str) -> bool {
 }
 
 /// Returns the type of the hidden setting `name`, and the first protocol version that accepts it.
-pub(super) fn kind_of(name: &str) -> Option<(TopicSettingKind, u32)> {
+pub(super) fn kind_of(name: &str) -> Option<(TopicSettingValueType, u32)> {
     match name {
-        STORE_MARKER => Some((TopicSettingKind::Service, STORE_MARKER_SINCE)),
-        EARLY_ROLL => Some((TopicSettingKind::OneOf(&["true"]), EARLY_ROLL_SINCE)),
-        TABLE_PARTITIONS => Some((TopicSettingKind::Count, TABLES_SINCE)),
+        STORE_MARKER => Some((TopicSettingValueType::Service, STORE_MARKER_SINCE)),
+        EARLY_ROLL => Some((TopicSettingValueType::OneOf(&["true"]), EARLY_ROLL_SINCE)),
+        TABLE_PARTITIONS => Some((TopicSettingValueType::Count, TABLES_SINCE)),
         _ => None,
     }
 }

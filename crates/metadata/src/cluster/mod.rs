@@ -47,7 +47,7 @@ pub use quotas::{
 pub use record::{
     CatalogueRecord, CatalogueRecordDecodeError, ForwardedCommandResponse, PROTOCOL, PROTOCOL_MIN,
 };
-pub use replay::{CatalogueReplay, RecordReplayOutcome, ReplayError};
+pub use replay::{CatalogueLogReplayer, RecordReplayOutcome, ReplayError};
 pub use restoring::{RESTORING, RestoreStep, restoring_message};
 pub use shards::{SHARDS_SINCE, Shards};
 pub use tables::KEY_INDEX;

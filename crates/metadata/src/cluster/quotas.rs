@@ -213,7 +213,9 @@ impl UserQuotas {
 mod tests {
     use super::RateChange::{Keep, Remove, Set};
     use super::*;
-    use crate::cluster::{CatalogueRecord, CatalogueReplay, OnBehalf, RecordReplayOutcome, Users};
+    use crate::cluster::{
+        CatalogueLogReplayer, CatalogueRecord, OnBehalf, RecordReplayOutcome, Users,
+    };
     use duramen_model::Offset;
 
     fn alter(user: Option<&str>, write: RateChange, read: RateChange) -> QuotaChange {
@@ -259,15 +261,15 @@ mod tests {
         CatalogueRecord::Snapshot { catalogue, users: users.clone(), at: Offset(5) }.encode()
     }
 
-    fn replay(protocol: u32, users: &Users) -> CatalogueReplay {
-        let mut replay = CatalogueReplay::from(Offset(5));
+    fn replay(protocol: u32, users: &Users) -> CatalogueLogReplayer {
+        let mut replay = CatalogueLogReplayer::from(Offset(5));
         replay.apply_record(Offset(5), &snapshot(protocol, users)).unwrap();
         replay
     }
 
     #[test]
     fn quotas_need_the_protocol_and_the_permission_and_are_in_snapshots() {
-        let rejection = |replay: &mut CatalogueReplay, change, by| {
+        let rejection = |replay: &mut CatalogueLogReplayer, change, by| {
             let record = CatalogueRecord::Quota { change, by };
             match replay.apply_record(replay.next(), &record.encode()).unwrap() {
                 RecordReplayOutcome::Applied(outcome) => outcome.err(),

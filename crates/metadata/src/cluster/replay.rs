@@ -14,7 +14,7 @@ const SNAPSHOT_BYTES: u64 = 1 << 20;
 
 /// Folds records into a catalogue, in the order of their offsets.
 #[derive(Debug, Clone)]
-pub struct CatalogueReplay {
+pub struct CatalogueLogReplayer {
     /// The catalogue built so far. If the log does not start at offset 0, this is `None` until the first snapshot.
     catalogue: Option<Catalogue>,
     users: Users,
@@ -73,7 +73,7 @@ impl ReplayError {
     }
 }
 
-impl CatalogueReplay {
+impl CatalogueLogReplayer {
     /// Creates a replay that reads the controller's log from the offset `start`.
     pub fn from(start: Offset) -> Self {
         let catalogue = (start == Offset(0)).then(Catalogue::default);
@@ -87,12 +87,12 @@ impl CatalogueReplay {
         }
     }
 
-    /// Returns the catalogue built from the records before [`CatalogueReplay::next`], or `None` if it is not known yet.
+    /// Returns the catalogue built from the records before [`CatalogueLogReplayer::next`], or `None` if it is not known yet.
     pub fn catalogue(&self) -> Option<&Catalogue> {
         self.catalogue.as_ref()
     }
 
-    /// Returns the users as of the records before [`CatalogueReplay::next`]. They are complete only once the catalogue
+    /// Returns the users as of the records before [`CatalogueLogReplayer::next`]. They are complete only once the catalogue
     /// is known.
     pub fn users(&self) -> &Users {
         &self.users

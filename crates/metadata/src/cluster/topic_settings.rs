@@ -2,7 +2,7 @@
 //! their Kafka names. The values are stored exactly as clients sent them, and this module interprets them.
 
 use super::catalogue::TopicSettings;
-use super::check::{TopicSettingKind, UNLIMITED};
+use super::check::{TopicSettingValueType, UNLIMITED};
 use super::compaction::{MAY_COMPACT, RECORD_BYTES};
 use super::hidden_settings;
 use super::restoring::RESTORING;
@@ -58,46 +58,50 @@ pub(super) const RECORD_RULE_SETTINGS: [&str; 5] =
 
 const LONG_MAX: Option<&str> = Some("9223372036854775807");
 const FALSE: Option<&str> = Some("false");
-const FLAG: TopicSettingKind = TopicSettingKind::OneOf(&["true", "false"]);
-const CODECS: TopicSettingKind =
-    TopicSettingKind::OneOf(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"]);
+const FLAG: TopicSettingValueType = TopicSettingValueType::OneOf(&["true", "false"]);
+const CODECS: TopicSettingValueType =
+    TopicSettingValueType::OneOf(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"]);
 
 /// The name, type and default of each topic setting that is stored only under its Kafka name. The list covers Kafka
 /// 4.3, plus three settings of earlier versions. The default is `None` if it depends on the node, or if the setting is
 /// shown only for topics that set it.
-const KAFKA: [(&str, TopicSettingKind, Option<&str>); 33] = [
-    ("compression.gzip.level", TopicSettingKind::Integer, Some("-1")),
-    ("compression.lz4.level", TopicSettingKind::Integer, Some("9")),
+const KAFKA: [(&str, TopicSettingValueType, Option<&str>); 33] = [
+    ("compression.gzip.level", TopicSettingValueType::Integer, Some("-1")),
+    ("compression.lz4.level", TopicSettingValueType::Integer, Some("9")),
     ("compression.type", CODECS, Some("producer")),
-    ("compression.zstd.level", TopicSettingKind::Integer, Some("3")),
-    ("delete.retention.ms", TopicSettingKind::Integer, Some("86400000")),
-    ("file.delete.delay.ms", TopicSettingKind::Integer, Some("60000")),
-    ("flush.messages", TopicSettingKind::Integer, LONG_MAX),
-    ("flush.ms", TopicSettingKind::Integer, LONG_MAX),
-    ("follower.replication.throttled.replicas", TopicSettingKind::Replicas, Some("")),
-    ("index.interval.bytes", TopicSettingKind::Integer, Some("4096")),
-    ("internal.segment.bytes", TopicSettingKind::Integer, None),
-    ("leader.replication.throttled.replicas", TopicSettingKind::Replicas, Some("")),
-    ("local.retention.bytes", TopicSettingKind::Integer, Some("-2")),
-    ("local.retention.ms", TopicSettingKind::Integer, Some("-2")),
-    ("max.compaction.lag.ms", TopicSettingKind::Integer, LONG_MAX),
-    ("max.decompressed.message.bytes", TopicSettingKind::Integer, Some("2147483639")),
-    (MESSAGE_BYTES_MAX, TopicSettingKind::Count, None),
+    ("compression.zstd.level", TopicSettingValueType::Integer, Some("3")),
+    ("delete.retention.ms", TopicSettingValueType::Integer, Some("86400000")),
+    ("file.delete.delay.ms", TopicSettingValueType::Integer, Some("60000")),
+    ("flush.messages", TopicSettingValueType::Integer, LONG_MAX),
+    ("flush.ms", TopicSettingValueType::Integer, LONG_MAX),
+    ("follower.replication.throttled.replicas", TopicSettingValueType::Replicas, Some("")),
+    ("index.interval.bytes", TopicSettingValueType::Integer, Some("4096")),
+    ("internal.segment.bytes", TopicSettingValueType::Integer, None),
+    ("leader.replication.throttled.replicas", TopicSettingValueType::Replicas, Some("")),
+    ("local.retention.bytes", TopicSettingValueType::Integer, Some("-2")),
+    ("local.retention.ms", TopicSettingValueType::Integer, Some("-2")),
+    ("max.compaction.lag.ms", TopicSettingValueType::Integer, LONG_MAX),
+    ("max.decompressed.message.bytes", TopicSettingValueType::Integer, Some("2147483639")),
+    (MESSAGE_BYTES_MAX, TopicSettingValueType::Count, None),
     ("message.downconversion.enable", FLAG, None),
-    ("message.format.version", TopicSettingKind::Version, None),
-    (AFTER_MAX, TopicSettingKind::Count, LONG_MAX),
-    (BEFORE_MAX, TopicSettingKind::Count, LONG_MAX),
-    (DIFFERENCE_MAX, TopicSettingKind::Count, None),
-    (TIMESTAMP_TYPE, TopicSettingKind::OneOf(&["CreateTime", APPEND_TIME]), Some("CreateTime")),
-    ("min.cleanable.dirty.ratio", TopicSettingKind::Ratio, Some("0.5")),
-    ("min.compaction.lag.ms", TopicSettingKind::Integer, Some("0")),
-    ("min.insync.replicas", TopicSettingKind::Integer, None),
+    ("message.format.version", TopicSettingValueType::Version, None),
+    (AFTER_MAX, TopicSettingValueType::Count, LONG_MAX),
+    (BEFORE_MAX, TopicSettingValueType::Count, LONG_MAX),
+    (DIFFERENCE_MAX, TopicSettingValueType::Count, None),
+    (
+        TIMESTAMP_TYPE,
+        TopicSettingValueType::OneOf(&["CreateTime", APPEND_TIME]),
+        Some("CreateTime"),
+    ),
+    ("min.cleanable.dirty.ratio", TopicSettingValueType::Ratio, Some("0.5")),
+    ("min.compaction.lag.ms", TopicSettingValueType::Integer, Some("0")),
+    ("min.insync.replicas", TopicSettingValueType::Integer, None),
     ("preallocate", FLAG, FALSE),
     ("remote.log.copy.disable", FLAG, FALSE),
     ("remote.log.delete.on.disable", FLAG, FALSE),
     ("remote.storage.enable", FLAG, FALSE),
-    ("segment.index.bytes", TopicSettingKind::Integer, Some("10485760")),
-    ("segment.jitter.ms", TopicSettingKind::Integer, Some("0")),
+    ("segment.index.bytes", TopicSettingValueType::Integer, Some("10485760")),
+    ("segment.jitter.ms", TopicSettingValueType::Integer, Some("0")),
     ("unclean.leader.election.enable", FLAG, FALSE),
 ];
 
@@ -140,18 +144,18 @@ pub fn is_topic_only(name: &str) -> bool {
 }
 
 /// Returns the type of a setting under the protocol version `protocol`, and the first version that accepts the setting.
-pub(super) fn kind_of(name: &str, protocol: u32) -> Option<(TopicSettingKind, u32)> {
+pub(super) fn kind_of(name: &str, protocol: u32) -> Option<(TopicSettingValueType, u32)> {
     let kind = match name {
-        RECORD_BYTES => return Some((TopicSettingKind::Length, COLD_FILES_SINCE)),
+        RECORD_BYTES => return Some((TopicSettingValueType::Length, COLD_FILES_SINCE)),
         KEY_INDEX => return Some((FLAG, TABLES_SINCE)),
-        LOCAL_RETENTION => return Some((TopicSettingKind::Age, TIERING_SINCE)),
-        LOCAL_RETENTION_BYTES => return Some((TopicSettingKind::Size, TIERING_SINCE)),
+        LOCAL_RETENTION => return Some((TopicSettingValueType::Age, TIERING_SINCE)),
+        LOCAL_RETENTION_BYTES => return Some((TopicSettingValueType::Size, TIERING_SINCE)),
         CLEANUP if protocol < COLD_FILES_SINCE => {
-            TopicSettingKind::OneOf(&CLEANUPS[..FIRST_CLEANUPS])
+            TopicSettingValueType::OneOf(&CLEANUPS[..FIRST_CLEANUPS])
         }
-        CLEANUP => TopicSettingKind::OneOf(CLEANUPS),
+        CLEANUP => TopicSettingValueType::OneOf(CLEANUPS),
         _ if hidden_settings::is_hidden_setting(name) => return hidden_settings::kind_of(name),
-        _ if native_setting_name(name).is_some() => TopicSettingKind::Integer,
+        _ if native_setting_name(name).is_some() => TopicSettingValueType::Integer,
         _ => KAFKA.iter().find(|(known, ..)| *known == name)?.1,
     };
     Some((kind, CLEANUP_SINCE))

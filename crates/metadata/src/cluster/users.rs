@@ -218,7 +218,7 @@ fn altered(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::{CatalogueRecord, CatalogueReplay, OnBehalf, RecordReplayOutcome};
+    use crate::cluster::{CatalogueLogReplayer, CatalogueRecord, OnBehalf, RecordReplayOutcome};
     use duramen_model::Offset;
 
     fn set(name: &str, mechanism: Scram, version: u8) -> UserChange {
@@ -251,11 +251,11 @@ mod tests {
     }
 
     /// Returns a replay that starts from a snapshot with this protocol and these users.
-    fn replay(protocol: u32, users: &Users) -> CatalogueReplay {
+    fn replay(protocol: u32, users: &Users) -> CatalogueLogReplayer {
         let catalogue = Catalogue { cluster_id: "c".into(), protocol, ..Catalogue::default() };
         let users = users.clone();
         let at = Offset(5);
-        let mut replay = CatalogueReplay::from(at);
+        let mut replay = CatalogueLogReplayer::from(at);
         replay
             .apply_record(at, &CatalogueRecord::Snapshot { catalogue, users, at }.encode())
             .unwrap();
@@ -264,7 +264,7 @@ mod tests {
 
     #[test]
     fn users_need_the_protocol_and_the_permission_and_are_in_snapshots() {
-        let rejection = |replay: &mut CatalogueReplay, by| {
+        let rejection = |replay: &mut CatalogueLogReplayer, by| {
             let record = CatalogueRecord::Users { change: set("ada", Scram::Sha256, 1), by };
             match replay.apply_record(replay.next(), &record.encode()).unwrap() {
                 RecordReplayOutcome::Applied(outcome) => outcome.err(),

@@ -20,8 +20,8 @@ mod tests;
 mod wording;
 
 pub use culprits::AlertSubject;
-pub use partition::{PartitionBaselines, ReplicaCounterSample};
-pub use planned_stops::PlannedStops;
+pub use partition::{ReplicaCounterSample, ReplicaMetricBaselines};
+pub use planned_stops::AnnouncedNodeShutdowns;
 pub use services::{Condition, DAMAGE, DEAD_LETTERS, STUCK_GROUP, ServiceAlert, ServiceAlerts};
 pub use signal::{Departure, Quantity};
 pub use space::FreeDiskSpaceHistory;

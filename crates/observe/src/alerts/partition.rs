@@ -39,7 +39,7 @@ pub struct ReplicaCounterSample {
 
 /// The learned baselines of one replica.
 #[derive(Debug)]
-pub struct PartitionBaselines {
+pub struct ReplicaMetricBaselines {
     name: PartitionName,
     last: (Duration, ReplicaCounterSample),
     /// The leader's last log index at earlier measurements, each with the time at which it was first seen.
@@ -52,7 +52,7 @@ pub struct PartitionBaselines {
     restarts: RollingBaseline,
 }
 
-impl PartitionBaselines {
+impl ReplicaMetricBaselines {
     /// Starts watching a replica whose counters were zero at `since`.
     pub fn new(name: PartitionName, since: Duration) -> Self {
         Self {

@@ -9,13 +9,13 @@ const RESTART_MAX: Duration = Duration::from_secs(600);
 
 /// The nodes that have announced a shutdown.
 #[derive(Debug, Default)]
-pub struct PlannedStops {
+pub struct AnnouncedNodeShutdowns {
     stopped: BTreeSet<NodeId>,
     /// The time at which each of the recent stops was first seen.
     recent: BTreeMap<NodeId, Duration>,
 }
 
-impl PlannedStops {
+impl AnnouncedNodeShutdowns {
     /// Records the nodes that have left according to gossip.
     pub fn observe(&mut self, stopped: BTreeSet<NodeId>, now: Duration) {
         self.recent.extend(stopped.difference(&self.stopped).map(|node| (*node, now)));
@@ -35,7 +35,7 @@ mod tests {
 
     #[test]
     fn each_stop_excuses_a_node_for_a_while() {
-        let mut stops = PlannedStops::default();
+        let mut stops = AnnouncedNodeShutdowns::default();
         let looks =
             [(0, false), (1, true), (10, true), (11, true), (12, false), (13, true), (14, false)];
         let excused = looks.map(|(minute, has_left)| {

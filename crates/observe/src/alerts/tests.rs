@@ -30,7 +30,7 @@ const USUAL: PartitionLoad = PartitionLoad {
 
 #[derive(Default)]
 struct AlertHarness {
-    watches: Vec<PartitionBaselines>,
+    watches: Vec<ReplicaMetricBaselines>,
     sample: ReplicaCounterSample,
     now: Duration,
     alerts: Alerts,
@@ -40,7 +40,7 @@ impl AlertHarness {
     /// Creates partitions that have had the usual load for a minute.
     fn of(partitions: u32) -> Self {
         let watch =
-            |n| PartitionBaselines::new((TopicName::new("orders").unwrap(), n), Duration::ZERO);
+            |n| ReplicaMetricBaselines::new((TopicName::new("orders").unwrap(), n), Duration::ZERO);
         let mut world = Self { watches: (0..partitions).map(watch).collect(), ..Self::default() };
         world.run(MINUTE, USUAL);
         world

@@ -56,7 +56,7 @@ pub struct CrashStore {
     logger: Logger,
     /// A weak reference to this store, which is handed to the writer thread.
     weak_self: Weak<Self>,
-    state: Mutex<CrashStoreState>,
+    state: Mutex<CrashReportWriterState>,
 }
 
 // `CrashStore` implemented the unwind safety traits in released versions, so it must keep them. They are sound because
@@ -65,7 +65,7 @@ impl std::panic::RefUnwindSafe for CrashStore {}
 impl std::panic::UnwindSafe for CrashStore {}
 
 #[derive(Debug, Default)]
-struct CrashStoreState {
+struct CrashReportWriterState {
     queue: VecDeque<(CrashReport, Option<u32>)>,
     is_writing: bool,
     throttles: HashMap<(Box<str>, CrashEvent), CrashReportThrottle>,
@@ -143,7 +143,7 @@ impl CrashStore {
         state.queue.is_empty() && !state.is_writing
     }
 
-    fn state(&self) -> MutexGuard<'_, CrashStoreState> {
+    fn state(&self) -> MutexGuard<'_, CrashReportWriterState> {
         self.state.lock()
     }
 

@@ -60,7 +60,7 @@ pub fn start_on(
     clock: Arc<dyn Clock>,
 ) -> (Logger, LoggerHandle) {
     let writes = Arc::new(AtomicU64::new(0));
-    let writer = CountingWriter { inner: writer, writes: Arc::clone(&writes) };
+    let writer = WriteCallCounter { inner: writer, writes: Arc::clone(&writes) };
     let writer = LineWriter::with_capacity(LINE_BYTES, writer);
     let (core, guard) = match format {
         LogFormat::Text => writer_thread(lines::TextDrain::new(writer)),
@@ -98,12 +98,12 @@ where
 
 /// A writer that counts its completed writes. At shutdown, the count shows whether the output is progressing or
 /// blocked.
-struct CountingWriter<W> {
+struct WriteCallCounter<W> {
     inner: W,
     writes: Arc<AtomicU64>,
 }
 
-impl<W: Write> Write for CountingWriter<W> {
+impl<W: Write> Write for WriteCallCounter<W> {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
         let written = self.inner.write(bytes);
         self.writes.fetch_add(1, Ordering::Relaxed);

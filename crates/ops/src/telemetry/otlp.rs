@@ -23,7 +23,7 @@ const ERROR: i32 = 2;
 
 /// An error in an export to a collector.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum CollectorError {
+pub(super) enum OtlpExportError {
     #[error("no connection to {endpoint}: {cause}")]
     Unreachable { endpoint: String, cause: String },
     #[error("{endpoint} refused: {cause}")]
@@ -56,7 +56,7 @@ impl OtlpClient {
         &self,
         spans: Vec<SpanRecord>,
         at_most: Duration,
-    ) -> Result<(), CollectorError> {
+    ) -> Result<(), OtlpExportError> {
         let scope_spans = ScopeSpans {
             scope: Some(scope()),
             spans: spans.into_iter().map(to_span).collect(),
@@ -82,7 +82,7 @@ impl OtlpClient {
         snapshot: &Snapshot,
         now_ns: u64,
         at_most: Duration,
-    ) -> Result<(), CollectorError> {
+    ) -> Result<(), OtlpExportError> {
         let times = (self.start_ns, now_ns);
         let metrics = snapshot.families().map(|(family, found)| to_metric(family, &found, times));
         let scope_metrics = ScopeMetrics {
@@ -104,17 +104,17 @@ impl OtlpClient {
         timeout(at_most, exporting).await.unwrap_or_else(|_| Err(self.timeout_error(at_most)))
     }
 
-    fn unreachable_error(&self, error: &dyn std::error::Error) -> CollectorError {
+    fn unreachable_error(&self, error: &dyn std::error::Error) -> OtlpExportError {
         let cause = duramen_model::with_causes(error);
-        CollectorError::Unreachable { endpoint: self.endpoint.clone(), cause }
+        OtlpExportError::Unreachable { endpoint: self.endpoint.clone(), cause }
     }
 
-    fn rejection_error(&self, cause: &str) -> CollectorError {
-        CollectorError::Refused { endpoint: self.endpoint.clone(), cause: cause.to_owned() }
+    fn rejection_error(&self, cause: &str) -> OtlpExportError {
+        OtlpExportError::Refused { endpoint: self.endpoint.clone(), cause: cause.to_owned() }
     }
 
-    fn timeout_error(&self, after: Duration) -> CollectorError {
-        CollectorError::Timeout { endpoint: self.endpoint.clone(), after }
+    fn timeout_error(&self, after: Duration) -> OtlpExportError {
+        OtlpExportError::Timeout { endpoint: self.endpoint.clone(), after }
     }
 }
 

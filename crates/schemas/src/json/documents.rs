@@ -43,7 +43,7 @@ struct EnclosingSchemaResource<'d> {
 
 /// The meaning of a JSON value at its position in a schema.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum SchemaOrLiteralPosition {
+enum JsonValueRoleInSchema {
     /// A schema, or an array of schemas.
     Schema,
     /// An object of schemas, whose keys are not keywords.
@@ -52,7 +52,7 @@ enum SchemaOrLiteralPosition {
     Data,
 }
 
-impl SchemaOrLiteralPosition {
+impl JsonValueRoleInSchema {
     fn of_member(self, key: &str) -> Self {
         match (self, key) {
             (Self::Data, _) | (Self::Schema, "enum" | "const" | "default" | "examples") => {
@@ -130,17 +130,17 @@ impl<'d> SchemaDocuments<'d> {
         for (_, value) in named.iter().rev() {
             let scope =
                 EnclosingSchemaResource { resource: value, draft: value["$schema"].as_str() };
-            open.push((whole(value), scope, SchemaOrLiteralPosition::Schema));
+            open.push((whole(value), scope, JsonValueRoleInSchema::Schema));
         }
         while let Some((place @ SubschemaRef { value, base }, outer, role)) = open.pop() {
             let scope =
-                if role == SchemaOrLiteralPosition::Schema { outer.inner(value) } else { outer };
+                if role == JsonValueRoleInSchema::Schema { outer.inner(value) } else { outer };
             let id = id_of(value);
             if let Some(anchor) =
                 value["$anchor"].as_str().or(id.and_then(|id| id.strip_prefix('#')))
             {
                 documents.anchors_by_base.insert((base, anchor), value);
-                if role == SchemaOrLiteralPosition::Schema {
+                if role == JsonValueRoleInSchema::Schema {
                     documents.anchors.insert((scope.resource, anchor), value);
                 }
             }

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 /// The rule for which map entries occupy a message index.
 #[derive(Debug, Clone, Copy)]
-pub enum MapEntryIndexing {
+pub enum MapEntryIndexingRule {
     /// Only map entries that the source declares as explicit messages take an index. This is Confluent's rule.
     Text,
     /// All map entries take an index, as in Confluent's Python serializer.
@@ -36,12 +36,12 @@ impl MessageIndexes {
     fn children<'a>(
         &'a self,
         parent: &'a MessageDescriptor,
-        indexing: MapEntryIndexing,
+        indexing: MapEntryIndexingRule,
     ) -> impl Iterator<Item = MessageDescriptor> + 'a {
         parent.child_messages().filter(move |child| match indexing {
-            MapEntryIndexing::Text => !self.implicit_entries.contains(child.full_name()),
-            MapEntryIndexing::AllEntries => true,
-            MapEntryIndexing::NoEntries => !child.is_map_entry(),
+            MapEntryIndexingRule::Text => !self.implicit_entries.contains(child.full_name()),
+            MapEntryIndexingRule::AllEntries => true,
+            MapEntryIndexingRule::NoEntries => !child.is_map_entry(),
         })
     }
 
@@ -50,7 +50,7 @@ impl MessageIndexes {
     pub fn read<'b>(
         &self,
         mut body: &'b [u8],
-        indexing: MapEntryIndexing,
+        indexing: MapEntryIndexingRule,
     ) -> Option<(MessageDescriptor, &'b [u8])> {
         // An empty path means the first message.
         let levels = read_number(&mut body)?;
@@ -69,7 +69,7 @@ impl MessageIndexes {
         let mut current = message.clone();
         while let Some(parent) = current.parent_message() {
             indexes.extend(
-                self.children(&parent, MapEntryIndexing::Text).position(|it| it == current),
+                self.children(&parent, MapEntryIndexingRule::Text).position(|it| it == current),
             );
             current = parent;
         }
@@ -84,7 +84,7 @@ impl MessageIndexes {
     }
 
     /// Lists the nested messages other than map entries, each with its index in its parent.
-    pub fn nested(&self, indexing: MapEntryIndexing) -> Vec<(MessageDescriptor, usize)> {
+    pub fn nested(&self, indexing: MapEntryIndexingRule) -> Vec<(MessageDescriptor, usize)> {
         let mut nested = Vec::new();
         let mut parents = Vec::from_iter(self.file.messages());
         while let Some(parent) = parents.pop() {
@@ -99,8 +99,8 @@ impl MessageIndexes {
     }
 
     /// Returns whether `indexing` gives any message another index than Confluent's rule does.
-    pub fn differ_with(&self, indexing: MapEntryIndexing) -> bool {
-        self.nested(indexing) != self.nested(MapEntryIndexing::Text)
+    pub fn differ_with(&self, indexing: MapEntryIndexingRule) -> bool {
+        self.nested(indexing) != self.nested(MapEntryIndexingRule::Text)
     }
 
     /// Reorders the nested messages in the file's `FileDescriptorProto`, so that each message's position equals its

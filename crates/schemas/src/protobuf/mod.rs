@@ -15,7 +15,7 @@ use crate::limits::SCHEMA_BYTES_MAX;
 use crate::{Error, Import, ParsedSchemaBody, Schema};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use indexes::{MapEntryIndexing, MessageIndexes};
+use indexes::{MapEntryIndexingRule, MessageIndexes};
 use print::DeclarationOrder;
 use prost::Message;
 use prost_reflect::prost_types::FileDescriptorProto;
@@ -150,18 +150,18 @@ impl ProtobufSchema {
     pub fn lookup_form(&self, normalize: bool) -> String {
         let order = if normalize { DeclarationOrder::Sorted } else { DeclarationOrder::OneofsLast };
         let mut form = print::for_comparison(&self.file, order);
-        for (message, index) in self.indexes.nested(MapEntryIndexing::Text) {
+        for (message, index) in self.indexes.nested(MapEntryIndexingRule::Text) {
             form.push_str(&format!("{} at {index}\n", message.full_name()));
         }
         form
     }
 
     pub fn has_message_after_map(&self) -> bool {
-        self.indexes.differ_with(MapEntryIndexing::AllEntries)
+        self.indexes.differ_with(MapEntryIndexingRule::AllEntries)
     }
 
     pub fn has_message_after_spelled_entry(&self) -> bool {
-        self.indexes.differ_with(MapEntryIndexing::NoEntries)
+        self.indexes.differ_with(MapEntryIndexingRule::NoEntries)
     }
 
     pub fn mark_indexes_ambiguous(&mut self) {

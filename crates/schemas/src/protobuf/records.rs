@@ -1,7 +1,7 @@
 //! Converts Protobuf records to and from JSON. Each record begins with message indexes, which identify its message type
 //! within the schema.
 
-use super::indexes::MapEntryIndexing;
+use super::indexes::MapEntryIndexingRule;
 use super::{ProtobufSchema, floats};
 use crate::{Error, text};
 use prost::Message;
@@ -38,8 +38,11 @@ impl ProtobufSchema {
         }
         // Interpret the message indexes by Confluent's rule first. If they match no message, try the rules of the
         // clients that count map entries differently.
-        let indexings =
-            [MapEntryIndexing::Text, MapEntryIndexing::AllEntries, MapEntryIndexing::NoEntries];
+        let indexings = [
+            MapEntryIndexingRule::Text,
+            MapEntryIndexingRule::AllEntries,
+            MapEntryIndexingRule::NoEntries,
+        ];
         let named = indexings.into_iter().find_map(|indexing| self.indexes.read(body, indexing));
         let (message, bytes) = match named {
             Some(reading) => reading,
@@ -56,8 +59,8 @@ impl ProtobufSchema {
         if !self.is_ambiguous {
             return None;
         }
-        let by_text = self.indexes.read(body, MapEntryIndexing::Text)?;
-        let with_entries = self.indexes.read(body, MapEntryIndexing::AllEntries)?;
+        let by_text = self.indexes.read(body, MapEntryIndexingRule::Text)?;
+        let with_entries = self.indexes.read(body, MapEntryIndexingRule::AllEntries)?;
         (by_text.0 != with_entries.0).then_some([by_text, with_entries])
     }
 

@@ -16,14 +16,14 @@ const CHANGES_MAX: usize = 1_000;
 
 /// The progress of the periodic cleanup.
 #[derive(Debug, Default)]
-pub(super) struct OffsetCleanup {
+pub(super) struct OffsetCleanupProgress {
     /// The monotonic time at which the next round begins.
     pub due: Duration,
     /// The group at which the current round resumes, or `None` between rounds.
     next: Option<Bound<Arc<str>>>,
 }
 
-impl OffsetCleanup {
+impl OffsetCleanupProgress {
     pub fn from(due: Duration) -> Self {
         Self { due, next: None }
     }
@@ -37,7 +37,7 @@ impl GroupCoordinatorState {
     /// Cleans up the committed offsets of the next batch of groups, if a scan over all groups is due or in progress.
     pub(super) fn clean(&mut self, step: &mut GroupEventInputsAndEffects) {
         if self.cleanup.next.is_none() && self.cleanup.due <= step.now.monotonic {
-            self.cleanup = OffsetCleanup {
+            self.cleanup = OffsetCleanupProgress {
                 due: step.now.monotonic + CLEANUP_INTERVAL,
                 next: Some(Bound::Unbounded),
             };

@@ -6,7 +6,7 @@ use super::step::GroupEventInputsAndEffects;
 use super::stored;
 use duramen_api::groups::assigned::ConsumerGroupError;
 use duramen_api::groups::{
-    COMMIT_BYTES_MAX, CommitOffsets, CommittedOffset, GroupError, GroupResponse,
+    COMMIT_BYTES_MAX, CommitGroupOffsetsRequest, CommittedOffset, GroupError, GroupResponse,
     POSITION_TEXT_BYTES_MAX, POSITIONS_MAX, TopicPartition, consumer,
 };
 use duramen_model::{Timestamp, TopicId, TopicName};
@@ -30,7 +30,7 @@ pub(super) struct CommittedOffsetEntry {
 impl Group {
     pub fn commit(
         &mut self,
-        commit: CommitOffsets,
+        commit: CommitGroupOffsetsRequest,
         step: &mut GroupEventInputsAndEffects,
     ) -> Result<GroupResponse, GroupError> {
         self.check_committer(&commit, step)?;
@@ -83,7 +83,7 @@ impl Group {
     /// member is accepted only if the group has no members.
     pub fn check_committer(
         &mut self,
-        commit: &CommitOffsets,
+        commit: &CommitGroupOffsetsRequest,
         step: &GroupEventInputsAndEffects,
     ) -> Result<(), GroupError> {
         let Some(by) = &commit.by else {

@@ -34,8 +34,8 @@ mod stored;
 mod tests;
 mod topics;
 
-pub use consumer::{ListedTopic, TopicList, compile_pattern, reencode_member};
-pub use restored::{CorrectedGroupRecord, correction};
+pub use consumer::{ClusterTopicsSnapshot, TopicSnapshotEntry, compile_pattern, reencode_member};
+pub use restored::{RestoredRecordCorrection, correction};
 pub use restoring::{StoredGroupOffset, partition_of_group};
 pub use share::{reencode_share, stored_share_settings};
 pub use step::GroupCoordinatorOptions;
@@ -45,7 +45,7 @@ use super::state_machine::{
     MonotonicAndWallTime, PendingRequestId, Service, StateChangesAndResponses,
 };
 use bytes::Bytes;
-use cleanup::OffsetCleanup;
+use cleanup::OffsetCleanupProgress;
 use duramen_api::groups::assigned::{
     ConsumerGroupError, ConsumerGroupRequest, ConsumerGroupResponse, GroupType,
 };
@@ -136,7 +136,7 @@ pub struct GroupCoordinatorState {
     options: GroupCoordinatorOptions,
     topics: Arc<dyn TopicLookup>,
     /// A snapshot of `topics`, created once a group needs it.
-    topic_list: Option<Arc<TopicList>>,
+    topic_list: Option<Arc<ClusterTopicsSnapshot>>,
     /// Whether this node's catalogue has been confirmed as current since this replica became the leader. The
     /// confirmation arrives as a [`GroupCoordinatorRequest::CleanUp`].
     are_topics_confirmed: bool,
@@ -144,7 +144,7 @@ pub struct GroupCoordinatorState {
     groups: BTreeMap<Arc<str>, Group>,
     /// The time of each group's next tick.
     timers: BTreeSet<(Duration, Arc<str>)>,
-    cleanup: OffsetCleanup,
+    cleanup: OffsetCleanupProgress,
     /// The offsets committed within open transactions.
     pending: pending::PendingTransactionOffsets,
     shares: share::ShareGroupTable,
@@ -171,7 +171,7 @@ impl GroupCoordinatorState {
             rng: Chance::new(seed),
             groups: BTreeMap::new(),
             timers: BTreeSet::new(),
-            cleanup: OffsetCleanup::default(),
+            cleanup: OffsetCleanupProgress::default(),
             pending: pending::PendingTransactionOffsets::default(),
             shares: share::ShareGroupTable::default(),
             unreadable: BTreeMap::new(),
@@ -389,7 +389,7 @@ impl Service for GroupCoordinatorState {
         let now = now.monotonic;
         self.timers.clear();
         self.are_topics_confirmed = false;
-        self.cleanup = OffsetCleanup::from(now);
+        self.cleanup = OffsetCleanupProgress::from(now);
         for (id, group) in &mut self.groups {
             if group.restore(now).is_err() {
                 self.unreadable

@@ -9,8 +9,8 @@ use super::step::GroupEventInputsAndEffects;
 use super::{GroupCoordinatorState, stored};
 use bytes::{Buf, BufMut, Bytes};
 use duramen_api::groups::{
-    CallerPermissions, CommitOffsets, GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupError, GroupRequest,
-    GroupResponse, TopicPartition,
+    CallerPermissions, CommitGroupOffsetsRequest, GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupError,
+    GroupRequest, GroupResponse, TopicPartition,
 };
 use duramen_api::transactions::TxnOffsetsRequest;
 use duramen_model::batch::Marker;
@@ -252,7 +252,7 @@ impl GroupCoordinatorState {
         &mut self,
         key: GroupProducerKey,
         number: u32,
-        commit: CommitOffsets,
+        commit: CommitGroupOffsetsRequest,
         by: &CallerPermissions,
         step: &mut GroupEventInputsAndEffects,
     ) -> Result<(), GroupError> {

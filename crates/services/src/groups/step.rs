@@ -1,7 +1,7 @@
 //! The context for handling one request or timer: its inputs, and the changes and responses that it produces.
 
 use super::permission::MemberPrincipal;
-use super::{GroupCoordinatorResponse, TopicList, TopicLookup};
+use super::{ClusterTopicsSnapshot, GroupCoordinatorResponse, TopicLookup};
 use crate::state_machine::{
     KeyValueUpdate, MonotonicAndWallTime, PendingRequestId, StateChangesAndResponses,
 };
@@ -44,7 +44,7 @@ pub(super) struct GroupEventInputsAndEffects {
     pub options: GroupCoordinatorOptions,
     pub topics: Arc<dyn TopicLookup>,
     /// A snapshot of the cluster's topics. It is empty until the coordinator has to assign partitions.
-    pub topic_list: Arc<TopicList>,
+    pub topic_list: Arc<ClusterTopicsSnapshot>,
     /// Whether `topics` includes all topics that earlier coordinators knew.
     pub are_topics_confirmed: bool,
     /// The client that sent the join request being handled.

@@ -104,7 +104,7 @@ pub(super) fn encode_offset(committed: &CommittedOffsetEntry) -> Bytes {
 pub(super) fn read_offset(value: &[u8]) -> Result<CommittedOffsetEntry, UnreadableGroupRecord> {
     let stores_topic = value.first() == Some(&VERSION_WITH_TOPIC_ID);
     let version = if stores_topic { VERSION_WITH_TOPIC_ID } else { VERSION };
-    let mut reader = ValueReader::new(Bytes::copy_from_slice(value), version)?;
+    let mut reader = RecordValueReader::new(Bytes::copy_from_slice(value), version)?;
     let offset = reader.0.try_get_i64()?;
     let leader_epoch = reader.0.try_get_i32()?;
     let at = Timestamp(reader.0.try_get_i64()?);
@@ -141,7 +141,7 @@ pub(super) fn encode_group(group: &Group) -> Bytes {
 
 /// Decodes a record written by [`encode_group`]. Fields that are not stored get their default values.
 pub(super) fn read_group(value: Bytes) -> Result<Group, UnreadableGroupRecord> {
-    let mut reader = ValueReader::new(value, VERSION)?;
+    let mut reader = RecordValueReader::new(value, VERSION)?;
     let mut group = Group {
         generation: reader.0.try_get_i32()?,
         stored_at: Timestamp(reader.0.try_get_i64()?),
@@ -172,9 +172,9 @@ pub(super) fn put(value: &mut Vec<u8>, bytes: &[u8]) {
 }
 
 /// A cursor over a record's value. The bytes that it returns share the value's memory.
-pub(super) struct ValueReader(pub Bytes);
+pub(super) struct RecordValueReader(pub Bytes);
 
-impl ValueReader {
+impl RecordValueReader {
     pub fn new(mut value: Bytes, version: u8) -> Result<Self, UnreadableGroupRecord> {
         if value.try_get_u8()? == version { Ok(Self(value)) } else { Err(UnreadableGroupRecord) }
     }

@@ -1,7 +1,7 @@
 //! Ties committed offsets to their topic. A topic that is recreated under the same name has a new id, so each offset
 //! stores the topic id, and is removed once the catalogue shows that its topic is gone.
 
-use super::TopicList;
+use super::ClusterTopicsSnapshot;
 use super::group::Group;
 use super::step::GroupEventInputsAndEffects;
 use super::stored;
@@ -19,7 +19,7 @@ pub trait TopicLookup: Send + Sync + fmt::Debug {
     fn version(&self) -> TopicMetadataVersion;
 
     /// Returns all topics, or `None` if `known` is still current.
-    fn list(&self, known: &TopicList) -> Option<TopicList>;
+    fn list(&self, known: &ClusterTopicsSnapshot) -> Option<ClusterTopicsSnapshot>;
 }
 
 /// A version of the catalogue, for detecting changes to its topics.

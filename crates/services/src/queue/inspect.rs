@@ -2,8 +2,10 @@
 //! messages of a queue.
 
 use super::stored::StoredState as State;
-use super::{QueueShard, QueueShardResponse, ShardLeasedMessage};
-use duramen_api::queue::{ANSWER_BYTES_MAX, ListCursor, ListRequest, MessageRef, QueueError};
+use super::{MessageLeasedFromShard, QueueShard, QueueShardResponse};
+use duramen_api::queue::{
+    ANSWER_BYTES_MAX, ListDelayedOrLeasedRequest, MessageListingCursor, MessageRef, QueueError,
+};
 
 /// The maximum number of timers to scan for one page of a listing. The timers of all queues are interleaved, so a scan
 /// may pass many timers that belong to other queues.
@@ -13,10 +15,10 @@ const CURSOR_BYTES: usize = 64;
 
 impl QueueShard {
     /// Describes the message at slab index `at`, without its content. The caller must read the content from the log.
-    pub(super) fn describe_message(&self, at: u32) -> ShardLeasedMessage {
+    pub(super) fn describe_message(&self, at: u32) -> MessageLeasedFromShard {
         let message = self.messages.get(at);
         let status = self.messages.status(at);
-        ShardLeasedMessage {
+        MessageLeasedFromShard {
             id: self.id(message.id),
             attempt: message.attempts,
             stored: None,
@@ -44,7 +46,7 @@ impl QueueShard {
     /// Returns one page of a queue's delayed or leased messages, ordered by the time at which their timers are due.
     pub(super) fn list(
         &self,
-        ListRequest { queue, leased, limit, from }: &ListRequest,
+        ListDelayedOrLeasedRequest { queue, leased, limit, from }: &ListDelayedOrLeasedRequest,
     ) -> QueueShardResponse {
         let state = if *leased { State::Leased } else { State::Delayed };
         let leader =
@@ -67,7 +69,10 @@ impl QueueShard {
             let is_full =
                 !listed.is_empty() && (listed.len() >= *limit || bytes > ANSWER_BYTES_MAX);
             if (is_wanted && is_full) || looked_at == STEP_TIMERS_MAX {
-                return QueueShardResponse::Listed(listed, Some(ListCursor { leader, due, place }));
+                return QueueShardResponse::Listed(
+                    listed,
+                    Some(MessageListingCursor { leader, due, place }),
+                );
             }
             if is_wanted {
                 listed.push(self.describe_message(place));

@@ -29,11 +29,11 @@ mod tests;
 mod unique;
 
 pub use outbox::{
-    JobResultAppendReport, OutgoingJobResult, RejectedJobResult, ResultPartition,
-    ResultRejectionCause,
+    JobResultAppendReport, JobResultRejectionCause, OutgoingJobResult, RejectedJobResult,
+    ResultPartition,
 };
 pub use recent::RecentMessageCache;
-pub use request::{QueueShardRequest, QueueShardResponse, ShardLeasedMessage};
+pub use request::{MessageLeasedFromShard, QueueShardRequest, QueueShardResponse};
 pub use sweep::PurgeOrRedriveCursor;
 
 use super::state_machine::{
@@ -185,14 +185,14 @@ impl QueueShard {
         lease: Duration,
         now: i64,
         step: &mut StateChangesAndResponses<QueueShardResponse>,
-    ) -> Vec<ShardLeasedMessage> {
+    ) -> Vec<MessageLeasedFromShard> {
         let until = after(now, lease);
         let indexes = self.messages.lease(queue, limit, now, until);
-        let leased: Vec<ShardLeasedMessage> = indexes
+        let leased: Vec<MessageLeasedFromShard> = indexes
             .into_iter()
             .map(|at| {
                 let stored = self.recent.take(self.messages.get(at).id);
-                ShardLeasedMessage { stored, ..self.describe_message(at) }
+                MessageLeasedFromShard { stored, ..self.describe_message(at) }
             })
             .collect();
         store_event(

@@ -10,7 +10,7 @@
 //! end of its log or forgotten the producer. The outbox then begins a new producer epoch with the first pending result.
 
 use super::changes::removal;
-use super::stored::{StoredJobResult, StoredMessage, StoredSequenceNumbers};
+use super::stored::{StoredJobResult, StoredMessage, StoredResultProducerState};
 use crate::state_machine::KeyValueUpdate;
 use bytes::{BufMut, Bytes, BytesMut};
 use duramen_api::queue::{JobResultRecord, MessageId, RESULT_BYTES_MAX, TimeOrderedUniqueId};
@@ -86,12 +86,12 @@ pub struct RejectedJobResult {
     /// The epoch in which the result was sent.
     pub epoch: u32,
     /// The reason for the rejection.
-    pub cause: ResultRejectionCause,
+    pub cause: JobResultRejectionCause,
 }
 
 /// The reason why a partition rejected a result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ResultRejectionCause {
+pub enum JobResultRejectionCause {
     /// The result will never be accepted, and is dropped.
     Rejected,
     /// The topic was deleted, so this result and all later ones are dropped.
@@ -104,7 +104,7 @@ pub enum ResultRejectionCause {
 
 #[derive(Debug, Default)]
 pub(super) struct Outbox {
-    sequences: HashMap<ResultPartition, StoredSequenceNumbers>,
+    sequences: HashMap<ResultPartition, StoredResultProducerState>,
     results: BTreeMap<(ResultPartition, u64), (TimeOrderedUniqueId, StoredJobResult)>,
     result_keys: HashMap<TimeOrderedUniqueId, (ResultPartition, u64)>,
     bytes: usize,
@@ -140,19 +140,19 @@ impl Outbox {
         self.insert(id, result);
         self.set_numbers(
             target,
-            StoredSequenceNumbers { next: numbers.next + 1, ..numbers },
+            StoredResultProducerState { next: numbers.next + 1, ..numbers },
             changes,
         );
     }
 
-    fn numbers(&self, target: ResultPartition) -> StoredSequenceNumbers {
+    fn numbers(&self, target: ResultPartition) -> StoredResultProducerState {
         self.sequences.get(&target).copied().unwrap_or_default()
     }
 
     fn set_numbers(
         &mut self,
         target: ResultPartition,
-        numbers: StoredSequenceNumbers,
+        numbers: StoredResultProducerState,
         changes: &mut Vec<KeyValueUpdate>,
     ) {
         self.sequences.insert(target, numbers);
@@ -184,7 +184,7 @@ impl Outbox {
     /// Applies a record with a partition's sequence numbers. Returns false if the record is of another kind.
     pub fn apply(&mut self, key: &[u8], value: &[u8]) -> bool {
         let Some(target) = key.strip_prefix(&SEQUENCE_KEY_PREFIX) else { return false };
-        let numbers = StoredSequenceNumbers::decode(value);
+        let numbers = StoredResultProducerState::decode(value);
         if let (Ok(numbers), Some((topic, rest))) = (numbers, target.split_first_chunk())
             && let Ok(partition) = rest.try_into()
         {
@@ -214,7 +214,7 @@ impl Outbox {
     /// Returns the next results to append to `target`, in order. `shard` is the queue shard's number, which is needed
     /// to build the message ids.
     pub fn next(&self, target: ResultPartition, shard: u32) -> Vec<OutgoingJobResult> {
-        let StoredSequenceNumbers { epoch, first, .. } = self.numbers(target);
+        let StoredResultProducerState { epoch, first, .. } = self.numbers(target);
         let next = self.waiting(target).take(IN_FLIGHT_MAX).map(|(id, result)| {
             let produce = JobResultRecord {
                 topic: result.topic,
@@ -247,20 +247,20 @@ impl Outbox {
             return;
         }
         let first = first.number;
-        if cause == ResultRejectionCause::Rejected {
+        if cause == JobResultRejectionCause::Rejected {
             self.remove(id);
             changes.push(removal(id));
         }
         let last = match cause {
-            ResultRejectionCause::Deleted => return self.drop_some(target, changes),
+            JobResultRejectionCause::Deleted => return self.drop_some(target, changes),
             _ if !progress.is_upgraded => return self.rewrite(target, changes),
             // Keep the epoch, because the partition may already have stored later results. If it has not, it will
             // reject the next result as out of sequence, and a new epoch begins then.
-            ResultRejectionCause::Rejected => return,
-            ResultRejectionCause::OutOfSequence => epoch,
-            ResultRejectionCause::Fenced => epoch | (EPOCHS - 1),
+            JobResultRejectionCause::Rejected => return,
+            JobResultRejectionCause::OutOfSequence => epoch,
+            JobResultRejectionCause::Fenced => epoch | (EPOCHS - 1),
         };
-        let numbers = StoredSequenceNumbers { epoch: last.wrapping_add(1), first, ..numbers };
+        let numbers = StoredResultProducerState { epoch: last.wrapping_add(1), first, ..numbers };
         self.set_numbers(target, numbers, changes);
     }
 
@@ -294,7 +294,7 @@ impl Outbox {
             changes.push(change(id, &result));
             self.insert(id, result);
         }
-        self.set_numbers(target, StoredSequenceNumbers { epoch, next, first: 0 }, changes);
+        self.set_numbers(target, StoredResultProducerState { epoch, next, first: 0 }, changes);
     }
 }
 

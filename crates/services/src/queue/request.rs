@@ -4,9 +4,10 @@ use super::stored::{MessageSchedulingFields, StoredMessage};
 use super::{JobResultAppendReport, OutgoingJobResult, PurgeOrRedriveCursor, ResultPartition};
 use bytes::Bytes;
 use duramen_api::queue::{
-    BulkQueueAction, Delivery, EnqueueOutcome, LeaseMessagesRequest, ListCursor, ListRequest,
-    MessageId, MessageRef, MessageStatus, NewMessage, PeekReadyMessagesRequest,
-    PeekReadyMessagesResponse, QueueError, QueueStatus, SettleMessageRequest, TimeOrderedUniqueId,
+    BulkQueueAction, Delivery, EnqueueOutcome, LeaseMessagesRequest, ListDelayedOrLeasedRequest,
+    MessageId, MessageListingCursor, MessageRef, MessageStatus, NewMessage,
+    PeekReadyMessagesRequest, PeekReadyMessagesResponse, QueueError, QueueStatus,
+    SettleMessageRequest, TimeOrderedUniqueId,
 };
 use duramen_model::{Payload, Timestamp};
 use prost::Message;
@@ -45,7 +46,7 @@ pub enum QueueShardRequest {
     /// Looks up one message. The response is [`QueueShardResponse::Shown`].
     Show(MessageRef),
     /// Returns one page of a queue's delayed or leased messages. The response is [`QueueShardResponse::Listed`].
-    List(ListRequest),
+    List(ListDelayedOrLeasedRequest),
     /// Removes or redrives one message. The response is [`QueueShardResponse::MessageSwept`].
     SweepMessage(MessageRef, BulkQueueAction),
 }
@@ -56,7 +57,7 @@ pub enum QueueShardResponse {
     /// The outcome for each enqueued message.
     Enqueued(Result<Vec<EnqueueOutcome>, QueueError>),
     /// The leased messages. Empty if none became ready in time.
-    Leased(Vec<ShardLeasedMessage>),
+    Leased(Vec<MessageLeasedFromShard>),
     /// For each settle request, whether it had any effect.
     Settled(Result<Vec<bool>, QueueError>),
     /// The queues that are not empty.
@@ -72,20 +73,20 @@ pub enum QueueShardResponse {
     /// The change is stored.
     Noted,
     /// The next messages, which have not been leased.
-    Peeked(Vec<ShardLeasedMessage>),
+    Peeked(Vec<MessageLeasedFromShard>),
     /// The number of removed or moved messages, and the cursor to continue from if more may be left.
     Swept(usize, Option<PurgeOrRedriveCursor>),
     /// The message, and the queue that it is in.
-    Shown(Result<(ShardLeasedMessage, String), QueueError>),
+    Shown(Result<(MessageLeasedFromShard, String), QueueError>),
     /// The messages, and the cursor to continue from if there may be more.
-    Listed(Vec<ShardLeasedMessage>, Option<ListCursor>),
+    Listed(Vec<MessageLeasedFromShard>, Option<MessageListingCursor>),
     /// The message was removed or moved.
     MessageSwept(Result<(), QueueError>),
 }
 
 /// A leased message.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ShardLeasedMessage {
+pub struct MessageLeasedFromShard {
     pub id: MessageId,
     /// The number of times that the message has been delivered.
     pub attempt: u16,
@@ -94,7 +95,7 @@ pub struct ShardLeasedMessage {
     pub status: MessageStatus,
 }
 
-impl ShardLeasedMessage {
+impl MessageLeasedFromShard {
     /// Builds the delivery from the message's stored form. Returns `None` if a newer release stored it.
     pub fn delivery(&self, stored: Bytes) -> Option<Delivery> {
         let StoredMessage { head, payload, metadata, trace, result: _ } =

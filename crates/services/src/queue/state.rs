@@ -6,7 +6,7 @@
 
 use super::failures::DeliveryFailures;
 use super::lane::{FairnessKeyRoundRobin, FairnessKeySubqueue, ReadyMessageHeapEntry};
-use super::size::CompactMessageSize;
+use super::size::OneByteMessageSize;
 use super::stored::{MessageSchedulingFields, StoredDeliveryFailure, StoredState as State};
 use super::unique::DeduplicationKeyIndex;
 use duramen_api::queue::{
@@ -49,7 +49,7 @@ pub(super) struct Message {
     /// The maximum number of attempts, or 0 for no limit.
     attempts_max: u16,
     pub state: State,
-    size: CompactMessageSize,
+    size: OneByteMessageSize,
 }
 
 impl Message {
@@ -152,7 +152,7 @@ impl ShardMessages {
             attempts: number(head.attempts),
             attempts_max: number(head.attempts_max),
             state,
-            size: CompactMessageSize::of(stored_bytes),
+            size: OneByteMessageSize::of(stored_bytes),
         }) as u32;
         let messages = &self.messages;
         let hasher = &self.hasher;

@@ -54,7 +54,7 @@ pub(super) struct StoredJobResult {
 
 /// The producer epoch and sequence numbers with which a queue shard appends job results to one partition.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
-pub(super) struct StoredSequenceNumbers {
+pub(super) struct StoredResultProducerState {
     #[prost(uint32, tag = "1")]
     pub epoch: u32,
     #[prost(uint64, tag = "2")]

@@ -5,9 +5,9 @@ use super::{PendingTransactionMarker, stored};
 use crate::state_machine::KeyValueUpdate;
 use duramen_api::groups::GROUP_ID_BYTES_MAX;
 use duramen_api::transactions::{
-    AddTxnParticipantsRequest, EndTransaction, EndTxnFencingMode, GROUPS_MAX, PARTITIONS_MAX,
-    ProducerIdAndEpoch, TIMEOUT_MAX, TransactionCaller, TransactionDescription, TransactionError,
-    TransactionParticipant, TransactionPhase,
+    AddTxnParticipantsRequest, EndTransactionRequest, EndTxnFencingMode, GROUPS_MAX,
+    PARTITIONS_MAX, ProducerIdAndEpoch, TIMEOUT_MAX, TransactionCaller, TransactionDescription,
+    TransactionError, TransactionParticipant, TransactionPhase,
 };
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::Timestamp;
@@ -163,8 +163,12 @@ impl TransactionalIdState {
         Ok(TransactionTransitionOutcome::Changed)
     }
 
-    pub fn end(&mut self, end: EndTransaction, fresh_producer_id: i64) -> TransactionEffectResult {
-        let EndTransaction { producer, is_commit, guard } = end;
+    pub fn end(
+        &mut self,
+        end: EndTransactionRequest,
+        fresh_producer_id: i64,
+    ) -> TransactionEffectResult {
+        let EndTransactionRequest { producer, is_commit, guard } = end;
         let outcome = match self.phase {
             TransactionPhase::Committing | TransactionPhase::Committed => Some(true),
             TransactionPhase::Aborting | TransactionPhase::Aborted => Some(false),

@@ -3,7 +3,7 @@
 use super::*;
 use TransactionError::{Fenced, NotOpen, Unconfirmed, UnknownProducer};
 use duramen_api::transactions::{
-    AddTxnParticipantsRequest, EndTransaction, EndTxnFencingMode, PARTITIONS_MAX,
+    AddTxnParticipantsRequest, EndTransactionRequest, EndTxnFencingMode, PARTITIONS_MAX,
     ProducerIdAndEpoch, TIMEOUT_MAX,
 };
 use duramen_model::TopicId;
@@ -153,7 +153,7 @@ fn end(
     is_commit: bool,
     guard: EndTxnFencingMode,
 ) -> TransactionRequest {
-    TransactionRequest::End(EndTransaction { producer, is_commit, guard })
+    TransactionRequest::End(EndTransactionRequest { producer, is_commit, guard })
 }
 
 #[test]

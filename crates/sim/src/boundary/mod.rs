@@ -16,7 +16,7 @@ mod syscall;
 mod trap;
 
 pub(crate) use process::{exit, prepare_child};
-pub(crate) use symbols::{RealThread, reap};
+pub(crate) use symbols::{RealPthreadHandle, reap};
 pub(crate) use syscall::{ThreadParkingFutex, close};
 
 use crate::kernel::{self, Kernel};

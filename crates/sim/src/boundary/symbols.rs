@@ -66,7 +66,7 @@ extern "C" fn getpid() -> libc::pid_t {
 
 /// A thread's real `pthread_t`. The program gets a [`ThreadId`] instead, which is never reused.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct RealThread(pthread_t);
+pub(crate) struct RealPthreadHandle(pthread_t);
 
 #[derive(Clone, Copy)]
 struct ThreadStartArguments {
@@ -129,7 +129,7 @@ unsafe extern "C" fn pthread_detach(thread: pthread_t) -> c_int {
 }
 
 /// Waits until a thread that has exited in the simulation has really terminated, and frees its stack.
-pub(crate) fn reap(thread: RealThread) {
+pub(crate) fn reap(thread: RealPthreadHandle) {
     // SAFETY: the thread was never detached, and the scheduler hands it out only once. The caller runs inside
     // `unobserved`, so this is the real `pthread_join`.
     unsafe { pthread_join(thread.0, std::ptr::null_mut()) };
@@ -167,5 +167,5 @@ extern "C" fn end(round: *mut c_void) {
     }
     IS_SIMULATED.set(false);
     // SAFETY: the call has no arguments.
-    threads::exit(RealThread(unsafe { libc::pthread_self() }));
+    threads::exit(RealPthreadHandle(unsafe { libc::pthread_self() }));
 }

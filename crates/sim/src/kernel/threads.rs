@@ -1,10 +1,10 @@
 //! The scheduler. Only one thread runs at a time. Every other thread is blocked on its own real futex, called its gate.
 
 use super::call::Deadline;
-use super::time::{EventKey, TimelineEvent};
+use super::time::{EventKey, ScheduledKernelEvent};
 use super::{Kernel, with};
 use crate::Machine;
-use crate::boundary::{self, RealThread, ThreadParkingFutex};
+use crate::boundary::{self, RealPthreadHandle, ThreadParkingFutex};
 use std::time::Duration;
 
 /// The simulated duration of a system call. It is not zero, so that time passes even in a loop that never blocks.
@@ -38,7 +38,7 @@ pub(crate) struct ThreadScheduler {
     /// The runnable threads, without the running one.
     ready: Vec<ThreadId>,
     /// A thread that has exited in the simulation, but may still be using the heap.
-    exiting: Option<RealThread>,
+    exiting: Option<RealPthreadHandle>,
 }
 
 impl ThreadScheduler {
@@ -119,10 +119,10 @@ impl Kernel {
         loop {
             while let Some(event) = self.timeline.take_due() {
                 match event {
-                    TimelineEvent::Timeout(id) => {
+                    ScheduledKernelEvent::Timeout(id) => {
                         self.threads.all[id.0].has_timed_out = self.wake(id)
                     }
-                    TimelineEvent::Network(event) => self.on_network_event(event),
+                    ScheduledKernelEvent::Network(event) => self.on_network_event(event),
                 }
             }
             let ThreadScheduler { all, ready, running, .. } = &mut self.threads;
@@ -143,7 +143,7 @@ pub(super) fn block(until: Option<Duration>) -> bool {
     switch_thread(|kernel, id| {
         let late = kernel.rng.up_to(TIMER_SLACK);
         let timeout = until.map(|at| {
-            kernel.timeline.schedule(at.saturating_add(late), TimelineEvent::Timeout(id))
+            kernel.timeline.schedule(at.saturating_add(late), ScheduledKernelEvent::Timeout(id))
         });
         let thread = &mut kernel.threads.all[id.0];
         thread.state = ThreadRunState::Blocked;
@@ -195,7 +195,7 @@ pub(crate) fn join(id: ThreadId) {
 }
 
 /// Marks the running thread as exited, and schedules the next one.
-pub(crate) fn exit(real: RealThread) {
+pub(crate) fn exit(real: RealPthreadHandle) {
     let next = with(|kernel| {
         kernel.threads.exiting = Some(real);
         let thread = &mut kernel.threads.all[kernel.threads.running.0];

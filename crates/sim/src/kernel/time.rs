@@ -61,7 +61,7 @@ pub fn elapsed() -> Duration {
     with(|kernel| kernel.timeline.now)
 }
 
-pub(super) enum TimelineEvent {
+pub(super) enum ScheduledKernelEvent {
     Timeout(ThreadId),
     Network(NetworkEvent),
 }
@@ -72,12 +72,12 @@ pub(super) type EventKey = (Duration, u64);
 #[derive(Default)]
 pub(super) struct Timeline {
     pub(super) now: Duration,
-    events: BTreeMap<EventKey, TimelineEvent>,
+    events: BTreeMap<EventKey, ScheduledKernelEvent>,
     scheduled_count: u64,
 }
 
 impl Timeline {
-    pub(super) fn schedule(&mut self, at: Duration, event: TimelineEvent) -> EventKey {
+    pub(super) fn schedule(&mut self, at: Duration, event: ScheduledKernelEvent) -> EventKey {
         self.scheduled_count += 1;
         self.events.insert((at, self.scheduled_count), event);
         (at, self.scheduled_count)
@@ -87,7 +87,7 @@ impl Timeline {
         self.events.remove(&key);
     }
 
-    pub(super) fn take_due(&mut self) -> Option<TimelineEvent> {
+    pub(super) fn take_due(&mut self) -> Option<ScheduledKernelEvent> {
         let first = self.events.first_entry().filter(|first| first.key().0 <= self.now)?;
         Some(first.remove())
     }

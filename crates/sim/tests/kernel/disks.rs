@@ -1,7 +1,7 @@
 // Tests the contents of a machine's files after a kill or a power cut.
 
 use crate::millis;
-use duramen_sim::{Machine, PowerCut, SimulatedDiskFault, simulate};
+use duramen_sim::{Machine, PowerCutDataLoss, SimulatedDiskFault, simulate};
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -52,7 +52,7 @@ fn a_kill_keeps_everything_and_a_power_cut_only_what_was_synced() {
             ["new", "old", "back", "synced"].map(|it| Some(it.to_owned()));
         assert_eq!(texts(), [new, None, synced.clone(), synced]);
         for _ in 0..2 {
-            MACHINE.cut_power(PowerCut::Lost);
+            MACHINE.cut_power(PowerCutDataLoss::Lost);
             assert_eq!(texts(), [old.clone(), back.clone(), None, None]);
         }
         MACHINE.wipe();
@@ -73,7 +73,7 @@ fn directories_are_renamed_and_removed_durably() {
             fs::remove_dir_all(path("removed")).unwrap();
             sync("");
         });
-        MACHINE.cut_power(PowerCut::Lost);
+        MACHINE.cut_power(PowerCutDataLoss::Lost);
         assert_eq!(fs::read_dir(path("")).unwrap().count(), 1);
         assert_eq!(text("here/file").unwrap(), "content");
     });
@@ -89,7 +89,7 @@ fn a_torn_write_keeps_any_of_its_sectors_whole() {
                 let file = File::options().write(true).open(path("file")).unwrap();
                 file.write_all_at(&[1; 4], 510).unwrap();
             });
-            MACHINE.cut_power(PowerCut::Torn);
+            MACHINE.cut_power(PowerCutDataLoss::Torn);
             outcomes.insert(fs::read(path("file")).unwrap()[510..514].to_vec());
         }
         assert_eq!(
@@ -120,7 +120,7 @@ fn a_machine_pauses_at_each_step_and_its_death_frees_its_locks() {
             MACHINE.kill();
             File::open(path("")).unwrap().try_lock().unwrap();
             assert_eq!(text("file").unwrap(), if step < 3 { "old" } else { "new" });
-            MACHINE.cut_power(PowerCut::Lost);
+            MACHINE.cut_power(PowerCutDataLoss::Lost);
             assert_eq!(text("file").unwrap(), expected, "step {step}");
         }
     });
@@ -164,7 +164,7 @@ fn a_sync_that_fails_makes_nothing_durable() {
                 assert_eq!(outcome.unwrap_err().raw_os_error(), Some(libc::EIO));
             }
         });
-        MACHINE.cut_power(PowerCut::Lost);
+        MACHINE.cut_power(PowerCutDataLoss::Lost);
         assert_eq!(text("file").as_deref(), Some("old"));
     });
 }

@@ -1,7 +1,9 @@
 // Tests how peers see a machine that is killed, paused, partitioned or powered off.
 
 use crate::millis;
-use duramen_sim::{DelayedMessageKind, Machine, MessageDelay, PowerCut, elapsed, simulate};
+use duramen_sim::{
+    InjectedTcpDelayGuard, Machine, PowerCutDataLoss, TcpDelayDirection, elapsed, simulate,
+};
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream, UdpSocket};
 use std::sync::mpsc;
@@ -67,7 +69,7 @@ fn a_power_cut_is_silent_until_the_machine_is_back() {
     simulate(|| {
         start_echo_server();
         let mut stream = connect();
-        SERVER.cut_power(PowerCut::Lost);
+        SERVER.cut_power(PowerCutDataLoss::Lost);
         stream.write_all(b"b").unwrap();
         assert_eq!(read(&stream), Err(ErrorKind::WouldBlock));
         start_echo_server();
@@ -84,7 +86,7 @@ fn keep_alive_finds_a_silent_peer() {
             socket2::TcpKeepalive::new().with_time(millis(5000)).with_interval(millis(1000));
         socket2::SockRef::from(&stream).set_tcp_keepalive(&probes).unwrap();
         assert_eq!(read(&stream), Err(ErrorKind::WouldBlock));
-        SERVER.cut_power(PowerCut::Lost);
+        SERVER.cut_power(PowerCutDataLoss::Lost);
         let start = elapsed();
         assert_eq!(read(&stream), Err(ErrorKind::TimedOut));
         assert!((9..=14).contains(&(elapsed() - start).as_secs()));
@@ -159,7 +161,7 @@ fn ask_from_another_machine(byte: u8) -> thread::JoinHandle<Result<Vec<u8>, Erro
 fn a_delayed_answer_arrives_when_the_delay_ends() {
     simulate(|| {
         start_echo_server();
-        let delay = MessageDelay::new(b"x".to_vec(), DelayedMessageKind::Response);
+        let delay = InjectedTcpDelayGuard::new(b"x".to_vec(), TcpDelayDirection::Response);
         assert_eq!(ask_from_another_machine(b'y').join().unwrap(), Ok(b"y".to_vec()));
         assert!(!delay.is_holding());
         let asking = ask_from_another_machine(b'x');
@@ -179,7 +181,7 @@ fn a_delayed_request_arrives_after_its_sender_has_lost_the_connection() {
             read(&stream)
         });
         thread::sleep(millis(100));
-        let delay = MessageDelay::new(b"x".to_vec(), DelayedMessageKind::Request);
+        let delay = InjectedTcpDelayGuard::new(b"x".to_vec(), TcpDelayDirection::Request);
         assert_eq!(ask_from_another_machine(b'x').join().unwrap(), Err(ErrorKind::ConnectionReset));
         thread::sleep(millis(5_000));
         assert!(delay.is_holding() && !server.is_finished());

@@ -18,7 +18,7 @@ pub(super) struct ChildTable {
 #[derive(Debug, Default)]
 struct ChildStateCounts {
     /// Each child's contribution to the totals.
-    contributions: BTreeMap<ChildId, CountedChildState>,
+    contributions: BTreeMap<ChildId, ChildStateFlags>,
     /// Children whose entry in `contributions` may be outdated.
     dirty: Vec<ChildId>,
     /// The children whose visible state may have changed since the last [`ChildTable::take_changed`].
@@ -34,7 +34,7 @@ struct ChildStateCounts {
 
 /// The way in which one child is counted in `ChildStateCounts`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct CountedChildState {
+struct ChildStateFlags {
     /// Whether an instance is or may be running.
     is_active: bool,
     /// Whether stopping the child would change its state.
@@ -44,7 +44,7 @@ struct CountedChildState {
     due: Option<Duration>,
 }
 
-impl CountedChildState {
+impl ChildStateFlags {
     fn of(record: &ChildRecord) -> Self {
         let is_idle = record.state == ChildPhase::Idle && record.quarantine.is_none();
         Self {
@@ -147,7 +147,7 @@ impl ChildTable {
     fn updated_totals(&mut self) -> Option<&mut ChildStateCounts> {
         let totals = self.totals.as_mut()?;
         for child in std::mem::take(&mut totals.dirty) {
-            let now = self.records.get(&child).map(|record| CountedChildState::of(record));
+            let now = self.records.get(&child).map(|record| ChildStateFlags::of(record));
             let before = match now {
                 Some(now) => totals.contributions.insert(child, now),
                 None => totals.contributions.remove(&child),

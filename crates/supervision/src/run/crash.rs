@@ -2,7 +2,7 @@
 //! `CrashSink`.
 
 use super::*;
-use crate::instance::FinalInstanceStats;
+use crate::instance::ActorStatsAtExit;
 use duramen_observe::{
     CrashEvent, CrashReason, CrashReport, Frames, InHand, Outcome, REPORT_EXITS_MAX,
     REPORT_RECORDERS_MAX, RecorderDump,
@@ -33,7 +33,7 @@ impl SupervisionTree {
         id: u64,
         generation: u64,
         reason: &ExitReason,
-        last: Option<FinalInstanceStats>,
+        last: Option<ActorStatsAtExit>,
     ) {
         if !reason.is_crash() || *reason == ExitReason::Abandoned {
             return;
@@ -63,7 +63,7 @@ impl SupervisionTree {
         generation: u64,
         event: CrashEvent,
         reason: impl FnOnce() -> CrashReason,
-        last: Option<FinalInstanceStats>,
+        last: Option<ActorStatsAtExit>,
     ) {
         let Some(sink) = &self.shared.environment.crashes else { return };
         let Some(node) = self.nodes.get(id) else { return };
@@ -72,7 +72,7 @@ impl SupervisionTree {
             return;
         };
         let (at, at_ns) = self.current_timestamps();
-        let last = last.unwrap_or_else(|| FinalInstanceStats {
+        let last = last.unwrap_or_else(|| ActorStatsAtExit {
             reading: slot_state.recorder().reading(),
             in_flight: slot_state.in_flight(),
         });
@@ -160,7 +160,7 @@ fn instance_since_ns(node: &TreeNode) -> u64 {
 /// Returns the message whose handler is running or has just panicked. Recorders outlive instances, so messages of
 /// earlier instances are ignored.
 fn message_in_progress(
-    last: &FinalInstanceStats,
+    last: &ActorStatsAtExit,
     own: Option<&RecorderDump>,
     since_ns: u64,
 ) -> Option<InHand> {

@@ -61,7 +61,7 @@ impl SupervisionTree {
                     // Most likely a thread could not be spawned. Treat it as an ordinary crash, so that the start is
                     // retried later.
                     Err(reason) => {
-                        self.shared.inbox.send(TreeInput::Exited { id, generation, reason });
+                        self.shared.inbox.send(TreeInboxMessage::Exited { id, generation, reason });
                     }
                 }
             }

@@ -7,7 +7,7 @@ mod decisions;
 mod nodes;
 
 use super::exit::contain;
-use super::instance::{ChildRunner, InstanceControlMessage, InstanceHandle};
+use super::instance::{ActorInstanceHandle, ChildRunner, InstanceControlMessage};
 use super::policy::{
     ChangedChildren, ChildId, SupervisorDecision, SupervisorPolicy, VisibleChildState,
 };
@@ -35,14 +35,14 @@ type CommandReplySender = oneshot::Sender<Result<(), TreeError>>;
 
 /// The sending end of the tree's input channel.
 #[derive(Clone)]
-pub(super) struct TreeInbox(mpsc::UnboundedSender<TreeInput>);
+pub(super) struct TreeInbox(mpsc::UnboundedSender<TreeInboxMessage>);
 
 impl TreeInbox {
-    pub(super) fn new(sender: mpsc::UnboundedSender<TreeInput>) -> Self {
+    pub(super) fn new(sender: mpsc::UnboundedSender<TreeInboxMessage>) -> Self {
         Self(sender)
     }
 
-    pub(super) fn send(&self, input: TreeInput) {
+    pub(super) fn send(&self, input: TreeInboxMessage) {
         // The send fails only if the tree has stopped, and can then be ignored. Callers that wait for a reply do not
         // hang, because they also watch for the tree to stop.
         drop(self.0.send(input));
@@ -50,7 +50,7 @@ impl TreeInbox {
 }
 
 /// A command or event that the tree receives.
-pub(super) enum TreeInput {
+pub(super) enum TreeInboxMessage {
     Command(TreeCommand),
     Started { id: u64, generation: u64 },
     Exited { id: u64, generation: u64, reason: ExitReason },
@@ -117,7 +117,7 @@ enum TreeNodeKind {
         runner: Box<dyn ChildRunner>,
         hang_after: Duration,
         shutdown_grace: Duration,
-        instance: Option<(InstanceHandle, InstanceWatchdog)>,
+        instance: Option<(ActorInstanceHandle, InstanceWatchdog)>,
         /// The last generation whose exit was seen.
         last_exited_generation: u64,
     },
@@ -141,7 +141,7 @@ const ALL_CHILDREN: ChildId = 0;
 /// The state of the running tree.
 pub(super) struct SupervisionTree {
     shared: Arc<SharedTreeState>,
-    inbox: mpsc::UnboundedReceiver<TreeInput>,
+    inbox: mpsc::UnboundedReceiver<TreeInboxMessage>,
     nodes: TreeNodeMap,
     root: u64,
     timers: BinaryHeap<Reverse<(Duration, TreeTimer)>>,
@@ -187,7 +187,7 @@ impl Drop for TreeExitPublisher {
 impl SupervisionTree {
     pub(super) fn new(
         shared: Arc<SharedTreeState>,
-        inbox: mpsc::UnboundedReceiver<TreeInput>,
+        inbox: mpsc::UnboundedReceiver<TreeInboxMessage>,
     ) -> Self {
         let watch = ControlThreadWatchdog::start(shared.environment.logger.clone());
         *shared.watchdog.lock() = watch.trace();
@@ -250,11 +250,11 @@ impl SupervisionTree {
         self.timers.push(Reverse((at, timer)));
     }
 
-    fn receive(&mut self, input: TreeInput) {
+    fn receive(&mut self, input: TreeInboxMessage) {
         match input {
-            TreeInput::Command(command) => self.execute(command),
-            TreeInput::Started { id, generation } => self.actor_started(id, generation),
-            TreeInput::Exited { id, generation, reason } => {
+            TreeInboxMessage::Command(command) => self.execute(command),
+            TreeInboxMessage::Started { id, generation } => self.actor_started(id, generation),
+            TreeInboxMessage::Exited { id, generation, reason } => {
                 self.actor_exited(id, generation, reason)
             }
         }

@@ -14,7 +14,7 @@ fn every_exit_and_restart_is_counted_by_kind_of_actor() {
         let crashes =
             root.child(ChildSpec { backoff, ..spec("crashes") }, ActorThread::Control, adder());
         let calm = root.child(spec("calm"), ActorThread::Control, adder());
-        let watched = WatchedTree::start(&root).await;
+        let watched = TreeWithEventLog::start(&root).await;
         let mut reader = watched.tree.subscribe();
         for crash in 1..=CRASHES {
             while crashes.generation() < crash || crashes.state() != State::Running {
@@ -45,7 +45,7 @@ fn a_panic_ends_one_instance_only_and_the_next_has_fresh_state() {
         let shard = Shard::new("shard-0");
         let panics = root.child(spec("panics"), ActorThread::Shard(Arc::clone(&shard)), adder());
         let sibling = root.child(spec("sibling"), ActorThread::Shard(shard), adder());
-        let mut watched = WatchedTree::start(&root).await;
+        let mut watched = TreeWithEventLog::start(&root).await;
         add(&panics, 40).await.unwrap();
         add(&sibling, 40).await.unwrap();
 
@@ -71,7 +71,7 @@ fn a_failure_that_the_actor_reports_itself_keeps_its_reason() {
     on_system(async {
         let root = root(plan("node", Strategy::OneForOne, 9));
         let actor = root.child(spec("a"), ActorThread::Control, adder());
-        let mut watched = WatchedTree::start(&root).await;
+        let mut watched = TreeWithEventLog::start(&root).await;
         actor.tell(Ask::Fail("out of sorts", Disposition::RebuildActor)).unwrap();
         let reason = watched.exit_of(actor.path()).await;
         assert_eq!(reason.to_string(), "failed: out of sorts");
@@ -91,7 +91,7 @@ fn a_panic_in_stopped_is_seen_and_ends_nothing_else() {
         let factory = adder_that(StopBehavior::Panic, Arc::default());
         let actor = root.child(spec("a"), ActorThread::Shard(Arc::clone(&shard)), factory);
         let sibling = root.child(spec("b"), ActorThread::Shard(shard), adder());
-        let mut watched = WatchedTree::start(&root).await;
+        let mut watched = TreeWithEventLog::start(&root).await;
         watched.tree.inject(actor.path(), Fault::Exit).await.unwrap();
         let reason = watched.exit_of(actor.path()).await;
         assert!(reason.to_string().ends_with("panic in stopped"), "{reason}");
@@ -125,7 +125,7 @@ fn a_panic_in_a_destructor_is_contained() {
         let armed = root.child(spec("a"), ActorThread::Control, |_, _| ActorWithPanickingDrop {
             _bomb: PanicsOnDrop,
         });
-        let mut watched = WatchedTree::start(&root).await;
+        let mut watched = TreeWithEventLog::start(&root).await;
         watched.tree.inject(armed.path(), Fault::Exit).await.unwrap();
         let reason = watched.exit_of(armed.path()).await;
         assert!(reason.to_string().ends_with("panic in drop"), "{reason}");
@@ -147,7 +147,7 @@ fn a_factory_that_panics_counts_as_a_crash_and_is_tried_again() {
             assert!(before >= 2, "not yet");
             adder()(ctx, env)
         });
-        let mut watched = WatchedTree::start(&root).await;
+        let mut watched = TreeWithEventLog::start(&root).await;
         while actor.generation() < 3 {
             watched.started(&actor, 3).await;
         }
@@ -162,7 +162,7 @@ fn the_end_of_a_thread_is_seen_and_its_actors_live_on_another() {
         let root = root(plan("node", Strategy::OneForOne, 9));
         let shard = Shard::new("shard-0");
         let actor = root.child(spec("a"), ActorThread::Shard(Arc::clone(&shard)), adder());
-        let mut watched = WatchedTree::start(&root).await;
+        let mut watched = TreeWithEventLog::start(&root).await;
         let (reply, answer) = actor.open::<u64>(1).unwrap();
         actor.tell(Ask::Owe(reply)).unwrap();
         shard.stop();
@@ -180,7 +180,7 @@ fn a_transient_child_that_ends_normally_stays_down_and_says_so() {
         let root = root(plan("node", Strategy::OneForOne, 9));
         let spec = ChildSpec { restart: Restart::Transient, ..spec("a") };
         let actor = root.child(spec, ActorThread::Control, adder());
-        let mut watched = WatchedTree::start(&root).await;
+        let mut watched = TreeWithEventLog::start(&root).await;
         watched.tree.inject(actor.path(), Fault::Panic("first".to_owned())).await.unwrap();
         watched.started(&actor, 2).await;
         watched.tree.inject(actor.path(), Fault::Exit).await.unwrap();
@@ -202,7 +202,7 @@ fn a_storm_of_panics_leaks_neither_threads_nor_room() {
         let shard = Shard::new("shard-0");
         let here = root.child(spec("here"), ActorThread::Control, adder());
         let there = root.child(spec("there"), ActorThread::Shard(shard), adder());
-        let mut watched = WatchedTree::start(&root).await;
+        let mut watched = TreeWithEventLog::start(&root).await;
         let places = watched.tree.status().len();
         let threads_before = threads();
         for crash in 1..=200 {

@@ -22,8 +22,8 @@ fn a_hung_shard_is_abandoned_and_what_wakes_there_is_fenced_off() {
         );
         let sibling = root.child(spec("sibling"), ActorThread::Shard(Arc::clone(&shard)), adder());
         let other = root.child(spec("other"), ActorThread::Control, adder());
-        let mut watched = WatchedTree::start(&root).await;
-        let fence = DiskWriterFence::new();
+        let mut watched = TreeWithEventLog::start(&root).await;
+        let fence = Fence::new();
         let old = fence.advance(hangs.generation(), LONG).unwrap();
         let (owed, answer) = sibling.open::<u64>(1).unwrap();
         sibling.tell(Ask::Owe(owed)).unwrap();
@@ -68,7 +68,7 @@ fn messages_in_an_abandoned_mailbox_do_not_count_for_the_next_instance() {
             adder(),
         );
         let other = root.child(spec("other"), ActorThread::Control, adder());
-        let mut watched = WatchedTree::start(&root).await;
+        let mut watched = TreeWithEventLog::start(&root).await;
         let recorder = Arc::clone(hangs.slot().state.recorder());
         let (outcome, received) = std::sync::mpsc::channel();
         let (_closed, gate) = gate();
@@ -100,7 +100,7 @@ fn the_blocking_actor_is_blamed_for_a_hang_and_not_the_one_noticed_first() {
             adder(),
         );
         let hangs = root.child(spec("hangs"), ActorThread::Shard(shard), adder());
-        let mut watched = WatchedTree::start(&root).await;
+        let mut watched = TreeWithEventLog::start(&root).await;
         let fault = Fault::Hang(LONG);
         watched.tree.inject(hangs.path(), fault).await.unwrap();
         // The exit of the older actor is reported first.
@@ -117,7 +117,7 @@ fn a_hang_that_is_injected_is_found_too() {
         let root = root(plan("node", Strategy::OneForOne, 9));
         let shard = Shard::new("shard-0");
         let actor = root.child(with_short_hang_timeout("a"), ActorThread::Shard(shard), adder());
-        let mut watched = WatchedTree::start(&root).await;
+        let mut watched = TreeWithEventLog::start(&root).await;
         let fault = Fault::Hang(LONG);
         watched.tree.inject(actor.path(), fault).await.unwrap();
         watched.started(&actor, 2).await;
@@ -142,7 +142,7 @@ fn a_factory_that_hangs_is_found_too() {
                 }
                 adder()(ctx, env)
             });
-        let mut watched = WatchedTree::start(&root).await;
+        let mut watched = TreeWithEventLog::start(&root).await;
         while actor.generation() < 2 || actor.state() != State::Running {
             watched.started(&actor, 2).await;
         }
@@ -175,7 +175,7 @@ fn an_actor_that_waits_on_itself_is_aborted_and_its_thread_kept() {
             adder(),
         );
         let control = root.child(with_short_hang_timeout("control"), ActorThread::Control, adder());
-        let mut watched = WatchedTree::start(&root).await;
+        let mut watched = TreeWithEventLog::start(&root).await;
         stuck.tell(Ask::Deadlock).unwrap();
         let reason = watched.exit_of(stuck.path()).await;
         assert!(matches!(reason, ExitReason::Hung { .. }), "{reason}");
@@ -207,7 +207,7 @@ fn an_idle_or_busy_actor_is_not_taken_for_a_hung_one() {
             ActorThread::Shard(Arc::clone(&shard)),
             adder(),
         );
-        let watched = WatchedTree::start(&root).await;
+        let watched = TreeWithEventLog::start(&root).await;
         for _ in 0..10 * watchdog::CHECKS_UNTIL_HUNG {
             clock.advance(with_short_hang_timeout("idle").hang_after / watchdog::CHECKS_UNTIL_HUNG);
             // Any command makes the tree fire the timers that are due.
@@ -235,7 +235,7 @@ fn a_stop_that_is_refused_becomes_an_abort_and_one_that_hangs_an_abandonment() {
             adder_that(StopBehavior::Refuse, Arc::default()),
         );
         let hangs = root.child(spec("hangs"), ActorThread::Shard(Arc::clone(&shard)), adder());
-        let mut watched = WatchedTree::start(&root).await;
+        let mut watched = TreeWithEventLog::start(&root).await;
         let (reply, answer) = hangs.open(1).unwrap();
         let (_closed, gate) = gate();
         hangs.tell(Ask::Block(gate, reply)).unwrap();

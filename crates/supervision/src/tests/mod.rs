@@ -150,13 +150,13 @@ fn root(plan: SupervisorSpec) -> Supervisor {
 }
 
 /// A running tree and all its events.
-struct WatchedTree {
+struct TreeWithEventLog {
     tree: TreeHandle,
     news: broadcast::Receiver<Event>,
     events: Vec<Event>,
 }
 
-impl WatchedTree {
+impl TreeWithEventLog {
     async fn start(root: &Supervisor) -> Self {
         let tree = root.start();
         let mut watched = Self { news: tree.subscribe(), tree, events: Vec::new() };

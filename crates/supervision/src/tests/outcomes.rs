@@ -8,7 +8,7 @@ fn an_answer_comes_back_from_either_thread_and_to_any_runtime() {
         let root = root(plan("node", Strategy::OneForOne, 3));
         let here = root.child(spec("here"), ActorThread::Control, adder());
         let there = root.child(spec("there"), ActorThread::Shard(Shard::new("shard-0")), adder());
-        let watched = WatchedTree::start(&root).await;
+        let watched = TreeWithEventLog::start(&root).await;
         assert_eq!((add(&here, 2).await, add(&there, 3).await), (Ok(2), Ok(3)));
         let elsewhere = std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -26,7 +26,7 @@ fn admission_is_bounded_by_count_and_room_returns_with_the_answer() {
         let root = root(plan("node", Strategy::OneForOne, 3));
         let admission = Admission { messages_max: 2, bytes_max: 1 << 20 };
         let actor = root.child(ChildSpec { admission, ..spec("a") }, ActorThread::Control, adder());
-        let watched = WatchedTree::start(&root).await;
+        let watched = TreeWithEventLog::start(&root).await;
         let (first, first_answer) = actor.open::<u64>(1).unwrap();
         let (second, _second_answer) = actor.open::<u64>(1).unwrap();
         let refused = actor.open::<u64>(1).unwrap_err();
@@ -48,7 +48,7 @@ fn admission_is_bounded_by_bytes_yet_one_large_request_passes_alone() {
         let root = root(plan("node", Strategy::OneForOne, 3));
         let admission = Admission { messages_max: 100, bytes_max: 1_000 };
         let actor = root.child(ChildSpec { admission, ..spec("a") }, ActorThread::Control, adder());
-        let watched = WatchedTree::start(&root).await;
+        let watched = TreeWithEventLog::start(&root).await;
         let large = actor.admit(5_000).unwrap();
         let refused = actor.admit(1).unwrap_err();
         assert!(matches!(refused, Refused::Overloaded { what: Load::Bytes, .. }), "{refused}");
@@ -69,7 +69,7 @@ fn a_full_mailbox_refuses_tells_but_never_completions() {
         let shard = Shard::new("shard-0");
         let spec = ChildSpec { mailbox_len_max: 4, ..spec("a") };
         let actor = root.child(spec, ActorThread::Shard(shard), adder());
-        let watched = WatchedTree::start(&root).await;
+        let watched = TreeWithEventLog::start(&root).await;
         let (reply, blocked) = actor.open(0).unwrap();
         let (closed, gate) = gate();
         actor.tell(Ask::Block(gate, reply)).unwrap();
@@ -93,7 +93,7 @@ fn a_reply_that_is_dropped_tells_the_asker_that_the_outcome_is_unknown() {
     on_system(async {
         let root = root(plan("node", Strategy::OneForOne, 3));
         let actor = root.child(spec("a"), ActorThread::Control, adder());
-        let watched = WatchedTree::start(&root).await;
+        let watched = TreeWithEventLog::start(&root).await;
         let (reply, answer) = actor.open::<u64>(100).unwrap();
         actor.tell(Ask::Owe(reply)).unwrap();
         actor.tell(Ask::Forget).unwrap();
@@ -109,7 +109,7 @@ fn a_deadline_leaves_the_outcome_unknown_and_the_request_under_way() {
     on_system(async {
         let root = root(plan("node", Strategy::OneForOne, 3));
         let actor = root.child(spec("a"), ActorThread::Control, adder());
-        let watched = WatchedTree::start(&root).await;
+        let watched = TreeWithEventLog::start(&root).await;
         let after = Duration::from_millis(5);
         let error = actor.ask(8, after, Ask::Owe).await.unwrap_err();
         assert_eq!(error, AskError::Deadline { path: actor.path().clone(), after });
@@ -125,7 +125,7 @@ fn during_a_restart_requests_are_refused_with_a_time_to_retry() {
         let wait = Duration::from_secs(3_600);
         let backoff = Backoff { min: wait, max: wait, jitter: 0.0 };
         let actor = root.child(ChildSpec { backoff, ..spec("a") }, ActorThread::Control, adder());
-        let mut watched = WatchedTree::start(&root).await;
+        let mut watched = TreeWithEventLog::start(&root).await;
         let error = actor.ask(8, LONG, Ask::Panic).await.unwrap_err();
         assert!(matches!(error, AskError::Died { .. }), "{error}");
         let waiting = |event: &Event| matches!(event.kind, EventKind::Restarting { .. });
@@ -157,7 +157,7 @@ fn a_hundred_thousand_requests_leave_nothing_behind() {
     on_system(async {
         let root = root(plan("node", Strategy::OneForOne, 3));
         let actor = root.child(spec("a"), ActorThread::Shard(Shard::new("shard-0")), adder());
-        let watched = WatchedTree::start(&root).await;
+        let watched = TreeWithEventLog::start(&root).await;
         let mut sum = 0;
         for _ in 0..1_000 {
             let answers: Vec<_> = (0..100)

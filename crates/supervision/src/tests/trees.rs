@@ -20,7 +20,7 @@ fn children_stop_in_reverse_order_through_all_levels() {
         let log = middle.child(spec("log"), ActorThread::Shard(Arc::clone(&shard)), factory());
         let raft = middle.child(spec("raft"), ActorThread::Shard(shard), factory());
         let last = root.child(spec("last"), ActorThread::Control, factory());
-        let mut watched = WatchedTree::start(&root).await;
+        let mut watched = TreeWithEventLog::start(&root).await;
         let births = |event: &&Event| event.kind == EventKind::Started;
         let born: Vec<_> =
             watched.events.iter().filter(births).map(|event| event.path.to_string()).collect();
@@ -84,7 +84,7 @@ fn rest_for_one_renews_those_after_and_not_those_before() {
         let root = root(plan("node", Strategy::RestForOne, 9));
         let names = ["a", "b", "c"];
         let [a, b, c] = names.map(|name| root.child(spec(name), ActorThread::Control, adder()));
-        let mut watched = WatchedTree::start(&root).await;
+        let mut watched = TreeWithEventLog::start(&root).await;
         b.ask(8, LONG, Ask::Panic).await.unwrap_err();
         watched.started(&c, 2).await;
         assert_eq!((a.generation(), b.generation(), c.generation()), (1, 2, 2));
@@ -98,7 +98,7 @@ fn one_for_all_restarts_all_children() {
         let root = root(plan("node", Strategy::OneForAll, 9));
         let names = ["a", "b", "c"];
         let [a, b, c] = names.map(|name| root.child(spec(name), ActorThread::Control, adder()));
-        let mut watched = WatchedTree::start(&root).await;
+        let mut watched = TreeWithEventLog::start(&root).await;
         b.ask(8, LONG, Ask::Panic).await.unwrap_err();
         watched.started(&c, 2).await;
         assert_eq!((a.generation(), b.generation(), c.generation()), (2, 2, 2));
@@ -115,7 +115,7 @@ fn a_nested_supervisor_that_gives_up_is_restarted_by_its_parent_and_then_ends_th
             root.supervisor(SupervisorSpec { backoff, ..plan("inner", Strategy::OneForOne, 1) });
         let actor = inner.child(spec("a"), ActorThread::Control, adder());
         let bystander = root.child(spec("b"), ActorThread::Control, adder());
-        let mut watched = WatchedTree::start(&root).await;
+        let mut watched = TreeWithEventLog::start(&root).await;
         // Two crashes exceed the inner supervisor's limit, and two escalations exceed the root's.
         for generation in 2..=4 {
             actor.ask(8, LONG, Ask::Panic).await.unwrap_err();
@@ -150,7 +150,7 @@ fn a_partition_whose_restarts_are_spent_is_quarantined_and_the_rest_serves() {
         let raft = bad.child(spec("raft"), ActorThread::Control, adder());
         let good = partitions.supervisor(quarantining("good/0", Strategy::RestForOne, 2));
         let other = good.child(spec("log"), ActorThread::Control, adder());
-        let mut watched = WatchedTree::start(&root).await;
+        let mut watched = TreeWithEventLog::start(&root).await;
         for generation in 2..=3 {
             log.ask(8, LONG, Ask::Panic).await.unwrap_err();
             watched.started(&raft, generation).await;
@@ -188,7 +188,7 @@ fn a_failure_that_forbids_a_restart_escalates_to_the_first_supervisor_that_quara
         let domain = root.supervisor(quarantining("domain", Strategy::OneForAll, 9));
         let inner = domain.supervisor(plan("inner", Strategy::OneForOne, 9));
         let actor = inner.child(spec("log"), ActorThread::Control, adder());
-        let mut watched = WatchedTree::start(&root).await;
+        let mut watched = TreeWithEventLog::start(&root).await;
         actor.tell(Ask::Fail("the disk lies", Disposition::Quarantine)).unwrap();
         let left = |event: &Event| matches!(event.kind, EventKind::Quarantined { .. });
         watched.until(domain.path(), left).await;
@@ -211,7 +211,7 @@ fn releasing_one_partition_does_not_release_all_that_were_quarantined_together()
             let partition = partitions.supervisor(quarantining(name, Strategy::OneForAll, 9));
             (partition.path().clone(), partition.child(spec("log"), ActorThread::Control, adder()))
         });
-        let mut watched = WatchedTree::start(&root).await;
+        let mut watched = TreeWithEventLog::start(&root).await;
         watched.tree.quarantine(partitions.path(), "under repair").await.unwrap();
         for path in [&one.0, one.1.path()] {
             let refused = watched.tree.release(path).await.unwrap_err().to_string();
@@ -228,7 +228,7 @@ fn an_operator_takes_one_independent_child_out_of_service_and_back() {
     on_system(async {
         let root = root(quarantining("node", Strategy::OneForOne, 9));
         let [a, b] = ["a", "b"].map(|name| root.child(spec(name), ActorThread::Control, adder()));
-        let mut watched = WatchedTree::start(&root).await;
+        let mut watched = TreeWithEventLog::start(&root).await;
         watched.tree.quarantine(a.path(), "under repair").await.unwrap();
         let refused = a.admit(1).unwrap_err();
         assert!(refused.to_string().contains("under repair"), "{refused}");
@@ -279,7 +279,7 @@ fn the_states_show_an_operators_command_when_it_is_answered() {
         let root = root(plan("node", Strategy::OneForOne, 9));
         let domain = root.supervisor(quarantining("orders/0", Strategy::RestForOne, 9));
         let actor = domain.child(spec("raft"), ActorThread::Control, adder());
-        let mut watched = WatchedTree::start(&root).await;
+        let mut watched = TreeWithEventLog::start(&root).await;
         let tree = watched.tree.clone();
         let path = domain.path();
 
@@ -300,7 +300,7 @@ fn children_come_and_go_at_run_time_and_generations_never_repeat() {
     on_system(async {
         let root = root(plan("node", Strategy::OneForOne, 9));
         let partitions = root.supervisor(plan("partitions", Strategy::OneForOne, 9));
-        let mut watched = WatchedTree::start(&root).await;
+        let mut watched = TreeWithEventLog::start(&root).await;
         let partitions = watched.tree.supervisor(partitions.path()).unwrap();
         let mut generation = 0;
         for _ in 0..3 {
@@ -334,7 +334,7 @@ fn a_crash_of_one_child_does_not_wait_for_the_backoff_of_another() {
         let slow =
             root.child(ChildSpec { backoff: slow, ..spec("slow") }, ActorThread::Control, adder());
         let quick = root.child(spec("quick"), ActorThread::Control, adder());
-        let mut watched = WatchedTree::start(&root).await;
+        let mut watched = TreeWithEventLog::start(&root).await;
         slow.ask(8, LONG, Ask::Panic).await.unwrap_err();
         quick.ask(8, LONG, Ask::Panic).await.unwrap_err();
         watched.started(&quick, 2).await;
@@ -371,7 +371,7 @@ fn a_tree_whose_own_task_dies_says_so() {
         let environment = Environment { clock: clock_too, ..Environment::default() };
         let root = Supervisor::new(plan("node", Strategy::OneForOne, 9), environment);
         let actor = root.child(spec("a"), ActorThread::Control, adder());
-        let watched = WatchedTree::start(&root).await;
+        let watched = TreeWithEventLog::start(&root).await;
         clock.is_armed.store(true, Ordering::SeqCst);
         // The tree dies while handling this command, whether or not it replies.
         watched.tree.inject(actor.path(), Fault::Exit).await.ok();

@@ -5,7 +5,7 @@ mod conditions;
 
 use super::messages::{Precondition, ProposalBody, Propose};
 use super::traces::{AppendSpan, ProposalTracer, QueuedProposalSpan};
-use super::{EntryLimits, RaftPlan};
+use super::{RaftPlan, TopicAppendSettings};
 use crate::log::batch::{BatchBuilder, BatchFacts, ProducerBatch, ValidBatches};
 use crate::log::{EntryPayload, Placed};
 use crate::partition::gather::{FlushBatchingPolicy, FlushDecision};
@@ -95,7 +95,7 @@ pub(crate) struct InFlightProposal {
 
 /// The contents of the next entry.
 #[derive(Debug)]
-pub(super) struct BatchedProposalsEntry {
+pub(super) struct ProposalBatch {
     pub payload: EntryPayload,
     pub requesters: Vec<InFlightProposal>,
     pub placeholder: PayloadPlaceholder,
@@ -198,7 +198,7 @@ impl ProposalQueue {
     pub(super) fn gather(
         &mut self,
         sequences: &mut ProducerSequenceTracker,
-    ) -> (Option<BatchedProposalsEntry>, ProposalOutcomes) {
+    ) -> (Option<ProposalBatch>, ProposalOutcomes) {
         let mut outcomes = ProposalOutcomes::new();
         let mut batches = Vec::new();
         let mut requesters = Vec::with_capacity(self.pending.len());
@@ -263,11 +263,7 @@ impl ProposalQueue {
         };
         let payload = EntryPayload::Data(batches);
         (
-            (relative > 0).then_some(BatchedProposalsEntry {
-                payload,
-                requesters,
-                placeholder: handle,
-            }),
+            (relative > 0).then_some(ProposalBatch { payload, requesters, placeholder: handle }),
             outcomes,
         )
     }
@@ -347,7 +343,7 @@ impl ProposalQueue {
     fn exceeds_segment(
         &self,
         pending: &PendingProposal,
-        limits: EntryLimits,
+        limits: TopicAppendSettings,
     ) -> Option<ProduceError> {
         let options = &self.plan.options;
         if pending.bytes <= limits.entry_bytes_max {

@@ -31,10 +31,10 @@ const LOG_BYTES_SHOWN: u64 = 4000;
 
 struct TemporaryCluster {
     directory: PathBuf,
-    nodes: Vec<ChildNode>,
+    nodes: Vec<NodeSubprocess>,
 }
 
-struct ChildNode {
+struct NodeSubprocess {
     name: String,
     data_dir: PathBuf,
     log: PathBuf,
@@ -127,7 +127,7 @@ fn tls_dirs(args: &ServeArgs, count: u8) -> Result<Vec<Option<PathBuf>>, Failure
 
 impl TemporaryCluster {
     fn new(directory: &Path, tls_dirs: Vec<Option<PathBuf>>) -> Self {
-        let node = |(tls_dir, number): (_, u8)| ChildNode {
+        let node = |(tls_dir, number): (_, u8)| NodeSubprocess {
             tls_dir,
             name: format!("n{number}"),
             data_dir: directory.join(format!("n{number}")),
@@ -179,7 +179,7 @@ impl TemporaryCluster {
                 return Err(running.advice("kill or stop it first"));
             }
             StdinCommand::Start(number) => {
-                let others = self.nodes.iter_mut().filter_map(ChildNode::pid).count();
+                let others = self.nodes.iter_mut().filter_map(NodeSubprocess::pid).count();
                 let is_whole = others + 1 == self.nodes.len();
                 self.start(
                     number - 1,
@@ -212,7 +212,7 @@ impl TemporaryCluster {
     }
 
     fn describe(&mut self) -> Value {
-        let nodes: Vec<Value> = self.nodes.iter_mut().map(ChildNode::describe).collect();
+        let nodes: Vec<Value> = self.nodes.iter_mut().map(NodeSubprocess::describe).collect();
         let all = |port| nodes.iter().filter_map(|node| node[port].as_str()).collect::<Vec<_>>();
         json!({
             "pid": std::process::id(),
@@ -224,7 +224,7 @@ impl TemporaryCluster {
     }
 }
 
-impl ChildNode {
+impl NodeSubprocess {
     /// Starts the node, and waits for its JSON startup line. The node gets this process's arguments, followed by
     /// node-specific flags that override them.
     #[allow(clippy::disallowed_methods, reason = "the edge where a child's log is opened")]

@@ -9,7 +9,7 @@ use crate::log::batch::BatchBuilder;
 use crate::partition::handle::check::{check_request, invalid};
 use crate::partition::table::{KeyHash, KeyLookupResult, Table};
 use duramen_api::confirm::confirm_leadership;
-use duramen_api::keys::{KeyValueRequestError, KeyWrite, KeyWriteOutcome};
+use duramen_api::keys::{KeyValueRequestError, KeyWriteOutcome, KeyWriteRequest};
 use duramen_api::partition::{PartitionApi, PendingAck, ProduceError};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
@@ -17,9 +17,9 @@ use tokio::time::{Instant, timeout_at};
 impl PartitionHandle {
     pub(in crate::partition::handle) async fn write(
         &self,
-        write: KeyWrite,
+        write: KeyWriteRequest,
     ) -> Result<KeyWriteOutcome, KeyValueRequestError> {
-        let KeyWrite { record, condition, producer_sequence: number } = write;
+        let KeyWriteRequest { record, condition, producer_sequence: number } = write;
         let mut builder = BatchBuilder::new().with_limits(self.inner.limits);
         if let Some((id, sequence)) = number {
             builder = builder.with_producer(id, 0, sequence);

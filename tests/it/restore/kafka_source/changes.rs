@@ -2,7 +2,7 @@
 
 use super::{Migration, ends, succeeds};
 use duramen::backup::ProgressReporter;
-use duramen::backup::kafka::{self, KafkaSecurityConfig, KafkaSource, TopicSelection};
+use duramen::backup::kafka::{self, KafkaBackupOptions, KafkaSecurityConfig, TopicSelection};
 use duramen::log::batch::BatchLimits;
 use duramen::testing::block_on;
 use kafka_protocol::error::ResponseError as Code;
@@ -29,7 +29,7 @@ fn a_quota_slows_the_copy_and_does_not_end_it() {
     migration.broker.state().on_fetch = Some(Box::new(|_, request| {
         (request.max_bytes > 100_000).then(|| FetchResponse::default().with_throttle_time_ms(5))
     }));
-    let source = KafkaSource {
+    let source = KafkaBackupOptions {
         addresses: vec![migration.broker.address.to_string()],
         security: KafkaSecurityConfig::default(),
         topics: TopicSelection::default(),

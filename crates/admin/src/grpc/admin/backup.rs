@@ -2,7 +2,7 @@
 
 use super::AdminService;
 use super::arguments::{AdminCaller, topic_name};
-use crate::backup::{BackupApi, BackupHoldHandle, RestoreApi};
+use crate::backup::{BackupApi, BackupRetentionGuard, RestoreApi};
 use crate::grpc::observe::check_text_length;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::grpc::{GrpcResponseStream, GrpcResult};
@@ -106,7 +106,7 @@ pub(super) async fn hold(
 struct BackupSession {
     admin: AdminService,
     auth: CallerAuthorizer,
-    node: Box<dyn BackupHoldHandle>,
+    node: Box<dyn BackupRetentionGuard>,
     steps: Streaming<pb::HoldRequest>,
     responses: mpsc::Sender<Result<pb::HoldResponse, Status>>,
 }

@@ -23,7 +23,7 @@ const NO_INTACT_REPLICA_ADVICE: &str = "restore the topic from a backup (`durame
 
 /// The decision on a repair request.
 #[derive(Debug, PartialEq, Eq)]
-enum RepairDecision {
+enum ReplicaRepairDecision {
     Drop,
     /// An earlier request has already dropped the replica.
     Dropped,
@@ -52,25 +52,29 @@ impl AdminService {
         let node = catalogue.node_name(replica.node());
         let what = format!("repair {name} on {node}");
         let refusal = match self.decide(group, replica).await? {
-            RepairDecision::Drop => {
+            ReplicaRepairDecision::Drop => {
                 self.change(&caller, Command::DropReplica { group: group.raw(), replica }).await?;
                 caller.auth.audit_admin_action(what, "begun".into());
                 return Ok(pb::RepairReplicaResponse {});
             }
-            RepairDecision::Dropped => return Ok(pb::RepairReplicaResponse {}),
-            RepairDecision::Wait => Refusal::failed_precondition(
+            ReplicaRepairDecision::Dropped => return Ok(pb::RepairReplicaResponse {}),
+            ReplicaRepairDecision::Wait => Refusal::failed_precondition(
                 "no intact replica has all committed records yet; try again when one has caught up",
             ),
-            RepairDecision::Refuse(reason) => Refusal::failed_precondition(reason),
+            ReplicaRepairDecision::Refuse(reason) => Refusal::failed_precondition(reason),
         };
         caller.auth.audit_admin_action(what, refusal.message().to_owned());
         Err(refusal)
     }
 
-    async fn decide(&self, group: GroupId, replica: ReplicaId) -> Result<RepairDecision, Refusal> {
+    async fn decide(
+        &self,
+        group: GroupId,
+        replica: ReplicaId,
+    ) -> Result<ReplicaRepairDecision, Refusal> {
         if group == GroupId::CONTROLLER {
             let node = self.view.control.catalogue().node_argument(replica.node());
-            return Ok(RepairDecision::Refuse(controller_advice(&node)));
+            return Ok(ReplicaRepairDecision::Refuse(controller_advice(&node)));
         }
         // An intact replica only has to reach the high watermark seen at the first poll. Under load a follower is
         // always slightly behind, so it might never reach the latest high watermark.
@@ -80,11 +84,11 @@ impl AdminService {
             let all = self.checks_of(&catalogue, group.raw()..=group.raw(), &|_| false).await?;
             let highest = all.iter().map(|check| check.high_watermark).max().unwrap_or(0);
             match decision(&catalogue, &all, replica, *committed.get_or_insert(highest)) {
-                RepairDecision::Wait => tokio::time::sleep(POLL_INTERVAL).await,
+                ReplicaRepairDecision::Wait => tokio::time::sleep(POLL_INTERVAL).await,
                 decided => return Ok(decided),
             }
         }
-        Ok(RepairDecision::Wait)
+        Ok(ReplicaRepairDecision::Wait)
     }
 }
 
@@ -102,28 +106,28 @@ fn decision(
     all: &[pb::ReplicaCheck],
     replica: ReplicaId,
     committed: u64,
-) -> RepairDecision {
+) -> ReplicaRepairDecision {
     let is_it = |check: &&pb::ReplicaCheck| {
         (check.node, check.incarnation) == (replica.node().0, replica.incarnation())
     };
     let Some(target) = all.iter().find(is_it).filter(|check| check.state != "leaving") else {
-        return RepairDecision::Dropped;
+        return ReplicaRepairDecision::Dropped;
     };
     let others: Vec<_> = all.iter().filter(|check| !is_it(check)).collect();
     if others.is_empty() {
-        return RepairDecision::Refuse(format!(
+        return ReplicaRepairDecision::Refuse(format!(
             "it is the only replica; {NO_INTACT_REPLICA_ADVICE}"
         ));
     }
     if let Some(other) = others.iter().find(|check| check.state != "member") {
         let node = catalogue.node_name(NodeId(other.node));
         let state = &other.state;
-        return RepairDecision::Refuse(format!(
+        return ReplicaRepairDecision::Refuse(format!(
             "the replica on {node} is still {state}; try again later"
         ));
     }
     if !target.error.is_empty() {
-        return RepairDecision::Refuse(format!(
+        return ReplicaRepairDecision::Refuse(format!(
             "{}; start that node, or replace it with `duramen node replace {}`",
             target.error,
             catalogue.node_argument(replica.node())
@@ -138,7 +142,7 @@ fn decision(
             .iter()
             .filter(|check| !check.serving)
             .map(|check| catalogue.node_name(NodeId(check.node)));
-        return RepairDecision::Refuse(format!(
+        return ReplicaRepairDecision::Refuse(format!(
             "the other replicas are not a live majority (not in service: {}); bring them back \
              first; if they are gone for good: docs/runbooks.md, \"A majority is lost\"",
             down.collect::<Vec<_>>().join(", ")
@@ -146,14 +150,14 @@ fn decision(
     }
     let mut intact = serving.iter().filter(|check| check.damage.is_empty()).peekable();
     if intact.peek().is_none() {
-        return RepairDecision::Refuse(format!(
+        return ReplicaRepairDecision::Refuse(format!(
             "all other replicas that are in service are damaged too; {NO_INTACT_REPLICA_ADVICE}"
         ));
     }
     if intact.any(|check| check.high_watermark >= committed) {
-        RepairDecision::Drop
+        ReplicaRepairDecision::Drop
     } else {
-        RepairDecision::Wait
+        ReplicaRepairDecision::Wait
     }
 }
 
@@ -163,7 +167,7 @@ mod tests {
 
     /// Returns the decision on repairing the first of `replicas`. Each letter of `replicas` is the initial of one
     /// replica's state: intact, damaged, quarantined, unreachable, behind, joining or leaving.
-    fn decide(replicas: &str) -> RepairDecision {
+    fn decide(replicas: &str) -> ReplicaRepairDecision {
         let replica = |(node, letter): (u32, char)| pb::ReplicaCheck {
             node,
             incarnation: node,
@@ -186,7 +190,7 @@ mod tests {
     #[test]
     fn a_replica_is_dropped_only_if_a_majority_and_an_intact_copy_stay() {
         for replicas in ["dii", "qii", "ddi", "dbi", "di", "qiiiu", "jii"] {
-            assert_eq!(decide(replicas), RepairDecision::Drop, "{replicas}");
+            assert_eq!(decide(replicas), ReplicaRepairDecision::Drop, "{replicas}");
         }
         for (replicas, reason) in [
             ("d", "only replica; restore"),
@@ -201,12 +205,12 @@ mod tests {
         ] {
             let decided = decide(replicas);
             assert!(
-                matches!(&decided, RepairDecision::Refuse(it) if it.contains(reason)),
+                matches!(&decided, ReplicaRepairDecision::Refuse(it) if it.contains(reason)),
                 "{replicas}: {decided:?}"
             );
         }
-        assert_eq!(decide("ddb"), RepairDecision::Wait);
-        assert_eq!(decide("lii"), RepairDecision::Dropped);
-        assert_eq!(decide(""), RepairDecision::Dropped);
+        assert_eq!(decide("ddb"), ReplicaRepairDecision::Wait);
+        assert_eq!(decide("lii"), ReplicaRepairDecision::Dropped);
+        assert_eq!(decide(""), ReplicaRepairDecision::Dropped);
     }
 }

@@ -10,7 +10,7 @@ use duramen_api::leadership::Leadership;
 use duramen_api::presence::{Connections, Presence, PresenceBoard, Present, Seen};
 use duramen_client::wire::pb::duramen::v1::admin_server::Admin;
 use duramen_frontends::grpc::ConnectedClient;
-use duramen_frontends::net::connections::ConnectionUsageTracker;
+use duramen_frontends::net::connections::ConnectionActivityTracker;
 use duramen_metadata::cluster::PROTOCOL;
 use duramen_metadata::cluster::{Catalogue, NodeReport, NodeState, OnBehalf};
 use duramen_model::{Caller, GroupId, ManualClock, NodeId, ReplicaId, Term};
@@ -281,7 +281,7 @@ async fn by_default_only_callers_on_the_nodes_machine_change_the_cluster() {
             peer,
             caller: Caller::nobody(),
             invalid_requests,
-            slot: ConnectionUsageTracker::default(),
+            slot: ConnectionActivityTracker::default(),
         });
         request
     };

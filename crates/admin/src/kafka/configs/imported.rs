@@ -1,8 +1,8 @@
 //! The settings of a topic that is copied from Apache Kafka.
 
 use super::{
-    CLEANUP_POLICY, ConfigEdit, DURABILITY, SOURCE_TOPIC, TopicConfigs, TopicDefaults, names,
-    tiering,
+    CLEANUP_POLICY, ConfigEdit, DURABILITY, SOURCE_TOPIC, TopicDefaults, TopicSettingsWithDefaults,
+    names, tiering,
 };
 use duramen_metadata::cluster::{PROTOCOL, TopicSettings, has_no_effect, kafka_settings};
 
@@ -39,8 +39,12 @@ pub fn imported_settings(
     let defaults =
         TopicDefaults { batch_bytes_max, segment_bytes: u64::MAX, ..TopicDefaults::default() };
     let none = TopicSettings::default();
-    let configs =
-        TopicConfigs { stored: &none, replicas: 1, defaults: &defaults, protocol: PROTOCOL };
+    let configs = TopicSettingsWithDefaults {
+        stored: &none,
+        replicas: 1,
+        defaults: &defaults,
+        protocol: PROTOCOL,
+    };
     let is_compacted = described
         .iter()
         .any(|(name, value, _)| *name == CLEANUP_POLICY && value.contains("compact"));

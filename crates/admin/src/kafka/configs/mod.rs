@@ -9,7 +9,7 @@ mod tiering;
 mod types;
 
 pub use imported::imported_settings;
-pub use types::ConfigType;
+pub use types::ConfigValueType;
 
 use duramen_frontends::kafka::TopicDefaults;
 use duramen_frontends::kafka::admin::{Code, KafkaError};
@@ -40,7 +40,7 @@ pub struct KafkaConfigEntry {
     pub is_override: bool,
     /// Whether the setting is read-only for clients.
     pub is_read_only: bool,
-    pub kind: ConfigType,
+    pub kind: ConfigValueType,
     /// The name and value of the broker setting that applies unless the topic overrides it.
     pub broker_default: Option<(&'static str, String)>,
 }
@@ -52,7 +52,7 @@ impl KafkaConfigEntry {
     }
 
     /// Creates a read-only entry for a node setting.
-    pub fn of_node(name: &'static str, kind: ConfigType, value: String) -> Self {
+    pub fn of_node(name: &'static str, kind: ConfigValueType, value: String) -> Self {
         let of_broker = Some((name, value.clone()));
         Self {
             name,
@@ -91,7 +91,7 @@ type KafkaConfigValues = BTreeMap<&'static str, String>;
 
 /// The settings of one topic, with the context needed to interpret them.
 #[derive(Debug, Clone, Copy)]
-pub struct TopicConfigs<'t> {
+pub struct TopicSettingsWithDefaults<'t> {
     /// The settings as stored in the catalogue.
     pub stored: &'t TopicSettings,
     /// The number of replicas of one of the topic's partitions.
@@ -101,7 +101,7 @@ pub struct TopicConfigs<'t> {
     pub protocol: u32,
 }
 
-impl TopicConfigs<'_> {
+impl TopicSettingsWithDefaults<'_> {
     /// Returns all settings, including inherited ones.
     pub fn describe(&self) -> Vec<KafkaConfigEntry> {
         let own = self.topic_overrides();
@@ -144,7 +144,7 @@ impl TopicConfigs<'_> {
         )?;
         let after = self.settings_to_store(&wanted)?;
         let is_named = |name: &str| edits.iter().any(|(named, _)| *named == name);
-        let resulting = TopicConfigs { stored: &after, ..*self }.describe();
+        let resulting = TopicSettingsWithDefaults { stored: &after, ..*self }.describe();
         let is_shown = |name: &str, value: &str| {
             resulting.iter().any(|config| config.name == name && config.value == value)
         };

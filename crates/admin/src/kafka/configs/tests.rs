@@ -54,7 +54,7 @@ impl TopicConfigFixture {
             ..TopicDefaults::default()
         };
         let stored = &TopicSettings::default();
-        let new = TopicConfigs { stored, replicas: 3, defaults: &defaults, protocol };
+        let new = TopicSettingsWithDefaults { stored, replicas: 3, defaults: &defaults, protocol };
         let settings = new.create(&edits(text)).map_err(|(code, _)| code)?;
         let partitions = 1;
         let replication_factor = 1;
@@ -79,10 +79,10 @@ impl TopicConfigFixture {
         &self.catalogue.topics[&name()].settings
     }
 
-    fn configs(&self) -> TopicConfigs<'_> {
+    fn configs(&self) -> TopicSettingsWithDefaults<'_> {
         let stored = self.stored();
         let protocol = self.catalogue.protocol;
-        TopicConfigs { stored, replicas: 3, defaults: &self.defaults, protocol }
+        TopicSettingsWithDefaults { stored, replicas: 3, defaults: &self.defaults, protocol }
     }
 
     fn apply(&mut self, settings: TopicSettings) {

@@ -1,7 +1,7 @@
 //! Maps Kafka's three tiered storage settings to duramen's own two (native) settings, which control tiering.
 
 use super::numbers::{to_kafka_value, to_native_value};
-use super::{KafkaConfigValues, KafkaError, TopicConfigs, TopicDefaults, invalid};
+use super::{KafkaConfigValues, KafkaError, TopicDefaults, TopicSettingsWithDefaults, invalid};
 use duramen_metadata::cluster::{
     LOCAL_RENAMED, LOCAL_RETENTION, NO_STORE, REMOTE_STORAGE, TopicSettings, UNLIMITED,
 };
@@ -39,7 +39,7 @@ fn total_of(local: &str) -> &str {
     local.trim_start_matches("local.")
 }
 
-impl TopicConfigs<'_> {
+impl TopicSettingsWithDefaults<'_> {
     /// Applies the tiered storage settings in `wanted` to the native settings in `after`.
     pub(super) fn apply_tiering_settings(
         &self,

@@ -1,10 +1,10 @@
 //! Lists the value type of each Kafka topic setting, and the broker setting that supplies its default.
 
-use ConfigType::{Boolean, Double, Int, List, Long, Text};
+use ConfigValueType::{Boolean, Double, Int, List, Long, Text};
 
 /// The type of a setting's value. The discriminant is the type's code in the Kafka protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ConfigType {
+pub enum ConfigValueType {
     Boolean = 1,
     Text = 2,
     Int = 3,
@@ -13,7 +13,7 @@ pub enum ConfigType {
     List = 7,
 }
 
-const SETTINGS: [(&str, ConfigType, Option<&str>); 39] = [
+const SETTINGS: [(&str, ConfigValueType, Option<&str>); 39] = [
     ("cleanup.policy", List, Some("log.cleanup.policy")),
     ("compression.gzip.level", Int, Some("compression.gzip.level")),
     ("compression.lz4.level", Int, Some("compression.lz4.level")),
@@ -56,7 +56,7 @@ const SETTINGS: [(&str, ConfigType, Option<&str>); 39] = [
 ];
 
 /// Returns the type of a topic setting, and the name of the broker setting that supplies its default.
-pub fn type_and_default(name: &str) -> (ConfigType, Option<&'static str>) {
+pub fn type_and_default(name: &str) -> (ConfigValueType, Option<&'static str>) {
     let found = SETTINGS.iter().find(|(known, ..)| *known == name);
     found.map_or((Text, None), |(_, kind, default)| (*kind, *default))
 }

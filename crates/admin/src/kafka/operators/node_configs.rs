@@ -1,7 +1,7 @@
 //! This node's settings under the names that Kafka's brokers have for them.
 
-use crate::kafka::configs::ConfigType::{self, Boolean, Int, List, Text};
-use crate::kafka::configs::{KafkaConfigEntry, TopicConfigs};
+use crate::kafka::configs::ConfigValueType::{self, Boolean, Int, List, Text};
+use crate::kafka::configs::{KafkaConfigEntry, TopicSettingsWithDefaults};
 use duramen_api::groups::{
     MEMBERS_MAX, POSITION_TEXT_BYTES_MAX, POSITIONS_RETENTION, SESSION_TIMEOUT_MAX,
     SESSION_TIMEOUT_MIN,
@@ -12,7 +12,7 @@ use duramen_metadata::cluster::TopicSettings;
 use std::time::Duration;
 
 /// The name, type and value of a setting.
-type BrokerConfigEntry = (&'static str, ConfigType, String);
+type BrokerConfigEntry = (&'static str, ConfigValueType, String);
 
 /// Returns this node's settings. `name` must be empty or this node's id, because a node knows only its own settings.
 pub fn configs_of_node(
@@ -28,7 +28,7 @@ pub fn configs_of_node(
     }
     let catalogue = session.app.control.catalogue();
     let nodes = catalogue.active_nodes().count();
-    let of_new_topic = TopicConfigs {
+    let of_new_topic = TopicSettingsWithDefaults {
         stored: &TopicSettings::default(),
         replicas: nodes.min(limits.replication_factor as usize),
         defaults: &limits.defaults,

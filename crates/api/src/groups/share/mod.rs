@@ -7,7 +7,7 @@ mod settings;
 
 pub use relayed::{
     AckAndAcquireRequest, AckAndAcquireResponse, AckError, AcquiredRecordRange,
-    LeaderReportedOffsets, PartitionAckAndAcquire, PartitionAcquireOutcome, RelayError,
+    LeaderReportedOffsets, PartitionAckAndAcquireRequest, PartitionAcquireOutcome, RelayError,
     RelayedShareRequest, RelayedShareResponse, ShareAckKind, ShareAcknowledgement, ShareFetchId,
     ShareOffsetRange, ShareRelayFuture, WaitForRecordsRequest,
 };
@@ -16,7 +16,7 @@ pub use settings::{
     ShareSettingOverrides,
 };
 
-use super::assigned::{HeartbeatAssignment, TopicPartitions};
+use super::assigned::{MemberHeartbeatResponse, TopicPartitions};
 use super::{DescribedGroup, GroupError, TopicPartition};
 use crate::end_offsets::PartitionOffsetBounds;
 use duramen_model::{TopicId, TopicName};
@@ -66,7 +66,7 @@ pub struct ShareHeartbeat {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ShareGroupResponse {
-    Assigned(HeartbeatAssignment),
+    Assigned(MemberHeartbeatResponse),
     Described(Box<ShareGroup>),
     /// The names of the topics whose state was deleted.
     Forgotten(Vec<TopicName>),

@@ -53,13 +53,13 @@ pub struct AckAndAcquireRequest {
     /// The maximum number of records to lock, across all partitions.
     pub records_max: u32,
     /// The partitions, in the order in which records are taken from them.
-    pub partitions: Vec<PartitionAckAndAcquire>,
+    pub partitions: Vec<PartitionAckAndAcquireRequest>,
 }
 
 /// The part of an `AckAndAcquireRequest` that concerns one partition. The coordinator processes the fields in the order
 /// in which they are declared here.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PartitionAckAndAcquire {
+pub struct PartitionAckAndAcquireRequest {
     pub name: TopicName,
     pub topic: TopicId,
     pub partition: u32,
@@ -82,7 +82,7 @@ pub struct PartitionAckAndAcquire {
     pub offer: Option<LeaderReportedOffsets>,
 }
 
-impl PartitionAckAndAcquire {
+impl PartitionAckAndAcquireRequest {
     /// Creates an entry that acknowledges and acquires nothing.
     pub fn new(name: TopicName, topic: TopicId, partition: u32) -> Self {
         let acks = Vec::new();

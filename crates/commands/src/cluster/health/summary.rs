@@ -49,7 +49,7 @@ pub fn members_to_query(status: &pb::ClusterStatus) -> Vec<Member> {
 
 /// Collects the problems that the cluster's members report, without duplicates.
 #[derive(Default)]
-struct MemberHealthReports {
+struct HealthProblemCollector {
     /// The cluster-wide problems, taken from the first node that reports any. The other nodes would repeat them with
     /// different wording.
     cluster_problems: Vec<String>,
@@ -61,7 +61,7 @@ struct MemberHealthReports {
     self_reporting: BTreeSet<u32>,
 }
 
-impl MemberHealthReports {
+impl HealthProblemCollector {
     /// Adds a node's status. `prefix` is prepended to messages whose meaning depends on which node reported them.
     fn add(&mut self, status: &pb::ClusterStatus, prefix: &str) {
         for problem in &status.node_problems {
@@ -109,7 +109,8 @@ impl ClusterHealthSummary {
         let (current, earlier): (Vec<_>, Vec<_>) =
             std::iter::once(first).chain(responses).partition(|it| it.reports_node_problems);
         let self_reporting = current.iter().map(|status| status.node).collect();
-        let mut reports = MemberHealthReports { self_reporting, ..MemberHealthReports::default() };
+        let mut reports =
+            HealthProblemCollector { self_reporting, ..HealthProblemCollector::default() };
         let mut notes = first.notes.clone();
         reports.add(first, "");
         for (member, reply) in replies {

@@ -14,7 +14,7 @@ use duramen_guards::tls::{Authority, CertificateOwner};
 use duramen_model::Timestamp;
 use duramen_ops::lookup;
 use duramen_ops::settings::SettingSources;
-use planned_node::PlannedNode;
+use planned_node::NewNodeNameAndHost;
 use ring::rand::{SecureRandom, SystemRandom};
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
@@ -78,7 +78,7 @@ pub(super) fn run(ClusterInitArgs { nodes, dir, days }: &ClusterInitArgs) -> Res
 }
 
 /// Writes the certificates, keys and settings into the empty directory `dir`.
-fn write(dir: &Path, machines: &[PlannedNode], days: u32) -> Result<(), Failure> {
+fn write(dir: &Path, machines: &[NewNodeNameAndHost], days: u32) -> Result<(), Failure> {
     let now = issue::now();
     let gossip_key = gossip_key()?;
     let admin = dir.join(ADMIN_DIR);

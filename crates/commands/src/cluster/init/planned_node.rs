@@ -9,7 +9,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 /// A node, and the host at which it is reached.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PlannedNode {
+pub struct NewNodeNameAndHost {
     pub name: String,
     host: Host,
     /// The IP addresses that the host name resolves to. Loopback addresses are left out, because they do not show how
@@ -21,15 +21,16 @@ pub struct PlannedNode {
 pub fn read_all(
     arguments: &[String],
     resolve: impl FnOnce(Vec<&str>) -> HostAddresses,
-) -> Result<Vec<PlannedNode>, Failure> {
+) -> Result<Vec<NewNodeNameAndHost>, Failure> {
     let wrong = |text: &str, reason: &str| {
         Failure::new(FailureClass::BadInput, format!("{}: {reason}", text.escape_debug()))
             .advice("duramen cluster init n1=a.example.net n2=b.example.net n3=c.example.net")
     };
-    let all =
-        arguments.iter().map(|text| PlannedNode::read(text).map_err(|reason| wrong(text, reason)));
-    let mut all = all.collect::<Result<Vec<PlannedNode>, Failure>>()?;
-    let names = resolve(all.iter().filter_map(PlannedNode::host_name).collect());
+    let all = arguments
+        .iter()
+        .map(|text| NewNodeNameAndHost::read(text).map_err(|reason| wrong(text, reason)));
+    let mut all = all.collect::<Result<Vec<NewNodeNameAndHost>, Failure>>()?;
+    let names = resolve(all.iter().filter_map(NewNodeNameAndHost::host_name).collect());
     for machine in &mut all {
         let addresses = machine.host_name().and_then(|name| names.get(name)).into_iter().flatten();
         machine.resolved = addresses.copied().filter(|ip| !ip.is_loopback()).collect();
@@ -48,7 +49,7 @@ pub fn is_own_address(ip: IpAddr) -> bool {
     !bound.is_err_and(|error| error.kind() == std::io::ErrorKind::AddrNotAvailable)
 }
 
-impl PlannedNode {
+impl NewNodeNameAndHost {
     fn read(text: &str) -> Result<Self, &'static str> {
         let (name, host) = text.split_once('=').ok_or("expected NAME=HOST")?;
         let is_name = <Option<String>>::read(name).flatten().is_some()
@@ -186,7 +187,7 @@ mod tests {
     #[test]
     fn a_loopback_address_that_the_machine_lacks_gets_the_command_that_adds_it() {
         let as_on_macos = |ip: IpAddr| ip == Ipv4Addr::LOCALHOST;
-        let note = |text| PlannedNode::read(text).unwrap().alias_note(as_on_macos);
+        let note = |text| NewNodeNameAndHost::read(text).unwrap().alias_note(as_on_macos);
         assert!(note("n2=127.0.0.2").unwrap().ends_with("sudo ifconfig lo0 alias 127.0.0.2 up"));
         assert_eq!(["n1=localhost", "n1=10.0.0.1", "n1=a"].map(note), [None, None, None]);
     }

@@ -1,6 +1,6 @@
 //! The human-readable output of `duramen cluster init`: each node's settings, and the remaining setup steps.
 
-use super::planned_node::PlannedNode;
+use super::planned_node::NewNodeNameAndHost;
 use super::{ADMIN, ADMIN_DIR};
 use std::net::SocketAddr;
 use std::path::Path;
@@ -14,7 +14,11 @@ const FAULT_TOLERANT_NODES_MIN: usize = 3;
 
 /// Returns the `node.toml` of `machine`, which is one of `all`. Names and hosts contain no characters that TOML would
 /// have to escape.
-pub fn settings(machine: &PlannedNode, all: &[PlannedNode], gossip_key: &str) -> String {
+pub fn settings(
+    machine: &NewNodeNameAndHost,
+    all: &[NewNodeNameAndHost],
+    gossip_key: &str,
+) -> String {
     let listen = |port| SocketAddr::new(machine.listens_on(all), port);
     let gossip_advertise = match machine.ip() {
         Some(_) => format!("advertise = \"{}\"", machine.address(GOSSIP_PORT)),
@@ -40,13 +44,13 @@ pub fn settings(machine: &PlannedNode, all: &[PlannedNode], gossip_key: &str) ->
     )
 }
 
-fn addresses(all: &[PlannedNode], port: u16) -> Vec<String> {
+fn addresses(all: &[NewNodeNameAndHost], port: u16) -> Vec<String> {
     all.iter().map(|machine| machine.address(port)).collect()
 }
 
 /// Returns the instructions for the remaining setup steps. `dir` is the output directory as the user typed it, and
 /// `admin` is the absolute path of the administrator's directory.
-pub fn steps(all: &[PlannedNode], dir: &Path, admin: &Path, days: u32) -> String {
+pub fn steps(all: &[NewNodeNameAndHost], dir: &Path, admin: &Path, days: u32) -> String {
     let count = all.len();
     let too_few = if count < FAULT_TOLERANT_NODES_MIN {
         "With fewer than three nodes, the cluster stops when one of them is lost.\n"
@@ -73,15 +77,15 @@ pub fn steps(all: &[PlannedNode], dir: &Path, admin: &Path, days: u32) -> String
     )
 }
 
-fn start_instructions(all: &[PlannedNode], dir: &Path) -> String {
-    if all.iter().all(PlannedNode::is_loopback) {
-        let line = |PlannedNode { name, .. }: &PlannedNode| {
+fn start_instructions(all: &[NewNodeNameAndHost], dir: &Path) -> String {
+    if all.iter().all(NewNodeNameAndHost::is_loopback) {
+        let line = |NewNodeNameAndHost { name, .. }: &NewNodeNameAndHost| {
             let file = shell_quote(&dir.join(name).join("node.toml").to_string_lossy());
             format!("  duramen serve --config {file} 2>{name}.log &\n")
         };
         return format!("1. Start the nodes:\n\n{}", all.iter().map(line).collect::<String>());
     }
-    let line = |machine: &PlannedNode| {
+    let line = |machine: &NewNodeNameAndHost| {
         format!("  duramen serve --config {}/node.toml    # on {}\n", machine.name, machine.host())
     };
     format!(
@@ -109,7 +113,7 @@ mod tests {
     use super::*;
     use duramen_ops::settings::{SettingSources, Settings};
 
-    fn machines(line: &str) -> Vec<PlannedNode> {
+    fn machines(line: &str) -> Vec<NewNodeNameAndHost> {
         read_all(&line.split(' ').map(Into::into).collect::<Vec<String>>(), known_hosts).unwrap()
     }
 

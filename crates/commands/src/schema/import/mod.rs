@@ -3,13 +3,13 @@
 
 mod source;
 
-use super::registry::{RegistryClient, RegistryRejection, escaped};
+use super::registry::{RegistryClient, RegistryErrorResponse, escaped};
 use crate::{Failure, FailureClass};
 use duramen_model::escape::one_line;
 use http::Method;
 use serde::Serialize;
 use serde_json::{Value, json};
-use source::{RegistrySnapshot, SourceSchemaVersion, SubjectVersionKey, UNLISTED_SUBJECT};
+use source::{RegistrySnapshot, SchemaVersionToImport, SubjectVersionKey, UNLISTED_SUBJECT};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The maximum number of problems listed in an error.
@@ -68,7 +68,7 @@ fn note(text: &str) {
 /// Writes the schemas and settings of a `RegistrySnapshot` to the cluster's registry, and collects any rejections.
 struct RegistrySnapshotImporter<'r> {
     destination: &'r RegistryClient,
-    rejections: Vec<RegistryRejection>,
+    rejections: Vec<RegistryErrorResponse>,
     rejected_versions: BTreeSet<SubjectVersionKey>,
 }
 
@@ -94,14 +94,14 @@ impl RegistrySnapshotImporter<'_> {
     fn reject(&mut self, key: &SubjectVersionKey, code: u32, reason: &str) {
         let (subject, number) = key;
         let message = format!("version {number} of {subject}: {reason}");
-        self.rejections.push(RegistryRejection { code, message });
+        self.rejections.push(RegistryErrorResponse { code, message });
         self.rejected_versions.insert(key.clone());
     }
 
     fn register(
         &mut self,
         key: &SubjectVersionKey,
-        version: &SourceSchemaVersion,
+        version: &SchemaVersionToImport,
     ) -> Result<(), Failure> {
         // Reject a version that references a rejected one. Its reference would otherwise resolve to whatever schema has
         // that version number in this cluster.
@@ -135,7 +135,7 @@ impl RegistrySnapshotImporter<'_> {
         let (subject, number) = key;
         let target = format!("/subjects/{}/versions/{number}", escaped(subject));
         match self.destination.send::<Value>(Method::DELETE, &target, &Value::Null)? {
-            Ok(_) | Err(RegistryRejection { code: ALREADY_DELETED, .. }) => {}
+            Ok(_) | Err(RegistryErrorResponse { code: ALREADY_DELETED, .. }) => {}
             Err(rejection) => self.reject(key, rejection.code, &rejection.message),
         }
         Ok(())
@@ -154,10 +154,11 @@ impl RegistrySnapshotImporter<'_> {
             return Ok(());
         }
         let body = json!({"compatibility": level});
-        if let Err(RegistryRejection { code, message }) =
+        if let Err(RegistryErrorResponse { code, message }) =
             self.destination.send::<Value>(Method::PUT, path, &body)?
         {
-            self.rejections.push(RegistryRejection { code, message: format!("{path}: {message}") });
+            self.rejections
+                .push(RegistryErrorResponse { code, message: format!("{path}: {message}") });
         }
         Ok(())
     }
@@ -189,7 +190,7 @@ impl RegistrySnapshotImporter<'_> {
 
 /// Orders the versions so that each comes after the versions it refers to.
 fn in_dependency_order(
-    versions: &BTreeMap<SubjectVersionKey, SourceSchemaVersion>,
+    versions: &BTreeMap<SubjectVersionKey, SchemaVersionToImport>,
 ) -> Vec<&SubjectVersionKey> {
     let mut ordered = Vec::new();
     let mut seen = BTreeSet::new();

@@ -39,7 +39,7 @@ pub type SubjectVersionKey = (String, i32);
 /// validates them.
 #[derive(Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct SourceSchemaVersion {
+pub struct SchemaVersionToImport {
     /// The schema's id. It is missing from the response to a lookup by id.
     #[serde(default)]
     id: u32,
@@ -56,7 +56,7 @@ pub struct SourceSchemaVersion {
     rule_set: Value,
 }
 
-impl SourceSchemaVersion {
+impl SchemaVersionToImport {
     /// Returns the subject versions that this schema references.
     pub fn referenced(&self) -> impl Iterator<Item = SubjectVersionKey> {
         self.references.iter().flatten().map(|it| (it.subject.clone(), it.version))
@@ -66,7 +66,7 @@ impl SourceSchemaVersion {
 /// The schemas and settings that were read from the source registry.
 #[derive(Default)]
 pub struct RegistrySnapshot {
-    pub versions: BTreeMap<SubjectVersionKey, SourceSchemaVersion>,
+    pub versions: BTreeMap<SubjectVersionKey, SchemaVersionToImport>,
     /// The compatibility levels, keyed by the request path that sets them.
     pub levels: BTreeMap<String, String>,
     /// An upper bound on the ids that the source has assigned.
@@ -190,7 +190,8 @@ impl SourceRegistryReader<'_> {
     /// Reads one version of a subject into the snapshot. Returns whether that version exists in the source registry.
     fn read_version(&mut self, subject: &str, number: i32, deleted: bool) -> Result<bool, Failure> {
         let target = format!("/subjects/{}/versions/{number}?deleted=true", escaped(subject));
-        let Some(version) = self.source.get_unless_missing::<SourceSchemaVersion>(&target)? else {
+        let Some(version) = self.source.get_unless_missing::<SchemaVersionToImport>(&target)?
+        else {
             return Ok(false);
         };
         if !is_unset(&version.metadata) || !is_unset(&version.rule_set) {
@@ -198,7 +199,7 @@ impl SourceRegistryReader<'_> {
                 "version {number} of {subject} is copied without its metadata and rules"
             ));
         }
-        self.insert((subject.to_owned(), number), SourceSchemaVersion { deleted, ..version })?;
+        self.insert((subject.to_owned(), number), SchemaVersionToImport { deleted, ..version })?;
         Ok(true)
     }
 
@@ -218,7 +219,7 @@ impl SourceRegistryReader<'_> {
     fn insert(
         &mut self,
         key: SubjectVersionKey,
-        mut version: SourceSchemaVersion,
+        mut version: SchemaVersionToImport,
     ) -> Result<(), Failure> {
         if !key.0.starts_with(CONTEXT_PREFIX) {
             self.add_id(version.id.min(ID_MAX));
@@ -256,7 +257,8 @@ impl SourceRegistryReader<'_> {
     fn find_unlisted(&mut self, subjects: &PaginatedList<String>) -> Result<(), Failure> {
         let listed = subjects.entries.len();
         let listed_versions = self.snapshot.versions.len();
-        let referenced = self.snapshot.versions.values().flat_map(SourceSchemaVersion::referenced);
+        let referenced =
+            self.snapshot.versions.values().flat_map(SchemaVersionToImport::referenced);
         for key in BTreeSet::from_iter(referenced) {
             if key.1 > 0 {
                 self.follow(&key)?;
@@ -304,7 +306,7 @@ impl SourceRegistryReader<'_> {
     /// Returns `false` only if the schema exists but the source cannot list the subjects that use it.
     fn probe(&mut self, id: u32) -> Result<bool, Failure> {
         let Some(schema) =
-            self.get_permitted::<SourceSchemaVersion>(&format!("/schemas/ids/{id}"))?
+            self.get_permitted::<SchemaVersionToImport>(&format!("/schemas/ids/{id}"))?
         else {
             return Ok(true);
         };
@@ -318,7 +320,7 @@ impl SourceRegistryReader<'_> {
                 "the source has the id {id} without a subject; it is kept in the deleted subject {UNLISTED_SUBJECT}"
             ));
             let key = (UNLISTED_SUBJECT.to_owned(), id.cast_signed());
-            self.insert(key, SourceSchemaVersion { id, deleted: true, ..schema })?;
+            self.insert(key, SchemaVersionToImport { id, deleted: true, ..schema })?;
         } else {
             // Apicurio assigns ids to other documents, such as OpenAPI, from the same sequence.
             self.add_id(id);

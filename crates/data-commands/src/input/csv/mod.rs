@@ -7,7 +7,7 @@ mod rows;
 mod table;
 
 use super::text::InputLine;
-use super::{CsvEscapes, InputError, InputOptions, InputRecordSink};
+use super::{CsvEscapeStyle, InputError, InputOptions, InputRecordSink};
 use layout::CsvLayout;
 use rows::CsvDialect;
 use table::CsvToJsonConverter;
@@ -101,7 +101,7 @@ impl CsvReader {
         let mut quotes = 0;
         while let Some(byte) = bytes.next() {
             quotes += usize::from(Some(byte) == quote);
-            if byte == b'\\' && escapes != CsvEscapes::None {
+            if byte == b'\\' && escapes != CsvEscapeStyle::None {
                 bytes.next();
             }
         }

@@ -4,7 +4,7 @@
 //! pair up with the opening quote of a later cell, and silently merge all rows in between.
 
 use crate::input::text::InputLine;
-use crate::input::{CsvEscapes, CsvQuote, InputError, InputOptions, ROW_BYTES_MAX};
+use crate::input::{CsvEscapeStyle, CsvQuote, InputError, InputOptions, ROW_BYTES_MAX};
 
 /// The maximum number of cells in a row, which is the column limit of spreadsheets.
 const CELLS_MAX: usize = 16_384;
@@ -21,13 +21,13 @@ pub const BACKSLASHES_ESCAPE: &str =
 pub struct CsvDialect {
     pub separator: u8,
     pub quote: Option<u8>,
-    pub escapes: CsvEscapes,
+    pub escapes: CsvEscapeStyle,
 }
 
 impl CsvDialect {
     pub fn new(separator: u8, options: &InputOptions) -> Self {
         let quote = options.quote.unwrap_or(CsvQuote::Character(b'"')).character();
-        Self { separator, quote, escapes: options.escapes.unwrap_or(CsvEscapes::None) }
+        Self { separator, quote, escapes: options.escapes.unwrap_or(CsvEscapeStyle::None) }
     }
 }
 
@@ -162,7 +162,7 @@ impl CsvRowParser {
         if quote.is_some() && rest.get(spaces) == quote.as_ref() {
             cell.is_quoted = true;
             *rest = &rest[spaces + 1..];
-        } else if escapes == CsvEscapes::Mysql
+        } else if escapes == CsvEscapeStyle::Mysql
             && let Some(after) = rest.strip_prefix(NULL.as_bytes())
             && after.first().is_some_and(|byte| [separator, b'\n'].contains(byte))
         {
@@ -181,7 +181,7 @@ impl CsvRowParser {
         let quote = if cell.is_quoted { quote } else { None };
         let ends = quote.map_or([separator, b'\n'], |quote| [quote; 2]);
         let has_escapes =
-            escapes == CsvEscapes::Mysql || escapes == CsvEscapes::Spark && cell.is_quoted;
+            escapes == CsvEscapeStyle::Mysql || escapes == CsvEscapeStyle::Spark && cell.is_quoted;
         let is_special = |byte: &u8| ends.contains(byte) || has_escapes && *byte == b'\\';
         while let Some(at) = rest.iter().position(is_special) {
             self.text.extend_from_slice(&rest[..at]);
@@ -192,7 +192,7 @@ impl CsvRowParser {
                 _ if quote.is_none() && ends.contains(&byte) => return Ok(Some(byte)),
                 Some(next) if Some(byte) == quote && next == byte => byte,
                 _ if Some(byte) == quote => return self.after_quote(cell, rest).map(Some),
-                Some(next) if escapes == CsvEscapes::Mysql => unescaped(next),
+                Some(next) if escapes == CsvEscapeStyle::Mysql => unescaped(next),
                 Some(next) if next == b'\\' || Some(next) == quote => next,
                 _ => {
                     self.text.push(byte);
@@ -240,7 +240,7 @@ impl CsvRowParser {
 
     fn quoting_advice(&self) -> String {
         let mut advice = format!("{QUOTES_ARE_TEXT}\n");
-        if self.has_backslash && self.dialect.escapes == CsvEscapes::None {
+        if self.has_backslash && self.dialect.escapes == CsvEscapeStyle::None {
             advice += &format!("{BACKSLASHES_ESCAPE}\n");
         }
         advice

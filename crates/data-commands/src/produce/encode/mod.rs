@@ -32,7 +32,7 @@ use writer::PerPartitionBatchBuilder;
 const READ_BUFFER_BYTES: usize = 256 << 10;
 /// The maximum number of input buffers that have been read but not yet split into records.
 const PIECES_WAITING_MAX: usize = 4;
-/// The maximum number of `EncodedBatchGroup` values that can wait between the encoder thread and the sender.
+/// The maximum number of `EncodedInputChunk` values that can wait between the encoder thread and the sender.
 const BATCHES_WAITING_MAX: usize = 2;
 /// How long the input may be idle before the CSV reader stops waiting for more rows to detect the header from, and
 /// emits the rows that it has buffered.
@@ -98,7 +98,7 @@ pub enum PartitionStrategy {
 
 /// A run of consecutive input lines, encoded as at most one batch per partition and ready to send.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct EncodedBatchGroup {
+pub struct EncodedInputChunk {
     /// The encoded batches, each with its target partition. The partition is `None` if all records go to the same one.
     pub batches: Vec<(Option<u32>, Bytes)>,
     /// The total number of records in `batches`.
@@ -106,14 +106,14 @@ pub struct EncodedBatchGroup {
     /// The number of input bytes that the records were read from, including newlines.
     pub input_bytes: u64,
     /// The largest of the input lines that the records were read from.
-    pub largest: LargestLine,
+    pub largest: LargestInputLine,
     /// The number of the input line on which the last record ends.
     pub last_line: u64,
 }
 
 /// The largest input line in a group of batches. It is named in the error if a node rejects a record as too large.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct LargestLine {
+pub struct LargestInputLine {
     /// The line number, counted from 1.
     pub line: u64,
     pub bytes: usize,
@@ -123,7 +123,7 @@ pub struct LargestLine {
 pub fn start(
     input: RecordSource,
     options: EncodeOptions,
-) -> io::Result<mpsc::Receiver<Result<EncodedBatchGroup, Failure>>> {
+) -> io::Result<mpsc::Receiver<Result<EncodedInputChunk, Failure>>> {
     let (pieces, cut) = sync_channel(PIECES_WAITING_MAX);
     let (batches, encoded) = mpsc::channel(BATCHES_WAITING_MAX);
     let (bytes, reader, values) = match input {
@@ -135,7 +135,7 @@ pub fn start(
         thread::Builder::new().name("reader".into()).spawn(move || read(bytes, &pieces))?;
     }
     thread::Builder::new().name("encoder".into()).stack_size(STACK_BYTES).spawn(move || {
-        let mut encoder = InputEncoder::new(options, reader);
+        let mut encoder = InputParserAndEncoder::new(options, reader);
         let mut send = |encoded| {
             batches.blocking_send(Ok(encoded)).map_err(|_| EncodeAbortReason::ReceiverDropped)
         };
@@ -187,7 +187,7 @@ enum EncodeAbortReason {
 }
 
 fn encode(
-    encoder: &mut InputEncoder,
+    encoder: &mut InputParserAndEncoder,
     pieces: &Receiver<io::Result<Vec<u8>>>,
     send: EmitRunFn<'_>,
 ) -> Result<(), EncodeAbortReason> {
@@ -219,7 +219,7 @@ fn encode(
     encoder.finish(clock.wall(), send)
 }
 
-type EmitRunFn<'s> = &'s mut dyn FnMut(EncodedBatchGroup) -> Result<(), EncodeAbortReason>;
+type EmitRunFn<'s> = &'s mut dyn FnMut(EncodedInputChunk) -> Result<(), EncodeAbortReason>;
 
 impl From<InputError> for EncodeAbortReason {
     fn from(error: InputError) -> Self {
@@ -229,7 +229,7 @@ impl From<InputError> for EncodeAbortReason {
 }
 
 /// Finds the records in the input, and encodes them.
-struct InputEncoder {
+struct InputParserAndEncoder {
     splitter: LineSplitter,
     /// The parser for CSV or JSON input. If it is `None`, the input is plain lines, which `splitter` splits.
     reader: Option<Box<InputFileReader>>,
@@ -261,7 +261,7 @@ impl InputRecordSink for EncodingRecordSink<'_> {
     }
 }
 
-impl InputEncoder {
+impl InputParserAndEncoder {
     fn new(options: EncodeOptions, reader: Option<Box<InputFileReader>>) -> Self {
         let output = InputRecordEncoder {
             writer: PerPartitionBatchBuilder::new(&options),

@@ -24,12 +24,12 @@ fn lines(text: impl Into<Vec<u8>>) -> RecordSource {
     RecordSource::Lines(Box::new(io::Cursor::new(text.into())))
 }
 
-fn all(input: RecordSource, options: EncodeOptions) -> Vec<EncodedBatchGroup> {
+fn all(input: RecordSource, options: EncodeOptions) -> Vec<EncodedInputChunk> {
     let mut encoded = start(input, options).unwrap();
     std::iter::from_fn(|| encoded.blocking_recv()).map(Result::unwrap).collect()
 }
 
-fn values(encoded: &[EncodedBatchGroup]) -> Vec<Vec<u8>> {
+fn values(encoded: &[EncodedInputChunk]) -> Vec<Vec<u8>> {
     let batches = encoded.iter().flat_map(|encoded| &encoded.batches);
     batches.flat_map(|(_, batch)| lines_in(batch)).map(|(_, value)| value).collect()
 }
@@ -179,7 +179,7 @@ fn a_line_that_no_record_can_hold_is_named_after_all_before_it_were_sent() {
     let failure = outcomes.pop().unwrap().unwrap_err();
     assert_eq!(failure.class, FailureClass::BadInput);
     assert!(failure.error.contains("line 2"), "{failure}");
-    let sent: Vec<EncodedBatchGroup> = outcomes.into_iter().map(Result::unwrap).collect();
+    let sent: Vec<EncodedInputChunk> = outcomes.into_iter().map(Result::unwrap).collect();
     assert_eq!(values(&sent), [b"short"], "whatever the reader was doing meanwhile");
 }
 

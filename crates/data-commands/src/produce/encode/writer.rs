@@ -2,8 +2,8 @@
 //! input lines.
 
 use super::{
-    EmitRunFn, EncodeAbortReason, EncodeOptions, EncodedBatchGroup, LargestLine, PartitionStrategy,
-    PartitioningOptions, too_large,
+    EmitRunFn, EncodeAbortReason, EncodeOptions, EncodedInputChunk, LargestInputLine,
+    PartitionStrategy, PartitioningOptions, too_large,
 };
 use crate::input::InputRecord;
 use duramen_client::partition_of_key;
@@ -23,7 +23,7 @@ pub struct PerPartitionBatchBuilder {
     run_bytes: usize,
     /// The number of input bytes consumed since batches were last emitted.
     pub input_bytes: u64,
-    largest: LargestLine,
+    largest: LargestInputLine,
     /// The input line on which the most recently added record ends.
     pub last_line: u64,
     /// The next partition for round-robin.
@@ -38,7 +38,7 @@ impl PerPartitionBatchBuilder {
             records: 0,
             run_bytes: 0,
             input_bytes: 0,
-            largest: LargestLine::default(),
+            largest: LargestInputLine::default(),
             last_line: 0,
             next_partition: options.spread.map_or(0, |spread| spread.first_partition),
         }
@@ -85,7 +85,7 @@ impl PerPartitionBatchBuilder {
         self.records += 1;
         self.last_line = entry.last_line;
         if bytes >= self.largest.bytes {
-            self.largest = LargestLine { line, bytes };
+            self.largest = LargestInputLine { line, bytes };
         }
         let builder = &self.builders[&partition];
         let is_full = builder.len() >= self.options.records_max
@@ -109,7 +109,7 @@ impl PerPartitionBatchBuilder {
         });
         let batches = finished.collect();
         let last_line = self.last_line;
-        send(EncodedBatchGroup { batches, records, input_bytes, largest, last_line })
+        send(EncodedInputChunk { batches, records, input_bytes, largest, last_line })
     }
 
     /// Chooses the partition for a record. Returns the placeholder 0 if all records go to a single partition.

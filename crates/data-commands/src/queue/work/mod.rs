@@ -8,13 +8,13 @@ mod process;
 use clap::Args;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::{ClusterClient, Job, NotBegun};
-use duramen_commands::queue::{QueuePath, queue_path, send_idempotent_with};
+use duramen_commands::queue::{NamespacedQueueName, queue_path, send_idempotent_with};
 use duramen_commands::support::duration::duration;
 use duramen_commands::{ClusterAddress, Failure, FailureClass, block_on};
 use duramen_model::{DetailedReason, escape};
 use duramen_ops::signals::StopSignal;
 use guard::OrphanKillerProcess;
-use process::{JobCommandFailure, JobProgram, is_output_closed, write_stderr};
+use process::{JobProcessFailure, JobProgram, is_output_closed, write_stderr};
 use rustix::fs::{Access, access};
 use std::cell::OnceCell;
 use std::error::Error;
@@ -42,7 +42,7 @@ The first SIGINT or SIGTERM lets running commands finish; the second kills them.
 pub struct WorkArgs {
     /// The queue, as NAMESPACE/QUEUE.
     #[arg(value_parser = queue_path, required = true)]
-    queue: Option<QueuePath>,
+    queue: Option<NamespacedQueueName>,
     /// The program and its arguments, run without a shell. To use a shell, write: -- sh -c 'SCRIPT'
     #[arg(last = true, required = true)]
     command: Vec<OsString>,
@@ -109,11 +109,11 @@ pub fn run(args: WorkArgs) -> Result<(), Failure> {
 
 async fn work(
     args: &WorkArgs,
-    path: &QueuePath,
+    path: &NamespacedQueueName,
     name: &OsStr,
     arguments: &[OsString],
 ) -> Result<(), Failure> {
-    let QueuePath { namespace, queue } = path;
+    let NamespacedQueueName { namespace, queue } = path;
     let cluster = args.cluster.connect(None).await?;
     check_access(&cluster, path).await?;
     let guard = OrphanKillerProcess::start()
@@ -159,7 +159,7 @@ async fn work(
 
 /// Checks up front that the queue is accessible, by peeking at it. A wrong name or a missing permission is then
 /// reported with the same advice as in the other queue commands.
-async fn check_access(cluster: &ClusterClient, path: &QueuePath) -> Result<(), Failure> {
+async fn check_access(cluster: &ClusterClient, path: &NamespacedQueueName) -> Result<(), Failure> {
     let namespace = path.namespace.clone();
     let queue = path.queue.clone();
     let peek = pb::PeekQueueRequest { namespace, queue, limit: 1 };
@@ -177,7 +177,7 @@ async fn check_access(cluster: &ClusterClient, path: &QueuePath) -> Result<(), F
 /// In that case the worker stops, and the failure does not count towards the message's delivery attempts.
 async fn error_of(
     job: &Job,
-    failed: JobCommandFailure,
+    failed: JobProcessFailure,
     stage: &watch::Sender<WorkerShutdownStage>,
 ) -> Box<dyn Error + Send + Sync> {
     if failed.exited_by_itself && is_output_closed().await {

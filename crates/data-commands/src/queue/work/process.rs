@@ -48,7 +48,7 @@ pub struct JobProgram {
 }
 
 /// A command that was started.
-pub struct RunningJobCommand {
+pub struct RunningJobProcess {
     child: Child,
     group: ProcessGroup,
     payload: Bytes,
@@ -59,7 +59,7 @@ pub struct RunningJobCommand {
 impl JobProgram {
     /// Starts the command for a message. The message's content must never make this fail, or one message could stop all
     /// workers.
-    pub fn start(&self, job: &Job) -> io::Result<RunningJobCommand> {
+    pub fn start(&self, job: &Job) -> io::Result<RunningJobProcess> {
         let mut command = Command::new(&self.name);
         command.args(&self.arguments).stdin(Stdio::piped()).stderr(Stdio::piped());
         command.env("DURAMEN_MESSAGE_ID", &job.id);
@@ -81,7 +81,7 @@ impl JobProgram {
         let (child, group) = self.guard.spawn(&mut command)?;
         let payload = job.payload.clone();
         let time_limit = self.time_limit;
-        Ok(RunningJobCommand { child, group, payload, time_limit, metadata_file })
+        Ok(RunningJobProcess { child, group, payload, time_limit, metadata_file })
     }
 }
 
@@ -98,7 +98,7 @@ fn write_metadata_file(metadata: &[u8]) -> io::Result<TempPath> {
 }
 
 /// The failure of a command.
-pub struct JobCommandFailure {
+pub struct JobProcessFailure {
     /// A description of how the command exited.
     pub status: String,
     /// Whether the command exited by itself, rather than being stopped by the worker.
@@ -107,7 +107,7 @@ pub struct JobCommandFailure {
     stderr_tail: Vec<u8>,
 }
 
-impl JobCommandFailure {
+impl JobProcessFailure {
     /// Returns the error text that is stored with the message.
     pub fn text(&self) -> String {
         let tail = String::from_utf8_lossy(&self.stderr_tail);
@@ -122,10 +122,10 @@ impl JobCommandFailure {
 /// The reason why the worker stopped a command.
 struct JobStopReason(String);
 
-impl RunningJobCommand {
+impl RunningJobProcess {
     /// Waits for the command to exit, and kills any processes that it left running. If `kill` resolves first, the
     /// command is killed.
-    pub async fn finish(self, kill: impl Future<Output = ()>) -> Result<(), JobCommandFailure> {
+    pub async fn finish(self, kill: impl Future<Output = ()>) -> Result<(), JobProcessFailure> {
         let Self { mut child, group, payload, time_limit, metadata_file: _kept } = self;
         let stdin = child.stdin.take();
         let stderr = child.stderr.take();
@@ -146,13 +146,13 @@ impl RunningJobCommand {
         };
         let (outcome, tail) = tokio::join!(wait, forward_stderr(stderr, has_ended.subscribe()));
         match outcome {
-            Ok(exit) => check_exit_status(exit).map_err(|status| JobCommandFailure {
+            Ok(exit) => check_exit_status(exit).map_err(|status| JobProcessFailure {
                 status,
                 exited_by_itself: true,
                 stderr_tail: tail,
             }),
             Err(JobStopReason(status)) => {
-                Err(JobCommandFailure { status, exited_by_itself: false, stderr_tail: tail })
+                Err(JobProcessFailure { status, exited_by_itself: false, stderr_tail: tail })
             }
         }
     }

@@ -8,7 +8,7 @@ use crate::net::authenticator::CachedPermissions;
 use crate::refusal::Refusal;
 use duramen_api::confirm::catch_up_if_unknown;
 use duramen_api::groups::{
-    AssignmentProtocol, CommitOffsets, GroupError, GroupMemberIdentity, GroupRequest,
+    AssignmentProtocol, CommitGroupOffsetsRequest, GroupError, GroupMemberIdentity, GroupRequest,
     GroupResponse, JoinGroup, JoinGroupOutcome, LeavingMember, SyncGroup, TopicPartition, consumer,
 };
 use duramen_api::topics::TopicError;
@@ -438,7 +438,7 @@ impl GrpcGroupMember {
                 Err(refusal) => invalid.push(refusal.message().to_owned()),
             }
         }
-        let commit = CommitOffsets { by: Some(self.membership()), offsets };
+        let commit = CommitGroupOffsetsRequest { by: Some(self.membership()), offsets };
         let response = self.send_request(GroupRequest::Commit(commit)).await?;
         let error = response.map_or_else(|error| error.to_string(), |_| join_names(&invalid));
         self.send_event(Event::Committed(Committed { error })).await

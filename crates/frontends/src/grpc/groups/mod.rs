@@ -16,8 +16,8 @@ use duramen_api::confirm::catch_up_if_unknown;
 use duramen_api::end_offsets::EndOffsetsApi;
 use duramen_api::groups::assigned::GroupType;
 use duramen_api::groups::{
-    CommitOffsets, CommittedOffset, DescribedGroup, DescribedMember, GroupError, GroupRequest,
-    GroupResponse, GroupsApi, ListedGroup, TopicPartition,
+    CommitGroupOffsetsRequest, CommittedOffset, DescribedGroup, DescribedMember, GroupError,
+    GroupRequest, GroupResponse, GroupsApi, ListedGroup, TopicPartition,
 };
 use duramen_api::lag::{self, GroupPartitionProgress, LagHistoryApi, OffsetTimestampCache};
 use duramen_api::partition::LeaderHint;
@@ -318,7 +318,8 @@ impl pb::groups_server::Groups for GroupsService {
                 .map_err(Refusal::from)?;
             offsets.push(self.validate_offset(entry)?);
         }
-        let commit = GroupRequest::Commit(CommitOffsets { by: None, offsets: offsets.clone() });
+        let commit =
+            GroupRequest::Commit(CommitGroupOffsetsRequest { by: None, offsets: offsets.clone() });
         let committing = async {
             match self
                 .deps

@@ -1,12 +1,12 @@
 //! The JSON form of a delivered message.
 
-use crate::http::json::JsonBytes;
+use crate::http::json::TextOrBase64Bytes;
 use duramen_api::queue::MessageId;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::Payload;
 use serde::Serialize;
 
-/// The field names of a [`DeliveryJson`]. They are not reported as unknown in a request, because a worker may send a
+/// The field names of a [`QueueMessageJson`]. They are not reported as unknown in a request, because a worker may send a
 /// delivered message back unchanged to acknowledge it or to extend its lease.
 pub const FIELDS: [&str; 15] = [
     "id",
@@ -28,13 +28,13 @@ pub const FIELDS: [&str; 15] = [
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct DeliveryJson {
+pub struct QueueMessageJson {
     id: String,
     topic: String,
     namespace: u32,
     priority: i32,
-    payload: JsonBytes,
-    metadata: JsonBytes,
+    payload: TextOrBase64Bytes,
+    metadata: TextOrBase64Bytes,
     attempt: u32,
     enqueued_ms: i64,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -67,7 +67,7 @@ impl From<pb::MessageFailure> for DeliveryFailureJson {
     }
 }
 
-impl From<pb::DeliveredMessage> for DeliveryJson {
+impl From<pb::DeliveredMessage> for QueueMessageJson {
     fn from(delivered: pb::DeliveredMessage) -> Self {
         let message = delivered.message.unwrap_or_default();
         let time = |ms: i64| (ms != 0).then_some(ms);
@@ -76,8 +76,8 @@ impl From<pb::DeliveredMessage> for DeliveryJson {
             id: delivered.id,
             topic: message.queue,
             priority: message.priority,
-            payload: JsonBytes(Payload(message.payload)),
-            metadata: JsonBytes(Payload(message.metadata)),
+            payload: TextOrBase64Bytes(Payload(message.payload)),
+            metadata: TextOrBase64Bytes(Payload(message.metadata)),
             attempt: delivered.attempt,
             enqueued_ms: delivered.enqueued_ms,
             lease_ends_ms: time(delivered.lease_ends_ms),
@@ -93,15 +93,15 @@ impl From<pb::DeliveredMessage> for DeliveryJson {
 
 /// A response that contains messages.
 #[derive(Serialize)]
-pub struct DeliveriesResponseBody {
-    messages: Vec<DeliveryJson>,
+pub struct MessageListResponseBody {
+    messages: Vec<QueueMessageJson>,
     /// The cursor from which a listing continues.
     #[serde(skip_serializing_if = "Option::is_none")]
     next: Option<String>,
 }
 
-impl DeliveriesResponseBody {
+impl MessageListResponseBody {
     pub fn new(messages: Vec<pb::DeliveredMessage>, next: Option<String>) -> Self {
-        Self { messages: messages.into_iter().map(DeliveryJson::from).collect(), next }
+        Self { messages: messages.into_iter().map(QueueMessageJson::from).collect(), next }
     }
 }

@@ -2,7 +2,7 @@
 
 use super::call::{self, IgnoredFields, NamespaceKey, QueueHttpRequest, QueueHttpResult, millis};
 use crate::http::error::HttpError;
-use crate::http::json::JsonBytes;
+use crate::http::json::TextOrBase64Bytes;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
@@ -15,8 +15,8 @@ pub struct NewMessage {
     namespace: NamespaceKey,
     topic: String,
     priority: Option<i32>,
-    payload: Option<JsonBytes>,
-    metadata: Option<JsonBytes>,
+    payload: Option<TextOrBase64Bytes>,
+    metadata: Option<TextOrBase64Bytes>,
     deliver_after_seconds: Option<f64>,
     ttl_seconds: Option<f64>,
     #[serde(default)]
@@ -99,7 +99,7 @@ pub fn read(body: &[u8]) -> Result<(pb::EnqueueRequest, IgnoredFields), HttpErro
         call::parse_one(body).map(|(entry, ignored)| (vec![entry], ignored))?
     };
     let mut request = pb::EnqueueRequest::default();
-    let bytes = |text: Option<JsonBytes>| text.map(|text| text.0.0).unwrap_or_default();
+    let bytes = |text: Option<TextOrBase64Bytes>| text.map(|text| text.0.0).unwrap_or_default();
     for new_message in all {
         let namespace = String::from(new_message.namespace);
         if !request.messages.is_empty() && namespace != request.namespace {

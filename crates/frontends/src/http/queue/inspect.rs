@@ -7,7 +7,7 @@
 use super::call::{
     self, LIMIT_DEFAULT, NamespaceKey, QueueHttpRequest, QueueHttpResult, with_timeout,
 };
-use super::delivery::{DeliveriesResponseBody, DeliveryJson};
+use super::delivery::{MessageListResponseBody, QueueMessageJson};
 use super::namespaces::NamespaceSelector;
 use crate::http::error::HttpError;
 use axum::Json;
@@ -69,7 +69,7 @@ pub async fn peek(
     let limit = limit.unwrap_or(LIMIT_DEFAULT);
     let request = pb::PeekQueueRequest { namespace: namespace.into(), queue: topic, limit };
     let found = with_timeout(&route, route.peek(request, &mut client)).await?;
-    Ok(Json(DeliveriesResponseBody::new(found.messages, None)).into_response())
+    Ok(Json(MessageListResponseBody::new(found.messages, None)).into_response())
 }
 
 #[derive(Deserialize)]
@@ -109,7 +109,7 @@ pub async fn list(
 ) -> QueueHttpResult {
     let request = read_list(&body)?;
     let found = with_timeout(&route, route.list(request, &mut client)).await?;
-    Ok(Json(DeliveriesResponseBody::new(found.messages, found.next.map(position_text)))
+    Ok(Json(MessageListResponseBody::new(found.messages, found.next.map(position_text)))
         .into_response())
 }
 
@@ -172,8 +172,8 @@ fn message_request(body: &[u8]) -> Result<pb::MessageRequest, HttpError> {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct MessageResponseBody {
-    message: DeliveryJson,
+struct MessageLookupResponseBody {
+    message: QueueMessageJson,
     current_topic: String,
 }
 
@@ -183,7 +183,7 @@ pub async fn get_message(
     let request = message_request(&body)?;
     let found = with_timeout(&route, route.message(request, &mut client)).await?;
     let current_topic = found.current_queue.clone();
-    Ok(Json(MessageResponseBody { message: found.into(), current_topic }).into_response())
+    Ok(Json(MessageLookupResponseBody { message: found.into(), current_topic }).into_response())
 }
 
 pub async fn delete_message(call: QueueHttpRequest) -> QueueHttpResult {

@@ -3,9 +3,9 @@
 use super::call::{
     self, IgnoredFields, LIMIT_DEFAULT, NamespaceKey, QueueHttpRequest, QueueHttpResult, millis,
 };
-use super::delivery::{self, DeliveriesResponseBody};
+use super::delivery::{self, MessageListResponseBody};
 use crate::http::error::HttpError;
-use crate::http::json::JsonBytes;
+use crate::http::json::TextOrBase64Bytes;
 use duramen_api::queue::LEASE_DEFAULT;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use http::StatusCode;
@@ -39,7 +39,7 @@ pub async fn dequeue(
     };
     let messages = route.dequeue(request, &mut client).await?.messages;
     let status = if messages.is_empty() { StatusCode::NOT_FOUND } else { StatusCode::OK };
-    Ok(ignored.respond_with(status, DeliveriesResponseBody::new(messages, None)))
+    Ok(ignored.respond_with(status, MessageListResponseBody::new(messages, None)))
 }
 
 /// A worker's acknowledgement of a message. Clients may also send it as the JSON array `[id, ack]`, so the fields that
@@ -66,8 +66,8 @@ pub struct AckRequestBody {
 pub struct ResultRecord {
     topic: String,
     partition: Option<u32>,
-    key: Option<JsonBytes>,
-    value: Option<JsonBytes>,
+    key: Option<TextOrBase64Bytes>,
+    value: Option<TextOrBase64Bytes>,
 }
 
 impl AckRequestBody {
@@ -95,7 +95,7 @@ impl AckRequestBody {
                 return Err(HttpError::invalid(message));
             }
         };
-        let bytes = |text: Option<JsonBytes>| text.map(|text| text.0.0);
+        let bytes = |text: Option<TextOrBase64Bytes>| text.map(|text| text.0.0);
         let produce = produce.map(|ResultRecord { topic, partition, key, value }| {
             pb::ProducedResult { topic, partition, key: bytes(key), value: bytes(value) }
         });
@@ -139,7 +139,7 @@ pub async fn extend(call: QueueHttpRequest) -> QueueHttpResult {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct SettleResponseBody {
+struct AckOrExtendResponseBody {
     status: &'static str,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     without_effect: Vec<String>,
@@ -161,5 +161,6 @@ async fn settle(
     }
     let without_effect = ids.into_iter().zip(settled).filter(|(_, settled)| !settled);
     let without_effect = without_effect.map(|(id, _)| id).collect();
-    Ok(ignored.respond_with(StatusCode::OK, SettleResponseBody { status: "ok", without_effect }))
+    Ok(ignored
+        .respond_with(StatusCode::OK, AckOrExtendResponseBody { status: "ok", without_effect }))
 }

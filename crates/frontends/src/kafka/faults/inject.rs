@@ -1,7 +1,7 @@
 //! Applies an injected fault to a request. The handlers of `Produce` and `Fetch` call [`KafkaSession::inject`]
 //! themselves. For other requests, [`super::wrap()`] calls it.
 
-use super::rule::{FaultTargetKind, KafkaFaultEffect};
+use super::rule::{FaultableRequestKind, KafkaFaultEffect};
 use crate::kafka::errors::Code;
 use crate::kafka::fields::FatalRequestError;
 use crate::kafka::session::KafkaSession;
@@ -49,7 +49,7 @@ impl KafkaSession {
     /// Fails if the connection must close before the request is processed.
     pub(in crate::kafka) async fn inject(
         &self,
-        kind: FaultTargetKind,
+        kind: FaultableRequestKind,
         names: impl Fn(&str) -> bool,
     ) -> Result<InjectedFaultEffects, FatalRequestError> {
         let Some(fault) = self.app.faults.fire(kind, &self.client, names) else {

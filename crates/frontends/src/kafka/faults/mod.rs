@@ -12,7 +12,7 @@ mod rule;
 mod wrap;
 
 pub(super) use inject::InjectedFaultEffects;
-pub(super) use rule::FaultTargetKind;
+pub(super) use rule::FaultableRequestKind;
 pub(super) use wrap::wrap;
 
 use crate::net::authenticator::CallerAuthorizer;
@@ -113,7 +113,7 @@ impl KafkaFaults {
     /// includes a given topic.
     fn fire(
         &self,
-        kind: FaultTargetKind,
+        kind: FaultableRequestKind,
         client: &str,
         names: impl Fn(&str) -> bool,
     ) -> Option<KafkaFaultRule> {
@@ -159,10 +159,10 @@ mod tests {
         let asked = pb::KafkaFault { times: Some(2), topic, client_id, ..fault("produce") };
         faults.add(asked, &by).unwrap();
         let fires = |kind, client, topic| faults.fire(kind, client, |it| it == topic).is_some();
-        assert!(!fires(FaultTargetKind::Fetch, "shop", "orders"));
-        assert!(!fires(FaultTargetKind::Produce, "other", "orders"));
-        assert!(!fires(FaultTargetKind::Produce, "shop", "other"));
-        let thrice = [(); 3].map(|()| fires(FaultTargetKind::Produce, "shop", "orders"));
+        assert!(!fires(FaultableRequestKind::Fetch, "shop", "orders"));
+        assert!(!fires(FaultableRequestKind::Produce, "other", "orders"));
+        assert!(!fires(FaultableRequestKind::Produce, "shop", "other"));
+        let thrice = [(); 3].map(|()| fires(FaultableRequestKind::Produce, "shop", "orders"));
         assert_eq!(thrice, [true, true, false]);
         assert!(!faults.is_armed());
         assert_eq!(faults.list().unwrap().faults[0].fired, 2);
@@ -177,7 +177,7 @@ mod tests {
         }
         let full = faults.add(fault("end-txn"), &by).unwrap_err();
         assert!(full.message().contains("fault clear"), "{full:?}");
-        faults.fire(FaultTargetKind::Fetch, "", |_| true).unwrap();
+        faults.fire(FaultableRequestKind::Fetch, "", |_| true).unwrap();
         let all = faults.add(fault("end-txn"), &by).unwrap().faults;
         assert!(all.len() == FAULTS_MAX && all.iter().all(|fault| fault.fired == 0));
     }

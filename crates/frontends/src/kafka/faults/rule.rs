@@ -14,7 +14,7 @@ const CODES_END: i16 = 256;
 
 /// The kinds of request that a fault can target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum FaultTargetKind {
+pub enum FaultableRequestKind {
     Produce,
     Fetch,
     /// An offset commit, including a transactional one.
@@ -39,7 +39,7 @@ pub enum KafkaFaultEffect {
 
 #[derive(Debug, Clone)]
 pub struct KafkaFaultRule {
-    kind: FaultTargetKind,
+    kind: FaultableRequestKind,
     pub effect: KafkaFaultEffect,
     pub topic: Option<String>,
     client_id: Option<String>,
@@ -47,7 +47,7 @@ pub struct KafkaFaultRule {
     pub fired: u32,
 }
 
-impl FaultTargetKind {
+impl FaultableRequestKind {
     const ALL: [Self; 5] =
         [Self::Produce, Self::Fetch, Self::OffsetCommit, Self::Heartbeat, Self::EndTxn];
 
@@ -95,11 +95,11 @@ impl KafkaFaultEffect {
 impl KafkaFaultRule {
     /// Validates a fault from an API request, and converts it to a rule. The error says why the fault is invalid.
     pub fn read(request: pb::KafkaFault) -> Result<Self, String> {
-        let kind = FaultTargetKind::read(&request.request)?;
+        let kind = FaultableRequestKind::read(&request.request)?;
         let effect = KafkaFaultEffect::read(&request)?;
         let pb::KafkaFault { topic, client_id, times, .. } = request;
         if let Some(topic) = &topic {
-            if matches!(kind, FaultTargetKind::Heartbeat | FaultTargetKind::EndTxn) {
+            if matches!(kind, FaultableRequestKind::Heartbeat | FaultableRequestKind::EndTxn) {
                 let name = kind.name();
                 return Err(format!("{name} requests name no topic: select them by client id"));
             }
@@ -139,7 +139,7 @@ impl KafkaFaultRule {
     /// Returns whether the fault applies to a request. `names` returns whether the request includes a given topic.
     pub fn applies_to(
         &self,
-        kind: FaultTargetKind,
+        kind: FaultableRequestKind,
         client: &str,
         names: impl Fn(&str) -> bool,
     ) -> bool {

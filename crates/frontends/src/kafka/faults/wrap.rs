@@ -2,7 +2,7 @@
 //! fault is armed, and the handlers know nothing of faults.
 
 use super::inject::InjectedFaultEffects;
-use super::rule::FaultTargetKind;
+use super::rule::FaultableRequestKind;
 use crate::kafka::errors::Code;
 use crate::kafka::fields::FatalRequestError;
 use crate::kafka::session::KafkaSession;
@@ -45,7 +45,7 @@ pub async fn wrap<Q: FaultInjectableRequest<R>, R>(
 /// A request that faults can apply to. `R` is its response.
 pub trait FaultInjectableRequest<R>: Sized {
     /// The request kind that a fault must target in order to apply to this request.
-    const KIND: FaultTargetKind;
+    const KIND: FaultableRequestKind;
 
     /// Returns whether the request includes the named topic, so that a fault limited to that topic applies.
     fn has_topic(&self, _name: &str) -> bool {
@@ -64,7 +64,7 @@ pub trait FaultInjectableRequest<R>: Sized {
 }
 
 impl FaultInjectableRequest<HeartbeatResponse> for HeartbeatRequest {
-    const KIND: FaultTargetKind = FaultTargetKind::Heartbeat;
+    const KIND: FaultableRequestKind = FaultableRequestKind::Heartbeat;
 
     fn fail(self, code: Code, _: &InjectedFaultEffects) -> (HeartbeatResponse, Option<Self>) {
         (HeartbeatResponse::default().with_error_code(code.code()), None)
@@ -72,7 +72,7 @@ impl FaultInjectableRequest<HeartbeatResponse> for HeartbeatRequest {
 }
 
 impl FaultInjectableRequest<ConsumerGroupHeartbeatResponse> for ConsumerGroupHeartbeatRequest {
-    const KIND: FaultTargetKind = FaultTargetKind::Heartbeat;
+    const KIND: FaultableRequestKind = FaultableRequestKind::Heartbeat;
 
     fn fail(
         self,
@@ -84,7 +84,7 @@ impl FaultInjectableRequest<ConsumerGroupHeartbeatResponse> for ConsumerGroupHea
 }
 
 impl FaultInjectableRequest<EndTxnResponse> for EndTxnRequest {
-    const KIND: FaultTargetKind = FaultTargetKind::EndTxn;
+    const KIND: FaultableRequestKind = FaultableRequestKind::EndTxn;
 
     fn fail(self, code: Code, _: &InjectedFaultEffects) -> (EndTxnResponse, Option<Self>) {
         (EndTxnResponse::default().with_error_code(code.code()), None)
@@ -95,7 +95,7 @@ impl FaultInjectableRequest<EndTxnResponse> for EndTxnRequest {
 macro_rules! offset_commit_target {
     ($request:ty, $response:ty, $topic:ty, $partition:ty) => {
         impl FaultInjectableRequest<$response> for $request {
-            const KIND: FaultTargetKind = FaultTargetKind::OffsetCommit;
+            const KIND: FaultableRequestKind = FaultableRequestKind::OffsetCommit;
 
             fn has_topic(&self, name: &str) -> bool {
                 self.topics.iter().any(|topic| topic.name.as_str() == name)

@@ -35,13 +35,13 @@ pub struct FetchPartitionList {
     /// The generation of the access policy under which the partitions were read.
     policy_generation: u64,
     read_all_at: Option<Instant>,
-    pub params: FetchParams,
+    pub params: RequestWideFetchParams,
     pub changes: Arc<ChangeSet>,
 }
 
 /// The parameters of a request that apply to all its partitions.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct FetchParams {
+pub struct RequestWideFetchParams {
     pub isolation: Isolation,
     pub rack: Option<Box<str>>,
     /// Whether the client is in this node's rack, in which case a follower may serve it.
@@ -88,7 +88,7 @@ pub struct FetchReadResult {
     pub leader: Option<CurrentLeader>,
 }
 
-impl Default for FetchParams {
+impl Default for RequestWideFetchParams {
     fn default() -> Self {
         Self { isolation: Isolation::Everything, rack: None, is_same_rack: false }
     }
@@ -229,7 +229,7 @@ impl FetchPartitionList {
 
     /// Prepares the list for a new request. All partitions are marked to be read if the parameters differ from those of
     /// the previous request, or if `READ_ALL_INTERVAL` has elapsed.
-    pub fn begin(&mut self, params: FetchParams, now: Instant) {
+    pub fn begin(&mut self, params: RequestWideFetchParams, now: Instant) {
         let read_all_at = *self.read_all_at.get_or_insert(now + READ_ALL_INTERVAL);
         if self.params != params || now >= read_all_at {
             self.params = params;
@@ -295,7 +295,7 @@ impl FetchPartitionList {
     pub fn partition_mut(
         &mut self,
         slot: u32,
-    ) -> Option<(&mut FetchPartitionState, &FetchParams, &Arc<ChangeSet>)> {
+    ) -> Option<(&mut FetchPartitionState, &RequestWideFetchParams, &Arc<ChangeSet>)> {
         Some((self.partitions[slot as usize].as_mut()?, &self.params, &self.changes))
     }
 

@@ -23,14 +23,14 @@ mod tests;
 
 pub use sessions::{ConnectionFetchSessionCache, FetchSessionCache};
 
-use super::faults::{FaultTargetKind, InjectedFaultEffects};
+use super::faults::{FaultableRequestKind, InjectedFaultEffects};
 use super::fields::FatalRequestError;
 use super::frame::{KafkaRequest, ResponseFrame};
 use super::session::KafkaSession;
 use super::table::KafkaApiSpec;
 use duramen_api::partition::Isolation;
 use duramen_metadata::cluster::Flow;
-use listing::{FetchParams, FetchPartitionList};
+use listing::{FetchPartitionList, RequestWideFetchParams};
 use read::FetchResponseProgress;
 use request::{FetchRequest, TopicNameOrId};
 use std::future::poll_fn;
@@ -69,7 +69,11 @@ pub async fn handle_fetch(
         (InjectedFaultEffects::default(), now)
     };
     let is_near = args.rack.is_some() && session.own_rack().as_deref() == args.rack.as_deref();
-    let terms = FetchParams { isolation: args.isolation, rack: args.rack, is_same_rack: is_near };
+    let terms = RequestWideFetchParams {
+        isolation: args.isolation,
+        rack: args.rack,
+        is_same_rack: is_near,
+    };
     fetch.partition_list.begin(terms, now);
     let bytes_max = session.app.quotas.response_bytes_max(&session.auth, args.bytes_max);
     let mut progress = FetchResponseProgress::new(args.bytes_min, bytes_max);
@@ -102,7 +106,7 @@ impl KafkaSession {
         self.client = request.client_id()?;
         let names =
             |name: &str| listing.topics().any(|topic| self.name_of(topic).as_deref() == Some(name));
-        self.inject(FaultTargetKind::Fetch, names).await
+        self.inject(FaultableRequestKind::Fetch, names).await
     }
 
     fn name_of(&self, topic: &TopicNameOrId) -> Option<Arc<str>> {

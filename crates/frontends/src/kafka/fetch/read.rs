@@ -1,7 +1,8 @@
 //! Reads the partitions of a Kafka fetch that were just added to the fetch, or have changed since they were last read.
 
 use super::listing::{
-    FetchParams, FetchPartitionList, FetchPartitionOffsets, FetchPartitionState, FetchReadResult,
+    FetchPartitionList, FetchPartitionOffsets, FetchPartitionState, FetchReadResult,
+    RequestWideFetchParams,
 };
 use super::request::TopicNameOrId;
 use crate::kafka::errors::{Code, OK, read_error_code};
@@ -98,7 +99,7 @@ impl KafkaSession {
         part: &mut FetchPartitionState,
         changes: &Arc<ChangeSet>,
         slot: u32,
-        terms: &FetchParams,
+        terms: &RequestWideFetchParams,
         progress: &mut FetchResponseProgress,
     ) -> Result<(), Code> {
         if part.read_result.code != OK || part.read_result.preferred_read_replica.is_some() {

@@ -3,7 +3,7 @@
 use super::consumer_protocol::check_epoch;
 use super::{GroupClientConnection, OK, membership, rejection_code, result_code};
 use duramen_api::groups::{
-    CommitOffsets, CommittedOffset, GroupError, GroupRequest, GroupResponse,
+    CommitGroupOffsetsRequest, CommittedOffset, GroupError, GroupRequest, GroupResponse,
     POSITION_TEXT_BYTES_MAX, TopicPartition,
 };
 use duramen_api::transactions::TxnOffsetsRequest;
@@ -66,7 +66,8 @@ pub async fn commit<C: GroupClientConnection>(
         topics.push(response.with_name(topic.name));
     }
     if !offsets.is_empty() {
-        let commit = CommitOffsets { by: (generation >= 0).then(|| by.clone()), offsets };
+        let commit =
+            CommitGroupOffsetsRequest { by: (generation >= 0).then(|| by.clone()), offsets };
         let mut code = result_code(
             &session.send_request(&request.group_id, GroupRequest::Commit(commit)).await,
         );

@@ -2,11 +2,11 @@
 //! assigns the partitions (KIP-848).
 
 use super::{GroupClientConnection, OK, client_host, code, text};
-use crate::kafka::session::{KafkaPortState, KafkaSession};
+use crate::kafka::session::{KafkaSession, SharedKafkaFrontendState};
 use duramen_api::groups::assigned::{
-    ConsumerGroup, ConsumerGroupError, ConsumerGroupRequest, ConsumerGroupResponse,
-    ConsumerHeartbeat, ConsumerMember, GroupType, HeartbeatAssignment, TopicIdPartitionSet,
-    TopicPartitions,
+    ConsumerGroup, ConsumerGroupError, ConsumerGroupMemberDetails, ConsumerGroupRequest,
+    ConsumerGroupResponse, ConsumerHeartbeat, GroupType, MemberHeartbeatResponse,
+    TopicIdPartitionSet, TopicPartitions,
 };
 use duramen_api::groups::{DescribedGroup, DescribedMember, GroupError, GroupMemberIdentity};
 use duramen_model::{TopicId, TopicName};
@@ -57,7 +57,7 @@ pub async fn consumer_heartbeat(
         .send_consumer_request(&args.group_id, request, session.caller_permissions())
         .await
     {
-        Ok(ConsumerGroupResponse::Assigned(HeartbeatAssignment {
+        Ok(ConsumerGroupResponse::Assigned(MemberHeartbeatResponse {
             member,
             epoch,
             interval,
@@ -76,7 +76,7 @@ pub async fn consumer_heartbeat(
 
 /// Returns the partitions that a member reports owning, without topics that this node does not know.
 fn owned_partitions(
-    app: &KafkaPortState,
+    app: &SharedKafkaFrontendState,
     topics: &[heartbeat_request::TopicPartitions],
 ) -> TopicIdPartitionSet {
     let mut owned = TopicIdPartitionSet::new();
@@ -89,7 +89,7 @@ fn owned_partitions(
 }
 
 fn assignment(
-    app: &KafkaPortState,
+    app: &SharedKafkaFrontendState,
     partitions: &TopicIdPartitionSet,
 ) -> heartbeat_response::Assignment {
     let all: Vec<_> = partitions.iter().collect();
@@ -154,7 +154,7 @@ fn describe_group(
 fn describe_member(
     session: &KafkaSession,
     member: DescribedMember,
-    details: ConsumerMember,
+    details: ConsumerGroupMemberDetails,
 ) -> Result<describe_response::Member, Code> {
     let name = |topic: TopicName| Name(String::from(topic).into());
     let mut names = Vec::new();

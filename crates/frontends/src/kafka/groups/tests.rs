@@ -2,8 +2,8 @@
 
 use super::*;
 use duramen_api::groups::{
-    CommitOffsets, CommittedOffset, DescribedGroup, DescribedMember, GroupState, JoinedMember,
-    ListedGroup, SyncGroupOutcome, TopicPartition,
+    CommitGroupOffsetsRequest, CommittedOffset, DescribedGroup, DescribedMember, GroupState,
+    JoinedMember, ListedGroup, SyncGroupOutcome, TopicPartition,
 };
 use duramen_model::TopicName;
 use kafka_protocol::messages::{
@@ -286,7 +286,8 @@ fn a_commit_stores_what_it_can_and_says_what_is_wrong_with_the_rest() {
     };
     for (response, first) in [(Ok(GroupResponse::Done), 0), (Err(GroupError::UnknownMember), 25)] {
         talk!(2..=9, response.clone(), commit, request, |_version, fake, read| {
-            let GroupRequest::Commit(CommitOffsets { by: None, offsets: positions }) = fake.asked()
+            let GroupRequest::Commit(CommitGroupOffsetsRequest { by: None, offsets: positions }) =
+                fake.asked()
             else {
                 panic!("another request")
             };

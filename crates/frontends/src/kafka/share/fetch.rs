@@ -12,7 +12,7 @@
 //!
 //! Any node accepts acknowledgements, because the group's coordinator keeps the locks, not the partition's leader.
 
-use super::fetch_partition::{ShareCoordinatorRequestFlags, ShareFetchPartition, read_rejection};
+use super::fetch_partition::{AckAndAcquireSummary, ShareFetchPartition, read_rejection};
 use super::read::{ResponseSizeBudget, ShareReadResult};
 use super::request::{ShareFetchLimits, ShareFetchOrAckRequest, TopicIdPartition};
 use super::response::{self, ShareResponseHeader};
@@ -26,7 +26,7 @@ use crate::kafka::redirect::LeaderRedirects;
 use crate::kafka::session::KafkaSession;
 use bytes::Bytes;
 use duramen_api::groups::share::{
-    AckAndAcquireRequest, AckError, LeaderReportedOffsets, PartitionAckAndAcquire,
+    AckAndAcquireRequest, AckError, LeaderReportedOffsets, PartitionAckAndAcquireRequest,
     PartitionAcquireOutcome, RelayError, RelayedShareRequest, RelayedShareResponse,
     ShareGroupConfig, ShareOffsetReset, WaitForRecordsRequest,
 };
@@ -277,14 +277,14 @@ impl KafkaSession {
     fn new_partition_exchange(
         &mut self,
         (id, index): TopicIdPartition,
-    ) -> Result<PartitionAckAndAcquire, Code> {
+    ) -> Result<PartitionAckAndAcquireRequest, Code> {
         let (name, number) = self.app.name_and_id(id).ok_or(Code::UnknownTopicId)?;
         self.permissions
             .check(Action::Consume, &name)
             .map_err(|denied| denial_error_code(&denied))?;
         let unknown = Code::UnknownTopicOrPartition;
         let name = TopicName::new(&name).map_err(|_| unknown)?;
-        Ok(PartitionAckAndAcquire::new(
+        Ok(PartitionAckAndAcquireRequest::new(
             name,
             TopicId(number),
             index.try_into().map_err(|_| unknown)?,
@@ -302,8 +302,11 @@ impl KafkaSession {
         let mut partitions = Vec::new();
         for (index, part) in fetch.partitions.iter_mut().enumerate() {
             let Some(pending) = &mut part.pending else { continue };
-            let nothing =
-                PartitionAckAndAcquire::new(pending.name.clone(), pending.topic, pending.partition);
+            let nothing = PartitionAckAndAcquireRequest::new(
+                pending.name.clone(),
+                pending.topic,
+                pending.partition,
+            );
             if *pending != nothing {
                 sent_partitions.push(index);
                 partitions.push(std::mem::replace(pending, nothing));
@@ -312,7 +315,7 @@ impl KafkaSession {
         if partitions.is_empty() {
             return BTreeMap::new();
         }
-        let contents: Vec<_> = partitions.iter().map(ShareCoordinatorRequestFlags::of).collect();
+        let contents: Vec<_> = partitions.iter().map(AckAndAcquireSummary::of).collect();
         let request = AckAndAcquireRequest {
             by: fetch.session_request.fetch_id.clone(),
             records_max,
@@ -414,7 +417,7 @@ impl KafkaSession {
 
     fn offer(
         &mut self,
-        of: &PartitionAckAndAcquire,
+        of: &PartitionAckAndAcquireRequest,
         part: usize,
         begin: Option<u64>,
     ) -> Result<LocallyLedSharePartition, Code> {

@@ -7,7 +7,7 @@ use crate::kafka::errors::{Code, KafkaError, read_error_code};
 use crate::kafka::redirect::CurrentLeader;
 use bytes::Bytes;
 use duramen_api::groups::share::{
-    AcquiredRecordRange, PartitionAckAndAcquire, PartitionAcquireOutcome, RelayError,
+    AcquiredRecordRange, PartitionAckAndAcquireRequest, PartitionAcquireOutcome, RelayError,
 };
 use duramen_api::partition::ReadError;
 
@@ -23,7 +23,7 @@ pub struct ShareFetchPartition {
     /// The current leader, set if the client sent the request to the wrong node.
     pub leader: Option<CurrentLeader>,
     /// The data for the next request to the share coordinator, or `None` if the client may not access the partition.
-    pub pending: Option<PartitionAckAndAcquire>,
+    pub pending: Option<PartitionAckAndAcquireRequest>,
     pub is_fetched: bool,
     pub initial_offset: Option<u64>,
     /// In a tiered partition, the next offset to deliver to the share group, as last reported by the coordinator.
@@ -35,14 +35,14 @@ pub struct ShareFetchPartition {
 
 /// A summary of what a request to the share coordinator contained for one partition.
 #[derive(Clone, Copy)]
-pub struct ShareCoordinatorRequestFlags {
+pub struct AckAndAcquireSummary {
     has_acks: bool,
     has_offer: bool,
     changes_locks: bool,
 }
 
-impl ShareCoordinatorRequestFlags {
-    pub fn of(sent: &PartitionAckAndAcquire) -> Self {
+impl AckAndAcquireSummary {
+    pub fn of(sent: &PartitionAckAndAcquireRequest) -> Self {
         let has_offer = sent.offer.is_some();
         let changes_locks = has_offer || sent.unsent_from.is_some() || sent.rest_of_batch.is_some();
         Self { has_acks: !sent.acks.is_empty(), has_offer, changes_locks }
@@ -102,19 +102,19 @@ impl ShareFetchPartition {
 
     /// Returns a request for the share coordinator to release the records that this fetch may have locked but does not
     /// send. Returns `None` if there can be no such records.
-    pub fn unsent(&self) -> Option<PartitionAckAndAcquire> {
+    pub fn unsent(&self) -> Option<PartitionAckAndAcquireRequest> {
         if !self.may_hold_unsent {
             return None;
         }
         let of = self.pending.as_ref()?;
         let sent_end =
             self.acquired.last().map_or(0, |AcquiredRecordRange(offsets, _)| offsets.end);
-        let nothing = PartitionAckAndAcquire::new(of.name.clone(), of.topic, of.partition);
-        Some(PartitionAckAndAcquire { unsent_from: Some(sent_end), ..nothing })
+        let nothing = PartitionAckAndAcquireRequest::new(of.name.clone(), of.topic, of.partition);
+        Some(PartitionAckAndAcquireRequest { unsent_from: Some(sent_end), ..nothing })
     }
 
     /// Records that a request to the share coordinator failed.
-    pub fn fail(&mut self, error: &RelayError, sent: ShareCoordinatorRequestFlags) {
+    pub fn fail(&mut self, error: &RelayError, sent: AckAndAcquireSummary) {
         self.may_hold_unsent |= sent.changes_locks && *error == RelayError::Unavailable;
         // Use only error codes that clients expect in these responses, because they treat any other code as a bug.
         let (of_acks, of_fetch) = match error {

@@ -5,7 +5,7 @@ use crate::kafka::errors::KafkaError;
 use crate::kafka::groups::{GroupClientConnection, client_host};
 use crate::kafka::session::KafkaSession;
 use duramen_api::groups::DescribedMember;
-use duramen_api::groups::assigned::{HeartbeatAssignment, TopicIdPartitionSet};
+use duramen_api::groups::assigned::{MemberHeartbeatResponse, TopicIdPartitionSet};
 use duramen_api::groups::share::{
     ShareGroup, ShareGroupRequest, ShareGroupResponse, ShareHeartbeat, ShareMember,
 };
@@ -43,7 +43,7 @@ pub async fn heartbeat(
         .send_share_request(&args.group_id, request, session.caller_permissions())
         .await
     {
-        Ok(ShareGroupResponse::Assigned(HeartbeatAssignment {
+        Ok(ShareGroupResponse::Assigned(MemberHeartbeatResponse {
             member,
             epoch,
             interval,

@@ -42,12 +42,12 @@ impl StaleEndTxnDetector {
 /// arrive together. The time therefore stays unconfirmed until the node sends a response with no further request
 /// waiting to be read.
 #[derive(Debug, Default)]
-pub struct ApiVersionsTimestamp {
+pub struct ApiVersionsRespondedAt {
     unconfirmed: Option<Duration>,
     confirmed: Option<Duration>,
 }
 
-impl ApiVersionsTimestamp {
+impl ApiVersionsRespondedAt {
     pub fn record_response(&mut self, now: Duration) {
         self.unconfirmed = Some(now);
     }

@@ -10,14 +10,14 @@ mod offset_commit;
 
 pub use admin::{describe_transactions, list_transactions, write_markers};
 pub use batches::transactional_producer;
-pub use late_end_txn::{ApiVersionsTimestamp, StaleEndTxnDetector};
+pub use late_end_txn::{ApiVersionsRespondedAt, StaleEndTxnDetector};
 pub use offset_commit::commit_offsets;
 
 use super::errors::{Code, OK, topic_error_code};
 use super::groups::{self, GroupClientConnection};
-use super::session::{KafkaPortState, KafkaSession};
+use super::session::{KafkaSession, SharedKafkaFrontendState};
 use duramen_api::transactions::{
-    AddTxnParticipantsRequest, EndTransaction, EndTxnFencingMode, ProducerIdAndEpoch,
+    AddTxnParticipantsRequest, EndTransactionRequest, EndTxnFencingMode, ProducerIdAndEpoch,
     TransactionCaller, TransactionError, TransactionParticipant, TransactionRequest,
     TransactionsApi, TxnCoordinatorResponse,
 };
@@ -173,7 +173,7 @@ impl KafkaSession {
         let mut by = self.requester(id)?;
         let producer = match &request {
             TransactionRequest::Enlist(AddTxnParticipantsRequest { producer, .. })
-            | TransactionRequest::End(EndTransaction { producer, .. }) => *producer,
+            | TransactionRequest::End(EndTransactionRequest { producer, .. }) => *producer,
             _ => {
                 by.client = self.client.clone();
                 by.host = self.host();
@@ -279,7 +279,7 @@ pub async fn find_coordinator(
 /// Waits briefly until these consumer groups have coordinators. The wait avoids reporting a missing coordinator, after
 /// which librdkafka's `send_offsets_to_transaction` can hang forever (librdkafka#5511).
 async fn until_elected(session: &KafkaSession, groups: &[StrBytes]) {
-    let KafkaPortState { topics, groups: api, limits, .. } = &*session.app;
+    let SharedKafkaFrontendState { topics, groups: api, limits, .. } = &*session.app;
     let mut missing = groups;
     let elected = async {
         while let Some(first) = missing.iter().position(|group| api.coordinator(group).is_none())
@@ -377,8 +377,11 @@ pub async fn end(session: &mut KafkaSession, args: EndTxnRequest) -> EndTxnRespo
         Some(at) => EndTxnFencingMode::NumberOrTime(number, at),
         None => EndTxnFencingMode::Number(number),
     };
-    let request =
-        TransactionRequest::End(EndTransaction { producer, is_commit: args.committed, guard });
+    let request = TransactionRequest::End(EndTransactionRequest {
+        producer,
+        is_commit: args.committed,
+        guard,
+    });
     let knows_fenced = session.version >= KNOWS_FENCED;
     let (code, next) =
         outcome(session.call_coordinator(&args.transactional_id, request, knows_fenced).await);

@@ -3,7 +3,9 @@
 use crate::kafka::errors::{Code, OK};
 use crate::kafka::groups::{self, GroupClientConnection};
 use crate::kafka::session::KafkaSession;
-use duramen_api::groups::{CommitOffsets, CommittedOffset, GroupMemberIdentity, TopicPartition};
+use duramen_api::groups::{
+    CommitGroupOffsetsRequest, CommittedOffset, GroupMemberIdentity, TopicPartition,
+};
 use duramen_api::transactions::{AddTxnParticipantsRequest, ProducerIdAndEpoch, TxnOffsetsRequest};
 use kafka_protocol::messages::offset_commit_request::OffsetCommitRequestPartition;
 use kafka_protocol::messages::txn_offset_commit_response::{
@@ -76,7 +78,7 @@ async fn store(
     let request = TxnOffsetsRequest::Commit {
         producer_id: producer.id,
         transaction_number: number.ok_or(Code::UnknownServerError)?,
-        commit: CommitOffsets { by: names_member.then_some(by), offsets },
+        commit: CommitGroupOffsetsRequest { by: names_member.then_some(by), offsets },
     };
     let stored = session.groups().send_txn_offsets_request(
         &args.group_id,

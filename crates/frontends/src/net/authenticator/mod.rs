@@ -13,7 +13,7 @@ mod tokens;
 
 pub use cached_permissions::CachedPermissions;
 pub use passwords::{PasswordCheckResult, is_basic};
-pub use sign_in::{PendingScram, alter_user};
+pub use sign_in::{ScramExchangeAwaitingProof, alter_user};
 pub use start::START_HOLD_MAX;
 
 use super::denials::AuthDenialCounters;

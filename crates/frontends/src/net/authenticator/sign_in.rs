@@ -16,7 +16,7 @@ const NONCE_BYTES: usize = 24;
 
 /// A SCRAM exchange that waits for the client's proof.
 #[derive(Debug)]
-pub struct PendingScram {
+pub struct ScramExchangeAwaitingProof {
     exchange: ScramServerExchange,
     /// The name that the client has given.
     name: String,
@@ -52,14 +52,14 @@ impl CallerAuthorizer {
         &self,
         mechanism: Scram,
         message: &str,
-    ) -> Result<(PendingScram, String), Denied> {
+    ) -> Result<(ScramExchangeAwaitingProof, String), Denied> {
         let users = self.require_authenticator()?.passwords.current_users()?;
         let first =
             ClientFirstMessage::read(message).map_err(|error| self.failed_scram(None, error))?;
         let (keys, generation) = users.keys_of(&first.name, Some(mechanism));
         let (exchange, response) =
             first.challenge(keys, &URL_SAFE_NO_PAD.encode(random::<NONCE_BYTES>()));
-        Ok((PendingScram { exchange, name: first.name, generation }, response))
+        Ok((ScramExchangeAwaitingProof { exchange, name: first.name, generation }, response))
     }
 
     /// Verifies the final SCRAM message. Returns the user's context and the server's reply.
@@ -70,12 +70,12 @@ impl CallerAuthorizer {
     /// address have failed, in which case the same message may be retried.
     pub fn finish_scram(
         &self,
-        pending: &PendingScram,
+        pending: &ScramExchangeAwaitingProof,
         message: &str,
     ) -> Result<(Self, String), Denied> {
         let authenticator = self.require_authenticator()?;
         let users = authenticator.passwords.current_users()?;
-        let PendingScram { exchange, name, generation } = pending;
+        let ScramExchangeAwaitingProof { exchange, name, generation } = pending;
         let source = self.origin.0.ip();
         if let Err(denied) = authenticator.check_failure_limit(source, Some(name)) {
             let user = authenticator.passwords.existing(Some(name));

@@ -7,7 +7,7 @@ mod usage;
 
 pub use throttled::ThrottledClient;
 pub use usage::{
-    ClientQuotaIdentity, OverQuota, QuotaKind, QuotaLimits, QuotaUsage, UserByteRateLimit,
+    ClientQuotaIdentity, OverQuota, QuotaKind, QuotaLimits, QuotaUsageByClient, UserByteRateLimit,
 };
 
 use super::authenticator::CallerAuthorizer;
@@ -40,7 +40,7 @@ struct QuotasState {
     users: ArcSwap<UserQuotas>,
     /// Notifies waiting readers when the users' quotas change.
     changes: watch::Sender<()>,
-    usage: Mutex<QuotaUsage>,
+    usage: Mutex<QuotaUsageByClient>,
     throttled: Mutex<ThrottledClients>,
     clock: Arc<dyn Clock>,
     rejected: LabeledCounters,
@@ -48,7 +48,7 @@ struct QuotasState {
 }
 
 /// A client that is subject to a quota.
-struct ClientQuotaLimits {
+struct QuotaLimitedClient {
     client: ClientQuotaIdentity,
     rate: Option<UserByteRateLimit>,
     protocol: &'static Protocol,
@@ -71,7 +71,7 @@ impl Quotas {
             bytes_per_second: limits.bytes,
             users: ArcSwap::default(),
             changes: watch::Sender::new(()),
-            usage: Mutex::new(QuotaUsage::new(limits)),
+            usage: Mutex::new(QuotaUsageByClient::new(limits)),
             throttled: Mutex::default(),
             clock,
             rejected: LabeledCounters::default(),
@@ -97,7 +97,7 @@ impl Quotas {
         &self.0.floods
     }
 
-    /// Admits and counts a request that writes `bytes`, like [`QuotaUsage::admit`].
+    /// Admits and counts a request that writes `bytes`, like [`QuotaUsageByClient::admit`].
     ///
     /// # Errors
     /// [`OverQuota`].
@@ -119,7 +119,7 @@ impl Quotas {
 
     /// Counts bytes that were read. If they exceed the quota, the client's next request has to wait.
     pub fn count_read(&self, client: Option<&CallerAuthorizer>, bytes: impl FnOnce() -> usize) {
-        if let Some(ClientQuotaLimits { client, rate, .. }) = self.limits_for(client, Flow::Read) {
+        if let Some(QuotaLimitedClient { client, rate, .. }) = self.limits_for(client, Flow::Read) {
             let bytes = bytes() as u64;
             let now = self.0.clock.monotonic();
             self.0.usage.lock().throttle(client, rate, 0, bytes, now);
@@ -134,7 +134,7 @@ impl Quotas {
         requests: u32,
         bytes: impl FnOnce() -> usize,
     ) -> Duration {
-        let Some(ClientQuotaLimits { client, rate, .. }) = self.limits_for(client, flow) else {
+        let Some(QuotaLimitedClient { client, rate, .. }) = self.limits_for(client, flow) else {
             return Duration::ZERO;
         };
         let bytes = bytes() as u64;
@@ -149,7 +149,8 @@ impl Quotas {
     /// Waits until the client may continue reading. A change of its quota can end the wait early.
     pub async fn until_readable(&self, client: Option<&CallerAuthorizer>) {
         let mut changes = self.0.changes.subscribe();
-        while let Some(ClientQuotaLimits { client, rate, .. }) = self.limits_for(client, Flow::Read)
+        while let Some(QuotaLimitedClient { client, rate, .. }) =
+            self.limits_for(client, Flow::Read)
         {
             let over = self.0.usage.lock().throttle(client, rate, 0, 0, self.0.clock.monotonic());
             let Some(over) = over else { return };
@@ -188,21 +189,21 @@ impl Quotas {
         &self,
         client: Option<&CallerAuthorizer>,
         flow: Flow,
-    ) -> Option<ClientQuotaLimits> {
+    ) -> Option<QuotaLimitedClient> {
         if !self.0.is_on.load(Ordering::Acquire) {
             return None;
         }
         let (client, protocol) = client?.quota_client()?;
         let rate = client.rate(&self.0.users.load(), flow);
-        (self.0.has_settings || rate.is_some()).then_some(ClientQuotaLimits {
+        (self.0.has_settings || rate.is_some()).then_some(QuotaLimitedClient {
             client,
             rate,
             protocol,
         })
     }
 
-    fn admit(&self, limited: ClientQuotaLimits, bytes: usize) -> Result<(), OverQuota> {
-        let ClientQuotaLimits { client, rate, protocol } = limited;
+    fn admit(&self, limited: QuotaLimitedClient, bytes: usize) -> Result<(), OverQuota> {
+        let QuotaLimitedClient { client, rate, protocol } = limited;
         let now = self.0.clock.monotonic();
         let admitted = self.0.usage.lock().admit(client.clone(), rate, bytes as u64, now);
         admitted.inspect_err(|over| {

@@ -144,7 +144,7 @@ impl fmt::Display for ClientQuotaIdentity {
 
 /// The quota usage of all clients.
 #[derive(Debug)]
-pub struct QuotaUsage {
+pub struct QuotaUsageByClient {
     limits: QuotaLimits,
     clients: HashMap<ClientQuotaIdentity, ClientQuotaUsage>,
     swept_at: Duration,
@@ -270,7 +270,7 @@ impl ClientQuotaUsage {
     }
 }
 
-impl QuotaUsage {
+impl QuotaUsageByClient {
     /// Creates a tracker with no usage.
     pub fn new(limits: QuotaLimits) -> Self {
         Self { limits, clients: HashMap::new(), swept_at: Duration::ZERO }
@@ -350,9 +350,9 @@ mod tests {
         Duration::from_millis(count)
     }
 
-    fn usage(requests: u32, bytes: u32) -> QuotaUsage {
+    fn usage(requests: u32, bytes: u32) -> QuotaUsageByClient {
         let some = |limit| (limit > 0).then_some(limit);
-        QuotaUsage::new(QuotaLimits { requests: some(requests), bytes: some(bytes) })
+        QuotaUsageByClient::new(QuotaLimits { requests: some(requests), bytes: some(bytes) })
     }
 
     fn client(number: u32) -> ClientQuotaIdentity {

@@ -74,12 +74,12 @@ pub struct BodyMemoryBudget(Arc<BodyMemoryBudgetState>);
 #[derive(Debug)]
 struct BodyMemoryBudgetState {
     bytes_max: usize,
-    incomplete: Mutex<IncompleteRequests>,
+    incomplete: Mutex<BodyMemoryReservations>,
     rejected: LabeledCounters,
 }
 
 #[derive(Debug, Default)]
-struct IncompleteRequests {
+struct BodyMemoryReservations {
     bytes: usize,
     /// The next request id. Ids only grow, so the first entry of `by_age` is the oldest request.
     next: u64,
@@ -110,7 +110,7 @@ impl BodyMemoryBudget {
         self.0.rejected.read(snapshot, &metric::INCOMING_REFUSED, protocols, &reasons);
     }
 
-    fn incomplete(&self) -> MutexGuard<'_, IncompleteRequests> {
+    fn incomplete(&self) -> MutexGuard<'_, BodyMemoryReservations> {
         self.0.incomplete.lock()
     }
 
@@ -165,8 +165,8 @@ impl BodyMemoryBudget {
         &self,
         protocol: &'static Protocol,
         time: Duration,
-    ) -> IncomingRequestLimiter {
-        IncomingRequestLimiter {
+    ) -> RequestMemoryAndTimeLimiter {
+        RequestMemoryAndTimeLimiter {
             budget: self.clone(),
             protocol,
             timeout: time,
@@ -183,7 +183,7 @@ impl BodyMemoryBudget {
 
 /// Applies the budget and the time limit to the successive requests of a connection that does not use HTTP.
 #[derive(Debug)]
-pub struct IncomingRequestLimiter {
+pub struct RequestMemoryAndTimeLimiter {
     budget: BodyMemoryBudget,
     protocol: &'static Protocol,
     timeout: Duration,
@@ -192,7 +192,7 @@ pub struct IncomingRequestLimiter {
     budget_id: Option<u64>,
 }
 
-impl IncomingRequestLimiter {
+impl RequestMemoryAndTimeLimiter {
     /// Polls the limits of the current request, of which `bytes` have arrived. Resolves with an error if the request
     /// must be abandoned.
     pub fn poll(&mut self, bytes: usize, cx: &mut Context<'_>) -> Poll<BodyError> {
@@ -217,7 +217,7 @@ impl IncomingRequestLimiter {
     }
 }
 
-impl Drop for IncomingRequestLimiter {
+impl Drop for RequestMemoryAndTimeLimiter {
     fn drop(&mut self) {
         self.complete();
     }

@@ -1,6 +1,6 @@
 //! JSON Web Keys (RFC 7517), and which of them can verify tokens.
 
-use super::{TokenKeysError, keys_error};
+use super::{TokenKeyFileError, keys_error};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsonwebtoken::Algorithm;
@@ -67,7 +67,7 @@ impl Jwk {
     }
 
     /// Returns the algorithm and the key bytes with which signatures are verified.
-    pub fn verification_key(&self) -> Result<(Algorithm, Vec<u8>), TokenKeysError> {
+    pub fn verification_key(&self) -> Result<(Algorithm, Vec<u8>), TokenKeyFileError> {
         let invalid_key = |what: &str| keys_error(format!("key {} {what}", self.name()));
         match self.algorithm() {
             Some(Algorithm::EdDSA) => {
@@ -148,13 +148,13 @@ pub(super) struct JwkSet {
     pub keys: Vec<Jwk>,
 }
 
-pub(super) fn bytes(jwk: &Jwk, text: Option<&String>) -> Result<Vec<u8>, TokenKeysError> {
+pub(super) fn bytes(jwk: &Jwk, text: Option<&String>) -> Result<Vec<u8>, TokenKeyFileError> {
     let decoded = text.and_then(|text| URL_SAFE_NO_PAD.decode(text.trim_end_matches('=')).ok());
     decoded.ok_or_else(|| keys_error(format!("key {} is incomplete, or not base64url", jwk.name())))
 }
 
 /// Parses all keys of a set, including keys that cannot be used.
-pub(super) fn read_set(text: &str) -> Result<Vec<Jwk>, TokenKeysError> {
+pub(super) fn read_set(text: &str) -> Result<Vec<Jwk>, TokenKeyFileError> {
     #[derive(Deserialize)]
     struct RawJwkSet {
         keys: Vec<Value>,

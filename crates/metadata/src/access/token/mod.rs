@@ -119,11 +119,11 @@ pub enum TokenError {
 /// The reason why a key file cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the keys for tokens cannot be used: {0}")]
-pub struct TokenKeysError(String);
+pub struct TokenKeyFileError(String);
 
 /// The kind of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum KeyKind {
+pub enum TokenSigningAlgorithm {
     /// An Ed25519 key pair. Nodes hold only the public key.
     EdDsa,
     /// A secret that issuer and nodes share.
@@ -203,8 +203,8 @@ pub fn is_token(text: &str) -> bool {
     text.matches('.').count() == 2 && decode_segment::<UnverifiedJwtHeader>(head).is_ok()
 }
 
-fn keys_error(message: impl Into<String>) -> TokenKeysError {
-    TokenKeysError(message.into())
+fn keys_error(message: impl Into<String>) -> TokenKeyFileError {
+    TokenKeyFileError(message.into())
 }
 
 impl TokenKeys {
@@ -212,15 +212,15 @@ impl TokenKeys {
     /// and keys of other kinds are ignored.
     ///
     /// # Errors
-    /// [`TokenKeysError`]: the text is not such a set, or none of its keys can be used.
-    pub fn read(text: &str, terms: RequiredTokenClaims) -> Result<Self, TokenKeysError> {
+    /// [`TokenKeyFileError`]: the text is not such a set, or none of its keys can be used.
+    pub fn read(text: &str, terms: RequiredTokenClaims) -> Result<Self, TokenKeyFileError> {
         provider::install();
         let mut own =
             Self { keys: Vec::new(), terms, with_private: false, ignored_keys: Vec::new() };
         for jwk in read_set(text)? {
             let (algorithm, bytes) = match jwk.verification_key() {
                 Ok(found) => found,
-                Err(TokenKeysError(reason)) => {
+                Err(TokenKeyFileError(reason)) => {
                     own.ignored_keys.push(reason);
                     continue;
                 }
@@ -340,7 +340,7 @@ impl SigningKeys {
     ///
     /// # Errors
     /// The name is invalid, or the system provides no random numbers.
-    pub fn generate(kind: KeyKind, kid: &str) -> Result<Self, TokenKeysError> {
+    pub fn generate(kind: TokenSigningAlgorithm, kid: &str) -> Result<Self, TokenKeyFileError> {
         if !(1..=KID_CHARS_MAX).contains(&kid.chars().count()) || kid.chars().any(char::is_control)
         {
             return Err(keys_error(format!(
@@ -354,7 +354,7 @@ impl SigningKeys {
         let usage = None;
         let text = URL_SAFE_NO_PAD.encode(seed);
         let jwk = match kind {
-            KeyKind::Hs256 => Jwk {
+            TokenSigningAlgorithm::Hs256 => Jwk {
                 kid,
                 kty: "oct".into(),
                 alg: Some("HS256".into()),
@@ -362,7 +362,7 @@ impl SigningKeys {
                 k: Some(text),
                 ..Jwk::default()
             },
-            KeyKind::EdDsa => {
+            TokenSigningAlgorithm::EdDsa => {
                 let pair = Ed25519KeyPair::from_seed_unchecked(&seed);
                 let pair = pair.map_err(|_| keys_error("the key cannot be generated"))?;
                 let public = URL_SAFE_NO_PAD.encode(pair.public_key());
@@ -384,8 +384,8 @@ impl SigningKeys {
     /// Reads the output of [`SigningKeys::text`], or the keys of another issuer. Keys of other kinds are ignored.
     ///
     /// # Errors
-    /// Returns a [`TokenKeysError`] if the text is not a key set, or has no key of a supported kind.
-    pub fn read(text: &str) -> Result<Self, TokenKeysError> {
+    /// Returns a [`TokenKeyFileError`] if the text is not a key set, or has no key of a supported kind.
+    pub fn read(text: &str) -> Result<Self, TokenKeyFileError> {
         let mut keys = read_set(text)?;
         keys.retain(|jwk| jwk.algorithm().is_some());
         if keys.is_empty() {
@@ -399,7 +399,7 @@ impl SigningKeys {
     ///
     /// # Errors
     /// Fails if two keys have the same name, or if there are more than `KEYS_MAX` keys.
-    pub fn merge_sets(sets: Vec<Self>) -> Result<Self, TokenKeysError> {
+    pub fn merge_sets(sets: Vec<Self>) -> Result<Self, TokenKeyFileError> {
         let all: Vec<Jwk> = sets.into_iter().flat_map(|set| set.0).collect();
         if all.len() > KEYS_MAX {
             return Err(keys_error(format!("a key set must have 1 to {KEYS_MAX} keys")));
@@ -434,7 +434,7 @@ pub fn new_token(
     terms: &RequiredTokenClaims,
     now: Timestamp,
     lifetime: Duration,
-) -> Result<String, TokenKeysError> {
+) -> Result<String, TokenKeyFileError> {
     provider::install();
     if !is_subject(subject) {
         return Err(keys_error("the subject is not a valid name"));

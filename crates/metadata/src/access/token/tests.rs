@@ -13,7 +13,7 @@ fn later(seconds: i64) -> Timestamp {
 #[test]
 fn a_token_proves_its_subject_until_it_expires() {
     let terms = RequiredTokenClaims::default();
-    for kind in [KeyKind::EdDsa, KeyKind::Hs256] {
+    for kind in [TokenSigningAlgorithm::EdDsa, TokenSigningAlgorithm::Hs256] {
         let secret = SigningKeys::generate(kind, "k1").unwrap();
         let keys = TokenKeys::read(&secret.for_nodes(), terms.clone()).unwrap();
         let token = token_of(&secret, &terms);
@@ -31,7 +31,7 @@ fn a_token_proves_its_subject_until_it_expires() {
 #[test]
 fn keys_of_several_files_are_one_set_and_each_has_a_name_of_its_own() {
     let terms = RequiredTokenClaims::default();
-    let secret = |kid: &str| SigningKeys::generate(KeyKind::EdDsa, kid).unwrap();
+    let secret = |kid: &str| SigningKeys::generate(TokenSigningAlgorithm::EdDsa, kid).unwrap();
     let old = secret("old");
     let new = secret("new");
     let tokens = [&old, &new].map(|secret| token_of(secret, &terms));
@@ -49,15 +49,15 @@ fn keys_of_several_files_are_one_set_and_each_has_a_name_of_its_own() {
     let many = (0..=KEYS_MAX).map(|number| secret(&number.to_string())).collect();
     assert!(SigningKeys::merge_sets(many).is_err());
     for kid in ["", "a\nb", &"x".repeat(65)] {
-        assert!(SigningKeys::generate(KeyKind::EdDsa, kid).is_err(), "{kid:?}");
+        assert!(SigningKeys::generate(TokenSigningAlgorithm::EdDsa, kid).is_err(), "{kid:?}");
     }
 }
 
 #[test]
 fn a_key_set_says_whether_it_can_sign_tokens() {
     let read = |text: &str| TokenKeys::read(text, RequiredTokenClaims::default()).unwrap();
-    let pair = SigningKeys::generate(KeyKind::EdDsa, "k1").unwrap();
-    let shared = SigningKeys::generate(KeyKind::Hs256, "k2").unwrap();
+    let pair = SigningKeys::generate(TokenSigningAlgorithm::EdDsa, "k1").unwrap();
+    let shared = SigningKeys::generate(TokenSigningAlgorithm::Hs256, "k2").unwrap();
     let can = |keys: TokenKeys| (keys.come_with_private_halves(), keys.hold_a_secret());
     assert_eq!(can(read(&pair.for_nodes())), (false, false));
     assert_eq!(can(read(&pair.text())), (true, false));
@@ -66,7 +66,7 @@ fn a_key_set_says_whether_it_can_sign_tokens() {
 
 #[test]
 fn the_public_half_cannot_make_tokens() {
-    let secret = SigningKeys::generate(KeyKind::EdDsa, "k1").unwrap();
+    let secret = SigningKeys::generate(TokenSigningAlgorithm::EdDsa, "k1").unwrap();
     let public = SigningKeys::read(&secret.for_nodes()).unwrap();
     assert!(
         new_token(&public, "alice", &RequiredTokenClaims::default(), NOW, Duration::from_secs(60))
@@ -77,11 +77,11 @@ fn the_public_half_cannot_make_tokens() {
 #[test]
 fn tokens_of_others_for_others_or_changed_prove_nothing() {
     let terms = RequiredTokenClaims::default();
-    let secret = SigningKeys::generate(KeyKind::EdDsa, "k1").unwrap();
+    let secret = SigningKeys::generate(TokenSigningAlgorithm::EdDsa, "k1").unwrap();
     let keys = TokenKeys::read(&secret.for_nodes(), terms.clone()).unwrap();
-    let other = SigningKeys::generate(KeyKind::EdDsa, "k1").unwrap();
+    let other = SigningKeys::generate(TokenSigningAlgorithm::EdDsa, "k1").unwrap();
     assert_eq!(keys.verify(&token_of(&other, &terms), NOW), Err(TokenError::Signature));
-    let renamed = SigningKeys::generate(KeyKind::EdDsa, "k2").unwrap();
+    let renamed = SigningKeys::generate(TokenSigningAlgorithm::EdDsa, "k2").unwrap();
     assert_eq!(keys.verify(&token_of(&renamed, &terms), NOW), Err(TokenError::UnknownKey));
     let theirs = RequiredTokenClaims { issuer: "mallory".into(), ..terms.clone() };
     assert_eq!(keys.verify(&token_of(&secret, &theirs), NOW), Err(TokenError::Foreign));
@@ -107,7 +107,7 @@ fn the_algorithm_is_the_keys_and_never_the_tokens() {
     use base64::Engine;
     let b64 = |text: &str| base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(text);
     let terms = RequiredTokenClaims::default();
-    let secret = SigningKeys::generate(KeyKind::EdDsa, "k1").unwrap();
+    let secret = SigningKeys::generate(TokenSigningAlgorithm::EdDsa, "k1").unwrap();
     let keys = TokenKeys::read(&secret.for_nodes(), terms.clone()).unwrap();
     let claims = token_of(&secret, &terms).split('.').nth(1).unwrap().to_owned();
     let none = format!("{}.{claims}.", b64(r#"{"alg":"none","kid":"k1"}"#));
@@ -125,8 +125,8 @@ fn the_algorithm_is_the_keys_and_never_the_tokens() {
 #[test]
 fn keys_are_changed_by_adding_the_new_one_first() {
     let terms = RequiredTokenClaims::default();
-    let old = SigningKeys::generate(KeyKind::EdDsa, "old").unwrap();
-    let new = SigningKeys::generate(KeyKind::Hs256, "new").unwrap();
+    let old = SigningKeys::generate(TokenSigningAlgorithm::EdDsa, "old").unwrap();
+    let new = SigningKeys::generate(TokenSigningAlgorithm::Hs256, "new").unwrap();
     let key = |secret: &SigningKeys| {
         let set: serde_json::Value = serde_json::from_str(&secret.for_nodes()).unwrap();
         set["keys"][0].to_string()
@@ -141,7 +141,7 @@ fn keys_are_changed_by_adding_the_new_one_first() {
     let proven = [&old, &new].map(|by| both.verify(&token_of(by, &terms), NOW).unwrap().key);
     assert_eq!(proven.map(|key| both.hold(&key)), [true, true]);
     assert_eq!(proven.map(|key| only_new.hold(&key)), [false, true]);
-    let renewed = SigningKeys::generate(KeyKind::Hs256, "new").unwrap();
+    let renewed = SigningKeys::generate(TokenSigningAlgorithm::Hs256, "new").unwrap();
     let renewed = TokenKeys::read(&renewed.for_nodes(), terms.clone()).unwrap();
     assert!(!renewed.hold(&proven[1]), "another key of the same name");
     for odd in [
@@ -236,7 +236,7 @@ fn a_key_without_a_name_or_an_algorithm_checks_tokens_and_foreign_keys_beside_it
 #[test]
 fn an_ed25519_key_goes_by_both_names_of_its_algorithm() {
     let terms = RequiredTokenClaims::default();
-    let secret = SigningKeys::generate(KeyKind::EdDsa, "k1").unwrap();
+    let secret = SigningKeys::generate(TokenSigningAlgorithm::EdDsa, "k1").unwrap();
     let keys = secret.for_nodes().replace("EdDSA", "Ed25519");
     let keys = TokenKeys::read(&keys, terms.clone()).unwrap();
     assert!(keys.verify(&token_of(&secret, &terms), NOW).is_ok());
@@ -294,7 +294,7 @@ fn tokens_of_identity_providers_are_verified() {
 
 #[test]
 fn a_token_beyond_the_limit_is_called_too_long() {
-    let secret = SigningKeys::generate(KeyKind::EdDsa, "k1").unwrap();
+    let secret = SigningKeys::generate(TokenSigningAlgorithm::EdDsa, "k1").unwrap();
     let keys = TokenKeys::read(&secret.for_nodes(), RequiredTokenClaims::default()).unwrap();
     let error = keys.verify(&"a".repeat(5000), NOW).unwrap_err();
     assert!(error.to_string().contains("too long: at most 4096 bytes"), "{error}");

@@ -7,13 +7,13 @@ use duramen_model::Offset;
 
 /// An in-memory stand-in for the controller's log, with the catalogue that its records build.
 struct CatalogueLogFixture {
-    replay: CatalogueReplay,
+    replay: CatalogueLogReplayer,
     records: Vec<bytes::Bytes>,
 }
 
 impl CatalogueLogFixture {
     fn new() -> Self {
-        let mut log = Self { replay: CatalogueReplay::from(Offset(0)), records: Vec::new() };
+        let mut log = Self { replay: CatalogueLogReplayer::from(Offset(0)), records: Vec::new() };
         let found = Command::Found { cluster_id: "c1".into(), node: node_self(1, None) };
         log.fold(found, None).unwrap();
         log
@@ -66,7 +66,7 @@ fn a_right_counts_until_the_record_that_takes_it() {
     let topics = &log.replay.catalogue().unwrap().topics;
     assert_eq!(topics.keys().map(|name| name.as_str()).collect::<Vec<_>>(), ["a-1", "log"]);
     // Another node that replays the same records builds the same catalogue.
-    let mut other = CatalogueReplay::from(Offset(0));
+    let mut other = CatalogueLogReplayer::from(Offset(0));
     for record in &log.records {
         other.apply_record(other.next(), record).unwrap();
     }

@@ -232,7 +232,7 @@ fn what_a_newer_program_wrote_stops_the_reader_and_is_never_skipped() {
         let unknown = CatalogueRecord::decode(bytes).unwrap_err();
         assert!(matches!(unknown, CatalogueRecordDecodeError::Unknown { .. }), "{unknown:?}");
         assert!(!unknown.to_string().contains("secret"), "{unknown}");
-        let mut replay = CatalogueReplay::from(Offset(0));
+        let mut replay = CatalogueLogReplayer::from(Offset(0));
         replay.apply_record(Offset(0), bytes).unwrap_err();
         assert_eq!(replay.next(), Offset(0));
     }
@@ -303,7 +303,7 @@ proptest! {
         written_at in 0..60usize,
     ) {
         let node = node_self(1, None);
-        let mut first = CatalogueReplay::from(Offset(0));
+        let mut first = CatalogueLogReplayer::from(Offset(0));
         let mut records = Vec::new();
         let found = Command::Found { cluster_id: "c1".into(), node };
         for (place, command) in std::iter::once(found).chain(commands).enumerate() {
@@ -328,7 +328,7 @@ proptest! {
             records.push(bytes);
         }
         for start in 0..records.len() {
-            let mut other = CatalogueReplay::from(Offset(start as u64));
+            let mut other = CatalogueLogReplayer::from(Offset(start as u64));
             for (offset, record) in records.iter().enumerate().skip(start) {
                 other.apply_record(Offset(offset as u64), record).unwrap();
             }
@@ -352,7 +352,7 @@ proptest! {
 
 #[test]
 fn a_snapshot_that_came_late_is_passed_over_and_a_wrong_one_stops_the_reader() {
-    let mut replay = CatalogueReplay::from(Offset(0));
+    let mut replay = CatalogueLogReplayer::from(Offset(0));
     let node = node_self(1, None);
     let found = Command::Found { cluster_id: "c1".into(), node };
     let found = CatalogueRecord::Command { command: found, absent: Vec::new(), by: None }.encode();

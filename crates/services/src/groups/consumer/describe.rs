@@ -2,9 +2,9 @@
 
 use super::ConsumerGroupState;
 use super::member::ConsumerMemberState;
-use super::topic_list::TopicList;
+use super::topic_list::ClusterTopicsSnapshot;
 use duramen_api::groups::assigned::{
-    ConsumerGroup, ConsumerMember, PAUSES, TopicIdPartitionSet, TopicPartitions,
+    ConsumerGroup, ConsumerGroupMemberDetails, PAUSES, TopicIdPartitionSet, TopicPartitions,
 };
 use duramen_api::groups::{DescribedGroup, DescribedMember, GroupState, ListedGroup, consumer};
 use duramen_model::TopicName;
@@ -73,7 +73,7 @@ impl ConsumerGroupState {
     /// Returns the details that [`ConsumerGroupState::to_description`] cannot express.
     pub(super) fn details(&self) -> ConsumerGroup {
         let list = &*self.topic_list;
-        let member = |member: &ConsumerMemberState| ConsumerMember {
+        let member = |member: &ConsumerMemberState| ConsumerGroupMemberDetails {
             epoch: if member.is_paused { PAUSES } else { member.epoch },
             rack: member.rack.clone(),
             names: member.subscription.names.clone(),
@@ -86,7 +86,10 @@ impl ConsumerGroupState {
 }
 
 /// Groups partitions by topic, omitting deleted topics.
-fn by_topic(partitions: &TopicIdPartitionSet, list: &TopicList) -> Vec<TopicPartitions> {
+fn by_topic(
+    partitions: &TopicIdPartitionSet,
+    list: &ClusterTopicsSnapshot,
+) -> Vec<TopicPartitions> {
     let mut topics: Vec<TopicPartitions> = Vec::new();
     for &(id, partition) in partitions {
         match topics.last_mut() {

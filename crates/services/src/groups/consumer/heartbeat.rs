@@ -3,12 +3,12 @@
 use super::ConsumerGroupState;
 use super::assignors::Assignor;
 use super::member::{CONFIRMATION_WAIT, ConsumerMemberState};
-use super::reconcile::MemberChangeOnHeartbeat;
+use super::reconcile::HeartbeatEffectOnMember;
 use super::subscription::Subscription;
 use crate::groups::member::rebalance_timeout;
 use crate::groups::step::GroupEventInputsAndEffects;
 use duramen_api::groups::assigned::{
-    ConsumerGroupError, ConsumerHeartbeat, HeartbeatAssignment, JOINS, LEAVES, PAUSES,
+    ConsumerGroupError, ConsumerHeartbeat, JOINS, LEAVES, MemberHeartbeatResponse, PAUSES,
 };
 use duramen_api::groups::{
     GroupClientPermissions, GroupError, GroupResponse, LeavingMember, MEMBER_TEXT_BYTES_MAX,
@@ -61,7 +61,7 @@ impl ConsumerGroupState {
         heartbeat: &ConsumerHeartbeat,
         client: Option<&dyn GroupClientPermissions>,
         step: &mut GroupEventInputsAndEffects,
-    ) -> Result<HeartbeatAssignment, ConsumerGroupError> {
+    ) -> Result<MemberHeartbeatResponse, ConsumerGroupError> {
         if let Some(client) = client {
             self.authorize_heartbeat(heartbeat, client)?;
         }
@@ -73,7 +73,7 @@ impl ConsumerGroupState {
             self.leave(heartbeat, step);
             let member = heartbeat.member.clone();
             let interval = Duration::ZERO;
-            return Ok(HeartbeatAssignment {
+            return Ok(MemberHeartbeatResponse {
                 member,
                 epoch: heartbeat.epoch,
                 interval,
@@ -90,10 +90,10 @@ impl ConsumerGroupState {
                 .to_string(),
             id => id.to_owned(),
         };
-        let mut changed = MemberChangeOnHeartbeat::Nothing;
+        let mut changed = HeartbeatEffectOnMember::Nothing;
         if heartbeat.epoch == JOINS {
             self.join(&id, known.as_deref(), heartbeat, step);
-            changed = MemberChangeOnHeartbeat::Released;
+            changed = HeartbeatEffectOnMember::Released;
         }
         changed = changed.max(self.update(&id, heartbeat, subscription, step));
         self.assign_if_due(step);
@@ -106,13 +106,13 @@ impl ConsumerGroupState {
         if heartbeat.epoch == JOINS || heartbeat.epoch == member.epoch {
             changed = changed.max(self.reconcile(&mut member, heartbeat.owned.as_ref(), step));
         }
-        if changed >= MemberChangeOnHeartbeat::Assignment {
+        if changed >= HeartbeatEffectOnMember::Assignment {
             member.stores_epochs = step.topics.version().stores_epochs;
-            member.advance(self.generation, changed == MemberChangeOnHeartbeat::Released);
+            member.advance(self.generation, changed == HeartbeatEffectOnMember::Released);
         }
         let response = self.heartbeat_response(id.clone(), &member, heartbeat, step);
         self.members.insert(id, member);
-        if changed > MemberChangeOnHeartbeat::Nothing {
+        if changed > HeartbeatEffectOnMember::Nothing {
             self.store(&response.member, step);
         }
         Ok(response)
@@ -193,8 +193,8 @@ impl ConsumerGroupState {
         heartbeat: &ConsumerHeartbeat,
         subscription: Option<Subscription>,
         step: &GroupEventInputsAndEffects,
-    ) -> MemberChangeOnHeartbeat {
-        let Some(member) = self.members.get(id) else { return MemberChangeOnHeartbeat::Nothing };
+    ) -> HeartbeatEffectOnMember {
+        let Some(member) = self.members.get(id) else { return HeartbeatEffectOnMember::Nothing };
         let kept = if heartbeat.epoch == JOINS { None } else { member.assignor };
         let assignor = heartbeat.assignor.as_deref().and_then(Assignor::named).or(kept);
         let is_resolved = subscription.is_some();
@@ -211,7 +211,7 @@ impl ConsumerGroupState {
             self.invalidate_targets(format!("member {id} {what}"), step.now.monotonic);
         }
         let Some(member) = self.members.get_mut(id) else {
-            return MemberChangeOnHeartbeat::Nothing;
+            return HeartbeatEffectOnMember::Nothing;
         };
         member.assignor = assignor;
         if is_resolved {
@@ -233,7 +233,7 @@ impl ConsumerGroupState {
             member.rack.clone_from(&heartbeat.rack);
             is_changed = true;
         }
-        if is_changed { MemberChangeOnHeartbeat::Record } else { MemberChangeOnHeartbeat::Nothing }
+        if is_changed { HeartbeatEffectOnMember::Record } else { HeartbeatEffectOnMember::Nothing }
     }
 
     fn heartbeat_response(
@@ -242,14 +242,14 @@ impl ConsumerGroupState {
         member: &ConsumerMemberState,
         heartbeat: &ConsumerHeartbeat,
         step: &GroupEventInputsAndEffects,
-    ) -> HeartbeatAssignment {
+    ) -> MemberHeartbeatResponse {
         let is_settled = !self.is_outdated && member.is_settled();
         let longest = if is_settled { INTERVAL_MAX } else { UNSETTLED_INTERVAL_MAX };
         // After an error, clients send their full state, and expect the full assignment in return.
         let is_full = heartbeat.names.is_some() || heartbeat.pattern.is_some();
         let sends_assignment = heartbeat.epoch != member.epoch
             || heartbeat.owned.as_ref().is_some_and(|owned| is_full || *owned != member.assigned);
-        HeartbeatAssignment {
+        MemberHeartbeatResponse {
             member: id,
             epoch: member.epoch,
             interval: (step.options.session_timeout / HEARTBEATS_PER_SESSION).min(longest),

@@ -27,7 +27,7 @@ mod topic_list;
 
 pub use pattern::compile_pattern;
 pub use stored::reencode_member;
-pub use topic_list::{ListedTopic, TopicList};
+pub use topic_list::{ClusterTopicsSnapshot, TopicSnapshotEntry};
 
 use super::step::GroupEventInputsAndEffects;
 use super::stored::member_key;
@@ -53,7 +53,7 @@ const ASSIGN_INTERVAL: Duration = Duration::from_millis(200);
 pub(super) struct ConsumerGroupState {
     group: Arc<str>,
     /// The cluster's topics, as of the request or timer being handled.
-    topic_list: Arc<TopicList>,
+    topic_list: Arc<ClusterTopicsSnapshot>,
     /// Kafka's group epoch, which increases whenever the target assignments change.
     generation: i32,
     /// The highest epoch of any removed member. New members start above it, so that a delayed request from a member's

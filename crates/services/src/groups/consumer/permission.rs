@@ -2,7 +2,7 @@
 
 use super::ConsumerGroupState;
 use super::member::ConsumerMemberState;
-use super::topic_list::TopicList;
+use super::topic_list::ClusterTopicsSnapshot;
 use crate::groups::permission::{check_consume_all, check_consume_any, check_own_subscription};
 use duramen_api::groups::assigned::{ConsumerHeartbeat, JOINS};
 use duramen_api::groups::{GroupClientPermissions, GroupError, GroupRequest};
@@ -57,7 +57,7 @@ impl ConsumerGroupState {
 fn check_members<'m>(
     members: impl IntoIterator<Item = &'m ConsumerMemberState>,
     client: &dyn GroupClientPermissions,
-    list: &TopicList,
+    list: &ClusterTopicsSnapshot,
 ) -> Result<(), GroupError> {
     let mut all: Vec<_> = members.into_iter().collect();
     // Skip duplicates to save checks, because all members usually have the same owner and subscription.

@@ -15,7 +15,7 @@ const PAUSED_CHANGED_MAX: usize = 4;
 
 /// The effect of a heartbeat on its member, ordered from least to most significant.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum MemberChangeOnHeartbeat {
+pub(super) enum HeartbeatEffectOnMember {
     Nothing,
     /// Only the member's metadata changed.
     Record,
@@ -96,7 +96,7 @@ impl ConsumerGroupState {
         member: &mut ConsumerMemberState,
         owned: Option<&TopicIdPartitionSet>,
         step: &mut GroupEventInputsAndEffects,
-    ) -> MemberChangeOnHeartbeat {
+    ) -> HeartbeatEffectOnMember {
         let list = Arc::clone(&self.topic_list);
         let now = step.now.monotonic;
         let is_deleted = |at: &(TopicId, u32)| list.get(at.0).is_none();
@@ -105,12 +105,12 @@ impl ConsumerGroupState {
             member.unconfirmed_until = now;
         }
         if !member.revoking.iter().all(|at| is_owned(at) == Some(false) || is_deleted(at)) {
-            return MemberChangeOnHeartbeat::Nothing;
+            return HeartbeatEffectOnMember::Nothing;
         }
         let mut changed = if self.release(member) {
-            MemberChangeOnHeartbeat::Released
+            HeartbeatEffectOnMember::Released
         } else {
-            MemberChangeOnHeartbeat::Nothing
+            HeartbeatEffectOnMember::Nothing
         };
         if member.is_settled() {
             return changed;
@@ -137,7 +137,7 @@ impl ConsumerGroupState {
             self.schedule_timeout_check(member.revocation_deadline);
         }
         if !deleted.is_empty() || member.assigned.len() != before {
-            changed = changed.max(MemberChangeOnHeartbeat::Assignment);
+            changed = changed.max(HeartbeatEffectOnMember::Assignment);
         }
         changed
     }

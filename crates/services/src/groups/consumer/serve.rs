@@ -9,8 +9,8 @@ use crate::groups::stored::{UnreadableGroupRecord, group_key};
 use crate::state_machine::StateChangesAndResponses;
 use bytes::Bytes;
 use duramen_api::groups::assigned::{
-    ConsumerGroupError, ConsumerGroupRequest, ConsumerGroupResponse, ConsumerHeartbeat,
-    HeartbeatAssignment, JOINS,
+    ConsumerGroupError, ConsumerGroupRequest, ConsumerGroupResponse, ConsumerHeartbeat, JOINS,
+    MemberHeartbeatResponse,
 };
 use duramen_api::groups::{
     GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupClientPermissions, GroupError, GroupResponse,
@@ -90,7 +90,7 @@ impl Group {
         heartbeat: &ConsumerHeartbeat,
         client: Option<&dyn GroupClientPermissions>,
         step: &mut GroupEventInputsAndEffects,
-    ) -> Result<HeartbeatAssignment, ConsumerGroupError> {
+    ) -> Result<MemberHeartbeatResponse, ConsumerGroupError> {
         heartbeat::check(heartbeat)?;
         let response = match &mut self.consumers {
             Some(consumers) => consumers.heartbeat(heartbeat, client, step)?,

@@ -4,7 +4,7 @@ use super::ConsumerGroupState;
 use super::assignors::Assignor;
 use super::member::ConsumerMemberState;
 use super::subscription::Subscription;
-use crate::groups::stored::{UnreadableGroupRecord, ValueReader, millis, put, put_len};
+use crate::groups::stored::{RecordValueReader, UnreadableGroupRecord, millis, put, put_len};
 use bytes::{Buf, BufMut, Bytes};
 use duramen_api::groups::assigned::TopicIdPartitionSet;
 use duramen_model::{Timestamp, TopicId, TopicName};
@@ -29,7 +29,7 @@ pub(super) fn encode_group(consumers: &ConsumerGroupState, at: Timestamp) -> Byt
 pub(super) fn read_group(
     value: Bytes,
 ) -> Result<(ConsumerGroupState, Timestamp), UnreadableGroupRecord> {
-    let mut reader = ValueReader::new(value, GROUP_VERSION)?;
+    let mut reader = RecordValueReader::new(value, GROUP_VERSION)?;
     let generation = reader.0.try_get_i32()?;
     let at = Timestamp(reader.0.try_get_i64()?);
     let retired_epoch = reader.0.try_get_i32()?;
@@ -77,7 +77,7 @@ pub(super) fn encode_member(member: &ConsumerMemberState) -> Bytes {
 pub(super) fn read_member(value: Bytes) -> Result<ConsumerMemberState, UnreadableGroupRecord> {
     let stores_epochs = value.first() == Some(&MEMBER_VERSION_WITH_EPOCHS);
     let version = if stores_epochs { MEMBER_VERSION_WITH_EPOCHS } else { MEMBER_VERSION };
-    let mut reader = ValueReader::new(value, version)?;
+    let mut reader = RecordValueReader::new(value, version)?;
     let mut member = ConsumerMemberState {
         stores_epochs,
         epoch: reader.0.try_get_i32()?,
@@ -120,11 +120,13 @@ pub fn reencode_member(stored: &[u8]) -> Option<Bytes> {
     read_member(Bytes::copy_from_slice(stored)).ok().as_ref().map(encode_member)
 }
 
-fn optional(reader: &mut ValueReader) -> Result<Option<String>, UnreadableGroupRecord> {
+fn optional(reader: &mut RecordValueReader) -> Result<Option<String>, UnreadableGroupRecord> {
     Ok(Some(reader.text()?).filter(|text| !text.is_empty()))
 }
 
-fn partitions(reader: &mut ValueReader) -> Result<TopicIdPartitionSet, UnreadableGroupRecord> {
+fn partitions(
+    reader: &mut RecordValueReader,
+) -> Result<TopicIdPartitionSet, UnreadableGroupRecord> {
     let mut all = TopicIdPartitionSet::new();
     for _ in 0..reader.0.try_get_u32()? {
         all.insert((TopicId(reader.0.try_get_u32()?), reader.0.try_get_u32()?));

@@ -3,7 +3,7 @@
 use super::ConsumerGroupState;
 use super::member::ConsumerMemberState;
 use super::pattern::compile_pattern;
-use super::topic_list::TopicList;
+use super::topic_list::ClusterTopicsSnapshot;
 use crate::groups::step::GroupEventInputsAndEffects;
 use duramen_api::groups::GroupClientPermissions;
 use duramen_api::groups::assigned::{
@@ -49,7 +49,7 @@ impl Subscription {
     }
 
     /// Returns the names of the subscribed topics, without those that were deleted.
-    pub fn existing_topic_names<'l>(&self, list: &'l TopicList) -> Vec<&'l TopicName> {
+    pub fn existing_topic_names<'l>(&self, list: &'l ClusterTopicsSnapshot) -> Vec<&'l TopicName> {
         self.topics.iter().filter_map(|id| Some(&list.get(*id)?.name)).collect()
     }
 }
@@ -148,7 +148,7 @@ impl ConsumerGroupState {
     fn matching(
         &mut self,
         pattern: &str,
-        list: &TopicList,
+        list: &ClusterTopicsSnapshot,
     ) -> Result<Vec<TopicId>, ConsumerGroupError> {
         if pattern.is_empty() {
             return Ok(Vec::new());

@@ -10,9 +10,9 @@ use std::sync::{Arc, Weak};
 /// A fingerprint of a topic list, which changes when a topic is created, deleted or given more partitions.
 pub(super) type TopicListFingerprint = (u32, usize, u64);
 
-/// A topic in a [`TopicList`].
+/// A topic in a [`ClusterTopicsSnapshot`].
 #[derive(Debug)]
-pub struct ListedTopic {
+pub struct TopicSnapshotEntry {
     pub id: TopicId,
     pub name: TopicName,
     pub partitions: u32,
@@ -23,21 +23,21 @@ pub struct ListedTopic {
 
 /// The cluster's topics as of one version of the catalogue, indexed by id and by name.
 #[derive(Debug, Default)]
-pub struct TopicList {
+pub struct ClusterTopicsSnapshot {
     source: Weak<Catalogue>,
     pub(super) fingerprint: TopicListFingerprint,
-    by_id: BTreeMap<TopicId, ListedTopic>,
+    by_id: BTreeMap<TopicId, TopicSnapshotEntry>,
     by_name: BTreeMap<TopicName, TopicId>,
 }
 
-impl TopicList {
+impl ClusterTopicsSnapshot {
     /// Builds the list for `catalogue`, or returns `None` if this list was already built from it.
     #[must_use]
     pub fn rebuild_if_changed(&self, catalogue: &Arc<Catalogue>) -> Option<Self> {
         if self.source.as_ptr() == Arc::as_ptr(catalogue) {
             return None;
         }
-        let topics = catalogue.topics.iter().map(|(name, topic)| ListedTopic {
+        let topics = catalogue.topics.iter().map(|(name, topic)| TopicSnapshotEntry {
             id: topic.id,
             name: name.clone(),
             // List a topic that is being restored right away, but without partitions. Subscriptions examine only topic
@@ -51,7 +51,7 @@ impl TopicList {
 
     /// Creates a list. `newest` is the id of the newest topic, even if it has been deleted.
     #[must_use]
-    pub fn new(newest: u32, topics: Vec<ListedTopic>) -> Self {
+    pub fn new(newest: u32, topics: Vec<TopicSnapshotEntry>) -> Self {
         let mut list = Self { fingerprint: (newest, topics.len(), 0), ..Self::default() };
         for topic in topics {
             list.fingerprint.2 += u64::from(topic.partitions);
@@ -65,7 +65,7 @@ impl TopicList {
         self.fingerprint.0
     }
 
-    pub(crate) fn get(&self, id: TopicId) -> Option<&ListedTopic> {
+    pub(crate) fn get(&self, id: TopicId) -> Option<&TopicSnapshotEntry> {
         self.by_id.get(&id)
     }
 
@@ -79,7 +79,7 @@ impl TopicList {
     }
 
     /// Returns the topics that were created after the topic with the id `number`.
-    pub(super) fn after(&self, number: u32) -> impl Iterator<Item = &ListedTopic> {
+    pub(super) fn after(&self, number: u32) -> impl Iterator<Item = &TopicSnapshotEntry> {
         let later = self.by_id.range((Bound::Excluded(TopicId(number)), Bound::Unbounded));
         later.map(|(_, topic)| topic)
     }

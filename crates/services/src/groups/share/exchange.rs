@@ -8,7 +8,7 @@ use crate::groups::step::GroupEventInputsAndEffects;
 use crate::state_machine::PendingRequestId;
 use duramen_api::groups::share::{
     AckAndAcquireRequest, AckAndAcquireResponse, AckError, LeaderReportedOffsets, PARTITIONS_MAX,
-    PartitionAckAndAcquire, PartitionAcquireOutcome, RelayedShareResponse, ShareFetchId,
+    PartitionAckAndAcquireRequest, PartitionAcquireOutcome, RelayedShareResponse, ShareFetchId,
     ShareOffsetReset, WaitForRecordsRequest,
 };
 use duramen_metadata::injected::{InjectedBug, is_injected};
@@ -126,7 +126,7 @@ impl ShareGroupState {
     /// start offset requires [`LeaderReportedOffsets::begin`] and the request does not include it.
     fn begin(
         &mut self,
-        partition_request: &PartitionAckAndAcquire,
+        partition_request: &PartitionAckAndAcquireRequest,
         offer: LeaderReportedOffsets,
         step: &GroupEventInputsAndEffects,
     ) -> bool {

@@ -4,7 +4,7 @@ use super::ShareGroupState;
 use super::stored::{self, ShareRecordKind};
 use crate::groups::permission::check_consume_all;
 use crate::groups::step::GroupEventInputsAndEffects;
-use duramen_api::groups::assigned::{HeartbeatAssignment, JOINS, LEAVES};
+use duramen_api::groups::assigned::{JOINS, LEAVES, MemberHeartbeatResponse};
 use duramen_api::groups::share::{PARTITIONS_MAX, ShareGroupError, ShareHeartbeat, TOPICS_MAX};
 use duramen_api::groups::{
     GroupClientPermissions, GroupError, MEMBER_TEXT_BYTES_MAX, MEMBERS_MAX, MemberDepartureReason,
@@ -58,7 +58,7 @@ impl ShareGroupState {
         heartbeat: ShareHeartbeat,
         client: Option<&dyn GroupClientPermissions>,
         step: &mut GroupEventInputsAndEffects,
-    ) -> Result<HeartbeatAssignment, ShareGroupError> {
+    ) -> Result<MemberHeartbeatResponse, ShareGroupError> {
         check(&heartbeat)?;
         let known = self.members.get(&heartbeat.member);
         if let Some(client) = client {
@@ -86,7 +86,7 @@ impl ShareGroupState {
             let exit = MemberDepartureReason::Left { poll_interval: POLL_INTERVAL_USUAL };
             self.remove_member(&heartbeat.member, exit, step);
             let interval = Duration::ZERO;
-            return Ok(HeartbeatAssignment {
+            return Ok(MemberHeartbeatResponse {
                 member: heartbeat.member,
                 epoch: LEAVES,
                 interval,
@@ -126,7 +126,7 @@ impl ShareGroupState {
             heartbeat.member.clone(),
             ShareMemberState { last_heartbeat_at: step.now.monotonic, ..member },
         );
-        Ok(HeartbeatAssignment { member: heartbeat.member, epoch, interval, partitions })
+        Ok(MemberHeartbeatResponse { member: heartbeat.member, epoch, interval, partitions })
     }
 
     /// Increments and stores the group's epoch, and returns the new value. Storing the first epoch creates the group.

@@ -2,7 +2,7 @@
 
 use super::deliveries::{AcquisitionLock, InFlightOffsetRange, PartitionDeliveryState};
 use super::members::ShareMemberState;
-use crate::groups::stored::{UnreadableGroupRecord, ValueReader, put, put_len};
+use crate::groups::stored::{RecordValueReader, UnreadableGroupRecord, put, put_len};
 use bytes::{Buf, BufMut, Bytes};
 use duramen_api::groups::share::{ShareFetchId, ShareOffsetRange, ShareSettingOverrides};
 use duramen_model::{TopicId, TopicName};
@@ -52,19 +52,19 @@ pub(super) fn read_key(key: &[u8]) -> Option<(&str, ShareRecordKind<'_>)> {
     Some((std::str::from_utf8(group).ok()?, part))
 }
 
-fn reader(value: &[u8]) -> Result<ValueReader, UnreadableGroupRecord> {
-    ValueReader::new(Bytes::copy_from_slice(value), VERSION)
+fn reader(value: &[u8]) -> Result<RecordValueReader, UnreadableGroupRecord> {
+    RecordValueReader::new(Bytes::copy_from_slice(value), VERSION)
 }
 
 /// Reads a list without preallocating, so that a corrupt length cannot cause a large allocation.
 fn list<T, C: FromIterator<T>>(
-    reader: &mut ValueReader,
-    mut item: impl FnMut(&mut ValueReader) -> Result<T, UnreadableGroupRecord>,
+    reader: &mut RecordValueReader,
+    mut item: impl FnMut(&mut RecordValueReader) -> Result<T, UnreadableGroupRecord>,
 ) -> Result<C, UnreadableGroupRecord> {
     (0..reader.0.try_get_u32()?).map(|_| item(reader)).collect()
 }
 
-fn name(reader: &mut ValueReader) -> Result<TopicName, UnreadableGroupRecord> {
+fn name(reader: &mut RecordValueReader) -> Result<TopicName, UnreadableGroupRecord> {
     TopicName::new(&reader.text()?).map_err(|_| UnreadableGroupRecord)
 }
 
@@ -128,7 +128,7 @@ fn put_offsets(value: &mut Vec<u8>, offsets: &ShareOffsetRange) {
     value.put_u64(offsets.end);
 }
 
-fn offsets(reader: &mut ValueReader) -> Result<ShareOffsetRange, UnreadableGroupRecord> {
+fn offsets(reader: &mut RecordValueReader) -> Result<ShareOffsetRange, UnreadableGroupRecord> {
     Some(reader.0.try_get_u64()?..reader.0.try_get_u64()?)
         .filter(|it| !it.is_empty())
         .ok_or(UnreadableGroupRecord)
@@ -172,7 +172,7 @@ pub(super) fn read_deliveries(
     all.dropped = reader.0.try_get_u64()?;
     all.last_dropped = list(&mut reader, offsets)?;
     all.is_changed = false;
-    let members: Vec<String> = list(&mut reader, ValueReader::text)?;
+    let members: Vec<String> = list(&mut reader, RecordValueReader::text)?;
     all.in_flight = list(&mut reader, |reader| {
         let offsets = offsets(reader)?;
         let count = reader.0.try_get_u16()?;

@@ -158,7 +158,7 @@ fn commits_that_break_a_limit_change_nothing() {
     let mut world = GroupHarness::new(1);
     let position =
         |text: usize| CommittedOffset { offset: 1, leader_epoch: -1, text: "x".repeat(text) };
-    let commit = |offsets| GroupRequest::Commit(CommitOffsets { by: None, offsets });
+    let commit = |offsets| GroupRequest::Commit(CommitGroupOffsetsRequest { by: None, offsets });
     let long = vec![(partition("t", 0), position(1)), (partition("t", 1), position(4097))];
     assert_eq!(world.ask(commit(long)), Err(GroupError::PositionTextTooLong));
     let many =

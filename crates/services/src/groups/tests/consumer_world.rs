@@ -71,7 +71,7 @@ impl SimulatedConsumer {
             JOINS => self.full(),
             _ => ConsumerHeartbeat { owned: Some(self.owned.clone()), ..self.bare() },
         };
-        let HeartbeatAssignment { epoch, partitions, .. } =
+        let MemberHeartbeatResponse { epoch, partitions, .. } =
             world.heartbeat(heartbeat, &self.by).unwrap()?;
         self.epoch = epoch;
         self.owned = partitions.unwrap_or_else(|| self.owned.clone());
@@ -107,7 +107,7 @@ impl GroupHarness {
         &mut self,
         heartbeat: ConsumerHeartbeat,
         by: &CallerPermissions,
-    ) -> Option<Result<HeartbeatAssignment, ConsumerGroupError>> {
+    ) -> Option<Result<MemberHeartbeatResponse, ConsumerGroupError>> {
         let heartbeat =
             ConsumerHeartbeat { newest_topic: self.catalogue.version().newest.0, ..heartbeat };
         let response =

@@ -67,7 +67,7 @@ fn a_commit_is_judged_by_the_epoch_in_which_each_partition_was_assigned() {
         |world: &mut GroupHarness, by: &Option<GroupMemberIdentity>, partitions: &[u32]| {
             let position = CommittedOffset { offset: 1, leader_epoch: 0, text: String::new() };
             let offsets = partitions.iter().map(|at| (partition("t", *at), position.clone()));
-            let commit = CommitOffsets { by: by.clone(), offsets: offsets.collect() };
+            let commit = CommitGroupOffsetsRequest { by: by.clone(), offsets: offsets.collect() };
             world.ask(GroupRequest::Commit(commit)).is_ok()
         };
     for stores_epochs in [true, false] {

@@ -83,7 +83,10 @@ impl SimulatedGroupMember {
                 let leader_epoch = -1;
                 let position = CommittedOffset { offset, leader_epoch, text: String::new() };
                 let offsets = vec![(partition, position)];
-                GroupRequest::Commit(CommitOffsets { by: Some(self.by(place)), offsets })
+                GroupRequest::Commit(CommitGroupOffsetsRequest {
+                    by: Some(self.by(place)),
+                    offsets,
+                })
             }
             _ => leave(&self.member, None),
         }

@@ -5,7 +5,7 @@ use super::world::*;
 use crate::groups::{GroupCoordinatorRequest, GroupCoordinatorResponse, correction};
 use crate::state_machine::PendingRequestId;
 use duramen_api::end_offsets::PartitionOffsetBounds;
-use duramen_api::groups::assigned::HeartbeatAssignment;
+use duramen_api::groups::assigned::MemberHeartbeatResponse;
 use duramen_api::groups::share::ShareAckKind::{Accept, Gap, Reject, Release, Renew};
 use duramen_api::groups::share::*;
 use duramen_api::groups::{GroupError, GroupRequest, GroupResponse};
@@ -26,8 +26,8 @@ fn name(name: &str) -> TopicName {
     TopicName::new(name).unwrap()
 }
 
-fn nothing() -> PartitionAckAndAcquire {
-    PartitionAckAndAcquire::new(name("t"), TopicId(1), 0)
+fn nothing() -> PartitionAckAndAcquireRequest {
+    PartitionAckAndAcquireRequest::new(name("t"), TopicId(1), 0)
 }
 
 impl ShareGroupFixture {
@@ -51,7 +51,11 @@ impl ShareGroupFixture {
         response
     }
 
-    fn beat(&mut self, member: &str, epoch: i32) -> Result<HeartbeatAssignment, ShareGroupError> {
+    fn beat(
+        &mut self,
+        member: &str,
+        epoch: i32,
+    ) -> Result<MemberHeartbeatResponse, ShareGroupError> {
         let member = member.into();
         let names = (epoch == 0).then(|| vec![name("t")]);
         let heartbeat = ShareHeartbeat { member, epoch, names, ..ShareHeartbeat::default() };
@@ -93,7 +97,7 @@ impl ShareGroupFixture {
         &mut self,
         by: ShareFetchId,
         records_max: u32,
-        one: PartitionAckAndAcquire,
+        one: PartitionAckAndAcquireRequest,
     ) -> PartitionAcquireOutcome {
         let offer = LeaderReportedOffsets {
             term: 1,
@@ -103,7 +107,8 @@ impl ShareGroupFixture {
             begin: None,
             readable_from: None,
         };
-        let partitions = vec![PartitionAckAndAcquire { offer: one.offer.or(Some(offer)), ..one }];
+        let partitions =
+            vec![PartitionAckAndAcquireRequest { offer: one.offer.or(Some(offer)), ..one }];
         let response = self.relay(RelayedShareRequest::Exchange(AckAndAcquireRequest {
             by,
             records_max,
@@ -122,7 +127,7 @@ impl ShareGroupFixture {
 
     fn ack(&mut self, member: &str, acks: &[ShareAcknowledgement]) -> Result<(), AckError> {
         let by = self.by(member);
-        self.exchange(by, 0, PartitionAckAndAcquire { acks: acks.into(), ..nothing() })
+        self.exchange(by, 0, PartitionAckAndAcquireRequest { acks: acks.into(), ..nothing() })
             .acked
             .unwrap()
     }
@@ -231,8 +236,10 @@ fn a_request_that_comes_twice_or_late_changes_no_later_delivery() {
         );
     }
     let by = it.by("a");
-    let release =
-        PartitionAckAndAcquire { acks: vec![ShareAcknowledgement(0..2, Release)], ..nothing() };
+    let release = PartitionAckAndAcquireRequest {
+        acks: vec![ShareAcknowledgement(0..2, Release)],
+        ..nothing()
+    };
     assert_eq!(it.exchange(by.clone(), 0, release.clone()).acked, Some(Ok(())));
     assert_eq!(it.fetch("a", 2), [AcquiredRecordRange(0..2, 2)]);
     assert_eq!(it.exchange(by, 0, release).acked, Some(Err(AckError::NotLocked)));
@@ -260,7 +267,7 @@ fn a_members_locks_end_when_it_fetches_from_a_new_leader_but_not_from_a_deposed_
             readable_from: None,
         });
         assert_eq!(
-            it.exchange(by, 2, PartitionAckAndAcquire { offer, ..nothing() }).acquired,
+            it.exchange(by, 2, PartitionAckAndAcquireRequest { offer, ..nothing() }).acquired,
             [expected]
         );
         it.world.change_coordinator();
@@ -274,10 +281,14 @@ fn locks_that_end_together_are_stored_in_several_appends() {
         (0..2_000).map(|at| ShareAcknowledgement(2 * at..2 * at + 1, Release)).collect();
     for partition in 0..60 {
         let by = it.by("a");
-        let one = PartitionAckAndAcquire { partition, ..nothing() };
+        let one = PartitionAckAndAcquireRequest { partition, ..nothing() };
         it.exchange(by, 4_000, one.clone());
         let by = it.by("a");
-        it.exchange(by, 0, PartitionAckAndAcquire { acks: every_other.clone(), ..one.clone() });
+        it.exchange(
+            by,
+            0,
+            PartitionAckAndAcquireRequest { acks: every_other.clone(), ..one.clone() },
+        );
         let by = it.by("b");
         it.exchange(by, 2_000, one);
     }
@@ -339,7 +350,7 @@ fn holes_and_records_that_were_not_sent_do_not_count_as_deliveries() {
     let mut it = ShareGroupFixture::new(2_000_000, &[]);
     let by = it.by("a");
     it.exchange(by.clone(), 10, nothing());
-    let told = PartitionAckAndAcquire {
+    let told = PartitionAckAndAcquireRequest {
         holes: vec![0..2, 8..1_000_000],
         unsent_from: Some(5),
         ..nothing()
@@ -358,7 +369,7 @@ fn holes_and_records_that_were_not_sent_do_not_count_as_deliveries() {
         readable_from: None,
     });
     let by = it.by("a");
-    let after_retention = it.exchange(by, 1, PartitionAckAndAcquire { offer, ..nothing() });
+    let after_retention = it.exchange(by, 1, PartitionAckAndAcquireRequest { offer, ..nothing() });
     assert_eq!(after_retention.acquired, [AcquiredRecordRange(1_500_000..1_500_001, 1)]);
     assert_eq!(it.described().partitions[0].redelivered, 0);
 }
@@ -377,7 +388,7 @@ fn records_that_the_leader_cannot_read_yet_are_named_and_not_locked() {
         };
         let by = it.by("a");
         let outcome =
-            it.exchange(by, 6, PartitionAckAndAcquire { offer: Some(offer), ..nothing() });
+            it.exchange(by, 6, PartitionAckAndAcquireRequest { offer: Some(offer), ..nothing() });
         (outcome.acquired, outcome.next_delivery)
     };
     assert_eq!(fetch_from(&mut it, 5), (vec![], Some(0)));

@@ -1,8 +1,9 @@
 //! A test harness: a coordinator with its log, a manual clock, and clients that remember their requests.
 
 use crate::groups::{
-    GroupCoordinatorOptions, GroupCoordinatorRequest, GroupCoordinatorResponse,
-    GroupCoordinatorState, ListedTopic, TopicList, TopicLookup, TopicMetadataVersion,
+    ClusterTopicsSnapshot, GroupCoordinatorOptions, GroupCoordinatorRequest,
+    GroupCoordinatorResponse, GroupCoordinatorState, TopicLookup, TopicMetadataVersion,
+    TopicSnapshotEntry,
 };
 use crate::state_machine::{
     KeyValueUpdate, MonotonicAndWallTime, PendingRequestId, Service, StateChangesAndResponses,
@@ -73,15 +74,15 @@ impl TopicLookup for Mutex<FakeTopicLookup> {
         }
     }
 
-    fn list(&self, _: &TopicList) -> Option<TopicList> {
+    fn list(&self, _: &ClusterTopicsSnapshot) -> Option<ClusterTopicsSnapshot> {
         let FakeTopicLookup { numbers, newest, partitions, .. } = &*self.lock();
-        let topics = numbers.iter().map(|(name, id)| ListedTopic {
+        let topics = numbers.iter().map(|(name, id)| TopicSnapshotEntry {
             id: *id,
             name: name.clone(),
             partitions: partitions.get(id).copied().unwrap_or(4),
             is_namespace: name.as_str().starts_with('_'),
         });
-        Some(TopicList::new(*newest, topics.collect()))
+        Some(ClusterTopicsSnapshot::new(*newest, topics.collect()))
     }
 }
 
@@ -355,7 +356,10 @@ pub fn partition(topic: &str, partition: u32) -> TopicPartition {
 
 pub fn commit(by: Option<GroupMemberIdentity>, topic: &str, offset: i64) -> GroupRequest {
     let position = CommittedOffset { offset, leader_epoch: 3, text: "note".into() };
-    GroupRequest::Commit(CommitOffsets { by, offsets: vec![(partition(topic, 0), position)] })
+    GroupRequest::Commit(CommitGroupOffsetsRequest {
+        by,
+        offsets: vec![(partition(topic, 0), position)],
+    })
 }
 
 pub fn joined(response: GroupTestResult) -> JoinGroupOutcome {

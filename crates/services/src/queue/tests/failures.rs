@@ -178,16 +178,17 @@ fn a_list_continues_where_it_ended_and_skips_nothing_under_a_new_leader() {
     let ids: Vec<_> = world.enqueue(vec![delayed("q"); 5]).iter().map(|added| added.id).collect();
     let leased = world.add(message("q", "now"));
     world.lease("q", 1);
-    let list = |world: &mut QueueShardHarness, leased, from| match world
-        .ask(QueueShardRequest::List(ListRequest { queue: "q".into(), leased, limit: 3, from }))
-    {
-        QueueShardResponse::Listed(page, next) => {
-            (page.iter().map(|one| one.id).collect::<Vec<_>>(), next)
-        }
-        other => panic!("{other:?}"),
-    };
-    assert_eq!(list(&mut world, true, ListCursor::default()), (vec![leased], None));
-    let (first, next) = list(&mut world, false, ListCursor::default());
+    let list =
+        |world: &mut QueueShardHarness, leased, from| match world.ask(QueueShardRequest::List(
+            ListDelayedOrLeasedRequest { queue: "q".into(), leased, limit: 3, from },
+        )) {
+            QueueShardResponse::Listed(page, next) => {
+                (page.iter().map(|one| one.id).collect::<Vec<_>>(), next)
+            }
+            other => panic!("{other:?}"),
+        };
+    assert_eq!(list(&mut world, true, MessageListingCursor::default()), (vec![leased], None));
+    let (first, next) = list(&mut world, false, MessageListingCursor::default());
     assert_eq!(first, ids[..3]);
     assert_eq!(list(&mut world, false, next.unwrap()), (ids[3..].to_vec(), None));
     world.change_leader();

@@ -2,8 +2,8 @@
 
 use super::world::*;
 use crate::queue::{
-    JobResultAppendReport, OutgoingJobResult, QueueShardRequest, QueueShardResponse,
-    RejectedJobResult, ResultPartition, ResultRejectionCause,
+    JobResultAppendReport, JobResultRejectionCause, OutgoingJobResult, QueueShardRequest,
+    QueueShardResponse, RejectedJobResult, ResultPartition,
 };
 use duramen_api::queue::*;
 use duramen_model::Payload;
@@ -73,7 +73,7 @@ fn appended(
 fn refused(
     world: &mut QueueShardHarness,
     result: &OutgoingJobResult,
-    cause: ResultRejectionCause,
+    cause: JobResultRejectionCause,
     is_upgraded: bool,
 ) -> Vec<OutgoingJobResult> {
     let refused = Some(RejectedJobResult { id: result.id.xid, epoch: result.epoch, cause });
@@ -111,7 +111,7 @@ fn a_new_epoch_behind_a_large_backlog_is_one_small_record() {
     let first = appended(&mut world, &[]);
     let next = appended(&mut world, &first[..2]);
     let end = *world.log.keys().last().unwrap();
-    refused(&mut world, &next[0], ResultRejectionCause::OutOfSequence, true);
+    refused(&mut world, &next[0], JobResultRejectionCause::OutOfSequence, true);
     let written =
         world.log.range(end.next()..).map(|(_, change)| change.value.as_ref().unwrap().len());
     assert!(written.sum::<usize>() < 100);
@@ -127,17 +127,17 @@ fn a_new_epoch_behind_a_large_backlog_is_one_small_record() {
 fn results_behind_a_rejected_one_keep_their_numbers_until_the_partition_refuses_these() {
     let (mut world, ids) = with_results(3, 1);
     let first = appended(&mut world, &[]);
-    let next = refused(&mut world, &first[0], ResultRejectionCause::Rejected, true);
+    let next = refused(&mut world, &first[0], JobResultRejectionCause::Rejected, true);
     assert_eq!((next[0].id, numbers(&next)), (ids[1], vec![(0, 1), (0, 2)]));
     assert_eq!(
-        refused(&mut world, &first[0], ResultRejectionCause::OutOfSequence, true),
+        refused(&mut world, &first[0], JobResultRejectionCause::OutOfSequence, true),
         next,
         "old news"
     );
-    let renumbered = refused(&mut world, &next[0], ResultRejectionCause::OutOfSequence, true);
+    let renumbered = refused(&mut world, &next[0], JobResultRejectionCause::OutOfSequence, true);
     assert_eq!(numbers(&renumbered), [(1, 0), (1, 1)]);
     assert_eq!(
-        refused(&mut world, &next[0], ResultRejectionCause::OutOfSequence, true),
+        refused(&mut world, &next[0], JobResultRejectionCause::OutOfSequence, true),
         renumbered,
         "old news"
     );
@@ -149,11 +149,11 @@ fn another_producer_takes_over_from_one_that_is_fenced_or_has_used_all_epochs() 
     let mut next = appended(&mut world, &[]);
     for _ in 0..=i16::MAX {
         assert_eq!(next[0].producer().0, 0);
-        next = refused(&mut world, &next[0], ResultRejectionCause::OutOfSequence, true);
+        next = refused(&mut world, &next[0], JobResultRejectionCause::OutOfSequence, true);
     }
     assert_eq!(next[0].producer(), (1, 0));
     assert_eq!(
-        refused(&mut world, &next[0], ResultRejectionCause::Fenced, true)[0].producer(),
+        refused(&mut world, &next[0], JobResultRejectionCause::Fenced, true)[0].producer(),
         (2, 0)
     );
 }
@@ -163,7 +163,7 @@ fn before_the_upgrade_is_finished_a_small_backlog_is_stored_again_and_a_large_on
     let (mut world, ids) = with_results(3, 1);
     let first = appended(&mut world, &[]);
     let end = *world.log.keys().last().unwrap();
-    refused(&mut world, &first[0], ResultRejectionCause::Rejected, false);
+    refused(&mut world, &first[0], JobResultRejectionCause::Rejected, false);
     assert_eq!(world.log.range(end.next()..).count(), 3, "two results and the numbers");
     world.change_leader();
     let next = appended(&mut world, &[]);
@@ -172,7 +172,7 @@ fn before_the_upgrade_is_finished_a_small_backlog_is_stored_again_and_a_large_on
     let (mut world, _) = with_results(6, 3 << 20);
     let first = appended(&mut world, &[]);
     assert_eq!(
-        numbers(&refused(&mut world, &first[0], ResultRejectionCause::OutOfSequence, false)),
+        numbers(&refused(&mut world, &first[0], JobResultRejectionCause::OutOfSequence, false)),
         numbers(&first)
     );
 }
@@ -203,12 +203,12 @@ fn results_for_a_deleted_topic_are_removed_in_batches_and_never_stored_again() {
         let other = world.add(message("q", "a"));
         world.ask(QueueShardRequest::Settle(vec![result(other, (4, 0), &payload(1))]));
         let first = appended(&mut world, &[]);
-        let next = refused(&mut world, &first[0], ResultRejectionCause::Deleted, is_upgraded);
+        let next = refused(&mut world, &first[0], JobResultRejectionCause::Deleted, is_upgraded);
         assert_eq!((next[0].id, numbers(&next)), (ids[1_000], vec![(0, 1_000), (0, 1_001)]));
         world.change_leader();
         assert_eq!(appended(&mut world, &[]), next);
         assert!(
-            refused(&mut world, &next[0], ResultRejectionCause::Deleted, is_upgraded).is_empty()
+            refused(&mut world, &next[0], JobResultRejectionCause::Deleted, is_upgraded).is_empty()
         );
         assert_eq!(
             world.ask(QueueShardRequest::Targets),

@@ -1,7 +1,7 @@
 //! A test harness that runs a queue shard on an in-memory log, in place of the service host.
 
 use crate::queue::{
-    PurgeOrRedriveCursor, QueueShard, QueueShardRequest, QueueShardResponse, ShardLeasedMessage,
+    MessageLeasedFromShard, PurgeOrRedriveCursor, QueueShard, QueueShardRequest, QueueShardResponse,
 };
 use crate::state_machine::{
     KeyValueUpdate, LatestOffsetByKey, MonotonicAndWallTime, PendingRequestId, Service,
@@ -99,7 +99,7 @@ impl QueueShardHarness {
         self.enqueue(vec![message])[0].id
     }
 
-    pub fn lease(&mut self, queue: &str, limit: usize) -> Vec<ShardLeasedMessage> {
+    pub fn lease(&mut self, queue: &str, limit: usize) -> Vec<MessageLeasedFromShard> {
         match self.ask(dequeue(queue, limit, Duration::ZERO)) {
             QueueShardResponse::Leased(leased) => leased,
             other => panic!("{other:?}"),
@@ -116,7 +116,7 @@ impl QueueShardHarness {
         payloads
     }
 
-    pub fn payload(&self, leased: &ShardLeasedMessage) -> String {
+    pub fn payload(&self, leased: &MessageLeasedFromShard) -> String {
         let offset = self.live.offset_of(&leased.id.xid).expect("the message is in the log");
         let in_log = self.log[&offset].value.clone().unwrap();
         let delivery = leased.delivery(leased.stored.clone().unwrap_or(in_log)).unwrap();
@@ -200,6 +200,6 @@ pub fn dequeue(queue: &str, limit: usize, wait: Duration) -> QueueShardRequest {
 }
 
 /// Returns a copy without the cached content, as if the message were only in the log.
-pub fn forgotten(leased: &ShardLeasedMessage) -> ShardLeasedMessage {
-    ShardLeasedMessage { stored: None::<Bytes>, ..leased.clone() }
+pub fn forgotten(leased: &MessageLeasedFromShard) -> MessageLeasedFromShard {
+    MessageLeasedFromShard { stored: None::<Bytes>, ..leased.clone() }
 }

@@ -3,7 +3,7 @@
 //! The model guarantees only what POSIX does. Bytes are durable after a sync of their file. A created, renamed or
 //! removed name, including that of a directory, is durable after a sync of its parent directory. A rename is atomic.
 
-use super::PowerCut;
+use super::PowerCutDataLoss;
 use super::content::{SimulatedFileContent, UnsyncedFileEdit};
 use crate::kernel::rng::KernelRng;
 use std::collections::BTreeMap;
@@ -101,16 +101,16 @@ impl SimulatedDisk {
         covered.iter().rev().for_each(|change| change.apply(&mut self.durable_names));
     }
 
-    pub(super) fn cut_power(&mut self, cut: PowerCut, rng: &mut KernelRng) {
+    pub(super) fn cut_power(&mut self, cut: PowerCutDataLoss, rng: &mut KernelRng) {
         for change in std::mem::take(&mut self.unsynced_names) {
-            if cut == PowerCut::Torn && rng.one_in(2) {
+            if cut == PowerCutDataLoss::Torn && rng.one_in(2) {
                 change.apply(&mut self.durable_names);
             }
         }
         for content in self.contents.iter_mut().flatten() {
             match cut {
-                PowerCut::Torn => content.tear(rng),
-                PowerCut::Lost => content.unsynced.clear(),
+                PowerCutDataLoss::Torn => content.tear(rng),
+                PowerCutDataLoss::Lost => content.unsynced.clear(),
             }
         }
     }

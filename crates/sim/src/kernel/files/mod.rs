@@ -25,7 +25,7 @@ const STALL_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The effect of a power cut on unsynced changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum PowerCut {
+pub enum PowerCutDataLoss {
     /// All unsynced changes are lost.
     Lost,
     /// Each sector, length change and name change randomly survives or is lost.
@@ -93,7 +93,12 @@ impl SimulatedFileSystem {
     }
 
     /// Simulates a power cut by replacing the machine's real files with the state that survives on its disk.
-    pub(crate) fn cut_power(&mut self, machine: Machine, cut: PowerCut, rng: &mut KernelRng) {
+    pub(crate) fn cut_power(
+        &mut self,
+        machine: Machine,
+        cut: PowerCutDataLoss,
+        rng: &mut KernelRng,
+    ) {
         let Some(mut old) = self.unmount(machine) else { return };
         old.cut_power(cut, rng);
         let mut new = SimulatedDisk::new();

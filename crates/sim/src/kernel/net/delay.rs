@@ -4,9 +4,9 @@ use super::{SocketId, SocketKind};
 use crate::kernel::Kernel;
 use crate::machine::{Machine, with_kernel_mut};
 
-/// Selects whether a [`MessageDelay`] holds back the request or the response.
+/// Selects whether a [`InjectedTcpDelayGuard`] holds back the request or the response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum DelayedMessageKind {
+pub enum TcpDelayDirection {
     /// Holds back the matching write itself. The sender's connection is reset, but the receiver does not notice the
     /// reset.
     Request,
@@ -17,19 +17,19 @@ pub enum DelayedMessageKind {
 /// An injected fault that holds back the next TCP write that contains a pattern, or the response to that write. It
 /// ignores connections to and from [`Machine::TEST`]. The held bytes are delivered when this value is dropped.
 #[derive(Debug)]
-pub struct MessageDelay(usize);
+pub struct InjectedTcpDelayGuard(usize);
 
-pub(super) enum MessageDelayState {
-    Waiting { pattern: Vec<u8>, direction: DelayedMessageKind },
+pub(super) enum InjectedTcpDelayState {
+    Waiting { pattern: Vec<u8>, direction: TcpDelayDirection },
     Holding(SocketId),
     Ended,
 }
 
-impl MessageDelay {
+impl InjectedTcpDelayGuard {
     /// Starts watching for a write that contains `pattern`.
-    pub fn new(pattern: Vec<u8>, direction: DelayedMessageKind) -> Self {
+    pub fn new(pattern: Vec<u8>, direction: TcpDelayDirection) -> Self {
         with_kernel_mut(|kernel| {
-            kernel.net.delays.push(MessageDelayState::Waiting { pattern, direction });
+            kernel.net.delays.push(InjectedTcpDelayState::Waiting { pattern, direction });
             Self(kernel.net.delays.len() - 1)
         })
     }
@@ -37,17 +37,18 @@ impl MessageDelay {
     /// Returns whether any bytes are being held back.
     pub fn is_holding(&self) -> bool {
         with_kernel_mut(|kernel| match kernel.net.delays[self.0] {
-            MessageDelayState::Holding(id) => kernel.net[id].stream.is_sending(),
-            MessageDelayState::Waiting { .. } | MessageDelayState::Ended => false,
+            InjectedTcpDelayState::Holding(id) => kernel.net[id].stream.is_sending(),
+            InjectedTcpDelayState::Waiting { .. } | InjectedTcpDelayState::Ended => false,
         })
     }
 }
 
-impl Drop for MessageDelay {
+impl Drop for InjectedTcpDelayGuard {
     fn drop(&mut self) {
         with_kernel_mut(|kernel| {
-            let state = std::mem::replace(&mut kernel.net.delays[self.0], MessageDelayState::Ended);
-            if let MessageDelayState::Holding(id) = state {
+            let state =
+                std::mem::replace(&mut kernel.net.delays[self.0], InjectedTcpDelayState::Ended);
+            if let InjectedTcpDelayState::Holding(id) = state {
                 kernel.net[id].stream.is_held = false;
                 kernel.deliver(id);
             }
@@ -56,7 +57,7 @@ impl Drop for MessageDelay {
 }
 
 impl Kernel {
-    /// Starts holding back a connection's traffic if `bytes` contain the pattern that a `MessageDelay` is watching for.
+    /// Starts holding back a connection's traffic if `bytes` contain the pattern that a `InjectedTcpDelayGuard` is watching for.
     /// Must be called after `bytes` were queued for sending.
     pub(super) fn delay_if_wanted(&mut self, sender: SocketId, bytes: &[u8]) {
         let Some(receiver) = self.net[sender].stream.peer else { return };
@@ -64,19 +65,19 @@ impl Kernel {
             return;
         }
         let wanted = self.net.delays.iter().enumerate().find_map(|(at, state)| match state {
-            MessageDelayState::Waiting { pattern, direction } => {
+            InjectedTcpDelayState::Waiting { pattern, direction } => {
                 bytes.windows(pattern.len()).any(|it| it == pattern).then_some((at, *direction))
             }
-            MessageDelayState::Holding(_) | MessageDelayState::Ended => None,
+            InjectedTcpDelayState::Holding(_) | InjectedTcpDelayState::Ended => None,
         });
         let Some((at, direction)) = wanted else { return };
-        let held = if direction == DelayedMessageKind::Response {
+        let held = if direction == TcpDelayDirection::Response {
             receiver
         } else {
             self.replace_end(sender, receiver)
         };
         self.net[held].stream.is_held = true;
-        self.net.delays[at] = MessageDelayState::Holding(held);
+        self.net.delays[at] = InjectedTcpDelayState::Holding(held);
     }
 
     /// Moves the sender's end of a connection to a new socket that no program owns, and resets the sender's socket.

@@ -7,11 +7,11 @@ mod readiness;
 mod stream;
 
 pub(super) use calls::serve;
-pub use delay::{DelayedMessageKind, MessageDelay};
+pub use delay::{InjectedTcpDelayGuard, TcpDelayDirection};
 pub(super) use readiness::poll;
 
 use super::threads::ThreadId;
-use super::time::TimelineEvent;
+use super::time::ScheduledKernelEvent;
 use super::{Kernel, error};
 use crate::Machine;
 use std::collections::{BTreeMap, VecDeque};
@@ -79,7 +79,7 @@ pub(super) struct Network {
     descriptors_opened: i32,
     bound: BTreeMap<(Machine, SocketKind, u16, Ipv4Addr), SocketId>,
     ports_allocated: usize,
-    delays: Vec<delay::MessageDelayState>,
+    delays: Vec<delay::InjectedTcpDelayState>,
 }
 
 impl Index<SocketId> for Network {
@@ -257,7 +257,7 @@ impl Kernel {
     }
 
     fn schedule_network_event(&mut self, at: Duration, event: NetworkEvent) {
-        self.timeline.schedule(at, TimelineEvent::Network(event));
+        self.timeline.schedule(at, ScheduledKernelEvent::Network(event));
     }
 
     fn arrival_time(&mut self) -> Duration {
