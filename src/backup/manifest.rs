@@ -57,7 +57,7 @@ pub struct Partition {
     pub partition: u32,
     /// The first offset that may be read.
     pub start: Offset,
-    /// The next offset to be assigned.
+    /// The partition's end offset in this backup, which is the offset that the next record would get.
     pub end: Offset,
     /// The first offset of the oldest open transaction, or `end` if there is none. Later backups reuse only files below
     /// this offset.
@@ -193,7 +193,7 @@ impl Manifest {
     /// components.
     ///
     /// # Errors
-    /// [`Unreadable`].
+    /// Returns [`Unreadable`] if the manifest is damaged or has a newer format version.
     pub fn decode(bytes: &[u8]) -> Result<Self, Unreadable> {
         let (json, catalogue) =
             split_line(body_of(bytes)?).ok_or(damaged("it has no catalogue"))?;

@@ -15,7 +15,7 @@ mod here {
     /// cannot use what is free in another arena. This value gives one arena per shard thread by default, which is
     /// enough.
     const CPUS_PER_ARENA: usize = 2;
-    /// The maximum number of arenas on any machine.
+    /// The upper limit on the number of glibc malloc arenas, however many cores the machine has.
     const ARENAS_MAX: usize = 64;
     /// The interval between checks of the process's resident size.
     const CHECK_INTERVAL: Duration = Duration::from_millis(100);

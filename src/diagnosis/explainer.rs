@@ -38,7 +38,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Control of the node's own log levels.
+/// Lets `duramen log` control the levels of this node's logger.
 pub(crate) struct NodeLogLevelControl(pub LogControl);
 
 impl LogLevelControl for NodeLogLevelControl {
@@ -58,7 +58,7 @@ impl LogLevelControl for NodeLogLevelControl {
     }
 }
 
-/// Gathers the facts that explanations are made from.
+/// Gathers the node state from which `duramen explain` derives its explanations.
 pub(crate) struct NodeDiagnosticsCollector {
     pub tree: TreeHandle,
     pub hub: Arc<Hub>,

@@ -50,10 +50,10 @@ pub(crate) struct IntegrityChecker {
     disk: Arc<dyn Disk>,
     clock: Arc<dyn Clock>,
     logger: Logger,
-    /// The path of the file that stores `record`.
+    /// The path of the file that stores `persisted_state`.
     path: PathBuf,
     persisted_state: Mutex<PersistedIntegrityCheckState>,
-    /// The lock that is held while `record` is written to disk.
+    /// The lock that is held while `persisted_state` is written to disk.
     save_lock: Arc<tokio::sync::Mutex<()>>,
     /// The requested checks, at most one per replica.
     requests: Mutex<BTreeMap<CheckedReplicaKey, IntegrityCheckRequestState>>,
@@ -73,7 +73,7 @@ enum IntegrityCheckRequestState {
     Finished(Result<(), String>),
 }
 
-/// A replica on this node.
+/// A local replica whose files can be checked for damage.
 #[derive(Debug, Clone)]
 struct IntegrityCheckTarget {
     key: CheckedReplicaKey,
@@ -118,7 +118,7 @@ impl IntegrityCheckTarget {
 }
 
 impl IntegrityChecker {
-    /// Loads the results of earlier checks and spawns the task below `root`. Blocks on disk I/O.
+    /// Loads the results of earlier checks, and spawns the checker's task as a child of `root`. Blocks on disk I/O.
     pub fn spawn(
         root: &Supervisor,
         context: &SharedReplicaDeps,

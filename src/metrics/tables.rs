@@ -6,7 +6,7 @@ use duramen_observe::metrics::Snapshot;
 use duramen_observe::metrics::catalogue as of;
 use std::sync::Arc;
 
-/// Adds the table metrics, summed over the given replicas, to a snapshot.
+/// Adds the metrics of tables (topics indexed by key) to `snapshot`, summed over the replicas in `group`.
 pub(super) fn read(snapshot: &mut Snapshot, labels: [&str; 2], group: &[&Arc<LocalReplica>]) {
     let tables = group.iter().filter_map(|local| local.started()?.handle.published().table());
     let all: Vec<_> = tables.map(|table| table.status()).collect();

@@ -10,9 +10,9 @@ use duramen_model::{Offset, Timestamp};
 /// The transaction marker that fills gaps. It ends no transaction, because no producer is ever given this producer id.
 const FILLER: Marker = Marker { producer_id: i64::MAX, epoch: 0, number: 1, is_commit: false };
 
-/// Returns the chunk's batches starting at `from`, with gaps filled by markers, and the offset that follows them. The
-/// result is limited to `bytes_max`, but contains at least one batch. Returns `None` if the batch at `from` is damaged
-/// or has a gap inside it.
+/// Returns the chunk's batches from offset `from` on, with offset gaps filled by transaction markers, and the offset
+/// after the last returned batch. The result is limited to `bytes_max`, but contains at least one batch. Returns `None`
+/// if the batch at `from` is damaged or has a gap inside it.
 pub(super) fn fill_gaps(chunk: &Chunk, from: Offset, bytes_max: usize) -> Option<(Bytes, Offset)> {
     // Use the oldest possible timestamp, so that no lookup by time stops at the marker.
     let marker = FILLER.to_batch(Timestamp(0))?.into_bytes();

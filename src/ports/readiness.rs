@@ -1,4 +1,5 @@
-//! Computes the node's readiness for probes. It sends no message to any actor, so it works even while a shard hangs.
+//! Computes the node's readiness for health probes. It sends no message to any actor, so it works even while a shard
+//! thread hangs.
 
 use crate::replicas::group_health::RaftGroupHealth;
 use crate::replicas::{LocalReplica, LocalReplicaRegistry};
@@ -40,7 +41,7 @@ impl NodeReadiness {
         &self,
         conditions: impl Iterator<Item = SubsystemReadiness>,
     ) -> SubsystemReadiness {
-        // With no partition there is nothing to wait for.
+        // A node without partitions has none to wait for, so they count as ready.
         let best = conditions.min().unwrap_or(SubsystemReadiness::Ready);
         let serves = best != SubsystemReadiness::NotReady && self.partitions.has_recovered();
         if serves { SubsystemReadiness::Degraded } else { SubsystemReadiness::NotReady }

@@ -19,7 +19,7 @@ pub struct RaftConfig {
     pub heartbeat_ticks: usize,
     /// The maximum size of the entries in one message. A larger entry is sent alone.
     pub message_bytes_max: u64,
-    /// The maximum number of unacknowledged messages with entries to one follower, at least 1.
+    /// The maximum number of unacknowledged append messages per follower. Must be at least 1.
     pub inflight_max: usize,
     /// The seed for election timeouts and read request ids. Each start of the replica uses a different seed.
     pub seed: u64,
@@ -42,7 +42,7 @@ pub struct RecoveredRaftState {
     pub terms: RunLengthTerms,
 }
 
-/// The placeholder that the Raft library carries instead of a payload.
+/// Stands in for an entry's payload inside the Raft library, which never holds the records themselves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PayloadPlaceholder {
     /// The number of records in the entry. It is 0 for an entry that came from a peer and was not parsed.
@@ -98,7 +98,7 @@ pub struct LogStartAfterSnapshot {
     pub state: Bytes,
 }
 
-/// The response to a read request: the read may be served once `index` is applied.
+/// The result of a Raft ReadIndex request. The read may be served once the entry at `index` is applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReadIndexResult {
     /// The id that was passed to `read_index`.
@@ -128,7 +128,7 @@ pub struct RaftStepEffects {
     /// The messages to send. Their entries have no payload yet ([`duramen_model::PeerPayload::Stored`]), so the
     /// sender must load each payload first.
     pub messages: Vec<PeerMessage>,
-    /// The responses to read requests.
+    /// The results of completed ReadIndex requests.
     pub reads: Vec<ReadIndexResult>,
     /// Whether the members of the group changed.
     pub membership_changed: bool,
@@ -162,7 +162,7 @@ pub enum Role {
     Learner,
 }
 
-/// The failure of a request to the state machine. The state is unchanged.
+/// The reason why the Raft state machine rejected a request. A rejected request leaves the state unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum RaftError {
     /// Only the leader accepts proposals.
@@ -177,7 +177,7 @@ pub enum RaftError {
     /// A message from another replica is invalid.
     #[error("a message from {from} was rejected: {fault}")]
     Peer {
-        /// The replica that claims to have sent it.
+        /// The replica that the message names as its sender.
         from: ReplicaId,
         /// The reason why the message is invalid.
         fault: InvalidPeerMessage,

@@ -85,7 +85,7 @@ pub enum ReconcileError {
     /// The supervision tree has stopped, or already has a child with the replica's name.
     #[error(transparent)]
     Tree(#[from] TreeError),
-    /// A log was not closed in time. The remaining changes wait until it is closed.
+    /// A replica did not close its log in time. The remaining replica changes are postponed until the log is closed.
     #[error("{replica} did not close its log within {}s", CLOSE_TIMEOUT.as_secs())]
     Closing {
         /// The name of the partition.
@@ -100,7 +100,7 @@ impl ReconcileError {
     }
 }
 
-/// The replicas of a node. Cheap to clone; callable from any thread.
+/// The partition replicas that this node hosts. Cheap to clone, and usable from any thread.
 #[derive(Debug, Clone)]
 pub struct Partitions(Arc<PartitionsInner>);
 
@@ -199,7 +199,7 @@ impl Partitions {
         Ok(())
     }
 
-    /// Returns the handle of a partition, if its replica on this node was started.
+    /// Returns the handle of a partition, or `None` if this node has not started a replica of it.
     pub fn get(&self, topic: &str, partition: u32) -> Option<PartitionHandle> {
         self.0.registry.get(topic, partition)
     }

@@ -1,4 +1,4 @@
-//! Gives running replicas the new settings of their topics. No setting restarts a replica, so clients notice nothing.
+//! Applies changed topic settings to running replicas. No setting requires a restart, so clients are not interrupted.
 
 use super::partition::{ReplicaStartSpec, RunningReplica};
 use super::plans::record_of;
@@ -8,7 +8,7 @@ use duramen_ops::data_dir::ReplicasChange;
 use slog::info;
 use std::sync::Arc;
 
-/// A running replica, and the plan that it should have.
+/// A pending change of topic settings for one running replica.
 pub(super) struct ReplicaSettingsChange {
     replica: RunningReplica,
     plan: ReplicaStartSpec,

@@ -65,7 +65,7 @@ pub(crate) fn to_catalogue_value(name: &str, value: &str) -> Result<String, Stri
     })
 }
 
-/// Like [`to_catalogue_value`], on a node without an object store.
+/// Like [`to_catalogue_value`], but for a node without an object store, which must reject tiering settings.
 ///
 /// # Errors
 /// Fails in the same cases as `to_catalogue_value`, and for tiering settings.

@@ -22,7 +22,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::MissedTickBehavior;
 
-/// The interval at which the files are checked for changes.
+/// The interval at which the certificate files are checked for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of check intervals after which the node retries loading rejected files, or saving the revocation lists.
 /// Even unchanged files are retried, because a certificate that was not valid yet may have become valid.
@@ -37,7 +37,7 @@ pub(crate) struct NodeCertificates {
     clock: Arc<dyn Clock>,
     /// The number of times that changed certificate files were rejected.
     pub failures: Counter,
-    /// The reason that the current files have not been applied, if any.
+    /// The reason why the certificate files on disk could not be applied, or `None` if there is no problem.
     problem: Mutex<Option<String>>,
     /// The node's UUID and a watch of the catalogue, which has the name and host by which other members know this node.
     membership: OnceLock<(String, watch::Receiver<Arc<Catalogue>>)>,
@@ -193,7 +193,7 @@ impl NodeCertificates {
         }
     }
 
-    /// Applies the usable files, logs the resulting status, and records any error in `problem`.
+    /// Reloads the certificate files that are usable, logs the resulting status, and records any error in `problem`.
     fn apply(&self, force: bool) -> Result<Reloaded, String> {
         let before = self.tls.now();
         let peers = self.peer_identity();

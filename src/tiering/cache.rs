@@ -19,7 +19,7 @@ pub(crate) const PART_BYTES: u64 = 4 << 20;
 const CACHE_BYTES_MAX: u64 = 64 << 20;
 /// A cached range counts as at least this size against the cache's limit, which bounds the number of cached ranges.
 const PART_BYTES_MIN: u64 = 256 << 10;
-/// The maximum number of queued loads. A reader that finds the queue full retries later.
+/// The maximum number of queued loads from the object store. A reader that finds the queue full retries later.
 const WAITING_MAX: usize = 256;
 /// How long a cached range is protected from eviction while it has not been read to its end. Without this protection,
 /// concurrent readers would evict each other's ranges before reading them.
@@ -100,7 +100,8 @@ pub(crate) struct TieredObjectCache {
 }
 
 impl TieredObjectCache {
-    /// Returns the cached range and the offset at which to read in it, or `None` while the range is being fetched.
+    /// Returns the cached object range for `wanted`, and the offset to start reading at. On a cache miss, requests
+    /// a load from the object store and returns `None`.
     pub fn get(
         &self,
         wanted: ObjectRangeRequest,
@@ -168,7 +169,7 @@ impl TieredObjectCache {
         Some((load, index))
     }
 
-    /// Completes a load, and wakes its readers.
+    /// Caches the outcome of a load from the object store, and wakes the waiting readers.
     pub fn end(&self, load: &ObjectRangeRequest, outcome: Result<CachedObjectRange, ReadError>) {
         let mut content = self.content.lock();
         let key = load.key();

@@ -9,7 +9,8 @@ use duramen_api::producers::ProducerState;
 use duramen_model::{Disposition, RaftIndex};
 
 impl RaftActor {
-    /// Applies committed entries to the producer table. Call this before the high watermark passes them.
+    /// Applies the committed entries up to `index` to the producer table. Call this before advancing the high watermark
+    /// past those entries.
     pub(crate) fn apply_producers(&mut self, index: RaftIndex) {
         let (commits, aborts) = self.sequences.commit(index);
         self.plan.published.transactions().count_markers(commits, aborts);
@@ -40,7 +41,8 @@ impl RaftActor {
         context.stop();
     }
 
-    /// Returns the producer table if housekeeping must save it.
+    /// Returns the producer table and its Raft index for housekeeping to write to disk, or `None` if the table should
+    /// not be saved now.
     pub(crate) fn table_to_save(&mut self) -> Option<(RaftIndex, ProducerTable)> {
         if self.is_table_ahead() {
             return None;

@@ -7,7 +7,7 @@ use std::time::Duration;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub enum CompactionState {
-    /// The topic is no longer compacted, but still has cold files.
+    /// Compaction has been turned off for the topic, but the replica still has cold files.
     Off,
     /// There is nothing to compact, because no record has been appended since the last compaction run.
     #[default]

@@ -11,7 +11,7 @@ pub const DIRECTORY_TOPIC: &str = "_services";
 /// The maximum number of addresses that can be registered at once.
 pub const ADDRESSES_MAX: usize = 10_000;
 
-/// A request to the node that accepts registrations.
+/// A request to register, deregister or list service addresses. It goes to the node that accepts registrations.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DirectoryRequest {
     /// Registers an address of a service, or extends its registration.
@@ -36,7 +36,7 @@ pub enum DirectoryRequest {
     },
 }
 
-/// An address of a service.
+/// One registered address of a service, with its remaining lifetime.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Registration {
     /// The name of the service.
@@ -77,7 +77,7 @@ pub enum DirectoryError {
     /// The request cannot be served at the moment, for the given reason.
     #[error("{0}")]
     NotNow(String),
-    /// There are [`ADDRESSES_MAX`] addresses already.
+    /// The directory is full, because [`ADDRESSES_MAX`] addresses are already registered.
     #[error(
         "{ADDRESSES_MAX} addresses are registered, and no more are accepted: wait until some of \
          them expire"

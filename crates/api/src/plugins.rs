@@ -1,4 +1,4 @@
-//! The plugins of a node, as operators list and call them.
+//! The API through which operators list and call the plugins of a node.
 
 use duramen_model::released_texts::THE_PLUGIN;
 use futures_util::future::BoxFuture;

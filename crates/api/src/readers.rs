@@ -65,7 +65,7 @@ impl Readers {
         self.changed();
     }
 
-    /// Returns the reason why the readers were terminated, if they were.
+    /// Returns the reason why all readers of the partition must stop, or `None` while more records may arrive.
     pub fn gone(&self) -> Option<Gone> {
         self.gone.get().copied()
     }

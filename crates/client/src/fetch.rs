@@ -225,7 +225,7 @@ fn rest_of(whole: Bytes, from: Offset) -> Result<Vec<u8>, BatchError> {
 }
 
 impl Chunks {
-    /// Wraps the responses of a read that must begin at `from`.
+    /// Creates a chunk stream from the responses to a fetch. The first chunk must begin at the offset `from`.
     pub(super) fn starting(
         address: String,
         responses: Streaming<pb::FetchResponse>,

@@ -153,7 +153,7 @@ fn print(common: &ClusterCommonArgs, registered: &RegisterServiceResponse) -> Re
         .print(registered, |registered| format!("{}\n", one_line(&registered.dns_name)))
 }
 
-/// Renews the registration after each successful check, and keeps running while the cluster is unavailable.
+/// Renews the registration after each successful health check, and keeps running while the cluster is unavailable.
 ///
 /// The check runs here rather than on a node, so that no client can make nodes connect to addresses of its choice.
 async fn keep_registered(

@@ -17,7 +17,7 @@ const CLIENT_LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// The minimum interval between log lines across all clients. With only a per-client limit, many clients together could
 /// flood the log.
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
-/// The maximum number of characters of a reason that are kept.
+/// The length, in characters, to which the reason for rejecting a request is truncated.
 const REASON_CHARS_MAX: usize = 200;
 
 /// The invalid requests of one client.
@@ -65,7 +65,7 @@ impl InvalidRequestLog {
         Arc::new(Self { clock, logger, clients: Mutex::default() })
     }
 
-    /// Records that a request of this client was refused for this reason.
+    /// Records that a request from the client `peer` was rejected as invalid because of `reason`.
     pub fn note(&self, peer: SocketAddr, reason: &str) {
         let now = self.clock.monotonic();
         let reason: String = reason.chars().take(REASON_CHARS_MAX).collect();

@@ -106,7 +106,7 @@ impl Machine {
         with_kernel_mut(|kernel| kernel.machine(self).disk_steps_until_pause = count);
     }
 
-    /// Pauses the machine at the first sync or rename that follows the `count`-th rename from now.
+    /// Schedules a pause: the machine performs `count` more file renames, and then pauses at its next sync or rename.
     pub fn pause_after_rename(self, count: u32) {
         with_kernel_mut(|kernel| kernel.machine(self).renames_until_pause = count);
     }

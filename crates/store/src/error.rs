@@ -1,4 +1,4 @@
-//! The errors of a store, classified by what the caller can do about them.
+//! Object store errors, classified by what the caller can do about them.
 
 use object_store::client::{HttpError, HttpErrorKind};
 use std::error::Error;

@@ -73,7 +73,7 @@ pub enum Refused {
 }
 
 impl Refused {
-    /// The receiver of the message.
+    /// Returns the path of the actor to which the message was addressed.
     pub fn path(&self) -> &ActorPath {
         match self {
             Self::Restarting { path, .. }
@@ -133,7 +133,7 @@ impl AskError {
     }
 }
 
-/// The reason that the tree rejected an operator's command.
+/// The reason why the supervision tree rejected an operator's command.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TreeError {
     /// No actor or supervisor exists at this path.

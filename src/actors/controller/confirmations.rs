@@ -19,7 +19,7 @@ pub(super) struct CatalogueFreshnessChecker(Arc<Mutex<PendingFreshnessChecks>>);
 #[derive(Default)]
 struct PendingFreshnessChecks {
     running: Option<WeakShared<Answering<()>>>,
-    /// The round that begins when the running round has completed.
+    /// The queued confirmation that new callers share. It begins when the `running` one has completed.
     next: Option<WeakShared<Answering<()>>>,
 }
 
@@ -60,7 +60,7 @@ mod tests {
     use super::*;
     use tokio::sync::oneshot;
 
-    /// Stands in for the controller: it keeps the confirmations that have begun, until the test completes them.
+    /// A test stand-in for the controller. It keeps each catalogue confirmation pending until the test completes it.
     #[derive(Clone, Default)]
     struct FakeController(Arc<Mutex<Vec<oneshot::Sender<()>>>>);
 

@@ -32,7 +32,7 @@ pub struct IoPool {
     pub(super) rounds: JournalGroupCommitter,
 }
 
-/// A task for one of the threads.
+/// A unit of blocking disk work that a thread of the pool executes.
 pub(super) enum IoTask {
     Open(Box<LogOpeningTask>),
     /// Execute the queued jobs of an open log, or close the log if its actor has stopped.
@@ -145,7 +145,7 @@ impl IoPool {
         self.state.lock().join_round(log, timers::now);
     }
 
-    /// Handles the expiry of a [`SchedulerAction::Alarm`].
+    /// Runs the pool's scheduler when the timer that it requested with [`SchedulerAction::Alarm`] fires.
     pub(super) fn alarm(self: &Arc<Self>) {
         let mut state = self.state.lock();
         let action = state.alarm(timers::now());

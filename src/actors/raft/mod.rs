@@ -191,7 +191,7 @@ impl RaftActor {
         }
     }
 
-    /// Schedules a [`Pump`], which is handled once the mailbox is drained.
+    /// Sends this actor a [`Pump`] message, unless one is already queued. It is handled once the mailbox is drained.
     pub(crate) fn queue_pump(&mut self, context: &mut Context<Self>) {
         if !self.pump_queued {
             self.pump_queued = true;
@@ -306,7 +306,7 @@ impl RaftActor {
         }
     }
 
-    /// Resets the log to where the leader's log starts.
+    /// Prepares the snapshot install that resets this replica's log to where the leader's log starts.
     fn reset_log(&mut self, start: LogStartAfterSnapshot) -> SnapshotToInstall {
         let LogStartAfterSnapshot { index, term, state, .. } = start;
         self.resets.begin(index, std::mem::take(&mut self.sequences));
@@ -349,7 +349,7 @@ impl RaftActor {
         self.sequences.forget_from(index);
     }
 
-    /// Starts the next flush, when none is in flight.
+    /// Sends the buffered writes to the log. Does nothing if there are none, or if an append is still in flight.
     fn flush(&mut self) {
         if self.in_flight_append.is_some() || self.writes.is_empty() {
             return;

@@ -21,7 +21,7 @@ pub struct BufferedWrites {
 }
 
 impl BufferedWrites {
-    /// Adds the writes of one more step.
+    /// Buffers the writes that one step of the Raft state machine has produced.
     pub fn add(
         &mut self,
         number: u64,

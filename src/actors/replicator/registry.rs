@@ -1,4 +1,4 @@
-//! The replicators of a node, by peer.
+//! The registry of this node's replicators. A replicator is the actor that sends all messages to one other node.
 
 use super::outbox::Outbox;
 use super::{Carry, ReplicatorActor, ReplicatorOptions, spec};
@@ -42,7 +42,7 @@ pub struct PeersParts {
     pub seed: u64,
 }
 
-/// The replicators of a node. Can be shared and called from any thread.
+/// This node's replicator actors, one for each peer. Can be shared and called from any thread.
 #[derive(Default)]
 pub struct Peers {
     peers: RwLock<BTreeMap<NodeId, ReplicatorHandle>>,
@@ -72,22 +72,24 @@ impl Peers {
         };
     }
 
-    /// The nodes that have a replicator.
+    /// Returns the peers for which this node runs a replicator.
     pub fn nodes(&self) -> BTreeSet<NodeId> {
         self.peers.read().keys().copied().collect()
     }
 
-    /// Whether there is an accepted connection to the node. See [`Connections::reaches`].
+    /// Returns whether this node has a connection to the peer `node`, and the peer has accepted it. See
+    /// [`Connections::reaches`].
     pub fn reaches(&self, node: NodeId) -> bool {
         self.of(node).is_some_and(|peer| peer.outbox.is_connected())
     }
 
-    /// Whether the node has a replicator but no accepted connection. See [`Connections::misses`].
+    /// Returns whether this node runs a replicator for the peer `node`, but is not connected to that peer. See
+    /// [`Connections::misses`].
     pub fn misses(&self, node: NodeId) -> bool {
         self.of(node).is_some_and(|peer| !peer.outbox.is_connected())
     }
 
-    /// The replicator of a node.
+    /// Returns the replicator actor that sends messages to the peer `node`, if there is one.
     pub fn actor(&self, node: NodeId) -> Option<ActorRef<ReplicatorActor>> {
         self.of(node).map(|peer| peer.actor)
     }

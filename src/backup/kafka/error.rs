@@ -1,8 +1,8 @@
-//! The errors that occur when copying Kafka.
+//! The errors that can occur while backing up an Apache Kafka cluster.
 
 use kafka_protocol::error::ResponseError as Code;
 
-/// An error that prevents Kafka from being copied.
+/// An error that prevents the backup of an Apache Kafka cluster.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}")]
 pub struct KafkaError {

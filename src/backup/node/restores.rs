@@ -1,4 +1,5 @@
-//! The node's side of restoring a topic into its cluster: it accepts the files of partitions that no node has yet.
+//! The server side of restoring a topic into a running cluster. The node accepts uploaded backup files for partitions
+//! that no node has restored yet.
 
 use crate::backup::restore::uploads::{LockedPartitionUploadDir, UploadError, UploadedBackupFiles};
 use crate::tree::task::blocking;
@@ -10,7 +11,7 @@ use duramen_model::{GroupId, Offset, Term, TopicId, TopicName, with_causes};
 use futures_util::future::BoxFuture;
 use std::sync::Arc;
 
-/// Serves the restore requests of one node. Cheap to clone.
+/// Serves the requests that restore a topic's partitions on this node from uploaded backup files. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct NodeRestoreService {
     pub uploads: Arc<UploadedBackupFiles>,

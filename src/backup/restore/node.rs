@@ -1,5 +1,5 @@
-//! The steps that a restore from a backup and a recovery from a survivor share: creating the new node's catalogue and
-//! replicas, and writing its directory in the right order.
+//! The steps shared by restoring from a backup and recovering from a surviving node: creating the new node's catalogue
+//! and replicas, and writing its data directory in the right order.
 
 use super::catalogue::{NODE, build_new_catalogue, first_term};
 use super::offset_corrections::{CommittedOffsetCorrections, TopicEndOffsets};
@@ -35,13 +35,13 @@ pub(super) struct OldClusterState<'o> {
     pub selected_topics: &'o [TopicName],
     /// The highest Raft term found in the old data. It may exceed the terms in the catalogue.
     pub term: Term,
-    /// The approximate size of the records.
+    /// The approximate total size of the records to restore.
     pub bytes: u64,
     /// The access control that the nodes' settings configured, if known.
     pub settings_access: Option<SettingsAccess>,
 }
 
-/// A data directory that is being built.
+/// Builds a new node's data directory during a restore or a recovery.
 pub(super) struct DataDirBuilder<'n> {
     origin: OldClusterState<'n>,
     pub catalogue: Catalogue,
@@ -102,12 +102,12 @@ impl<'n> DataDirBuilder<'n> {
         Ok(Self { origin, catalogue, term, replicas, done_bytes, on_progress, data_dir, target })
     }
 
-    /// Returns the replica of a partition whose records are restored.
+    /// Returns the builder of the new replica for the partition whose Raft group is `group`.
     pub fn replica(&self, group: GroupId) -> &ReplicaBuilder {
         &self.replicas[&group]
     }
 
-    /// Reports that another `bytes` bytes were copied.
+    /// Adds `bytes` to the number of bytes copied so far, and reports the progress.
     pub fn advance(&self, bytes: u64) {
         let done_bytes = self.done_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
         (self.on_progress)(done_bytes, self.origin.bytes.max(done_bytes));

@@ -31,7 +31,7 @@ const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The values of the standby's metrics.
 #[derive(Default)]
 struct StandbyMetrics {
-    /// The time and the size of the backup in the directory.
+    /// The time and the size of the backup that the standby's directory currently holds, if any.
     local_backup: Cell<Option<(i64, u64)>>,
     failures: Cell<u64>,
 }

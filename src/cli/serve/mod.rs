@@ -58,8 +58,8 @@ pub struct ServeArgs {
     /// Gossip addresses of nodes whose cluster this node joins if its data directory is empty.
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
     pub(super) join: Vec<String>,
-    /// Discover other nodes on the local network by multicast until one is known. Start the first node of a cluster
-    /// once without this flag.
+    /// Find the cluster by multicast on the local network, instead of with --join. Omit this flag on the first start
+    /// of a new cluster's first node.
     #[arg(long)]
     pub(super) discover: bool,
     /// A file with the key that encrypts gossip: 32 bytes as base64 or hexadecimal.

@@ -50,7 +50,7 @@ pub struct ClusterObservations {
     /// Whether this node's catalogue may be stale, because it has not been confirmed as current since the node started.
     pub is_behind: bool,
     pub is_removed: bool,
-    /// Whether any write or sync of this node has been pending for `cluster.disk_stall_after`.
+    /// Whether any disk write or sync on this node has been pending for at least `cluster.disk_stall_after`.
     pub is_disk_stalled: bool,
     /// A description of what delays this node's departure, if it is leaving the cluster.
     pub leaving: Option<String>,
@@ -111,7 +111,7 @@ pub struct DamagedReplicaInfo {
     pub is_out_of_service: bool,
 }
 
-/// A partition to which results of the work queue cannot be appended.
+/// An ongoing failure to append the results of work queue jobs to a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JobResultWriteFailure {
     /// The partition's name, for example `orders/3`.
@@ -129,7 +129,7 @@ pub struct RemotePartitionInfo {
     pub name: String,
     /// The partition's leader, if it is known and reachable.
     pub leader: Option<NodeId>,
-    /// The nodes that have a replica.
+    /// The nodes that host a replica of the partition.
     pub nodes: Vec<NodeId>,
 }
 
@@ -150,7 +150,7 @@ pub struct GroupFacts {
     pub voters: BTreeMap<NodeId, bool>,
     /// The voters of the old configuration during a joint membership change. Commits also need a majority of these.
     pub outgoing: BTreeMap<NodeId, bool>,
-    /// The monotonic time since which no leader has been known.
+    /// The monotonic time since which the replica has known no leader, or `None` if it knows one.
     pub leaderless: Option<Duration>,
 }
 
@@ -161,7 +161,7 @@ pub struct PartitionFacts {
     pub raft: String,
     /// The state of the partition's Raft group.
     pub group: GroupFacts,
-    /// The status that front ends see.
+    /// The partition's status, as reported to the front ends.
     pub status: PartitionStatus,
     pub is_full: bool,
     /// The event that the log's I/O is waiting for, and the start time of that wait.

@@ -12,7 +12,7 @@ use duramen_observe::ClientInvalidRequestStats;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// The time for which a client's invalid request is reported.
+/// The time for which `duramen explain` keeps reporting a client after an invalid request.
 const INVALID_REQUEST_REPORT_PERIOD: Duration = Duration::from_secs(60);
 /// The maximum number of explanations of one kind that are listed.
 pub(crate) const LISTED_PER_KIND_MAX: usize = 5;

@@ -1,4 +1,5 @@
-//! The housekeeping step that prepares compaction: it closes the open segment if needed, and measures the backlog.
+//! The housekeeping step that prepares compaction. It closes the open segment if needed, and measures how much data is
+//! waiting to be compacted.
 
 use crate::actors::log::open_log::OpenLog;
 use crate::history::{

@@ -33,7 +33,7 @@ impl QueueDiskReserve {
         }
     }
 
-    /// Rejects messages that would leave too little free space.
+    /// Checks that enqueueing `messages` would leave the reserved disk space free, and returns an error if not.
     pub async fn admit(&self, messages: &[NewMessage]) -> Result<(), QueueError> {
         let size = |new: &NewMessage| new.payload.0.len() + new.metadata.0.len() + OVERHEAD_BYTES;
         let needed = messages.iter().map(size).sum::<usize>() as u64;

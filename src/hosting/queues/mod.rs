@@ -46,10 +46,10 @@ use tokio::sync::Notify;
 
 /// The interval at which the leader of a draining queue shard checks whether the shard is empty.
 const RETIRE_INTERVAL: Duration = Duration::from_millis(500);
-/// The timeout for a new namespace to become usable.
+/// The maximum time to wait for a newly created queue namespace to become usable.
 const CREATION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A namespace's topic id and a shard number.
+/// Identifies a queue shard by the topic id of its namespace and its shard number.
 type QueueShardKey = (TopicId, u32);
 
 /// A handle to this node's work queue. Cheap to clone.
@@ -102,7 +102,7 @@ impl NodeQueues {
         }
     }
 
-    /// Returns the task that appends the results of finished messages.
+    /// Creates the task that appends the result records of completed jobs to their target partitions.
     pub fn results_task(
         &self,
         route: PartitionRouter,
@@ -258,7 +258,7 @@ fn namespace_change_error(error: ControlError) -> QueueError {
     }
 }
 
-/// Returns the namespace that a topic represents, if any.
+/// Returns the work queue namespace that a topic stores, or `None` if the topic does not belong to the work queue.
 fn namespace((name, topic): (&TopicName, &Topic)) -> Option<Namespace> {
     let is_one = topic.internal() == Some(SERVICE);
     is_one.then(|| Namespace { id: topic.id.0, name: name.clone(), shards: topic.shards() })

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The pause between two attempts.
+/// The delay before retrying a call that failed because too many files are open.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// The number of attempts before the error is returned. They take ten seconds in total.
 const TRIES_MAX: u32 = 500;

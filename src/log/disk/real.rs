@@ -189,7 +189,7 @@ impl DiskFile for RealFile {
     }
 
     fn map(&self, len_bytes: usize) -> io::Result<Box<dyn Map>> {
-        // Touching a mapped page after the end of the file is SIGBUS.
+        // Reject a mapping that is longer than the file, because accessing a page past the file's end raises SIGBUS.
         if self.len()? < len_bytes as u64 {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "map is longer than the file"));
         }

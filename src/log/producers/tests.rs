@@ -21,7 +21,7 @@ fn facts(producer_id: i64, epoch: i16, first_sequence: i32, record_count: u32) -
     }
 }
 
-/// A partition that stores new batches, with its producer table.
+/// A test stand-in for a partition: the producer table under test, and the batches that it has accepted.
 #[derive(Default)]
 struct ModelPartition {
     table: ProducerTable,
@@ -95,16 +95,16 @@ fn the_producer_unused_for_longest_is_forgotten_and_refused() {
     assert_eq!(partition.send(facts(1, 0, 2, 1)), Verdict::New, "used later than 2");
 }
 
-/// An action of a client.
+/// One step of a randomly generated test scenario.
 #[derive(Debug, Clone)]
 enum ProducerTestAction {
-    /// The next batch of a producer, with this many records.
+    /// Sends a producer's next batch. The fields are the producer id and the record count.
     Send(i64, u32),
     /// Resends a producer's last batch, or the batch this many before it.
     Retry(i64, usize),
-    /// A batch that skips this many records.
+    /// Sends a batch out of order. The fields are the producer id and the number of sequence numbers to skip.
     Skip(i64, i32),
-    /// A restart with a new epoch.
+    /// Restarts the producer with this id in a new epoch.
     Restart(i64),
     /// Encodes and decodes the producer table, and then replays the log from this percentage of its length.
     Recover(usize),
@@ -121,7 +121,7 @@ fn step() -> impl Strategy<Value = ProducerTestAction> {
     ]
 }
 
-/// A client whose sequence starts just below the wrap-around, with its stored batches.
+/// A simulated producer that remembers its stored batches. Its sequence numbers start just before they wrap around.
 struct ModelProducer {
     epoch: i16,
     next: i32,
@@ -202,8 +202,8 @@ proptest! {
         }
     }
 
-    /// A table saved at any position, with the later batches applied, equals the table
-    /// of a replica that never stopped, even when producers were evicted.
+    /// Saving the producer table at any log position, and then replaying the later batches, gives the same table as on
+    /// a replica that never restarted. This holds even if producers were evicted.
     #[test]
     fn a_table_from_any_place_of_the_log_becomes_the_same(
         ids in proptest::collection::vec(0i64..12, 1..60),

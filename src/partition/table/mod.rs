@@ -20,7 +20,7 @@ use tokio::sync::{Notify, watch};
 /// The maximum number of records that are added to the index each time its write lock is taken.
 const RECORDS_AT_ONCE: usize = 1024;
 
-/// A replica's partition, and the table's total number of partitions.
+/// Identifies the partition of a table that a replica holds, together with the table's partition count.
 #[derive(Debug, Clone, Copy)]
 pub struct Placement {
     pub partition: u32,
@@ -36,7 +36,7 @@ impl Placement {
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum IndexState {
-    /// The index has not reached the partition's end yet.
+    /// The key index is still being built, and has not caught up with the end of the partition.
     #[default]
     Building,
     Ready,
@@ -76,7 +76,7 @@ pub struct IndexStatus {
     pub state: IndexState,
     pub keys: usize,
     pub bytes: usize,
-    /// The offset up to which the index has read.
+    /// The offset up to which the partition's records have been indexed.
     pub end: Offset,
 }
 
@@ -86,7 +86,7 @@ struct KeyIndexWithStatus {
     state: IndexState,
     /// Counts how often the index was discarded.
     generation: u64,
-    /// The size that is accounted in [`IndexMemory`].
+    /// The size of this index, as last reported to [`IndexMemory`].
     bytes: usize,
     /// The size that the index had when it was evicted. Cleared once the index has been fully rebuilt.
     evicted_at_bytes: Option<usize>,
@@ -218,7 +218,7 @@ impl Table {
         self.indexed.read().bytes
     }
 
-    /// Changes the index, unless it was discarded since `generation`.
+    /// Applies `change` to the key index, unless the index has been discarded since the caller read `generation`.
     fn change(&self, generation: u64, change: impl FnOnce(&mut KeyIndexWithStatus)) {
         let mut indexed = self.indexed.write();
         if indexed.generation == generation {

@@ -23,7 +23,7 @@ fn ticks_until_it_stands(raft: &mut PartitionRaft) -> usize {
     (1..40).find(|_| campaigns(raft)).expect("it campaigns some time")
 }
 
-/// Returns the number of ticks from a leader's death to the next leader, as the maximum over many seeds.
+/// Returns the longest failover over many seeds, in ticks from the leader's crash until a new leader is elected.
 fn longest(is_noticed: bool, late: usize) -> usize {
     let in_world = |seed| {
         let mut world = SimulatedRaftGroup::new(seed, 3, 3, InjectedRaftBug::None);
@@ -87,7 +87,7 @@ fn of_two_simultaneous_candidates_only_the_second_withdraws() {
     settle(&mut first);
     first.receive(&asks_for_a_vote(0)).expect("fine");
     assert_eq!(kinds(&settle(&mut first)), []);
-    // The request is not ignored forever, because the first replica may be unable to win.
+    // The first candidate must eventually respond to its rival's pre-vote request, because it may be unable to win.
     (0..21).for_each(|_| first.tick());
     settle(&mut first);
     first.receive(&asks_for_a_vote(0)).expect("fine");

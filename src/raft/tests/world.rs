@@ -13,7 +13,7 @@ pub enum InjectedRaftBug {
     None,
     /// Writes are reported as durable before they are.
     EarlyReports,
-    /// The vote is left out of the vote file.
+    /// A replica does not persist its vote, and so forgets it in a crash.
     ForgottenVotes,
     /// Each replica starts with a different list of initial voters.
     OwnFounders,
@@ -164,7 +164,7 @@ impl SimulatedRaftGroup {
         self.carry_out(id);
     }
 
-    /// Stops a replica. Its disk keeps what was written and some queued writes.
+    /// Crashes a replica. Its disk keeps all completed writes, and a random prefix of the queued writes.
     fn crash(&mut self, id: ReplicaId) {
         let bug = self.bug;
         let some = self.below(self.nodes[&id].queue.len() as u64 + 1);
@@ -468,8 +468,8 @@ impl SimulatedRaftGroup {
         }
     }
 
-    /// Crashes the leader after `late` more proposals. Returns the ticks until another
-    /// replica leads. If `is_noticed`, the others suspect the dead leader at once.
+    /// Makes `late` more proposals, and then crashes the leader. Returns the number of ticks until another replica is
+    /// elected. If `is_noticed` is set, the other replicas suspect the dead leader at once.
     pub fn lose_leader(&mut self, is_noticed: bool, late: usize) -> usize {
         let leads = |node: &&ReplicaId| {
             self.nodes[*node].raft.as_ref().is_some_and(|raft| raft.role() == Role::Leader)

@@ -1,18 +1,18 @@
-//! The ledger of a load, and the pure check that compares the clients' responses with the contents of the log.
+//! Records the responses that clients received during a test workload, and checks them against the contents of the log.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 
-/// The name of a record: its producer and its sequence number.
+/// Identifies a record of the test workload by its producer and its sequence number.
 pub(super) type LoadRecordId = (u32, u64);
 
 /// The maximum number of violations that a failure message lists.
 const SHOWN_MAX: usize = 20;
 
-/// A delivery guarantee that the cluster broke under a load.
+/// A delivery guarantee that the cluster broke during a test workload.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Violation {
-    /// An acknowledged record is not at the offset of its acknowledgement.
+    /// An acknowledged record is not at the offset that its acknowledgement reported.
     Lost {
         /// The record's producer.
         producer: u32,
@@ -99,11 +99,11 @@ pub struct Ledger {
     pub(super) unknown: u64,
     pub(super) errors: BTreeMap<String, u64>,
     pub(super) consumer_errors: BTreeMap<String, u64>,
-    /// The records of this load in the log, in order.
+    /// The workload's records that were found in the log, with their offsets, in log order.
     pub(super) found: Vec<(u64, LoadRecordId)>,
     /// The number of records that other clients appended while the load was running.
     pub(super) others: u64,
-    /// The first offset without a record.
+    /// The first offset at which the log lacks a record, or `None` if the log has no gap.
     pub(super) gap: Option<u64>,
     /// The consumers that read something other than what the log contains.
     pub(super) misread: Vec<usize>,
@@ -125,7 +125,7 @@ impl Ledger {
         self.unknown
     }
 
-    /// Returns the number of this load's records that are in the log.
+    /// Returns the number of this workload's records that were found in the log.
     pub fn stored(&self) -> u64 {
         self.found.len() as u64
     }
@@ -140,7 +140,7 @@ impl Ledger {
         &self.errors
     }
 
-    /// Like `errors`, but for consumers.
+    /// Returns the consumers' error counts, with keys in the same form as those of `errors`.
     pub fn consumer_errors(&self) -> &BTreeMap<String, u64> {
         &self.consumer_errors
     }

@@ -1,4 +1,4 @@
-//! Executes one request against a snapshot of the registry. This is pure computation, but it may take a second.
+//! Executes one request against a snapshot of the schema registry. This does no I/O, but may use a second of CPU time.
 
 use super::RESPONSE_BYTES_MAX;
 use super::error::RegistryApiError;
@@ -138,7 +138,7 @@ impl RegistryRequestHandler<'_> {
         Err(RegistryApiError::not_permitted(format!("Subject {subject} is in read-only mode")))
     }
 
-    /// Checks that the registry has room for one more entry and for `more_bytes`.
+    /// Checks that the registry has room for one more version or setting, and for `more_bytes` more bytes of schemas.
     pub fn check_capacity(&self, more_bytes: usize) -> RegistryResult<()> {
         let (entries, bytes) = self.registry.size();
         if entries < ENTRIES_MAX && bytes + more_bytes <= BYTES_MAX {

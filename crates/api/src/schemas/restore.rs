@@ -21,7 +21,7 @@ pub struct RestoreRequest {
     pub cluster_id: String,
     /// Whether the backup was taken from the cluster that receives the request.
     pub is_same_cluster: bool,
-    /// The highest id that the backup's registry had allocated.
+    /// The highest schema id that the backed-up registry had allocated.
     pub last_id: u32,
     /// Whether to only report what would happen, without storing anything.
     pub is_dry_run: bool,
@@ -34,7 +34,7 @@ pub struct RestoreRequest {
 pub struct BackedUpSubjectVersion {
     /// The subject's name in the backup. References in the backup's schemas use this name.
     pub subject: String,
-    /// The subject in the target cluster.
+    /// The name under which the subject is restored in the target cluster.
     pub new_subject: String,
     /// The version number in the backup.
     pub number: i32,
@@ -45,7 +45,7 @@ pub struct BackedUpSubjectVersion {
     /// Whether restored records use this version's schema id. If they do and the id conflicts with the registry, no
     /// part of the request is stored.
     pub is_required: bool,
-    /// The subject's own compatibility level.
+    /// The compatibility level configured for this subject, or `None` if it has no level of its own.
     pub level: Option<CompatibilityLevel>,
     /// The version's schema.
     pub schema: StoredSchema,
@@ -54,9 +54,9 @@ pub struct BackedUpSubjectVersion {
 /// The result of a [`RestoreRequest`]. A schema id is not listed if the registry already has the same schema under it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoreResponse {
-    /// The ids that the registry did not have and can accept.
+    /// The backup's schema ids that are new to the target registry, and that it can accept.
     pub new_ids: BTreeSet<u32>,
-    /// The ids that the registry cannot accept, each with the reason.
+    /// The backup's schema ids that the target registry cannot accept, each with the reason.
     pub conflicts: BTreeMap<u32, String>,
 }
 

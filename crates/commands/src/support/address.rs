@@ -106,7 +106,7 @@ impl NodeAddress {
         Err(failed.expect("there is at least one address").into())
     }
 
-    /// Returns the options for connecting to any node with the same credentials.
+    /// Returns the client options, including the command's credentials, for connecting to any node.
     pub fn options(&self) -> Result<ClientOptions, Failure> {
         self.secure.options()
     }
@@ -254,12 +254,12 @@ impl ClusterAddress {
         Ok((addresses, options))
     }
 
-    /// Returns the options for connecting to any node with the same credentials.
+    /// Returns the client options, including the command's credentials, for connecting to any node.
     pub fn options(&self) -> Result<ClientOptions, Failure> {
         self.secure.options()
     }
 
-    /// Connects to one node of the cluster, with the same credentials.
+    /// Connects to the node at `address`, with the credentials that the command was given.
     pub async fn connect_to(&self, address: &str) -> Result<Client, Failure> {
         Ok(Client::connect(address, self.secure.options()?).await?)
     }

@@ -46,7 +46,7 @@ pub fn write_as(is_json: bool, text: &str) -> Result<(), Failure> {
     if is_json { write_json(text) } else { write_text(text) }
 }
 
-/// Interprets the result of a write. Returns `true` to continue, and `false` if the reader has gone away.
+/// Checks the result of a write to standard output. Returns `true` on success, and `false` if the pipe was closed.
 #[inline]
 pub fn check_write(outcome: io::Result<()>) -> Result<bool, Failure> {
     match outcome {

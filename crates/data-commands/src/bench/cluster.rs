@@ -9,7 +9,7 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::time::Duration;
 
-/// A cluster under load. Dropping it kills its processes.
+/// A cluster that was started for a benchmark. Dropping it kills the nodes' processes.
 #[derive(Debug)]
 pub struct BenchCluster {
     nodes: Vec<BenchServer>,

@@ -13,19 +13,19 @@ use std::str::FromStr;
 /// The output format of a record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RecordOutputFormat {
-    /// The value and a newline. On a terminal, control characters are escaped.
+    /// Prints the record's value and a newline. On a terminal, control characters are escaped.
     Text,
-    /// The value and a newline, byte for byte.
+    /// Prints the record's value without any escaping, followed by a newline.
     Raw,
     /// One JSON object per line.
     Json,
-    /// One row of CSV, after a header.
+    /// One CSV row per record. The output starts with a header row.
     Csv,
     /// A user-defined template, such as `%o %v%n`.
     Template(Vec<TemplateToken>),
 }
 
-/// A piece of a template.
+/// One element of a parsed output template: literal text, or a placeholder for a field of the record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TemplateToken {
     /// Literal bytes, which are printed unchanged.
@@ -68,7 +68,7 @@ pub enum ParseOutputFormatError {
          size of the key, %n newline, %%"
     )]
     UnknownLetter {
-        /// The letter; empty if the template ends with `%`.
+        /// The unknown letter, or an empty string if the template ends with `%`.
         letter: String,
     },
 }
@@ -166,7 +166,7 @@ impl From<Offset> for RecordPosition {
 }
 
 impl RecordOutputFormat {
-    /// Returns the header that is written once, before the records.
+    /// Returns the header row to print before the first record. It is empty for all formats except CSV.
     pub fn header(&self) -> &'static str {
         if *self == Self::Csv { csv::HEADER } else { "" }
     }

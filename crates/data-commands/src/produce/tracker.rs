@@ -9,20 +9,20 @@ use super::encode::{EncodedInputChunk, LargestInputLine};
 use duramen_client::{ClientError, Delivered};
 use duramen_model::{Durability, Offset};
 
-/// The totals of the acknowledged prefix of the input.
+/// Statistics on the records that were acknowledged, from the start of the input up to the first unacknowledged one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ProduceTotals {
-    /// The number of records in the prefix.
+    /// The number of consecutively acknowledged records.
     pub records: u64,
-    /// The size of those records in the input.
+    /// The number of input bytes that the acknowledged records were read from.
     pub input_bytes: u64,
     /// The number of the input line on which the last acknowledged record ends.
     pub last_line: u64,
-    /// The offset of the first record.
+    /// The offset of the first acknowledged record, or `None` if there is none yet.
     pub first: Option<Offset>,
-    /// The offset of the last record, within its partition.
+    /// The offset of the last acknowledged record, within its partition.
     pub last: Option<Offset>,
-    /// The partition of the last record.
+    /// The partition of the last acknowledged record.
     pub partition: Option<u32>,
     /// Whether the records are in several partitions, in which case `first` and `last` do not form a range.
     pub is_spread: bool,
@@ -60,7 +60,7 @@ pub struct FailedInputChunk {
 }
 
 impl ProduceAckTracker {
-    /// Returns the totals of the acknowledged prefix.
+    /// Returns the totals of the records that were acknowledged without a gap from the start of the input.
     pub fn totals(&self) -> ProduceTotals {
         self.totals
     }

@@ -32,7 +32,7 @@ fn parse(text: &str) -> Option<Duration> {
     }
 }
 
-/// Waits up to `time` for `work`. `late` builds the error on timeout.
+/// Awaits `work` with the timeout `time`. If the timeout expires, returns the error that `late` builds.
 pub async fn within<T, E>(
     time: Duration,
     work: impl Future<Output = Result<T, E>>,

@@ -5,11 +5,12 @@ use crate::refusal::Refusal;
 use std::collections::HashMap;
 use tokio::time::Instant;
 
-/// The maximum number of lanes (partitions) that one produce stream may have paused. Lanes of nonexistent topics count
+/// The maximum number of partitions that may be paused on one produce stream. Partitions of nonexistent topics count
 /// too.
 const PAUSES_MAX: usize = 1024;
 
-/// The paused lanes of a produce stream. A lane identifies a partition, whose requests must not overtake one another.
+/// The partitions that are paused on one produce stream after a retriable rejection. The key, called a lane, identifies
+/// the partition.
 #[derive(Debug, Default)]
 pub struct PartitionsInProduceBackoff(HashMap<u64, PartitionProduceBackoff>);
 
@@ -38,7 +39,7 @@ impl From<TooManyPartitionsInBackoff> for Refusal {
 }
 
 impl PartitionsInProduceBackoff {
-    /// Whether no lane is paused.
+    /// Returns `true` if no partition is paused on this stream.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -141,7 +142,7 @@ mod tests {
         pauses.record_rejection_sent(7, &no, at(60_050)).unwrap();
         assert_eq!(pauses.rejection_for(7, at(60_099)), Some(no.clone()));
         assert_eq!(pauses.rejection_for(7, at(60_100)), None, "it may come back");
-        // A permanent refusal pauses nothing.
+        // A non-retriable rejection does not pause the partition.
         pauses.record_rejection_sent(7, &Refusal::invalid("never"), at(60_100)).unwrap();
         assert_eq!(pauses.rejection_for(7, at(60_100)), None);
         assert!(pauses.is_empty());

@@ -1,5 +1,5 @@
-//! Records as JSON. Bytes are a string if they are UTF-8, else `{"base64": "…"}`.
-//! Both forms are accepted, and `null` is a null key or value.
+//! The JSON representation of records. Valid UTF-8 is written as a string, and other bytes as `{"base64": "…"}`.
+//! Requests may use either form. JSON `null` stands for a null key or value.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -122,7 +122,7 @@ pub struct JsonInputRecord {
 }
 
 impl JsonInputRecord {
-    /// Converts the record; `arrival` is its timestamp if the client gives none.
+    /// Converts the JSON input into a `Record`. If the client gave no timestamp, `arrival` is used.
     pub fn into_record(self, arrival: Timestamp) -> Record {
         let header = |header: JsonHeader| Header {
             key: header.key,

@@ -15,7 +15,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 pub const PROBE_CONNECTIONS: usize = 64;
 /// The paths that orchestrators and monitoring systems probe.
 const PROBES: [&str; 3] = ["/livez", "/readyz", "/metrics"];
-/// The path on which workers wait for messages.
+/// The HTTP path on which queue workers long-poll for messages.
 const DEQUEUE: &str = "/message/dequeue";
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
@@ -57,7 +57,7 @@ impl HttpOverloadLimiter {
 }
 
 impl HttpOverloadReason {
-    /// Returns the error response, in the error format of `path`.
+    /// Returns the response that rejects a request, in the error format of the API that `path` belongs to.
     pub fn error_response(self, path: &str) -> Response {
         let message = match self {
             Self::Connections => {

@@ -26,7 +26,7 @@ pub async fn describe(
             let found = if listed < PRODUCERS_MAX {
                 session.producers_of(&topic.name, index).await
             } else {
-                // This error makes clients retry the remaining partitions.
+                // The response is full. Return a retriable error, so that the client requests this partition again.
                 Err(Code::NotLeaderOrFollower)
             };
             let response = PartitionResponse::default().with_partition_index(index);

@@ -45,12 +45,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A client of the queue.
+/// The caller of a work queue request: a client, or another node that forwards a client's request.
 #[derive(Debug, Clone)]
 pub struct QueueCaller {
     /// The client's permissions.
     pub permissions: CachedPermissions,
-    /// The target shard, if another node forwarded the request.
+    /// The queue shard to which another node forwarded the request, or `None` if it came directly from a client.
     pub forwarded_to: Option<u32>,
     /// The id that the forwarding node knows the namespace by.
     pub namespace_id: Option<u32>,
@@ -94,7 +94,7 @@ pub struct QueueRouter {
     pub queue: Arc<dyn QueueApi>,
     /// The connections to other nodes, or `None` if requests are not forwarded.
     pub links: Option<PeerConnectionPool>,
-    /// Limits what each client enqueues and dequeues.
+    /// The per-client quotas for enqueueing and dequeueing.
     pub quotas: Quotas,
     /// The maximum time that a request may wait.
     pub wait_max: Duration,

@@ -16,7 +16,7 @@ use std::time::Duration;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
 
-/// The check with which a released program recognises an error. The texts are copied from the releases.
+/// A predicate with which an earlier release recognises an error message. The texts are copied from those releases.
 type ReleasedMatcher = fn(&str) -> bool;
 
 fn detailed_reason(status: &Status) -> Option<DetailedReason> {

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 /// The topic that holds the audit logs of all nodes. Only nodes write to it, and it cannot be deleted while access
 /// control is on.
 pub const AUDIT_TOPIC: &str = "_audit";
-/// The value that the first line has in place of a previous hash.
+/// The placeholder that the audit log's first line uses as the hash of its previous line.
 const BEGINNING: &str = "";
 
 /// An event for the audit log.
@@ -27,7 +27,7 @@ pub struct AuditEvent {
 /// The numbers of audit events that were stored and that were lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct AuditWriteCounts {
-    /// The number of stored lines.
+    /// The number of lines written to the audit log.
     pub written: u64,
     /// The number of events that were dropped, because the queue was full or because storing them failed.
     pub lost: u64,
@@ -76,13 +76,13 @@ struct HashedAuditEntry {
     hash: String,
 }
 
-/// The reason why a line does not continue the chain.
+/// The reason why a line of the audit log fails verification against the hash chain.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AuditChainError {
     /// The text is not a line of an audit log, or is incomplete.
     #[error("it is not a complete line of an audit log")]
     Unreadable,
-    /// The hash does not match the content.
+    /// The line's hash does not match its content.
     #[error("it was changed: its hash does not match its content")]
     Changed,
     /// The log begins with this line, but its number shows that earlier lines are missing.

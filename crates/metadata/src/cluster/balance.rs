@@ -37,7 +37,7 @@ pub enum BalanceScope {
 pub struct Usage {
     /// The approximate size of a replica.
     pub bytes: u64,
-    /// Whether no record was appended lately.
+    /// Whether the partition is idle, meaning that no record was appended to it recently.
     pub is_idle: bool,
 }
 

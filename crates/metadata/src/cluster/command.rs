@@ -10,7 +10,7 @@ use duramen_model::{Disposition, GroupId, NodeId, Offset, ReplicaId, Term, Topic
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The first protocol in which records can be deleted up to an offset.
+/// The first cluster protocol version that supports deleting records up to an offset.
 const DELETE_RECORDS_SINCE: u32 = 5;
 /// The first protocol version in which a client can choose the nodes that host new partitions.
 const NAMED_NODES_SINCE: u32 = 12;
@@ -34,7 +34,7 @@ pub enum Command {
         partitions: u32,
         /// The number of replicas of each partition.
         replication_factor: u32,
-        /// The settings that override the nodes' own settings.
+        /// The topic's settings, which override the defaults configured on the nodes.
         settings: TopicSettings,
     },
     /// Changes a topic. Fields that are `None` are left unchanged.
@@ -53,7 +53,7 @@ pub enum Command {
         name: TopicName,
         /// The nodes of each partition, the preferred leader first.
         nodes: Vec<Vec<NodeId>>,
-        /// The settings that override the nodes' own settings.
+        /// The topic's settings, which override the defaults configured on the nodes.
         settings: TopicSettings,
     },
     /// Adds partitions with an explicit replica assignment from the client.
@@ -122,7 +122,7 @@ pub enum Command {
     },
     /// Membership reports for several Raft groups that one node leads. If one is rejected, the others still apply.
     GroupsAre {
-        /// One report for each group.
+        /// One report for each Raft group.
         groups: Vec<GroupReport>,
     },
     /// Makes a node hand over its replicas, after which it is removed.
@@ -135,7 +135,7 @@ pub enum Command {
         /// The id of the node to remove.
         node: NodeId,
     },
-    /// Switches the cluster to a newer protocol, which all members speak.
+    /// Switches the cluster to a newer protocol version, which all members must support.
     RaiseProtocol {
         /// The new protocol.
         protocol: u32,
@@ -195,7 +195,7 @@ pub struct Rejection {
 pub enum RejectionKind {
     /// The object exists already.
     Exists,
-    /// There is no such object.
+    /// The object that the command refers to does not exist.
     NotFound,
     /// A value is invalid.
     Invalid,

@@ -11,7 +11,7 @@ use super::command::{Outcome, Rejection, RejectionKind};
 use duramen_model::{NodeId, TopicId, TopicName};
 use serde::{Deserialize, Serialize};
 
-/// The first protocol in which a namespace can have several shards.
+/// The first cluster protocol version in which a work queue namespace can have several shards.
 pub const SHARDS_SINCE: u32 = 6;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,7 +21,7 @@ pub struct Shards {
     pub keyed: u32,
     /// The number of shards that accept messages.
     pub active: u32,
-    /// The number of shards that may hold messages.
+    /// The number of queue shards that may hold messages: the active shards plus those that are draining.
     pub used: u32,
     /// The number of times that the namespace was resized.
     pub generation: u64,
@@ -73,7 +73,7 @@ impl Catalogue {
 }
 
 impl Shards {
-    /// Checks that the namespace `name` can have `active` active shards.
+    /// Checks that the namespace `name` may be resized so that `active` shards accept messages.
     ///
     /// # Errors
     /// Fails if `active` is less than the initial number of shards.

@@ -16,12 +16,12 @@ pub(super) struct RecordFieldPositions {
     pub(super) timestamp: Timestamp,
     pub(super) key: Option<Range<usize>>,
     pub(super) value: Option<Range<usize>>,
-    /// The position of the first header.
+    /// The byte position of the record's first header.
     pub(super) headers_at: usize,
     pub(super) header_count: usize,
 }
 
-/// A position in the records of one batch.
+/// A cursor that parses the records of one batch in order.
 #[derive(Debug, Clone)]
 pub(super) struct RecordCursor {
     position: usize,
@@ -54,7 +54,7 @@ impl RecordCursor {
         }
     }
 
-    /// Returns `true` once all records that the header states have been parsed.
+    /// Returns whether the cursor has parsed as many records as the batch header declares.
     pub(super) fn is_done(&self) -> bool {
         self.record == self.record_count
     }

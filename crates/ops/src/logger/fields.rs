@@ -12,9 +12,9 @@ pub const ACTOR_KEY: &str = "actor";
 /// The key for the name of the message that was being handled. Level patterns match that name as the last segment of
 /// the actor's path.
 pub const MESSAGE_KEY: &str = "message";
-/// The key for the message's id.
+/// The log field key for the id of the actor message that was being handled.
 pub const ID_KEY: &str = "id";
-/// The key for the client's request that caused the message.
+/// The log field key for the id of the client request that caused the actor message.
 pub const REQUEST_KEY: &str = "request";
 
 /// Buffers up to this size are kept for reuse.
@@ -25,12 +25,12 @@ thread_local! {
     static ROOM: Cell<(String, String)> = const { Cell::new((String::new(), String::new())) };
 }
 
-/// The context fields that a line or its logger sets explicitly.
+/// The context fields, such as the actor's path, that a log line or its logger sets explicitly.
 #[derive(Debug, Default)]
 pub struct ExplicitLogFields {
-    /// The actor, or an empty string if the line names none.
+    /// The actor's path, or an empty string if the log line does not set it.
     pub actor: String,
-    /// The message, or an empty string if the line names none.
+    /// The name of the actor message, or an empty string if the log line does not set it.
     pub message: String,
     has_id: bool,
     has_request: bool,
@@ -101,7 +101,7 @@ impl Serializer for ExplicitLogFields {
 /// The context fields that a log line inherits from its thread if it does not set them explicitly. A line with its own
 /// `message` field inherits none of them, because it may be about a different message than the one being handled.
 pub struct InheritedFields<'a> {
-    /// The context of the line's thread.
+    /// The actor message that the logging thread is currently handling.
     pub scope: &'a CurrentActorMessage,
     /// The fields that the line sets itself.
     pub named: &'a ExplicitLogFields,

@@ -20,7 +20,7 @@ impl Write for CapturedLogOutput {
     }
 }
 
-/// Returns the output that `log` produces with this specification and format.
+/// Runs `log` with a logger that has the level specification `spec` and the given format, and returns its output.
 fn written(spec: &str, format: LogFormat, log: impl FnOnce(&Logger, &LoggerHandle)) -> String {
     let output = CapturedLogOutput::default();
     let clock = Arc::new(ManualClock::at(Timestamp(1_795_255_200_123)));

@@ -65,7 +65,7 @@ impl Value for Option<Location> {
     }
 }
 
-/// The URL of a server that speaks S3. It contains no password.
+/// The URL of an S3-compatible server. The URL contains no password.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoreEndpoint(String);
 

@@ -1,5 +1,5 @@
-//! Checks whether a reader's JSON Schema accepts all values of a writer's. As in Confluent's registry, a required
-//! property with a default may be missing, and the branches of `oneOf` are assumed not to overlap.
+//! Checks whether a reader's JSON Schema accepts every value that a writer's schema permits. As in Confluent's
+//! registry, a required property with a default may be missing, and `oneOf` branches are assumed not to overlap.
 
 use super::validate::{is_multiple, type_of};
 use super::{
@@ -10,19 +10,19 @@ use crate::Error;
 use crate::limits::{DEPTH_MAX, SchemaWorkBudget, deeper};
 use std::collections::BTreeSet;
 
-/// A statement to be proven: the reader's subschema `reads` accepts every value that the writer's subschema `wrote`
-/// permits. Only values whose JSON type is in `types` are considered.
+/// A *claim* to be proven: the subschema `reader` accepts every value that the subschema `writer` permits. Only values
+/// whose JSON type is in `types` are considered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct SubschemaPairToCheck {
     reader: SubschemaId,
     writer: SubschemaId,
     types: JsonTypeSet,
-    /// Whether the two schemas have swapped roles, as they do for `not`.
+    /// Whether the reader's and the writer's schemas have swapped roles, as they do under the keyword `not`.
     is_reversed: bool,
 }
 
 impl SubschemaPairToCheck {
-    /// Returns the claim for a nested value, such as a property or an item.
+    /// Returns the pair of subschemas to check for a nested value, such as an object property or an array item.
     fn nested_claim(self, reads: SubschemaId, wrote: SubschemaId) -> Self {
         Self { reader: reads, writer: wrote, types: ALL_TYPES, ..self }
     }

@@ -9,7 +9,7 @@ use duramen_api::groups::{
 use duramen_model::{Payload, TopicName};
 use std::time::Duration;
 
-/// A member of a group.
+/// The coordinator's state for one member of a group that uses the classic rebalance protocol.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ClassicMemberState {
     pub instance: Option<String>,
@@ -54,7 +54,7 @@ impl Subscription {
     }
 }
 
-/// A request that waits for other members.
+/// A member's request whose response is deferred until other members have done their part of the rebalance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum PendingMemberRequest {
     /// A `JoinGroup` that waits for the next generation.
@@ -103,7 +103,7 @@ impl ClassicMemberState {
         }
     }
 
-    /// Returns the time at which the member is removed, or `None` while it waits for a response.
+    /// Returns the time at which the member's session expires, or `None` while a pending request keeps it alive.
     pub fn removed_at(&self) -> Option<Duration> {
         self.pending_request.is_none().then_some(self.expires)
     }

@@ -130,7 +130,7 @@ pub enum GroupCoordinatorResponse {
     CleaningUp,
 }
 
-/// All groups on one partition of the internal topic.
+/// The group coordinator's state machine. It holds all groups that are stored on one partition of the internal topic.
 #[derive(Debug)]
 pub struct GroupCoordinatorState {
     options: GroupCoordinatorOptions,

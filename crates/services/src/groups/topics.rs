@@ -18,7 +18,7 @@ pub trait TopicLookup: Send + Sync + fmt::Debug {
     /// Returns the catalogue's version, which changes with every catalogue update that affects committed offsets.
     fn version(&self) -> TopicMetadataVersion;
 
-    /// Returns all topics, or `None` if `known` is still current.
+    /// Returns a new snapshot of the cluster's topics, or `None` if the snapshot `known` is still current.
     fn list(&self, known: &ClusterTopicsSnapshot) -> Option<ClusterTopicsSnapshot>;
 }
 
@@ -65,7 +65,7 @@ impl Group {
         }
     }
 
-    /// Rewrites up to `count` old offset records to include their topic id. Returns whether none are left.
+    /// Rewrites up to `count` old offset records to include their topic id. Returns `true` if none remain to rewrite.
     pub fn store_topic_ids(&mut self, count: usize, step: &mut GroupEventInputsAndEffects) -> bool {
         if !step.topics.version().stores_topic_ids {
             return true;

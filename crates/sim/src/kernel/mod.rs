@@ -29,7 +29,7 @@ static KERNEL: OnceLock<Mutex<Kernel>> = OnceLock::new();
 pub(crate) struct Kernel {
     /// The source of randomness for the kernel's own decisions.
     pub(crate) rng: KernelRng,
-    /// Provides the program's random bytes.
+    /// The source of the random bytes that the simulated program requests from the kernel.
     pub(crate) entropy: KernelRng,
     pub(crate) threads: threads::ThreadScheduler,
     pub(crate) files: files::SimulatedFileSystem,
@@ -105,7 +105,7 @@ pub(crate) fn with<T>(work: impl FnOnce(&mut Kernel) -> T) -> T {
     work(&mut kernel)
 }
 
-/// Aborts the run, and prints a backtrace of the calling thread.
+/// Aborts the simulation, and prints a backtrace of the calling thread.
 pub(crate) fn fatal(reason: &str) -> ! {
     boundary::unobserved(|| {
         eprintln!("simulation failed: {reason}\n{}", std::backtrace::Backtrace::force_capture());

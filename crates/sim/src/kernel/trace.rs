@@ -48,7 +48,7 @@ impl SyscallTrace {
         self.mix(crc32c::crc32c(bytes).into());
     }
 
-    /// Flushes the trace file, and returns the hash and the number of calls.
+    /// Flushes the trace file, and returns the hash of the trace and the number of system calls in it.
     pub(crate) fn finish(&mut self) -> (u64, u64) {
         expect_written(self.file.flush());
         (self.hash, self.calls)

@@ -17,7 +17,7 @@ pub(super) struct ChildTable {
 
 #[derive(Debug, Default)]
 struct ChildStateCounts {
-    /// Each child's contribution to the totals.
+    /// The flags with which each child is currently counted in `active`, `up` and `pending_start`.
     contributions: BTreeMap<ChildId, ChildStateFlags>,
     /// Children whose entry in `contributions` may be outdated.
     dirty: Vec<ChildId>,
@@ -35,9 +35,9 @@ struct ChildStateCounts {
 /// The way in which one child is counted in `ChildStateCounts`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct ChildStateFlags {
-    /// Whether an instance is or may be running.
+    /// Whether an instance of the child is running, or may still be running.
     is_active: bool,
-    /// Whether stopping the child would change its state.
+    /// Whether the child is starting, running, or waiting for its restart backoff to expire.
     is_up: bool,
     /// Whether this child has yet to start, and so keeps the supervisor from reporting that it is up.
     is_pending_start: bool,
@@ -143,7 +143,7 @@ impl ChildTable {
         (until <= now).then_some(child)
     }
 
-    /// Brings the totals up to date and returns them, or `None` if totals are not tracked.
+    /// Updates and returns the counts of children in each state. Returns `None` if this table keeps no such counts.
     fn updated_totals(&mut self) -> Option<&mut ChildStateCounts> {
         let totals = self.totals.as_mut()?;
         for child in std::mem::take(&mut totals.dirty) {

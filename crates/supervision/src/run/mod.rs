@@ -118,7 +118,7 @@ enum TreeNodeKind {
         hang_after: Duration,
         shutdown_grace: Duration,
         instance: Option<(ActorInstanceHandle, InstanceWatchdog)>,
-        /// The last generation whose exit was seen.
+        /// The generation of the latest instance of this actor that is known to have exited.
         last_exited_generation: u64,
     },
 }
@@ -127,9 +127,9 @@ enum TreeNodeKind {
 enum TreeTimer {
     /// The backoff of a supervisor's crashed child has expired.
     Wake { supervisor: u64 },
-    /// An instance should have stopped by now.
+    /// The time that an actor instance was given to stop has expired.
     StopTimeout { id: u64, generation: u64, aborted: bool },
-    /// An instance's progress check is due.
+    /// It is time to check whether an actor instance is still making progress.
     Check { id: u64, generation: u64 },
     /// The control thread's heartbeat is due.
     Heartbeat,
@@ -283,7 +283,8 @@ impl SupervisionTree {
         }
     }
 
-    /// Carries out the queued decisions, including any that they trigger, and then publishes the new states.
+    /// Carries out the supervisors' queued decisions, including any further decisions that result, and then publishes
+    /// the children's new states.
     fn apply_decisions(&mut self) {
         while let Some((supervisor, decision)) = self.pending_decisions.pop_front() {
             self.carry_out(supervisor, decision);

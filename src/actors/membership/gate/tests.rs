@@ -143,8 +143,8 @@ async fn what_no_node_says_stays_outside() {
     assert_eq!(judged(&gate, everything(7), GossipTransportKind::Packet).await, refused);
     let user = GossipMessage::user_data(Bytes::from_static(b"x"));
     assert_eq!(judged(&gate, user, GossipTransportKind::Packet).await, refused);
-    // A node refutes an accusation by adding one to its incarnation, so the refutation of the highest accepted
-    // accusation must be accepted too.
+    // A suspected node proves that it is alive by adding one to its incarnation. If the filter accepts a suspicion
+    // with the highest allowed incarnation, it must therefore accept the refutation too.
     assert_eq!(
         judged(&gate, dead(SUSPECT_INCARNATION_MAX), GossipTransportKind::Packet).await,
         Ok(())

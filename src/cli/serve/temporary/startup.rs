@@ -41,8 +41,8 @@ impl TemporaryNodeStartup {
         Self { topics, readiness: args.member, nodes }
     }
 
-    /// Prints the JSON line once the node is ready for a test. `is_restart` says whether the node was already a cluster
-    /// member before this start.
+    /// Waits until the node is ready for a test, and then prints its addresses as one line of JSON. `is_restart` says
+    /// whether the node was already a cluster member before this start.
     pub async fn run(
         &self,
         node: &Node,

@@ -21,7 +21,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const NO_INTACT_REPLICA_ADVICE: &str = "restore the topic from a backup (`duramen backup list URL`, `duramen \
     restore`), or give up the damaged records: docs/runbooks.md, \"A replica is damaged\"";
 
-/// The decision on a repair request.
+/// The decision on whether a damaged replica may be dropped so that it can be replaced.
 #[derive(Debug, PartialEq, Eq)]
 enum ReplicaRepairDecision {
     Drop,

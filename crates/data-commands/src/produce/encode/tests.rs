@@ -141,7 +141,7 @@ fn records_are_parted_by_key_in_order_and_those_without_one_take_turns() {
     assert_eq!(keyless, [22, 21, 21, 22], "each partition has its turn");
 }
 
-/// A reader that returns its pieces, and then blocks until the test closes the input.
+/// A reader that returns prepared chunks of bytes, and then blocks until the test closes the input.
 struct BlockingTestReader(VecDeque<Vec<u8>>, std::sync::mpsc::Receiver<()>);
 
 impl Read for BlockingTestReader {

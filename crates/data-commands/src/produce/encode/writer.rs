@@ -26,7 +26,7 @@ pub struct PerPartitionBatchBuilder {
     largest: LargestInputLine,
     /// The input line on which the most recently added record ends.
     pub last_line: u64,
-    /// The next partition for round-robin.
+    /// The partition that round-robin partitioning chooses next.
     next_partition: u32,
 }
 

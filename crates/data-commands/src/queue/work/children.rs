@@ -20,7 +20,7 @@ pub struct ChildReaper(Arc<Mutex<HashMap<Pid, ExitStatusSender>>>);
 
 type ExitStatusSender = watch::Sender<Option<ExitStatus>>;
 
-/// A process that was started.
+/// A handle to a spawned child process.
 pub struct Child {
     pub id: Pid,
     pub stdin: Option<ChildStdin>,
@@ -29,7 +29,7 @@ pub struct Child {
 }
 
 impl ChildReaper {
-    /// Spawns a task that reaps children from now on.
+    /// Creates the reaper, and spawns the task that collects the exit statuses of child processes.
     #[allow(clippy::disallowed_methods, reason = "the task exits with the command")]
     pub fn watch() -> io::Result<Self> {
         let children = Self::default();

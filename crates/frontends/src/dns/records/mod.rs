@@ -1,4 +1,4 @@
-//! The record file, which maps names to records. It accepts both zone file syntax and a short form of its own.
+//! Parses the file of DNS records that a node serves. The file may use zone file syntax or duramen's own short form.
 
 mod parse;
 #[cfg(test)]
@@ -16,7 +16,7 @@ pub const TTL: u32 = 300;
 pub struct DnsRecordFile {
     /// The records of each name. A name that the file declares with `BLOCK` has an empty list.
     by_name: HashMap<Name, Vec<Record>>,
-    /// The ancestors of the names in the file.
+    /// The parent domains, at every level, of the names in the file.
     branches: HashSet<Name>,
     /// The zones for which the file is authoritative: names with a SOA record, and the parents of wildcards.
     zones: HashSet<Name>,

@@ -19,7 +19,7 @@ use kafka_protocol::messages::{
     TxnOffsetCommitRequest, TxnOffsetCommitResponse,
 };
 
-/// The ordinary handler of a request.
+/// The function that handles a Kafka request when no fault is injected.
 type Handler<Q, R> = for<'s> fn(&'s mut KafkaSession, Q) -> BoxFuture<'s, R>;
 
 /// Handles a request with `handler`, and applies the first injected fault that matches the request.
@@ -42,7 +42,7 @@ pub async fn wrap<Q: FaultInjectableRequest<R>, R>(
     }
 }
 
-/// A request that faults can apply to. `R` is its response.
+/// A Kafka request into which faults can be injected. `R` is its response type.
 pub trait FaultInjectableRequest<R>: Sized {
     /// The request kind that a fault must target in order to apply to this request.
     const KIND: FaultableRequestKind;
@@ -56,8 +56,8 @@ pub trait FaultInjectableRequest<R>: Sized {
     /// and the remainder of the request, if any, which still has to be handled.
     fn fail(self, code: Code, injected: &InjectedFaultEffects) -> (R, Option<Self>);
 
-    /// Merges the injected errors into the response to the remainder of the request. A request without topics has no
-    /// remainder.
+    /// Merges the injected errors with the response for the topics that the fault did not affect. The default returns
+    /// only the errors, because a request without topics fails as a whole.
     fn merge(errors: R, _response: R) -> R {
         errors
     }

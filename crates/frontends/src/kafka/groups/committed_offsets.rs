@@ -38,7 +38,7 @@ const COMMIT_HAS_EPOCH: i16 = 9;
 const NO_COMMITTED_OFFSET: CommittedOffset =
     CommittedOffset { offset: -1, leader_epoch: -1, text: String::new() };
 
-/// Commits offsets. Each offset that the client may not commit gets its own error, and the others are stored.
+/// Handles `OffsetCommit`. Each offset that the client may not commit gets its own error, and the others are stored.
 pub async fn commit<C: GroupClientConnection>(
     session: &mut C,
     request: OffsetCommitRequest,

@@ -33,7 +33,7 @@ const NODE_BITS: u32 = 10;
 /// The key of a share session: the principal, the group id and the member id.
 type ShareSessionKey = (Option<Arc<str>>, String, String);
 
-/// The share sessions of one node. Cheap to clone.
+/// The share sessions that clients have open on this node. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct ShareSessions(Arc<Mutex<ShareSessionTable>>);
 
@@ -80,7 +80,7 @@ pub struct ConnectionShareSessions {
     all: ShareSessions,
     own: BTreeMap<ShareSessionKey, u64>,
     closed: Arc<Notify>,
-    /// The connection locks no records before this time, because its client is over a quota.
+    /// The time until which fetches on this connection acquire no records, because the client has exceeded a quota.
     paused_until: Option<Instant>,
     /// The pending coordinator requests that release records which were locked but not sent, each with its group,
     /// oldest first.

@@ -36,7 +36,7 @@ fn policies() -> impl Strategy<Value = Policy> {
     (rules, members).prop_map(|(rules, members)| Policy { rules, members })
 }
 
-/// The cluster's own rules as a casbin model.
+/// A casbin model that is equivalent to duramen's built-in ACL evaluation.
 const OWN_MODEL: &str = r#"
 [request_definition]
 r = sub, obj, act

@@ -74,7 +74,7 @@ pub(super) struct ConsumerGroupState {
     counts: (BTreeMap<TopicId, u32>, topic_list::TopicListFingerprint),
     /// The id of the newest topic that any member knows of.
     newest_topic: u32,
-    /// The cached matches of each subscription pattern.
+    /// The cached topic matches of each regular expression that members subscribe with.
     matches: BTreeMap<String, PatternMatchCache>,
     /// The cause of the last rebalance, and the monotonic time at which it began.
     cause: (String, Duration),
@@ -96,8 +96,8 @@ impl ConsumerGroupState {
         if is_valid { Ok(()) } else { Err(ConsumerGroupError::StaleEpoch) }
     }
 
-    /// Like [`ConsumerGroupState::check_epoch`], but also accepts an older epoch if the member has held all the
-    /// partitions since that epoch.
+    /// Checks that the member `by` may commit `offsets`. Unlike [`ConsumerGroupState::check_epoch`], this accepts a
+    /// stale epoch if the member has owned every partition in `offsets` since that epoch.
     pub fn check_commit(
         &self,
         by: &GroupMemberIdentity,

@@ -37,7 +37,7 @@ pub(super) struct PartitionDeliveryState {
     pub dropped_at: Option<Duration>,
     /// The time of the last activity in this partition, on the monotonic clock. It is not stored in the log.
     pub active_at: Duration,
-    /// Whether the stored fields have changed since they were last written.
+    /// Whether any persistent field has changed since this state was last written to the log.
     pub is_changed: bool,
 }
 
@@ -47,15 +47,15 @@ pub(super) struct InFlightOffsetRange {
     pub offsets: ShareOffsetRange,
     pub delivery_count: u16,
     pub lock: Option<AcquisitionLock>,
-    /// The number of records in the range's first delivery. It is not stored, so a new coordinator does not know it.
+    /// The number of records in the range's first delivery. It is not persisted, so a new coordinator does not know it.
     pub first_delivery_len: Option<u64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct AcquisitionLock {
     pub by: Arc<ShareFetchId>,
-    /// The time at which the lock was taken. Lock times are not stored: a new coordinator gives every lock its full
-    /// duration.
+    /// The time at which the lock was acquired. This time is not persisted, so after a failover the new coordinator
+    /// restarts every lock with its full duration.
     pub since: Duration,
     pub until: Duration,
 }
@@ -140,7 +140,7 @@ impl PartitionDeliveryState {
         (first < end).then_some(first)
     }
 
-    /// Returns the time at which the first lock expires.
+    /// Returns the earliest time at which an acquisition lock expires, or `None` if no record is locked.
     pub fn next_due(&self) -> Option<Duration> {
         self.in_flight.iter().filter_map(|run| Some(run.lock.as_ref()?.until)).min()
     }
@@ -360,7 +360,8 @@ impl PartitionDeliveryState {
         }
     }
 
-    /// Locks records that were never delivered, up to `end` and the lock limit. Returns their number.
+    /// Locks never-delivered records below the offset `end` for the fetch `by`, as many as the group's lock limit
+    /// allows. Returns the number of records that it locked.
     pub fn lock_new(
         &mut self,
         end: u64,

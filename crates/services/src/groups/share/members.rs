@@ -31,7 +31,7 @@ pub(super) struct ShareMemberState {
     pub names: BTreeSet<TopicName>,
     /// The assigned topics, with their partition counts.
     pub assigned: Vec<(TopicId, u32)>,
-    /// The monotonic time of the last heartbeat. Not stored.
+    /// The monotonic time of the member's last heartbeat. It is kept only in memory.
     pub last_heartbeat_at: Duration,
 }
 
@@ -140,8 +140,8 @@ impl ShareGroupState {
         epoch
     }
 
-    /// Removes a member but keeps its locks, because a client leaves while its last acknowledgements are still in
-    /// flight.
+    /// Removes a member but keeps its record locks, because a client may leave while its last acknowledgements are
+    /// still in flight.
     pub(super) fn remove_member(
         &mut self,
         id: &str,

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 pub type GroupTestResult = Result<GroupResponse, GroupError>;
 
-/// The outcome of the coordinator's next step.
+/// Determines whether, and at which point, the coordinator crashes during its next step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CoordinatorCrashPlan {
     /// The changes are stored, and the responses are sent.
@@ -96,7 +96,7 @@ pub struct GroupHarness {
     pub waiting: BTreeSet<PendingRequestId>,
     responses: BTreeMap<PendingRequestId, GroupCoordinatorResponse>,
     pub fate: CoordinatorCrashPlan,
-    /// The largest number of changes in any step so far.
+    /// The largest number of state changes that one step of the coordinator has produced so far.
     pub largest_step: usize,
     requests_sent: u64,
     seed: u64,
@@ -245,7 +245,7 @@ impl GroupHarness {
         self.fate = CoordinatorCrashPlan::Done;
     }
 
-    /// Joins, waits for the initial rebalance delay, and returns the join response.
+    /// Joins the group as `client`, waits for the initial rebalance delay, and returns the join response.
     pub fn joined(&mut self, client: JoinGroup) -> JoinGroupOutcome {
         let ticket = self.begin(join(client));
         self.pass(GroupCoordinatorOptions::default().initial_rebalance_delay);
