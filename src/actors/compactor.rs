@@ -90,7 +90,7 @@ pub(crate) struct QueuePass {
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct CancelPass {
-    /// The [`CompactionRunTask::cancel`] flag of the run, which the sender has set.
+    /// Identifies the compaction run by its [`CompactionRunTask::cancel`] flag, which the sender has already set.
     pub cancel: Arc<AtomicBool>,
 }
 
@@ -111,7 +111,7 @@ pub(crate) struct CompactorActor {
     /// The queued runs. Each entry holds a permit, so [`RUNS_MAX`] limits the length.
     queue: VecDeque<QueuePass>,
     is_waiting_for_run_lock: bool,
-    /// The cancel flag of the run that this incarnation started last.
+    /// The cancel flag of the latest compaction run since the actor started.
     last_cancel: Option<Arc<AtomicBool>>,
 }
 

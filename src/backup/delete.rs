@@ -139,11 +139,11 @@ struct UnusedBackupFiles<'l> {
     gone: Vec<String>,
 }
 
-/// The reason why a search for unused files has no result.
+/// The reason why a search for unused backup files failed.
 enum UnusedFileScanError {
     /// Backups were created or deleted during the search.
     BackupsChanged,
-    /// A listing lacked the object with this key.
+    /// The object with this key exists, but the object store omitted it from a listing.
     MissingFromListing(String),
     Fatal(BackupError),
 }
@@ -173,7 +173,8 @@ async fn search<'l>(
         progress_notes.into_iter().filter(|(name, _)| !running.contains(name)).collect();
     if !failed.is_empty() {
         for (name, numbers) in failed {
-            // Expired leases have been removed by now, so a lease that exists was omitted from the listing.
+            // All expired leases have been removed by now. If this backup still has a lease, the object store
+            // must have omitted it from the listing.
             let lease_key = format!("{LEASES}/{name}");
             if store.has(&lease_key).await? {
                 return Err(UnusedFileScanError::MissingFromListing(lease_key));
@@ -203,7 +204,8 @@ async fn search<'l>(
             }
         }
     }
-    // Verify the listing with a probe, because the index may lack backups made by older versions.
+    // Before any file is deleted, check with a probe object that the listing of manifests is complete. The index of
+    // backups is not enough, because it may lack backups made by older versions.
     if !unused.is_empty() {
         let (listed, _) = list_with_probe(store, MANIFESTS, "probe").await?;
         if !listed

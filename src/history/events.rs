@@ -60,7 +60,7 @@ pub enum Event {
     Store(ObjectStoreResponse),
     /// A reader needs a tiered offset that no known object in the object store covers.
     ObjectUnlisted,
-    /// A part of an object was fetched for a reader. Holds the error if the fetch failed.
+    /// A download from the object store for a reader has finished. Holds the error if it failed.
     ObjectLoaded(Option<String>),
     /// A reader has verified the tiered records at this offset. Holds a description of the damage, if it found any.
     ObjectRead(Offset, Option<String>),
@@ -111,7 +111,7 @@ pub enum RecordLifecycleCommand {
     Cancel,
     /// Send [`Event::Look`] after this time at the latest.
     ScheduleCheck(Duration),
-    /// Wait for a permit for this replica's requests to the store.
+    /// Acquire the permit that this replica needs to send requests to the object store.
     AcquireStorePermit {
         may_upload: bool,
     },
@@ -120,11 +120,11 @@ pub enum RecordLifecycleCommand {
     ReleaseStorePermit,
     /// Wake the readers that are waiting for the object store, and those waiting at the partition's start offset.
     WakeReaders,
-    /// Write a line to the node's log.
+    /// Write a diagnostic log message.
     Log(TieringDiagnosticEvent),
 }
 
-/// The external state at the time of an event.
+/// The state of the node and the replica that the state machine reads while it handles an event.
 #[derive(Clone, Copy)]
 pub struct RecordLifecycleInputs<'f> {
     /// The node's monotonic time.
@@ -161,7 +161,7 @@ pub struct RecordLifecycleInputs<'f> {
     pub leader_term: Option<Term>,
 }
 
-/// The records on the replica's own disk, as [`Local`] describes them.
+/// Reports the offsets and the size of the records on the replica's own disk. [`Local`] implements it.
 pub trait LocalLogExtent {
     fn start(&self) -> Offset;
     fn closed_end(&self) -> Offset;

@@ -50,7 +50,7 @@ pub(crate) enum CreateServiceTopicError {
 type HostedPartition = (TopicId, u32);
 type RunningServiceHandles<S> = BTreeMap<HostedPartition, ServiceHandle<S>>;
 
-/// The supervisor and the thread on which a service's hosts run.
+/// The supervisor and the thread for a service's hosts, the actors that each run the service on one partition.
 #[derive(Debug, Clone)]
 pub(crate) struct ServiceActorPlacement {
     parent: Supervisor,
@@ -290,7 +290,7 @@ impl<S: Service> PerPartitionServiceActors<S> {
             tokio::select! {
                 biased;
                 _ = task.changed() => {}
-                // The replica has left this node.
+                // `serve` returns when the replica has been removed from this node.
                 () = self.serve(hosted) => tokio::time::sleep(RESTART_DELAY).await,
             }
         }

@@ -64,10 +64,10 @@ pub struct Placed {
     pub records: u32,
 }
 
-/// The result of an append. It says nothing about durability.
+/// The result of an append. The entries have been written, but are not necessarily durable yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Appended {
-    /// One item per entry, in the order given.
+    /// The offsets assigned to each entry, in the order in which the entries were appended.
     pub placed: Vec<Placed>,
     /// The number of bytes written to the segments' data files, including frame headers.
     pub bytes: u64,
@@ -144,15 +144,15 @@ pub struct Recovered {
     pub terms: Vec<(RaftIndex, Term)>,
     /// The number of bytes of an incomplete final write that recovery truncated. They held no acknowledged record.
     pub cut_bytes: u64,
-    /// Bytes that were written again, because they may not have been synced.
+    /// The number of bytes that recovery wrote again, because they may not have been synced.
     pub rewritten_bytes: u64,
-    /// Bytes that were read and checked.
+    /// The number of bytes that recovery read and verified.
     pub scanned_bytes: u64,
     /// The number of index files that were rebuilt from their segments' data files.
     pub rebuilt_indexes: u32,
 }
 
-/// The position at which a log continues after a reset, just after a snapshot.
+/// The position at which a log continues after it has been reset to a Raft snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ResetTo {
     /// The last entry that the snapshot covers; the next one appended follows it.
@@ -176,17 +176,17 @@ pub struct Removed {
     pub first_index: RaftIndex,
     /// The term of the entry before `first_index`; 0 when there never was one.
     pub previous_term: Term,
-    /// Old segments that were kept because retention could not read them.
+    /// The number of old segments that were kept because retention could not read them.
     pub unjudged: u32,
 }
 
-/// Whether a read may wait for the device.
+/// Whether a read may block on disk I/O.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReadMode {
     /// The read uses only cached data, and returns [`ReadOutcome::NeedsBlocking`] instead of waiting for the device.
     /// Use this mode on threads that must not block.
     Cached,
-    /// The read may wait for the device. Use this mode on the blocking pool.
+    /// The read may block on disk I/O. Use this mode on the blocking thread pool.
     Blocking,
 }
 

@@ -16,9 +16,9 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 /// Frames up to this size are always read whole, because that is cheaper than the extra disk calls of a partial read.
 const WHOLE_BYTES_MAX: usize = 64 << 10;
-/// The number of bytes per read in the search for a batch.
+/// The number of bytes to read at a time while searching a frame for a batch.
 const SEARCH_BYTES: usize = 4 << 10;
-/// The number of read end positions that a segment remembers.
+/// The number of recent reads whose end positions a segment's `ReadPositionCache` remembers.
 const READ_ENDS_MAX: usize = 16;
 
 /// Remembers where recent partial reads of a segment stopped, so that a consumer's next read need not search the frame
@@ -142,7 +142,7 @@ impl PartialFrameReader<'_> {
         Ok(Chunk { batches: bytes.share(0..end), base, next, records: next.0 - base.0 })
     }
 
-    /// The position and the unchecked header of the batch that holds `from`.
+    /// Finds the batch that contains offset `from`, and returns its position and its header, which is not verified yet.
     fn find(
         &self,
         header: &FrameHeader,

@@ -121,7 +121,8 @@ impl LogDirectoryInspector<'_> {
         Ok(survey)
     }
 
-    /// The base offsets of the valid segments, ascending, and the leftover files.
+    /// Lists the log's directory. Returns the base offsets of its segments in ascending order, and the paths of
+    /// leftover files that recovery should remove.
     fn list(
         &self,
         checkpoint: Option<&Checkpoint>,
@@ -379,7 +380,7 @@ impl LogDirectoryInspector<'_> {
         Some(bytes.chunks_exact(INDEX_ENTRY_BYTES).map(IndexEntry::decode).collect())
     }
 
-    /// A frame's header, if its checksum matches.
+    /// Reads the frame header at `position`. Returns `None` if it is unreadable or its checksum does not match.
     fn head(&self, store: &StoreFile, position: u64) -> Option<FrameHeader> {
         let mut bytes = [0; HEADER_BYTES];
         store.1.read_at(&mut bytes, position).ok()?;

@@ -14,7 +14,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
-/// The number of bytes per read in the search for a record.
+/// The number of bytes to read at a time while searching for a record.
 const STEP_BYTES: usize = 256 << 10;
 
 impl LogView {

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 const HEADER_BYTES: usize = 24;
 
-/// Wraps content in the stable file layout.
+/// Prefixes `content` with the header of a stable file, which holds the magic, version, length and checksum.
 pub fn encode(magic: [u8; 4], version: u32, content: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(HEADER_BYTES + content.len());
     bytes.extend_from_slice(&magic);
@@ -165,7 +165,7 @@ pub fn read(
     })
 }
 
-/// The temporary name of a stable file, before its rename.
+/// Returns the temporary path at which a file is written before it is renamed to `path`.
 fn temporary_path(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(".tmp");

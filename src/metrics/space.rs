@@ -1,4 +1,4 @@
-//! Measures the free space of the node's disk, also while nobody appends.
+//! Measures the free space on the node's disk, even while no records are being appended.
 
 use crate::log::disk::Disk;
 use crate::replicas::partition::SharedReplicaDeps;

@@ -23,11 +23,11 @@ pub(crate) struct AppendThroughputCounter(Mutex<ThroughputTotals>);
 #[derive(Debug, Default)]
 struct ThroughputTotals {
     total: RecordAndByteCounts,
-    /// The counters of each replica at the last reading.
+    /// The records and bytes that each replica had appended at the previous call of `read`.
     replicas: BTreeMap<ReplicaId, RecordAndByteCounts>,
 }
 
-/// The counters of a replica at one moment.
+/// A sample of the number of records and bytes that a replica has appended so far.
 struct ReplicaThroughputSample {
     replica: ReplicaId,
     is_leader: bool,
@@ -35,7 +35,7 @@ struct ReplicaThroughputSample {
 }
 
 impl AppendThroughputCounter {
-    /// Returns the running total, which never decreases.
+    /// Returns the running total of appended records and bytes, which never decreases.
     pub fn read(&self, partitions: &LocalReplicaRegistry) -> RecordAndByteCounts {
         // Take the lock before sampling, so that concurrent callers cannot apply an older sample after a newer one.
         let mut state = self.0.lock();

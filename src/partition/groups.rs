@@ -21,7 +21,7 @@ pub struct Groups {
     pub planned_incarnation: Arc<AtomicU32>,
 }
 
-/// A replica of this node.
+/// A Raft replica that this node hosts.
 #[derive(Debug, Clone)]
 pub struct LocalReplica {
     pub replica: ReplicaId,

@@ -40,7 +40,7 @@ pub(crate) static PORTS: &[&Port] = &[&grpc::PORT, &http::PORT, &kafka::PORT, &d
 pub struct Port {
     /// The port's section in the settings, and its key in `ports.json`.
     pub section: &'static str,
-    /// The human-readable name that messages use.
+    /// The port's human-readable name, for messages to the user.
     pub title: &'static str,
     /// The protocol's name and methods for metrics and traces. The port's actor has the same name.
     pub protocol: &'static Protocol,
@@ -71,7 +71,7 @@ impl Port {
 /// The node's APIs and shared state, on which a front end is built.
 pub type NodeBackend = FrontendDependencies;
 
-/// A listening socket that nothing serves yet.
+/// A port's listening socket, before its front end has been started.
 pub struct Socket {
     addr: Option<SocketAddr>,
     /// The port's additional listeners, by their keys in `ports.json`.
@@ -125,7 +125,7 @@ pub(crate) struct RunningFrontendPort {
 #[derive(Debug, Clone)]
 pub struct Ports(pub(super) Vec<RunningFrontendPort>);
 
-/// The sockets of [`Ports`], in the same order.
+/// The socket of each port, in the order of [`Ports`]. A disabled port has `None`.
 pub(crate) struct BoundListenerSockets(Vec<Option<Socket>>);
 
 impl Ports {
@@ -183,7 +183,7 @@ impl Ports {
         }
     }
 
-    /// Adds an actor for each socket below `frontends`.
+    /// Adds a front end actor for each open socket, as a child of the supervisor `frontends`.
     pub(crate) fn serve(
         &self,
         BoundListenerSockets(sockets): BoundListenerSockets,
@@ -210,7 +210,7 @@ impl Ports {
 
 impl slog::KV for Ports {
     fn serialize(&self, record: &slog::Record<'_>, to: &mut dyn slog::Serializer) -> slog::Result {
-        // slog serializes the pairs of a line in reverse order.
+        // Iterate in reverse, because slog serializes the key-value pairs of a log line in reverse order.
         let mut ports = self.0.iter().rev();
         ports.try_for_each(|state| {
             slog::Value::serialize(&state.addr, record, state.port.section, to)

@@ -10,7 +10,8 @@ use duramen_frontends::net::request_body::BodyMemoryBudget;
 use duramen_ops::settings::{ByteSize, Settings};
 use std::sync::Arc;
 
-/// Returns the gRPC port's limits, with an unshared request budget and call limit.
+/// Builds the gRPC port's limits from the settings. The request memory budget and the call limiter are new, and not
+/// shared with other ports.
 pub fn rpc(settings: &Settings) -> RpcLimits {
     let Settings { rpc, admission, tls, shutdown, .. } = settings;
     RpcLimits {
@@ -31,7 +32,8 @@ pub fn rpc(settings: &Settings) -> RpcLimits {
     }
 }
 
-/// Returns the HTTP port's limits, with an unshared request budget and no host names.
+/// Builds the HTTP port's limits from the settings. The request memory budget is not shared with other ports, and the
+/// allowed host names are left unset.
 pub fn http(settings: &Settings) -> HttpLimits {
     let Settings { http, rpc, admission, tls, shutdown, .. } = settings;
     HttpLimits {
@@ -48,7 +50,8 @@ pub fn http(settings: &Settings) -> HttpLimits {
     }
 }
 
-/// Returns the Kafka port's limits, with an unshared request budget and no advertised address.
+/// Builds the Kafka port's limits from the settings. The request memory budget is not shared with other ports, and the
+/// advertised address is left unset.
 pub fn kafka(settings: &Settings) -> KafkaLimits {
     let Settings { kafka, rpc, admission, tls, shutdown, cluster, log, .. } = settings;
     KafkaLimits {

@@ -44,7 +44,7 @@ pub enum InvalidPeerMessage {
     Unsolicited,
 }
 
-/// The replica state against which a message is checked.
+/// The Raft state of the receiving replica, against which a peer's message is validated.
 pub(super) struct MessageRecipientRaftState<'v> {
     pub group: GroupId,
     pub me: ReplicaId,
@@ -52,9 +52,9 @@ pub(super) struct MessageRecipientRaftState<'v> {
     pub is_leader: bool,
     pub commit: u64,
     pub last_index: u64,
-    /// The members, and the index of the change that led to them.
+    /// The Raft group's members, and the log index of the membership change that established them.
     pub membership: (&'v Membership, RaftIndex),
-    /// The term of an entry in the local log.
+    /// Looks up the term of the entry at a given index in the local log.
     pub term_of: &'v dyn Fn(u64) -> Option<u64>,
 }
 
@@ -214,7 +214,7 @@ fn to_engine_snapshot(
     meta.term = snapshot.term.0;
     meta.set_conf_state(members.to_engine());
     let mut data = encode_with_index(members, at).to_vec();
-    // After the members comes the state of the sender's log.
+    // The snapshot data holds the encoded members, the state of the sender's log, and the members' encoded length.
     let membership_len = data.len() as u64;
     data.extend_from_slice(&snapshot.state);
     data.extend_from_slice(&membership_len.to_be_bytes());
@@ -232,7 +232,7 @@ pub(super) fn decode_snapshot_data(snapshot: &Snapshot) -> Option<(Membership, R
     Some((membership, at, Bytes::copy_from_slice(state)))
 }
 
-/// Rejects messages that would make the Raft library panic, or count entries that do not exist.
+/// Rejects a message that would cause the Raft library either to panic or to count nonexistent log entries.
 fn check_against_log(
     message: &PeerMessage,
     view: &MessageRecipientRaftState<'_>,

@@ -88,7 +88,7 @@ pub(crate) struct SharedReplicaDeps {
     pub seed: u64,
 }
 
-/// The description from which a replica is started.
+/// The identity and the settings that are needed to start a replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ReplicaStartSpec {
     pub group: GroupId,
@@ -199,7 +199,7 @@ impl ReplicaStartSpec {
     }
 }
 
-/// A replica that was started.
+/// The handles of a replica that runs on this node.
 #[derive(Debug, Clone)]
 pub(crate) struct RunningReplica {
     pub path: ActorPath,
@@ -312,7 +312,7 @@ impl RunningReplica {
         self.settings.lock().is_tiered()
     }
 
-    /// Gives the running replica new settings. No actor restarts, and nothing has to be written first.
+    /// Applies new topic settings to the running replica, without restarting any actor or writing to disk first.
     pub async fn reconfigure(
         &self,
         context: &SharedReplicaDeps,
@@ -323,7 +323,7 @@ impl RunningReplica {
         let needs_housekeeping = config.needs_housekeeping_after(&self.plan.config());
         self.plan.set_config(config);
         if needs_housekeeping {
-            // A log actor that is down reads the configuration at its next start.
+            // Ignore a failure to send, because a log actor that is down reads the new settings when it restarts.
             let _ = self.log.complete(RunRetention);
         }
         tables::end(&self.handle, &self.supervisor, partition_plan).await?;

@@ -1,10 +1,10 @@
-//! Converts between a replica's plan, its record in the data directory, and its entry in the catalogue.
+//! Converts between a replica's `ReplicaStartSpec`, its record in the data directory, and its entry in the catalogue.
 
 use super::partition::ReplicaStartSpec;
 use duramen_metadata::cluster::{Catalogue, Hosted, ReplicaState, TopicSettings};
 use duramen_ops::data_dir::ReplicaRecord;
 
-/// Returns the plan from which a replica in `replicas.json` is restarted.
+/// Builds the specification for restarting a replica from its record in `replicas.json`.
 pub(super) fn plan_of(known: &ReplicaRecord) -> ReplicaStartSpec {
     ReplicaStartSpec {
         group: known.group,

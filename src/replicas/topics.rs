@@ -27,7 +27,7 @@ use std::time::Duration;
 pub struct NodeTopicService {
     pub(crate) partitions: LocalReplicaRegistry,
     pub(crate) groups: RaftGroupHealth,
-    /// The error message for producers if this node accepts no records. It says where to produce instead.
+    /// If this node is read-only, the error message that tells producers where to produce instead.
     pub read_only: Option<Arc<str>>,
 }
 

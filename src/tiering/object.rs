@@ -49,7 +49,8 @@ pub fn partition_prefix(cluster_id: &str, group: GroupId) -> String {
     format!("{cluster_id}/{topic}/{partition}")
 }
 
-/// The name of the empty object which says that the records before `start` were removed on purpose.
+/// Returns the name of the empty marker object that records a partition's start offset. The marker shows that the
+/// records before `start` were removed deliberately, and not lost.
 pub fn start_name(start: Offset) -> String {
     format!("{START}{:020}", start.0)
 }

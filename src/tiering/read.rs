@@ -42,7 +42,7 @@ impl PartitionHandle {
         let start = self.start_in(&*self.view()?);
         match self.tier_for(start) {
             Some(tier) if tier.start().is_none() => Err(self.inner.published.not_listed()),
-            // Read the start offset again, because a listing may have completed meanwhile.
+            // Read the start offset again, because a listing of the object store may have changed it meanwhile.
             Some(_) => Ok(self.start_offset()),
             None => Ok(start),
         }

@@ -40,7 +40,7 @@ const FINISHING_MAX: usize = 1_000;
 const REPORTED_AFTER: Duration = Duration::from_secs(2);
 /// The minimum interval between log messages about a transaction marker that cannot be delivered.
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
-/// The interval between searches for transactions that block readers.
+/// The interval between lookups of the transactional ids of long-open transactions, which block readers.
 const ID_LOOKUP_INTERVAL: Duration = Duration::from_secs(2);
 /// The maximum number of long-open transactions whose transactional ids are looked up at a time.
 const ID_LOOKUPS_MAX: usize = 100;
@@ -65,7 +65,7 @@ impl NodeTransactionCoordinators {
         });
     }
 
-    /// Waits until the internal topic exists, and creates it if a client needs it.
+    /// Waits until the transaction state topic exists. Creates the topic when a client first needs it.
     async fn until_topic(&self) {
         let mut catalogues = self.0.topics.control().watch();
         while self.topic().is_none() {
@@ -167,7 +167,7 @@ impl NodeTransactionCoordinators {
         id
     }
 
-    /// Returns a human-readable name of a participant.
+    /// Returns a human-readable name for a participant in a transaction, such as a partition.
     fn participant_name(&self, participant: &TransactionParticipant) -> String {
         let catalogue = self.0.topics.control().catalogue();
         match participant {

@@ -152,7 +152,7 @@ pub fn envelope(seen: &TappedMessage, clock: &dyn Clock) -> pb::Envelope {
     }
 }
 
-/// Returns the subject to explain, which is the node if the request names nothing.
+/// Returns the subject of an `explain` request. It defaults to the whole node.
 pub fn subject(request: Option<pb::explain_request::Subject>) -> Subject {
     match request {
         None | Some(pb::explain_request::Subject::Node(_)) => Subject::Node,

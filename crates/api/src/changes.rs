@@ -28,12 +28,12 @@ impl ChangeSet {
         }
     }
 
-    /// Moves the marked slots into `slots`. A slot may appear twice.
+    /// Moves the slot numbers of the changed partitions into `slots`. A slot number may appear twice.
     pub fn take(&self, slots: &mut Vec<u32>) {
         slots.append(&mut self.0.lock().slots);
     }
 
-    /// Returns `Ready` if any slot is marked, and otherwise registers the waker.
+    /// Returns `Ready` if any partition is marked as changed, and otherwise registers the waker.
     pub fn poll_marked(&self, cx: &Context<'_>) -> Poll<()> {
         let mut marked = self.0.lock();
         if !marked.slots.is_empty() {

@@ -140,7 +140,7 @@ impl ProducerSink {
             on_behalf_of: String::new(),
         };
         self.requests.send(request).await.map_err(|_| self.stream_ended_error())?;
-        // The permit is returned when the response arrives.
+        // Keep the in-flight permit taken. It is returned to the semaphore when the response arrives.
         permit.forget();
         self.next_id += 1;
         Ok(self.next_id - 1)

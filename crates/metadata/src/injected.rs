@@ -25,13 +25,13 @@ macro_rules! declare {
 }
 
 declare! {
-    /// A partition stores a batch after the marker of its transaction.
+    /// A partition stores a batch that arrives after its transaction's commit or abort marker.
     StoreLateBatches = "store-late-batches",
     /// A partition stores a duplicate of a transaction marker.
     StoreLateMarkers = "store-late-markers",
-    /// A coordinator accepts an older client's `EndTxn` on any connection.
+    /// A transaction coordinator accepts an older client's `EndTxn` even if it may be a delayed request.
     AcceptLateEnds = "accept-late-ends",
-    /// A coordinator accepts any epoch of a producer.
+    /// A transaction coordinator accepts any producer epoch, instead of fencing old ones.
     IgnoreEpochs = "ignore-epochs",
     /// `OffsetFetch` ignores `require_stable`.
     IgnoreRequireStable = "ignore-require-stable",
@@ -63,7 +63,7 @@ declare! {
     PositionsByName = "positions-by-name",
     /// A node reports a job's acknowledgement as successful, although it does not know the job's queue shard yet.
     SettleUnknownShards = "settle-unknown-shards",
-    /// A restored registry continues with the next schema id after those in its backup.
+    /// A restored schema registry continues right after the last schema id in its backup, and so may reuse ids.
     ReuseSchemaIds = "reuse-schema-ids",
     /// A schema registry stores a change although the registry was modified after the change was validated.
     IgnoreSchemaConflicts = "ignore-schema-conflicts",
@@ -96,7 +96,7 @@ pub fn inject(bug: InjectedBug) {
     assert!(INJECTED.set(bug).is_ok(), "a process can have only one injected bug");
 }
 
-/// Whether this process has the bug.
+/// Returns whether `bug` has been injected into this process.
 #[cfg(feature = "injected-bugs")]
 pub fn is_injected(bug: InjectedBug) -> bool {
     INJECTED.get() == Some(&bug)

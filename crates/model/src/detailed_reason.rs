@@ -34,7 +34,7 @@ detailed_reasons! {
     TransactionEnded = "TRANSACTION_ENDED",
     /// The batch conflicts with another transaction of its producer.
     TransactionConflict = "TRANSACTION_CONFLICT",
-    /// A single record exceeds the node's limit.
+    /// A single record exceeds the node's size limit.
     RecordTooLarge = "RECORD_TOO_LARGE",
     /// A plugin rejected the records, or failed.
     Plugin = "PLUGIN",

@@ -51,7 +51,7 @@ impl Membership {
         self.is_only_voter(replica) && self.learners.is_empty()
     }
 
-    /// Whether the replica is a majority by itself.
+    /// Returns whether the replica is the only voter, and so forms a majority by itself.
     pub fn is_only_voter(&self, replica: ReplicaId) -> bool {
         self.voters.len() == 1 && self.voters.contains(&replica) && self.outgoing.is_empty()
     }

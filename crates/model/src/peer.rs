@@ -98,7 +98,7 @@ pub struct CommitNotice {
 }
 
 impl CommitNotice {
-    /// Converts the notice into a heartbeat, for a node that does not accept notices.
+    /// Converts the commit notice into a Raft heartbeat, for a peer that does not support commit notices.
     pub fn to_heartbeat(self) -> PeerMessage {
         let Self { group, from, to, term, commit } = self;
         PeerMessage { commit, ..PeerMessage::new(group, PeerKind::Heartbeat, from, to, term) }

@@ -10,11 +10,11 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The maximum number of messages per recorder in a report. The newest are kept.
+/// The maximum number of messages that a crash report includes from each flight recorder. The newest are kept.
 pub const REPORT_MESSAGES_MAX: usize = 1024;
-/// The maximum number of recorders in a report, from the actor, its workers and its siblings.
+/// The maximum number of flight recorders in a crash report, counting those of the actor, its workers and its siblings.
 pub const REPORT_RECORDERS_MAX: usize = 16;
-/// The maximum number of past exits in a report. The latest are kept.
+/// The maximum number of earlier actor exits that a crash report lists. The latest are kept.
 pub const REPORT_EXITS_MAX: usize = 16;
 /// The maximum number of characters kept of a crash reason. A panic message could otherwise be arbitrarily long.
 const REASON_CHARS_MAX: usize = 2048;
@@ -80,7 +80,7 @@ pub struct CrashReport {
 /// The reason for a crash.
 #[derive(Debug, Clone, Serialize)]
 pub struct CrashReason {
-    /// `panic`, `failed`, `killed`, `hung` or `quarantined`.
+    /// The kind of crash: `panic`, `failed`, `killed`, `hung` or `quarantined`.
     pub kind: &'static str,
     /// The human-readable reason.
     pub text: String,
@@ -127,7 +127,7 @@ pub struct PastExit {
     pub path: String,
     /// The generation of the actor that exited.
     pub generation: u64,
-    /// `normal`, `panic`, `failed`, `killed`, `hung` or `abandoned`.
+    /// The kind of exit: `normal`, `panic`, `failed`, `killed`, `hung` or `abandoned`.
     pub kind: &'static str,
     /// The human-readable reason.
     pub text: String,

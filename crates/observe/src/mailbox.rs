@@ -22,12 +22,12 @@ impl Mailbox {
         Arc::new(Self { recorder: Arc::clone(recorder), waiting })
     }
 
-    /// The recorder of the actor.
+    /// Returns the flight recorder of the actor that owns this mailbox.
     pub fn recorder(&self) -> &Arc<Recorder> {
         &self.recorder
     }
 
-    /// Counts a message that is being put into the mailbox, until the guard is dropped.
+    /// Counts a new message as waiting in the mailbox, until the returned guard is dropped.
     pub fn post(self: &Arc<Self>) -> QueuedMessageGuard {
         self.waiting.fetch_add(1, Ordering::Relaxed);
         QueuedMessageGuard(Some(Arc::clone(self)))

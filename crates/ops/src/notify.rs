@@ -9,7 +9,7 @@ use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
-/// Sends notices to the service manager, if there is one.
+/// Reports the node's state to systemd with `sd_notify`. Does nothing if no service manager started the node.
 #[derive(Debug, Clone)]
 pub struct ServiceManagerNotifier {
     logger: Logger,

@@ -26,7 +26,7 @@ const FAIL_FAST_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 const ATTEMPT_DURATION_MIN: Duration = Duration::from_secs(3);
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(8);
-/// The minimum interval between two messages about retries.
+/// The minimum interval between two reports that a request is being retried.
 const REPORT_INTERVAL: Duration = Duration::from_secs(15);
 
 tokio::task_local! {
@@ -87,7 +87,7 @@ impl Patience {
         }
     }
 
-    /// Returns a budget of less than 30 seconds for each request.
+    /// Returns a retry budget with which each request succeeds or fails in less than 30 seconds.
     pub fn short(on_retry: impl Fn(&str) + Send + Sync + 'static) -> Self {
         Self { fail_fast: FailFastTimeoutScope::All, ..Self::long(on_retry) }
     }
@@ -114,7 +114,7 @@ pub(crate) struct BucketRetryState {
 }
 
 impl BucketRetryState {
-    /// Runs `attempt` until the store gives a definite response or the budget is spent.
+    /// Runs `attempt`, and retries it while the object store is unavailable, until the retry budget is spent.
     pub async fn run<T, F>(&self, attempt: impl Fn() -> F) -> Result<T, BackendError>
     where
         F: Future<Output = Result<T, BackendError>>,

@@ -73,7 +73,7 @@ impl SharedActorInstanceState {
         self.reason.lock().get_or_insert_with(|| Box::new(reason));
     }
 
-    /// Saves the current statistics, unless they have already been saved.
+    /// Saves the actor's current statistics as its statistics at exit. Only the first call has an effect.
     pub(super) fn save_final_stats(&self, recorder: &Recorder) {
         self.final_stats.lock().get_or_insert_with(|| {
             let reading = recorder.reading();
@@ -91,7 +91,7 @@ impl SharedActorInstanceState {
     }
 }
 
-/// Progress indicators that other threads can read.
+/// Counters from which other threads can tell whether an actor is making progress or hangs.
 #[derive(Default)]
 pub(super) struct ActorLivenessCounters {
     pub(super) last_acked_ping: AtomicU64,
@@ -119,7 +119,7 @@ impl Drop for PollInProgressGuard<'_> {
     }
 }
 
-/// The handle through which the tree controls an instance.
+/// The handle through which the supervision tree controls a running actor instance.
 pub(super) struct ActorInstanceHandle {
     pub(super) generation: u64,
     pub(super) control: mpsc::UnboundedSender<InstanceControlMessage>,
@@ -333,7 +333,7 @@ impl<A: Child> ActorInstanceStartArgs<A> {
     }
 }
 
-/// The limits for requests to one instance.
+/// The limits on the in-flight requests and the mailbox length of one actor instance.
 struct InstanceRequestLimits {
     account: Arc<InFlightRequests>,
     admission: Admission,

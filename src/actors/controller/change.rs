@@ -50,7 +50,7 @@ pub struct Control(Arc<ControllerHandleState>);
 pub struct ControlParts {
     /// The known leaders of all Raft groups.
     pub leadership: Arc<Leadership>,
-    /// The nodes that gossip sees.
+    /// The liveness of the nodes according to gossip.
     pub presence: PresenceBoard,
     /// The client for calls to other nodes.
     pub calls: Arc<dyn PeerCalls>,
@@ -69,14 +69,14 @@ struct ControllerHandleState {
     with_restoring: watch::Sender<Arc<Catalogue>>,
     catalogue: watch::Sender<Arc<Catalogue>>,
     users: Mutex<Arc<Users>>,
-    /// The offset after the last applied record.
+    /// The offset after the last record of the controller's log that was applied to the catalogue.
     applied: watch::Sender<Offset>,
     outcomes: Mutex<BTreeMap<Offset, CommandApplyResult>>,
     /// Whether this node has applied all catalogue changes that were committed before the node started.
     is_current: AtomicBool,
-    /// Whether a member reported that this node was removed.
+    /// Whether another node has reported that this node was removed from the cluster.
     is_removed: AtomicBool,
-    /// The reason why applying records has stopped, or `None` while it continues.
+    /// The reason why this node stopped applying the controller's log, or `None` if it has not stopped.
     halt_reason: Mutex<Option<String>>,
     in_flight_permits: Semaphore,
     confirmations: CatalogueFreshnessChecker,
@@ -170,7 +170,7 @@ impl Control {
         known.is_some_and(|known| known.led_here.is_some())
     }
 
-    /// Subscribes to the offset after the last applied record.
+    /// Returns a receiver that tracks the offset after the last record applied to the catalogue.
     pub fn applied(&self) -> watch::Receiver<Offset> {
         self.0.applied.subscribe()
     }
@@ -207,7 +207,7 @@ impl Control {
         self.0.applied.send_replace(replay.next());
     }
 
-    /// Applies `change` to the current catalogue, and publishes the result if there is one.
+    /// Calls `change` with the current catalogue, and publishes the new catalogue if it returns one.
     fn update_catalogue(
         &self,
         has_other_users: bool,

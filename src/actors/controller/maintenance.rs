@@ -98,7 +98,7 @@ pub(super) async fn run(
 struct ClusterMaintenanceTask {
     control: Control,
     logger: Logger,
-    /// The members that gossip does not see, each with the monotonic time at which it was first missed.
+    /// The members that are not alive according to gossip, each with the monotonic time at which this was first seen.
     unseen_since: BTreeMap<NodeId, Duration>,
     upgrade: ProtocolUpgradeTimer,
     /// The desired members that were last set for the controller's Raft group, with the group's term at that time.
@@ -108,7 +108,7 @@ struct ClusterMaintenanceTask {
     last_empty_plan_inputs: Option<(Arc<Catalogue>, NodeLiveness)>,
     balancer: Balancer,
     balance: BalanceParameters,
-    /// The time at which the usage in `balance` was requested.
+    /// The time at which the nodes were last asked for the usage figures in `balance`.
     measured_at: Option<Duration>,
 }
 
@@ -294,12 +294,13 @@ impl ClusterMaintenanceTask {
     }
 }
 
-/// The newer protocol that all members support, and the time at which this leader first saw that.
+/// Tracks a pending protocol upgrade: the newer version that all members support, and the time at which this leader
+/// first saw that they do.
 #[derive(Debug, Default)]
 struct ProtocolUpgradeTimer(Option<(u32, Duration)>);
 
 impl ProtocolUpgradeTimer {
-    /// Returns the protocol to switch to, once the switch has been possible for at least `after`.
+    /// Returns the protocol version to upgrade to, once the upgrade has been possible for at least `after`.
     fn due(&mut self, possible: Option<u32>, now: Duration, after: Duration) -> Option<u32> {
         let protocol = possible?;
         let since = match self.0 {
@@ -325,7 +326,7 @@ fn changed_group_report(
     if members.is_joint() {
         return None;
     }
-    // A report changes only the state of replicas that are joining or leaving the group.
+    // Skip the report if no replica is joining or leaving the Raft group, because it would change nothing.
     let is_member = |replica: &Replica| replica.state == ReplicaState::Member;
     if placement.is_some_and(|known| known.replicas.iter().all(is_member)) {
         return None;

@@ -429,7 +429,7 @@ async fn news_travels_by_multicast_alone_and_only_to_nodes_with_the_key() {
         plan.options.key = Some([key; 32]);
         start(plan)
     };
-    // No node knows the addresses of these two, and they know no addresses themselves.
+    // These two nodes have no address to join, and no node is given theirs, so only multicast can reach them.
     let listener = in_group("l", &[], 7);
     let stranger = in_group("x", &[], 8);
     listener.addr().await;

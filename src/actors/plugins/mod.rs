@@ -101,7 +101,7 @@ impl Plugins {
         Self { by_name: BTreeMap::new(), call_deadline }
     }
 
-    /// Adds a plugin that does not run yet.
+    /// Registers a plugin without starting its process.
     pub fn add(&mut self, name: &str, response_bytes_max: usize) -> Arc<Plugin> {
         let plugin = Arc::new(Plugin {
             name: name.into(),

@@ -9,9 +9,9 @@ use duramen_model::{PeerKind, PeerMessage, RaftIndex, ReplicaId, Term};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Ticks between two checks that the group has the replicas it should have.
+/// The number of ticks between checks that the Raft group's members match the desired replicas.
 const RECONCILE_TICKS: u64 = 4;
-/// The number of idle election timeouts after which a group quiesces.
+/// The time for which a Raft group must be idle before it quiesces (stops ticking), in election timeouts.
 const QUIET_AFTER_ELECTIONS: usize = 3;
 /// The number of election timeouts for which a node counts as starved of CPU time after a tick has fired late.
 const STARVED_ELECTIONS: u32 = 2;
@@ -117,7 +117,8 @@ impl RaftActor {
         !is_about_to || self.request_election_permit()
     }
 
-    /// Asks for permission to stand for election, which is refused while too many replicas of this node have it.
+    /// Tries to acquire a permit to stand for election. Returns `false` if too many of this node's replicas already
+    /// hold one.
     pub(super) fn request_election_permit(&mut self) -> bool {
         let permit = self.plan.leadership.stand(self.plan.group);
         self.election_permit = permit.map(|permit| (permit, self.ticks));

@@ -62,7 +62,7 @@ pub struct ReplicatorOptions {
     pub outbox: OutboxLimits,
     /// The maximum size of a frame in bytes, unless a single message is larger.
     pub frame_bytes: u64,
-    /// The timeout for establishing a connection and having it accepted.
+    /// The timeout for connecting to the peer, including the wait for the peer to accept the handshake.
     pub connect_timeout: Duration,
     /// The connection is closed when the peer accepts no frame for this long.
     pub silence_max: Duration,
@@ -126,7 +126,7 @@ impl Mail for Carry {
     }
 }
 
-/// Shows the individual messages, so that an election can be followed.
+/// Shows the individual Raft messages, so that a reader of the output can follow an election.
 impl fmt::Debug for Carry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Carry(")?;

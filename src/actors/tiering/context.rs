@@ -32,7 +32,8 @@ pub(crate) struct TieringActorDeps {
 }
 
 impl TieringActorDeps {
-    /// Waits until requests to the store may be made, and returns the cluster's id. Returns `None` if the node stops.
+    /// Waits until the cluster is bootstrapped and the node may use the object store. Returns the cluster id, or `None`
+    /// if the node is stopping.
     pub(super) async fn wait_for_cluster(&self) -> Option<String> {
         let mut catalogues = self.control.watch();
         let founded = catalogues.wait_for(|catalogue| catalogue.is_founded()).await;

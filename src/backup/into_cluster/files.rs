@@ -1,4 +1,4 @@
-//! Transfers the files of one partition from the store to a node.
+//! Transfers the backup files of one partition from the object store to a node, during a restore.
 
 use super::ClusterRestoreRun;
 use super::calls::RestoreConnection;

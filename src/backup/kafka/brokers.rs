@@ -45,7 +45,7 @@ pub(super) struct SourceKafkaClient<'s> {
     quota_reported_at: Cell<Option<Instant>>,
 }
 
-/// The selected topics, as reported by one broker.
+/// The metadata of the topics selected for the backup, as reported by one Kafka broker.
 pub(super) struct SourceTopicListing {
     /// The addresses of all live brokers.
     pub brokers: Vec<String>,
@@ -54,7 +54,7 @@ pub(super) struct SourceTopicListing {
     /// it.
     pub coordinators: Vec<SourcePartitionLeader>,
     pub not_copied: Vec<String>,
-    /// The patterns of the selection that match no topic.
+    /// The user's patterns for topics to include that match no topic.
     pub unmatched_inclusions: Vec<String>,
     pub unmatched_exclusions: Vec<String>,
 }

@@ -37,7 +37,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// The maximum time that a backup step waits for confirmation by a majority.
+/// The maximum time that a backup step waits for confirmation by a majority of a Raft group.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(10);
 /// The approximate size of one read response.
 const READ_BYTES: usize = 1 << 20;

@@ -85,7 +85,7 @@ fn directories(root: &Path) -> io::Result<Vec<String>> {
 }
 
 impl UploadedBackupFiles {
-    /// Creates the upload state without blocking.
+    /// Creates the handle to the node's staging area for uploaded backup files. Does not block.
     pub fn new(disk: Arc<dyn Disk>, space: Arc<SpaceAccount>, settings: &Settings) -> Self {
         let root = settings.data_dir.join(DIRECTORY);
         let free_bytes_min = settings.log.reserve_free_bytes.bytes().saturating_add(SPARE_BYTES);
@@ -153,7 +153,7 @@ impl LockedPartitionUploadDir<'_> {
         self.disk().exists(&self.directory.join(HARD_STATE_FILE))
     }
 
-    /// Appends to a file. A write at position 0 starts the file from scratch.
+    /// Appends bytes to a file that is being uploaded. A write at position 0 restarts the file's upload.
     pub fn write(&self, name: &str, position_bytes: u64, bytes: &[u8]) -> Result<(), UploadError> {
         let disk = self.disk();
         let path = self.path(name, PART);

@@ -29,7 +29,7 @@ pub(crate) trait ColdFilePeerClient: Send + Sync {
     ) -> BoxFuture<'_, Result<Bytes, String>>;
 }
 
-/// The node-wide context for handling old records.
+/// The state that all replicas of a node share for the retention and compaction of their records.
 #[derive(Default)]
 pub(crate) struct RecordLifecycleContext {
     /// The node's compactor. It is `None` for a standalone log outside a node, which never requests compaction.

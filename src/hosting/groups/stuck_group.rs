@@ -15,7 +15,7 @@ const TIMING_TOLERANCE: Duration = Duration::from_secs(15);
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct LastGroupActivity {
     pub exit: Option<MemberDepartureReason>,
-    /// The time since the last commit.
+    /// The time since the group last committed an offset.
     pub commit_age: Option<Duration>,
 }
 
@@ -23,7 +23,7 @@ pub(crate) struct LastGroupActivity {
 #[derive(Debug, Clone)]
 pub(crate) struct StuckGroupAlert {
     pub condition: Condition,
-    /// The monotonic time since which records have waited without a commit.
+    /// The monotonic time since which records have been waiting without an offset commit.
     stuck_since: Duration,
     /// Whether the stuck member has dropped out and left the group empty.
     has_dropped_out: bool,

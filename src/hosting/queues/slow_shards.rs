@@ -12,7 +12,7 @@ use std::time::Duration;
 /// within this period.
 const SLOW_PERIOD: Duration = Duration::from_secs(30);
 
-/// The monotonic time at which each shard was last late, by namespace and shard number.
+/// The monotonic time of each queue shard's most recent late response, keyed by namespace and shard number.
 #[derive(Debug, Default)]
 pub(crate) struct SlowQueueShards(Mutex<BTreeMap<(TopicName, u32), Duration>>);
 
@@ -27,7 +27,7 @@ impl SlowQueueShards {
         }
     }
 
-    /// Returns a symptom for each shard that was late recently, and forgets the others.
+    /// Returns a symptom for each queue shard that responded late recently, and removes all older entries.
     pub fn symptoms(&self, now: Duration) -> Vec<Symptom> {
         let mut shards = self.0.lock();
         shards.retain(|_, late_at| now.saturating_sub(*late_at) < SLOW_PERIOD);

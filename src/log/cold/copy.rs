@@ -48,7 +48,7 @@ impl ColdStore {
         Ok(read.map(|read| read.share(0..bytes as usize)).unwrap_or_default())
     }
 
-    /// Returns the files of `list` that this replica does not have. Compares only names. Blocks.
+    /// Returns the cold files in `list` that this replica lacks, judging only by file name. Blocks on disk I/O.
     ///
     /// # Errors
     /// When the directory cannot be read.

@@ -54,11 +54,11 @@ pub enum Wait {
     NothingNew,
     /// All new records are in the open segment.
     OpenSegment { bytes: u64 },
-    /// The next sealed segment reaches beyond the stable offset.
+    /// The next sealed segment extends beyond the last stable offset, so it must wait for an open transaction.
     OpenTransaction { stable: Offset },
     /// The next sealed segment is younger than [`Rules::lag_min`].
     TooYoung { bytes: u64 },
-    /// Too small a share of the bytes is dirty.
+    /// The ratio of uncompacted bytes is below the minimum for a compaction run.
     BelowRatio { ratio: f64, ratio_min: f64 },
 }
 

@@ -86,7 +86,7 @@ impl JournalFilePins {
         self.written_bytes += bytes;
     }
 
-    /// Returns the logs that should sync now. Each log is returned only once.
+    /// Returns the logs that are due to sync their own segments, and removes them from the schedule.
     pub fn take_due(&mut self) -> Vec<LogKey> {
         let mut due = Vec::new();
         while self.by_due.first().is_some_and(|(at, _)| *at <= self.written_bytes) {

@@ -7,7 +7,8 @@ use bytes::{Buf, BufMut, Bytes};
 use crc32c::crc32c;
 use duramen_model::{RaftIndex, Term};
 
-/// The alignment of rounds in a file, which ensures that writing a round touches no sector of the previous round.
+/// The alignment of each round (group commit) in a journal file. It ensures that writing a round never touches a disk
+/// sector of the previous round.
 pub(super) const ALIGN_BYTES: u64 = 512;
 pub(super) const HEADER_BYTES: usize = 28;
 /// The size of the header that precedes each log entry's payload in the journal.
@@ -97,7 +98,7 @@ impl<'a> JournaledLogEntry<'a> {
         let index = header.get_u64();
         let payload = rest.get(..header.get_u32() as usize)?;
         let kind = header.get_u8();
-        // A frame cannot hold a term or an index above `i64::MAX`.
+        // Reject a term or an index above `i64::MAX`, because a log frame cannot store it.
         (term.max(index) <= i64::MAX as u64).then_some(())?;
         let term = Term(term);
         let index = RaftIndex(index);

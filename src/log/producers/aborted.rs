@@ -21,9 +21,9 @@ pub(super) struct AbortedTransactionRange {
 
 #[derive(Clone)]
 struct AbortedTransactionBlock {
-    /// The lowest first offset of the block's ranges.
+    /// The lowest offset at which any transaction in this block begins.
     first: Offset,
-    /// The ranges. There is at least one.
+    /// The offset ranges of the block's aborted transactions. The list is never empty.
     ranges: Arc<Vec<AbortedTransactionRange>>,
 }
 
@@ -37,7 +37,7 @@ pub struct Aborted {
 /// The aborted transactions that overlap a range of offsets; see [`Aborted::within`].
 #[derive(Debug, Default)]
 pub struct AbortedWithin {
-    /// The ranges, sorted by producer id and first offset.
+    /// The offset ranges of the aborted transactions, sorted by producer id and first offset.
     ranges: Vec<AbortedTransactionRange>,
 }
 

@@ -14,7 +14,7 @@ pub const BATCHES_KEPT: usize = 5;
 /// The result of checking a batch's epoch and sequence numbers against the producer table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// The batch is the producer's next one.
+    /// The batch is new, and continues the producer's sequence.
     New,
     /// The batch is already stored. Respond as if it had been stored now.
     Duplicate {
@@ -39,7 +39,7 @@ pub enum Verdict {
     },
 }
 
-/// A batch that was stored.
+/// A recently stored batch of a producer, which is remembered to detect duplicates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct RecentProducerBatch {
     pub first_sequence: i32,
@@ -48,7 +48,7 @@ pub(super) struct RecentProducerBatch {
     pub max_timestamp: Timestamp,
 }
 
-/// The state of one producer, which has at least one batch.
+/// The epoch and the most recent batches of one producer. It always holds at least one batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ProducerSequenceState {
     pub epoch: i16,
@@ -67,7 +67,7 @@ impl ProducerSequenceState {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProducerTable {
     pub(super) producers_max: u32,
-    /// All batches below this offset are applied.
+    /// The offset below which all batches of the log have been applied to this table.
     pub(super) applied: Offset,
     pub(super) producers: BTreeMap<i64, ProducerSequenceState>,
     /// The ids of the non-transactional producers in eviction order, keyed by the base offset of their last batch.

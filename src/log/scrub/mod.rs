@@ -22,10 +22,10 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The approximate number of bytes that one step reads.
+/// The approximate number of bytes that one step of an integrity check reads.
 const STEP_BYTES: usize = 1 << 20;
 
-/// The files of one replica.
+/// Gives integrity checks access to the files of one replica.
 #[derive(Debug, Clone)]
 pub struct ReplicaFileSet {
     /// The replica's log segments.
@@ -71,16 +71,16 @@ pub enum FileCheckOutcome {
     Intact,
     /// All records match their checksums, but an index was wrong. The log's next checkpoint rewrites it.
     IndexDamaged,
-    /// The records before `offset` are intact, and the next one is not.
+    /// The file is damaged at `offset`. All earlier records are intact.
     Damaged {
         /// The first offset that cannot be read.
         offset: Offset,
         /// A description of the damage.
         reason: String,
     },
-    /// The log has removed or replaced the file meanwhile.
+    /// The log removed or replaced the file during the check.
     Replaced,
-    /// The file cannot be read now, for a reason that says nothing about its content.
+    /// The file cannot be read at the moment, but the error does not indicate damage.
     Unknown(String),
 }
 
@@ -137,7 +137,7 @@ impl ReplicaFileSet {
 }
 
 impl FileCheck {
-    /// Checks the next part of the file. Blocks.
+    /// Verifies the next part of the file. Blocks on disk I/O.
     pub fn step(&mut self) -> FileCheckStepOutcome {
         // Retry once, because a device may fail a read and then succeed on the same sector.
         let error = match self.read().or_else(|_| self.read()) {

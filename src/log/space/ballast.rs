@@ -78,7 +78,8 @@ impl BallastFile {
         true
     }
 
-    /// Resizes the file to its wanted size, or removes it if that is 0. Does nothing if the disk is full. Blocks.
+    /// Resizes the ballast file to `target_bytes`, or removes the file if `target_bytes` is 0. Does nothing if the disk
+    /// is full. Blocks on disk I/O.
     pub fn restore(&self) -> Result<(), LogError> {
         let _resizing = self.resizing.lock();
         match self.resize() {

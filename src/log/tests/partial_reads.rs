@@ -1,4 +1,4 @@
-//! Reads that end inside a frame.
+//! Tests of reads that return only some of the batches in a log frame.
 
 use super::harness::*;
 use crate::log::batch::{self, PREFIX_BYTES};

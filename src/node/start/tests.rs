@@ -9,7 +9,8 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Returns the seed that a node's partitions and services get. The clock shows the same time at every start.
+/// Returns the random seed that a starting node gives to its partitions and services. The node's clock shows the same
+/// time in every call.
 fn seed_of_start(data_dir: &Path, seed: Option<u64>) -> u64 {
     let mut settings = Settings { data_dir: data_dir.into(), ..Settings::default() };
     let any_port = (Ipv4Addr::LOCALHOST, 0).into();

@@ -54,7 +54,7 @@ pub(super) fn decode(
 
 fn payload_bytes(record: &Record) -> usize {
     let part = |payload: &Option<duramen_model::Payload>| payload.as_deref().map_or(0, <[u8]>::len);
-    // Even an empty header takes memory.
+    // Count the size of the struct too, because even an empty record header takes memory.
     let header = |h: &Header| size_of::<Header>() + h.key.len() + part(&h.value);
     let headers: usize = record.headers.iter().map(header).sum();
     part(&record.key) + part(&record.value) + headers

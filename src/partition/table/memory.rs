@@ -33,12 +33,12 @@ impl IndexMemory {
         self.bytes_max.saturating_sub(self.used.load(Ordering::Relaxed))
     }
 
-    /// Records that an index has changed its size.
+    /// Updates the total memory use after a key index has changed its size from `before` to `after` bytes.
     pub(super) fn record_resize(&self, before: usize, after: usize) {
         self.used.fetch_add(after.wrapping_sub(before), Ordering::Relaxed);
     }
 
-    /// Evicts indexes until the total is within the limit. Must be called without holding the lock of any index.
+    /// Evicts key indexes until their total memory use is within the limit. The caller must not hold any index's lock.
     pub(super) fn enforce(&self) {
         let is_over = || self.used.load(Ordering::Relaxed) > self.bytes_max;
         if !is_over() {

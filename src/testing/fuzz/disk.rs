@@ -112,7 +112,7 @@ pub(super) fn reference_log() -> &'static ReferenceLogFixture {
     })
 }
 
-/// The files after an input's edits.
+/// The files of the reference log after the edits in a fuzz input have been applied.
 #[derive(Debug, Default)]
 pub(super) struct EditedLogFiles {
     pub files: FilesByName,

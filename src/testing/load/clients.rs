@@ -1,4 +1,4 @@
-//! The clients of a load: producers that give every record a unique name, and consumers that tail the log.
+//! The load generator's clients: producers that give every record a unique name, and consumers that tail the log.
 
 use super::ledger::{Ledger, LoadRecordId};
 use super::{LoadGeneratorTarget, LoadPlan};
@@ -27,7 +27,7 @@ pub(super) struct LoadGeneratorSharedState {
     /// A connection counter, used to rotate through the nodes.
     connection_count: AtomicUsize,
     plan: LoadPlan,
-    /// Distinguishes this load's records from those of others.
+    /// An id that distinguishes this load generator's records from those of other load generators.
     run_id: u64,
     pub(super) stop: AtomicBool,
     /// Whether the test has dropped the load without calling `finish`, in which case no ledger is needed.
@@ -142,7 +142,7 @@ pub(super) async fn run(shared: Arc<LoadGeneratorSharedState>, wait_timeout: Dur
     ledger
 }
 
-/// The current end of the log. Retries until it is known.
+/// Fetches the log's current end offset, and retries until it succeeds.
 async fn end_of_log(shared: &LoadGeneratorSharedState) -> u64 {
     loop {
         let described = async { shared.connect().await?.describe(&shared.target.topic).await };

@@ -38,7 +38,7 @@ pub(super) struct AuditHashChainsByNode {
     omitted_problems: u64,
 }
 
-/// The node that wrote a line.
+/// The node that wrote a line of the audit log.
 #[derive(Debug, Clone)]
 pub(super) struct AuditEntrySourceNode {
     /// The node's id, such as `n2`. The node uses it as the key of its records in the audit topic.
@@ -245,7 +245,7 @@ impl AuditHashChainsByNode {
         })
     }
 
-    /// Returns a summary of each node's lines.
+    /// Returns a summary of the audit lines that were read for each node.
     ///
     /// # Errors
     /// Fails if a line is missing, damaged or out of order.

@@ -18,7 +18,7 @@ const WAITING_RESPONSES_MAX: usize = 64;
 /// The builder stops waiting for a request's missing messages once the node has sent this many newer actor messages.
 const MESSAGE_LAG_MAX: u64 = 16_384;
 
-/// The message that is still missing before a response can be drawn.
+/// The actor message that the tap must still deliver before a request's diagram can be drawn.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum MessageAwaitedByDiagram {
     /// The message with this id.
@@ -308,7 +308,7 @@ mod tests {
         Envelope { answer: Some("ok".into()), answered_after_ns, ..of.clone() }
     }
 
-    /// Returns `pump` and the messages that follow from it.
+    /// Returns the actor messages of one log flush, starting with the message `pump` that causes it.
     fn flush_from(pump: Envelope) -> Vec<Envelope> {
         let id = pump.id;
         let at = pump.sent_ns / 1000;

@@ -127,7 +127,7 @@ impl BenchServer {
         Ok(target)
     }
 
-    /// Starts the echo server for the baseline.
+    /// Starts the echo server, which the benchmark measures as a baseline for comparison with a node.
     pub async fn start_echo() -> Result<Self, BenchError> {
         let mut child = Command::new(own_program()?)
             .args(["bench", "echo-server"])

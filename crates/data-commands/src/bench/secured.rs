@@ -23,7 +23,7 @@ use tempfile::TempDir;
 /// The security configuration of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BenchSecurityMode {
-    /// A token over a plain connection, and access control.
+    /// Access control without TLS. A token identifies the client.
     Access,
     /// Mutual TLS and access control. The certificate identifies the client.
     Tls,

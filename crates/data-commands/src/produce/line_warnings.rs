@@ -5,7 +5,7 @@ use crate::input::unicode_of;
 
 const DECODING_FLAGS: &str = "--input csv and --input jsonl";
 
-/// Tracks which notes have been returned, so that each appears only once.
+/// Generates notes that warn the user about suspicious input lines. Each kind of note is returned only once.
 #[derive(Debug, Default)]
 pub struct InputLineWarnings {
     has_noted_crlf: bool,

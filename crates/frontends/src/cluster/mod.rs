@@ -95,7 +95,7 @@ pub struct ClusterView {
     pub control: Arc<dyn ControlApi>,
     /// The known leader of each Raft group.
     pub leadership: Arc<Leadership>,
-    /// The nodes that gossip sees.
+    /// The liveness of the nodes according to gossip.
     pub presence: PresenceBoard,
     /// The connections to other nodes. They reveal a lost node earlier than gossip does.
     pub peers: Arc<dyn Connections>,

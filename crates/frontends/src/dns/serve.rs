@@ -58,7 +58,7 @@ pub struct DnsFrontend {
     pub control: Arc<dyn ControlApi>,
     /// The directory of registered services, or `None` if the node has none.
     pub directory: Option<Arc<dyn DirectoryApi>>,
-    /// The records from the node's record file.
+    /// The DNS records that were loaded from the node's record file.
     pub records: Arc<ArcSwap<DnsRecordFile>>,
     /// The upstream server for names that this node does not serve. If `None`, queries for such names are refused.
     pub upstream: Option<SocketAddr>,

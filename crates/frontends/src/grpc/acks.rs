@@ -32,7 +32,7 @@ pub trait ProduceStreamProtocol: Send + Unpin + 'static {
     /// The data retained from a request until its response is sent.
     type Tag: Copy + Send + Unpin;
 
-    /// Extracts the data to retain from a request.
+    /// Extracts the data that must be kept to build the request's response.
     fn tag(&self, request: &Self::Request) -> Self::Tag;
 
     /// Returns a request's *lane*, a key that identifies its partition. Requests in the same lane must stay in order,
@@ -82,7 +82,7 @@ pub struct ProduceResponseStream<D: ProduceStreamProtocol> {
     pauses: PartitionsInProduceBackoff,
     drain: DrainPoller,
     calls: Arc<RequestMetricsRecorder>,
-    /// The method and trace context under which each request is recorded.
+    /// The gRPC method and the trace context for each request's metrics and traces.
     labels: CallMethodAndTraceContext,
 }
 
@@ -110,7 +110,7 @@ impl<D: ProduceStreamProtocol> ProduceResponseStream<D> {
         }
     }
 
-    /// Reads requests until none is ready or the queue is full.
+    /// Reads incoming requests until no more are available or the queue of outstanding requests is full.
     fn read(&mut self, cx: &mut Context<'_>) {
         while matches!(self.input, RequestStreamState::Open)
             && self.outstanding.len() < self.outstanding_max
@@ -188,7 +188,8 @@ impl<D: ProduceStreamProtocol> ProduceResponseStream<D> {
         }
     }
 
-    /// Proposes a request, unless it would overtake one that was rejected with a retriable error.
+    /// Proposes a request to its partition. To preserve ordering, rejects the request instead if it would overtake an
+    /// earlier one that failed with a retriable error.
     fn propose(
         &mut self,
         request: Result<D::Request, Refusal>,

@@ -154,11 +154,11 @@ pub struct GrpcFrontend {
     pub limits: RpcLimits,
     /// The service for other nodes, or `None` if the node has no peers.
     pub peer: Option<PeerService>,
-    /// The node's cluster, or `None` if it belongs to none.
+    /// Access to the cluster's state, or `None` if the node belongs to no cluster.
     pub cluster: Option<GrpcClusterDeps>,
     /// The administrative services, if the port has any.
     pub admin: Option<Arc<dyn AdminServices>>,
-    /// The consumer groups, if the node has them.
+    /// The dependencies of the consumer group service, or `None` if the port does not offer that service.
     pub groups: Option<GroupsServiceDeps>,
     /// The work queue, if the node has one.
     pub queue: Option<Arc<dyn QueueApi>>,
@@ -223,7 +223,7 @@ impl GrpcFrontend {
         served
     }
 
-    /// Returns the client services as gRPC-Web, for the HTTP port.
+    /// Returns an endpoint through which the HTTP port serves the client-facing gRPC services as gRPC-Web.
     pub(crate) fn web(self, drain: GracefulShutdownSignal) -> GrpcWebEndpoint {
         GrpcWebEndpoint::new(move || self.for_clients(&drain))
     }
@@ -312,7 +312,7 @@ impl GrpcFrontend {
     }
 }
 
-/// An accepted connection, with the metrics that count its bytes.
+/// An incoming connection to the gRPC port, with the metrics that count its bytes.
 struct AcceptedGrpcConnection {
     stream: MaybeTlsStream,
     metrics: Arc<ProtocolMetrics>,

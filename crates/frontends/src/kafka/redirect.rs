@@ -37,7 +37,7 @@ impl CurrentLeader {
 /// Collects the leaders to which one response redirects the client, so that the response can include their addresses.
 #[derive(Debug, Default)]
 pub struct LeaderRedirects {
-    /// The deadline for waiting for elections, shared by all partitions of the response.
+    /// The time until which the response may wait for leader elections. All its partitions share this deadline.
     until: Option<Instant>,
     nodes: Vec<Broker>,
 }
@@ -84,7 +84,7 @@ impl LeaderRedirects {
         }
     }
 
-    /// Ends a response, with the leaders' addresses as its first tagged field if there are any.
+    /// Writes the tagged fields that end a response. They contain the leaders' addresses, if any were collected.
     pub fn end(&self, writer: &mut KafkaFieldWriter) {
         if self.nodes.is_empty() {
             writer.end_struct()

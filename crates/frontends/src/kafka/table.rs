@@ -34,14 +34,14 @@ pub struct KafkaApiSpec {
     pub key: ApiKey,
     /// The oldest and the newest supported version.
     pub versions: (i16, i16),
-    /// The first flexible version; see `fields.rs`.
+    /// The first version that uses Kafka's flexible encoding, with compact lengths and tagged fields. See `fields.rs`.
     pub flexible_from: i16,
     /// The permission that the caller needs, checked before anything else is done.
     pub needed: RequiredAccess,
     pub serve: KafkaApiHandler,
 }
 
-/// The way in which a request is served.
+/// The handler of a Kafka request type. The variant determines whether it waits for earlier requests.
 pub enum KafkaApiHandler {
     /// The request starts immediately, without waiting for the responses to earlier requests.
     Pipelined(
@@ -238,12 +238,12 @@ impl KafkaApiSpec {
         (self.versions.0..=self.versions.1).contains(&version)
     }
 
-    /// Whether messages of this version are flexible.
+    /// Returns whether this version uses Kafka's flexible encoding, with compact lengths and tagged fields.
     pub fn is_flexible(&self, version: i16) -> bool {
         version >= self.flexible_from
     }
 
-    /// Checks the lengths in a request, and decodes it.
+    /// Decodes a request, after validating the length prefixes of its fields.
     pub fn decode<Q: Decodable + RequestLayout>(
         &self,
         request: &KafkaRequest,

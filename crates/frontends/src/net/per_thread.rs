@@ -9,7 +9,7 @@ thread_local! {
     static THREAD: Arc<()> = Arc::default();
 }
 
-/// One value for each thread that uses it.
+/// A container that holds a separate value for each thread that accesses it.
 #[derive(Debug, Default)]
 pub struct PerThread<T>(Mutex<Vec<(Weak<()>, Arc<T>)>>);
 

@@ -9,9 +9,9 @@ use rustls::pki_types::CertificateDer;
 use std::sync::Arc;
 use x509_parser::prelude::{GeneralName, X509Certificate};
 
-/// The prefix of a client's URI.
+/// The prefix of the URI with which a certificate names a client.
 pub(super) const CLIENT: &str = "duramen://";
-/// The prefix of a node's URI.
+/// The prefix of the URI with which a certificate names a node.
 pub(super) const PEER: &str = "duramen://peer/";
 /// The maximum length of a client or node name in a certificate, in bytes.
 const NAME_BYTES_MAX: usize = 256;
@@ -19,9 +19,9 @@ const NAME_BYTES_MAX: usize = 256;
 /// The client and the node that a certificate names in its `duramen://` URIs or its common name.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Identity {
-    /// The name of the client.
+    /// The client name in the certificate, if it has one.
     pub subject: Option<Arc<str>>,
-    /// The name of the node.
+    /// The node name in the certificate, if it has one.
     pub peer: Option<Arc<str>>,
 }
 

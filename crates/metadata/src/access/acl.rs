@@ -11,9 +11,9 @@ use super::policy::{
     ANYONE, Effect, Policy, PolicyError, Rule, is_field, is_object, sanitize_name,
 };
 
-/// The object of an ACL for every topic. Unlike `*`, it does not cover the cluster.
+/// The ACL object (the resource pattern) that matches every topic. Unlike `*`, it does not cover the cluster.
 pub(super) const ALL_TOPICS: &str = "topic:*";
-/// The object of an ACL that covers the cluster but no topic.
+/// The ACL object (the resource pattern) that matches the cluster but no topic.
 pub(super) const CLUSTER: &str = "cluster:*";
 /// The maximum length of a group name or a transactional id in an ACL.
 const NAME_BYTES_MAX: usize = 255;
@@ -28,7 +28,8 @@ pub enum Named {
 }
 
 impl Named {
-    /// Splits an object such as `group:shop` into its kind and its name.
+    /// Splits an ACL object such as `group:shop` into its resource kind and name. Returns `None` if it names neither a
+    /// group nor a transactional id.
     pub fn split(object: &str) -> Option<(Self, &str)> {
         match Resource::split(object)? {
             (Resource::Named(named), name) => Some((named, name)),
@@ -36,7 +37,7 @@ impl Named {
         }
     }
 
-    /// Formats an object of this kind for errors and the audit log.
+    /// Formats a resource of this kind, for example as `group:shop`, for error messages and the audit log.
     pub fn object(self, name: &str) -> String {
         let name = &name[..name.floor_char_boundary(NAME_BYTES_MAX)];
         format!("{}:{}", Resource::Named(self).name(), name.escape_debug())

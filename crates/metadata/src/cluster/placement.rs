@@ -12,12 +12,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The maximum number of voters in the controller's group. More voters would make the group slower, not safer.
 const CONTROLLER_VOTERS_MAX: usize = 7;
-/// The maximum number of replicas that may join at once. Each of them copies a partition over the network.
+/// The maximum number of new replicas that may be joining their Raft groups at once. Each of them copies a partition
+/// over the network.
 const JOINING_MAX: usize = 64;
 /// The node label that names a node's rack. The planner spreads each partition's replicas across racks.
 const RACK: &str = "rack";
 
-/// The state of the nodes, as the planner sees it.
+/// The nodes, grouped by whether they are reachable, as input for planning the placement of replicas.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeLiveness {
     /// Nodes that are alive.
@@ -239,7 +240,7 @@ impl<'a> PlacementPlanner<'a> {
         })
     }
 
-    /// Returns the next repair step for one partition. No repair is possible without a majority.
+    /// Returns the next step that repairs a partition's placement. Repairs need a majority of its voters to be alive.
     fn repair_partition(
         &self,
         group: GroupId,

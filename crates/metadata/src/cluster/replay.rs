@@ -12,7 +12,7 @@ const SNAPSHOT_COMMANDS: u64 = 1_000;
 /// The total size of commands after which a new snapshot is written.
 const SNAPSHOT_BYTES: u64 = 1 << 20;
 
-/// Folds records into a catalogue, in the order of their offsets.
+/// Builds the catalogue by applying the records of the controller's log in offset order.
 #[derive(Debug, Clone)]
 pub struct CatalogueLogReplayer {
     /// The catalogue built so far. If the log does not start at offset 0, this is `None` until the first snapshot.
@@ -35,7 +35,7 @@ pub enum RecordReplayOutcome {
     Skipped,
 }
 
-/// The reason why no more records can be applied.
+/// An error that stops the replay of the controller's log.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReplayError {
     /// A record cannot be read.
@@ -98,7 +98,7 @@ impl CatalogueLogReplayer {
         &self.users
     }
 
-    /// The offset of the next record.
+    /// Returns the offset of the next record to apply.
     pub fn next(&self) -> Offset {
         self.next
     }

@@ -37,7 +37,7 @@ pub enum Quantity {
 
 /// The criteria by which the values of a quantity count as a deviation from its baseline.
 struct AnomalyThresholds {
-    /// The minimum ratio of a value to the median.
+    /// The minimum ratio of a value to the baseline's median for the value to count as unusual.
     factor: f32,
     /// The minimum amount by which a value must exceed the median. `factor` alone would flag harmless values when the
     /// median is close to zero.
@@ -100,7 +100,8 @@ impl RollingBaseline {
         Self { latest, history: VecDeque::new(), learned: 0, unusual: 0, rounds: None }
     }
 
-    /// Records one measurement, which may have no value. Returns the current deviation from the baseline, if any.
+    /// Records one measurement, with `None` if no value was available. Returns the current deviation from the baseline,
+    /// if any.
     pub fn observe(&mut self, value: Option<f32>) -> Option<Departure> {
         let Departure { quantity, usual, threshold, .. } = self.latest;
         let unusual = value.filter(|value| *value > threshold);

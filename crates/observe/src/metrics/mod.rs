@@ -22,7 +22,7 @@ use std::time::Duration;
 pub enum RefusedFor {
     /// Too many requests are in progress.
     Messages,
-    /// Too many bytes are in progress.
+    /// The total size of the requests in progress is too large.
     Bytes,
     /// The mailbox is full.
     Mailbox,
@@ -145,7 +145,7 @@ impl Default for FlushHistograms {
 }
 
 impl LogMetrics {
-    /// The histograms of flushes, created at the first use.
+    /// Returns the flush histograms, which are allocated on first use.
     pub fn flushes(&self) -> &FlushHistograms {
         self.flushes.get_or_init(Box::default)
     }
@@ -187,7 +187,7 @@ impl LogMetrics {
     }
 }
 
-/// The metrics that a node counts as things happen.
+/// The node's metrics that are updated with each event, as opposed to those that are collected on request.
 #[derive(Debug, Default)]
 #[allow(missing_docs, reason = "the catalogue says what each is")]
 pub struct Metrics {
@@ -202,7 +202,7 @@ pub struct Metrics {
 
 /// A source of all of a node's metrics. It can be read from any thread, without sending a message to an actor.
 pub trait MetricsSource: Send + Sync + 'static {
-    /// All metrics at this moment.
+    /// Returns the current values of all metrics.
     fn snapshot(&self) -> Snapshot;
 }
 

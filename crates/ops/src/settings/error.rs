@@ -39,13 +39,13 @@ pub enum SettingProblem {
     #[error("unknown environment variable {variable}{hint}")]
     UnknownVariable {
         variable: String,
-        /// Names the most similar known variable; empty if there is none.
+        /// A hint that suggests the most similar known environment variable, or an empty string if there is none.
         hint: String,
     },
     /// A value has the wrong type.
     #[error("{origin}: {key} is {found}: expected {expected}")]
     WrongKind {
-        /// The origin of the value.
+        /// The place where the value was set, such as a file or an environment variable.
         origin: Origin,
         /// The dotted key.
         key: &'static str,
@@ -57,7 +57,7 @@ pub enum SettingProblem {
     /// A value has the right type, but is not allowed.
     #[error("{origin}: {key} is {value}: {rule}")]
     Forbidden {
-        /// The origin of the value.
+        /// The place where the value was set, such as a file or an environment variable.
         origin: Origin,
         /// The dotted key.
         key: &'static str,

@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-/// The error for a `~` if the home directory is unknown.
+/// The error message for a path that starts with `~` when the home directory is unknown.
 pub const HOMELESS: &str =
     "~ stands for the home directory, but HOME does not name one; write the full path";
 

@@ -25,7 +25,7 @@ struct ProtoSourcePrinter {
     depth: usize,
     syntax: Syntax,
     order: DeclarationOrder,
-    /// The full names of the map entries that are printed as messages.
+    /// The full names of the map entry types that are printed as explicit messages instead of as `map<K, V>`.
     explicit_map_entries: BTreeSet<String>,
 }
 

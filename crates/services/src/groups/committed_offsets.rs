@@ -23,7 +23,7 @@ pub(super) struct CommittedOffsetEntry {
     /// The id of the offset's topic. Older records do not store it, so for them it is `None` until
     /// [`Group::reconcile`] fills it in.
     pub topic: Option<TopicId>,
-    /// Whether the record includes the topic id.
+    /// Whether the log record that persists this committed offset includes the topic id.
     pub stores_topic: bool,
 }
 

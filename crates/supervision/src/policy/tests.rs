@@ -14,7 +14,7 @@ pub(super) fn spec(strategy: Strategy, exhausted: Exhausted, restarts_max: u32) 
     }
 }
 
-/// A running supervisor of permanent children 1 to `children`.
+/// Returns the policy of a running supervisor whose permanent children have the ids 1 to `children`.
 fn running(spec: &SupervisorSpec, children: u64) -> SupervisorPolicy {
     let mut policy = SupervisorPolicy::new(spec);
     for child in 1..=children {

@@ -78,7 +78,8 @@ impl AdminService {
     }
 }
 
-/// Returns the range of raw Raft group ids that the client's topic and partition select.
+/// Returns the range of Raft group ids to check for the requested topic and partition. If the request names neither,
+/// the range covers all Raft groups.
 fn groups_of(
     catalogue: &Catalogue,
     topic: &str,

@@ -78,9 +78,9 @@ impl KafkaConfigEntry {
 pub enum ConfigEdit<'v> {
     /// Sets the value. `None` resets the setting to its default.
     Set(Option<&'v str>),
-    /// Adds items to a list.
+    /// Adds items to a setting whose value is a list.
     Append(&'v str),
-    /// Removes items from a list.
+    /// Removes items from a setting whose value is a list.
     Subtract(&'v str),
 }
 

@@ -20,7 +20,7 @@ use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-/// The administrator's directory, beside those of the nodes.
+/// The name of the subdirectory for the administrator's files. It is created next to the nodes' subdirectories.
 const ADMIN_DIR: &str = "admin";
 /// The name of the client that has all permissions.
 const ADMIN: &str = "root";

@@ -160,7 +160,7 @@ impl KafkaSession {
             self.shares.keep_unsent(request.group.clone(), exchange);
         }
         if request.epoch == CLOSING_EPOCH {
-            // If this fails, the locks simply expire.
+            // Ignore a failure to close the share session, because its record locks expire anyway.
             let _ = self
                 .relay(&request.group, RelayedShareRequest::Close(session_request.fetch_id))
                 .await;

@@ -13,7 +13,7 @@ pub(super) struct GrpcFrameTracker {
 }
 
 impl GrpcFrameTracker {
-    /// Counts received bytes. Returns whether they complete a message.
+    /// Advances past newly received bytes of the body. Returns whether they complete a gRPC message.
     pub fn advance(&mut self, mut bytes: &[u8]) -> bool {
         let mut is_complete = false;
         while !bytes.is_empty() {
@@ -36,7 +36,8 @@ impl GrpcFrameTracker {
         is_complete
     }
 
-    /// Returns the number of bytes missing from the prefix or, once that is complete, from the message.
+    /// Returns how many more bytes are needed to complete the current message's length prefix. Once the prefix is
+    /// complete, returns how many are needed to complete the message.
     pub fn missing(&self) -> usize {
         if self.arrived < PREFIX_BYTES {
             PREFIX_BYTES - self.arrived

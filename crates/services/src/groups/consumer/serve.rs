@@ -143,7 +143,7 @@ impl Group {
         response
     }
 
-    /// Gives the group the current topic list.
+    /// Updates a KIP-848 group's copy of the list of the cluster's topics.
     pub fn update_topic_list(&mut self, step: &GroupEventInputsAndEffects) {
         self.consumers.iter_mut().for_each(|all| all.topic_list = Arc::clone(&step.topic_list));
     }

@@ -14,8 +14,8 @@ use duramen_api::groups::{
 };
 
 impl GroupCoordinatorState {
-    /// Runs `act` on a share group, which may not exist yet. `creates` says whether the request can create state for
-    /// the group.
+    /// Runs `act` on the state of the share group `id`, which need not exist yet. If the request can create the group,
+    /// `creates` must be set, so that the limit on the number of groups is enforced.
     fn with_share<A, E: From<GroupError>>(
         &mut self,
         id: &str,

@@ -14,7 +14,7 @@ use std::path::Path;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Inode(usize);
 
-/// A name in a directory.
+/// Identifies a directory entry by the directory's inode and the entry's name.
 pub(super) type DirectoryEntryKey = (Inode, OsString);
 
 #[derive(Debug)]
