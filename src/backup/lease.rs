@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// The time after which a lease that was not renewed expires, and its backup counts as killed.
+/// The time after which a lease expires unless it is renewed. The backup process is then presumed dead.
 pub const LEASE: Duration = Duration::from_secs(15 * 60);
 /// The interval between renewals of a lease.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(60);

@@ -8,7 +8,7 @@ use std::time::Duration;
 /// The time after which compaction stops waiting for a follower that does not respond.
 const FOLLOWER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The followers that have responded to this leader.
+/// Tracks the replication progress of the followers that have responded to this leader.
 #[derive(Debug, Clone, Default)]
 pub struct FollowerProgressTracker(Vec<TrackedFollowerProgress>);
 

@@ -23,7 +23,7 @@ pub(super) struct OffsetRangeToRead {
 /// The result of extracting the batches from a buffer of frames.
 #[derive(Debug)]
 pub(super) struct BatchesReadFromFrames {
-    /// The batches, when there were any.
+    /// The extracted record batches, or `None` if there were none.
     pub chunk: Option<Chunk>,
     /// The number of whole frames that were read.
     pub frames: u64,

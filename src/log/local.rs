@@ -28,12 +28,12 @@ impl Local {
         self.cold.start_with(self.log.start())
     }
 
-    /// Returns the base offset of the open segment.
+    /// Returns the offset at which the closed segments end, which is the base offset of the active segment.
     pub fn closed_end(&self) -> Offset {
         self.log.segments.load().last().map_or(Offset(0), |open| open.base)
     }
 
-    /// Estimates the number of bytes at and after an offset.
+    /// Estimates the size in bytes of the locally stored records from offset `from` on.
     pub fn bytes_from(&self, from: Offset) -> u64 {
         let files = self.cold.list().files.iter();
         let cold: u64 = files.map(|file| bytes_from(from, file.base..file.end, file.bytes)).sum();
@@ -100,7 +100,7 @@ impl LocalRecordReader<'_> {
         within.sum()
     }
 
-    /// The end of the segment that holds `offset`.
+    /// Returns the end offset of the segment that holds `offset`.
     pub fn segment_end(self, offset: Offset) -> Offset {
         let segments = self.log.segments.load();
         segments
@@ -116,14 +116,15 @@ impl LocalRecordReader<'_> {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct LogAndColdFileReader<'l> {
     pub log: &'l LogView,
-    /// The cold files, which are `None` until the log's first recovery.
+    /// The replica's cold files, or `None` until the log has been recovered for the first time.
     pub cold: &'l ArcSwapOption<ColdStore>,
 }
 
 /// The reason why a [`LogAndColdFileReader`] returned no records.
 #[derive(Debug)]
 pub(crate) enum LogOrColdFileReadError {
-    /// The log's start has passed the offset during the read. The records may be elsewhere now, so read again.
+    /// The log's start offset advanced past the requested offset during the read. The caller should retry, because the
+    /// records may have moved, for example into a cold file.
     Moved,
     /// There is a gap between the cold files and the log, as happens during a reset. This does not prove that the
     /// records in the gap were deleted.

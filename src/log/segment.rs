@@ -35,7 +35,7 @@ impl SegmentFileKind {
         }
     }
 
-    /// The name of this file for a segment that begins at `base`.
+    /// Returns the name of this kind of file for the segment whose base offset is `base`.
     pub fn name(self, base: Offset) -> String {
         format!("{:020}.{}", base.0, self.extension())
     }
@@ -44,7 +44,7 @@ impl SegmentFileKind {
         directory.join(self.name(base))
     }
 
-    /// Parses a file name; `None` for files that belong to no segment.
+    /// Parses a file name into the file's kind and its segment's base offset. Returns `None` for any other file.
     pub fn parse(name: &str) -> Option<(Self, Offset)> {
         let (digits, extension) = name.split_once('.')?;
         if digits.len() != 20 || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
@@ -75,7 +75,7 @@ pub(super) struct Segment {
     time_index: OnceLock<TimeIndex>,
     /// Whether a reader has found a wrong position in the index. If so, the next checkpoint rebuilds the index.
     pub is_index_suspect: AtomicBool,
-    /// Set when the time index was rebuilt, and its file must be written.
+    /// Whether the time index was rebuilt in memory and has not been saved to its file yet.
     pub has_unsaved_time_index: AtomicBool,
     pub read_ends: ReadPositionCache,
     published: AtomicSegmentExtent,
@@ -118,7 +118,7 @@ impl AtomicSegmentExtent {
     }
 }
 
-/// The written part of a segment.
+/// The amount that has been written to a segment: its entry count, its size in bytes and its next offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct SegmentExtent {
     pub entries: u64,
@@ -158,7 +158,7 @@ impl Segment {
         self.published.load()
     }
 
-    /// Publishes a longer extent. Only the writer may do so.
+    /// Makes newly appended entries visible to readers. Only the log's writer may call this.
     pub fn publish(&self, extent: SegmentExtent) {
         self.published.store(extent);
     }
@@ -173,7 +173,7 @@ impl Segment {
         RaftIndex(self.first_index.0 + self.extent().entries - 1)
     }
 
-    /// The time index, when it is in memory.
+    /// Returns the time index, or `None` if it has not been loaded into memory.
     pub fn time_index(&self) -> Option<&TimeIndex> {
         self.time_index.get()
     }

@@ -7,7 +7,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The spare's name in the log's directory, until a segment takes it over.
+/// The name of the spare segment file in the log's directory. The file has this name until a new segment uses it.
 pub(super) const NAME: &str = "spare.store";
 
 /// A preallocated data file for the next segment. Its first `zeroed_bytes` bytes have been filled with zeros.

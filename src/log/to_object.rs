@@ -6,7 +6,7 @@ use crate::log::{Local, LogError};
 use duramen_model::{Offset, Timestamp};
 use std::ops::Range;
 
-/// The number of bytes per read.
+/// The number of bytes of local records that are read at a time while an object is built.
 const STEP_BYTES: usize = 256 << 10;
 
 impl Local {

@@ -41,7 +41,8 @@ struct SegmentReadRange {
     first: u64,
     position: u64,
     bytes: usize,
-    /// Whether the range was found by walking the frame headers. If so, an invalid frame means damage, not a bad index.
+    /// Whether the range was found by scanning frame headers instead of through the segment's index. If so, an invalid
+    /// frame proves that the segment is damaged, because the index cannot be at fault.
     walked: bool,
 }
 
@@ -81,7 +82,7 @@ impl LogView {
         Offset(self.start.load(Ordering::Acquire))
     }
 
-    /// The offset after the last record written; it may be neither durable nor committed.
+    /// Returns the offset after the last written record. That record is not necessarily durable or committed yet.
     pub fn next_offset(&self) -> Offset {
         self.segments.load().last().map_or(self.start(), |segment| segment.extent().next)
     }
@@ -97,7 +98,7 @@ impl LogView {
         self.segments.load().first().map_or(RaftIndex(1), |segment| segment.first_index)
     }
 
-    /// The last Raft entry written; it may be neither durable nor committed.
+    /// Returns the index of the last written Raft entry. That entry is not necessarily durable or committed yet.
     pub fn last_index(&self) -> RaftIndex {
         self.segments.load().last().map_or(RaftIndex(0), |segment| segment.last_index())
     }
@@ -291,7 +292,7 @@ fn plan_at(
     Some(SegmentReadRange { first, position, bytes: bytes as usize, walked: false })
 }
 
-/// Finds the frame that holds `from` without the index, and marks the index for a rebuild.
+/// Finds the frame that holds offset `from` by scanning the segment, and marks the segment's index for a rebuild.
 fn walk_to(segment: &Segment, from: Offset) -> Result<Option<SegmentReadRange>, LogError> {
     segment.is_index_suspect.store(true, Ordering::Relaxed);
     let found = segment.walk(|_, _, header| header.next_offset() > from)?;

@@ -36,7 +36,7 @@ pub struct HardState {
     pub pending: Vec<PendingChange>,
 }
 
-/// A change of the members that is in the log and not applied yet.
+/// A Raft membership change that is in the log but has not been applied yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PendingChange {
     pub index: RaftIndex,

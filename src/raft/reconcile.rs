@@ -14,7 +14,7 @@ const LAG_MAX: u64 = 64;
 /// because the group accepts no entries until that replica has caught up, and the transfer is not urgent.
 const HAND_BACK_LAG_MAX: u64 = 2;
 
-/// The next action of a leader.
+/// The next step that a leader takes to bring its Raft group to the desired membership and leadership.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MembershipReconcileAction {
     /// Propose this change.

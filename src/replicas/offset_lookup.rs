@@ -59,7 +59,7 @@ impl PartitionOffsetLookup {
         }
     }
 
-    /// Returns the offsets that the local replica knows, whether it leads or not.
+    /// Returns the partition's start and end offsets according to the local replica, even if it is not the leader.
     fn extent_here(&self, at: &TopicPartition) -> Option<PartitionOffsetBounds> {
         let replica = self.replica(at)?;
         replica.readable().ok()?;

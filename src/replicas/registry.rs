@@ -44,7 +44,7 @@ pub(crate) struct LocalReplica {
     pub slot: RunningOrAbsentReplica,
 }
 
-/// A running replica, or the reason why there is none.
+/// A running replica, or the reason why the replica was not started.
 #[derive(Debug)]
 pub(crate) enum RunningOrAbsentReplica {
     Started(RunningReplica),

@@ -59,7 +59,7 @@ impl TestNodeBuilder {
         self
     }
 
-    /// Keeps the log on this simulated disk, not on the machine's.
+    /// Stores the node's log on this simulated disk instead of the real file system.
     #[must_use]
     pub fn sim_disk(self, disk: &SimDisk) -> Self {
         Self { sim_disk: Some(disk.clone()), ..self }

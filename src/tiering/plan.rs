@@ -7,14 +7,14 @@ use duramen_model::Offset;
 use std::ops::Range;
 use std::time::Duration;
 
-/// The interval between routine listings, which detect lost objects.
+/// The interval at which a replica routinely lists its objects in the object store, in order to detect lost ones.
 const REFRESH: Duration = Duration::from_secs(600);
-/// The interval between listings while objects are missing.
+/// The shorter interval at which a replica lists its objects while some of them are missing from the object store.
 const REFRESH_WITH_GAP: Duration = Duration::from_secs(15);
 /// The number of objects in one page of a listing. If a partition has more, routine listings cover only its newest
 /// objects, with one full listing per `REFRESH`.
 const PAGE_OBJECTS: usize = 1000;
-/// The interval at which an idle replica checks for work.
+/// The interval at which an idle replica checks whether tiering work is due.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The tiering work that is due for a replica. The objects are listed first, and the result may change the remaining
@@ -150,7 +150,7 @@ impl ReplicaTieringState {
         }
     }
 
-    /// Returns the time between the last listing and the next.
+    /// Returns how long the replica waits after listing its objects in the object store before it lists them again.
     fn listing_interval(
         &self,
         covered: Offset,

@@ -1,4 +1,4 @@
-//! A tiered replica as its readers and the tiering actor see it.
+//! The state of a tiered replica that is shared with its readers and with the tiering actor.
 
 use crate::actors::tiering::SharedObjectStoreHandle;
 use crate::history::{Event, LocalLogExtent};
@@ -17,7 +17,7 @@ use std::time::Duration;
 /// The target size of an uploaded object, unless the topic's segments are smaller. The last batch may exceed it. The
 /// size is limited because an upload holds the whole object in memory.
 const OBJECT_BYTES_MAX: u64 = 32 << 20;
-/// The retry delay for readers.
+/// The retry delay that is suggested to a reader when records in the object store are temporarily unavailable.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 const UNKNOWN: u64 = u64::MAX;
 
@@ -69,7 +69,8 @@ impl TieredReplica {
         }
     }
 
-    /// Returns the partition's start offset, ignoring deletions by clients, or `None` before the first listing.
+    /// Returns the partition's start offset, without accounting for records that clients have deleted. Returns `None`
+    /// until the partition's objects in the object store have been listed.
     pub fn start(&self) -> Option<Offset> {
         Some(self.start.load(Ordering::Acquire)).filter(|start| *start != UNKNOWN).map(Offset)
     }
@@ -78,7 +79,7 @@ impl TieredReplica {
         self.start.store(start.0, Ordering::Release);
     }
 
-    /// Returns the retriable error for old records that cannot be read now.
+    /// Returns the retriable error for records that are in the object store and cannot be read now.
     pub fn retriable_error(reason: &str) -> ReadError {
         let message = format!("{IN_OBJECT_STORE}, and {reason}");
         ReadError::Unavailable { message, retry_after: RETRY_AFTER }
@@ -111,7 +112,7 @@ impl Published {
         Err(lost.map_or_else(|| self.not_listed(), |message| ReadError::Corrupt { message }))
     }
 
-    /// Returns the error for a reader of old records whose object is not listed.
+    /// Returns the error for a read of tiered records whose object is not in the replica's listing of the object store.
     pub(crate) fn not_listed(&self) -> ReadError {
         TieredReplica::retriable_error(
             self.history().state().tier().map_or("", |tier| tier.unlisted_reason()),

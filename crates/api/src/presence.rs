@@ -104,7 +104,7 @@ pub struct Duplicate {
 }
 
 impl Duplicate {
-    /// The advice for the operator.
+    /// The advice that tells the operator how to resolve a duplicate node.
     pub const ADVICE: &str = "stop the one that runs on the copy; to add its machine to the \
         cluster, start it with an empty --data-dir, a name of its own and --join";
 }

@@ -4,14 +4,14 @@ use super::partition::ProduceError;
 pub use duramen_model::batch::{Marker, OpenTransaction};
 use duramen_model::{DetailedReason, Offset, Timestamp, released_texts};
 
-/// A producer that a partition remembers.
+/// The state that a partition keeps for one idempotent or transactional producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProducerState {
     pub producer_id: i64,
     pub epoch: i16,
     /// The sequence number of the producer's last record, or -1 if there is none in this epoch.
     pub last_sequence: i32,
-    /// The timestamp of the producer's last batch or marker.
+    /// The timestamp of the producer's last batch or transaction marker.
     pub last_timestamp: Timestamp,
     /// The transaction number in the producer's last commit or abort marker, or 0 if it has no marker yet.
     pub last_marker: u32,

@@ -24,12 +24,12 @@ const PUBLIC_NAME_HEADERS: [&str; 8] = [
 ];
 
 /// The address under which a client sees the site (host, protocol, port and prefix), as the forwarding headers report
-/// it to the origin. Requests share cached responses only if their public names are equal.
+/// it to the origin. Requests share cached responses only if this address is the same.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub struct PublicSiteAddress(Vec<u8>);
 
 impl PublicSiteAddress {
-    /// Returns the public name of a request that has passed through [`add_forwarding_headers`].
+    /// Reads the site's public address from request headers that have passed through [`add_forwarding_headers`].
     pub fn of(headers: &HeaderMap) -> Self {
         // Line feeds and zero bytes are safe separators, because a header value contains neither.
         let mut text = Vec::new();
@@ -59,7 +59,7 @@ impl PublicSiteAddress {
         host.unwrap_or_default().escape_ascii().to_string()
     }
 
-    /// Returns the memory that the name occupies, in bytes.
+    /// Returns the memory that the address occupies, in bytes.
     pub fn len_bytes(&self) -> usize {
         self.0.capacity()
     }

@@ -45,7 +45,8 @@ pub fn normalise(headers: &mut HeaderMap) {
     }
 }
 
-/// Returns the value of a `Cache-Control` directive, which is empty if the directive has no argument.
+/// Returns the argument of a `Cache-Control` directive. Returns an empty string if the directive has no argument, and
+/// `None` if the directive is absent.
 pub fn directive<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
     let values = headers.get_all(CACHE_CONTROL).iter().filter_map(|value| value.to_str().ok());
     values.flat_map(|value| value.split(',')).find_map(|part| {

@@ -34,7 +34,7 @@ use tonic::Code;
 /// The maximum number of partitions that one request reads concurrently.
 const PARTITIONS_AT_ONCE: usize = 8;
 
-/// The caller of a request, and the request's context.
+/// The caller, timeout and forwarding details of a request that reads or writes keys.
 pub struct KeyValueCaller<'a> {
     pub auth: &'a CallerAuthorizer,
     /// How long the request may take.
@@ -60,7 +60,7 @@ pub struct KeyValueRequestHandler {
 }
 
 impl KeyValueRequestHandler {
-    /// Returns the state of each key in the request.
+    /// Looks up the requested keys in a topic, and returns the current state of each.
     pub async fn get(
         &self,
         by: &KeyValueCaller<'_>,

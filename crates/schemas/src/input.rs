@@ -84,7 +84,7 @@ impl Schema {
         self.encode(id, format!("{{{}}}", members.join(",")).as_bytes())
     }
 
-    /// Returns the JSON for a cell, or `None` if the field is to be omitted.
+    /// Converts a CSV cell to the JSON text of its field. Returns `None` if the field is to be omitted.
     fn json_of_cell(&self, column: &str, cell: &Value) -> Option<String> {
         let Some(text) = cell.as_str().map(str::trim) else { return Some(cell.to_string()) };
         if self.field_accepts(column, cell) {
@@ -118,7 +118,8 @@ fn is_json(text: &str) -> bool {
     serde_json::from_str::<IgnoredAny>(text).is_ok()
 }
 
-/// A JSON object that preserves the order of its members, because JSON Schema records keep that order.
+/// A CSV row as a JSON object. It preserves the order of the columns, because records that are encoded with a JSON
+/// Schema keep that order.
 struct CsvRow(Vec<(String, Value)>);
 
 impl<'de> Deserialize<'de> for CsvRow {

@@ -39,7 +39,7 @@ pub enum Order {
 /// The restart limit. A supervisor gives up if more than `restarts_max` crashes happen within `window`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Intensity {
-    /// Restarts allowed within the window.
+    /// The maximum number of restarts that are allowed within `window`.
     pub restarts_max: u32,
     /// The period over which crashes are counted. A child that runs for this long has its backoff reset.
     pub window: Duration,
@@ -72,7 +72,7 @@ pub struct Admission {
     pub bytes_max: usize,
 }
 
-/// The settings of one actor.
+/// The settings that control how one actor is supervised.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ChildSpec {
     /// The last segment of the actor's path.
@@ -93,7 +93,7 @@ pub struct ChildSpec {
 }
 
 impl ChildSpec {
-    /// A permanent child with default settings.
+    /// Creates a spec with the default settings, including the restart policy `Restart::Permanent`.
     pub const fn new(name: &'static str) -> Self {
         Self {
             name: Cow::Borrowed(name),

@@ -1,4 +1,4 @@
-//! Builds the tree: supervisors and their children.
+//! Builds the supervision tree from supervisors and their children.
 
 use super::exit::install_hook;
 use super::instance::TypedChildRunner;
@@ -15,7 +15,7 @@ use duramen_observe::{CrashSink, Hub, HubLimits};
 use slog::{Discard, Logger, o};
 use std::sync::Arc;
 
-/// The external dependencies of a tree.
+/// The external dependencies of a supervision tree, such as its clock and logger.
 #[derive(Clone, Debug)]
 pub struct Environment {
     /// The clock for backoffs and restart windows.

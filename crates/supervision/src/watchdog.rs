@@ -46,7 +46,7 @@ pub(super) enum WatchdogDecision {
     /// Send the next ping, with this number.
     Ping(u64),
     Wait,
-    /// The thread is running but the actor is not, so aborting the actor is enough.
+    /// The actor makes no progress, but its thread still runs other tasks, so aborting the actor is enough.
     Stuck(Duration),
     /// The actor's thread is blocked.
     Hung(Duration),
@@ -74,7 +74,7 @@ impl<T: PartialEq> UnchangedValueTimer<T> {
     }
 }
 
-/// The watchdog's state for one instance.
+/// Detects whether one running instance of an actor has hung.
 #[derive(Debug)]
 pub(super) struct InstanceWatchdog {
     hang_after: Duration,

@@ -180,7 +180,7 @@ impl OpenLog {
         Ok(())
     }
 
-    /// Logs a slow flush, once a second at most.
+    /// Logs a message if the flush that began at `started_at` was slow. At most one message is logged per second.
     pub fn log_if_slow(&mut self, started_at: Duration, bytes: u64) {
         let now = self.plan.clock.monotonic();
         let took = now.saturating_sub(started_at);

@@ -40,18 +40,18 @@ pub struct LogPlan {
     /// Metrics and traces of the node.
     pub instruments: Instruments,
     pub metrics: Arc<LogMetrics>,
-    /// The threads that open the log and do its jobs.
+    /// The thread pool that opens the log and performs its blocking disk I/O.
     pub io_pool: Arc<IoPool>,
     /// Whether this log is opened before other logs that are waiting to be opened.
     pub is_urgent: bool,
-    /// The state shared by all incarnations of the log. It starts out empty.
+    /// The state that survives restarts of the log actor. It starts out empty.
     pub shared: SharedLogState,
 }
 
 /// The state of a log that survives restarts of its log actor.
 #[derive(Debug, Default)]
 pub struct SharedLogState {
-    /// Keeps threads of earlier incarnations from writing.
+    /// Prevents threads that still work for an earlier incarnation of the log actor from writing to the log.
     pub(crate) fence: Arc<Fence>,
     /// The node-wide accounting of free disk space, or `None` if the log tracks free space itself.
     pub(super) space: Option<Arc<SpaceAccount>>,
@@ -101,7 +101,8 @@ impl Drop for CounterGuard {
 }
 
 impl LogPlan {
-    /// Returns the recorder of the log's jobs, which is a child of the actor's recorder.
+    /// Returns the flight recorder that keeps the log's recent jobs for debugging. The first call creates it as a child
+    /// of `above`, the log actor's recorder.
     pub(super) fn flush_recorder(&self, above: &Recorder) -> Arc<Recorder> {
         Arc::clone(self.shared.recorder.get_or_init(|| above.below("flush")))
     }
@@ -127,7 +128,7 @@ impl LogPlan {
         CounterGuard::increment(&self.shared.in_use_count)
     }
 
-    /// True when the log is open, and has nothing to do until its next job.
+    /// Returns whether the log is open but idle: it was not written recently, and no thread is working on it.
     pub fn is_at_rest(&self) -> bool {
         let SharedLogState { open_count: open, in_use_count: in_use, .. } = &self.shared;
         let is_idle = in_use.load(Ordering::Acquire) == 0;
@@ -138,7 +139,7 @@ impl LogPlan {
         self.shared.threads.load(Ordering::Acquire) == 0
     }
 
-    /// True when no thread works on the log and it is closed.
+    /// Returns whether the log is closed and no thread is still working on it.
     pub fn is_closed(&self) -> bool {
         // Check the thread count first. In the other order, a thread could open the log and finish between the two
         // checks, and the log would appear closed.

@@ -37,7 +37,7 @@ pub(super) struct JournalGroupCommitter {
     /// The number of queued or running appends, across all logs, that could use the journal.
     appends: Arc<AtomicUsize>,
     sticky_appends_left: AtomicU32,
-    /// Whether a sync round has panicked. If so, no append uses the journal until the journal actor has restarted.
+    /// Whether a group commit has panicked. If so, no append uses the journal until the journal actor has restarted.
     has_panicked: AtomicBool,
 }
 

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-/// The time after which the thread exits if no alarm is set.
+/// The time for which the timer thread waits without any pending alarm before it exits.
 const LINGER: Duration = Duration::from_millis(250);
 
 /// Returns the real monotonic time, bypassing the node's clock. The pool's timers only schedule work, and must expire
@@ -18,13 +18,13 @@ pub(super) fn now() -> Instant {
     Instant::now()
 }
 
-/// The recipient of an alarm.
+/// The log or I/O pool that is notified when an alarm fires.
 pub(super) enum TimerRecipient {
     Log(Weak<LogJobQueue>),
     Pool(Weak<IoPool>),
 }
 
-/// The timer of all logs. Its thread runs only while alarms are set.
+/// The timer that all logs share. Its thread runs only while alarms are pending.
 #[derive(Default)]
 pub(super) struct Timers {
     state: Mutex<LogTimerState>,
@@ -37,7 +37,7 @@ struct LogTimerState {
     alarms: BTreeMap<(Instant, u64), TimerRecipient>,
     count: u64,
     has_thread: bool,
-    /// The time at which the thread wakes without being notified.
+    /// The time until which the timer thread sleeps, unless it is notified earlier.
     wakes_at: Option<Instant>,
     is_stopped: bool,
 }

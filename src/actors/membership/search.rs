@@ -1,4 +1,4 @@
-//! Searches for the nodes that gossip does not see, with backoff.
+//! Tries to contact the nodes that gossip does not report as alive, with a backoff between attempts.
 
 use super::discovery::DiscoveredNode;
 use super::{Announced, GossipJoinRetryState, LeavePhase, MembershipActor, discovery};
@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// The number of addresses tried in one attempt. Later attempts try the others.
+/// The maximum number of gossip addresses that are contacted in one attempt. Later attempts cover the remaining ones.
 const TRIED_AT_ONCE: usize = 3;
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 const ANNOUNCE_EVERY: Duration = Duration::from_secs(2);

@@ -16,7 +16,7 @@ const PRESENT_MAX: usize = 1024;
 impl MembershipActor {
     /// Reads the known nodes and their metadata from gossip, and publishes them.
     pub(super) fn poll_members(&mut self, context: &mut Context<Self>) {
-        // Skip this while leaving, because the other nodes then appear to be leaving too.
+        // Ignore gossip's view while this node is leaving, because the other nodes then appear to be leaving too.
         if self.leave_phase != LeavePhase::Active {
             return;
         }

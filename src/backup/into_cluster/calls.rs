@@ -17,7 +17,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 /// The timeout for the first call on a connection.
 const FIRST_CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A connection to a node.
+/// A connection to one node of the cluster into which topics are restored.
 #[derive(Clone)]
 pub(super) struct RestoreConnection {
     client: Client,
@@ -31,7 +31,7 @@ pub(super) struct RestoreConnections<'t> {
     target: &'t ClusterRestoreOptions,
     /// The addresses that the user gave, and those learned from the nodes.
     addresses: Vec<String>,
-    /// The node that responded most recently.
+    /// The connection to the node that responded most recently.
     current: Option<RestoreConnection>,
     has_reached_node: bool,
 }

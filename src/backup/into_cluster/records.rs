@@ -6,7 +6,7 @@ use crate::log::batch::{self, BatchLimits};
 use duramen_model::{Offset, Record};
 use duramen_store::Store;
 
-/// Loads a file, and calls `visit` with each of its records from `start` on.
+/// Loads a data file of a backup, and calls `visit` with each record whose offset is `start` or higher.
 pub(super) async fn visit_records(
     store: &Store,
     partition: &Partition,

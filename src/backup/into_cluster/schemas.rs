@@ -38,7 +38,7 @@ const SUBJECT_SUFFIXES: [&str; 2] = ["-key", "-value"];
 /// A subject and a version number in the backup.
 type VersionKey = (Arc<str>, i32);
 
-/// The schema registry of a backup.
+/// The contents of the schema registry, as saved in a backup.
 pub(super) struct BackupSchemas {
     registry: RegistryState,
     cluster_id: String,
@@ -245,8 +245,8 @@ impl ClusterRestoreRun<'_> {
         Ok(found)
     }
 
-    /// Sends the selected schemas and returns the merged responses, or `None` if the registry's leader does not support
-    /// the request.
+    /// Sends the selected schemas to the target cluster's schema registry, and returns the merged responses. Returns
+    /// `None` if the registry's leader does not support restoring schemas.
     async fn send_schemas(
         &self,
         backup: &BackupSchemas,

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 /// The size of the largest log frame that a node can write under any settings.
 const FRAME_BYTES_MAX: u64 = 1 << 30;
-/// The maximum number of entries that are read at a time.
+/// The maximum number of Raft entries that are read from the surviving log at a time.
 const ENTRIES_MAX: u64 = 4096;
 
 #[derive(Debug)]

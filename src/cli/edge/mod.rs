@@ -96,7 +96,7 @@ pub fn run(args: EdgeArgs) -> Result<(), Failure> {
             let (logger, handle) = logger::start(&LoggerSettings::default(), clock);
             serve::raise_open_files(&logger);
             let outcome = block_on(serve_clients(args, &logger));
-            // Write the last log lines before a failure is printed.
+            // Flush the logger, so that its remaining lines appear before any error that the command prints.
             drop(handle);
             outcome
         }

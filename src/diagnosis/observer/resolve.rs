@@ -1,4 +1,4 @@
-//! Resolves a full path or a path suffix that an operator typed, and suggests a similar path if nothing matches.
+//! Resolves an actor path, or a suffix of one, that an operator typed. Suggests a similar path if nothing matches.
 
 use duramen_api::observe::ObserveError;
 use duramen_observe::Pattern;
@@ -7,7 +7,7 @@ use duramen_ops::suggest::nearest;
 /// The minimum similarity at which a known name is suggested for a mistyped one.
 pub const SIMILARITY_MIN: f64 = 0.75;
 
-/// Resolves a full path or an unambiguous path suffix.
+/// Returns the actor path that `text` identifies. `text` is either a full path or an unambiguous suffix of one.
 pub fn resolve_path(paths: &[String], text: &str) -> Result<String, ObserveError> {
     let wanted = text.trim_matches('/');
     if let Some(exact) = paths.iter().find(|path| path.as_str() == wanted) {
@@ -32,7 +32,7 @@ pub fn resolve_path(paths: &[String], text: &str) -> Result<String, ObserveError
     }
 }
 
-/// Rejects a pattern that matches nothing.
+/// Returns an error if the pattern matches none of the actor paths.
 pub fn check_pattern(pattern: &Pattern, paths: &[String]) -> Result<(), ObserveError> {
     if paths.iter().any(|path| pattern.covers(path)) {
         return Ok(());

@@ -24,7 +24,8 @@ impl OpenLog {
         match change.map_or(Ok(false), |change| self.cold.store.switch(change, start)) {
             Err(error) if error.disposition() != Disposition::TellCaller => Err(error.into()),
             outcome => {
-                // The send may fail, because the compaction run stops waiting when the log actor stops.
+                // A failed send is ignored. It means that the compaction run stopped waiting, as it does when the log
+                // actor stops.
                 let _ = written.reply.send(outcome);
                 Ok(())
             }

@@ -75,7 +75,7 @@ pub(crate) struct RecordLifecycleRunner {
     cancel: Option<Arc<AtomicBool>>,
     /// The concurrency permits that this replica holds during its current series of object store requests.
     store_permits: Vec<OwnedSemaphorePermit>,
-    /// The timer for [`Event::Look`], and the time that it was set to.
+    /// The timer that triggers the next check for due work ([`Event::Look`]), and the time that it was set to.
     check_timer: Option<(SpawnHandle, Duration)>,
 }
 

@@ -39,7 +39,7 @@ pub(crate) struct GroupMetrics {
 
 #[derive(Debug, Default)]
 struct GroupMetricsSnapshot {
-    /// The time since the last commit, for each group that had an alert in the previous collection.
+    /// The time since the last offset commit, for each group that had an alert when the metrics were last collected.
     commit_ages: BTreeMap<String, Duration>,
     states: [u64; 4],
     members: u64,

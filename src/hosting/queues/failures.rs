@@ -1,4 +1,5 @@
-//! Tracks the partitions to which the work queue repeatedly fails to append results, for the log and for `explain`.
+//! Tracks the partitions to which the work queue repeatedly fails to append job results. These failures are logged, and
+//! shown by `duramen explain`.
 
 use crate::diagnosis::explain::JobResultWriteFailure;
 use duramen_model::LogThrottle;
@@ -31,7 +32,7 @@ impl JobResultAppendFailures {
         self.lock().values().cloned().collect()
     }
 
-    /// Begins a series of append failures at the monotonic time `since`.
+    /// Starts tracking a series of failed appends that began at the monotonic time `since`.
     pub fn begin(
         self: &Arc<Self>,
         key: ResultFailureKey,

@@ -29,9 +29,9 @@ pub(crate) struct QueueMetrics {
     latest: ArcSwap<Vec<QueueNamespaceMetrics>>,
     backlogs: ArcSwap<TopQueueBacklogs>,
     dead_letters: ArcSwap<DeadLetterTracker>,
-    /// The time of the first collection.
+    /// The time at which the metrics were first collected.
     started_at: OnceLock<Instant>,
-    /// The failures to append results, for `explain`.
+    /// The ongoing failures to append job results, which `duramen explain` reports.
     pub failures: Arc<JobResultAppendFailures>,
     pub slow_shards: SlowQueueShards,
 }

@@ -1,4 +1,5 @@
-//! Writes one cold file under a temporary name. The file is removed on drop unless it has been added to the list.
+//! Writes one cold file under a temporary name. The file is removed on drop unless it has been added to the replica's
+//! list of cold files.
 
 use super::file::{ColdFile, ColdFileLayout, EXTENSION, HEADER_BYTES};
 use super::rows::{self, FixedLengthRowLayout};
@@ -15,7 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 pub(super) const TEMPORARY: &str = ".tmp";
-/// A block of batches is closed once it has this size.
+/// The target size of a block of batches in a cold file. Once a block reaches this size, the writer starts a new one.
 pub(super) const BLOCK_BYTES: u64 = 64 << 10;
 /// The maximum total size of the rows in a block, unless a single row is larger. Blocks are small because reading one
 /// row requires verifying its whole block.
@@ -27,7 +28,7 @@ const WRITE_BYTES: usize = 256 << 10;
 /// successor.
 static NEXT_FILE_ID: AtomicU64 = AtomicU64::new(0);
 
-/// The size limits of a writer.
+/// The limits on file size and disk usage that apply while a cold file is written.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::log) struct ColdWriterLimits {
     /// The maximum file size. Small files get smaller blocks.
@@ -55,7 +56,7 @@ pub(in crate::log) struct FinishedColdFile {
     pub(super) temporary: TemporaryColdFile,
 }
 
-/// The writer of a cold file. It accepts either batches or rows, in the order of their offsets.
+/// The writer of a cold file. It accepts either record batches or rows (fixed-length records), in offset order.
 pub(in crate::log) struct ColdFileWriter {
     temporary: TemporaryColdFile,
     /// The open file, which is created by the first write.
@@ -109,7 +110,7 @@ impl ColdFileWriter {
         self.written_bytes + self.pending.len() as u64
     }
 
-    /// Adds a whole batch, which `header` was parsed from.
+    /// Appends a complete record batch to the file. `header` must be that batch's parsed header.
     pub fn push_batch(&mut self, header: &BatchHeader, batch: &[u8]) -> Result<(), LogError> {
         assert!(self.rows.is_none() && header.next_offset() > self.next, "batches ascend");
         self.pending.extend_from_slice(batch);
@@ -122,7 +123,7 @@ impl ColdFileWriter {
         self.write_if_due()
     }
 
-    /// True when the file holds rows.
+    /// Returns whether the file holds rows (fixed-length records) instead of record batches.
     pub fn has_rows(&self) -> bool {
         self.rows.is_some()
     }
@@ -157,12 +158,12 @@ impl ColdFileWriter {
         }
     }
 
-    /// Writes the closed blocks once they amount to `WRITE_BYTES`.
+    /// Writes the completed blocks from the buffer to the file, if they total at least `WRITE_BYTES`.
     pub fn write_if_due(&mut self) -> Result<(), LogError> {
         if self.block_at < WRITE_BYTES { Ok(()) } else { self.write_closed() }
     }
 
-    /// Completes and syncs the file, which covers the offsets up to `end`. `None` when it holds no record.
+    /// Completes and syncs the file, which covers the offsets up to `end`. Returns `None` if no record was added.
     pub fn finish(
         mut self,
         end: Offset,
@@ -183,7 +184,8 @@ impl ColdFileWriter {
                 )
             }
         };
-        // Kafka's clients write -1 for "no timestamp". Retention then counts from now.
+        // Kafka's clients write -1 for "no timestamp". If no record has a timestamp, use the current time, so that
+        // retention measures the file's age from now.
         let newest = if self.newest < Timestamp(0) { now } else { self.newest };
         let base = self.base;
         let records = self.records;

@@ -1,5 +1,5 @@
-//! The conformance suite: checks each promise of the traits on the real disk and on the
-//! simulated one, so that tests on the simulated disk say something about the real one.
+//! Conformance tests of the disk traits. Each guarantee is checked on both the real and the simulated disk, so that
+//! results from the simulated disk carry over to the real one.
 
 use super::*;
 use std::io::ErrorKind;

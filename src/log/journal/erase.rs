@@ -18,10 +18,10 @@ impl Journal {
         state.ages.expired() != 0
     }
 
-    /// Stops writing to expired files, and erases those that no log needs. Blocks.
+    /// Stops writing to expired journal files, and erases those that no log needs for recovery. Blocks on disk I/O.
     ///
     /// # Errors
-    /// Fails if the list cannot be written or a file cannot be removed. The next call retries.
+    /// Fails if the list of journal files cannot be written, or if a file cannot be removed. The next call retries.
     pub fn erase_expired(&self) -> Result<(), LogError> {
         let mut writer = self.writer.lock();
         let expired = self.state.lock().ages.expired();
@@ -39,10 +39,12 @@ impl Journal {
         self.state.lock().ages.written() != 0
     }
 
-    /// Erases all files that no log needs, and closes the others. Call it after the logs were closed. Blocks.
+    /// Closes the journal, and erases the files that no log needs for recovery. Call it after the logs have been
+    /// closed. Blocks on disk I/O.
     ///
     /// # Errors
-    /// Fails if the list cannot be written, in which case the old list stays valid, or if a file cannot be removed.
+    /// Fails if a file cannot be removed, or if the list of journal files cannot be written. In the latter case, the
+    /// previous list stays valid.
     pub fn close(&self) -> Result<(), LogError> {
         self.forbid();
         let mut writer = self.writer.lock();

@@ -28,7 +28,7 @@ const PAUSE_APPENDS: u32 = 256;
 /// A reason why logs must sync their own segments instead of using the journal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum JournalTrouble {
-    /// A write or sync has failed. The journal accepts no copies until the node restarts.
+    /// A write or sync of the journal has failed. The journal accepts no more log entries until the node restarts.
     Failed(String),
     /// The disk has too little free space.
     NoRoom,
@@ -58,7 +58,7 @@ pub struct JournalStatus {
     pub written_bytes: u64,
     pub reused_files: u64,
     pub replayed_entries: u64,
-    /// The number of files that a restart would read.
+    /// The number of journal files that recovery would read if the node restarted now.
     pub files: usize,
     /// The number of logs with entries that are durable only in the journal.
     pub logs: usize,
@@ -68,7 +68,7 @@ pub struct JournalStatus {
 /// A flag that is set once the journal has synced the entries that a log staged.
 pub(super) type JournalSyncedFlag = Arc<AtomicBool>;
 
-/// Copies of log entries that wait to be written and synced in the journal's next round.
+/// Copies of log entries that wait to be written and synced in the journal's next group commit.
 #[derive(Debug, Default)]
 struct PendingGroupCommit {
     body: Vec<u8>,
@@ -76,7 +76,7 @@ struct PendingGroupCommit {
     synced_flag: JournalSyncedFlag,
 }
 
-/// The shared state. Its lock is never held during a disk call.
+/// The journal's state that is shared between threads. Its lock is never held during disk I/O.
 #[derive(Debug, Default)]
 pub(super) struct JournalSharedState {
     staged: PendingGroupCommit,
@@ -102,7 +102,7 @@ pub(super) struct ActiveJournalFile {
 #[derive(Debug, Default)]
 pub(super) struct JournalWriterState {
     pub current: Option<ActiveJournalFile>,
-    /// The buffer of the previous round, kept for reuse.
+    /// The buffer of the previous group commit, kept so that its allocation can be reused.
     spare: Vec<u8>,
 }
 
@@ -115,7 +115,7 @@ pub struct Journal {
     space: Arc<SpaceAccount>,
     is_allowed: AtomicBool,
     files_begun: AtomicU64,
-    /// The state of the thread that writes a round. This lock must be taken before `state`.
+    /// The state of the thread that performs a group commit. To hold both locks, take this one before `state`.
     pub(super) writer: Mutex<JournalWriterState>,
     pub(super) state: Mutex<JournalSharedState>,
 }

@@ -20,9 +20,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The number of bytes that may be claimed before the free space is measured again.
+/// The number of bytes that writes may claim before the file system is queried for its free space again.
 const REFRESH_BYTES: u64 = 8 << 20;
-/// The minimum free space beyond the reserve at which appends resume.
+/// After the disk was full, appends resume only when at least this many bytes are free in addition to the reserve.
 pub(crate) const RESUME_BYTES: u64 = 4 << 20;
 /// The maximum margin that optional writes leave free beyond the reserve.
 const OPTIONAL_MARGIN_BYTES: u64 = 16 << 20;
@@ -83,7 +83,7 @@ struct FreeSpaceMeasurement {
     completed_bytes: u64,
 }
 
-/// Space that is set aside for one write. Drop it after the write.
+/// Disk space that is set aside for one write. Drop the claim once the write has finished.
 #[derive(Debug)]
 #[must_use = "a claim counts only while it is held"]
 pub struct SpaceClaim {
@@ -134,7 +134,7 @@ impl DiskSpaceLedger {
 }
 
 impl SpaceAccount {
-    /// An account without a ballast file. Does not touch the disk.
+    /// Creates the free space accounting for `directory`, without a ballast file. Performs no disk I/O.
     pub fn new(disk: Arc<dyn Disk>, directory: &Path, reserve_bytes: u64) -> Self {
         let directory = directory.to_owned();
         Self { disk, directory, reserve_bytes, ballast: None, ledger: Mutex::default() }
@@ -148,7 +148,7 @@ impl SpaceAccount {
         Self { ballast: Some(ballast), ..self }
     }
 
-    /// Returns whether there is no room for records, as of the last measurement. Does not block.
+    /// Returns whether the disk was too full to append records when its free space was last measured. Does not block.
     pub fn is_full(&self) -> bool {
         let ledger = self.ledger.lock();
         let is_below = |last: FreeSpaceMeasurement| last.free_bytes < self.reserve_bytes;

@@ -1,4 +1,4 @@
-//! Tests with failing calls, full disks and damaged reads.
+//! Tests of how the log handles failed disk operations, a full disk, and reads that return corrupt data.
 
 use super::harness::*;
 use crate::log::control::{InjectedBug, with_injected};
@@ -153,7 +153,7 @@ fn a_file_system_that_turns_read_only_stops_writes_and_not_reads() {
     }
 }
 
-/// Negative control: an acknowledgement in spite of a failed sync must be caught.
+/// Verifies the test's own checker: it must detect an append that was acknowledged although its sync failed.
 #[test]
 fn an_acknowledgement_in_spite_of_a_failed_sync_is_caught() {
     let disk = SimDisk::new();
@@ -224,7 +224,7 @@ fn a_full_disk_refuses_appends_serves_reads_and_takes_up_again_when_space_return
         assert_eq!(error.disposition(), Disposition::TellCaller);
         assert!(error.to_string().contains("no restart is needed"), "{error}");
         model.check(&log).unwrap();
-        // A restart on the full disk serves reads as well.
+        // The log must also serve reads after it restarts on the full disk.
         let (after, recovered) = open(&disk.after_crash(1, CrashMode::Clean), &options).unwrap();
         model.clone().check_recovered(&after, &recovered).unwrap();
         // Deleting segments must work even if other programs have used all but one block of the reserve.
@@ -240,7 +240,7 @@ fn a_full_disk_refuses_appends_serves_reads_and_takes_up_again_when_space_return
     }
 }
 
-/// Negative control: a writer that acknowledges what a full disk refused must be caught.
+/// Verifies the test's own checker: it must detect an append that was acknowledged although the full disk rejected it.
 #[test]
 fn an_acknowledgement_in_spite_of_a_full_disk_is_caught() {
     let disk = SimDisk::new();

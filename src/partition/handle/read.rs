@@ -76,7 +76,8 @@ impl PartitionHandle {
         }
     }
 
-    /// Whether a reader that has hit damage should retry, because this replica leads and another may take over soon.
+    /// Returns whether a reader that found corrupt data should retry, because this replica may soon hand its leadership
+    /// to another replica.
     fn expects_hand_over(&self) -> bool {
         let published = &self.inner.published;
         if published.leads().is_none() || published.leads_alone() {

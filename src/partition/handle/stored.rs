@@ -39,7 +39,7 @@ impl PartitionHandle {
                 Ok(outcome) => outcome,
                 Err(LogOrColdFileReadError::Moved) => continue,
                 Err(LogOrColdFileReadError::Gap) => return Err(log_reset_error()),
-                // The records have left the disk since the check above.
+                // The records of this tiered topic were removed from the local disk after the check above.
                 Err(LogOrColdFileReadError::Cold(LogError::OffsetOutOfRange { .. }))
                     if self.inner.published.tier().is_some() =>
                 {

@@ -13,12 +13,12 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 const READ_BYTES: usize = 512 << 10;
-/// The pauses between attempts while a replica cannot be read.
+/// The backoff between attempts to update the index while the replica is unavailable for reads.
 const UNAVAILABLE_BACKOFF: Backoff =
     Backoff::doubling(Duration::from_millis(5), Duration::from_secs(1));
 /// The backoff after a read error. It is long, because each retry rebuilds the index from the first record.
 const ERROR_BACKOFF: Backoff = Backoff::doubling(Duration::from_secs(1), Duration::from_secs(300));
-/// The interval at which an evicted index checks for free memory.
+/// The interval between checks of whether enough memory is free to rebuild an evicted index.
 const MEMORY_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The backoff between attempts to rebuild an evicted index even though no memory has been freed. The index may fit
 /// by then, because keys may have been deleted since the eviction.
@@ -145,7 +145,8 @@ async fn step(
     Ok(if is_stable && is_at_end { IndexCatchUpStatus::AtEnd } else { IndexCatchUpStatus::Behind })
 }
 
-/// Reads one chunk into the stable or unstable section of the index, and returns that section's next offset.
+/// Reads one chunk of records from offset `from`, and adds their keys to the given section of the index. Returns the
+/// offset at which that section's next read starts.
 async fn read(
     table: &Arc<Table>,
     partition: &PartitionHandle,

@@ -263,7 +263,8 @@ pub fn target(name: &str) -> Option<&'static Target> {
     TARGETS.iter().find(|target| target.name == name)
 }
 
-/// Splits an input into its kind, which the first byte chooses, and the rest.
+/// Uses the first byte of a fuzz input to choose one of `kinds` cases. Returns that case and the remaining bytes, or
+/// `None` if the input is empty.
 fn choice(bytes: &[u8], kinds: u8) -> Option<(u8, &[u8])> {
     bytes.split_first().map(|(kind, rest)| (kind % kinds, rest))
 }

@@ -8,7 +8,7 @@ use duramen_model::{Caller, Proof, lines_of};
 const MODEL: &str = "[request_definition]\nr = sub, obj, act\n[policy_definition]\n\
     p = sub, obj, act\n[policy_effect]\ne = some(where (p.eft == allow))\n[matchers]\n\
     m = r.sub == p.sub && r.obj == p.obj && r.act == p.act\n";
-/// Names that must not be permitted by accident.
+/// Subject names to which a policy must never grant access by accident.
 const UNAUTHORIZED_NAMES: [&str; 5] = ["mallory", "", "*", "role:w", "a,b"];
 const OBJECTS_MAX: usize = 3;
 

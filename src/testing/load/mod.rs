@@ -35,7 +35,7 @@ impl Default for LoadPlan {
     }
 }
 
-/// The target of a load.
+/// The nodes and the topic to which the load generator sends its requests.
 #[derive(Debug, Clone)]
 pub(super) struct LoadGeneratorTarget {
     /// The addresses of the currently running nodes. After an error, a client moves on to another one.
@@ -45,14 +45,14 @@ pub(super) struct LoadGeneratorTarget {
 }
 
 impl LoadGeneratorTarget {
-    /// The topic `log` at one node.
+    /// Creates a target for the topic `log` on the node at `addr`.
     pub fn at(addr: SocketAddr) -> Self {
         let addresses = Arc::new(RwLock::new(vec![addr.to_string()]));
         Self { addresses, topic: FIRST_TOPIC.into() }
     }
 }
 
-/// A running load, which continues until `finish` is called.
+/// A running load generator, which continues until `finish` is called.
 pub struct Load {
     shared: Arc<LoadGeneratorSharedState>,
     thread: Option<JoinHandle<Ledger>>,
@@ -87,7 +87,7 @@ impl Load {
         self.shared.consumed.load(Ordering::Acquire)
     }
 
-    /// Errors so far, of producers and consumers.
+    /// Returns the number of errors that the producers and consumers have encountered so far.
     pub fn errors(&self) -> u64 {
         self.shared.errors.load(Ordering::Acquire)
     }

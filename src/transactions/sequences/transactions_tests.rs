@@ -1,4 +1,4 @@
-//! Tests of the rules for transactions.
+//! Tests of the rules by which a partition's leader accepts or rejects transactional batches and markers.
 
 use super::tests::store;
 use super::*;
@@ -23,7 +23,7 @@ fn facts(batch: &ValidBatches) -> ProducerBatch {
     batch.producer_batches().next().unwrap()
 }
 
-/// A leader whose entries have one batch of one record each: entry `i` has offset `i - 1`.
+/// A simulated partition leader. Each of its Raft entries holds exactly one record, so entry `i` has offset `i - 1`.
 #[derive(Default)]
 struct ModelPartitionLeader {
     sequences: ProducerSequenceTracker,
@@ -63,7 +63,7 @@ fn a_late_batch_neither_opens_a_transaction_nor_joins_the_next() {
     for commits in [false, true] {
         let mut leader = ModelPartitionLeader::default();
         assert_eq!(leader.fault(records(7, 0, 0), None), Some(NotEnlisted));
-        // The marker overtakes the only batch of its transaction.
+        // The abort marker reaches the leader before the only batch of its transaction does.
         assert_eq!(leader.propose(marker(7, 0, 1, false), None), BatchAdmissionDecision::New);
         leader.commit_if(commits);
         assert_eq!(leader.fault(records(7, 0, 0), Some(1)), Some(Ended));

@@ -84,7 +84,7 @@ impl GroupPartitionProgress {
         self.extent.is_some_and(|extent| extent.is_led)
     }
 
-    /// Whether the group's next record is only in the object store, and the store fails.
+    /// Returns whether the group is blocked because its next record is only in the object store, which cannot be read.
     pub(super) fn waits_for_store(&self) -> bool {
         let unreadable_before = self.extent.and_then(|extent| extent.unreadable_before);
         // Assume offset 0 if the next offset is unknown. A leader that has never reached the object store does not know
@@ -114,7 +114,7 @@ pub fn unread<'p>(all: impl IntoIterator<Item = &'p GroupPartitionProgress>) -> 
     all.into_iter().filter_map(GroupPartitionProgress::unread).reduce(u64::saturating_add)
 }
 
-/// The greatest known age of an unread record.
+/// Returns the age of the oldest unread record in these partitions, or `None` if no age is known.
 pub fn oldest<'p>(
     all: impl IntoIterator<Item = &'p GroupPartitionProgress>,
     now: Timestamp,
@@ -167,7 +167,7 @@ pub struct OffsetTimestampCache(
     HashMap<(TopicPartition, Offset), (RecordTimestampOrGap, Option<TopicId>)>,
 );
 
-/// The content of a partition at a committed offset.
+/// The result of looking up the timestamp of the record at a group's committed offset.
 #[derive(Debug, Clone, Copy)]
 enum RecordTimestampOrGap {
     /// A record with this timestamp.

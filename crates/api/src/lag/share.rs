@@ -33,8 +33,8 @@ pub fn progress_of(group: &ShareGroup) -> Vec<GroupPartitionProgress> {
     group.partitions.iter().map(progress).collect()
 }
 
-/// Returns the number of unsettled records in a measured partition, or `None` before the first fetch or if the end
-/// offset is unknown.
+/// Returns the share group's lag in a partition, which is the number of records that it has yet to finish. Returns
+/// `None` if the group has not fetched from the partition yet, or if the end offset is unknown.
 pub fn unsettled(
     one: &SharePartition,
     measured: &GroupPartitionProgress,

@@ -16,7 +16,7 @@ const MESSAGE_BYTES_MAX: usize = 1024;
 #[derive(Debug, Clone)]
 pub struct PluginConnection(PluginClient<Channel>);
 
-/// A plugin's decision about the records of a request.
+/// A plugin's decision to accept, change or reject the records that were sent to it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PluginDecision {
     /// Store the records unchanged.

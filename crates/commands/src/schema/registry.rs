@@ -32,8 +32,8 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(40);
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
 const JSON: &str = "application/vnd.schemaregistry.v1+json";
-/// The environment variable with `USER:PASSWORD` for another registry. Credentials in a URL argument would be visible
-/// to other users of the machine.
+/// The environment variable that holds `USER:PASSWORD` for an external schema registry. It exists because credentials
+/// in a URL argument would be visible to other users of the machine.
 const AUTH_VARIABLE: &str = "DURAMEN_REGISTRY_AUTH";
 
 /// Options that select the schema registry.
@@ -100,7 +100,7 @@ pub struct RegistryErrorResponse {
     pub message: String,
 }
 
-/// A version of a subject.
+/// One version of a subject's schema, as the registry returned it.
 #[derive(Debug, Deserialize, serde::Serialize)]
 pub struct FetchedSchemaVersion {
     pub subject: String,

@@ -20,7 +20,7 @@ pub const SENT: &str = "Carry";
 /// Merges the tapped messages of several nodes into one stream, keeping each node's order.
 #[derive(Debug, Default)]
 pub struct TappedMessageMerger {
-    /// One queue per source, holding each message with its local arrival time.
+    /// One queue per tapped node, holding each message with the time at which this process received it.
     sources: Vec<VecDeque<(Envelope, Duration)>>,
     /// Whether any source has reported a send. If not, the user's filter may exclude sends, so receipts do not wait
     /// for them.

@@ -38,7 +38,7 @@ pub struct CacheRequest {
     pub head: request::Parts,
     /// The path and query.
     pub url: String,
-    /// The name under which the client knows the site.
+    /// The site's public address, as the client requested it.
     pub name: PublicSiteAddress,
 }
 
@@ -49,7 +49,7 @@ pub enum CacheReuseReason {
     Fresh,
     /// A new response is being fetched (`stale-while-revalidate` of RFC 5861).
     WhileRevalidating,
-    /// The origin fails (`stale-if-error` of RFC 5861).
+    /// The origin is failing, so a stale response may be served (`stale-if-error` of RFC 5861).
     IfError,
 }
 
@@ -247,7 +247,7 @@ impl CachedResponse {
         self.body.clone()
     }
 
-    /// Returns the public name under which the response was requested.
+    /// Returns the site's public address at which the response was requested.
     pub fn name(&self) -> &PublicSiteAddress {
         &self.name
     }

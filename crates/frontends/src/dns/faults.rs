@@ -8,10 +8,10 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The maximum number of rules.
+/// The maximum number of fault injection rules that can be active at once.
 pub const FAULTS_MAX: usize = 64;
 
-/// The maximum delay of a response.
+/// The longest delay that a rule may inject into a DNS response.
 pub const DELAY_MAX: Duration = Duration::from_secs(60);
 
 /// The effect of a fault on a response.
@@ -30,7 +30,7 @@ pub enum DnsFaultKind {
 /// A fault injection rule.
 #[derive(Debug, Clone, PartialEq)]
 pub struct DnsFaultRule {
-    /// The name that the rule applies to, including all names below it.
+    /// The domain name that the rule applies to, including its subdomains.
     pub name: Name,
     /// The fault to inject.
     pub kind: DnsFaultKind,

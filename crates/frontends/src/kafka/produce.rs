@@ -59,13 +59,13 @@ struct DecodedProduceRequest {
     topics: Vec<(RequestTopicRef, Vec<(i32, Bytes)>)>,
 }
 
-/// The state of the batches for one partition.
+/// The progress of the batches that a `Produce` request carries for one partition.
 struct PartitionProduceState {
     index: i32,
     log_start_offset: i64,
     /// Whether the records are stamped with their append time.
     sets_timestamps: bool,
-    /// The batches, while they are still to be proposed.
+    /// The batches that still have to be proposed to the partition's Raft group, if any.
     unsent: Option<Bytes>,
     proposed: Result<PendingAck, BatchRejection>,
     /// The entry that tracks the batch while it is in flight, if the batch is idempotent.
@@ -80,7 +80,7 @@ impl PartitionProduceState {
     }
 }
 
-/// The way in which batches are proposed.
+/// Whether a partition's batches are proposed as ordinary batches or as part of a transaction.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum BatchProposalKind {
     Plain,

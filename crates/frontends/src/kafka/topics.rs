@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// The id of a topic.
+/// The UUID that identifies a topic in the Kafka protocol.
 pub type TopicUuid = [u8; 16];
 
 /// A topic as identified in a request.
@@ -43,7 +43,7 @@ impl RequestTopicRef {
         Ok(Self::Identified(id, session.app.name(id)))
     }
 
-    /// Writes the topic to the response in the same form as in the request.
+    /// Writes the topic's name or id to the response, whichever the request used.
     pub fn write(&self, writer: &mut KafkaFieldWriter) {
         match self {
             Self::Named(name) => writer.text(Some(name)),

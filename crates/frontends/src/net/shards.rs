@@ -36,7 +36,7 @@ struct ShardThreadSlot {
 /// The registration of a shard thread's runtime with the pool. It also counts the connections on that runtime.
 #[derive(Debug, Default)]
 pub(super) struct RegisteredShardRuntime {
-    /// The shard's runtime, or `None` for the acceptor's own.
+    /// The shard thread's runtime, or `None` for shard 0, whose connections stay on the runtime that accepted them.
     runtime: Option<Handle>,
     connections: AtomicUsize,
     /// The time at which the shard thread stopped responding. It is set only once the thread has been unresponsive for
@@ -103,7 +103,7 @@ impl ShardPool {
         ShardRegistrationGuard { pool: Arc::clone(self), number, lease }
     }
 
-    /// Returns the connections of each shard, indexed by shard number.
+    /// Returns the connection statistics of each shard thread, indexed by shard number.
     pub fn connections(&self) -> Vec<ShardThreadConnectionStats> {
         let read = |lease: Arc<RegisteredShardRuntime>| ShardThreadConnectionStats {
             open: lease.open(),

@@ -109,12 +109,12 @@ impl AuthFailureLimiter {
         }
     }
 
-    /// Returns the number of tracked sources.
+    /// Returns the number of source addresses whose failed authentication attempts are tracked.
     pub fn tracked_count(&self) -> usize {
         self.failures.len()
     }
 
-    /// Returns the number of sources that were forgotten early because the table was full.
+    /// Returns the number of source addresses that were evicted because too many were being tracked.
     pub fn evicted_count(&self) -> u64 {
         self.evicted
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 /// A dequeue stops waiting for a queue shard whose response is this much later than those of the other shards.
 pub(super) const LATE_AFTER: Duration = Duration::from_millis(250);
-/// The timeout for a shard's response.
+/// The maximum time to wait for a queue shard's response.
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for a slow shard's response, as a multiple of its last response time.
 const SLOW_TIMEOUT_FACTOR: u32 = 2;
@@ -23,12 +23,12 @@ const SCHEDULED_QUEUES_MAX: usize = 1024;
 /// deleted.
 const FORGET_AFTER: Duration = Duration::from_secs(600);
 
-/// A namespace's id and one of its shards.
+/// A queue namespace's id, and the number of one of its shards.
 type NamespaceShardId = (u32, u32);
 
 #[derive(Debug)]
 enum SlowShardStatus {
-    /// The shard was skipped, and its response has not arrived yet.
+    /// A request stopped waiting for this queue shard, and the shard's response has still not arrived.
     Overdue,
     /// The shard's last response was late.
     Slow {

@@ -108,7 +108,7 @@ fn add(sum: &mut pb::QueueStatus, status: &pb::QueueStatus) {
     sum.ready += status.ready;
     sum.delayed += status.delayed;
     sum.leased += status.leased;
-    // Each worker waits at all shards, so take the maximum instead of the sum.
+    // A waiting worker is counted by every shard of the queue, so take the maximum instead of the sum.
     sum.waiting_workers = sum.waiting_workers.max(status.waiting_workers);
     sum.ready_for_ms = sum.ready_for_ms.max(status.ready_for_ms);
     sum.next_in_ms = sum.next_in_ms.into_iter().chain(status.next_in_ms).min();

@@ -31,7 +31,7 @@ impl QueueRouter {
             () = self.drain.clone().begun() => Err(Refusal::draining().into()),
         };
         if let Err(status) = ended {
-            // An error means that the worker is gone.
+            // A failed send is ignored, because it only means that the worker has disconnected.
             let _ = responses.send(Err(status)).await;
         }
     }

@@ -113,7 +113,7 @@ fn check_names_differ(file: &Path, authorities: &[CertificateDer<'_>]) -> Result
     Ok(())
 }
 
-/// A side of a connection.
+/// The role of an endpoint in a TLS connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Side {
     /// The end that connects.
@@ -224,7 +224,7 @@ impl Credentials {
         &self.crls
     }
 
-    /// Returns the owner of the local certificate.
+    /// Returns the identity to which the local certificate was issued.
     pub fn identity(&self) -> &Identity {
         &self.identity
     }
@@ -433,7 +433,7 @@ pub enum ExpectedServer {
     Any,
     /// A node.
     Node,
-    /// The node of this name.
+    /// Only the cluster node with this name.
     NodeNamed(Arc<str>),
 }
 

@@ -7,7 +7,7 @@ use std::str::FromStr;
 
 /// The maximum size of a policy's text.
 const TEXT_BYTES_MAX: usize = 1 << 20;
-/// The maximum number of lines in a text, excluding empty lines and comments.
+/// The maximum number of lines in a policy, excluding empty lines and comments.
 const LINES_MAX: usize = 10_000;
 /// The accepted field separators. Spreadsheets write semicolons in locales with a decimal comma, and tabs when cells
 /// are copied.

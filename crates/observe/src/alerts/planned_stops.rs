@@ -4,14 +4,14 @@ use duramen_model::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// The time that a node may take to restart and catch up.
+/// The time that a node is given to restart and catch up after a planned shutdown. Its lag is expected until then.
 const RESTART_MAX: Duration = Duration::from_secs(600);
 
 /// The nodes that have announced a shutdown.
 #[derive(Debug, Default)]
 pub struct AnnouncedNodeShutdowns {
     stopped: BTreeSet<NodeId>,
-    /// The time at which each of the recent stops was first seen.
+    /// For each node that shut down recently, the time at which this node first noticed the shutdown.
     recent: BTreeMap<NodeId, Duration>,
 }
 

@@ -76,7 +76,7 @@ struct AuditWriterState {
     lost: Counter,
     /// The size at which a file is rotated.
     file_bytes_max: u64,
-    /// The maximum number of closed files that are kept.
+    /// The maximum number of rotated audit log files that are kept.
     files_max: usize,
 }
 
@@ -149,7 +149,7 @@ impl AuditLog {
         &self.0.directory
     }
 
-    /// Subscribes to the number of the last stored line.
+    /// Returns a receiver that tracks the number of the last line that was stored in the audit log.
     pub fn stored(&self) -> watch::Receiver<u64> {
         self.0.last_stored_line.subscribe()
     }

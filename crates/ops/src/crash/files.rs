@@ -10,14 +10,14 @@ use std::fs::{self, File};
 use std::io::{self, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
 
-/// The alias of the newest report.
+/// The name that can be given instead of a report's own name to select the newest crash report.
 pub const LATEST: &str = "latest";
 
 const REPORT_SUFFIX: &str = ".json";
 const TEMPORARY_SUFFIX: &str = ".json.new";
 /// The maximum number of bytes of an actor's path in a file name. File systems limit a name to 255 bytes.
 const PATH_BYTES_MAX: usize = 180;
-/// The maximum number of reports within one millisecond.
+/// The maximum number of crash reports whose file names can have the same millisecond timestamp.
 const REPORTS_PER_MILLISECOND_MAX: usize = 1000;
 
 /// The maximum number of bytes read from a file. No report is larger.

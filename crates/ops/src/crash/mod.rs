@@ -137,7 +137,7 @@ impl CrashStore {
         self.state().counts
     }
 
-    /// Whether all accepted reports are written.
+    /// Returns whether no crash report is queued or being written.
     pub fn is_idle(&self) -> bool {
         let state = self.state();
         state.queue.is_empty() && !state.is_writing

@@ -49,7 +49,7 @@ pub struct Replicas {
     pub replicas: Vec<ReplicaRecord>,
 }
 
-/// An idempotent change of [`Replicas`].
+/// A change to the node's list of [`Replicas`]. Applying it twice has the same effect as applying it once.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ReplicasChange {
@@ -66,14 +66,14 @@ pub(super) struct CachedReplicaListFile {
     /// The position at which the next change is appended. It is `None` if the file may end in an incomplete line, in
     /// which case the next change rewrites the whole file.
     end: Option<ReplicaListFileSize>,
-    /// The durable content, or `None` if the file could not be read.
+    /// The list of replicas as it is stored on disk, or `None` if the file could not be read.
     content: Option<ReplicasById>,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct ReplicaListFileSize {
     bytes: u64,
-    /// The size beyond which the file is rewritten.
+    /// The file size beyond which the whole file is rewritten instead of appended to.
     bytes_max: u64,
 }
 

@@ -20,7 +20,7 @@ const EXACT_FLOAT_LIMIT: f64 = (1_u64 << 53) as f64;
 /// The work budget that is charged for each union branch that a value fails to match. Most of that work is formatting
 /// the error.
 const BRANCH_MISMATCH_STEPS: usize = 4;
-/// The maximum number of symbols or branches that an error lists.
+/// The maximum number of enum symbols or union branches that an error message lists.
 const LISTED_MAX: usize = 100;
 
 struct AvroEncoder<'w> {
@@ -63,7 +63,7 @@ impl AvroSchema {
         self.writer(output, &mut SchemaWorkBudget::default()).write_value(self.root, value, 0)
     }
 
-    /// Checks that a default has its field's type.
+    /// Checks that a field's default value is valid for the field's type.
     pub(super) fn check_default(
         &self,
         of: TypeId,

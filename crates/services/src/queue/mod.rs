@@ -177,7 +177,7 @@ impl QueueShard {
         Ok(enqueued)
     }
 
-    /// Leases messages of a queue, and stores an event record for the leases.
+    /// Leases up to `limit` messages of a queue to a worker, and records the leases in the shard's log.
     fn lease(
         &mut self,
         queue: &str,

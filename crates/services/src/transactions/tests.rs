@@ -15,7 +15,7 @@ type TransactionTestResult = Result<TxnCoordinatorResponse, TransactionError>;
 struct TransactionHarness {
     service: TransactionCoordinatorState,
     now: Duration,
-    /// The newest value of each key.
+    /// The coordinator's log in compacted form, which holds the newest value of each key.
     log: BTreeMap<Bytes, Bytes>,
     appends: usize,
     /// The markers that were delivered, with their participants.
@@ -60,7 +60,7 @@ impl TransactionHarness {
         self.send(TransactionCoordinatorRequest::MarkersStored(delivery.id, delivery.marker));
     }
 
-    /// Sends a request and delivers its markers, as the node does.
+    /// Sends a request to the coordinator, and delivers the resulting transaction markers as a real node would.
     fn ask_as(
         &mut self,
         id: &str,

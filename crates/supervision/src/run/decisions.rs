@@ -385,7 +385,7 @@ impl SupervisionTree {
             self.shared.registry.lock().remove(id);
         }
         for done in self.removals.remove(&id).into_iter().flatten() {
-            // The caller may have stopped waiting.
+            // A failed send is ignored, because it only means that the caller has stopped waiting.
             drop(done.send(Ok(())));
         }
     }
@@ -398,7 +398,8 @@ fn next_aligned_check(now: Duration, interval: Duration) -> Duration {
     Duration::from_nanos(u64::try_from(next).unwrap_or(u64::MAX))
 }
 
-/// Logs an exit, once. Resolving a backtrace is too slow for the control thread, so it happens on another thread.
+/// Logs an actor's exit. A panic's backtrace is logged from another thread, because resolving its symbols is too slow
+/// for the control thread.
 fn log_exit(logger: &slog::Logger, path: &ActorPath, generation: u64, reason: &ExitReason) {
     if !reason.is_crash() {
         slog::debug!(logger, "actor ended"; "actor" => %path, "generation" => generation);

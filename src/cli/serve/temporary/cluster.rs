@@ -256,7 +256,7 @@ impl NodeSubprocess {
     async fn stop_with_signal(&mut self, signal: Signal) {
         let pid = self.pid().and_then(|pid| Pid::from_raw(pid.cast_signed()));
         if let (Some(pid), Some((child, _))) = (pid, &mut self.process) {
-            // Signalling and waiting fail only if the process has already exited.
+            // Errors are ignored, because signalling and waiting fail only if the process has already exited.
             let _ = kill_process(pid, signal);
             let _ = child.wait().await;
         }

@@ -99,7 +99,7 @@ impl NewTopic {
 }
 
 impl TemporaryNodeArgs {
-    /// Returns the number of nodes that this process runs as children, or `None` if it is a node itself.
+    /// Returns the number of nodes that this process starts as child processes, or `None` if it runs a node itself.
     pub fn children(&self) -> Option<u8> {
         if self.member.is_none() { self.nodes } else { None }
     }

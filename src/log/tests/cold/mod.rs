@@ -1,4 +1,4 @@
-//! Tests of cold files and compaction, on replicas that append the same history.
+//! Tests of cold files and compaction, on replicas that all append the same sequence of batches.
 
 mod compaction_due;
 mod compaction_runs;

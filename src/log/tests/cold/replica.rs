@@ -88,7 +88,7 @@ pub fn history(seed: u64, batches: usize) -> Vec<ValidBatches> {
     history
 }
 
-/// The committed records of some batches.
+/// Returns the committed records in `batches`, each with its offset.
 pub fn committed(batches: impl IntoIterator<Item = Bytes>) -> Vec<(Offset, Record)> {
     let wanted = batches.into_iter().filter(|one| {
         let header = batch::verify_crc(one).unwrap();

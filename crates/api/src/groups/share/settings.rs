@@ -51,7 +51,7 @@ pub static SHARE_SETTINGS: [ShareSettingDefinition; 8] = [
     SESSION,
 ];
 
-/// The maximum length of a value, in bytes.
+/// The maximum length of a setting's value, in bytes.
 const VALUE_BYTES_MAX: usize = 64;
 
 /// The settings that were explicitly set for a group, by name.

@@ -23,7 +23,7 @@ const EMPTY_READS_MAX: u32 = 16;
 /// The response counts as full after this many batches were read but did not fit.
 const OVERSIZED_READS_MAX: u32 = 4;
 
-/// Tracks how full the response is.
+/// Tracks the size of a `Fetch` response while it is assembled, and decides when the response is ready to be sent.
 #[derive(Debug, Default)]
 pub struct FetchResponseProgress {
     pub bytes: usize,
@@ -43,7 +43,7 @@ impl FetchResponseProgress {
         Self { bytes_min, bytes_max, ..Self::default() }
     }
 
-    /// Returns whether the response can be sent.
+    /// Returns whether the response should be sent now instead of waiting for more records.
     pub fn is_ready(&self) -> bool {
         self.is_urgent || self.bytes >= self.bytes_min.min(self.bytes_max)
     }

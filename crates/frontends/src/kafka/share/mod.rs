@@ -98,7 +98,7 @@ pub fn share_rejection(error: &ShareGroupError) -> KafkaError {
     (code, error.to_string())
 }
 
-/// Returns the error for a response of an unexpected kind.
+/// Returns the error to report when the coordinator's response is of the wrong type for the request.
 pub fn unexpected() -> KafkaError {
     (Code::UnknownServerError, "the coordinator returned an unexpected response type".into())
 }

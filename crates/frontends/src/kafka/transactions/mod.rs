@@ -289,7 +289,7 @@ async fn until_elected(session: &KafkaSession, groups: &[StrBytes]) {
             tokio::time::sleep(ELECTION_POLL_INTERVAL).await;
         }
     };
-    // After the timeout, the response reports that there is no coordinator.
+    // A timeout needs no handling here, because the response then reports that there is no coordinator.
     let _ = tokio::time::timeout(ELECTION_MAX.min(limits.request_deadline), elected).await;
 }
 

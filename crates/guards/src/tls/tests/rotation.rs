@@ -1,8 +1,8 @@
-//! Tests which file changes a node applies, and CA rotation.
+//! Tests of CA rotation, and of which changes to its TLS files a node accepts.
 
 use super::*;
 
-/// The files of the node n1 in a cluster, with one revoked client.
+/// The TLS files of the cluster node `n1`, with an old and a new CA. One client certificate is revoked.
 struct RotationFixture {
     dir: tempfile::TempDir,
     old: Authority,

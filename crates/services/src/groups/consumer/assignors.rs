@@ -130,7 +130,7 @@ fn uniform(readers: &[AssignorMember], topics: Vec<TopicSubscribers>) -> Vec<Top
 }
 
 impl PartitionsWithSameSubscribers {
-    /// Assigns each free partition to the member that has the fewest.
+    /// Gives each unassigned partition to the subscriber that has the fewest partitions.
     fn assign_free_partitions(&mut self, subscribers: &[usize], loads: &mut [usize]) {
         let mut takers = by_load(subscribers, loads);
         for at in std::mem::take(&mut self.free) {

@@ -16,7 +16,7 @@ const DELIVERIES: u8 = 7;
 const SETTINGS: u8 = 8;
 const VERSION: u8 = 1;
 
-/// Identifies one of a share group's records.
+/// Identifies one of the records in which the coordinator persists a share group's state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ShareRecordKind<'k> {
     Group,

@@ -106,7 +106,7 @@ impl QueueShardHarness {
         }
     }
 
-    /// Leases and finishes the next messages, and returns their payloads.
+    /// Leases up to `limit` messages, acknowledges them as done, and returns their payloads.
     pub fn work(&mut self, queue: &str, limit: usize) -> Vec<String> {
         let leased = self.lease(queue, limit);
         let payloads = leased.iter().map(|leased| self.payload(leased)).collect();

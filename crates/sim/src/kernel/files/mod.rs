@@ -68,7 +68,7 @@ pub(crate) enum FileSystemChange<'a> {
 struct OpenFile {
     /// The machine that owns the descriptor. The descriptor is closed when that machine is killed.
     owner: Machine,
-    /// The file's disk and inode, or `None` if it is on no machine's disk.
+    /// The simulated machine that owns the file, and the file's inode. `None` if the file is not on a simulated disk.
     location: Option<(Machine, Inode)>,
 }
 
@@ -273,7 +273,7 @@ pub(crate) fn is_failing() -> bool {
     })
 }
 
-/// Whether the running thread's disk is full.
+/// Returns whether the disk is full on the simulated machine that the current thread belongs to.
 pub(crate) fn is_full() -> bool {
     with(|kernel| {
         kernel.machine(kernel.threads.machine()).disk_fault == Some(SimulatedDiskFault::Full)
