@@ -27,7 +27,7 @@ pub fn spec() -> ChildSpec {
     ChildSpec { restart: Restart::Permanent, ..ChildSpec::new("housekeeping") }
 }
 
-/// A partition that housekeeping looks after.
+/// A partition to which the housekeeping actor periodically applies retention and checkpoints.
 #[derive(Debug, Clone)]
 pub struct HousekeepingTarget {
     /// The log actor, which is periodically told to apply retention and write a checkpoint.
@@ -65,7 +65,7 @@ struct StateAtLastHousekeeping {
     bytes: u64,
     /// The number of closed segments.
     closed_segments: usize,
-    /// No record before this offset is needed.
+    /// The offset before which records could be removed, because they were deleted or no longer needed.
     needed_from: Offset,
 }
 
@@ -73,7 +73,8 @@ pub struct HousekeepingActor {
     env: ActorEnv<Self>,
     partitions: ListPartitions,
     space: Arc<SpaceAccount>,
-    /// Whether the last attempt to maintain the space account failed, and was logged.
+    /// Whether the last attempt to maintain the ballast file, which reserves disk space, failed. Only the first of
+    /// consecutive failures is logged.
     has_space_error: bool,
     interval: Duration,
     round: u64,

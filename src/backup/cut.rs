@@ -35,7 +35,7 @@ const LISTED_PARTITIONS_MAX: usize = 5;
 /// The name of the transaction coordinator's service, whose internal topic is not restored.
 const TRANSACTIONS: &str = "transactions";
 
-/// A partition's offsets in a backup's cut, and the node from which its records are read.
+/// The range of a partition's offsets that a backup covers, and the node from which those records are read.
 pub(super) struct PartitionBackupBounds {
     pub topic: String,
     pub cut: pb::PartitionCut,
@@ -257,7 +257,8 @@ fn internal_topic_shapes(
     internal.map(|topic| (topic.id, topic.partitions.len(), topic.resized))
 }
 
-/// Requests the end offsets of the selected topics from their leaders. The first report for a partition wins.
+/// Requests the end offsets of the selected topics from their leaders, and adds them to `ends`. If several nodes report
+/// the same partition, the first report is used.
 async fn add_ends(
     cluster: &mut ClusterRetentionHold,
     catalogue: &Catalogue,

@@ -44,7 +44,7 @@ pub enum BackupError {
     /// An object's content differs from what was written.
     #[error("{object} is damaged: {reason}")]
     Damaged { object: String, reason: String },
-    /// A manifest has a format that this program does not know.
+    /// A backup's manifest has a newer format than this binary can read.
     #[error("{object} was written by a newer version of duramen")]
     Newer { object: String },
     /// A node runs a version that does not support the request.

@@ -10,8 +10,8 @@ use std::collections::BTreeSet;
 
 const KEY: &str = "backups.index";
 
-/// Returns the names in the index. The result is empty if there is no index, or if it cannot be read with these
-/// credentials.
+/// Returns the names of the backups that the index object lists. The result is empty if there is no index, or if the
+/// object store's credentials do not allow reading it.
 pub(super) async fn read(store: &Store) -> Result<BTreeSet<String>, BackupError> {
     let bytes = match store.get(KEY).await {
         Err(error) if error.is_not_found() || error.is_denied() || error.is_archived() => {

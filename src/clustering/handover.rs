@@ -65,7 +65,7 @@ impl ShutdownLeadershipTransfer {
         }
     }
 
-    /// Transfers any leadership that the node regains while it drains.
+    /// Transfers to other nodes any leadership that this node regains while it is shutting down.
     pub async fn keep_transferring(&self) {
         let mut changes = self.leadership.changes();
         // `changed` never fails, because `self` keeps the leader table alive.

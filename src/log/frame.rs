@@ -12,7 +12,7 @@ use crc32c::{crc32c, crc32c_append};
 use duramen_model::{Offset, RaftIndex, Term, Timestamp};
 use std::fmt;
 
-/// Bytes of a frame's header.
+/// The size of a frame's header, in bytes.
 pub const HEADER_BYTES: usize = 56;
 /// The frame format that this binary writes.
 pub const VERSION: u8 = 1;
@@ -25,11 +25,11 @@ const COPY_BELOW_BYTES: usize = 4096;
 pub enum FrameKind {
     /// Whole record batches.
     Data,
-    /// Internal bytes of the raft module; no records.
+    /// The frame holds data that the raft module uses internally, and no records.
     Internal,
 }
 
-/// A frame's header, as read.
+/// The parsed header of a frame, which is the on-disk form of one Raft entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FrameHeader {
     /// Bytes of the whole frame, header included.
@@ -51,7 +51,7 @@ pub struct FrameHeader {
     /// The id of the log that wrote the frame, chosen when the log was created. A user's record may contain frames of
     /// another log, and the id keeps recovery from mistaking those for this log's frames.
     pub identity: u32,
-    /// The highest entry that the writer knew to be synced when it wrote this frame.
+    /// The highest Raft index that the log knew to be synced to disk when it wrote this frame.
     pub durable: RaftIndex,
 }
 
@@ -154,7 +154,7 @@ fn header_crc(header: &[u8]) -> u32 {
     crc32c_append(crc32c(&header[..8]), &header[12..HEADER_BYTES])
 }
 
-/// The size of a whole batch, from its first 12 bytes.
+/// Returns the total size of a record batch, computed from the length field in its first 12 bytes.
 fn batch_bytes(prefix: &[u8]) -> Option<usize> {
     let length = i32::from_be_bytes(prefix.get(8..12)?.try_into().expect("a slice of 4"));
     let whole = usize::try_from(length).ok()?.checked_add(12)?;
@@ -277,14 +277,14 @@ pub fn measure(entry: &Entry) -> (u64, u64) {
     (HEADER_BYTES as u64 + payload, records)
 }
 
-/// The facts that the log needs about a frame that it encoded.
+/// The metadata of an encoded frame, which the log needs besides the frame's bytes.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct EncodedFrame {
     pub index: RaftIndex,
     pub base: Offset,
     pub records: u32,
     pub frame_bytes: u64,
-    /// The newest record's time; none for internal frames.
+    /// The highest timestamp of the frame's records, or `None` for an internal frame, which has no records.
     pub max_timestamp: Option<Timestamp>,
 }
 
@@ -312,7 +312,7 @@ impl FrameEncoder {
         Self { identity, ..Self::default() }
     }
 
-    /// Returns the log identity that the encoder writes into frames.
+    /// Returns the id of the log, which the encoder writes into each frame's header.
     pub fn identity(&self) -> u32 {
         self.identity
     }
@@ -341,7 +341,7 @@ impl FrameEncoder {
         self.bytes
     }
 
-    /// The parts to write, in order.
+    /// Returns the encoded frames as byte slices for one vectored write, in order.
     pub fn parts(&self) -> Vec<&[u8]> {
         let part = |part| match part {
             &VectoredWriteSlice::Head { start, end } => &self.head[start..end],

@@ -20,7 +20,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// One index entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct IndexEntry {
-    /// The frame's base offset minus the segment's.
+    /// The frame's base offset, relative to the base offset of its segment.
     pub relative_offset: u32,
     /// The position at which the frame begins in the segment's data file.
     pub position_bytes: u64,
@@ -62,9 +62,9 @@ pub(super) struct SegmentIndex {
     pub path: PathBuf,
     file: Arc<dyn DiskFile>,
     map: ArcSwap<Box<dyn Map>>,
-    /// The entries that are not in the file yet. The lock is never held during a disk call.
+    /// The index entries that are not in the index file yet. The lock is never held during disk I/O.
     buffered: Mutex<BufferedIndexEntries>,
-    /// The number of the first buffered entry. All published entries below it are in the file.
+    /// The position in the index of the first buffered entry. All earlier entries that readers can see are in the file.
     written: AtomicU64,
     /// Whether sealing may shrink the index file. It is false after the segment was truncated, because readers from
     /// before the truncation may still access the mapping beyond the new end.
@@ -145,7 +145,7 @@ impl SegmentIndex {
         Ok(())
     }
 
-    /// Returns the entry number below which all published entries are in the file.
+    /// Returns the position in the index before which all entries that readers can see are in the index file.
     pub fn written(&self) -> u64 {
         self.written.load(Ordering::Acquire)
     }
@@ -157,7 +157,7 @@ impl SegmentIndex {
         buffered.bytes.get(at..at + INDEX_ENTRY_BYTES).map(IndexEntry::decode)
     }
 
-    /// Writes entries from number `first` on.
+    /// Writes `entries` to the index file, starting at entry number `first`.
     pub fn write(&self, first: u64, entries: impl Iterator<Item = IndexEntry>) -> io::Result<()> {
         let mut bytes = Vec::with_capacity(entries.size_hint().0 * INDEX_ENTRY_BYTES);
         entries.for_each(|entry| bytes.extend_from_slice(&entry.encode()));
@@ -175,7 +175,7 @@ impl SegmentIndex {
         self.file.sync_data()
     }
 
-    /// Releases the mapping's memory until the next use.
+    /// Releases the memory of the memory-mapped index file until the index is next used.
     pub fn release_memory(&self) -> io::Result<()> {
         self.map.load().rest()
     }
@@ -273,7 +273,8 @@ impl SegmentIndexView<'_> {
         partition_point(first, high, |number| self.end_of(number, end) <= limit) - first
     }
 
-    /// Returns the position at which an entry's frame ends.
+    /// Returns the byte position in the segment at which the frame of index entry `number` ends. This is the start of
+    /// the next frame, or `end` for the last entry.
     pub fn end_of(&self, number: u64, end: u64) -> u64 {
         match number + 1 {
             next if next < self.count => self.get(next).position_bytes,
@@ -300,7 +301,7 @@ impl SegmentIndexView<'_> {
     }
 }
 
-/// The first number in `[low, high)` for which `below` is false.
+/// Finds by binary search the first number in `[low, high)` for which `below` is false, or `high` if there is none.
 pub(super) fn partition_point(mut low: u64, mut high: u64, below: impl Fn(u64) -> bool) -> u64 {
     while low < high {
         let middle = low + (high - low) / 2;

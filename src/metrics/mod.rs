@@ -49,7 +49,7 @@ pub(crate) const STATES: [PartitionState; 5] = [
     PartitionState::Stopped,
 ];
 
-/// The maximum number of partitions that have their own series.
+/// The maximum number of partitions that get their own metric series. Further partitions are summed.
 const PARTITIONS_SHOWN_MAX: usize = 1000;
 /// The labels under which the partitions beyond `PARTITIONS_SHOWN_MAX` are summed. The first label is not a valid topic
 /// name.
@@ -79,11 +79,11 @@ pub(crate) struct NodeMetrics {
     pub certificates: Option<Arc<NodeCertificates>>,
     /// The authenticator, which counts rejected clients.
     pub authenticator: Arc<Authenticator>,
-    /// Consumer groups that this node coordinates.
+    /// The metrics of the consumer groups that this node coordinates.
     pub groups: Arc<GroupMetrics>,
-    /// The work queue's namespaces that this node leads.
+    /// The metrics of the work queue namespaces that this node leads.
     pub queue: Arc<QueueMetrics>,
-    /// Transactions that this node coordinates.
+    /// The metrics of the transactions that this node coordinates.
     pub transactions: Arc<transactions::metrics::TransactionMetrics>,
     pub backup: Arc<crate::backup::node::LastBackupTimeFile>,
     pub space: Arc<space::DiskSpaceMonitor>,

@@ -15,9 +15,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The interval at which the record file is checked for changes.
+/// The interval at which the file of DNS records is checked for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The maximum number of logged warnings about lines of the record file.
+/// The maximum number of warnings that are logged about lines in the file of DNS records.
 const WARNINGS_MAX: usize = 10;
 /// The maximum number of attempts to find a port that is free for both UDP and TCP.
 const PORT_TRIES: u32 = 16;
@@ -71,7 +71,7 @@ fn frontend(
     }
 }
 
-/// Reads the record file that the settings name. Blocks briefly.
+/// Reads the configured file of DNS records. Blocks briefly on disk I/O.
 ///
 /// # Errors
 /// The file cannot be read, or has a line that cannot be used.

@@ -9,7 +9,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The shortest time between two listings of a partition, and the first pause after a failure.
+/// The minimum interval between two listings of a partition's objects in the object store. It is also the initial retry
+/// delay after a failure.
 pub(super) const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// The longest interval at which a follower lists the objects while it waits for its leader to upload or delete some.
 const POLL_MAX: Duration = Duration::from_secs(60);
@@ -17,18 +18,18 @@ const POLL_MAX: Duration = Duration::from_secs(60);
 /// An event that is written to the node's log for operators.
 #[derive(Debug)]
 pub enum TieringDiagnosticEvent {
-    /// Requests to the store have begun to fail.
+    /// Requests to the object store have begun to fail.
     Failing(String),
     Working,
     /// The object store has lost records, or holds records that differ from the partition's.
     Damaged(String),
     LoadFailed(String),
     ObjectDamaged(String),
-    /// The records in the store now start at this offset.
+    /// The partition's records in the object store now start at this offset.
     StartAdvanced(Offset),
 }
 
-/// The tiering settings of a topic and its node.
+/// The settings that control a topic's tiering, combined from the topic's and the node's configuration.
 #[derive(Debug, Clone, Copy)]
 pub struct TopicTieringSettings {
     pub retention: TieredRetentionLimits,
@@ -43,18 +44,19 @@ pub struct ReplicaTieringState {
     pub(super) is_open: bool,
     /// The replica's start offset when its topic became tiered. Earlier records do not count as lost.
     floor: Offset,
-    /// The partition's start offset, ignoring deletions by clients, or `None` before the first listing.
+    /// The partition's start offset, not counting clients' requests to delete records. `None` until the object store
+    /// has been listed for the first time.
     pub(super) start: Option<Offset>,
     pub(super) listing: Arc<PartitionObjectListing>,
     /// The time at which the last listing completed. The term is set if the replica was the leader when that listing
     /// began.
     pub(super) last_listing: Option<(Instant, Option<Term>)>,
-    /// The time at which the last full listing began.
+    /// The time at which this replica last began to list all of the partition's objects in the object store.
     pub(super) last_full_listing_at: Option<Instant>,
     /// The interval at which a follower lists the objects. It doubles each time that a listing shows no change, up to
     /// `POLL_MAX`.
     pub(super) poll_interval: Duration,
-    /// Whether a reader has found the listing outdated.
+    /// Whether a reader has found that `listing` no longer matches the object store.
     pub(super) is_listing_stale: bool,
     /// The offset below which local retention wants to remove records.
     pub(super) retention_target: Offset,
@@ -104,7 +106,8 @@ impl ReplicaTieringState {
         self.is_open
     }
 
-    /// Returns the partition's start offset, ignoring deletions by clients, or `None` before the first listing.
+    /// Returns the partition's start offset, not counting clients' requests to delete records. Returns `None` until the
+    /// object store has been listed for the first time.
     pub fn start(&self) -> Option<Offset> {
         self.start
     }
@@ -169,7 +172,7 @@ impl ReplicaTieringState {
         self.removable_before > before.max(local_start)
     }
 
-    /// Replaces the listing, and returns the partition's start offset.
+    /// Replaces the cached listing of the partition's objects, and returns the resulting start offset.
     pub(super) fn set_listing(&mut self, listing: PartitionObjectListing) -> Offset {
         // Records that retention removed here before tiering began do not count as lost, even if another replica still
         // had them.

@@ -13,7 +13,7 @@ pub struct TreeReport {
     pub time: Timestamp,
     /// The components. Parents come before their children, and children are in start order.
     pub places: Vec<PartReport>,
-    /// The number of open taps.
+    /// The number of open taps, which are live subscriptions to actors' messages, as made by `duramen tap`.
     pub taps: usize,
     /// Messages that were dropped because the queue of a tap was full, since the node started.
     pub tap_dropped: u64,
@@ -43,7 +43,7 @@ impl PartKind {
     }
 }
 
-/// A message that is being handled.
+/// The message that an actor is currently handling.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CurrentMessage {
     /// The message's name.
@@ -54,7 +54,7 @@ pub struct CurrentMessage {
     pub since: Duration,
 }
 
-/// A snapshot of one component.
+/// The status and message counters of one supervisor, actor or worker at one moment.
 #[derive(Debug, Clone, PartialEq)]
 pub struct PartReport {
     /// The component's path in the supervision tree.

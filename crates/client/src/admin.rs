@@ -61,7 +61,7 @@ calls! {
     alter_topic(AlterTopicRequest) -> TopicDescription;
     /// Deletes a topic with its records.
     delete_topic(DeleteTopicRequest) -> DeleteTopicResponse;
-    /// Describes a topic, with the nodes of its replicas.
+    /// Describes a topic, including which nodes host its replicas.
     describe_topic(DescribeTopicRequest) -> TopicDescription;
     /// Closes the open segments of a topic and requests a compaction run on each replica. Does not wait for the runs.
     compact_topic(CompactTopicRequest) -> TopicCompaction;
@@ -75,7 +75,7 @@ calls! {
     leave_node(LeaveNodeRequest) -> NodeActionResponse;
     /// Reassigns the replicas of a dead node to another node.
     replace_node(ReplaceNodeRequest) -> NodeActionResponse;
-    /// Removes a dead node at once.
+    /// Removes a dead node from the cluster immediately, without waiting for its replicas to be copied elsewhere.
     remove_node(RemoveNodeRequest) -> NodeActionResponse;
     /// Transfers the leadership of a partition.
     transfer_leader(TransferLeaderRequest) -> TransferLeaderResponse;

@@ -78,7 +78,7 @@ pub enum RoutedReadError {
     /// There is no such topic or partition.
     #[error(transparent)]
     Topic(#[from] TopicError),
-    /// The partition cannot be read here.
+    /// The partition cannot be read on this node.
     #[error(transparent)]
     Read(#[from] ReadError),
 }

@@ -57,7 +57,7 @@ pub struct Record {
     pub key: Option<Payload>,
     /// The value. In a compacted topic, `None` is a tombstone.
     pub value: Option<Payload>,
-    /// Headers in the order given.
+    /// The record's headers, in the order in which the producer gave them.
     pub headers: Vec<Header>,
     /// The event time by the producer's clock, or the time at which the server first saw the record.
     pub timestamp: Timestamp,

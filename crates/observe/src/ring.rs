@@ -1,4 +1,4 @@
-//! The data of a recorder: the latest messages of an actor, and totals over all of them.
+//! The state of an actor's flight recorder: a ring buffer of the latest messages, and statistics over all messages.
 
 use super::recorder::{Answer, Entry, KindStats, Outcome};
 use super::tap::{Hub, MessageSubscriberMask};

@@ -33,7 +33,7 @@ impl SpanKind {
     }
 }
 
-/// The value of an attribute.
+/// The value of a trace span's attribute.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Attribute {
     /// A text value, which never contains user data.
@@ -63,7 +63,7 @@ const EPOCH_SLACK_NS: u64 = 50_000_000;
 pub struct SpanRecord {
     /// The name of the traced operation.
     pub name: &'static str,
-    /// The role of the span.
+    /// Whether the span covers the client's side of a call, the server's side, or internal work.
     pub kind: SpanKind,
     /// The id of the trace that the span belongs to.
     pub trace_id: u128,

@@ -37,7 +37,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// The number of old records that the leader examines in one round to shorten the log. It appends the live ones again.
 /// A round with many changes examines more records, so that the log still shrinks.
 const REWRITTEN_RECORDS_MAX: usize = 500;
-/// The approximate maximum size of the old records that one round rewrites.
+/// The approximate maximum size of the old records that the leader appends again at a time, to shorten the log.
 const REWRITTEN_BYTES_MAX: usize = 4 << 20;
 /// The interval at which an idle leader checks whether it still leads.
 const LEADERSHIP_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -58,7 +58,7 @@ enum ServiceReplicaRequest<S: Service> {
     Call(S::Request, Stamp, oneshot::Sender<S::Response>),
     /// A request for the service, whose response needs no leadership confirmation.
     Hint(S::Request, Stamp, oneshot::Sender<S::Response>),
-    /// A request to the host for the offset of each key's newest record.
+    /// A request for the log offset of each key's newest record. The replica responds without calling the service.
     Locate(Vec<S::Key>, oneshot::Sender<Vec<Option<Offset>>>),
 }
 
@@ -192,7 +192,7 @@ enum FollowerLoopExitReason<S: Service> {
 enum LogApplyOutcome {
     /// All requested records were applied.
     Done,
-    /// The log no longer has the next record.
+    /// The next record to apply has already been removed from the log.
     LogTruncated,
     /// The log cannot be read now. Retry after this delay.
     Failed(Duration),
@@ -351,7 +351,7 @@ impl<S: Service> ServiceReplica<S> {
             }
             let now = self.now();
             let is_due = self.service.next_tick().is_some_and(|due| due <= now.monotonic);
-            // If this round has reached its size limit, the timers run in a separate round.
+            // If the current batch of changes has reached its size limit, defer the service's timers to the next batch.
             let is_tick_deferred = is_due && bytes >= ROUND_BYTES_MAX;
             if is_due && !is_tick_deferred {
                 round.add(self.service.tick(now));
@@ -407,8 +407,8 @@ impl<S: Service> ServiceReplica<S> {
         MonotonicAndWallTime { monotonic: self.clock.monotonic(), wall: self.clock.wall() }
     }
 
-    /// Stores the changes of a round, or confirms leadership if there are none. Returns whether the round's responses
-    /// may be sent.
+    /// Stores the changes that one batch of requests has made, or confirms leadership if they changed nothing. Returns
+    /// whether the responses to those requests may be sent.
     async fn finish(
         &mut self,
         term: Term,
@@ -534,7 +534,7 @@ impl KeyValueUpdate {
     }
 }
 
-/// The recorder for a service's messages, if there is one.
+/// An optional flight recorder, which records the messages that a service handles so that `duramen tap` shows them.
 #[derive(Clone)]
 struct ServiceMessageRecorder(Option<Arc<Recorder>>);
 

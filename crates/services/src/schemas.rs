@@ -15,7 +15,7 @@ use std::time::Duration;
 #[derive(Debug)]
 pub enum SchemaStoreRequest {
     Read,
-    /// Applies the edits if this snapshot is still the current registry.
+    /// Applies the edits, but only if the registry has not changed since the given snapshot was read.
     Write(Arc<RegistryState>, Vec<RegistryEdit>),
 }
 

@@ -26,7 +26,7 @@ pub(crate) const UPLOADS: &str = ".uploads";
 const PART_BYTES: usize = 1 << 20;
 /// The timeout of one file system operation, which can hang on a network file system whose server is gone.
 const OPERATION_TIMEOUT: Duration = Duration::from_secs(300);
-/// An upload that has not been written to for this long counts as abandoned, even if it is locked.
+/// The time without writes after which an upload's temporary file counts as abandoned, even if it is still locked.
 const UPLOAD_IDLE_MAX: Duration = Duration::from_secs(24 * 3600);
 /// The maximum number of attempts to move a finished upload to its final path. An attempt can fail because a concurrent
 /// deletion removes the destination folder while it is still empty.

@@ -8,12 +8,12 @@ use memberlist::proto::EncryptionAlgorithm;
 
 const LABELED: u8 = 12;
 const ENCRYPTED: u8 = 15;
-/// The tags of plain messages, from a ping to an error response.
+/// The type tags of memberlist's unencrypted messages. The first is a ping, and the last an error response.
 const PLAIN: std::ops::RangeInclusive<u8> = 2..=11;
 /// The length of an encrypted message's header, which holds the tag, the algorithm and the payload length.
 const ENCRYPTED_HEADER: usize = 6;
 
-/// The reason why a message is rejected.
+/// The reason why a gossip message on a TCP connection is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FrameError {
     /// The message does not begin like a duramen gossip message.
@@ -22,7 +22,8 @@ pub enum FrameError {
     TooLong,
 }
 
-/// The length of the message that begins with `bytes`, including its label; `None` if more bytes are needed.
+/// Returns the total length of the gossip message that begins with `bytes`, including memberlist's label prefix.
+/// Returns `None` if more bytes are needed to determine the length.
 ///
 /// # Errors
 /// Fails if the message is not a duramen gossip message, or is too long.
@@ -86,7 +87,7 @@ mod tests {
     fn a_message_is_as_long_as_its_first_bytes_say() {
         assert_eq!(len(&labeled(&[2, 0]), MAX), Ok(Some(11)), "an empty ping");
         assert_eq!(len(&labeled(&[8, 0x80, 0x02]), MAX), Ok(Some(9 + 3 + 256)));
-        // Without padding, 12 bytes precede the payload and 16 follow it.
+        // Encryption without padding adds 28 bytes: 12 before the payload and 16 after it.
         assert_eq!(len(&labeled(&[ENCRYPTED, 1, 0, 0, 1, 0]), MAX), Ok(Some(9 + 6 + 28 + 256)));
     }
 

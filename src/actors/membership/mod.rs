@@ -57,7 +57,8 @@ pub fn spec() -> ChildSpec {
     }
 }
 
-/// Gossip or the catalogue has changed. At most one such message is in the mailbox.
+/// Notifies the actor that gossip's view of the nodes, or the catalogue, has changed. At most one such message is in
+/// the mailbox.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 struct Noticed;
@@ -81,7 +82,7 @@ pub struct MembershipActor {
     /// The latest gossip metadata of this node.
     own_meta: GossipMetadata,
     is_change_pending: Arc<AtomicBool>,
-    /// Whether no other node is seen. Read by the task that announces this node.
+    /// Whether gossip reports no other node as alive. The task that announces this node by multicast reads this flag.
     is_alone: Arc<AtomicBool>,
     discovered: Vec<DiscoveredNode>,
     attempt: GossipJoinRetryState,
@@ -91,11 +92,11 @@ pub struct MembershipActor {
     leave_phase: LeavePhase,
 }
 
-/// The attempts to reach other nodes, or to start gossip.
+/// The backoff state for retrying attempts to start gossip or to contact other nodes.
 #[derive(Debug, Default)]
 struct GossipJoinRetryState {
     is_in_progress: bool,
-    /// The earliest time of the next attempt, on the tree's clock.
+    /// The earliest time of the next attempt, on the supervision tree's clock.
     not_before: Duration,
     /// The number of attempts that have failed since the last success.
     failures: u32,
@@ -294,7 +295,7 @@ impl Actor for MembershipActor {
         });
     }
 
-    /// Announces that this node leaves. The actor stops when that is done.
+    /// Tells the other nodes that this node is leaving gossip, and keeps the actor running until that is done.
     fn stopping(&mut self, context: &mut Self::Context) -> Running {
         match (self.leave_phase, self.gossip.clone()) {
             (LeavePhase::Active, Some(gossip)) => self.leave(gossip, context),
@@ -319,7 +320,7 @@ impl Handler<Announced> for MembershipActor {
     fn handle(&mut self, Announced(found): Announced, context: &mut Self::Context) {
         let present = self.board.now();
         let is_here = |uuid: &str| present.get(uuid).is_some_and(|p| p.seen == Seen::Alive);
-        // Stop searching for nodes that gossip sees by now.
+        // Forget the discovered nodes that gossip now knows, because they no longer need to be contacted.
         self.discovered.retain(|known| !is_here(&known.uuid));
         let is_here = is_here(&found.uuid);
         let is_known = self.discovered.iter().any(|known| known.gossip_addr == found.gossip_addr);

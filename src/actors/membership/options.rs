@@ -17,20 +17,20 @@ pub struct MembershipOptions {
     pub advertise: Option<SocketAddr>,
     /// The seed nodes to contact in order to find the cluster, each as `host:port`.
     pub join: Vec<String>,
-    /// Encrypts gossip, and keeps out nodes without the key.
+    /// The shared key that encrypts gossip and keeps out nodes that lack it. With `None`, gossip is unencrypted.
     pub key: Option<[u8; 32]>,
-    /// The multicast group in which the node searches for peers while it sees none.
+    /// The multicast group in which the node searches for peers while gossip reports no other node as alive.
     pub multicast: Option<SocketAddr>,
-    /// The multicast group for gossip rounds. With `None`, rounds are sent to individual nodes.
+    /// The multicast group to which periodic gossip messages are sent. With `None`, they go to individual nodes.
     pub multicast_rounds: Option<SocketAddr>,
     /// The timing of gossip.
     pub intervals: GossipIntervals,
     /// The limit on concurrent gossip connections. It applies separately to those whose message is being read, and to
     /// those that are being sent a response.
     pub connections_max: usize,
-    /// The maximum size of a message on a connection, in bytes.
+    /// The maximum size of a gossip message on a TCP connection, in bytes.
     pub message_bytes_max: usize,
-    /// The timeout for a message on a connection.
+    /// The timeout for transferring one gossip message over a TCP connection.
     pub message_timeout: Duration,
     /// The metrics in which rejected gossip messages are counted.
     pub metrics: Arc<Metrics>,

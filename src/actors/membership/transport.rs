@@ -31,7 +31,7 @@ use tokio::time::Instant;
 
 /// The capacity of each packet queue, before and after the gossip filter.
 const PACKETS_WAITING_MAX: usize = 64;
-/// The number of bytes that are read at a time.
+/// The number of bytes that are read from a gossip TCP connection at a time.
 const READ_BYTES: usize = 8 << 10;
 
 type Resolver = SocketAddrResolver<TokioRuntime>;
@@ -164,7 +164,7 @@ impl Transport for FilteredTransport {
         let rounds = rounds.transpose()?.map(Arc::new);
         let (packets_in, packets) = packet_stream::<Self>(PACKETS_WAITING_MAX);
         let (streams_in, streams) = promised_stream::<Self>();
-        // Both tasks exit with the inner transport.
+        // Both forwarding tasks exit when the wrapped transport shuts down.
         tokio::spawn(forward_packets(
             Arc::clone(&filter),
             inner.packet(),
@@ -274,7 +274,7 @@ impl Transport for FilteredTransport {
     }
 }
 
-/// The reason why no message was read.
+/// The reason why no gossip message could be read from a TCP connection.
 enum GossipReadError {
     Refused(GossipRefused),
     Lost(io::Error),
@@ -300,7 +300,8 @@ impl FilteredStream {
     }
 }
 
-/// The read half of a connection. It yields the message only once it is complete, and nothing after it.
+/// The read half of a gossip TCP connection. It buffers one whole message before it yields any bytes, and yields
+/// nothing beyond that message.
 pub struct FilteredReader {
     inner: <InnerStream as Connection>::Reader,
     message: Bytes,

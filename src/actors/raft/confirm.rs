@@ -12,7 +12,8 @@ use tokio::sync::oneshot;
 const CONFIRM_TIMEOUT_ELECTIONS: usize = 4;
 
 impl RaftActor {
-    /// Responds with the high watermark once it covers everything that any leader has acknowledged so far.
+    /// Serves a linearizable read. Responds with the high watermark once that covers all records that this leader or
+    /// any other has acknowledged so far.
     fn confirm(&mut self, reply: ReadIndexSender) {
         let is_trusted =
             is_injected(InjectedBug::LeaderNotConfirmed) && self.plan.published.leads().is_some();

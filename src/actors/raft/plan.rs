@@ -16,13 +16,13 @@ use std::time::Duration;
 /// Settings of the actor.
 #[derive(Debug, Clone, Copy)]
 pub struct RaftOptions {
-    /// The policy for when to start a flush.
+    /// The policy for how long to collect proposals before flushing them to disk.
     pub gather: GatherOptions,
     /// The size in bytes beyond which no further proposal is added to a Raft entry.
     pub entry_bytes_max: usize,
     /// The maximum size of the batches that the log stores in one entry, in bytes.
     pub payload_bytes_max: usize,
-    /// The limits that proposals were checked against.
+    /// The limits against which record batches were validated before they were proposed.
     pub limits: BatchLimits,
     /// The durability of committed records.
     pub durability: Durability,
@@ -66,11 +66,11 @@ pub struct RaftPlan {
     pub me: ReplicaId,
     /// The initial voters of the Raft group. They are used only if the replica has not saved a vote file yet.
     pub founders: Vec<ReplicaId>,
-    /// The state that the replica publishes.
+    /// The state that the replica shares with the rest of the node, such as its high watermark.
     pub published: Arc<Published>,
     /// The node's registry of leaders, which also grants permission to stand for election.
     pub leadership: Arc<Leadership>,
-    /// The replicas that the group should have.
+    /// The replicas that the Raft group should have according to the catalogue.
     pub wanted: Wanted,
     /// The highest replica incarnation that the catalogue had assigned when `wanted` was last updated. A member of a
     /// partition's group with a higher incarnation was added later, so it must not be removed for being absent from

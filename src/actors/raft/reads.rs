@@ -13,16 +13,16 @@ const READS_MAX: usize = 1_024;
 /// The retry delay for a read that was rejected or timed out.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
-/// The channel for the response to a read.
+/// The channel that returns the high watermark to a linearizable read, once leadership has been confirmed.
 pub(super) type ReadIndexSender = oneshot::Sender<Result<Offset, ReadError>>;
 
 /// The reads that wait for the leader to confirm its leadership. One confirmation serves all reads that arrived before
 /// the confirmation was requested.
 #[derive(Debug, Default)]
 pub(super) struct PendingReadQueue {
-    /// The waiting reads, keyed by the id of the first confirmation requested for each.
+    /// The waiting reads, each keyed by the id of the first leadership confirmation that was requested for it.
     waiting: BTreeMap<u64, PendingLinearizableRead>,
-    /// The id of the confirmation that was requested last.
+    /// The id of the most recently requested leadership confirmation (Raft's ReadIndex request).
     last_id: u64,
 }
 
@@ -36,7 +36,8 @@ struct PendingLinearizableRead {
 }
 
 impl PendingReadQueue {
-    /// Adds a read. Returns the id of the confirmation to request, or `None` if the read was rejected.
+    /// Queues a linearizable read, and returns the id under which the caller must request a leadership confirmation. If
+    /// the queue is full, rejects the read and returns `None`.
     pub fn enqueue(&mut self, reply: ReadIndexSender, timeout_ticks: usize) -> Option<u64> {
         if self.waiting.len() >= READS_MAX {
             reject_read(reply, "too many linearizable reads wait on this partition");
@@ -131,7 +132,7 @@ mod tests {
         let again = reads.tick().expect("asked again");
         let (_, mut late) = asked(&mut reads, 9);
         assert!(again > first);
-        // Another confirmation is requested at each tick, although the round trip takes longer.
+        // Each tick requests another leadership confirmation, even while an earlier one is still in flight.
         let newest = reads.tick().expect("asked again");
         reads.record_confirmation(ReadIndexResult { read: again, index: RaftIndex(3) });
         reads.respond_to_committed(RaftIndex(3), Offset(2));

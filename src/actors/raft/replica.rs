@@ -1,4 +1,4 @@
-//! The role of a replica in its group, and how it is published.
+//! Publishes a replica's Raft role, such as leader or follower, to the rest of the node.
 
 use super::{ProposalOutcomes, RaftActor};
 use crate::partition::published::{Phase, ReplicaView};
@@ -8,7 +8,7 @@ use duramen_model::{Offset, ReplicaId, Term};
 use slog::{debug, info};
 use std::sync::Arc;
 
-/// The role of a replica, as last published.
+/// The Raft role, term, leader and membership that a replica last published to the rest of the node.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct PublishedRole {
     pub role: Option<Role>,
@@ -113,7 +113,7 @@ impl RaftActor {
         }
     }
 
-    /// Publishes the progress of each member.
+    /// Publishes the replication progress of each member of the Raft group.
     pub(super) fn publish_progress(&mut self) {
         let Some(raft) = &self.raft else { return };
         let last = raft.last();

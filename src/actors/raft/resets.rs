@@ -11,10 +11,10 @@ use std::collections::VecDeque;
 
 #[derive(Debug, Default)]
 pub(super) struct PendingLogResets {
-    /// The terms of the log before the newest snapshot was received.
+    /// The Raft terms of the log's entries, as they were before the newest snapshot was received.
     terms_before_snapshot: RunLengthTerms,
-    /// The resets that are not on disk yet, oldest first. There is more than one only if snapshots arrive during an
-    /// append.
+    /// The log resets that snapshots have caused and that are not on disk yet, oldest first. There is more than one
+    /// only if snapshots arrive during an append.
     unpersisted: VecDeque<UnpersistedLogReset>,
     /// The terms of the old log, which remains in use because the append that would have reset it was rejected.
     restored_terms: Option<RunLengthTerms>,
@@ -22,25 +22,27 @@ pub(super) struct PendingLogResets {
 
 #[derive(Debug)]
 struct UnpersistedLogReset {
-    /// The entry after which the new log starts.
+    /// The index of the snapshot's last Raft entry. After the reset, the log starts with the next entry.
     index: RaftIndex,
     old_terms: RunLengthTerms,
     old_sequences: ProducerSequenceTracker,
 }
 
 impl PendingLogResets {
-    /// Saves the log's current terms. Must be called before the state machine gets a snapshot.
+    /// Saves the terms of the log's entries, so that they can be restored if the log cannot be reset. Call this before
+    /// passing a snapshot to the Raft state machine.
     pub fn offer(&mut self, terms: RunLengthTerms) {
         self.terms_before_snapshot = terms;
     }
 
-    /// Records that the state machine has accepted the offered snapshot.
+    /// Records a pending log reset, after the Raft state machine has accepted a snapshot that ends at `index`.
     pub fn begin(&mut self, index: RaftIndex, old_sequences: ProducerSequenceTracker) {
         let old_terms = std::mem::take(&mut self.terms_before_snapshot);
         self.unpersisted.push_back(UnpersistedLogReset { index, old_terms, old_sequences });
     }
 
-    /// Records a completed append, which reset the log to `installed` and then added `entries`.
+    /// Records that an append has written `entries` to disk. If the append first reset the log to a snapshot,
+    /// `installed` is that snapshot's index, and the resets up to it are no longer pending.
     pub fn persisted(&mut self, installed: Option<RaftIndex>, entries: &[Placed]) {
         self.unpersisted.retain(|reset| Some(reset.index) > installed);
         if let Some(next) = self.unpersisted.front_mut() {

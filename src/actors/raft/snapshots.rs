@@ -16,7 +16,8 @@ use std::sync::Arc;
 /// format.
 const WITH_COLD_FILES: &[u8; 4] = b"DCST";
 
-/// The log's start offset, the producer table, and the cold files before the start.
+/// The decoded payload of a Raft snapshot: the log's start offset, the producer table, and the list of cold files that
+/// hold the records before that offset.
 pub(crate) type SnapshotState = (Offset, ProducerTable, ColdList);
 
 impl RaftActor {
@@ -63,7 +64,8 @@ impl RaftActor {
     }
 }
 
-/// Puts the list of cold files before a snapshot's state.
+/// Encodes the payload of a Raft snapshot that has cold files: a format tag, the list of cold files with its length and
+/// checksum, and then `state`, the log's already encoded snapshot state.
 pub(crate) fn encode(list: &ColdList, state: &[u8]) -> Bytes {
     let list = list.encode();
     let mut bytes = WITH_COLD_FILES.to_vec();
@@ -74,7 +76,7 @@ pub(crate) fn encode(list: &ColdList, state: &[u8]) -> Bytes {
     bytes.into()
 }
 
-/// Decodes a snapshot's state, as received from a peer.
+/// Decodes the payload of a Raft snapshot that a peer has sent, with or without a list of cold files.
 pub(crate) fn decode(mut state: Bytes) -> Result<SnapshotState, String> {
     let mut list = ColdList::default();
     if state.starts_with(WITH_COLD_FILES) {

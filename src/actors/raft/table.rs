@@ -1,4 +1,4 @@
-//! The raft actor's support for tables: decides when the conditions of writes can be evaluated.
+//! Decides when the raft actor can evaluate conditional writes to a table, which is a topic indexed by key.
 
 use super::RaftActor;
 use super::messages::{IndexChanged, ProposeIf};

@@ -18,7 +18,7 @@ pub struct TailCache {
     bytes: u64,
     /// The cache size above which entries are evicted, provided that they have been written to the log.
     bytes_max: u64,
-    /// The newest entry that is in the log.
+    /// The index of the newest Raft entry that has been written to the log.
     persisted: RaftIndex,
 }
 
@@ -31,7 +31,7 @@ struct CachedRaftEntry {
 }
 
 impl TailCache {
-    /// Creates an empty tail. `persisted` is the newest entry in the log.
+    /// Creates an empty cache. `persisted` is the index of the newest Raft entry that has been written to the log.
     pub fn new(bytes_max: u64, persisted: RaftIndex) -> Self {
         Self { entries: VecDeque::new(), bytes: 0, bytes_max, persisted }
     }

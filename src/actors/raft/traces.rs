@@ -7,10 +7,10 @@ use duramen_observe::{TraceContext, Tracer, current};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The maximum number of requests that get a span for the same flush.
+/// The maximum number of traced requests that get a trace span for the same flush of the log.
 const TRACES_PER_FLUSH_MAX: usize = 16;
 
-/// The `queue` span of a sampled proposal that is waiting to become part of an entry.
+/// The `queue` trace span, which covers the time that a sampled proposal waits to be batched into a Raft entry.
 #[derive(Debug, Clone, Copy)]
 pub struct QueuedProposalSpan {
     /// The front end's span.
@@ -18,7 +18,7 @@ pub struct QueuedProposalSpan {
     since: Duration,
 }
 
-/// The `append` span of a sampled proposal that is part of an entry.
+/// The `append` trace span, which covers the time that a sampled proposal's Raft entry takes to reach the log.
 #[derive(Debug, Clone, Copy)]
 pub struct AppendSpan {
     request: TraceContext,
@@ -45,7 +45,7 @@ impl ProposalTracer {
         Some(QueuedProposalSpan { request, since: self.tracer.now() })
     }
 
-    /// Records that the proposal has become part of an entry.
+    /// Ends a proposal's `queue` span and starts its `append` span, once the proposal is batched into a Raft entry.
     pub fn gathered(
         &self,
         QueuedProposalSpan { request, since }: QueuedProposalSpan,
@@ -56,7 +56,7 @@ impl ProposalTracer {
         AppendSpan { request, append: self.tracer.below(request), since: now }
     }
 
-    /// Records that the log has reported the entry as written.
+    /// Records the time at which the log reported entries as written, which is when their `append` spans end.
     pub fn persisted(&mut self) {
         if self.tracer.is_on() {
             self.persisted_at = self.tracer.now();
@@ -86,7 +86,8 @@ impl ProposalTracer {
     }
 }
 
-/// The parent spans for the flush of these entries.
+/// Returns the `append` spans of the sampled proposals in `entries`. They become the parents of the spans that trace
+/// the disk flush of these entries.
 pub fn parent_spans<'a>(entries: impl IntoIterator<Item = &'a InFlightEntry>) -> Vec<TraceContext> {
     let requesters = entries.into_iter().flat_map(|entry| &entry.requesters);
     let traced =

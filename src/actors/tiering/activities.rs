@@ -4,10 +4,10 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The maximum number of requests that a summary names.
+/// The maximum number of active object store requests that `summary` lists.
 const SHOWN_MAX: usize = 4;
 
-/// Descriptions of the requests in progress, the oldest first.
+/// Human-readable descriptions of the object store requests in progress, oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct ActiveStoreRequests {
     next_id: AtomicU64,
@@ -32,7 +32,7 @@ impl ActiveStoreRequests {
         self.descriptions.lock().clear();
     }
 
-    /// Names the oldest requests in one line. Returns `None` if there are none.
+    /// Describes the oldest active object store requests in one line. Returns `None` if no request is active.
     pub fn summary(&self) -> Option<String> {
         let descriptions = self.descriptions.lock();
         if descriptions.is_empty() {

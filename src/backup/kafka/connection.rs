@@ -91,7 +91,7 @@ impl BrokerConnection {
         timeout(CONNECT_TIMEOUT, Box::pin(opening)).await.unwrap_or_else(late)
     }
 
-    /// Returns the newest of these versions of a request that the broker supports.
+    /// Returns the newest version of the Kafka API `key` that is within `ours` and that the broker supports.
     pub fn version(&self, key: i16, ours: RangeInclusive<i16>) -> Result<i16, KafkaError> {
         let newest =
             self.versions.get(&key).and_then(|theirs| ours.rev().find(|it| theirs.contains(it)));

@@ -15,7 +15,8 @@ const VERSION: u32 = 1;
 /// backup must compare all records before it can reuse that backup's files.
 const CUTS_MAX: usize = 1024;
 
-/// The ids of the backup cuts that this node has taken part in. They are loaded from disk on first use.
+/// The ids of the backup cuts that this node has taken part in. A cut is the set of end offsets of one backup. The ids
+/// are loaded from disk on first use.
 #[derive(Default)]
 pub(super) struct BackupCutHistory(Mutex<Option<pb::NotedCuts>>);
 

@@ -40,20 +40,20 @@ const CONCURRENT_COPIES_MAX: usize = 4;
 /// must drive that runtime.
 pub type Tier<'t> = Option<(&'t Store, &'t Handle)>;
 
-/// A report of the data that a survivor has, and of what may be missing.
+/// A report of the data that can be recovered from a cluster's surviving node, and of what may be missing.
 #[derive(Debug, Default, Serialize)]
 pub struct Findings {
     /// The id of the survivor's cluster.
     pub cluster_id: String,
     /// The survivor's node name in that cluster.
     pub node: String,
-    /// All partitions whose records would be kept.
+    /// The partitions whose records a recovery would keep.
     pub partitions: Vec<FoundPartition>,
-    /// The committed offsets that would be lowered.
+    /// The committed offsets that a recovery would lower to the end of their partitions.
     pub lowered_positions: Vec<LoweredPosition>,
 }
 
-/// The state of one partition on a survivor.
+/// The state of one partition in the surviving node's data directory.
 #[derive(Debug, Serialize)]
 pub struct FoundPartition {
     /// The topic name.
@@ -70,9 +70,9 @@ pub struct FoundPartition {
     pub other_nodes: Vec<String>,
     /// The first offset on the survivor.
     pub start: u64,
-    /// The offset after the last record on the survivor or in the store, whichever is higher.
+    /// The offset after the last record on the surviving node or in the object store, whichever is higher.
     pub end: u64,
-    /// The end offset of the records in the store, if the topic is tiered and a store was given.
+    /// The end offset of the records in the object store. `None` if the topic is not tiered or no store was given.
     pub tiered_end: Option<u64>,
     /// The number of transactions that are still open in the surviving node's log. Recovery drops their records.
     pub open_transactions: usize,

@@ -20,7 +20,8 @@ pub(super) const VERSION: &str = "VERSION";
 /// The files and directories that are moved out of staging before `VERSION`. All except `ACCESS_MARKER_FILE` must exist.
 const MOVED_ENTRIES: [&str; 6] =
     [PARTITIONS, CONTROLLER, ACCESS_MARKER_FILE, "NODE", "replicas.json", "CLUSTER"];
-/// The directory mode. Only the node's user may access the records and the users' keys.
+/// The permissions of the restored data directory. Only its owner may access it, because it holds records and the
+/// users' credentials.
 const OWNER_ONLY_MODE: u32 = 0o700;
 
 /// The locked directory into which a restore writes. Dropping this value before [`TargetDirectory::publish`] removes

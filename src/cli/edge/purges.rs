@@ -1,4 +1,5 @@
-//! Distributes purges as records of a topic. Each edge starts following the topic before it serves its first response.
+//! Distributes cache purge requests as records of a topic. Each edge cache starts consuming that topic before it serves
+//! its first response.
 
 use bytes::Bytes;
 use clap::Args;
@@ -27,7 +28,7 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time for which the nodes may be unreachable before a warning is logged.
 const OUTAGE_WARNING_DELAY: Duration = Duration::from_secs(2);
-/// The pause before a retry.
+/// The delay before reconnecting after a failure to read the purge topic.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 
 /// The topic and cluster that distribute purge requests.

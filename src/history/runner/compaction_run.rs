@@ -42,7 +42,7 @@ pub(crate) struct CompactionRunTask {
     pub log: Arc<LogView>,
     /// The compaction rules. The run is cancelled if they change.
     pub rules: Rules,
-    /// The offset up to which the run reads the log. No transaction before it is open.
+    /// The offset up to which the compaction run reads the log. No open transaction starts before this offset.
     pub until: Offset,
     /// The offset from which all tombstones are kept.
     pub keep_tombstones_from: Offset,
@@ -144,7 +144,7 @@ impl CompactionRunTask {
         }
     }
 
-    /// Asks the open log to apply a change to the list of cold files. Returns whether it did.
+    /// Asks the open log to apply a change to the list of cold files. Returns whether the change was applied.
     fn switch(&self, change: Change) -> Result<bool, LogError> {
         let change = Arc::new(Mutex::new(Some(change)));
         let (reply, response) = sync_channel(1);

@@ -87,7 +87,7 @@ impl ColdEncoder {
         let file = ColdFile {
             base: self.base,
             end: end.max(self.next),
-            // Kafka's clients write -1 for "no timestamp". Retention then counts from now.
+            // Kafka's clients write -1 for "no timestamp". If no record has a timestamp, retention counts from `now`.
             newest: if newest < Timestamp(0) { now } else { newest },
             records: self.records,
             bytes: self.bytes(),

@@ -18,14 +18,14 @@ const VERSION: u32 = 1;
 const TOMBSTONE_TIMES_MAX: usize = 32;
 const NEVER: i64 = i64::MIN;
 
-/// The cold files of a replica. An offset in `[start, end)` that no file holds is a hole.
+/// The list of a replica's cold files. An offset in `[start, end)` that no file covers has no record.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ColdList {
     /// The files, in ascending order of offsets. The first may begin before `start`.
     pub files: Vec<ColdFile>,
     /// The first offset that may be read.
     pub start: Offset,
-    /// The end of the cold range. Records from this offset on are read from the log.
+    /// The end of the offset range that the cold files cover. Records from this offset on are read from the log.
     pub end: Offset,
     /// Below this offset each key has at most one record.
     pub compacted: Offset,
@@ -79,7 +79,7 @@ impl ColdList {
         self.files.iter().map(|file| file.records).sum()
     }
 
-    /// Encodes the list for the file `cold` and for a snapshot.
+    /// Encodes the list in the format that is stored in the file named `cold` and sent in Raft snapshots.
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
         for offset in [self.start, self.end, self.compacted, self.expired_before] {
@@ -152,7 +152,8 @@ impl ColdList {
         self.tombstone_times.retain(|(below, _)| *below > offset);
     }
 
-    /// Records that compaction has reached `offset`, and when the tombstones before it were compacted.
+    /// Records that compaction has reached `offset`. If `tombstones_at` is given, the retention of the newly compacted
+    /// tombstones counts from that time.
     pub(in crate::log) fn compact_to(&mut self, offset: Offset, tombstones_at: Option<Timestamp>) {
         if offset <= self.compacted {
             return;
@@ -169,7 +170,7 @@ impl ColdList {
         }
     }
 
-    /// Returns the offset below which tombstones have been kept for `retention`.
+    /// Returns the offset below which tombstones may be removed, because they have been kept for at least `retention`.
     pub(in crate::log) fn expiring(&self, retention: Duration, now: Timestamp) -> Offset {
         let old = self.tombstone_times.iter().take_while(|(_, at)| is_older(*at, retention, now));
         old.last().map_or(self.expired_before, |(offset, _)| *offset)

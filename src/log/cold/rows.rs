@@ -40,7 +40,7 @@ impl FixedLengthRowLayout {
         u64::from(self.per_block) * self.row_bytes() + TRAILER_BYTES as u64
     }
 
-    /// Returns the length of a file of `records` rows, or `None` if the shape is invalid.
+    /// Returns the size in bytes of a cold file with `records` rows, or `None` if the layout is invalid.
     pub fn file_bytes(&self, records: u64) -> Option<u64> {
         let rows_bytes = u64::from(self.per_block).checked_mul(self.row_bytes())?;
         (1..=BLOCK_BYTES_MAX).contains(&rows_bytes).then_some(())?;

@@ -35,7 +35,7 @@ pub struct ColdStore {
 /// A new list of cold files that is not applied yet, with the file that it adds. Dropping the change removes that file.
 #[derive(Debug)]
 pub struct Change {
-    /// The generation of the view that the change was made from.
+    /// The generation of the `ColdView` on which this change is based.
     generation: u64,
     list: ColdList,
     added: Option<Box<FinishedColdFile>>,
@@ -50,7 +50,7 @@ impl Change {
         Self { generation: from.generation, list, added: added.map(Box::new) }
     }
 
-    /// The list after the change.
+    /// Returns the list of cold files as it will be once the change is applied.
     pub fn list(&self) -> &ColdList {
         &self.list
     }
@@ -86,7 +86,7 @@ impl ColdStore {
         self.view.load_full()
     }
 
-    /// As [`ColdView::read`], on the current view.
+    /// Reads batches from the replica's current cold files. See [`ColdView::read`].
     ///
     /// # Errors
     /// As [`ColdView::read`].
@@ -100,7 +100,7 @@ impl ColdStore {
         self.with_view(&|view| view.read(from, until, max_bytes, mode))
     }
 
-    /// As [`ColdView::find_time`], on the current view.
+    /// Searches the replica's current cold files for a record by timestamp. See [`ColdView::find_time`].
     ///
     /// # Errors
     /// As [`ColdView::find_time`].

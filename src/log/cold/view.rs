@@ -17,7 +17,7 @@ use std::time::Duration;
 pub struct ColdView {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) list: ColdList,
-    /// One entry for each file of the list.
+    /// The handles of the cold files, one for each file in `list`.
     pub(super) files: Vec<Arc<ColdFileHandle>>,
     /// The version of this view. Each view that the `ColdStore` publishes has a higher one.
     pub(in crate::log) generation: u64,
@@ -34,12 +34,12 @@ impl ColdView {
         self.list.start
     }
 
-    /// Returns the end of the cold range. Records from this offset on are read from the log.
+    /// Returns the end of the offset range that the cold files cover. From this offset on, records are in the log.
     pub fn end(&self) -> Offset {
         self.list.end
     }
 
-    /// The size of all files.
+    /// Returns the total size of the cold files.
     pub fn size_bytes(&self) -> u64 {
         self.list.size_bytes()
     }
@@ -50,7 +50,8 @@ impl ColdView {
         self.list.is_empty()
     }
 
-    /// Returns the start offset of a partition whose log starts at `log_start`.
+    /// Returns the partition's start offset. This is the start of the cold files if they reach up to `log_start`, the
+    /// log's first offset, and otherwise `log_start` itself.
     pub fn start_with(&self, log_start: Offset) -> Offset {
         if self.list.end >= log_start { self.list.start } else { log_start }
     }

@@ -12,7 +12,8 @@ use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// A compaction run, which moves the records of one replica into cold files up to an offset. Any thread may execute it.
+/// A compaction run, which moves one replica's records below a target offset into cold files. Any thread may execute
+/// the run.
 pub struct CompactionRun {
     log: Arc<LogView>,
     cold: Arc<ColdStore>,
@@ -31,7 +32,8 @@ pub struct CompactionRun {
 /// The result of one step of a compaction run.
 #[derive(Debug)]
 pub enum CompactionStepOutcome {
-    /// Pass this change to [`ColdStore::switch`], then take the next step.
+    /// The step produced a change to the list of cold files. The caller must apply it with [`ColdStore::switch`] before
+    /// running the next step.
     Switch(Change),
     /// The run has reached its target offset.
     Finished,

@@ -5,13 +5,13 @@
 
 use std::ops::Range;
 
-/// The number of written bytes that triggers a write-back.
+/// The number of bytes written to a file after which their write-back from the page cache to the device is started.
 const STEP_BYTES: u64 = 256 << 10;
 /// A write-back ends at a multiple of this size. That excludes the file's tail, which the next append would dirty
 /// again.
 const TAIL_BYTES: u64 = 64 << 10;
 
-/// The writes since the last sync or write-back.
+/// Tracks what has been written to a file since its last sync or write-back, to decide when to start a write-back.
 #[derive(Debug, Default)]
 pub(super) struct WriteBackTracker {
     lowest: Option<u64>,

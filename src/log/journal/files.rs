@@ -13,10 +13,10 @@ use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The number of bytes per read.
+/// The number of bytes that are read from a journal file at a time.
 const READ_BYTES: u64 = 1 << 20;
 
-/// The location of an entry's copy in the journal.
+/// The place in the journal's files at which a copy of a log entry is stored.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct JournalEntryLocation {
     pub slot: u8,
@@ -37,7 +37,7 @@ pub(super) struct OpenJournalFile {
 /// The files of a journal, and the locations of the log entries that were copied into them.
 #[derive(Debug, Default)]
 pub struct JournalFiles {
-    /// The listed files, oldest first.
+    /// The journal files that the `JOURNAL` list names, oldest first.
     pub(super) files: Vec<OpenJournalFile>,
     /// For each log, the locations of its entries in the journal, in the order in which they were appended.
     pub(super) locations: HashMap<LogKey, Vec<JournalEntryLocation>>,
@@ -113,7 +113,7 @@ impl JournalFiles {
     }
 }
 
-/// Reads one file from its start, in large pieces.
+/// A buffered reader that scans one journal file from its start.
 struct JournalFileReader<'a> {
     open: &'a OpenJournalFile,
     len_bytes: u64,

@@ -113,7 +113,7 @@ pub fn read_all(
     Ok(found)
 }
 
-/// One entry as the model remembers it.
+/// An entry that the test expects to find in the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExpectedEntry {
     pub term: u64,
@@ -125,7 +125,7 @@ pub struct ExpectedEntry {
 /// A model of the entries that a log must hold, and of those that it may hold.
 #[derive(Debug, Clone, Default)]
 pub struct ExpectedLogModel {
-    /// All entries that were appended or tried, in order. Entry 1 is at position 0.
+    /// All entries that the test tried to append, successfully or not, in order. Raft index 1 is at position 0.
     pub entries: Vec<ExpectedEntry>,
     /// The last entry that was acknowledged as durable.
     pub durable: u64,
@@ -268,7 +268,7 @@ impl ExpectedLogModel {
     }
 }
 
-/// The files of a log, as bytes.
+/// The contents of a log's files, by file name.
 pub type Files = std::collections::BTreeMap<String, Vec<u8>>;
 
 /// Copies a log's files out of a disk.
@@ -302,13 +302,14 @@ pub enum DamagedLogOpenOutcome {
     Refused,
     /// All entries are there.
     Whole,
-    /// This many entries were cut from the end.
+    /// The log opened, but recovery truncated this many entries from its end.
     Cut(u64),
     /// The log opened, but some read reports corruption.
     ReadRefused,
 }
 
-/// Opens tampered files and returns what became of the log. Fails when a read returned wrong data.
+/// Opens a log from files that the test has damaged, and reports how the log handled the damage. Fails if a read
+/// returns wrong data.
 pub fn outcome_of_open(
     files: &Files,
     model: &ExpectedLogModel,

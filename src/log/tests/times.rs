@@ -31,12 +31,12 @@ fn entry(index: u64, batches: ValidBatches) -> Entry {
     Entry { term: Term(1), index: RaftIndex(index), payload }
 }
 
-/// A batch as received from a client.
+/// Builds an entry from a batch without a maximum timestamp, which is validated as if a client had sent it.
 fn sent(index: u64) -> Entry {
     entry(index, batch::validate(unset(NOW), &BatchLimits::default()).unwrap())
 }
 
-/// A batch as older versions stored it.
+/// Builds an entry whose batch has no maximum timestamp in its header, as older versions stored such batches.
 fn stored_before(index: u64) -> Entry {
     entry(index, batch::receive(unset(NOW), &BatchLimits::default()).unwrap())
 }

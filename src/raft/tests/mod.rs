@@ -22,7 +22,7 @@ pub fn replica(node: u32) -> ReplicaId {
     ReplicaId::new(NodeId(node), node + 100)
 }
 
-/// Entries of such a size that three fit into one message.
+/// A fake entry size lookup, which reports that at most three Raft entries fit into one message.
 pub struct ThreeEntriesPerMessage;
 
 impl RaftEntrySizeLookup for ThreeEntriesPerMessage {
@@ -82,7 +82,7 @@ pub fn message(kind: PeerKind, from: u32, to: u32, term: u64) -> PeerMessage {
     PeerMessage::new(GroupId::LOG, kind, replica(from), replica(to), Term(term))
 }
 
-/// Node 1 in a group of three, as the follower of node 2 in term 1.
+/// Builds the Raft state machine of node 1 in a group of three, where it follows node 2 in term 1.
 pub fn follower_of_two() -> PartitionRaft {
     let voters = (1..=3).map(replica).collect();
     let membership = Membership { voters, ..Membership::default() };

@@ -44,7 +44,7 @@ const WORKERS_MAX: usize = 2;
 /// The maximum size of a response.
 const RESPONSE_BYTES_MAX: usize = 48 << 20;
 
-/// The sender of a request.
+/// The client that sent a schema registry request, with its permissions and timeout.
 pub(crate) struct RegistryCaller {
     pub auth: CallerAuthorizer,
     /// The time that the client waits for a response.
@@ -78,7 +78,7 @@ impl From<RegistryUnavailableError> for RegistryStoreErrorOrRefusal {
     }
 }
 
-/// Serves a request. `registry` is `None` on a mirror.
+/// Serves a schema registry request. `registry` is `None` on a mirror node, which has no registry.
 pub(crate) async fn serve(
     registry: Option<&SchemaRegistry>,
     client: &RegistryCaller,

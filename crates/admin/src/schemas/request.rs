@@ -210,7 +210,7 @@ fn without_context(name: &str) -> Result<&str, RegistryApiError> {
     Ok(name)
 }
 
-/// Checks the name of a subject.
+/// Parses a subject name. Fails if the name is empty, is too long, or contains control characters.
 pub fn named_subject(name: &str) -> Result<SubjectName, RegistryApiError> {
     let name = without_context(name)?;
     if !(1..=SUBJECT_BYTES_MAX).contains(&name.len()) || name.contains(char::is_control) {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 /// The subject name under which the global configuration is stored.
 pub const GLOBAL: &str = "";
 
-/// A schema that has an id.
+/// A registered schema, as the registry stores it under its schema id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredSchema {
     /// The schema as it was registered.
@@ -60,14 +60,15 @@ pub struct RegistryConfig {
 pub struct SchemaIdCounter {
     /// The highest schema id that has been assigned or reserved.
     pub last_id: u32,
-    /// The value of [`super::SchemasApi::restores`] when the registry last allocated an id.
+    /// The number of restores that the cluster had been through when the registry last allocated a schema id. See
+    /// [`super::SchemasApi::restores`].
     pub restores: u64,
 }
 
 /// The new state of one entry of the registry. `None` removes the entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RegistryEdit {
-    /// Sets the schema of an id.
+    /// Sets the schema that is stored under a schema id.
     Schema(u32, Option<Arc<StoredSchema>>),
     /// Sets a version of a subject.
     Version(Arc<str>, i32, Option<SubjectVersion>),
@@ -145,7 +146,7 @@ impl RegistryState {
         }
     }
 
-    /// The schema of an id.
+    /// Returns the schema that is registered under `id`, if any.
     pub fn schema(&self, id: u32) -> Option<&StoredSchema> {
         self.schemas.get(&id).map(|stored| &**stored)
     }
@@ -202,7 +203,7 @@ impl RegistryState {
         self.configs.get(subject).copied().unwrap_or_default()
     }
 
-    /// Returns the names under which a configuration is stored.
+    /// Returns the subjects that have their own configuration. They include `GLOBAL` if a global one is stored.
     pub(super) fn configured_names(&self) -> impl Iterator<Item = &str> {
         self.configs.keys().map(|name| &**name)
     }

@@ -97,7 +97,7 @@ impl ClusterClientState {
 struct NodeConnectionState {
     breaker: Breaker,
     client: Option<Client>,
-    /// The permanent TLS failure of the last contact with the node, if there was one.
+    /// The reason why the last attempt to contact the node failed, if that was a permanent TLS error.
     tls_rejection: Option<TlsRejection>,
     /// The time at which the client last dropped its connection to this node.
     lost_at: Option<Duration>,
@@ -330,7 +330,8 @@ impl ClusterClient {
         let _ = self.try_refresh().await;
     }
 
-    /// Like `refresh`, but reports errors. Returns whether the node's metadata was complete.
+    /// Fetches the cluster metadata from any node, like `refresh`, but reports errors. Returns whether that node's
+    /// metadata was complete.
     async fn try_refresh(&self) -> Result<bool, ClientError> {
         let turn = self.0.refreshes.fetch_add(1, Ordering::Relaxed);
         let mut client = self.any_from(turn).await?;
@@ -543,7 +544,7 @@ impl ClusterClient {
         self.routes().forget_leader(target);
     }
 
-    /// Records the leader of a partition. Returns whether the route changed.
+    /// Caches the leader of a partition. Returns whether this changed where the partition's requests are sent.
     fn record_leader(&self, target: &Target, leader: &LeaderHint) -> bool {
         self.routes().apply_leader_hint(target, leader)
     }

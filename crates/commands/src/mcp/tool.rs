@@ -29,7 +29,7 @@ pub enum ToolImplementation {
     ReadRecords,
 }
 
-/// The way in which a command's output is converted to `data`.
+/// The way in which a command's output is converted to the `data` field of an MCP tool's result.
 #[derive(Clone, Copy)]
 pub enum ToolOutputKind {
     Object,

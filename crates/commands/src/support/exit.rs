@@ -19,7 +19,7 @@ pub enum FailureClass {
     Runtime,
     /// Exit code 64: the input is invalid.
     BadInput,
-    /// Exit code 65: the condition of a write does not hold.
+    /// Exit code 65: a conditional write was rejected because its condition does not hold.
     Conflict,
     /// Exit code 66: a key does not exist.
     NoSuchKey,

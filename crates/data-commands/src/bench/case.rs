@@ -40,7 +40,7 @@ impl BenchWorkload {
 pub enum BenchTrafficPattern {
     /// Producers that wait for each record's acknowledgement.
     LockStep { connections: usize, unary: bool },
-    /// A producer of whole batches.
+    /// A producer that sends whole batches, and keeps up to `outstanding` of them in flight.
     Pipelined { batch_records: usize, outstanding: usize },
     /// A consumer that reads stored records.
     CatchUp { message_bytes: usize },

@@ -14,7 +14,7 @@ use duramen_model::DetailedReason;
 use duramen_model::escape::one_line;
 use std::collections::HashSet;
 
-/// The maximum number of delayed or leased messages per request.
+/// The maximum number of delayed or leased messages that the command lists with one request.
 const PAGE_MAX: u32 = 1_000;
 
 #[derive(Debug, Args)]

@@ -137,7 +137,7 @@ impl ClusterView {
     }
 }
 
-/// Counts the replicas that are full members and are on active nodes.
+/// Counts a partition's replicas that are full members of its Raft group and are hosted on active nodes.
 fn count_active_replicas(catalogue: &Catalogue, placement: &Placement) -> usize {
     let counts = |replica: &&Replica| {
         let node = catalogue.nodes.get(&replica.id.node());

@@ -12,7 +12,7 @@ use std::sync::Arc;
 /// The names by which browsers may reach a node that has neither TLS nor access control.
 #[derive(Debug, Clone, Default)]
 pub struct AllowedHostNames {
-    /// The names in the settings, with or without a port.
+    /// The allowed host names from the node's settings. Each may include a port.
     pub configured: Vec<String>,
     /// The address advertised to Kafka clients, which may change while the node runs.
     pub kafka_advertised: Arc<ArcSwapOption<String>>,

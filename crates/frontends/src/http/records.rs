@@ -32,7 +32,7 @@ const RESPONSE_BYTES_DEFAULT: usize = 1 << 20;
 /// The largest payload limit that a client can request, in bytes. A single larger record is still sent.
 const RESPONSE_BYTES_MAX: usize = 2 << 20;
 
-/// The body of a POST request.
+/// The body of a POST request that appends records to a topic.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AppendRequestBody {
@@ -48,7 +48,7 @@ fn bounded<'de, D: Deserializer<'de>>(decoder: D) -> Result<Vec<JsonInputRecord>
     list_of_at_most(RECORDS_MAX, "records", decoder)
 }
 
-/// The query parameters of a POST request.
+/// The query parameters of a POST request that appends records.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AppendQuery {
@@ -86,7 +86,7 @@ impl TryFrom<String> for PartitionParam {
     }
 }
 
-/// The response to a POST request for one partition.
+/// The response to a request that appended records to one partition.
 #[derive(Debug, Serialize)]
 pub struct AppendResponseBody {
     base_offset: u64,
@@ -106,7 +106,7 @@ impl From<Ack> for AppendResponseBody {
     }
 }
 
-/// The query parameters of a GET request.
+/// The query parameters of a GET request that reads records.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ReadRecordsQuery {
@@ -122,7 +122,7 @@ pub struct ReadRecordsQuery {
     consistency: Option<String>,
 }
 
-/// The response to a GET request.
+/// The response to a GET request that reads records.
 #[derive(Debug, Serialize)]
 pub struct ReadResponseBody {
     records: Vec<JsonOutputRecord>,

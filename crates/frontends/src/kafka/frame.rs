@@ -28,7 +28,7 @@ const RAW_TOKEN_BYTES_MAX: usize = UNRESERVED_BYTES_MAX - PREFIX_BYTES;
 const TLS_HANDSHAKE: [u8; 2] = [22, 3];
 /// The read buffer size of an idle connection.
 const READ_BYTES: usize = 4 << 10;
-/// The maximum buffer space allocated for bytes that were announced but have not arrived.
+/// The maximum buffer space that is allocated in advance for the part of a request that has not arrived yet.
 const RESERVED_BYTES_MAX: usize = 256 << 10;
 /// How long a client may stall in the middle of a request while other requests wait for the memory it has reserved.
 const STALL_TIMEOUT: Duration = Duration::from_secs(3);
@@ -42,7 +42,7 @@ pub enum FrameError {
     /// The bytes are not a valid request.
     #[error(transparent)]
     Request(#[from] FatalRequestError),
-    /// The request takes too long or too much memory.
+    /// The request takes too long to arrive, or needs too much memory.
     #[error(transparent)]
     Body(#[from] BodyError),
     /// The connection broke.

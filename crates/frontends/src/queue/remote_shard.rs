@@ -10,7 +10,7 @@ use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
-/// The metadata key for the shard that a forwarded request is for.
+/// The gRPC metadata key that names the queue shard to which a forwarded request is addressed.
 const SHARD: &str = "duramen-shard";
 /// The maximum size of a gRPC message in a forwarded call, in bytes. It leaves room for the queue names and keys that
 /// accompany the payloads.
@@ -23,7 +23,7 @@ pub fn requested_shard(headers: &tonic::metadata::MetadataMap) -> u32 {
     shard.map_or(0, u32::from)
 }
 
-/// A link to a shard that another node leads.
+/// A client that forwards requests to a queue shard whose leader is another node.
 pub(super) struct RemoteQueueShard<'r> {
     pub links: &'r PeerConnectionPool,
     pub queue: &'r dyn QueueApi,

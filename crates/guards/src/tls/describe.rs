@@ -178,7 +178,7 @@ fn key(certificate: &X509Certificate<'_>) -> String {
 pub struct RevokedList {
     /// The CA that signed the list, or an empty string if it is not signed yet.
     pub issuer: String,
-    /// The list's number. Each new list of a CA has a higher one.
+    /// The CRL number. Each revocation list that a CA issues has a higher number than the previous one.
     pub number: u128,
     /// The time at which the next update is due, if the list states one.
     pub next_update: Option<Timestamp>,

@@ -57,12 +57,12 @@ impl Generation {
         config
     }
 
-    /// The configuration of a gRPC port.
+    /// Returns the TLS server configuration for a gRPC port.
     pub fn grpc(&self) -> Arc<ServerConfig> {
         self.server("h2")
     }
 
-    /// The configuration of an HTTP port.
+    /// Returns the TLS server configuration for an HTTP port.
     pub fn http(&self) -> Arc<ServerConfig> {
         self.server("http/1.1")
     }
@@ -131,7 +131,7 @@ impl fmt::Debug for Generation {
     }
 }
 
-/// The result of reading the files again.
+/// The result of reloading a node's certificate files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reloaded {
     /// The files have not changed.
@@ -147,7 +147,7 @@ pub struct Faults {
     pub served: Vec<String>,
     /// The reasons why other nodes would reject connections from this node.
     pub dialed: Vec<String>,
-    /// Warnings about keys that users other than their owner can read.
+    /// Warnings about private key files that users other than the file's owner can read.
     pub keys: Vec<String>,
 }
 
@@ -235,7 +235,7 @@ impl Tls {
         }
     }
 
-    /// The trusted CAs that have expired at this time, each with its file.
+    /// Returns the trusted CA certificates that have expired by `now`, each with the path of its file.
     pub fn expired_authorities(&self, now: Timestamp) -> Vec<(PathBuf, ExpiredAuthority)> {
         let generation = self.now();
         let NodeFiles { served, dialed, .. } = &self.files;

@@ -12,14 +12,14 @@ use serde::{Deserialize, Serialize};
 
 pub use duramen_model::{PROTOCOL, PROTOCOL_MIN};
 
-/// The first protocol in which commands name the client that requested them.
+/// The first cluster protocol version in which catalogue commands name the client that requested them.
 const ON_BEHALF_SINCE: u32 = 3;
 
 /// The format version of the records that this release writes.
 const FORMAT: u32 = 1;
 /// The maximum size of a record. Larger records are not parsed.
 const BYTES_MAX: usize = 32 << 20;
-/// The maximum number of nodes that a command may list as absent.
+/// The maximum number of unreachable nodes that a command record may list in its `absent` field.
 const ABSENT_MAX: usize = 1_000;
 
 /// A record in the controller's log.
@@ -32,7 +32,7 @@ pub enum CatalogueRecord {
         /// The client that requested the command, or `None` if a node issued it.
         by: Option<OnBehalf>,
     },
-    /// A change of a user.
+    /// A change to a user account.
     Users {
         change: UserChange,
         /// The client that requested the change.
@@ -46,9 +46,9 @@ pub enum CatalogueRecord {
     },
     /// A snapshot of the whole catalogue, which makes earlier records unnecessary.
     Snapshot {
-        /// The catalogue before this record.
+        /// The catalogue that results from applying all earlier records.
         catalogue: Catalogue,
-        /// The users before this record.
+        /// The user accounts that result from applying all earlier records.
         users: Users,
         /// The offset at which this snapshot was expected to be appended. A snapshot stored at any other offset is
         /// ignored, because it lacks the commands that were appended in the meantime.

@@ -36,7 +36,7 @@ impl FreeDiskSpaceHistory {
         self.full_since = (usable_bytes < USABLE_BYTES_MIN).then(|| self.full_since.unwrap_or(now));
     }
 
-    /// Returns the time since which the disk has been full, if it is.
+    /// Returns the time at which the disk became full, or `None` if it is not full.
     pub const fn full_since(&self) -> Option<Duration> {
         self.full_since
     }

@@ -16,7 +16,7 @@ use tracing_core::{Dispatch, Event, Level, LevelFilter, Metadata, dispatcher, sp
 
 /// The length in bytes at which a value is truncated, because libraries may print arbitrarily large values.
 const VALUE_BYTES_MAX: usize = 512;
-/// Fields of an event beyond this number are left out.
+/// The maximum number of fields that are logged for one `tracing` event. Further fields are omitted.
 const FIELDS_MAX: usize = 16;
 
 /// Installs a global subscriber that forwards the `tracing` events of libraries to `logger`, filtered by the log levels
@@ -25,7 +25,7 @@ pub fn install(control: &LogControl, logger: Logger) -> bool {
     dispatcher::set_global_default(dispatch(control, logger)).is_ok()
 }
 
-/// Connects `tracing` to a logger.
+/// Creates a `tracing` dispatcher that forwards the events of libraries to `logger`.
 pub(super) fn dispatch(control: &LogControl, logger: Logger) -> Dispatch {
     control.0.has_tracing_bridge.store(true, Ordering::Release);
     Dispatch::new(TracingBridge { control: control.clone(), logger })

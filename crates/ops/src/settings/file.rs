@@ -8,12 +8,12 @@ use std::path::Path;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-/// A key and its value in a file.
+/// One setting in a configuration file, with its key and value.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ConfigFileEntry {
     /// The dotted key.
     pub key: String,
-    /// The line, counted from 1.
+    /// The number of the line that holds the setting, counted from 1.
     pub line: usize,
     pub value: ConfigFileValue,
 }
@@ -23,7 +23,7 @@ pub struct ConfigFileEntry {
 pub enum ConfigFileValue {
     /// A string.
     Text(String),
-    /// A whole number, as written.
+    /// An integer, kept as text.
     Integer(String),
     /// A floating-point number, as written.
     Float(String),

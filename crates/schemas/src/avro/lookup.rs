@@ -36,7 +36,7 @@ struct SchemaLookupKeyWriter<'t> {
 }
 
 impl SchemaLookupKeyWriter<'_> {
-    /// Returns the form of a type at a place where it is used. A named type is represented only by its name.
+    /// Returns the JSON that stands for a type wherever the schema uses it. For a named type, this is only its name.
     fn usage(&mut self, id: TypeId) -> Value {
         let of = &self.types[id];
         let parts = match &of.kind {

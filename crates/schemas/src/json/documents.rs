@@ -46,7 +46,7 @@ struct EnclosingSchemaResource<'d> {
 enum JsonValueRoleInSchema {
     /// A schema, or an array of schemas.
     Schema,
-    /// An object of schemas, whose keys are not keywords.
+    /// A JSON object that maps names to schemas, as `properties` does. Its keys are not JSON Schema keywords.
     SchemasByName,
     /// Literal data, such as the value of `const`, in which `$id` and `$anchor` have no special meaning.
     Data,

@@ -19,7 +19,8 @@ use std::time::Duration;
 /// The interval at which the leader removes expired registrations.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The registrations that a node knows, as a map from key to expiry time. Clones share the map.
+/// The service addresses that are registered in the directory, as a map from `NAME IP:PORT` to the registration's
+/// expiry time. Clones share the map.
 #[derive(Debug, Clone, Default)]
 pub struct Registrations(Arc<RwLock<BTreeMap<String, Timestamp>>>);
 

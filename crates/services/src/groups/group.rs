@@ -76,7 +76,7 @@ pub(super) enum RebalancePhase {
         /// members.
         initial_delay_until: Option<Duration>,
     },
-    /// The leader is assigning partitions.
+    /// The group waits for its leader, one of the consumers, to send the partition assignments.
     Completing,
     /// All members have their assignments, or can fetch them.
     Stable,
@@ -113,7 +113,7 @@ impl Group {
         Ok(())
     }
 
-    /// Stores generation, members and assignments.
+    /// Persists the group's generation, members and assignments.
     pub fn store(&mut self, step: &mut GroupEventInputsAndEffects) {
         self.stored_at = step.now.wall;
         let record = stored::encode_group(self);
@@ -148,7 +148,7 @@ impl Group {
         Err(if is_taken { GroupError::FencedInstance } else { GroupError::UnknownMember })
     }
 
-    /// Like [`Group::check`], but also requires the current generation.
+    /// Checks that a request comes from a member, as [`Group::check`] does, and names the group's current generation.
     pub fn check_generation(&self, by: &GroupMemberIdentity) -> Result<(), GroupError> {
         self.check(&by.member, by.instance.as_deref())?;
         if by.generation == self.generation { Ok(()) } else { Err(GroupError::IllegalGeneration) }

@@ -79,7 +79,7 @@ impl QueueShard {
         Ok(done)
     }
 
-    /// Makes messages ready again without counting their delivery as an attempt.
+    /// Makes leased messages available for delivery again, without counting their last delivery as an attempt.
     pub(super) fn release(
         &mut self,
         ids: Vec<TimeOrderedUniqueId>,

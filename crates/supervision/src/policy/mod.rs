@@ -73,7 +73,7 @@ impl SupervisorPolicy {
         }
     }
 
-    /// Adds a child. Its first generation is the one after `generation`.
+    /// Adds a child, whose first instance will have the generation number `generation + 1`.
     pub fn add(
         &mut self,
         child: ChildId,
@@ -270,7 +270,7 @@ impl SupervisorPolicy {
         self.children.take_changed(view_inputs)
     }
 
-    /// The state of a child, as callers should see it.
+    /// Returns the state of a child as it is reported outside the policy. An unknown child is reported as stopped.
     pub fn view(&self, child: ChildId) -> VisibleChildState {
         let Some(record) = self.children.get(child) else { return VisibleChildState::Stopped };
         if let Some(reason) = self.quarantine.as_ref().or(record.quarantine.as_ref()) {
@@ -406,7 +406,8 @@ impl SupervisorPolicy {
             || self.group.is_some_and(|group| child >= group.first)
     }
 
-    /// Advances as far as currently possible towards the goal, and returns the decisions.
+    /// Moves the supervisor as far as currently possible towards its target state. Returns the resulting decisions,
+    /// such as which children to start or stop.
     fn step(&mut self, now: Duration) -> Vec<SupervisorDecision> {
         match self.goal.clone() {
             SupervisorTargetState::Down => {}

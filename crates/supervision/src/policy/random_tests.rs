@@ -46,12 +46,12 @@ struct SupervisorModel {
     restart_times: Vec<Duration>,
     strategy: Strategy,
     restarts_max: u32,
-    /// Each child's view at the last call of `take_changed`.
+    /// Each child's visible state at the last call of `take_changed`.
     seen: BTreeMap<ChildId, VisibleChildState>,
 }
 
 impl SupervisorModel {
-    /// Checks that every child whose view differs is reported as changed.
+    /// Checks that the policy reports every child whose visible state has changed since the last check.
     fn check(&mut self) {
         let changed = self.policy.take_changed();
         for child in 1..=5 {

@@ -49,7 +49,7 @@ impl SupervisionTree {
         self.report(id, generation, CrashEvent::Exit, crash_reason, last);
     }
 
-    /// Reports that a fault domain was quarantined.
+    /// Reports the quarantine of a fault domain: one component, or several that depend on one another.
     pub(super) fn report_quarantine(&self, id: u64, reason: &str) {
         let Some(node) = self.nodes.get(id) else { return };
         let generation = node.slot_state.lifecycle().generation;

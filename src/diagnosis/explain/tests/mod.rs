@@ -1,4 +1,5 @@
-//! Tests each reason with facts that lead to it, and checks the resulting sentence.
+//! Tests of the explanations that a node gives. For each `Reason`, a test sets up the facts that lead to it, and checks
+//! the text of the explanation.
 
 mod cluster;
 mod symptoms;

@@ -124,7 +124,7 @@ impl SharePartition {
         self.unsettled.first().map(|first| first.offsets.start).or(self.next)
     }
 
-    /// Returns the number of locked records.
+    /// Returns the number of records that members currently hold locks on.
     pub fn in_flight(&self) -> u64 {
         self.unsettled
             .iter()

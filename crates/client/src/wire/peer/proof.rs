@@ -33,19 +33,19 @@ impl PartialEq for PeerProof {
 }
 
 impl PeerProof {
-    /// Makes the proof from the nodes' shared secret.
+    /// Derives from the shared gossip key the HMAC with which a node proves that it belongs to the cluster.
     pub fn of(key: &[u8]) -> Self {
         let key = hmac::Key::new(hmac::HMAC_SHA256, key);
         let tag = STANDARD_NO_PAD.encode(hmac::sign(&key, PURPOSE));
         Self(tag.parse().ok().map(|tag| (key, tag)))
     }
 
-    /// Returns whether this proof was made from a key, unlike the default proof.
+    /// Returns whether this value holds an HMAC made with a gossip key. The default value holds none.
     pub fn is_set(&self) -> bool {
         self.0.is_some()
     }
 
-    /// Adds the proof to a call.
+    /// Authenticates a gRPC request to another node, by adding the HMAC to the request's metadata.
     pub fn show<T>(&self, request: &mut tonic::Request<T>) {
         if let Some((_, proof)) = &self.0 {
             let mut proof = proof.clone();
@@ -54,7 +54,7 @@ impl PeerProof {
         }
     }
 
-    /// Returns the proof in a call's metadata, if any.
+    /// Returns the HMAC that the calling node sent in a request's headers, if any.
     pub fn shown_in(headers: &HeaderMap) -> Option<&[u8]> {
         headers.get(HEADER).map(HeaderValue::as_bytes)
     }

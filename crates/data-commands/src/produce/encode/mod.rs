@@ -40,13 +40,13 @@ const INPUT_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum length of an incomplete line. A longer line exceeds any node's limit, so reading stops.
 const UNFINISHED_BYTES_MAX: usize = 1 << 30;
 
-/// The source of the records.
+/// The input from which `duramen produce` reads its records.
 pub enum RecordSource {
     /// Each line is a record.
     Lines(Box<dyn Read + Send>),
     /// A file, and the reader that parses its records.
     File(Box<dyn Read + Send>, Box<InputFileReader>),
-    /// Each value is a record, newlines included.
+    /// A list of values. Each becomes one record, even if it contains newlines.
     Values(Vec<Vec<u8>>),
 }
 
@@ -57,7 +57,7 @@ pub struct EncodeOptions {
     pub records_max: usize,
     /// A batch is sent when it reaches this size. A record that exceeds the size is sent in a batch of its own.
     pub bytes_max: usize,
-    /// The separator between key and value. A line is split at its first occurrence.
+    /// The separator between key and value. Each input line is split where the separator first occurs.
     pub key_separator: Option<Vec<u8>>,
     /// The default key, used for records that have no key in the input.
     pub key: Option<Vec<u8>>,

@@ -15,7 +15,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The maximum number of cached partitions across all connections. Each takes about 400 bytes.
+/// The maximum number of partitions in the cached fetch state of all connections. Each takes about 400 bytes.
 const CACHED_PARTITIONS_MAX: usize = 250_000;
 /// The maximum number of partitions in a session, which is as many as a request can list.
 const SESSION_PARTITIONS_MAX: usize = 32_768;
@@ -66,10 +66,10 @@ pub struct ConnectionFetchSessionCache(Option<Arc<IdleFetchSlot>>);
 #[derive(Debug)]
 pub struct FetchPartitionsAndSession {
     pub partition_list: FetchPartitionList,
-    /// Whether the response includes all partitions.
+    /// Whether this is a full fetch, whose response lists all partitions, rather than an incremental one.
     pub is_full: bool,
     session: Option<FetchSession>,
-    /// The charge against the cache budget, or `None` if nothing is cached after this request.
+    /// This fetch's share of the cache's capacity, or `None` if its state will not be cached for the next request.
     charge: Option<FetchSessionCacheReservation>,
 }
 
@@ -110,7 +110,7 @@ impl FetchSessionCache {
             && (charge.raise(partitions) || self.evict(now) && charge.raise(partitions))
     }
 
-    /// Evicts all fetches that have been idle too long. Returns whether there were any.
+    /// Evicts the cached fetch state that has been unused for too long. Returns whether anything was evicted.
     fn evict(&self, now: Instant) -> bool {
         let idle: Vec<Arc<IdleFetchSlot>> = {
             let mut connections = self.connections.lock();

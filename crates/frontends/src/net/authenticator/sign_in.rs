@@ -18,7 +18,7 @@ const NONCE_BYTES: usize = 24;
 #[derive(Debug)]
 pub struct ScramExchangeAwaitingProof {
     exchange: ScramServerExchange,
-    /// The name that the client has given.
+    /// The user name that the client claims, which is not verified yet.
     name: String,
     /// The generation of the user's password, or `None` if there is no such user. The exchange does not reveal to the
     /// client whether the user exists.
