@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 pub struct LatestBackupDownloader {
     local: Store,
     local_manifest: Option<Manifest>,
-    /// The cluster to follow, once it has been chosen.
+    /// The id of the cluster whose backups are downloaded, or `None` until one has been chosen.
     cluster_id: Option<String>,
     /// Backups that were skipped because they belong to other clusters or cannot be read.
     skipped_backups: BTreeSet<String>,
@@ -30,7 +30,7 @@ impl LatestBackupDownloader {
     /// Opens the local store, and resumes from the backup that it contains.
     ///
     /// # Errors
-    /// The local manifest cannot be read.
+    /// Fails if the local manifest cannot be read.
     pub async fn open(local: Store) -> Result<Self, BackupError> {
         let local_manifest = match listed_names(&local).await?.last() {
             Some(name) => Some(open(&local, Some(name)).await?),
@@ -54,11 +54,11 @@ impl LatestBackupDownloader {
         self.local_manifest.as_ref()
     }
 
-    /// Follows the cluster that this backup belongs to. Without this call, the first backup that is copied determines
-    /// the cluster.
+    /// Restricts downloads to the cluster that `backup` belongs to. Without this call, the first backup that is copied
+    /// determines the cluster.
     ///
     /// # Errors
-    /// The local copy belongs to another cluster.
+    /// Fails if the local copy belongs to another cluster.
     pub fn choose(&mut self, backup: &Manifest) -> Result<(), BackupError> {
         let own = self.cluster_id.get_or_insert_with(|| backup.cluster_id.clone());
         if *own == backup.cluster_id {
@@ -118,7 +118,7 @@ impl LatestBackupDownloader {
     /// problem that was repaired, if any.
     ///
     /// # Errors
-    /// The file is bad and cannot be downloaded again. The next call retries the same file.
+    /// Fails if the file is damaged or missing and cannot be downloaded again. The next call retries the same file.
     pub async fn verify_next(
         &mut self,
         remote: &Store,

@@ -21,14 +21,14 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(15);
 /// request.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The cluster to back up.
+/// The options of a backup, including how to connect to the cluster.
 #[derive(Debug, Clone)]
 pub struct ClusterBackupOptions {
     /// The addresses of some of the cluster's nodes. The others are discovered through them.
     pub addresses: Vec<String>,
     /// The client options for all connections.
     pub options: ClientOptions,
-    /// Whether all records are read, so that no file is shared with an earlier backup.
+    /// Whether to make a full backup, which reads all records and shares no file with an earlier backup.
     pub is_full: bool,
 }
 
@@ -38,7 +38,7 @@ pub(super) struct NodeRetentionHold {
     hold: BackupHoldCall,
 }
 
-/// The retention holds on all reachable nodes of a cluster.
+/// The guards that suspend retention on all reachable nodes of a cluster during a backup.
 pub(super) struct ClusterRetentionHold {
     pub cluster_id: String,
     pub nodes: Vec<NodeRetentionHold>,

@@ -52,7 +52,7 @@ pub(super) struct PendingColdFileCopy {
 }
 
 impl RecordLifecycleStateMachine {
-    /// Whether all files of a snapshot have been copied to this replica.
+    /// Returns whether all cold files in `list`, which comes from a Raft snapshot, have been copied to this replica.
     pub fn has_copied(&self, list: &ColdList) -> bool {
         self.pending_copy.as_ref().is_some_and(|it| it.is_copied && it.source.list == *list)
     }

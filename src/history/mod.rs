@@ -73,7 +73,7 @@ pub struct RecordLifecycleStateMachine {
     /// The time until which compaction pauses after a run that changed nothing. The pause keeps such runs from
     /// repeating in a tight loop.
     pause_until: Duration,
-    /// The damage that a reader found in a cold file. The text names the file.
+    /// A description of the damage that a reader found in a cold file, including the file's name.
     damage: Option<String>,
     wants_reminder: bool,
     /// Whether the last housekeeping run skipped the retention limits because the settings may be outdated. See

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// The number of records in a segment, and in an object.
+/// The number of records in each simulated log segment and in each tiered object.
 const SEGMENT: u64 = 10;
 
 struct FakeLocalLogExtent {
@@ -35,7 +35,7 @@ impl LocalLogExtent for FakeLocalLogExtent {
     }
 }
 
-/// The work that commands have started.
+/// The simulated tasks that the state machine's commands have started, and that have not completed yet.
 #[derive(Default)]
 struct PendingRecordLifecycleTasks {
     housekeeping: Option<LogHousekeepingPlan>,

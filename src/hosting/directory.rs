@@ -58,7 +58,7 @@ impl NodeServiceDirectory {
         task::spawn(root, "directory", move || Arc::clone(&hosts).run(place.clone()));
     }
 
-    /// Returns the id of the internal topic, if it exists.
+    /// Returns the id of the internal topic that stores the registrations, if it exists.
     fn topic(&self) -> Option<TopicId> {
         let catalogue = self.topics.control().catalogue();
         let topic = catalogue.topics.get(DIRECTORY_TOPIC)?;
@@ -129,7 +129,7 @@ impl DirectoryApi for NodeServiceDirectory {
     }
 
     fn find(&self, service: &str) -> Option<Vec<SocketAddr>> {
-        // Without the topic, nothing was ever registered.
+        // The first registration creates the internal topic, so there are no registrations if it does not exist.
         let Some(topic) = self.topic() else { return Some(Vec::new()) };
         self.hosts.get(topic, PARTITION)?;
         Some(self.registrations.find(service, self.clock.wall()))

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 /// notification when a leader has loaded its state or becomes reachable again.
 const BACKOFF: Backoff = Backoff::doubling(Duration::from_millis(2), Duration::from_millis(100));
 
-/// Wakes a request as soon as its topic exists or its partition has a new leader.
+/// Delays the retry of a request, but wakes it as soon as its topic exists or its partition has a new leader.
 pub(crate) struct LeaderChangeWaiter<'t> {
     leadership: &'t Leadership,
     catalogues: watch::Receiver<Arc<Catalogue>>,

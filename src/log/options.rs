@@ -4,10 +4,10 @@ use super::batch::BatchLimits;
 use super::error::LogError;
 use std::time::Duration;
 
-/// Bytes of one index entry.
+/// The size of one entry in a segment's index, in bytes.
 pub(super) const INDEX_ENTRY_BYTES: usize = 12;
 
-/// The layout and limits of a log. The options may differ from one open to the next.
+/// The layout and limits of a log. An existing log may be reopened with different options.
 #[derive(Debug, Clone)]
 pub struct LogOptions {
     /// A segment is rolled before its data file exceeds this size. Default: 256 MiB. Minimum: 4 KiB.

@@ -35,7 +35,7 @@ pub(super) struct TimeIndex {
 }
 
 impl TimeIndex {
-    /// An empty index for a segment of about `segment_bytes`.
+    /// Creates an empty time index, sized for a segment of about `segment_bytes` bytes.
     pub fn new(segment_bytes: u64) -> Self {
         Self {
             chunks: Default::default(),
@@ -82,7 +82,7 @@ impl TimeIndex {
         }
     }
 
-    /// The newest timestamp noted; `None` before the first record.
+    /// Returns the highest record timestamp that the index has seen, or `None` if it has seen no record yet.
     pub fn newest(&self) -> Option<Timestamp> {
         let max = self.max.load(Ordering::Relaxed);
         (max != i64::MIN).then_some(Timestamp(max))

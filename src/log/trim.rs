@@ -94,7 +94,7 @@ impl Log {
         Ok(Removed { unjudged, ..removed })
     }
 
-    /// Returns the offset at which the log would start after [`Log::retain`]. Blocks.
+    /// Returns the offset at which the log would start after [`Log::retain`]. Blocks on disk I/O.
     pub(crate) fn expired_end(&self, committed: Offset) -> Offset {
         self.view.segments.load()[self.count_to_drop(committed).0].base
     }
@@ -126,12 +126,12 @@ impl Log {
         self.poison_unless_full(outcome)
     }
 
-    /// Closes the active segment if it holds records and the disk has room. Blocks.
+    /// Closes the active segment if it holds records and the disk has room. Blocks on disk I/O.
     pub(crate) fn roll_if_space_allows(&mut self) -> Result<(), LogError> {
         self.try_roll(false)
     }
 
-    /// Whether the oldest segment is older than retention allows. Blocks.
+    /// Returns whether the oldest segment has exceeded the retention time. Blocks on disk I/O.
     pub(crate) fn has_expired_records(&self) -> bool {
         match &self.view.segments.load()[..] {
             [oldest, _, ..] => self.is_expired(oldest) == Some(true),
@@ -181,8 +181,8 @@ impl Log {
         }
     }
 
-    /// Returns the number of segments that retention removes from the front, and the number of old ones that stay
-    /// because they cannot be read.
+    /// Returns how many segments retention would remove from the start of the log, and how many old segments must be
+    /// kept because they cannot be read.
     fn count_to_drop(&self, committed: Offset) -> (usize, u32) {
         let segments = self.view.segments.load_full();
         let mut size = self.view.size_bytes();
@@ -408,7 +408,7 @@ impl Log {
         Ok(Arc::new(Segment::new(base, first, store, index, Some(times), extent)))
     }
 
-    /// Rebuilds the indexes that readers found pointing at the wrong place.
+    /// Rebuilds each segment index in which a reader has found an entry that points to the wrong position.
     pub(super) fn rebuild_suspect_indexes(&mut self) -> Result<(), LogError> {
         for segment in self.view.segments.load_full().iter() {
             if !segment.is_index_suspect.swap(false, Ordering::Relaxed) {

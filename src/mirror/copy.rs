@@ -83,7 +83,7 @@ pub(super) async fn run(mirror: Arc<Mirror>, client: ClusterClient, partition: u
     }
 }
 
-/// The chunks that are being stored, in order.
+/// The fetched chunks that are being appended to the local partition, in offset order.
 struct InFlightMirrorAppends {
     appends: FuturesOrdered<Pin<Box<dyn Future<Output = MirrorAppendOutcome>>>>,
     bytes: usize,
@@ -91,7 +91,7 @@ struct InFlightMirrorAppends {
     next: Offset,
 }
 
-/// The outcome of storing a chunk.
+/// The outcome of appending a fetched chunk to the local partition.
 struct MirrorAppendOutcome {
     /// The chunk's first offset at the source.
     base: Offset,
@@ -136,9 +136,9 @@ struct PartitionCopier {
     required_restarts: u32,
     /// The number of consecutive attempts that found the source's end offset below the mirror's.
     source_behind_attempts: u32,
-    /// Whether the data directory is known to have the format that transactions need.
+    /// Whether the data directory's format version is known to be high enough to store transactional batches.
     has_new_format: bool,
-    /// Whether the source is known to be tiered.
+    /// Whether the topic is known to be tiered in the source cluster.
     is_tiered: bool,
     rng: Chance,
 }
@@ -219,7 +219,7 @@ impl PartitionCopier {
         Err(failure)
     }
 
-    /// Hands a chunk of the source to the local partition.
+    /// Appends a chunk that was fetched from the source cluster to the local partition.
     async fn store(
         &mut self,
         here: &PartitionHandle,
@@ -284,7 +284,7 @@ impl PartitionCopier {
         Ok(self.is_tiered)
     }
 
-    /// Starts storing the batches from `open.next` to `next`.
+    /// Starts appending `batches`, which cover the offsets from `open.next` up to `next`, to the local partition.
     async fn append(
         &mut self,
         here: &PartitionHandle,

@@ -48,14 +48,14 @@ const MISSED_MAX: u32 = 3;
 /// The interval at which progress is logged while the mirror is lagging or copying.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The source and the topic that a mirror copies.
+/// The configuration of a mirror: the source cluster, and the topic to copy from it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MirrorPlan {
     /// The gRPC addresses of one or more source nodes. The other nodes are discovered through them.
     pub from: Vec<String>,
     /// The topic to copy. All of its partitions are copied.
     pub topic: TopicName,
-    /// The token for requests to the source.
+    /// The access token that authenticates requests to the source cluster.
     pub token: Bearer,
 }
 
@@ -103,7 +103,7 @@ impl From<ClientError> for MirrorError {
 /// The progress of copying one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct MirrorPartitionProgress {
-    /// One past the last record that is stored here.
+    /// The offset after the last record that the mirror has stored.
     copied: Offset,
     /// The source's high watermark, as last reported.
     end: Offset,
@@ -111,7 +111,7 @@ struct MirrorPartitionProgress {
     last_progress_at: Duration,
 }
 
-/// The progress of all partitions, for metrics.
+/// Tracks how far each mirrored partition has been copied, for metrics.
 #[derive(Debug)]
 pub(crate) struct MirrorProgressTracker {
     topic: TopicName,
@@ -458,17 +458,17 @@ impl Mirror {
     }
 }
 
-/// The client for the source, and the state of polling it.
+/// Polls the source cluster for the state of the mirrored topic.
 struct MirrorSourcePoller {
     call_policy: Guarded,
     client: Option<ClusterClient>,
     /// Identifies the source topic. `None` until the mirror has found that topic for the first time.
     source_topic: Option<MirrorOf>,
-    /// The number of consecutive responses without the topic.
+    /// The number of consecutive polls in which the source cluster did not have the topic.
     consecutive_misses: u32,
 }
 
-/// The topic as the source describes it.
+/// The state of the mirrored topic, as reported by the source cluster.
 struct SourceTopicDescription {
     client: ClusterClient,
     identity: MirrorOf,

@@ -25,7 +25,7 @@ impl Default for GatherOptions {
     }
 }
 
-/// The decision about the pending proposals.
+/// The decision whether to flush the pending proposals now or to wait for more.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FlushDecision {
     /// Build an entry from the pending proposals now.
@@ -44,7 +44,7 @@ pub struct FlushBatchingPolicy {
 }
 
 impl FlushBatchingPolicy {
-    /// Creates a policy with no history.
+    /// Creates a policy that has not observed any proposals yet.
     pub fn new(options: GatherOptions) -> Self {
         Self { options, peak: 0.0 }
     }

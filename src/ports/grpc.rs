@@ -1,4 +1,4 @@
-//! The gRPC port, for clients and other nodes.
+//! The node's gRPC port, which serves both clients and the other nodes of the cluster.
 
 use super::{FrontendDeps, NodeBackend, NodeError, Port, Socket, port_limits};
 use duramen_admin::grpc::GrpcServices;

@@ -79,7 +79,8 @@ impl PartitionRaft {
         }
     }
 
-    /// On a follower, applies a commit notice from its leader. Any other notice is ignored.
+    /// Advances a follower's commit index to the one that its leader has announced. A notice that does not come from
+    /// this replica's leader is ignored.
     pub fn learn_commit(&mut self, notice: &CommitNotice) {
         let is_installing = self.is_installing();
         let raft = &mut self.engine.raft;

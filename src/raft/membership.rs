@@ -27,14 +27,14 @@ pub enum MemberStep {
 /// joint configuration automatically, by proposing a change with no steps.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct MembershipChange {
-    /// The steps, at most 64.
+    /// The additions and removals of members that make up the change. There are at most 64.
     pub steps: Vec<MemberStep>,
 }
 
-/// The reason why a change is not valid for a membership.
+/// The reason why a membership change cannot be applied to a Raft group's current members.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
-    /// Another change is in progress.
+    /// The group is in a joint configuration, because another membership change is in progress.
     #[error("the group is in the middle of a change; try again when that one is done")]
     Joint,
     /// The leader must first write the Raft group's initial voter to the log. Retry once that entry is committed.
@@ -46,7 +46,7 @@ pub enum ChangeError {
     /// The group would have no voter.
     #[error("the change would leave the group without a voter; add one first")]
     NoVoters,
-    /// Too many steps or members.
+    /// The change has too many steps, or would give the group too many members.
     #[error(
         "a change has at most {MEMBERS_MAX} steps, a group at most {MEMBERS_MAX} members of a kind"
     )]
@@ -68,7 +68,7 @@ pub(super) trait RaftMembership: Sized {
     /// members, each sorted and preceded by its length.
     fn encode(&self, bytes: &mut Vec<u8>);
 
-    /// Reads what [`Self::encode`] wrote; `None` for anything else.
+    /// Decodes a membership that [`Self::encode`] wrote. Returns `None` if the bytes are invalid.
     fn decode(reader: &mut &[u8]) -> Option<Self>;
 
     fn to_engine(&self) -> ConfState;
@@ -194,7 +194,8 @@ impl MembershipChange {
         Self { steps: vec![step] }
     }
 
-    /// Encodes the tag, the count, then the kind and replica of each step. Big-endian.
+    /// Encodes the membership change as a tag byte, the number of steps, and then the kind and replica id of each step.
+    /// Integers are big-endian.
     pub(super) fn encode(&self) -> Bytes {
         let mut bytes = vec![CHANGE_TAG];
         put_count(&mut bytes, self.steps.len());
@@ -210,7 +211,7 @@ impl MembershipChange {
         bytes.into()
     }
 
-    /// Reads what [`MembershipChange::encode`] wrote; `None` for anything else.
+    /// Decodes a change that [`MembershipChange::encode`] wrote. Returns `None` if the bytes are invalid.
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         let mut reader = bytes;
         if reader.try_get_u8().ok()? != CHANGE_TAG {
@@ -282,7 +283,7 @@ pub(super) fn put_count(bytes: &mut Vec<u8>, count: usize) {
     bytes.put_u32(u32::try_from(count).expect("counts are limited to far below u32::MAX"));
 }
 
-/// Reads what [`put_count`] wrote; `None` if it is cut short or exceeds `max`.
+/// Reads a count that [`put_count`] wrote. Returns `None` if the input is truncated or the count exceeds `max`.
 pub(super) fn get_count(reader: &mut &[u8], max: usize) -> Option<usize> {
     usize::try_from(reader.try_get_u32().ok()?).ok().filter(|count| *count <= max)
 }

@@ -47,13 +47,13 @@ pub struct PartitionRaft {
     /// The newest step that overwrites entries or resets the log. The Raft library is not told when earlier steps
     /// become durable, because it could conclude that the new entries at the same indexes are durable.
     pub(super) last_replace_step: u64,
-    /// The newest step that appended entries or reset the log.
+    /// The number of the latest Raft step whose writes append entries or reset the log.
     pub(super) last_append_step: u64,
     /// The newest step that was reported to the Raft library as durable.
     last_reported_step: u64,
     /// The step that resets the log to a snapshot, and the snapshot's index. It is set until that step is durable.
     pub(super) installing: Option<(u64, RaftIndex)>,
-    /// The number of elections attempted so far. Each attempt draws a new timeout.
+    /// The number of elections attempted so far. Each attempt gets a new random election timeout.
     pub(super) election_attempts: u64,
     pub(super) suspicion: Option<LeaderFailureSuspicion>,
     /// The ticks that were not counted towards the current election timeout, because the node was starved of CPU time.
@@ -139,7 +139,7 @@ impl PartitionRaft {
         Ok(started)
     }
 
-    /// Advances time by one tick. A leader without other members ignores it.
+    /// Advances Raft's logical clock by one tick. A leader that is the only member of its group ignores ticks.
     pub fn tick(&mut self) {
         if self.is_installing() {
             return;
@@ -366,7 +366,7 @@ impl PartitionRaft {
         name
     }
 
-    /// As a leader, sends heartbeats at once.
+    /// Sends heartbeats to the followers immediately, if this replica is the leader.
     pub fn ping(&mut self) {
         self.engine.ping();
     }

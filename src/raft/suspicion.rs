@@ -19,7 +19,7 @@ const STAGGER_TICKS: usize = 3;
 pub(super) struct LeaderFailureSuspicion {
     /// The suspected leader's term. The suspicion ends when a later term begins.
     term: u64,
-    /// The replicas that start elections, in order.
+    /// The replicas in the order in which they stand for election to replace the suspected leader.
     order: Vec<ReplicaId>,
     /// The number of replicas that come before this one in `order`.
     candidates_ahead: usize,
@@ -74,8 +74,8 @@ impl PartitionRaft {
         self.suspicion.as_ref().filter(|s| s.term == self.engine.raft.term && s.ticks_left > 0)
     }
 
-    /// Advances the suspicion by one tick. A late message from the suspected leader delays the election by one
-    /// heartbeat interval only.
+    /// Advances the early-election timer by one tick while the leader is suspected to have failed. A late message from
+    /// the suspected leader delays the election by one heartbeat interval only.
     pub(super) fn tick_suspicion(&mut self) {
         if self.suspicion().is_none() {
             self.suspicion = None;

@@ -35,7 +35,7 @@ pub(crate) struct NodeShardThreads {
     pub view: ShardThreadsView,
 }
 
-/// A read-only view of the shards, which keeps no thread alive.
+/// A read-only view of the node's shard threads. Holding the view does not keep the threads alive.
 #[derive(Debug, Clone)]
 pub(crate) struct ShardThreadsView {
     pub pool: Arc<ShardPool>,

@@ -1,4 +1,4 @@
-//! The actor that keeps the index of a table's replica.
+//! Starts and stops the actor that maintains the key index for a replica of a table (a topic indexed by key).
 
 use super::partition::{ReplicaStartSpec, SharedReplicaDeps};
 use crate::partition::handle::PartitionHandle;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 const ACTOR: &str = "index";
 
-/// If the replica's topic is a table and the replica has no index yet, starts one.
+/// Starts the indexing actor if the replica's topic is a table and the replica has no key index yet.
 pub(super) fn begin(
     partition: &PartitionHandle,
     parent: &Supervisor,
@@ -29,7 +29,7 @@ pub(super) fn begin(
     try_spawn(parent, ACTOR.into(), shard, move || follow(Arc::clone(&table), partition.clone()))
 }
 
-/// If the replica has an index and its topic is no longer a table, stops the actor and frees the index.
+/// Stops the indexing actor and frees the key index, if the replica has one and its topic is no longer a table.
 pub(super) async fn end(
     partition: &PartitionHandle,
     parent: &Supervisor,

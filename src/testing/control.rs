@@ -116,7 +116,7 @@ impl TestNodeHandles {
         }
     }
 
-    /// Partition 0 of `log`, if this node has or had a replica.
+    /// Returns the handle of partition 0 of the topic `log`, if this node has or had a replica of it.
     pub(super) fn log(&self) -> Option<&PartitionHandle> {
         if let Some(here) = self.partitions.get(FIRST_TOPIC, 0) {
             return Some(self.partition.get_or_init(|| here));

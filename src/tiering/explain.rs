@@ -26,7 +26,7 @@ pub(crate) fn explain_quarantined(
     })
 }
 
-/// Explains a partition's tiering status. It counts as normal housekeeping unless an operator must act.
+/// Explains a partition's tiering status. The status is reported as normal housekeeping unless an operator must act.
 pub(crate) fn explain_tiering(known: &PartitionFacts) -> Option<Explanation> {
     let status = known.tiering.as_ref()?;
     let (next, advice) = match status.state {

@@ -1,4 +1,5 @@
-//! The status of a replica's objects, for readers, `describe`, `explain` and metrics.
+//! Reports the status of a replica's objects in the object store. Readers, metrics and the `describe` and `explain`
+//! commands use it.
 
 use super::ReplicaTieringState;
 use crate::history::{Event, LocalLogExtent};
@@ -23,12 +24,14 @@ fn describe_gap(gap: &Range<Offset>) -> String {
 }
 
 impl ReplicaTieringState {
-    /// Returns the object that holds `offset`, which must be below the local start and not below the partition's start.
+    /// Returns the tiered object that holds `offset`. The offset must be at or after the partition's start offset, and
+    /// before the first locally stored record.
     pub fn object_containing(&self, offset: Offset) -> Option<TieredObject> {
         self.listing.object_containing(offset)
     }
 
-    /// Returns the error message for an offset without an object, if the object is certainly lost.
+    /// Returns the error message for a read of an offset that no tiered object holds. Returns `None` unless it is
+    /// certain that the object is lost.
     pub fn lost_object_message(&self, offset: Offset) -> Option<String> {
         // Do not report a loss after a failed request, because the last listings before the failure may have been
         // incomplete.
@@ -48,7 +51,7 @@ impl ReplicaTieringState {
         }
     }
 
-    /// Returns whether a reader's report would change the tiering state.
+    /// Returns whether an event that a reader reports, such as a damaged object, would change the tiering state.
     pub fn would_change_state(&self, report: &Event) -> bool {
         let damaged_at = self.damage.as_ref().map(|(at, _)| *at);
         match report {
@@ -59,7 +62,7 @@ impl ReplicaTieringState {
         }
     }
 
-    /// Describes the damage in the store that the listings show, if any.
+    /// Describes the damage that listing the partition's objects in the object store has revealed, if any.
     pub(super) fn damage_in_store(&self, deleted: Offset) -> Option<String> {
         if let Some(end) = self.listing.conflict() {
             return Some(format!(

@@ -47,7 +47,7 @@ pub(super) struct TransactionCoordinatorsInner {
     pub(super) topics: NodeTopicService,
     pub(super) groups: Arc<dyn GroupsApi>,
     links: PeerConnectionPool,
-    /// The coordinators on this node.
+    /// The actors that run this node's transaction coordinators, by partition of the internal topic.
     pub(super) hosts: Arc<PerPartitionServiceActors<TransactionCoordinatorState>>,
     /// Notified when a client looks up a coordinator while the internal topic does not exist.
     pub(super) topic_requested: Notify,
@@ -59,7 +59,7 @@ pub(super) struct TransactionCoordinatorsInner {
     pub(super) logger: Logger,
 }
 
-/// A partition of the internal topic.
+/// Identifies a partition of the internal transaction topic by its topic id and partition index.
 pub(super) type CoordinatorPartitionKey = (TopicId, u32);
 
 impl fmt::Debug for NodeTransactionCoordinators {
@@ -101,7 +101,8 @@ impl NodeTransactionCoordinators {
         }))
     }
 
-    /// Returns the internal topic. If two nodes have each created one, the older topic wins.
+    /// Returns the internal topic that stores transaction state, if it exists. If two nodes have each created one, the
+    /// older topic is used.
     pub(super) fn topic(&self) -> Option<(TopicName, TopicId)> {
         let catalogue = self.0.topics.control().catalogue();
         let first = self.0.hosts.topics_in(&catalogue).min_by_key(|(_, topic)| topic.id);

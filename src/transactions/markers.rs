@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// The pauses before markers are sent again.
+/// The backoff between attempts to deliver a transaction's markers.
 const RETRIES: RetryPolicy =
     RetryPolicy::doubling(Duration::from_millis(10), Duration::from_millis(500));
 /// The timeout for one participant to store its marker. It is shorter than the calling node's timeout, so that the
@@ -28,7 +28,8 @@ const MARKER_WRITE_TIMEOUT: Duration = CALL_MAX.saturating_sub(Duration::from_se
 pub(super) type UndeliveredMarkers = Vec<(TransactionParticipant, String)>;
 
 impl NodeTransactionCoordinators {
-    /// Delivers the markers, and returns once all are committed. The caller must apply a timeout.
+    /// Delivers a transaction's markers, and returns once all are committed. Failed deliveries are retried, so the
+    /// caller must apply a timeout.
     pub(super) async fn finish(
         &self,
         host: &ServiceHandle<TransactionCoordinatorState>,
@@ -63,7 +64,8 @@ impl NodeTransactionCoordinators {
             .now_or_never();
     }
 
-    /// Sends the marker once to the leader of each participant, and returns those that failed.
+    /// Makes one attempt to send the transaction marker to each participant's leader. Returns the participants for
+    /// which the attempt failed.
     async fn send_markers(
         &self,
         marker: Marker,

@@ -26,14 +26,14 @@ pub type ExtentQuery = (TopicPartition, Option<Offset>);
 /// The range of offsets that a partition holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PartitionOffsetBounds {
-    /// The oldest readable offset. Nodes of older releases do not report it.
+    /// The oldest readable offset, or `None` if the node runs an older release that does not report it.
     pub start: Option<Offset>,
     /// The last stable offset. As an exception, if the query asked for the timestamp at some offset and no record
     /// exists at or after that offset, this field holds the queried offset.
     pub end: Offset,
     /// The timestamp of the requested record, if it was read.
     pub time: Option<Timestamp>,
-    /// Whether the leader reported this extent. If a follower did, the end offset may be stale.
+    /// Whether the partition's leader reported these offsets. If a follower did, the end offset may be stale.
     pub is_led: bool,
     /// The high watermark. It is set only while an open transaction keeps the last stable offset below it.
     pub uncommitted_end: Option<Offset>,
@@ -43,7 +43,7 @@ pub struct PartitionOffsetBounds {
 }
 
 impl PartitionOffsetBounds {
-    /// Creates the extent for a leader that reports only the end offset.
+    /// Creates the offset bounds of a partition whose leader reports only the end offset.
     pub fn from_end_offset(end: Offset) -> Self {
         Self {
             start: None,

@@ -1,4 +1,4 @@
-//! The fixed set of reasons that explanations can give.
+//! The fixed set of reasons that `duramen explain` can give for the state of a component.
 
 /// The reason why a component is in its current state, ordered from most to least severe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

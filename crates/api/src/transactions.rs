@@ -101,7 +101,7 @@ pub enum TransactionParticipant {
     Group(String),
 }
 
-/// The client that makes a request.
+/// The identity of the client that sends a request to a transaction coordinator.
 #[derive(Debug, Clone, Default)]
 pub struct TransactionCaller {
     /// The client's authenticated name. Empty while access control is off.
@@ -117,9 +117,9 @@ pub struct TransactionCaller {
 /// A request to the coordinator of a transactional id.
 #[derive(Debug, Clone)]
 pub enum TransactionRequest {
-    /// Assigns the id to a new producer. Aborts the open transaction, and fences earlier producers.
+    /// Assigns the transactional id to a new producer. Aborts the open transaction, and fences earlier producers.
     Init {
-        /// The time after which a transaction is aborted.
+        /// The time after which the coordinator aborts a transaction that the producer has left open.
         timeout: Duration,
         /// The client's current producer id and epoch. It is set if the client only wants to bump its epoch.
         current: Option<ProducerIdAndEpoch>,
@@ -161,7 +161,7 @@ pub enum EndTxnFencingMode {
     /// given monotonic time. The client was still using the connection at that time, so the request cannot be a
     /// leftover from a connection that the client abandoned before the transaction began.
     NumberOrTime(u32, Duration),
-    /// There is no protection. The request ends whichever transaction is open.
+    /// Delayed requests are not fenced. The request ends whichever transaction is open.
     Off,
 }
 
@@ -170,7 +170,7 @@ pub enum EndTxnFencingMode {
 pub struct TxnCoordinatorResponse {
     /// The producer that owns the transactional id from now on.
     pub producer: ProducerIdAndEpoch,
-    /// The number of the open transaction, or of the last one.
+    /// The sequence number of the producer's open transaction, or of its last transaction if none is open.
     pub transaction_number: u32,
 }
 
@@ -199,7 +199,7 @@ impl TransactionPhase {
         ["empty", "open", "committing", "aborting", "committed", "aborted"][self as usize]
     }
 
-    /// The name that Kafka's tools show.
+    /// Returns the name of this phase in Kafka's protocol and tools.
     pub const fn kafka_name(self) -> &'static str {
         ["Empty", "Ongoing", "PrepareCommit", "PrepareAbort", "CompleteCommit", "CompleteAbort"]
             [self as usize]
@@ -218,7 +218,7 @@ pub struct TransactionFilter {
     pub phases: Vec<TransactionPhase>,
     /// Producer ids to match against the current producer, or against the producer of the last transaction.
     pub producers: Vec<i64>,
-    /// The maximum number of ids to list.
+    /// The maximum number of transactional ids to list, or `None` for no limit.
     pub limit: Option<usize>,
     /// Selects only the ids that this partition of the internal topic coordinates.
     pub coordinator: Option<u32>,
@@ -244,7 +244,7 @@ pub struct TransactionDescription {
     pub host: String,
 }
 
-/// A transaction's request to a consumer group.
+/// A request to a consumer group's coordinator about offsets that are committed within a transaction.
 #[derive(Debug, Clone)]
 pub enum TxnOffsetsRequest {
     /// Stores offsets that take effect when the transaction commits.

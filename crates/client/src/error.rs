@@ -60,7 +60,7 @@ pub enum ClientError {
     },
 }
 
-/// A node's refusal, with its reason.
+/// An error response from a node, with the reason why the request failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refusal {
     /// A canonical gRPC status code.
@@ -71,7 +71,7 @@ pub struct Refusal {
     pub retry_after: Option<Duration>,
     /// Whether it is certain that nothing of the request was or will be stored. If false, the outcome is unknown.
     pub definite: bool,
-    /// The leader, if the request must go to another node.
+    /// The partition's leader, if the request must be sent to another node.
     pub leader: Option<LeaderHint>,
 }
 

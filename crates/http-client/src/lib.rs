@@ -61,7 +61,7 @@ impl SingleHostHttpClient {
     /// that this machine trusts.
     ///
     /// # Errors
-    /// The certificates of CAs cannot be read.
+    /// Fails if the CA certificates cannot be read.
     pub fn new(address: Uri, ca_file: Option<&Path>) -> io::Result<Self> {
         let provider = ring::default_provider();
         let builder = HttpsConnectorBuilder::new();

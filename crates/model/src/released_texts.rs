@@ -74,11 +74,11 @@ pub mod health {
     /// The prefix of the note that nodes run different versions. Nodes up to protocol 11 report this as a problem
     /// instead.
     pub const MIXED_VERSIONS: &str = "the nodes run different versions: ";
-    /// The text after the name of a member that is unreachable.
+    /// The text that follows a member's name in the message that reports the member as unreachable.
     pub const NOT_THERE: &str = " is not there: ";
     /// The prefix of a problem that a node reports about itself.
     pub const THIS_NODE: &str = "this node ";
-    /// The text after the name of a node that reports its own quarantined replicas.
+    /// The text that follows a node's name in the message that reports the node's quarantined replicas.
     pub const HAS_QUARANTINED_REPLICAS: &str = " has quarantined replicas ";
 
     /// Formats the sentence that reports a partition's problem in the cluster's status.

@@ -25,7 +25,7 @@ pub enum Outcome {
     Done,
     /// The handler panicked.
     Panicked,
-    /// A test dropped the message.
+    /// The message was dropped without being handled, because a test injected that fault.
     Dropped,
 }
 
@@ -86,7 +86,7 @@ pub struct Entry {
     pub outcome: Outcome,
     /// The outcome of the response and the request's latency in nanoseconds, if a response has been recorded.
     pub answer: Option<(Answer, u64)>,
-    /// The number of records, entries or other items.
+    /// The number of records, Raft entries or other items that the message carries.
     pub items: u32,
     /// The size of the payload in bytes.
     pub bytes: u64,
@@ -99,7 +99,8 @@ impl Entry {
         self.answer.map_or(self.handled_ns, |(_, after_ns)| after_ns)
     }
 
-    /// Returns the name of the response's outcome if there is one, or else of the handler's.
+    /// Returns the name of the message's outcome. The outcome of a deferred response, if one was recorded, takes
+    /// precedence over the outcome of the handler.
     pub fn outcome_name(&self) -> &'static str {
         self.answer.map_or(self.outcome.name(), |(response, _)| response.name())
     }
@@ -128,7 +129,7 @@ impl Receipt {
 /// A fault that a test injects into the handling of a message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MessageFault {
-    /// A panic with this text.
+    /// The actor panics with this text.
     Panic(String),
     /// The thread sleeps for this time, then the message is handled.
     Delay(Duration),
@@ -152,9 +153,9 @@ pub struct KindStats {
     pub message: &'static str,
     /// The number of handled messages.
     pub handled: u64,
-    /// The total time in handlers (nanoseconds).
+    /// The total time spent handling messages of this kind, in nanoseconds.
     pub busy_ns: u64,
-    /// The longest time in a handler (nanoseconds).
+    /// The longest time spent handling one message of this kind, in nanoseconds.
     pub slowest_ns: u64,
 }
 
@@ -324,7 +325,8 @@ impl Recorder {
         handled
     }
 
-    /// Records responses to requests, all sent at `now` (monotonic time).
+    /// Records the outcomes of requests whose responses were sent after their handlers had returned. `now` is the
+    /// monotonic time at which the responses were sent.
     pub fn answered(&self, now: Duration, responses: impl IntoIterator<Item = (Receipt, Answer)>) {
         let now_ns = nanos(now);
         let mut state = self.state.lock();
@@ -359,7 +361,8 @@ impl Recorder {
         self.answered(self.clock.monotonic(), responses);
     }
 
-    /// Whether a tap or the log wants to see messages of this name, or a test has planned a fault.
+    /// Returns whether `duramen tap` or the logger is observing messages of this name, or a test has scheduled a fault
+    /// for this actor.
     pub fn is_watched(&self, message: &'static str) -> bool {
         self.has_planned.load(Ordering::Acquire)
             || self.state.lock().kind(message, &self.hub, &self.text).1.any()
@@ -414,7 +417,7 @@ impl Recorder {
         self.has_planned.store(false, Ordering::Release);
     }
 
-    /// Takes the fault that is planned for a message of this name, if any.
+    /// Removes and returns the fault that a test has scheduled for a message of this name, if there is one.
     pub fn mishap(&self, message: &str) -> Option<MessageFault> {
         if !self.has_planned.load(Ordering::Acquire) {
             return None;
@@ -489,7 +492,7 @@ struct MessageBeingHandled {
     id: MessageId,
     taken_ns: u64,
     interest: MessageSubscriberMask,
-    /// The message's `Debug` output, if a tap or the log needs it.
+    /// The message's `Debug` output, or `None` if neither `duramen tap` nor the logger needs it.
     debug_text: Option<String>,
 }
 

@@ -4,10 +4,10 @@
 use super::{Call, MessageId, PathId};
 use std::cell::Cell;
 
-/// The actor, message and request that a thread works for.
+/// A thread's scope: the actor that it is running, and the message and client request that it is handling.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct CurrentActorMessage {
-    /// The actor that is working.
+    /// The actor that the thread is currently running.
     pub actor: PathId,
     /// The id of the message that the actor is handling.
     pub message: MessageId,
@@ -43,7 +43,7 @@ thread_local! {
     };
 }
 
-/// Returns the calling thread's scope.
+/// Returns the actor, message and client request that the calling thread is working on.
 pub fn current() -> CurrentActorMessage {
     CURRENT.get()
 }

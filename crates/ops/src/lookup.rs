@@ -6,7 +6,7 @@ use std::net::{IpAddr, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The timeout for all lookups together.
+/// The total time that one call of `resolve` waits for its host name lookups.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The resolved addresses of each host name. A name that could not be resolved has an empty list, or no entry.

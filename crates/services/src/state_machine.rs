@@ -68,7 +68,7 @@ pub trait Service: Send + Sync + 'static {
     /// in the log (sessions, waiting requests) starts afresh.
     fn become_leader(&mut self, now: MonotonicAndWallTime);
 
-    /// Handles a request. Its response may come in a later step.
+    /// Handles a request. The service may defer the response until it handles a later request or timer.
     fn handle(
         &mut self,
         ticket: PendingRequestId,
@@ -122,7 +122,7 @@ pub(crate) struct LatestOffsetByKey<K> {
     records: VecDeque<KeyOffsetEntry<K>>,
     /// The sequence number of the first entry in `records`. Sequence numbers wrap around.
     first: u32,
-    /// The sequence numbers of the live entries, hashed by key.
+    /// A hash table that maps each key to the sequence number of its newest entry in `records`.
     by_key: HashTable<u32>,
     hasher: RandomState,
     next: Offset,
@@ -156,7 +156,7 @@ impl<K: Eq + Hash + for<'a> From<&'a [u8]>> LatestOffsetByKey<K> {
         self.next
     }
 
-    /// Returns the offset from which the log is still needed.
+    /// Returns the offset of the oldest record that is still needed to rebuild the service's state.
     pub fn needed_from(&self) -> Offset {
         self.records.front().map_or(self.next, KeyOffsetEntry::offset)
     }

@@ -1,4 +1,4 @@
-//! Parses the location of a store from the path or URL that users write.
+//! Parses the location of an object store from a user-supplied path or URL.
 
 use crate::{StoreError, directory, memory};
 use std::fmt;

@@ -63,7 +63,7 @@ fn retain_elements(mut rest: &str, name: &str, keeps: impl Fn(&str) -> bool) -> 
     Some(kept + rest)
 }
 
-/// Returns whether duramen could have written an entry's key.
+/// Returns whether an entry of a bucket listing has an object key that duramen could have written.
 fn is_ours(entry: &str, name: &str, ending: &str) -> bool {
     let key = match entry.split_once(&format!("<{name}><![CDATA[")) {
         Some((_, rest)) => rest.split_once("]]>").map(|(key, _)| key.to_owned()),

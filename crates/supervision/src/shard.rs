@@ -143,7 +143,7 @@ impl Shard {
 #[derive(Clone, Debug, Default)]
 pub struct ShardThreads(Vec<Arc<ShardThreadTracker>>);
 
-/// The threads of one shard.
+/// Tracks the threads that one shard has started, including those that it abandoned because they hung.
 #[derive(Debug, Default)]
 struct ShardThreadTracker {
     fences: Mutex<Vec<Weak<AtomicBool>>>,

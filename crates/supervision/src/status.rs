@@ -19,14 +19,14 @@ pub enum State {
         /// The earliest time of the restart (monotonic time).
         until: Duration,
     },
-    /// Quarantined until it is released.
+    /// The actor or supervisor is out of service until it is released from quarantine.
     Quarantined {
         /// The reason for the quarantine.
         reason: String,
         /// The time at which the quarantine began.
         since: Timestamp,
     },
-    /// Stopped, and not restarted automatically.
+    /// The actor or supervisor has stopped, and will not be restarted automatically.
     Stopped,
 }
 
@@ -61,7 +61,7 @@ pub struct TreeStatus {
     pub kind: Kind,
     /// The current state.
     pub state: State,
-    /// The generation of the newest instance.
+    /// The generation number of the member's newest instance. Each restart creates a new instance.
     pub generation: u64,
     /// The number of restarts so far.
     pub restarts: u64,
@@ -128,7 +128,7 @@ pub enum EventKind {
     Released,
 }
 
-/// An event in the tree.
+/// A lifecycle event of an actor or supervisor, such as a start, an exit or a quarantine.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Event {
     /// The path of the actor or supervisor that the event concerns.

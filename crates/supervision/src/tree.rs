@@ -17,7 +17,7 @@ use tokio::sync::{broadcast, mpsc, oneshot, watch};
 /// The number of events that a subscriber may lag behind before it loses the oldest.
 const EVENTS_MAX: usize = 1024;
 
-/// The state of the whole tree.
+/// The lifecycle phase of the whole supervision tree.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum TreePhase {
     Starting,
@@ -85,7 +85,7 @@ impl SharedTreeState {
         })
     }
 
-    /// Reserves a path. Returns the new member's id and state.
+    /// Registers a new actor or supervisor, which reserves its path in the tree. Returns its id and state.
     pub(super) fn register(
         &self,
         path: &ActorPath,

@@ -24,7 +24,8 @@ const HOPS_MAX: usize = 3;
 /// `cluster.founders`. That order is only a convenience, so a founder that cannot join must not block the others.
 const FOUNDER_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// Gives formation access to the node's data directory and supervision tree. Called on the control thread.
+/// The operations on the node's data directory and supervision tree that are needed to bootstrap or join a cluster.
+/// They are called on the control thread.
 pub trait FormationHost: Send + Sync + fmt::Debug {
     /// Returns the cluster id and the node id that are stored in the data directory.
     fn cluster(&self) -> Option<(String, NodeId)>;
@@ -150,7 +151,7 @@ struct FormationTask {
     host: Arc<dyn FormationHost>,
     options: FormationOptions,
     clock: Arc<dyn Clock>,
-    /// Throttles the logging of the reason for waiting.
+    /// Throttles the log message that explains what cluster formation is waiting for.
     last_logged: LogThrottle,
     logger: Logger,
 }
@@ -310,7 +311,7 @@ impl FormationTask {
         (waited < FOUNDER_WAIT_MAX * position as u32).then(|| name.clone())
     }
 
-    /// Whether it is time to log the reason for waiting again.
+    /// Returns whether it is time to log again what cluster formation is waiting for.
     fn is_log_due(&mut self) -> bool {
         self.last_logged.take(self.clock.monotonic(), self.options.told_every)
     }

@@ -34,7 +34,7 @@ const FENCE_WAIT: Duration = Duration::from_secs(5);
 /// disk. The margin is small because such a log may use the whole disk reserve.
 const RESERVE_RESUME_BYTES: u64 = 64 << 10;
 
-/// An open log and its state.
+/// A replica's open log, together with the state that is needed to run I/O jobs on it.
 pub(crate) struct OpenLog {
     pub worker: Arc<LogWorker>,
     pub plan: Arc<LogPlan>,

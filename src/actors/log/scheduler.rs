@@ -10,7 +10,7 @@ use duramen_metadata::injected;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-/// The maximum number of threads, and so of logs that are worked on concurrently.
+/// The maximum number of threads in the I/O pool, which also limits how many logs can do I/O concurrently.
 pub(super) const THREADS_MAX: usize = 32;
 /// The time after which an idle thread exits. Also the retry interval for a log that could not be opened.
 pub(super) const LINGER: Duration = Duration::from_millis(250);
@@ -36,7 +36,7 @@ pub(super) enum IoTaskPriority {
 pub(super) struct IoPoolScheduler<T, L, W> {
     /// One queue per [`IoTaskPriority`], with each task's arrival time.
     tasks: [VecDeque<(Instant, T)>; 3],
-    /// The logs that could not be opened. They are retried at `retry_at`.
+    /// The tasks that were deferred because their logs could not be opened. They are retried at `retry_at`.
     deferred: Vec<(IoTaskPriority, T)>,
     retry_at: Option<Instant>,
     /// The logs that are waiting for the journal's next sync round.
@@ -138,7 +138,7 @@ impl<T, L, W> IoPoolScheduler<T, L, W> {
         self.check();
     }
 
-    /// Adds a log to the journal's next round.
+    /// Adds a log to those that wait for the journal's next sync.
     pub fn join_round(&mut self, log: L, now: impl FnOnce() -> Instant) {
         self.round_since.get_or_insert_with(now);
         self.round.push(log);
@@ -160,7 +160,7 @@ impl<T, L, W> IoPoolScheduler<T, L, W> {
         self.dispatch(now)
     }
 
-    /// Adds a thread if work has waited too long for the running threads.
+    /// Handles the pool's timer. Requests another thread if queued work has waited for at least `WAIT_MAX`.
     pub fn alarm(&mut self, now: Instant) -> SchedulerAction<W> {
         self.has_alarm = false;
         if self.waiting_since().is_some_and(|since| since + WAIT_MAX <= now) {
@@ -180,7 +180,7 @@ impl<T, L, W> IoPoolScheduler<T, L, W> {
         action
     }
 
-    /// Returns the next work for a thread. If there is none, the thread counts as asleep.
+    /// Returns the next task or journal sync for a pool thread. If there is none, records the thread as idle.
     pub fn next(
         &mut self,
         thread: &mut RunningThreadToken,

@@ -15,13 +15,13 @@ use tokio::time::Instant;
 pub struct PluginQueue {
     /// The plugins that the topic had when the queue was created.
     pub chain: Chain,
-    /// Takes the place of `chain` once the topic's settings have changed.
+    /// The plugin chain to use instead of `chain`, or `None` until the topic's settings change.
     replacement: ArcSwapOption<Chain>,
     /// The receiver of requests that arrive before the actor starts. See [`PluginQueue::open_early`].
     early_requests: Mutex<Option<mpsc::Receiver<QueuedPluginRequest>>>,
     limits: Admission,
     free_bytes: Arc<Semaphore>,
-    /// The channel to the latest incarnation of the actor.
+    /// The channel that carries requests to the current instance of the actor that calls the plugins.
     requests: ArcSwapOption<mpsc::Sender<QueuedPluginRequest>>,
 }
 
@@ -72,7 +72,7 @@ impl PluginQueue {
         self.replacement.load().as_deref().unwrap_or(&self.chain).trouble()
     }
 
-    /// Queues a request. Returns `None` while the actor is not running.
+    /// Queues a produce request for the topic's plugins. Returns `None` while the actor that calls them is not running.
     pub(crate) fn push(
         &self,
         body: ProposalBody,

@@ -20,9 +20,9 @@ use tokio::sync::oneshot;
 
 /// The validated content of an append request.
 pub enum ProposalBody {
-    /// Records that share a batch with those of other producers.
+    /// Individual records, which may be combined into one batch with the records of other producers.
     Records(Vec<Record>),
-    /// Whole batches, kept as they are.
+    /// Batches that are already encoded, and are appended without being merged.
     Batches(ValidBatches),
     /// Whole batches from an idempotent producer. If the partition does not know the producer, it accepts any starting
     /// sequence number.
@@ -84,26 +84,26 @@ pub(crate) struct IndexChanged;
 #[rtype(result = "()")]
 pub struct FromPeer(pub PeerMessage);
 
-/// From the group's leader: the latest commit index.
+/// A notification from the Raft group's leader that carries its latest commit index.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct Committed(pub CommitNotice);
 
-/// A node cannot be reached, and messages in transit to it are lost.
+/// A notification that another node has become unreachable, and that messages in transit to it are lost.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct PeerLost {
     pub node: NodeId,
 }
 
-/// A node can be reached, again or for the first time.
+/// A notification that another node has become reachable, either again or for the first time.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct PeerFound {
     pub node: NodeId,
 }
 
-/// The group's target replicas have changed. The leader carries out the change.
+/// A notification that the Raft group's desired replicas have changed. The leader then changes the membership to match.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct TargetMembersChanged;
@@ -138,11 +138,11 @@ pub struct ListProducers {
     pub answer: oneshot::Sender<Vec<ProducerState>>,
 }
 
-/// From the log actor: the log is recovered.
+/// A notification from the log actor that it has recovered the log, together with the recovered state.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct LogReady {
-    /// The content of the vote file.
+    /// The Raft hard state that was read from the vote file, if there is one.
     pub hard_state: Option<HardState>,
     /// Terms of the entries in the log.
     pub terms: RunLengthTerms,
@@ -154,7 +154,7 @@ pub struct LogReady {
     pub view: Arc<LogView>,
 }
 
-/// From the log actor: an [`super::super::log::Append`] is done, or was refused.
+/// A notification from the log actor that an [`super::super::log::Append`] has completed or was rejected.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct Persisted(pub FlushOutcome);
@@ -172,7 +172,7 @@ pub struct FlushOutcome {
 pub struct AppendRejection {
     /// The human-readable reason.
     pub reason: String,
-    /// Set if the disk was full: the bytes that the append needed.
+    /// The disk space that the append needed, or `None` if it failed for a reason other than a full disk.
     pub needed_bytes: Option<u64>,
 }
 
@@ -181,7 +181,7 @@ pub struct AppendRejection {
 pub struct AppendResult {
     /// The durability that the entries have reached. Only a synced log can report [`Durability::Fsync`].
     pub durability: Durability,
-    /// The position of each entry's records.
+    /// The position in the log at which each entry's records were stored.
     pub entries: Vec<Placed>,
 }
 
@@ -190,7 +190,7 @@ pub struct AppendResult {
 #[rtype(result = "()")]
 pub struct WaitOver;
 
-/// From the log actor: the disk has room again.
+/// A notification from the log actor that a full disk has free space again.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct SpaceReturned;

@@ -1,4 +1,5 @@
-//! Sends a replica's messages to its peers. Those that cannot be queued are lost, as on any network.
+//! Sends a replica's Raft messages to its peers. A message that cannot be queued is dropped, which Raft tolerates like
+//! any other message loss.
 
 use super::RaftActor;
 use crate::log::producers::snapshot_state;
@@ -59,7 +60,7 @@ impl RaftActor {
         }
     }
 
-    /// Adds the payloads of a message's entries, as far as they are in memory.
+    /// Attaches to an outgoing Raft message those payloads of its entries that are still in memory.
     fn attach_payloads(&self, mut message: PeerMessage) -> Option<Outgoing> {
         if let Some(snapshot) = &mut message.snapshot {
             let view = self.view.as_ref()?;

@@ -30,14 +30,14 @@ pub(super) struct LeadershipTransferAttempts {
     next_tick: u64,
 }
 
-/// Another member of the group, as its leader sees it.
+/// A follower's replication progress and the health of its node, as known to the leader.
 #[derive(Debug)]
 struct FollowerProgressAndHealth {
     progress: ReplicaProgress,
     condition: Arc<NodeSelfReportedHealth>,
 }
 
-/// A group whose leader is on an unhealthy node.
+/// The state of a Raft group whose leader is on an unhealthy node, from which a successor is chosen.
 #[derive(Debug)]
 struct GroupWithUnhealthyLeader<'a> {
     group: GroupId,
@@ -45,7 +45,7 @@ struct GroupWithUnhealthyLeader<'a> {
     condition: &'a NodeSelfReportedHealth,
     members: &'a Membership,
     last_index: RaftIndex,
-    /// The replicas in order of preference.
+    /// The group's replicas, in order of leader preference.
     preferred_replicas: &'a [ReplicaId],
     /// The members that respond.
     peers: Vec<FollowerProgressAndHealth>,
@@ -95,7 +95,7 @@ impl GroupWithUnhealthyLeader<'_> {
 }
 
 impl RaftActor {
-    /// Returns the condition of the node that has `replica`.
+    /// Returns the self-reported health of the node that hosts `replica`.
     pub(super) fn condition_of(&self, replica: ReplicaId) -> Arc<NodeSelfReportedHealth> {
         self.plan.leadership.conditions().of(replica.node())
     }
@@ -112,7 +112,8 @@ impl RaftActor {
             && !self.is_alone()
     }
 
-    /// Transfers leadership if this node is unhealthy and another replica can do better. Called at each tick.
+    /// Transfers leadership if this node is unhealthy and another replica would be a better leader. Called at each
+    /// tick.
     pub(super) fn hand_over_if_sick(&mut self) {
         if !self.is_sick_leader() {
             self.hand_over_attempts = LeadershipTransferAttempts::default();
@@ -233,7 +234,7 @@ mod tests {
         FollowerProgressAndHealth { progress, condition: Arc::new(condition) }
     }
 
-    /// Returns the successor that node 1 chooses as the leader of a group on the nodes from 1 to `voters`.
+    /// Returns the successor that the leader, node 1, chooses in a group whose voters are on nodes 1 to `voters`.
     fn successor(
         voters: u32,
         condition: &NodeSelfReportedHealth,

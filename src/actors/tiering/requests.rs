@@ -1,4 +1,4 @@
-//! Carries out the replicas' requests to the store.
+//! Executes the object store requests of this node's tiered replicas.
 
 use super::context::{LONG_REQUEST_TIMEOUT, REQUEST_TIMEOUT, TieringActorDeps, request};
 use crate::actors::task::blocking;

@@ -42,7 +42,7 @@ pub struct ClusterRestoreOptions {
     pub addresses: Vec<String>,
     /// The client options for all connections.
     pub options: ClientOptions,
-    /// The topics, each with its name in the backup and its new one.
+    /// The topics to restore, as pairs of the name in the backup and the name in the target cluster.
     pub topics: Vec<(TopicName, TopicName)>,
     /// Whether to turn off retention for the restored topics, by removing `delete` from their `cleanup` setting.
     pub disables_retention: bool,
@@ -98,7 +98,7 @@ struct ClusterRestoreRun<'r> {
     topics: Vec<TopicToRestore<'r>>,
     nodes: RestoreConnections<'r>,
     has_begun: bool,
-    /// The new ids of the topics, once they are known.
+    /// The ids of the restored topics in the target cluster, once they are known.
     ids: Vec<u32>,
     committed_offsets: OffsetsToRestore,
     /// The backup's schemas, or `None` if it has none or they were not requested.

@@ -1,4 +1,4 @@
-//! Copies one partition of Kafka into files.
+//! Copies one partition of an Apache Kafka cluster into the files of a backup.
 
 use super::brokers::SourceKafkaClient;
 use super::catalogue::CopiedTopic;
@@ -21,7 +21,8 @@ const ATTEMPTS_MAX: usize = 5;
 /// The maximum number of times that the range to copy from a compacted partition is extended to include newer records.
 const EXTENSIONS_MAX: usize = 8;
 
-/// The progress of a copy. Kafka does not report how many bytes are left, so they are estimated from the offsets.
+/// The progress of a backup from Kafka. Kafka does not report how many bytes are left, so they are estimated from the
+/// remaining offsets.
 pub(super) struct CopyProgress<'m> {
     reporter: &'m ProgressReporter,
     offsets_left: Cell<u64>,
@@ -98,7 +99,7 @@ impl<'c> KafkaPartitionCopier<'c> {
             .into())
     }
 
-    /// Returns the files of the earlier backup that match the beginning of the partition.
+    /// Returns the files of an earlier backup that can be reused, because they still match the partition's beginning.
     async fn matching_files(
         &mut self,
         offsets: &Range<Offset>,

@@ -1,4 +1,4 @@
-//! Builds the catalogue of the new cluster. This module does no I/O.
+//! Builds the catalogue of the new cluster that is restored from a backup. This module does no I/O.
 
 use super::RestoreError;
 use duramen_api::schemas;
@@ -12,7 +12,7 @@ use duramen_services::groups;
 use duramen_services::transactions;
 use std::collections::BTreeMap;
 
-/// The only node of the new cluster.
+/// The id of the single node with which a restored cluster starts.
 pub(super) const NODE: NodeId = NodeId(1);
 
 /// Returns whether a topic's records are restored. An empty `chosen` selects all topics.

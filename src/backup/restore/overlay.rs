@@ -1,5 +1,5 @@
-//! A disk that reads real files and keeps all changes in memory. It lets the normal recovery code run on a survivor's
-//! log without modifying the files, which may even be on a read-only file system.
+//! A disk that reads real files and keeps all changes in memory. It lets the normal recovery code run on the log of a
+//! surviving node without modifying the files, which may even be on a read-only file system.
 
 use crate::log::disk::{Disk, DiskFile, Map, RealDisk};
 use parking_lot::Mutex;

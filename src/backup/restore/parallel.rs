@@ -1,4 +1,4 @@
-//! Runs numbered tasks on a few threads.
+//! Runs the tasks of a restore in parallel on a limited number of threads.
 
 use super::RestoreError;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -8,7 +8,7 @@ use duramen_model::TopicName;
 /// Prints a note for each topic that has a partition larger than its `retention_bytes`. Each pair in `topics` is a
 /// topic's name in the backup and its name after the restore.
 pub(super) fn note_over_limit(manifest: &Manifest, topics: &[(TopicName, TopicName)]) {
-    // The restore itself reports a catalogue that cannot be read.
+    // An unreadable catalogue can be ignored here, because the restore itself reports that error.
     let Ok((catalogue, _)) = manifest.snapshot() else { return };
     for (from, name) in topics {
         let topic = catalogue.topics.get(from).filter(|topic| topic.settings.has_retention());

@@ -38,7 +38,8 @@ use super::error::is_full;
 use std::io;
 use std::path::Path;
 
-/// The number of bytes written between two syncs. One large sync would delay the syncs of appends on the same disk.
+/// The number of bytes written to a cold file between two syncs. A single large sync at the end would delay the syncs
+/// of log appends on the same disk.
 const SYNC_BYTES: u64 = 8 << 20;
 
 fn corrupt(path: &Path, position_bytes: u64, reason: impl ToString) -> LogError {

@@ -1,4 +1,4 @@
-//! A map of the keys of the dirty records, which tracks the newest record of each key.
+//! The map that compaction uses to find the newest record of each key among the dirty (not yet compacted) records.
 //!
 //! A key is identified by 128 bits of its SHA-256. A bitmap with one bit per offset says whether the record is kept, so
 //! that the dirty records are hashed only once.
@@ -8,7 +8,7 @@ use duramen_model::{Chance, Offset};
 use std::hint::black_box;
 use std::ops::Range;
 
-/// The number of keys that are hashed before their slots are looked up.
+/// The number of keys that are hashed as a group before their slots are looked up, so that the cache misses overlap.
 const GROUP_KEYS: usize = 32;
 
 /// A slot of the hash table. The first four words are the key's hash. The fifth is `offset - origin + 1` for the key's
@@ -102,7 +102,7 @@ impl CompactionOffsetMap {
             .is_some_and(|word| word >> (relative % 64) & 1 == 1)
     }
 
-    /// Returns how many of the records at these offsets are kept.
+    /// Returns how many of the records at these offsets survive compaction.
     pub fn count_kept(&self, offsets: Range<Offset>) -> u32 {
         (offsets.start.0..offsets.end.0).filter(|offset| self.is_kept(Offset(*offset))).count()
             as u32
@@ -121,7 +121,7 @@ impl CompactionOffsetMap {
         }
     }
 
-    /// The slot at which the search for `hash` begins.
+    /// Returns the index of the hash table slot at which probing for `hash` begins.
     fn home_slot(&self, hash: &[u32]) -> usize {
         let spread = (u64::from(hash[0]) << 32 | u64::from(hash[1])).wrapping_mul(self.salt);
         ((u128::from(spread) * self.slots.len() as u128) >> 64) as usize

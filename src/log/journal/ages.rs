@@ -9,14 +9,15 @@ use std::time::Duration;
 pub(super) struct JournalFileAges {
     /// A bitmask of the journal files that may hold copies of log entries.
     written: u8,
-    /// A bit for each file that has expired and must be erased.
+    /// A bitmask of the journal files that have expired and must be erased.
     expired: u8,
     /// For each file, the monotonic time of the first expiry check that found data in it.
     written_since: [Option<Duration>; FILES_MAX],
 }
 
 impl JournalFileAges {
-    /// Returns the state for files found at start-up. Their age is unknown, so they count as expired.
+    /// Creates the state for the journal files that were found at startup, given as the bitmask `slots`. Their age is
+    /// unknown, so they count as expired.
     pub fn from_existing_files(slots: u8) -> Self {
         Self { written: slots, expired: slots, ..Self::default() }
     }

@@ -37,7 +37,7 @@ pub enum ProducersError {
     UnknownVersion {
         /// The version found.
         found: u32,
-        /// The highest version that this binary reads.
+        /// The highest format version that this binary can read.
         supported: u32,
     },
 }

@@ -1,5 +1,5 @@
-//! The part of the producer table about transactions: which are open, each producer's last marker, and which were
-//! aborted.
+//! The transaction state in a partition's producer table: the open transactions, the aborted transactions, and each
+//! producer's last transaction marker.
 
 use super::aborted::{Aborted, AbortedTransactionRange};
 use super::table::ProducerTable;
@@ -69,7 +69,7 @@ impl ProducerTransactionState {
 /// An immutable snapshot of a partition's transactions for readers, as of one offset.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct PartitionTransactionsSnapshot {
-    /// All batches below this offset are accounted for.
+    /// The offset at which the snapshot was taken. The snapshot reflects all batches below it.
     pub applied: Offset,
     /// The first offset of the oldest open transaction.
     pub first_open: Option<Offset>,
@@ -176,7 +176,8 @@ impl ProducerTable {
         idle.len() < before
     }
 
-    /// Returns whether [`ProducerTable::forget_idle`] will eventually find a producer to forget.
+    /// Returns whether more transactional producers are idle than the limit allows. If so,
+    /// [`ProducerTable::forget_idle`] will eventually remove some.
     pub(crate) fn is_over_limit(&self) -> bool {
         self.transactions.idle.len() > self.producers_max as usize
     }
@@ -209,7 +210,7 @@ impl ProducerTable {
         }
     }
 
-    /// Returns the number of open transactions and of remembered aborted ones.
+    /// Returns the number of open transactions, and the number of aborted transactions that are still tracked.
     pub(crate) fn transaction_counts(&self) -> (usize, usize) {
         (self.transactions.open.len(), self.transactions.aborted.len())
     }

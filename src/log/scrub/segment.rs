@@ -20,7 +20,7 @@ const TIMES_BYTES_MAX: u64 = 1 << 20;
 pub(super) struct SegmentIntegrityCheck {
     log: Arc<LogView>,
     segment: Arc<Segment>,
-    /// The segment's extent when the check began.
+    /// The extent to which the segment had been written when the check began. The check stops there.
     extent: SegmentExtent,
     store: Option<UncachedFile>,
     /// The number of frames verified so far.
@@ -96,7 +96,7 @@ impl SegmentIntegrityCheck {
         if is_next { Ok(header) } else { Err(FrameFault::Sum) }
     }
 
-    /// Reads the bytes for one step, which include at least the whole next frame.
+    /// Reads the next chunk of the segment to check. The chunk contains at least one whole frame.
     fn read_frames(&mut self) -> Result<PooledReadBuffer, LogError> {
         let segment = &self.segment;
         let start = self.position_bytes;

@@ -28,7 +28,7 @@ fn request() -> Parts {
     request.expect("a valid request").into_parts().0
 }
 
-/// The text before the first `separator`, and that after it.
+/// Splits `bytes` at the first `separator`, and returns the parts before and after it.
 fn split(bytes: &[u8], separator: u8) -> (&[u8], &[u8]) {
     let mut parts = bytes.splitn(2, |byte| *byte == separator);
     (parts.next().unwrap_or_default(), parts.next().unwrap_or_default())

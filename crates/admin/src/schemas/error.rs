@@ -1,4 +1,4 @@
-//! The registry's errors, with Confluent's codes. The first three digits of a code are the HTTP status.
+//! The schema registry's errors, with Confluent's error codes. The first three digits of a code are the HTTP status.
 
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::http::schemas::error_body;

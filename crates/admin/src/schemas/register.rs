@@ -1,4 +1,4 @@
-//! The requests that carry a schema: lookup, compatibility check and registration.
+//! Handles the schema registry requests that carry a schema: lookup, compatibility check and registration.
 
 use super::error::RegistryApiError;
 use super::import::stored_verbatim;
@@ -59,7 +59,7 @@ pub struct CandidateSchema {
     pub stored: StoredSchema,
     pub id: Option<u32>,
     version: Option<i32>,
-    /// Whether an imported version is soft-deleted in its source.
+    /// Whether an imported schema version is soft-deleted in the registry that it is imported from.
     pub is_deleted: bool,
 }
 

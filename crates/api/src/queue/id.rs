@@ -10,7 +10,7 @@ use std::str::FromStr;
 pub struct MessageId {
     /// The queue shard. The upper three bytes hold the namespace id, and the lowest byte holds the shard's index.
     pub shard: u32,
-    /// The part of the id that is unique within the shard.
+    /// The part of the message id that is unique within the message's queue shard.
     pub xid: TimeOrderedUniqueId,
 }
 

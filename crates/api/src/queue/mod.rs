@@ -224,7 +224,7 @@ pub struct NewMessage {
 pub struct EnqueueOutcome {
     /// The message's id, or the id of the existing message with the same unique key.
     pub id: MessageId,
-    /// Whether the message was added.
+    /// Whether the message was added to the queue. False if it was a duplicate of an existing message.
     pub is_new: bool,
 }
 
@@ -233,7 +233,7 @@ pub struct EnqueueOutcome {
 pub struct LeaseMessagesRequest {
     /// The queue to lease from.
     pub queue: String,
-    /// The maximum number of messages.
+    /// The maximum number of messages to lease.
     pub limit: usize,
     /// The maximum time to wait while no message is ready.
     pub wait: Duration,
@@ -268,7 +268,7 @@ pub struct PeekReadyMessagesResponse {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Delivery {
     pub id: MessageId,
-    /// The number of deliveries, including this one.
+    /// The number of times that the message has been delivered, including this delivery.
     pub attempt: u16,
     /// The time at which the message was enqueued.
     pub enqueued: Timestamp,
@@ -282,19 +282,19 @@ pub struct Delivery {
 pub struct MessageStatus {
     pub lease_ends: Option<Timestamp>,
     pub delay_ends: Option<Timestamp>,
-    /// The last failure. It is boxed because most messages have none.
+    /// The message's last failed delivery, if any. It is boxed because most messages have none.
     pub failure: Option<Box<DeliveryFailure>>,
 }
 
 /// The last failed delivery of a message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeliveryFailure {
-    /// The number of deliveries up to that failure.
+    /// The number of times that the message had been delivered when this failure occurred.
     pub attempts: u32,
     /// The error that the worker reported, or [`LEASE_ENDED`]. May be empty for a dead letter.
     pub error: String,
     pub time: Timestamp,
-    /// The message is in a dead-letter queue.
+    /// Whether the message is in a dead-letter queue.
     pub is_dead: bool,
 }
 
@@ -386,11 +386,11 @@ pub enum BulkQueueAction {
 pub struct QueueStatus {
     /// The queue's name.
     pub queue: String,
-    /// Messages that can be delivered now.
+    /// The number of messages that can be delivered now.
     pub ready: usize,
     /// The number of messages whose delay has not expired yet.
     pub delayed: usize,
-    /// Messages that workers have leased.
+    /// The number of messages that workers have leased.
     pub leased: usize,
     /// The number of worker requests that are waiting for a message.
     pub waiting_workers: usize,
@@ -412,7 +412,7 @@ pub enum QueueError {
     /// The message is not in the queue that the request names.
     #[error("{MESSAGE}{id} is in the queue {queue:?}, not in the one that was named")]
     InOtherQueue { id: MessageId, queue: String },
-    /// A topic already has this name.
+    /// The namespace cannot be created, because a topic already has its name.
     #[error("{NAME_TAKEN}, and a namespace needs one of its own")]
     NameTaken,
     /// The shard has reached its message limit.

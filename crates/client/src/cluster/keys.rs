@@ -70,7 +70,7 @@ pub enum Written {
     },
     /// The condition does not hold, and nothing was stored.
     Conflict {
-        /// The key's version; `None` if there is no such key.
+        /// The key's current version, or `None` if the key does not exist.
         current: Option<String>,
     },
 }
@@ -319,7 +319,7 @@ impl TopicKeys {
         }
     }
 
-    /// Updates the routes after an error. Returns whether the error names a new leader.
+    /// Updates the cached partition leaders after an error. Returns whether the error names a new leader.
     fn update_routes_after(&self, error: &ClientError, target: &Target) -> bool {
         match error {
             ClientError::Refused(Refusal { leader: Some(leader), .. }) => {

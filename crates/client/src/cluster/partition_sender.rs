@@ -29,13 +29,13 @@ pub struct SubmittedBatch {
     pub reply: DeliveryReplySender,
 }
 
-/// The reason that a stream ended.
+/// The reason that a produce stream to a node ended.
 enum ProduceStreamEndReason {
     /// The stream ended without an error.
     Completed,
     /// The stream broke, could not be opened, or timed out.
     Broken(ClientError),
-    /// The deadline of the oldest batch passed.
+    /// The deadline of the oldest unacknowledged batch passed.
     Expired,
 }
 
@@ -56,7 +56,7 @@ pub struct PartitionSender {
     is_stopped: bool,
     /// Whether a batch was stored on the current stream although an older batch was refused.
     is_overtaken: bool,
-    /// The number of consecutive streams on which nothing was stored.
+    /// The number of consecutive produce streams that ended without storing any batch.
     failed_streams: u32,
     last_error: Option<String>,
 }
@@ -136,7 +136,7 @@ impl PartitionSender {
         }
     }
 
-    /// Returns the time until the deadline of the oldest batch.
+    /// Returns the time until the deadline of the oldest unacknowledged batch, or `None` if there is no such batch.
     fn time_remaining(&self) -> Option<Duration> {
         Some(self.window.deadline()?.saturating_sub(self.cluster.now()))
     }

@@ -12,7 +12,7 @@ use tokio::net::TcpStream;
 /// The maximum number of bytes to read ahead: two TLS records of the largest size.
 const READ_AHEAD_BYTES: usize = 32 << 10;
 
-/// A socket that reads more at a time than TLS asks for.
+/// A TCP stream that saves system calls by reading more bytes at a time than the TLS layer requests.
 #[derive(Debug)]
 pub struct ReadAheadStream {
     tcp: TcpStream,

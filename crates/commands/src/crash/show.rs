@@ -185,7 +185,7 @@ fn rows(messages: &[RecordedActorMessage]) -> String {
         let response = message.answer.as_ref();
         let outcome = response
             .map_or(message.outcome.clone(), |response| format!("{}, {response}", message.outcome));
-        // The report's header already shows the date.
+        // Show only the time of day, because the report's header already shows the date.
         let time = message.sent_at.split_once('T').map_or(&*message.sent_at, |(_, time)| time);
         vec![
             time.to_owned(),

@@ -1,5 +1,5 @@
-//! Tool parameters. One declaration provides both the JSON Schema and the validation of a call. This module does no
-//! I/O.
+//! The parameters of MCP tools. Each parameter is declared once, and that declaration is used both to generate the JSON
+//! Schema and to validate calls. This module does no I/O.
 
 use serde_json::{Map, Value, json};
 
@@ -43,9 +43,9 @@ pub const fn optional(
     ToolParameter { name, kind, is_required: false, description }
 }
 
-/// A list of names or settings.
+/// The kind of a parameter that takes a list of names or settings.
 pub const NAMES: ToolParameterKind = ToolParameterKind::Texts(TEXT_CHARS_MAX);
-/// An index, such as a partition's number.
+/// The kind of a parameter that takes a non-negative index, such as a partition number.
 pub const INDEX: ToolParameterKind = ToolParameterKind::Number(0, u32::MAX);
 
 impl ToolParameterKind {

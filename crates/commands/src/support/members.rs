@@ -84,7 +84,8 @@ impl MemberRequestError {
 pub struct ClusterMembersClient {
     entry: Client,
     entry_node: Option<u32>,
-    /// Whether the entry node can relay requests. Earlier releases ignore a request to relay, and respond themselves.
+    /// Whether the entry node, to which the command first connected, can relay requests to other members. Nodes of
+    /// earlier releases ignore a request to relay, and respond themselves.
     entry_relays: bool,
     options: ClientOptions,
     cluster_id: String,
@@ -128,7 +129,7 @@ impl ClusterMembersClient {
         }
     }
 
-    /// Returns the id of the entry node, which a node of an earlier release may not report.
+    /// Returns the id of the node to which the command first connected. Nodes of earlier releases may not report it.
     pub fn entry_node(&self) -> Option<u32> {
         self.entry_node
     }

@@ -12,7 +12,7 @@ pub struct LineSplitter {
 }
 
 impl LineSplitter {
-    /// Calls `take` with every line that ends in this piece.
+    /// Consumes the next chunk of input, and calls `take` with every line that the chunk completes.
     ///
     /// # Errors
     /// Returns the first error of `take`. The lines after it are lost.

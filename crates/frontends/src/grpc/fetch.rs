@@ -36,11 +36,11 @@ pub struct FetchLimits {
     pub bytes_max: usize,
 }
 
-/// The context of a fetch request.
+/// The permissions, quotas and size limit that apply to a client's fetch request.
 pub struct FetchPermissionsAndLimits {
     /// The client that sent the request.
     pub client: Option<ConnectedClient>,
-    /// The client's permission, checked before each response.
+    /// The client's cached permissions, which are checked again before each response.
     pub permissions: CachedPermissions,
     /// The quotas that limit how much the client reads.
     pub quotas: Quotas,

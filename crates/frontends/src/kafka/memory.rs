@@ -17,13 +17,13 @@ const ORDINARY_BYTES_MAX: usize = 2 << 20;
 /// The size of the memory pool for ordinary requests, and the minimum size of the pool for larger requests, in bytes.
 const POOL_BYTES_MIN: usize = 64 << 20;
 
-/// Reserved memory, which is free again when this is dropped.
+/// A reservation of memory for one request. Dropping it returns the memory to its pool.
 pub type MemoryReservation = OwnedSemaphorePermit;
 
 /// A pending reservation. It keeps its place in the queue until it is dropped.
 pub type ReservationFuture = Pin<Box<dyn Future<Output = MemoryReservation> + Send + Sync>>;
 
-/// The memory shared by the requests of all connections. Clones use the same pools.
+/// Limits the total memory that the Kafka requests of all connections use. Clones share the same memory pools.
 #[derive(Debug, Clone)]
 pub struct RequestMemoryLimiter {
     ordinary: Arc<RequestMemoryPool>,

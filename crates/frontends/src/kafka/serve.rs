@@ -64,7 +64,7 @@ pub struct KafkaFrontend {
     pub transactions: Option<Arc<dyn TransactionsApi>>,
     /// The limits for clients.
     pub limits: KafkaLimits,
-    /// The listeners in addition to the main socket.
+    /// The named Kafka listeners that are configured in addition to the main socket.
     pub listeners: Vec<Arc<NamedListener>>,
 }
 
@@ -313,8 +313,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> KafkaConnection<S> {
         Ok(())
     }
 
-    /// Starts a request, and returns the future of its response. If starting has to wait, the responses to earlier
-    /// requests are written in the meantime.
+    /// Starts handling a request, and returns a future for its response. If the request cannot start immediately, the
+    /// responses to earlier requests are written while it waits.
     async fn begin(
         &mut self,
         begin: for<'s> fn(

@@ -13,7 +13,7 @@ const GUARANTEED_CALLS: usize = 8;
 /// The retry delay for a client that has hit the limit.
 pub const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// The error for a call that exceeds the limit.
+/// The error for a call that would exceed the port's limit on concurrent calls.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "{calls_max} calls are open on this port, which is the limit (rpc.calls_max), and {own} of \
@@ -24,7 +24,7 @@ pub struct TooManyCalls {
     own: usize,
 }
 
-/// The call limit of a port. Clones share it.
+/// Limits the number of concurrent calls across all connections of a port. Clones share the count.
 #[derive(Debug, Clone)]
 pub struct ConcurrentCallLimiter(Arc<ConcurrentCallLimiterState>);
 
@@ -37,7 +37,7 @@ struct ConcurrentCallLimiterState {
     refused: Counter,
 }
 
-/// The open calls of a connection. Clones share them.
+/// Counts the calls in progress on one connection. Clones share the count.
 #[derive(Debug, Clone)]
 pub struct OpenCallCounter(Arc<OpenCallCounterState>);
 
@@ -47,7 +47,7 @@ struct OpenCallCounterState {
     open_calls: AtomicUsize,
 }
 
-/// Counts a call as open until it is dropped.
+/// A permit for one call. The call counts towards the limit until the permit is dropped.
 #[derive(Debug)]
 pub struct CallPermit(OpenCallCounter);
 
@@ -87,7 +87,7 @@ impl ConcurrentCallLimiter {
 }
 
 impl OpenCallCounter {
-    /// Counts a new call.
+    /// Admits a new call, and returns the permit that counts it as open.
     ///
     /// # Errors
     /// Returns [`TooManyCalls`] if the port is at its limit and this connection has used its guaranteed calls.

@@ -34,7 +34,7 @@ use tokio_rustls::server::TlsStream;
 pub const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 /// How many handshakes may be in progress on one port.
 pub const HANDSHAKES_MAX: usize = 512;
-/// The handshake limit while the process is short of file descriptors.
+/// The maximum number of concurrent handshakes while the process is short of file descriptors.
 const HANDSHAKES_SHORT_MAX: usize = 16;
 /// The maximum number of clients that have completed the handshake and wait to be served. Beyond it, accepting pauses.
 const PENDING_CLIENTS_MAX: usize = 64;
@@ -81,7 +81,7 @@ impl fmt::Debug for PortTlsConfig {
     }
 }
 
-/// A client that passed the handshake.
+/// A client connection that has completed its TLS handshake.
 pub(super) struct AcceptedTlsConnection {
     pub stream: MaybeTlsStream,
     pub peer: SocketAddr,
@@ -89,7 +89,8 @@ pub(super) struct AcceptedTlsConnection {
     pub client_chain: ClientCertificateChain,
 }
 
-/// A client that passed the handshake, on its way to the serving thread. Its socket is not registered with any runtime.
+/// A connection that has completed its TLS handshake and is being moved to the thread that will serve it. Its socket is
+/// not registered with any runtime.
 pub(super) struct DetachedTlsConnection {
     tcp: std::net::TcpStream,
     tls: ServerConnection,
@@ -131,10 +132,11 @@ struct FinishedHandshake {
     client_chain: ClientCertificateChain,
 }
 
-/// Receives the clients of a port that passed the handshake. Dropping it ends the handshakes and their thread.
+/// Yields a port's connections once they have completed their TLS handshakes. Dropping the listener aborts the
+/// handshakes in progress and stops the handshake thread.
 pub(super) struct TlsListener {
     clients: mpsc::Receiver<Box<DetachedTlsConnection>>,
-    /// Resolves when the thread has closed its socket.
+    /// Resolves when the handshake thread has closed its listening socket.
     socket_closed: oneshot::Receiver<()>,
 }
 
@@ -161,7 +163,7 @@ impl TlsListener {
         Ok(Self { clients, socket_closed: gone })
     }
 
-    /// Stops accepting, and waits until the thread has closed its socket.
+    /// Stops accepting connections, and waits until the handshake thread has closed its listening socket.
     pub async fn close(self) {
         drop(self.clients);
         // The handshake thread never sends on this channel but drops the sender when it is done, so an error is the
@@ -237,7 +239,7 @@ impl HandshakeRunner {
         }
     }
 
-    /// Starts a handshake. At the limit the oldest one is aborted.
+    /// Starts the TLS handshake of a new connection. If too many handshakes are in progress, aborts the oldest one.
     fn begin(&mut self, stream: TcpStream, peer: SocketAddr) {
         let is_short = self.in_progress.len() >= HANDSHAKES_SHORT_MAX
             && !self.counters.has_files(false, self.log.clock.monotonic());

@@ -187,18 +187,18 @@ impl ConnectionCounters {
     }
 }
 
-/// An accepted connection that should be served.
+/// A client connection that the listener has accepted and passes to the front end to serve.
 #[derive(Debug)]
 pub struct AcceptedConnection {
     /// The connection's byte stream.
     pub stream: MaybeTlsStream,
     /// The client's address.
     pub peer: SocketAddr,
-    /// The client, as its certificate identifies it.
+    /// The client's identity, according to its TLS certificate.
     pub caller: Caller,
     /// The signal that the connection should close gracefully.
     pub drain: GracefulShutdownSignal,
-    /// Records the calls on the connection.
+    /// Tracks the calls on the connection, so that the listener can tell whether the connection is idle.
     pub slot: ConnectionActivityTracker,
     /// Whether the connection was accepted beyond the limit, so that only other nodes and health probes may use it.
     pub is_reserved: bool,
@@ -300,7 +300,8 @@ impl Listener {
         Ok(())
     }
 
-    /// Finds room for one more connection, and turns off Nagle's algorithm for it.
+    /// Finds a slot for a new connection, evicting another connection if necessary, and turns off Nagle's algorithm.
+    /// Returns `None` if no slot is available or the new connection has already been lost.
     fn make_room(
         &self,
         open: &mut ActiveConnections,
@@ -427,7 +428,7 @@ impl Listener {
     }
 }
 
-/// The connections that are open.
+/// The open connections of a listener, and the tasks that serve them.
 struct ActiveConnections {
     connections: JoinSet<()>,
     table: ConnectionTable,

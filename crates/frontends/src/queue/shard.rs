@@ -1,4 +1,5 @@
-//! Sends requests to a single shard, either locally or on the node that leads it. Requests have already been validated.
+//! Sends requests to a single queue shard, either locally or on the node that leads it. The requests have already been
+//! validated.
 
 use super::QueueRouter;
 use super::convert::{limit, new_message, wire_delivery, wire_status};
@@ -14,7 +15,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The namespace of an authorized request.
+/// The queue namespace that a request has been authorized to access, and the client that made the request.
 #[derive(Debug, Clone)]
 pub struct AuthorizedNamespaceAccess {
     pub namespace: Namespace,
@@ -47,7 +48,7 @@ impl QueueRouter {
         Duration::from_millis(requested_ms).min(self.wait_max)
     }
 
-    /// Returns the link over which to forward a request, or `None` if this node handles it.
+    /// Returns a client that forwards requests to the queue shard's leader, or `None` if this node handles them.
     pub(super) fn link<'r>(
         &'r self,
         scope: &'r AuthorizedNamespaceAccess,

@@ -15,9 +15,9 @@ use std::path::PathBuf;
 /// The TLS files of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeFiles {
-    /// The files for connections that the node accepts.
+    /// The TLS files for incoming connections.
     pub served: TlsFiles,
-    /// The files for connections to other nodes, if they differ.
+    /// The TLS files for outgoing connections to other nodes, or `None` to use `served` for those too.
     pub dialed: Option<TlsFiles>,
     /// Whether clients may connect without a certificate.
     pub is_client_certificate_optional: bool,
@@ -36,7 +36,7 @@ pub struct PeerIdentity {
     pub host: String,
 }
 
-/// The metadata of all files that are watched.
+/// The file system metadata of each watched TLS file, which is compared to detect changes.
 pub(super) type WatchedFileStamps = Vec<Option<FileStamp>>;
 
 /// The subset of TLS files to reload. For all other files, the contents that were loaded earlier stay in use.
@@ -47,11 +47,11 @@ enum ReloadScope {
     Lists,
 }
 
-/// The outcome of reading changed files.
+/// The outcome of reloading the TLS files after they have changed.
 pub(super) struct TlsReloadOutcome {
     /// The credentials to install, or `None` if nothing can be applied.
     pub generation: Option<Generation>,
-    /// The reason that the files were not applied in full.
+    /// The error that prevented some or all of the changed files from being applied, if there was one.
     pub problem: Option<TlsError>,
 }
 
@@ -72,7 +72,7 @@ impl NodeFiles {
         files.flat_map(TlsFiles::stamps).chain([second_crl]).collect()
     }
 
-    /// Reads all files, as on startup.
+    /// Loads the node's credentials from all of its TLS files, as is done on startup.
     pub(super) fn load(&self) -> Result<Generation, TlsError> {
         let load = |files: &TlsFiles| self.restore_saved_lists(files, self.load_one(files)?);
         let served = load(&self.served)?;

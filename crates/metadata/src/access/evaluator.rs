@@ -18,7 +18,7 @@ use std::collections::HashMap;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// The effects that casbin supports; it panics on others.
+/// The policy effect expressions that casbin supports. It panics on any other expression.
 const EFFECTS: [&str; 3] = [
     "some(where (p_eft == allow))",
     "some(where (p_eft == allow)) && !some(where (p_eft == deny))",
@@ -30,7 +30,7 @@ const CACHED_DECISIONS_MAX: usize = 4 << 10;
 /// The maximum number of words and symbols in the matcher expression of a casbin model. For comparison, proglog's
 /// matcher has 28.
 const MATCHER_PARTS_MAX: usize = 200;
-/// The maximum nesting depth of brackets in a matcher.
+/// The maximum nesting depth of brackets in the matcher expression of a casbin model.
 const MATCHER_DEPTH_MAX: usize = 16;
 
 /// The reason why a policy cannot be used. All requests are then denied.
@@ -38,7 +38,7 @@ const MATCHER_DEPTH_MAX: usize = 16;
 #[error("{0}")]
 pub struct BrokenPolicy(pub String);
 
-/// Evaluates requests against one policy.
+/// Decides whether an access policy permits a request.
 #[derive(Debug)]
 pub enum Evaluator {
     /// The cluster's own policy.

@@ -9,7 +9,7 @@ use duramen_model::{
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The state of a cluster.
+/// The replicated metadata of a cluster, including its nodes, topics, replica placements and access policy.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Catalogue {
     /// The cluster id, generated when the cluster was bootstrapped. Empty before that.
@@ -20,7 +20,7 @@ pub struct Catalogue {
     pub nodes: BTreeMap<NodeId, Node>,
     /// The topics, by name.
     pub topics: BTreeMap<TopicName, Topic>,
-    /// The id of the newest topic.
+    /// The most recently assigned topic id.
     pub last_topic: u32,
     /// The highest replica incarnation assigned on any node.
     pub last_incarnation: u32,
@@ -60,14 +60,14 @@ pub struct Node {
     pub protocol_max: u32,
     /// The node's labels, such as `rack`.
     pub labels: BTreeMap<String, String>,
-    /// Whether the node accepts replicas.
+    /// The node's membership state, which determines whether it is assigned new replicas.
     pub state: NodeState,
 }
 
 /// The label that a node gives itself while its disk is slow. Other nodes then lead its partitions, if they can.
 pub const SLOW_DISK_LABEL: &str = "duramen.slow-disk";
 
-/// Whether a node accepts replicas.
+/// The membership state of a node. Only active nodes are assigned new replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NodeState {
     /// The node accepts replicas.
@@ -85,7 +85,7 @@ pub struct Topic {
     pub id: TopicId,
     /// The desired number of replicas of each partition. The number of nodes limits the actual number.
     pub replication_factor: u32,
-    /// The settings that override the nodes' own settings.
+    /// The topic's settings, which override the nodes' own settings.
     pub settings: TopicSettings,
     /// The partitions, by index.
     pub partitions: Vec<Placement>,
@@ -97,7 +97,7 @@ pub struct Topic {
 /// The setting that marks a topic as internal. Its value names the service that keeps its state there. No topic names
 /// are reserved, so a name alone does not show that a topic is internal.
 pub const INTERNAL: &str = "internal";
-/// The first protocol that accepts the `internal` setting.
+/// The first cluster protocol version that accepts the `internal` topic setting.
 pub const INTERNAL_SINCE: u32 = 5;
 
 impl Topic {
@@ -144,7 +144,7 @@ pub struct Replica {
     pub state: ReplicaState,
 }
 
-/// The state of a replica.
+/// The membership state of a replica in its partition's Raft group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReplicaState {
     /// The replica is catching up, and does not vote yet.

@@ -9,9 +9,9 @@ use super::command::Command;
 use super::tables::TABLE_PARTITIONS;
 use duramen_model::{FIRST_TOPIC, TABLES_SINCE, TopicName};
 
-/// The first protocol in which a marker object identifies the cluster's object store.
+/// The first cluster protocol version in which a marker object identifies the cluster's object store.
 pub const STORE_MARKER_SINCE: u32 = 12;
-/// The first protocol in which segments roll at a fraction of the topic's `retention_bytes`.
+/// The first cluster protocol version in which segments roll at a fraction of the topic's `retention_bytes`.
 const EARLY_ROLL_SINCE: u32 = 12;
 
 /// The key for the id of the marker object that identifies the cluster's object store. It is set on the topic `log`,

@@ -17,7 +17,7 @@ pub const QUOTAS_MAX: usize = 10_000;
 /// The user name of unauthenticated clients, as in Kafka.
 pub const ANONYMOUS_USER: &str = "ANONYMOUS";
 
-/// Whether a client writes or reads.
+/// The direction of the traffic that a quota limits: a client's writes or its reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Flow {
     Write,
@@ -50,7 +50,7 @@ impl ByteRates {
     }
 }
 
-/// The quotas of a cluster.
+/// The byte-rate quotas of a cluster: a default quota, and the quotas of individual users.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct UserQuotas {

@@ -14,10 +14,10 @@ use std::fmt;
 
 /// The maximum number of users in a cluster. All users must fit into one record of the controller's log.
 pub const USERS_MAX: usize = 1_000;
-/// The length of the secret from which decoy salts are derived.
+/// The length of the secret from which decoy SCRAM salts for unknown users are derived, in bytes.
 pub const SEED_BYTES: usize = 32;
 
-/// The users of a cluster.
+/// The users of a cluster who authenticate with a password, and their stored credentials.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Users {
@@ -42,7 +42,7 @@ pub struct User {
     pub keys: Vec<SaltedKeys>,
 }
 
-/// A change of one user.
+/// A change that creates, alters or deletes one user.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub enum UserChange {
@@ -55,7 +55,7 @@ pub enum UserChange {
         /// Random bytes that become the cluster's secret for decoy salts, if the cluster has no such secret yet.
         seed: SecretBytes,
     },
-    /// Removes a user with all its keys.
+    /// Removes a user and all of the user's SCRAM credentials.
     Delete { name: String },
 }
 

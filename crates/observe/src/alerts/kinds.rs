@@ -5,7 +5,7 @@ use std::time::Duration;
 /// The urgency of an alert.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
-    /// Clients are affected, or soon will be.
+    /// The alert needs immediate attention, because clients are affected or soon will be.
     Page,
     /// The alert can wait for working hours.
     Warning,
@@ -64,7 +64,7 @@ macro_rules! kinds {
 kinds! {
     /// A flush takes far longer than usual.
     SLOW_DISK = "slow_disk", Page, "a-disk-is-slow", 0;
-    /// Replicas on another node are behind.
+    /// Follower replicas on another node are lagging behind their leaders.
     LAGGING_FOLLOWER = "lagging_follower", Warning, "a-node-is-lost", 0;
     /// A partition receives far more records or bytes than usual.
     FLOOD = "flood", Warning, "a-client-is-noisy", 0;
@@ -78,7 +78,7 @@ kinds! {
     DAMAGE = "damage", Page, "a-replica-is-damaged", 0;
     /// A queue has new dead letters.
     DEAD_LETTERS = "dead_letters", Warning, "dead-letters-arrive", 0;
-    /// Too few replicas of a partition can be reached.
+    /// Too few replicas of a partition are reachable to form a majority.
     NO_MAJORITY = "no_majority", Page, "a-majority-is-lost", 20;
     /// A partition has no leader.
     NO_LEADER = "no_leader", Page, "a-partition-has-no-leader", 20;

@@ -38,7 +38,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 /// The maximum number of lines queued for the writer thread.
 const LINES_WAITING_MAX: usize = 2048;
-/// A line up to this length goes out in one write.
+/// The maximum length of a log line that is output with a single write call, in bytes.
 const LINE_BYTES: usize = 16 << 10;
 
 /// Starts the logger on standard error.

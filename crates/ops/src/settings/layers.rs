@@ -14,11 +14,11 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-/// The variable that names the configuration file if no flag does.
+/// The environment variable that names the configuration file, unless a command-line flag names it.
 pub(super) const CONFIG_VARIABLE: &str = "DURAMEN_CONFIG";
-/// The variable with the nodes that client commands connect to.
+/// The environment variable that lists the addresses of the nodes to which client commands connect.
 pub const CLIENTS_VARIABLE: &str = "DURAMEN_ADDR";
-/// The variable with the address on which a node serves gRPC.
+/// The environment variable for the address on which a node serves gRPC.
 /// Without [`CLIENTS_VARIABLE`], client commands connect there too.
 pub const SERVERS_VARIABLE: &str = "DURAMEN_RPC_ADDR";
 /// The `DURAMEN_` variables that only client commands use, and that a node therefore ignores.
@@ -43,15 +43,15 @@ const CONFIG_DIR: &str = "{config_dir}";
 /// The minimum Jaro-Winkler similarity of a suggested name, where 1 means equal.
 const SIMILARITY_MIN: f64 = 0.8;
 
-/// The layer that a value came from.
+/// The source of a setting's value, such as the configuration file, the environment or a flag.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Origin {
-    /// No layer sets the value.
+    /// The setting is not configured anywhere, so it has its default value.
     Default,
     /// The configuration file.
     File {
         file: PathBuf,
-        /// The line, counted from 1.
+        /// The line number in the configuration file, counted from 1.
         line: usize,
     },
     /// An environment variable.
@@ -80,7 +80,7 @@ impl fmt::Display for Origin {
 /// A setting given on the command line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommandLineSetting {
-    /// The flag with its dashes.
+    /// The flag's name, including its leading dashes.
     pub name: &'static str,
     /// The key of the setting that the flag sets.
     pub key: &'static str,
@@ -88,10 +88,10 @@ pub struct CommandLineSetting {
     pub value: String,
 }
 
-/// The content of the layers, before it is parsed.
+/// The unparsed sources of the settings: command-line flags, environment variables and the configuration file.
 #[derive(Debug, Clone, Default)]
 pub struct SettingSources {
-    /// Flags, which override the other layers.
+    /// The command-line flags, which override the environment and the configuration file.
     pub flags: Vec<CommandLineSetting>,
     /// Environment variables; those that do not begin with `DURAMEN_` are ignored.
     pub environment: Vec<(String, String)>,
@@ -184,7 +184,7 @@ impl SettingSources {
         if faults.is_empty() { Ok(settings.data_dir) } else { Err(SettingsError { faults }) }
     }
 
-    /// Applies the layers to the defaults, and checks the result.
+    /// Applies the configuration file, the environment and the flags to the defaults, and validates the result.
     ///
     /// # Errors
     /// Returns all errors in the settings at once.
@@ -236,7 +236,7 @@ fn read_file(path: &Path) -> Result<(PathBuf, String), SettingsError> {
 #[derive(Default)]
 struct SettingsMerger {
     home: Option<PathBuf>,
-    /// Whether an unknown variable is an error.
+    /// Whether an unknown `DURAMEN_*` environment variable is an error rather than a warning.
     is_strict: bool,
     settings: Settings,
     origins: BTreeMap<&'static str, Origin>,

@@ -10,7 +10,7 @@ use std::sync::Arc;
 /// A queue's name, and a unique key within that queue.
 type Key = Arc<(Box<str>, Box<str>)>;
 
-/// The unique keys in use. Messages are identified by their slab index.
+/// An index of the deduplication keys (unique keys) of queued messages. Messages are identified by their slab index.
 #[derive(Debug, Default)]
 pub(super) struct DeduplicationKeyIndex {
     by_message: HashMap<u32, Key>,

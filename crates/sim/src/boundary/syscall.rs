@@ -54,7 +54,7 @@ pub(crate) fn close(descriptor: i32) {
     unsafe { real_syscall(libc::SYS_dup2, [0, descriptor.into(), 0, 0, 0, 0]) };
 }
 
-/// A real futex on which a thread waits until it is scheduled.
+/// An operating system futex on which a thread is parked until the simulator schedules it.
 #[derive(Debug, Default)]
 pub(crate) struct ThreadParkingFutex(AtomicU32);
 
@@ -64,7 +64,7 @@ impl ThreadParkingFutex {
         self.futex(libc::FUTEX_WAKE, 1);
     }
 
-    /// Waits until the gate is open, and closes it again.
+    /// Parks the calling thread until `open` has been called, and resets the futex for the next wait.
     pub(crate) fn wait_until_open(&self) {
         while self.0.swap(0, Ordering::Acquire) == 0 {
             self.futex(libc::FUTEX_WAIT, 0);

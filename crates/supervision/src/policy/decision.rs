@@ -1,10 +1,10 @@
-//! The policy's output: the actions to take and the states of the children.
+//! The output of a supervisor's restart policy: the actions that the tree must take, and the states of the children.
 
 use crate::ExitReason;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Identifies a child of a supervisor. Greater ids were added later.
+/// Identifies a child of a supervisor. Ids increase in the order in which children are added.
 pub type ChildId = u64;
 
 /// An action that the tree must carry out.

@@ -149,7 +149,7 @@ fn root(plan: SupervisorSpec) -> Supervisor {
     Supervisor::new(plan, Environment::default())
 }
 
-/// A running tree and all its events.
+/// A running supervision tree, together with a record of the events that it has emitted.
 struct TreeWithEventLog {
     tree: TreeHandle,
     news: broadcast::Receiver<Event>,

@@ -1,4 +1,4 @@
-//! Files of fixed-length rows, compared with an ordinary log of the same records.
+//! Tests of cold files with fixed-length rows. They are compared with an ordinary log that holds the same records.
 
 use super::replica::*;
 use crate::log::batch::{self, BatchBuilder, ValidBatches};
@@ -7,7 +7,7 @@ use crate::log::tests::harness::NOW;
 use crate::log::{ReadMode, ReadOutcome};
 use duramen_model::{Chance, Offset, Timestamp};
 
-/// Batches of 1 to 3 values whose timestamps are out of order.
+/// Generates batches of 1 to 3 fixed-length values whose timestamps are out of order.
 fn values(count: u64, record_bytes: usize, dice: &mut Chance) -> Vec<ValidBatches> {
     let mut builder = BatchBuilder::new();
     let mut batches = Vec::new();

@@ -13,7 +13,7 @@ use std::sync::Arc;
 const FIRST_RANGE_OFFSETS: u64 = 256;
 const READ_BYTES: usize = 256 << 10;
 
-/// A record with a wanted key.
+/// A record whose key is one of the keys being searched for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct KeySearchHit {
     offset: Offset,

@@ -8,7 +8,7 @@ use std::time::Duration;
 const LONG_MAX: &str = "9223372036854775807";
 const OLD: u32 = CLEANUP_SINCE - 1;
 
-/// A topic in a real catalogue.
+/// A test fixture that holds the topic under test in a real catalogue.
 struct TopicConfigFixture {
     catalogue: Catalogue,
     defaults: TopicDefaults,

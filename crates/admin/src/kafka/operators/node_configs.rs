@@ -1,4 +1,4 @@
-//! This node's settings under the names that Kafka's brokers have for them.
+//! Reports this node's settings under the names of the equivalent Kafka broker configs.
 
 use crate::kafka::configs::ConfigValueType::{self, Boolean, Int, List, Text};
 use crate::kafka::configs::{KafkaConfigEntry, TopicSettingsWithDefaults};

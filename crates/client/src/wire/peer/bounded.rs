@@ -42,7 +42,7 @@ pub const CONDITION_REPLICAS_MAX: usize = 32_768;
 const CONDITION_BYTES_MAX: usize = 8 * CONDITION_REPLICAS_MAX + (4 << 10);
 /// The maximum number of partitions in one request for end offsets.
 pub const ENDS_MAX: usize = 10_000;
-/// The maximum number of entries in all messages of one frame.
+/// The maximum total number of Raft entries in the messages of one frame.
 const FRAME_ENTRIES_MAX: usize = 2 * ENTRIES_MAX;
 /// The minimum size in bytes of a sequence of record batches in a Raft entry. It is the size of one batch header.
 const DATA_BYTES_MIN: usize = 61;
@@ -77,7 +77,7 @@ pub enum MessageBoundsError {
     Unreadable,
 }
 
-/// A message between nodes that is checked before it is decoded.
+/// A message between nodes whose encoded form is checked against size limits before it is decoded.
 pub trait BoundedMessage: Message + Default + 'static {
     /// Checks whether the message may be decoded. `first` is true for the first message of a call.
     ///
@@ -273,7 +273,7 @@ impl<T: Message + 'static, U: BoundedMessage> Codec for PeerCodec<T, U> {
     }
 }
 
-/// The decoder of [`PeerCodec`], one for each call.
+/// The decoder of [`PeerCodec`], which checks each message's limits first. Each gRPC call has its own decoder.
 #[derive(Debug)]
 pub struct BoundedDecoder<U> {
     is_first: bool,

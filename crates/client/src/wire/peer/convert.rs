@@ -7,12 +7,12 @@ use duramen_model::{
     ReplicaId, Term,
 };
 
-/// The maximum payload of one message, in bytes.
+/// The maximum payload size of one Raft message, in bytes.
 pub const MESSAGE_BYTES_MAX: u64 = 64 << 20;
 /// The maximum encoded size of a frame between nodes, in bytes. It has room for the largest Raft message and its
 /// overhead.
 pub const FRAME_BYTES_MAX: usize = (64 << 20) + (4 << 20);
-/// The maximum number of entries in one message.
+/// The maximum number of log entries in one Raft message.
 pub const ENTRIES_MAX: usize = 65_536;
 /// The maximum size in bytes of a Raft message's `context` field, which identifies a read or a leadership transfer.
 const CONTEXT_BYTES_MAX: usize = 4096;
@@ -21,10 +21,10 @@ const FRAMING_BYTES: u64 = 192;
 /// The maximum encoding overhead of an entry, in bytes.
 const ENTRY_FRAMING_BYTES: u64 = 40;
 
-/// The reason that a message cannot be sent, or is rejected on arrival.
+/// The reason that a Raft message cannot be sent to another node, or is rejected on arrival.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum PeerWireError {
-    /// This version does not know the message kind.
+    /// The message kind is unknown to this version of duramen.
     #[error("a message of kind {kind}, which this version does not know: upgrade the older node")]
     Kind {
         /// The kind's wire value.

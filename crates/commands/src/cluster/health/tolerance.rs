@@ -26,10 +26,10 @@ impl UnavailableReplicas {
     }
 }
 
-/// The failure tolerance of a cluster.
+/// The number of further node failures that a cluster can tolerate, and the topic that limits this number.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FailureTolerance {
-    /// The number of additional nodes that can be lost, whichever they are.
+    /// The number of additional nodes that can fail, in the worst case, without any Raft group losing its majority.
     pub nodes: u64,
     /// The topic that can lose the fewest nodes, or `None` if the controller's Raft group can lose even fewer.
     pub topic: Option<String>,

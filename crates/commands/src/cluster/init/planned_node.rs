@@ -7,7 +7,7 @@ use duramen_ops::lookup::HostAddresses;
 use duramen_ops::settings::{HostPort, Value};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-/// A node, and the host at which it is reached.
+/// The name and host of one node of a new cluster, parsed from a `NAME=HOST` argument.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewNodeNameAndHost {
     pub name: String,

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 /// Words that identify a row of totals if they appear as the row's first cell.
 const TOTALS: [&str; 4] = ["total", "totals", "grand total", "sum"];
 
-/// The kinds of notes about rows. Each is reported only for the first row that it applies to.
+/// The kinds of warnings about CSV rows. Each kind is reported only for the first row that it applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum CsvRowWarningKind {
     RepeatedHeader,

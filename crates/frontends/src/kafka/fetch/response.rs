@@ -10,7 +10,7 @@ use crate::kafka::redirect::{CurrentLeader, LeaderRedirects};
 use duramen_api::partition::Isolation;
 use duramen_observe::metrics::Outcome;
 
-/// The first version whose response can include the current leader and its address.
+/// The first version of `Fetch` whose response can include the partition's current leader and its address.
 const CURRENT_LEADER_SINCE: i16 = 16;
 
 /// Encodes the response from the records that were read.

@@ -22,10 +22,10 @@ pub struct ResponseSizeBudget {
     pub max: usize,
 }
 
-/// The result of reading the locked offsets of one partition.
+/// The result of reading the records that a share fetch has locked in one partition.
 #[derive(Debug, Default)]
 pub struct ShareReadResult {
-    /// Whole batches, each with its offsets.
+    /// The complete record batches that were read, each with its offset range.
     pub batches: Vec<(ShareOffsetRange, Bytes)>,
     pub holes: Vec<ShareOffsetRange>,
     /// The first locked offset that will not be sent, because it was not read or did not fit into the response.

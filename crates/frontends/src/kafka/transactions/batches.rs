@@ -47,8 +47,8 @@ impl KafkaSession {
         self.participant(topic, index).map(Some).map_err(batch_error_code)
     }
 
-    /// Checks the ACLs for the transactional id, and enlists the participants, if any. Returns the transaction's
-    /// number.
+    /// Checks the ACLs for the transactional id, and adds the participants to its transaction. Returns the
+    /// transaction's number, or `None` if the request has no participants.
     pub(in crate::kafka) async fn enlist(
         &mut self,
         id: &str,

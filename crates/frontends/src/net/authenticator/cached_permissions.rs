@@ -49,12 +49,12 @@ impl CachedPermissions {
         })
     }
 
-    /// Returns a value that changes whenever the policy does.
+    /// Returns a generation number that changes whenever the access policy changes.
     pub fn generation(&self) -> u64 {
         self.cache.as_ref().map_or(0, |(decisions, _)| decisions.gate().generation())
     }
 
-    /// Returns the context in which permissions are checked.
+    /// Returns the authorizer that checks the caller's permissions.
     pub fn auth(&self) -> &CallerAuthorizer {
         &self.auth
     }
