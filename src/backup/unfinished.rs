@@ -33,7 +33,7 @@ pub struct UploadCheckpoint {
     pub changes: Vec<NewlyUploadedPartitionFiles>,
 }
 
-/// Newly uploaded files of one partition.
+/// The files of one partition that a backup has uploaded since it last recorded its progress.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewlyUploadedPartitionFiles {
     /// The number of previously recorded files of this partition to keep. The files in `partition` are appended to
@@ -48,7 +48,7 @@ impl UploadCheckpoint {
         Self::with_header(&json).into()
     }
 
-    /// Prepends the header line, which holds the checksum.
+    /// Encodes a progress note by prepending a header line, with the format version and a checksum, to its JSON.
     pub fn with_header(json: &[u8]) -> Vec<u8> {
         [format!("duramen-unfinished 1 {:08x}\n", crc32c::crc32c(json)).as_bytes(), json].concat()
     }
@@ -117,7 +117,7 @@ pub(super) async fn remove(
     deleting.buffer_unordered(DELETIONS_MAX).try_collect().await
 }
 
-/// The files uploaded by a backup that has no manifest.
+/// The files uploaded by a backup that has not finished, and therefore has no manifest.
 pub(super) struct UnfinishedBackup {
     pub name: String,
     pub notes: u32,
@@ -173,7 +173,7 @@ impl UploadCheckpointWriter {
         }
     }
 
-    /// Adds a change to the next progress note.
+    /// Records a partition's newly uploaded files, to be written with the next progress note.
     pub fn add(&self, change: NewlyUploadedPartitionFiles) {
         let (note, stored) = &mut *self.state.lock();
         note.changes.push(change.clone());

@@ -1,4 +1,4 @@
-//! Turns the batches of one partition into cold files in the store.
+//! Encodes the batches of one partition as cold files, and uploads them to the backup's object store.
 
 use super::error::failed;
 use super::history::checksum_at;
@@ -33,7 +33,7 @@ pub(super) struct PartitionFileWriter<'a> {
 }
 
 impl<'a> PartitionFileWriter<'a> {
-    /// Creates a writer that continues after the files that `done` already has.
+    /// Creates a writer that adds files after those listed in `done`, which have already been uploaded.
     pub fn new(to: BackupDestination<'a>, done: Partition) -> Self {
         Self {
             destination: to,
@@ -45,13 +45,13 @@ impl<'a> PartitionFileWriter<'a> {
         }
     }
 
-    /// Sets the end offset of a partition that has no open transactions.
+    /// Sets both the end offset and the last stable offset to `end`. The partition must have no open transactions.
     pub fn extend_to(&mut self, end: Offset) {
         self.partition.end = end;
         self.partition.stable = end;
     }
 
-    /// Waits until all files are stored, and returns the partition.
+    /// Waits until all files are uploaded, and returns the partition's entry for the backup manifest.
     pub async fn finish(mut self) -> Result<Partition, BackupError> {
         self.close().await?;
         self.until_uploaded().await?;

@@ -13,7 +13,7 @@ pub(crate) const FILES_PER_RETENTION: u64 = 4;
 /// The minimum size at which a segment is closed early. It equals the lowest `log.segment_bytes_max`.
 const EARLY_ROLL_BYTES_MIN: u64 = 64 << 10;
 
-/// Returns the segment size that suits a limit on the log's size.
+/// Returns the size at which to roll segments, so that retention can keep the log close to `retention_bytes`.
 pub(crate) fn segment_bytes_for(retention_bytes: u64) -> u64 {
     (retention_bytes / FILES_PER_RETENTION).max(EARLY_ROLL_BYTES_MIN)
 }
@@ -21,7 +21,8 @@ pub(crate) fn segment_bytes_for(retention_bytes: u64) -> u64 {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct EarlySegmentRollThreshold {
     bytes: u64,
-    /// The base of the segment that was already larger than `bytes` when the limit was set.
+    /// The base offset of the segment that is exempt from the threshold, because it was already larger than `bytes`
+    /// when the threshold was set.
     exempt_segment: Option<Offset>,
 }
 
@@ -69,7 +70,7 @@ impl Log {
 }
 
 impl LogView {
-    /// The size of the open segment, and the size at which it is closed.
+    /// Returns the current size of the active segment, and the size at which it will be rolled.
     pub(crate) fn open_segment(&self, segment_bytes_max: u64) -> (u64, u64) {
         self.segments.load().last().map_or((0, segment_bytes_max), |open| {
             (open.extent().bytes, self.bytes_max_of(open.base, segment_bytes_max))

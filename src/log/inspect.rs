@@ -25,7 +25,7 @@ pub struct StoreReport {
     pub base: Offset,
     /// The length of the file in bytes.
     pub file_bytes: u64,
-    /// The end of the intact frames. It is the first bad position if `tail` is not [`Tail::End`].
+    /// The byte position at which the intact frames end. Unless `tail` is [`Tail::End`], invalid data begins here.
     pub end_bytes: u64,
     /// The number of intact frames.
     pub frames: u64,
@@ -33,7 +33,7 @@ pub struct StoreReport {
     pub batches: u64,
     /// The number of records in the intact frames.
     pub records: u64,
-    /// The first and the last Raft entry, when there is any.
+    /// The indexes of the file's first and last Raft entries, or `None` if it has no entries.
     pub entries: Option<(RaftIndex, RaftIndex)>,
     /// The offset after the last record.
     pub next: Offset,

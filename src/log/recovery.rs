@@ -237,7 +237,7 @@ impl LogRecoveryRunner<'_> {
         let store = &inspection.store;
         let bytes = inspection.extent.bytes;
         if !is_active && inspection.rebuilt_index.is_some() {
-            // Trim the zeros that were written ahead, because a crash interrupted the sealing of this segment.
+            // A crash interrupted the sealing of this segment, so trim the preallocated zeros after its last entry.
             roll::ignore_disk_full(store.1.set_len(bytes))
                 .map_err(|source| write_failed("trim", &store.0, source))?;
         }

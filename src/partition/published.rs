@@ -19,21 +19,21 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use tokio::sync::watch;
 
-/// The phase of a partition, as far as its own actors know.
+/// The lifecycle phase of a partition, as reported by the partition's own actors.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Phase {
     /// The partition is reading and checking its files after a start.
     Recovering {
         /// Bytes checked.
         done_bytes: u64,
-        /// Bytes to check in all.
+        /// The total number of bytes that recovery must check.
         total_bytes: u64,
     },
     /// The partition accepts writes and reads.
     Serving,
     /// The disk is full, so the partition serves only reads until space is freed.
     Full {
-        /// A description of the missing space.
+        /// A human-readable description of the shortage of disk space.
         reason: String,
     },
     /// The log is not open yet, because the process has too many files open or the disk has no room for recovery.
@@ -53,7 +53,7 @@ pub struct ReplicaView {
     pub leader: Option<ReplicaId>,
     /// The Raft group's members, as of the last membership change that this replica has applied.
     pub members: Arc<Membership>,
-    /// The progress of each replica; empty unless this one leads.
+    /// The replication progress of each replica. Empty unless this replica is the leader.
     pub progress: Vec<ReplicaProgress>,
 }
 
@@ -73,7 +73,7 @@ pub struct Published {
     replica: RwLock<Arc<ReplicaView>>,
     is_quiet: AtomicBool,
     flushes: AtomicU64,
-    /// Whether the last append used the journal.
+    /// Whether the last append went through the node's journal, and so shared its disk sync with other partitions.
     shares_syncs: AtomicBool,
     /// Whether this partition's records may use the reserved disk space.
     uses_reserve: AtomicBool,
@@ -135,7 +135,7 @@ impl Published {
         self.view.load_full()
     }
 
-    /// One past the newest committed record.
+    /// Returns the high watermark, which is the offset after the newest committed record.
     pub fn high_watermark(&self) -> Offset {
         *self.high_watermark.borrow()
     }
@@ -169,7 +169,7 @@ impl Published {
         Arc::clone(&self.replica.read())
     }
 
-    /// Whether the replica is known not to accept appends.
+    /// Returns whether the replica is known not to be the leader. Returns `false` while the replica is still starting.
     pub fn is_follower(&self) -> bool {
         !matches!(self.replica().role, ReplicaRole::Leader | ReplicaRole::Starting)
     }
@@ -260,30 +260,30 @@ impl Published {
         self.tier.get().map(|tier| &**tier)
     }
 
-    /// Makes the replica tiered, or gives a tiered one new settings.
+    /// Enables tiering to the object store for this replica, or updates the settings if tiering is already enabled.
     pub(crate) fn set_tier(&self, config: &Arc<ReplicaTieringDeps>) {
         let tier = self.tier.get_or_init(|| Box::new(TieredReplica::new(config)));
         tier.config.store(Arc::clone(config));
     }
 
-    /// Returns the replica's table state, or `None` if its topic is not a table.
+    /// Returns the replica's key index state, or `None` if its topic is not a table (a topic that is indexed by key).
     pub fn table(&self) -> Option<&Arc<Table>> {
         if self.is_table.load(Ordering::Acquire) { self.table.get() } else { None }
     }
 
-    /// Marks the replica as part of a table. `create` is called only the first time.
+    /// Marks the replica's topic as a table, and returns its key index state. `create` is called only the first time.
     pub(crate) fn begin_table(&self, create: impl FnOnce() -> Arc<Table>) -> Arc<Table> {
         let table = Arc::clone(self.table.get_or_init(create));
         self.is_table.store(true, Ordering::Release);
         table
     }
 
-    /// Marks the replica as no longer part of a table.
+    /// Records that the replica's topic is no longer a table, that is, no longer indexed by key.
     pub(crate) fn end_table(&self) {
         self.is_table.store(false, Ordering::Release);
     }
 
-    /// Returns the entry limits from the topic's current settings, if any were set.
+    /// Returns the limits on new Raft entries from the topic's current settings, or `None` if none were published yet.
     pub(crate) fn entry_limits(&self) -> Option<TopicAppendSettings> {
         self.entry_limits.load().as_deref().copied()
     }
@@ -341,7 +341,7 @@ impl Published {
     pub(crate) fn set_replica_view(&self, term: Term, view: ReplicaView) {
         let role = view.role;
         let view = Arc::new(view);
-        // Update term and role under the same lock: see `leads`.
+        // Update the term and the role under the same lock, so that `leads` always reads a matching pair.
         let mut replica = self.replica.write();
         let old_term = self.term.swap(term.0, Ordering::Relaxed);
         let old = std::mem::replace(&mut *replica, view);

@@ -32,7 +32,7 @@ impl PartitionRaft {
         ReplicaId::from_raw(self.engine.raft.leader_id)
     }
 
-    /// The commit index; the entries may not be durable here yet.
+    /// Returns the commit index. The entries up to it may not be durable on this replica yet.
     pub fn commit(&self) -> RaftIndex {
         RaftIndex(self.engine.raft.raft_log.committed)
     }
@@ -42,7 +42,7 @@ impl PartitionRaft {
         RaftIndex(self.engine.raft.raft_log.last_index())
     }
 
-    /// The members as of the last change applied.
+    /// Returns the Raft group's members as of the last applied membership change.
     pub fn membership(&self) -> Ref<'_, Membership> {
         Ref::map(self.storage.0.borrow(), |state| &state.hard_state.membership)
     }

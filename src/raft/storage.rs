@@ -76,7 +76,7 @@ impl raft::Storage for SharedRaftStorage {
     fn term(&self, index: u64) -> raft::Result<u64> {
         let state = self.0.borrow();
         match state.terms.term(RaftIndex(index)) {
-            // The term of the entry before the first one is unknown.
+            // The term of the entry just before the log's first entry is unknown, so report that entry as compacted.
             Some(Term(0)) if index > 0 => Err(Error::Store(StorageError::Compacted)),
             Some(term) => Ok(term.0),
             None if index < state.terms.first().0 => Err(Error::Store(StorageError::Compacted)),

@@ -27,7 +27,7 @@ const RETRY_POLICY: RetryPolicy =
 /// The number of consecutive failures after which the next failure is logged.
 const LOG_AFTER_FAILURES: u32 = 5;
 
-/// Copies the audit log to its topic.
+/// Copies the lines of this node's audit log files to the audit topic.
 #[derive(Debug, Clone)]
 pub(crate) struct AuditLogCopier {
     pub audit: AuditLog,
@@ -89,7 +89,7 @@ impl AuditLogCopier {
         }
     }
 
-    /// Copies the next lines. Returns `false` if there are none.
+    /// Copies the next lines of the audit log to the audit topic. Returns `false` if there are no new lines.
     async fn copy(&self, me: NodeId, tail: &mut Option<AuditLogTailer>) -> Result<bool, String> {
         let directory = self.audit.directory();
         let tail = tail.get_or_insert_with(|| self.audit.tail(last_copied_line(directory)));

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 const PORT_MIN: u16 = 12_000;
 const PORTS: u16 = 20_000;
 
-/// Creates a counter with a random start, so that concurrent processes rarely collide.
+/// Creates a counter with a random initial value, so that concurrent test processes rarely pick the same address.
 fn counter() -> AtomicU64 {
     AtomicU64::new(RandomState::new().hash_one(std::process::id()) >> 1)
 }

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 const LINES_MAX: usize = 200;
 
 thread_local! {
-    /// The nodes that this thread started, in order.
+    /// The recorded actor messages of each node that this thread has started, in starting order.
     static STORIES: RefCell<Vec<Weak<RecordedActorMessages>>> = const { RefCell::new(Vec::new()) };
     static IS_TOLD: Cell<bool> = const { Cell::new(false) };
 }
@@ -49,7 +49,7 @@ impl RecordedActorMessages {
         *self.hub.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::clone(hub));
     }
 
-    /// Saves the contents of the recorders before the node is dropped.
+    /// Saves the actor messages in the node's flight recorders, so that they can be printed after the node is dropped.
     pub(super) fn save_entries(&self) {
         let hub = self.hub.lock().unwrap_or_else(PoisonError::into_inner).take();
         let mut past = self.past.lock().unwrap_or_else(PoisonError::into_inner);
@@ -83,7 +83,7 @@ pub(super) fn print_if_panicking() {
     }
 }
 
-/// The messages of all nodes of this thread, merged.
+/// Formats the actor messages of all nodes that this thread has started, merged in the order in which they were sent.
 pub(super) fn format_merged_messages() -> String {
     let stories: Vec<Arc<RecordedActorMessages>> =
         STORIES.with_borrow(|stories| stories.iter().filter_map(Weak::upgrade).collect());

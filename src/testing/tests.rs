@@ -211,7 +211,7 @@ fn a_hang_is_found_and_its_thread_replaced() {
     node.await_event_after(mark, RAFT, What::Abandoned);
     node.until("the partition serves on another thread", |node| node.append("x").is_ok());
     assert_eq!(node.place(RAFT).state, State::Running);
-    // The hung thread counts as a leak of this node until it wakes.
+    // The hung thread is reported as leaked by this node until the thread wakes up.
     node.stop().assert_nothing_left();
 }
 

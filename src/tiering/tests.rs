@@ -1,4 +1,4 @@
-//! Tests of listings, and of reading an object by ranges.
+//! Tests of listing tiered objects in the object store, and of reading an object by byte ranges.
 
 use super::*;
 use crate::log::batch::BatchBuilder;

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 /// Once a log holds more aborted transactions than this, the partition removes the records of those transactions.
 const ABORTED_PURGE_THRESHOLD: usize = 10_000;
 
-/// The transaction state within [`Published`].
+/// The transaction state that a partition shares with its readers, as a part of [`Published`].
 #[derive(Debug, Default)]
 pub struct PublishedTransactions {
     /// Whether the partition has ever seen a transaction. Until then, readers take no lock.
@@ -60,7 +60,7 @@ impl PublishedTransactions {
         self.saved_end.store(end.0, Ordering::Relaxed);
     }
 
-    /// Returns whether housekeeping has work to do even if nothing is appended.
+    /// Returns whether the producer table needs housekeeping even if nothing more is appended.
     pub(crate) fn needs_housekeeping(&self) -> bool {
         self.needs_housekeeping.load(Ordering::Relaxed)
     }

@@ -50,7 +50,7 @@ impl NodeLocation {
     }
 }
 
-/// Whether a node is a member, as far as this node knows.
+/// Whether another node is a member of the cluster, as far as this node knows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MemberState {
     /// The node is a member.

@@ -36,7 +36,7 @@ pub struct Leadership {
     /// needs both locks must lock `known` first.
     elections: Mutex<BTreeMap<GroupId, Duration>>,
     clock: Arc<dyn Clock>,
-    /// A counter that increases at each change of the table, to wake subscribers.
+    /// A counter that increases whenever the table of known leaders changes, in order to wake subscribers.
     changes: watch::Sender<u64>,
     election_permits_in_use: Arc<AtomicUsize>,
     /// The monotonic time, in milliseconds, until which this node is considered starved of CPU. It is extended whenever

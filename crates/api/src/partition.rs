@@ -104,7 +104,7 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
         Vec::new()
     }
 
-    /// The producers that the partition remembers, by ascending id.
+    /// Returns the state of the idempotent producers that the partition tracks, sorted by producer id.
     fn producers(&self) -> impl Future<Output = Result<Vec<ProducerState>, ReadError>> + Send {
         std::future::ready(Ok(Vec::new()))
     }
@@ -137,7 +137,7 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
         None
     }
 
-    /// One past the newest committed record.
+    /// Returns the high watermark, which is the offset after the newest committed record.
     fn high_watermark(&self) -> Offset;
 
     /// Returns the first offset of the oldest open transaction, or the high watermark if there is none.
@@ -296,7 +296,7 @@ pub struct Ack {
     pub durability: Durability,
 }
 
-/// An acknowledgement, or an error together with the records that caused it.
+/// The result of a produce request: an acknowledgement, or an error together with the records that caused the error.
 pub type AckOrFaults = Result<Ack, (ProduceError, Vec<RecordFault>)>;
 
 /// Like [`AckOrFaults`], but with the node's internal error type.
@@ -369,7 +369,7 @@ impl Future for PendingAck {
     }
 }
 
-/// Stored batches, as they are on disk.
+/// The result of a read: record batches in the form in which they are stored on disk.
 ///
 /// Compaction and transactions leave gaps, which are offsets without a record. Gaps can occur before, between, inside
 /// and after the batches.
@@ -395,7 +395,7 @@ pub enum PartitionState {
     Recovering,
     /// The partition's actors are restarting after a failure.
     Restarting,
-    /// The partition accepts no writes until an operator releases it. Committed data can still be read.
+    /// The partition accepts no writes until an operator releases it from quarantine. Committed data can still be read.
     Quarantined,
     /// The partition has stopped normally.
     Stopped,
@@ -423,7 +423,7 @@ pub struct PartitionStatus {
     pub reason: String,
     /// The oldest offset that can be read.
     pub start: Offset,
-    /// One past the newest committed record.
+    /// The offset after the newest committed record.
     pub high_watermark: Offset,
     /// The total size of the entries in all log segments, including their framing.
     pub size_bytes: u64,
@@ -443,9 +443,9 @@ pub struct PartitionStatus {
     pub role: ReplicaRole,
     /// The leader, as far as this replica knows.
     pub leader: Option<ReplicaId>,
-    /// The progress of each replica; empty unless this one leads.
+    /// The replication progress of each replica. Empty unless this replica is the leader.
     pub replicas: Vec<ReplicaProgress>,
-    /// For a mirrored partition: one past the newest record of its source, as last reported.
+    /// The last reported end offset of the source partition, if this partition is a mirror.
     pub source_end: Option<Offset>,
 }
 
@@ -494,18 +494,18 @@ pub struct ReplicaProgress {
     pub is_learner: bool,
     /// The last entry that the replica is known to have.
     pub matched: RaftIndex,
-    /// The number of entries that the replica lacks.
+    /// The number of Raft entries by which the replica is behind the leader.
     pub lag: u64,
     /// Whether the replica responds to the leader.
     pub is_active: bool,
 }
 
-/// The leader, to which appends must go.
+/// The location of a partition's leader, to which a client must send its appends.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeaderHint {
     /// The leader's node.
     pub node: NodeId,
-    /// The address of that node for clients; empty if it is not known.
+    /// The address at which clients reach the leader's node, or an empty string if it is not known.
     pub rpc_addr: String,
     /// The leader's term.
     pub term: Term,

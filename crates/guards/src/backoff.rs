@@ -23,7 +23,7 @@ impl Backoff {
         pause
     }
 
-    /// Starts again from the shortest pause.
+    /// Resets the failure count, so that the next pause is the initial one again.
     pub fn reset(&mut self) {
         self.failures = 0;
     }

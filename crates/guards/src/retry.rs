@@ -37,7 +37,8 @@ impl RetryPolicy {
         Self { retries_max: u32::MAX, initial, factor: 2.0, pause_max, jitter: 0.0 }
     }
 
-    /// The pause before retry `number` (from 0). `fraction` is a random number in `0.0..1.0`.
+    /// Returns the pause before retry `number`, counting from 0. `fraction` is a random number in `0.0..1.0`, which
+    /// determines the jitter.
     pub fn pause(&self, number: u32, fraction: f64) -> Duration {
         let exponent = i32::try_from(number).unwrap_or(i32::MAX);
         let longest = self.pause_max.as_secs_f64();

@@ -53,7 +53,7 @@ pub struct NodeNames<'a> {
     pub is_member: bool,
 }
 
-/// The reason why a text does not identify a node.
+/// The reason why a given name, id or UUID does not identify exactly one node.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NodeNotFound {
     /// No node has this name, id or UUID.
@@ -138,7 +138,7 @@ impl From<ReplicaId> for u64 {
 }
 
 impl ReplicaId {
-    /// The first replica of a group that began with one node.
+    /// The id of the first replica of a Raft group that was created on a single node.
     pub const FIRST: Self = Self::new(NodeId(1), 1);
 
     /// Creates the id of the replica with the given node and incarnation.

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 const SECRET_BYTES_MAX: u64 = 16 << 10;
 
-/// Options for S3. A directory needs none of them.
+/// The options for connecting to an S3 bucket. A store in a local directory needs none of them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StoreOptions {
     /// The server's URL, such as `https://s3.example.com`. Defaults to Amazon's. TLS is used unless the endpoint begins
@@ -15,7 +15,7 @@ pub struct StoreOptions {
     pub endpoint: Option<Secret>,
     /// The bucket's region. Defaults to `us-east-1`.
     pub region: Option<String>,
-    /// Whether the bucket's name goes into the host instead of the path.
+    /// Whether request URLs have the bucket's name in the host name (virtual-hosted style) instead of the path.
     pub virtual_hosted: bool,
     /// A PEM file with the CAs for the server's certificate. Defaults to the CAs that this machine trusts.
     pub ca_file: Option<PathBuf>,
@@ -69,7 +69,7 @@ pub(crate) fn variable(name: &str) -> Option<String> {
     Some(value.trim().to_owned()).filter(|value| !value.is_empty())
 }
 
-/// Text that `Debug` does not show.
+/// A sensitive string, such as an access key, which is hidden in `Debug` output.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(pub(crate) String);
 

@@ -47,7 +47,7 @@ pub enum FenceError {
         generation: u64,
         /// The earlier generation that is still inside a disk call.
         holder: u64,
-        /// The time that the writer waited.
+        /// The time for which the writer waited for the earlier generation's disk call to return.
         waited: Duration,
     },
 }

@@ -94,7 +94,7 @@ impl Control {
         }
     }
 
-    /// Makes one attempt at the change on the controller's leader, which may be this node.
+    /// Makes one attempt to change the catalogue through the controller's leader, which may be this node.
     async fn change_once(
         &self,
         record: CatalogueRecord,
@@ -152,7 +152,7 @@ impl Control {
         Err(unavailable("the controller's leader is changing"))
     }
 
-    /// Makes the change at this node, which leads the controller.
+    /// Makes one attempt to change the catalogue locally, when this node is the controller's leader.
     async fn change_here_once(
         &self,
         record: CatalogueRecord,

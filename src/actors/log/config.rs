@@ -17,10 +17,10 @@ use arc_swap::ArcSwap;
 use duramen_model::Durability;
 use std::sync::Arc;
 
-/// One version of a log's configuration.
+/// A snapshot of a log's configuration. It is replaced as a whole when a setting changes.
 #[derive(Debug)]
 pub(crate) struct LogConfig {
-    /// The log's options. In a tiered replica, the retention limits are the local ones.
+    /// The log's options. In a tiered replica, the retention limits here apply only to the local disk.
     pub options: LogOptions,
     /// The frame size limit of the open log, which overrides the one in `options`. A log must be able to store any
     /// entry that the leader has accepted, although replicas learn of a new segment size at different times. Only the
@@ -69,7 +69,7 @@ impl LogConfig {
             || self.options.segment_bytes_max != old.options.segment_bytes_max
     }
 
-    /// The options of the log while it is open.
+    /// Returns the options that the open log uses, which are `options` with the frame size limit overridden.
     pub(super) fn running_options(&self) -> LogOptions {
         LogOptions { frame_bytes_max: self.frame_bytes_max, ..self.options.clone() }
     }

@@ -1,4 +1,5 @@
-//! The jobs and reports of an open log. Jobs are stamped and recorded like messages between actors.
+//! The jobs that the log actor sends to its open log, and the reports that come back. Jobs are timestamped and recorded
+//! like messages between actors.
 
 use super::plan::CounterGuard;
 use super::{Append, LogConfig, timers};

@@ -21,14 +21,14 @@ use std::time::{Duration, Instant};
 pub(super) struct LogJobSender {
     queue: Arc<LogJobQueue>,
     mailbox: Arc<Mailbox>,
-    /// Whether the log's appends could use the journal.
+    /// Whether the log's appends are eligible for the node's journal, in which several logs share one disk sync.
     may_share_syncs: bool,
 }
 
 pub(super) struct LogJobQueue {
     state: Mutex<LogJobQueueState>,
     io_pool: Arc<IoPool>,
-    /// Whether the pool runs this log's jobs before those of other logs.
+    /// Whether the thread pool runs this log's jobs before those of other logs.
     pub is_urgent: bool,
 }
 
@@ -58,7 +58,7 @@ pub(super) enum JobQueuePollResult {
     /// Execute this job. The flag says whether an append is queued next, which makes a reply to a `Wait` job needless.
     Job(QueuedJob, bool),
     Nothing,
-    /// The actor is gone, and all its jobs are done.
+    /// The log should be closed, because the log actor has stopped and all its jobs are done.
     Close,
 }
 
@@ -147,7 +147,7 @@ impl LogJobQueue {
         let _ = self.schedule(state, false);
     }
 
-    /// Handles the alarm that was set for `at`.
+    /// Handles the expiry of the timer that was set for `at`, by scheduling the log on the thread pool if work is due.
     pub fn alarm(self: &Arc<Self>, at: Instant) {
         let mut state = self.state.lock();
         state.alarm_at.take_if(|earliest| *earliest == at);

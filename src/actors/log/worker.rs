@@ -28,7 +28,7 @@ impl LogWorker {
     }
 }
 
-/// The failure that stopped a log's work on a thread.
+/// A failure that stopped a worker thread's work on a log.
 pub(crate) struct LogWorkerFailure {
     pub reason: String,
     pub disposition: Disposition,

@@ -8,13 +8,13 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use tokio::net::UdpSocket;
 
 const ANNOUNCEMENT_PREFIX: &str = "duramen/1";
-/// The maximum size of an announcement, which is a single line.
+/// The maximum size in bytes of the one-line message with which a node announces itself over multicast.
 pub const BYTES_MAX: usize = 160;
 
-/// A node that has announced itself.
+/// A node that has announced itself over multicast.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DiscoveredNode {
-    /// The identity of the node's data directory.
+    /// The UUID of the node's data directory.
     pub uuid: String,
     pub gossip_addr: SocketAddr,
 }

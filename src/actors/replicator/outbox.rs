@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout_at};
 /// The maximum time that commit notices wait to piggyback on other messages before they are sent on their own.
 const COMMITS_WAIT: Duration = Duration::from_millis(1);
 
-/// The limits on the messages that wait for one peer.
+/// The limits on the Raft messages that are queued for sending to one peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OutboxLimits {
     pub messages_max: usize,
@@ -22,7 +22,7 @@ pub struct OutboxLimits {
     pub bytes_max: u64,
 }
 
-/// The counters of a peer, which `docs/metrics.md` describes.
+/// The metric counters for the traffic to one peer. `docs/metrics.md` describes them.
 #[derive(Debug, Default)]
 #[allow(missing_docs, reason = "the catalogue of metrics says what each is")]
 pub struct PeerCounters {
@@ -106,7 +106,7 @@ fn is_heartbeat(outgoing: &Outgoing) -> bool {
 }
 
 impl Outbox {
-    /// An empty outbox that accepts no messages yet.
+    /// Creates an empty outbox, which accepts no messages until `open` is called.
     pub fn new(limits: OutboxLimits) -> Arc<Self> {
         let (state, filled, counters) = Default::default();
         Arc::new(Self { limits, state, not_empty: filled, counters })
@@ -144,7 +144,7 @@ impl Outbox {
         is_admitted
     }
 
-    /// Reserves room for all of these messages, or for none.
+    /// Reserves space in the outbox for all of these messages. Returns `None` if it cannot accept them all.
     pub fn room(self: &Arc<Self>, messages: &[Outgoing]) -> Option<OutboxReservation> {
         let load =
             messages.iter().map(OutboxUsage::of).fold(OutboxUsage::default(), OutboxUsage::plus);
@@ -153,14 +153,14 @@ impl Outbox {
         Some(OutboxReservation { outbox: Arc::clone(self), usage: load, generation })
     }
 
-    /// Queues a message, if there is room.
+    /// Queues a message if the outbox has space for it. Returns whether the message was queued.
     pub(super) fn push(&self, outgoing: Outgoing) -> bool {
         let mut state = self.lock_state();
         if !self.admit(&mut state, OutboxUsage::of(&outgoing)) {
             return false;
         }
         if outgoing.message.kind == PeerKind::Append {
-            // The append carries the commit index, so the notice is redundant.
+            // The append carries the commit index, so the Raft group's pending commit notice is redundant.
             state.commits.remove(&outgoing.message.group);
         }
         let is_first = state.queue.is_empty();
@@ -172,7 +172,7 @@ impl Outbox {
         true
     }
 
-    /// Stores a group's new commit index, to be sent with the next frame.
+    /// Stores a Raft group's new commit index, to be sent to the peer with the next frame.
     pub(super) fn announce(&self, notice: CommitNotice) {
         let mut state = self.lock_state();
         if !state.open {
@@ -240,12 +240,12 @@ impl Outbox {
         }
     }
 
-    /// Accepts messages from now on.
+    /// Opens the outbox, so that it accepts messages.
     pub fn open(&self) {
         self.lock_state().open = true;
     }
 
-    /// Accepts no messages from now on, and drops those that wait.
+    /// Closes the outbox, so that it rejects new messages, and drops the queued ones.
     pub fn close(&self) {
         let mut state = self.lock_state();
         let dropped = state.usage.messages as u64;

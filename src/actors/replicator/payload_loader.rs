@@ -7,7 +7,7 @@ use duramen_model::{GroupId, PeerEntry, PeerKind, PeerPayload, with_causes};
 use std::collections::{BTreeMap, VecDeque};
 use tokio::task::JoinHandle;
 
-/// A message that the connection has taken from the outbox.
+/// A Raft message that has been taken from the outbox in order to be sent to the peer.
 #[derive(Debug)]
 pub(super) struct DequeuedMessage {
     pub outgoing: Outgoing,
@@ -15,7 +15,7 @@ pub(super) struct DequeuedMessage {
     pub counted_bytes: u64,
 }
 
-/// A message that is dropped, because its entries cannot be read.
+/// A Raft message that is dropped, because its entries cannot be read from the log.
 #[derive(Debug)]
 pub(super) struct UnreadableMessage {
     pub group: GroupId,
@@ -28,7 +28,7 @@ pub(super) struct UnreadableMessage {
 #[derive(Debug, Default)]
 pub(super) struct PayloadLoader {
     waiting: VecDeque<DequeuedMessage>,
-    /// The number of appends per group that are waiting or being read.
+    /// For each Raft group, the number of append messages that are queued here or whose payload is being read.
     groups: BTreeMap<GroupId, usize>,
     reading: Option<PayloadReadTask>,
 }

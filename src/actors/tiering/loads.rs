@@ -20,9 +20,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// The maximum number of concurrent loads.
+/// The maximum number of concurrent downloads from the object store.
 const LOADS_MAX: usize = 16;
-/// The interval at which a waiting load checks for room in the cache.
+/// The interval at which a waiting download checks for free space in the cache.
 const CACHE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The interval at which unused parts of objects are evicted from the cache.
 const IDLE_INTERVAL: Duration = Duration::from_secs(30);

@@ -19,7 +19,7 @@ use tokio::time::{sleep, timeout};
 
 /// The polling interval while waiting for a replica to recover.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The backoff between checks of a store that cannot be used.
+/// The backoff between repeated checks of the object store while it is unusable.
 const RETRIES: RetryPolicy = RetryPolicy::doubling(POLL_INTERVAL, Duration::from_secs(16));
 
 /// The id that this node proposes for the store's marker. The lock is held while the proposal is in progress.
@@ -60,7 +60,7 @@ impl TieringActorDeps {
         }
     }
 
-    /// Checks the store at startup and when an upgrade finishes, even if no topic needs it yet.
+    /// Checks the object store at startup and when a cluster upgrade finishes, even if no topic is tiered yet.
     pub(super) async fn try_store(&self, cluster: &str) {
         let mut catalogues = self.control.watch();
         let mut tried = 0;
@@ -134,8 +134,8 @@ impl TieringActorDeps {
         if id == *own {
             info!(self.logger, "the object store is marked as this cluster's"; "marker" => &id);
         } else {
-            // Another node's marker won. A failure to delete this node's marker is ignored, because a leftover marker
-            // does no harm.
+            // Another node's store marker was added to the catalogue first, so delete this node's marker. A failure is
+            // ignored, because a leftover marker does no harm.
             let _ = request(REQUEST_TIMEOUT, Box::pin(marker.delete(&self.store))).await;
         }
         Ok(id)

@@ -29,7 +29,7 @@ pub(super) struct SourceMetadataSnapshot {
     pub unmatched_exclusions: Vec<String>,
 }
 
-/// The offsets of a partition.
+/// The start offset, last stable offset and end offset of a partition in the source cluster.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct SourceOffsetBounds {
     pub start: Offset,
@@ -74,7 +74,7 @@ impl SourceMetadataSnapshot {
         Box::pin(brokers.with_retries(attempt)).await
     }
 
-    /// Returns the number of offsets to copy.
+    /// Returns the number of offsets to copy, summed over all partitions from their start to their last stable offset.
     pub fn offset_count(&self) -> u64 {
         self.ends.values().flatten().map(|it| it.stable.0 - it.start.0).sum()
     }
@@ -213,7 +213,8 @@ pub(super) async fn stable_end_of(
     Ok(list_offsets(brokers, leader, &[partition], LATEST, true).await?[0])
 }
 
-/// Returns one offset for each of the partitions, which must be sorted by topic.
+/// Sends a `ListOffsets` request for `timestamp`, and returns the resulting offset of each partition. `partitions` must
+/// be sorted by topic.
 async fn list_offsets(
     brokers: &SourceKafkaClient<'_>,
     address: &str,

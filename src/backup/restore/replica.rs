@@ -1,4 +1,4 @@
-//! Builds one replica of the new node: its cold files, and a log that starts after them.
+//! Builds one replica of a restored node: its cold files, and a log that starts after them.
 
 use super::RestoreError;
 use super::target::io_error_at;
@@ -127,7 +127,7 @@ impl ReplicaBuilder {
         crate::tiering::save_floor(&*self.disk, &self.directory, Offset(0))
     }
 
-    /// Returns the error for a failed read of the survivor's replica of this partition.
+    /// Builds the error for a failure to read this partition from the surviving node's data directory.
     pub fn unreadable(&self, source: LogError) -> RestoreError {
         let partition = format!("{}/{}", self.record.topic, self.record.partition);
         RestoreError::Unreadable { partition, source }

@@ -5,7 +5,7 @@ use duramen_commands::Failure;
 use duramen_ops::settings::CommandLineSetting;
 use std::path::Path;
 
-/// The multicast group of --discover.
+/// The multicast address at which nodes that were started with `--discover` find each other.
 const MULTICAST_GROUP: &str = "239.255.84.0:8402";
 
 impl ServeArgs {

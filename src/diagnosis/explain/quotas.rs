@@ -11,7 +11,7 @@ use std::time::Duration;
 pub struct ThrottledClientInfo {
     /// A description of the client, for example `the user ada`.
     pub client: String,
-    /// The client's quota, with its unit and where it is set.
+    /// A description of the client's quota, including its unit and where it is configured.
     pub quota: String,
     /// The time for which the client has been throttled.
     pub throttled_for: Duration,

@@ -7,7 +7,7 @@ use duramen_model::{RaftIndex, Term};
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// The maximum time for which a follower may lack an entry.
+/// The time for which a follower may lack one of the leader's entries before it is reported as lagging.
 pub(super) const LAG_MAX: Duration = Duration::from_secs(10);
 
 /// Samples of a leader's log end during the last [`LAG_MAX`], plus one older sample.
@@ -19,7 +19,8 @@ pub(super) struct LeaderLogEndSamples {
 }
 
 impl LeaderLogEndSamples {
-    /// Records that the log now ends at `last`. Returns the index that every follower should have reached by now.
+    /// Records that the leader's log now ends at `last`. Returns the index that every follower should have reached by
+    /// now, or `None` if no sample of this term is `LAG_MAX` old yet.
     pub fn observe(&mut self, term: Term, last: RaftIndex, now: Duration) -> Option<RaftIndex> {
         if self.term != term {
             // Discard the samples of an earlier term, because another leader may have replaced those entries since.

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Returns the one-word name of a state.
+/// Returns the one-word name of a supervised component's state.
 pub fn state_name(state: &State) -> &'static str {
     match state {
         State::Starting => "starting",

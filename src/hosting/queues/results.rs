@@ -31,7 +31,8 @@ use tokio::sync::{Notify, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-/// The interval at which a leader checks for results left by an earlier leader, and retries failed appends.
+/// The interval at which a queue shard's leader checks for job results left by an earlier leader, and retries failed
+/// appends.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout for appending a result to its partition. After a timeout, it is resent with the same sequence number.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -52,7 +53,7 @@ pub(crate) struct JobResultDeliveryTask {
     pub hosts: Arc<PerPartitionServiceActors<QueueShard>>,
     pub route: PartitionRouter,
     pub control: Arc<dyn ControlApi>,
-    /// Notified when a message is finished with a result.
+    /// Notified when a worker finishes a message with a job result that must be appended to a topic.
     pub results_pending: Arc<Notify>,
     pub failures: Arc<JobResultAppendFailures>,
     pub clock: Arc<dyn Clock>,
@@ -68,7 +69,7 @@ struct JobResultAppender {
     target: ResultPartition,
 }
 
-/// An error that prevented a result from being appended.
+/// An error that prevented a job result from being appended to its target topic.
 #[derive(Debug, thiserror::Error)]
 enum JobResultAppendError {
     #[error("its topic was deleted")]
@@ -114,7 +115,7 @@ impl JobResultAppendError {
 }
 
 impl JobResultDeliveryTask {
-    /// Appends results for as long as the node runs.
+    /// Appends job results to their target topics for as long as the node runs.
     pub async fn run(self) {
         let mut tasks = JoinSet::new();
         let mut running = HashSet::new();

@@ -1,4 +1,5 @@
-//! The table at the end of a cold file of batches: where each block is, and what it holds.
+//! The block index at the end of a cold file that holds record batches. It gives each block's location and summarises
+//! its records.
 
 use super::file::{ColdFile, HEADER_BYTES};
 use bytes::{Buf, BufMut};
@@ -12,7 +13,7 @@ pub(super) struct ColdFileBlockMetadata {
     /// The offset after the block's last record.
     pub next: Offset,
     pub newest: Timestamp,
-    /// The block's position in the file. It is not stored, because blocks are contiguous.
+    /// The block's byte position in the file. It is not persisted, because it follows from the earlier blocks' sizes.
     pub position_bytes: u64,
     pub bytes: u32,
     pub crc: u32,

@@ -21,7 +21,7 @@ pub(super) struct KeyCompactionState {
     /// The end offset of the cold files after this round. The record or transaction marker just before it is always
     /// kept, so that consumers reach the end.
     end: Offset,
-    /// The offset below which everything has been rewritten.
+    /// The offset below which this compaction has already rewritten all batches.
     rewritten_until: Offset,
 }
 
@@ -202,7 +202,7 @@ impl KeyCompactionState {
                 BatchCompactionOutcome::Dropped
             });
         }
-        // Aborted records were not inserted into the map, so none of them is kept.
+        // The records of aborted transactions were not inserted into the key map, so none of them is kept.
         let is_dirty = next > self.dirty.start;
         if is_dirty {
             let fate = fate_of(self.map.count_kept(header.base_offset..next));

@@ -35,7 +35,8 @@ pub struct Rules {
     /// The retention time. Before compacting by key, a run removes batches older than this from the beginning of the
     /// partition. Default: none.
     pub retention_age_max: Option<Duration>,
-    /// The memory limit for the keys of one round. It is exceeded only if a single batch needs more. Default: 64 MiB.
+    /// The memory limit of the key map that one round of compaction builds. It is exceeded only if the keys of a single
+    /// batch need more. Default: 64 MiB.
     pub map_bytes_max: usize,
     /// The target size of a cold file. Adjacent files are merged if their combined size is within it. Default: 256 MiB.
     pub file_bytes_max: u64,

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use duramen_model::Offset;
 use std::ops::Range;
 
-/// The number of bytes per read, and thus between two progress reports.
+/// The number of bytes that compaction reads at a time. It reports its progress after each read.
 const STEP_BYTES: usize = 256 << 10;
 
 /// The reason why a compaction step stopped without a result.

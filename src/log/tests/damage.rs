@@ -36,7 +36,7 @@ fn write(options: &LogOptions, entries: u64) -> (SimDisk, ExpectedLogModel) {
     (disk, model)
 }
 
-/// Returns the files after a clean close, so that the checkpoint covers everything.
+/// Returns the log's files as they are after a clean close, when the checkpoint covers all entries.
 fn closed(files: &Files, options: &LogOptions) -> Files {
     let disk = disk_of(files);
     let (log, _) = open(&disk, options).unwrap();

@@ -75,7 +75,7 @@ pub(crate) struct PartitionHandleInner {
     logger: Logger,
     instruments: Instruments,
     plugins: OnceLock<Arc<PluginQueue>>,
-    /// The topic's rules for records, if it has any.
+    /// The constraints that the topic imposes on new records, if it has any.
     rules: ArcSwapOption<RecordRules>,
     expires_by_age: AtomicBool,
 }
@@ -89,7 +89,7 @@ struct OverloadRejectionTracker {
 }
 
 impl PartitionHandle {
-    /// Creates a handle to the partition behind `raft`.
+    /// Creates a handle to the partition whose raft actor is `raft`.
     pub fn new(
         raft: ActorRef<RaftActor>,
         published: Arc<Published>,
@@ -173,7 +173,7 @@ impl PartitionHandle {
         self.inner.rejected_requests.load(Ordering::Relaxed)
     }
 
-    /// Returns the number of restarts since the replica was started.
+    /// Returns how often the raft actor has restarted since the replica was started.
     pub fn restarts(&self) -> u64 {
         self.inner.raft.restarts()
     }

@@ -28,7 +28,7 @@ impl PartitionHandle {
         self.inner.expires_by_age.store(expires_by_age, Ordering::Relaxed);
     }
 
-    /// Returns the topic's rules for records, or `None` if it has none.
+    /// Returns the constraints that the topic imposes on new records, or `None` if it has none.
     pub(super) fn rules(&self) -> Option<RecordRules> {
         self.inner.rules.load().as_deref().copied()
     }
@@ -102,7 +102,7 @@ impl PartitionHandle {
     }
 }
 
-/// Applies the rules to a request that arrives at `now`, and returns the body to store.
+/// Applies the topic's record rules to a produce request that arrives at `now`, and returns the records to store.
 fn apply(
     rules: &RecordRules,
     body: ProposalBody,

@@ -135,7 +135,7 @@ fn check_append_after_open(disk: &SimDisk, mut log: Log) {
     assert_eq!((stored.base, stored.records), (base, 1), "the entry that was added");
 }
 
-/// Runs the offline tools on the files.
+/// Runs the offline inspection tools, such as `inspect::verify`, on the log's files.
 fn run_offline_tools(disk: &SimDisk) {
     let reports = inspect::verify(disk, directory()).map_err(|error| error.to_string());
     let again = inspect::verify(disk, directory()).map_err(|error| error.to_string());
@@ -154,7 +154,7 @@ fn run_offline_tools(disk: &SimDisk) {
     assert!(frames >= whole, "what is whole is shown: {frames} of {whole}");
 }
 
-/// All records from the start, or the first error.
+/// Reads all records from the start of the log, and stops at the first error.
 fn read_all_records(view: &LogView) -> Result<Vec<(Offset, Record)>, LogError> {
     let mut from = view.start();
     let until = view.next_offset();
@@ -180,7 +180,7 @@ fn value_of(record: &Record) -> &[u8] {
     record.value.as_deref().unwrap_or_default()
 }
 
-/// Every record must have the content that was written at its offset.
+/// Checks that every readable record has the content that was originally written at its offset.
 fn check_records_match_written(view: &LogView) {
     let Ok(shown) = read_all_records(view) else { return };
     for (offset, record) in shown {

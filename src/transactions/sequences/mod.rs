@@ -28,14 +28,14 @@ const SAVE_EMPTY_AFTER: u64 = 1024;
 pub struct RecoveredProducerState {
     /// The index of the last entry that is applied to `table`.
     pub upto: RaftIndex,
-    /// The producers as of `upto`.
+    /// The producer table after applying all Raft entries up to `upto`.
     pub table: ProducerTable,
     /// The entries after `upto` that contain idempotent batches, in order. Each item holds the entry's index, its base
     /// offset and those batches.
     pub behind: Vec<(RaftIndex, Offset, Vec<ProducerBatch>)>,
 }
 
-/// An entry with idempotent batches that is not known to be committed.
+/// The idempotent batches of a Raft entry that is not yet known to be committed.
 #[derive(Debug)]
 struct UncommittedProducerBatches {
     index: RaftIndex,
@@ -160,7 +160,7 @@ impl ProducerSequenceTracker {
         }
     }
 
-    /// Forgets entries from `index` on.
+    /// Discards the tracked batches of the uncommitted Raft entries at or after `index`.
     pub fn forget_from(&mut self, index: RaftIndex) {
         while self.uncommitted.back().is_some_and(|uncommitted| uncommitted.index >= index) {
             self.uncommitted.pop_back();
@@ -225,7 +225,8 @@ impl ProducerSequenceTracker {
         self.is_unsaved = true;
     }
 
-    /// Returns whether housekeeping has work to do even if nothing more is appended.
+    /// Returns whether the producer table needs housekeeping even if nothing more is appended, because the table has
+    /// unsaved changes or exceeds its size limit.
     pub fn needs_housekeeping(&self) -> bool {
         self.is_unsaved || self.committed.is_over_limit()
     }

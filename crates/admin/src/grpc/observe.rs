@@ -26,7 +26,7 @@ use tonic::{Extensions, Request, Response};
 const TAP_QUEUE_DEFAULT: u32 = 4096;
 /// The maximum queue capacity that a client may request, in messages.
 const TAP_QUEUE_MAX: u32 = 65_536;
-/// The maximum number of messages in one response.
+/// The maximum number of actor messages in one response of a tap stream.
 const TAP_RESPONSE_MAX: usize = 256;
 /// The maximum number of message types in one tap's filter.
 const TAP_MESSAGES_MAX: usize = 64;

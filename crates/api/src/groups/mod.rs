@@ -32,7 +32,7 @@ pub use CallerPermissions as Asker;
 pub const GROUP_ID_BYTES_MAX: usize = 255;
 /// The maximum length of a member's id, host or protocol name, in bytes.
 pub const MEMBER_TEXT_BYTES_MAX: usize = 1024;
-/// The maximum number of protocols that a member may offer.
+/// The maximum number of assignment protocols that a member may list in its join request.
 pub const PROTOCOLS_MAX: usize = 32;
 /// The maximum number of members in a group.
 pub const MEMBERS_MAX: usize = 1_000;
@@ -215,7 +215,7 @@ pub enum GroupRequest {
     Describe,
     /// Deletes a group that has no members, along with its committed offsets. Returns [`GroupResponse::Done`].
     Delete,
-    /// Deletes committed offsets, except in topics that members read. Returns [`GroupResponse::Kept`].
+    /// Deletes committed offsets, except in topics that members read. Returns those topics in [`GroupResponse::Kept`].
     DeletePositions(Vec<TopicPartition>),
 }
 
@@ -339,7 +339,7 @@ pub struct CommittedOffset {
 /// The response to a [`GroupRequest`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum GroupResponse {
-    /// A generation has begun, with this member in it.
+    /// The join succeeded, and the member belongs to the group's new generation.
     Joined(JoinGroupOutcome),
     /// The member's assignment.
     Synced(SyncGroupOutcome),
@@ -366,7 +366,7 @@ pub struct JoinGroupOutcome {
     pub protocol_type: String,
     /// The assignment protocol that the group leader must use.
     pub protocol: String,
-    /// The id of the leader.
+    /// The member id of the group leader.
     pub leader: String,
     /// All members of the group. Empty unless this member is the leader.
     pub members: Vec<JoinedMember>,
@@ -481,7 +481,7 @@ pub struct DescribedMember {
     pub host: String,
     /// The member's metadata for the chosen protocol.
     pub metadata: Payload,
-    /// The assignment from the leader.
+    /// The partition assignment that the group leader computed for this member.
     pub assignment: Payload,
     /// The time since the coordinator last heard from the member.
     pub silent_for: Duration,
@@ -543,13 +543,13 @@ pub enum GroupError {
     InvalidMember,
     #[error("the metadata of a committed offset may have at most {POSITION_TEXT_BYTES_MAX} bytes")]
     PositionTextTooLong,
-    /// The commit is too large.
+    /// The offset commit is too large, or would give the group too many committed offsets.
     #[error(
         "a group may have {POSITIONS_MAX} committed offsets, and a commit {COMMIT_BYTES_MAX} \
          bytes: use several groups, or commit less at once"
     )]
     TooManyPositions,
-    /// No further group can be created.
+    /// The coordinator already has the maximum number of groups.
     #[error(
         "this coordinator has {GROUPS_MAX} groups, which is the maximum: delete some that are \
          unused"
@@ -570,7 +570,7 @@ pub enum GroupError {
     /// The client may not use the group. The string gives the reason.
     #[error("{0}")]
     Denied(String),
-    /// This node does not know the client's permissions, for the given reason.
+    /// This node cannot currently determine the client's permissions. The string gives the reason.
     #[error("{0}")]
     PolicyUnknown(String),
     /// Consumer groups are not available on this node or in its cluster.

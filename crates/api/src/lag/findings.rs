@@ -25,7 +25,7 @@ const PARTITIONS_MAX: usize = 100;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum GroupDiagnosisKind {
-    /// A member commits nothing although records are waiting.
+    /// A member commits no offsets although its partitions have unread records.
     Stuck,
     /// A partition has no reachable leader.
     NoLeader,

@@ -22,7 +22,7 @@ pub(super) const REBALANCE_USUAL: Duration = Duration::from_secs(10);
 /// The time for which rebalances are remembered.
 pub(super) const REBALANCE_WINDOW: Duration = Duration::from_secs(180);
 
-/// The recent observations of a group.
+/// The recent offset samples and rebalances of a consumer group, from which its lag is diagnosed.
 #[derive(Debug, Clone, Default)]
 pub struct GroupLagHistory {
     /// Whether this group is excluded from sampling because the node coordinates too many groups.
@@ -34,7 +34,7 @@ pub struct GroupLagHistory {
     pub(super) series_by_partition: BTreeMap<TopicPartition, OffsetSampleSeries>,
 }
 
-/// A sample of a group's offsets in one partition.
+/// A sample of a consumer group's committed offset in one partition, and of that partition's end offset.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct OffsetSample {
     pub at: Duration,
@@ -44,7 +44,7 @@ pub(super) struct OffsetSample {
     pub end: u64,
 }
 
-/// An uninterrupted series of samples of a group in one partition.
+/// An uninterrupted series of samples of a consumer group's offsets in one partition.
 #[derive(Debug, Clone, Default)]
 pub(super) struct OffsetSampleSeries {
     /// The samples, oldest first.
@@ -55,7 +55,7 @@ pub(super) struct OffsetSampleSeries {
     /// Like `waiting_since`, but only for records whose arrival was observed between two samples. A backlog that existed before
     /// then is ignored.
     new_records_waiting_since: Option<Duration>,
-    /// The typical time that records have recently waited for a commit.
+    /// The typical time that records have recently waited for the consumer to commit their offsets.
     usual_wait: Duration,
 }
 
@@ -143,7 +143,7 @@ impl OffsetSampleSeries {
         self.samples.push_back(sample);
     }
 
-    /// Returns how long records have been waiting without a commit.
+    /// Returns how long the partition has had unread records without an offset commit by the group.
     pub fn waited(&self, now: Duration) -> Duration {
         self.waiting_since.map_or(Duration::ZERO, |since| now.saturating_sub(since))
     }
@@ -162,7 +162,7 @@ impl OffsetSampleSeries {
         self.new_records_waiting_since.is_some_and(|since| since + self.overdue_threshold() <= now)
     }
 
-    /// Returns the samples before and after each commit.
+    /// Returns each pair of consecutive samples between which the group's committed offset advanced.
     fn commits(&self) -> impl Iterator<Item = (&OffsetSample, &OffsetSample)> {
         let pairs = self.samples.iter().zip(self.samples.iter().skip(1));
         pairs.filter(|(before, after)| before.committed < after.committed)

@@ -9,7 +9,7 @@ const SPAN_MIN: Duration = Duration::from_secs(15);
 /// The preferred time span over which rates are measured, if the history is long enough.
 const SPAN_USUAL: Duration = Duration::from_secs(30);
 
-/// The rates at which records are read and arrive, in records per second.
+/// The rates at which records are consumed and produced, in records per second.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct ConsumeAndProduceRates {
     pub read: f64,

@@ -44,7 +44,7 @@ pub enum RegistryUnavailableError {
     Elsewhere(LeaderHint),
     /// The registry has no leader that a majority has confirmed. Nothing was stored.
     NoLeader,
-    /// The edits may or may not be stored.
+    /// The outcome of the write is unknown, so the edits may or may not have been stored.
     Unknown,
     /// The registry cannot be created at the moment. The string gives the reason.
     NotNow(String),

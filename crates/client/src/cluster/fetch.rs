@@ -82,7 +82,7 @@ impl ClusterChunks {
         Ok(opened)
     }
 
-    /// Resolves a position to its current offset.
+    /// Resolves a start position, such as the log end or a timestamp, to the offset that it currently denotes.
     pub(super) async fn offset_of(
         cluster: ClusterClient,
         target: &Target,
@@ -297,7 +297,8 @@ impl ClusterChunks {
         address
     }
 
-    /// Removes records that another replica already returned.
+    /// Removes the records that were already received from another replica. Returns `None` if nothing is left of the
+    /// chunk.
     fn skip_delivered_records(&mut self, mut chunk: Chunk) -> Result<Option<Chunk>, ClientError> {
         if let Some(next) = self.next {
             if chunk.next <= next {
@@ -453,7 +454,7 @@ impl ClusterChunks {
             Code::OutOfRange if self.is_located => waited < LAG_MAX,
             // Retry, because the responding follower may be lagging or new. Only the leader's response is final.
             Code::OutOfRange => has_others && may_be_stale,
-            // Another replica may be intact.
+            // This replica's data is damaged, but another replica's copy may be intact.
             Code::DataLoss => has_others && may_be_stale,
             Code::NotFound => (has_others || self.has_begun) && may_be_stale,
             // The client is over its quota, or the node is busy.

@@ -18,7 +18,7 @@ pub enum TlsRejection {
     /// The client uses TLS, and the port does not.
     #[error("the port does not speak TLS, but this client uses it")]
     NoTls,
-    /// One end rejects what the other presents, such as its certificate.
+    /// One side of the connection rejected something that the other side presented, such as its certificate.
     #[error("{MARK}{0}")]
     Shown(String),
 }

@@ -18,7 +18,7 @@ pub struct ClientArgs {
     tls: TlsArgs,
     #[command(flatten)]
     token: TokenArgs,
-    /// Asks the node to audit appends.
+    /// Whether the client requests that the node record its appends in the audit log.
     #[arg(skip)]
     pub is_audited: bool,
 }

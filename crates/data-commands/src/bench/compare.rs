@@ -16,7 +16,7 @@ use pb::fetch_request::Position;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// The interval at which the nodes' threads are counted during a load.
+/// The interval at which the nodes' threads are counted while a benchmark runs.
 const THREAD_COUNT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The settings that all benchmark cases share.
@@ -27,13 +27,13 @@ pub struct BenchSettings {
     pub disk_baseline_dir: PathBuf,
 }
 
-/// The resources that one process used during a run.
+/// The resources that one process used during a benchmark run.
 #[derive(Debug)]
 pub struct ProcessResourceUsage {
     /// CPU seconds per million records; `None` if the process is unknown.
     pub cpu_per_million: Option<f64>,
     pub resident_bytes: Option<u64>,
-    /// Stored bytes per record, for loads that write.
+    /// The number of bytes stored per record, for workloads that produce records.
     pub bytes_per_record: Option<f64>,
     pub records_per_flush: Option<f64>,
     bytes_per_flush: Option<f64>,

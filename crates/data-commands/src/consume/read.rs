@@ -48,7 +48,7 @@ pub struct ConsumeCommandState<'a> {
     has_noted_store_outage: Cell<bool>,
 }
 
-/// A partition with the range to read.
+/// A partition and the range of its records to read.
 #[derive(Debug, Clone, Copy)]
 pub struct PartitionReadRange {
     pub partition: u32,
@@ -150,7 +150,7 @@ impl<'a> ConsumeCommandState<'a> {
             located.map_err(|error| self.partition_failure(partition, error))
         };
         let position = match self.position {
-            // With a single partition, the fetch itself resolves the position.
+            // With a single partition, no offset lookup is needed, because the fetch resolves the start position.
             position if self.partitions.len() == 1 => position,
             position @ (Position::Start | Position::Offset(_)) => position,
             position => Position::Offset(offset_of(position).await?),

@@ -11,7 +11,7 @@ use duramen_model::{Timestamp, escape};
 use serde::Serialize;
 use std::io::Write;
 
-/// A message as it is printed.
+/// The summary of a queue message in a command's output.
 #[derive(Debug, Serialize)]
 struct MessageSummaryOutput {
     id: String,

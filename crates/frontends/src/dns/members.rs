@@ -11,11 +11,11 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-/// The TTL of the cluster's records, in seconds. It is short because the records change when a node fails.
+/// The TTL of the cluster's DNS records, in seconds. It is short because the records change when a node fails.
 pub const TTL: u32 = 5;
 const ZONE: &str = "duramen";
 
-/// A parsed name in the cluster's zone.
+/// A parsed domain name in the cluster's DNS zone, `duramen.`
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ClusterDnsName {
     /// `NAME.node.duramen.`: the node's gRPC address.
@@ -70,7 +70,7 @@ pub struct ClusterDnsZone {
 }
 
 impl ClusterDnsZone {
-    /// Returns the records of a name, or `None` if there is no such node or topic.
+    /// Returns the DNS records for a domain name, or `None` if the node or topic that it names does not exist.
     pub fn records(&self, name: &Name, zone_name: &ClusterDnsName) -> Option<Vec<Record>> {
         let data: Vec<RData> = match zone_name {
             ClusterDnsName::Apex => return Some(vec![soa(name.clone(), TTL)]),
@@ -185,7 +185,7 @@ fn host(address: &str) -> Option<RData> {
     }
 }
 
-/// Returns the SRV record for a registered address.
+/// Returns the SRV record for an address that is registered in the service directory.
 fn registered_srv_record(address: SocketAddr) -> Option<RData> {
     let label = match address.ip() {
         IpAddr::V4(ip) => ip.octets().map(|part| part.to_string()).join("-"),

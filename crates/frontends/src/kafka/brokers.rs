@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The label in which nodes announce their Kafka address.
+/// The key of the node label in which each node announces its Kafka address.
 pub const KAFKA_LABEL: &str = "kafka";
 /// The node label that marks a loopback Kafka address as deliberately advertised by an operator. An example of such an
 /// address is a container's published port.
@@ -54,7 +54,7 @@ impl NamedListener {
     }
 }
 
-/// Returns the label in which nodes announce the address of the named listener.
+/// Returns the key of the node label in which each node announces the address of its listener `name`.
 pub fn listener_label(name: &str) -> String {
     format!("{KAFKA_LABEL}.{name}")
 }
@@ -64,7 +64,7 @@ pub fn broker_id(node: NodeId) -> i32 {
     i32::try_from(node.0).unwrap_or(i32::MAX)
 }
 
-/// The route by which a client reached this node. It determines which broker addresses the client receives.
+/// Chooses the broker addresses to advertise to a client, depending on how the client connected to this node.
 pub struct BrokerAddressResolver {
     pub app: Arc<SharedKafkaFrontendState>,
     /// The address that the client connected to.

@@ -21,7 +21,7 @@ use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
-/// The metadata key that marks a call whose requests were forwarded.
+/// The gRPC metadata key that marks a call as forwarded by another node.
 pub const FORWARDED: &str = "duramen-forwarded";
 /// The metadata key for the name of the client on whose behalf a node calls.
 pub(crate) const ON_BEHALF_OF: &str = "duramen-on-behalf-of-bin";
@@ -95,8 +95,8 @@ impl PeerConnectionPool {
     /// `proof`, which makes other nodes trust the client names in its requests. `streams_max` is this node's limit on
     /// calls per connection, and other nodes are assumed to have the same limit.
     pub fn new(tls: Option<ClientTls>, proof: PeerProof, streams_max: u32) -> Self {
-        // Use only half of the limit, because the other node keeps counting a cancelled call a little longer than this
-        // node does.
+        // Use only half of the limit on concurrent streams, because the other node keeps counting a cancelled call a
+        // little longer than this node does.
         let calls_per_connection = (streams_max / 2).clamp(1, CALLS_PER_CONNECTION_MAX) as usize;
         Self(Arc::new(PeerPoolState {
             channels: PerThread::default(),

@@ -36,10 +36,10 @@ const COMMON_NAME_MAX: usize = 64;
 /// An error in issuing a certificate or a revocation list.
 #[derive(Debug, thiserror::Error)]
 pub enum IssueError {
-    /// A given file cannot be used.
+    /// One of the input files cannot be used.
     #[error(transparent)]
     Given(#[from] TlsError),
-    /// rcgen failed to generate the certificate, key or list.
+    /// The `rcgen` crate failed to generate the certificate, key or revocation list.
     #[error("it cannot be generated: {0}")]
     Made(#[from] rcgen::Error),
     /// The owner's name is not allowed, because it might not be read back unchanged from the certificate.
@@ -196,10 +196,10 @@ impl Authority {
         Err(TlsError::content(key.0, what).into())
     }
 
-    /// Creates a certificate and its key, valid for this many days.
+    /// Issues a certificate that is valid for the given number of days, together with its private key.
     ///
     /// # Errors
-    /// The name is not allowed.
+    /// Fails if the owner's name is not allowed in a certificate.
     pub fn issue(
         &self,
         owner: &CertificateOwner,
@@ -306,7 +306,7 @@ impl Authority {
 /// The content of the existing revocation lists.
 #[derive(Default)]
 struct ExistingRevocationLists {
-    /// The entries of this CA's lists: serial numbers, and when they were revoked.
+    /// The serial numbers of the certificates that this CA has revoked, each with the time of its revocation.
     revoked: BTreeMap<Vec<u8>, Timestamp>,
     /// The highest CRL number among this CA's revocation lists.
     number: u128,

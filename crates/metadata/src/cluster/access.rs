@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 /// The cluster's replicated access control state: the policy, and whether it is enforced.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Access {
-    /// A counter that increases with every change.
+    /// A counter that increases with every change to access control.
     pub generation: u64,
     /// Whether the policy is in force. If so, everything that it does not permit is denied.
     pub is_on: bool,
@@ -54,7 +54,7 @@ impl AccessChange {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct OnBehalf {
-    /// The authenticated name, if any.
+    /// The client's authenticated name, or `None` for an anonymous client.
     pub subject: Option<String>,
     /// Whether the command is authorized against the policy even while access control is off for the cluster. This is
     /// set if the node that received the request is configured to always enforce the policy.

@@ -31,11 +31,11 @@ const TERM_MAX: u64 = i32::MAX as u64 - TERM_STEP;
 /// reports from the old replicas are ignored.
 const TERMS_SKIPPED: u64 = 1000;
 
-/// A step of a restore. Every step is safe to retry.
+/// A step in restoring topics from a backup. Every step is safe to retry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub enum RestoreStep {
-    /// Creates a hidden topic without replicas.
+    /// Creates the topic without any replicas, and hides it from clients.
     Begin {
         name: TopicName,
         /// A human-readable description of the source backup and topic. An interrupted restore can be resumed only by a

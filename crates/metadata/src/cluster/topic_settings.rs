@@ -14,7 +14,7 @@ use duramen_model::{COLD_FILES_SINCE, TABLES_SINCE, TIERING_SINCE};
 pub const CLEANUP_SINCE: u32 = 7;
 /// The setting that decides how old records are removed. It corresponds to Kafka's `cleanup.policy`.
 pub const CLEANUP: &str = "cleanup";
-/// The value of [`CLEANUP`] for Kafka's empty list of policies.
+/// The value of [`CLEANUP`] that corresponds to an empty `cleanup.policy` in Kafka.
 pub const CLEANUP_NONE: &str = "none";
 /// The value of [`CLEANUP`] for a topic that Kafka clients see as `compact`, but that is not compacted. A topic gets
 /// this value in two cases: its retention was changed while it [looked compacted](TopicSettings::looks_compacted), or
@@ -127,7 +127,7 @@ pub fn kafka_settings() -> impl Iterator<Item = (&'static str, Option<&'static s
     KAFKA.iter().map(|(name, _, default)| (*name, *default))
 }
 
-/// Returns our name for the Kafka setting `name`, if it corresponds to a setting of the `log` section.
+/// Returns duramen's name for the Kafka setting `name`, if it corresponds to a node setting in the `log` section.
 pub fn native_setting_name(name: &str) -> Option<&'static str> {
     RENAMED.iter().find(|(kafka, _)| *kafka == name).map(|(_, ours)| *ours)
 }
@@ -138,7 +138,7 @@ pub fn has_no_effect(name: &str) -> bool {
     kafka_settings().any(|(known, _)| known == name) && !RECORD_RULE_SETTINGS.contains(&name)
 }
 
-/// Returns whether `name` is a setting that only topics have.
+/// Returns whether `name` is a topic setting that has no counterpart among the node's settings.
 pub fn is_topic_only(name: &str) -> bool {
     kind_of(name, COLD_FILES_SINCE).is_some() || name == MAY_COMPACT || name == RESTORING
 }

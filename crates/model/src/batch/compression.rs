@@ -30,7 +30,7 @@ const XERIAL_MAGIC_BYTES: usize = 8;
 /// The size up to which the decompression buffer grows incrementally, which is enough for most batches. Beyond this
 /// size, the buffer reserves its maximum capacity at once.
 const SMALL_BYTES: u64 = 1 << 20;
-/// The size of xerial's blocks, before compression.
+/// The uncompressed size of a block in xerial's snappy framing.
 const XERIAL_BLOCK_BYTES: usize = 32 * 1024;
 
 impl Compression {
@@ -232,7 +232,7 @@ fn decompress_snappy_block(block: &[u8], block_bytes_max: usize) -> Result<Vec<u
     plain.map_err(|_| Compression::Snappy.undecompressable())
 }
 
-/// The blocks of xerial's framing, decompressed one by one.
+/// A reader that decompresses a snappy stream in xerial's framing, one block at a time.
 struct XerialBlocks<'p> {
     rest: &'p [u8],
     block: io::Cursor<Vec<u8>>,

@@ -13,12 +13,12 @@ pub const DAMAGE: &str = kinds::DAMAGE.name;
 /// The maximum number of active alerts of one kind.
 const ACTIVE_MAX: usize = 100;
 
-/// A problem that currently exists.
+/// A current problem, which keeps an alert active for as long as it lasts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Condition {
-    /// The name of one of [`kinds::ALL`].
+    /// The kind of alert to raise, as the name of one of [`kinds::ALL`].
     pub kind: &'static str,
-    /// The subject of the condition. There is one alert for each kind and subject.
+    /// The name of the thing that has the problem. There is one alert for each kind and subject.
     pub subject: String,
     /// A description of the problem. It may contain names that clients chose.
     pub sentence: String,
@@ -36,7 +36,7 @@ pub struct ServiceAlert {
     pub condition: Condition,
     /// The time at which the alert was raised.
     pub since: Timestamp,
-    /// The time at which the alert was resolved.
+    /// The time at which the alert was resolved, or `None` while it is active.
     pub ended: Option<Timestamp>,
 }
 

@@ -5,7 +5,7 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-/// The file that holds the number of the last copied line.
+/// The file that holds the number of the last audit log line that was copied to the audit topic.
 const PROGRESS_FILE: &str = "copied";
 
 /// Returns the number of the last audit log line that was copied to the topic. Returns 0 if the progress file is

@@ -299,7 +299,7 @@ fn check(path: &Path) -> Result<bool, DataDirError> {
 
 /// The mode of a new data directory. Only its owner has access, because the directory holds records and secrets.
 const DATA_DIR_MODE: u32 = 0o700;
-/// The mode of new parent directories, which the process's umask restricts.
+/// The permission bits of newly created parent directories, before the process's umask is applied.
 const PARENT_MODE: u32 = 0o777;
 
 /// Creates the directory and missing parents, and syncs their directory entries so that they survive a power cut. An

@@ -45,7 +45,7 @@ fn is_library(path: &str) -> bool {
 /// An error in a level specification.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LevelSpecError {
-    /// A part is empty, as in `info,,x`.
+    /// One of the comma-separated directives is empty, as in `info,,x`.
     #[error("\"{spec}\" has an empty part; write for example info,partitions/*/log:trace")]
     EmptyPart {
         /// The whole specification.
@@ -82,7 +82,7 @@ impl LevelSpec {
         self.directives.iter().map(|rule| rule.level).fold(self.default, Ord::max)
     }
 
-    /// Whether a line's level depends on which actor wrote it.
+    /// Returns whether the specification has overrides, so that the log level depends on which actor is logging.
     pub fn has_patterns(&self) -> bool {
         !self.directives.is_empty()
     }
@@ -105,7 +105,7 @@ impl LevelSpec {
         }
     }
 
-    /// The most detailed level that any library has.
+    /// Returns the most verbose log level that is enabled for any library.
     pub fn most_detailed_library(&self) -> FilterLevel {
         let least = self.default.min(LIBRARY_LEVEL);
         self.directives.iter().map(LevelDirective::library_level).fold(least, Ord::max)

@@ -65,7 +65,7 @@ struct AvroField {
     aliases: Vec<String>,
     type_id: TypeId,
     default: Option<Value>,
-    /// All other keys, such as `doc` and `order`.
+    /// The field's remaining JSON attributes, such as `doc` and `order`.
     attributes: Map<String, Value>,
 }
 
@@ -206,7 +206,7 @@ impl AvroSchemaSimplifier<'_> {
     }
 }
 
-/// Returns the first item that occurs for the second time.
+/// Returns the first item that equals an earlier item, or `None` if all items are distinct.
 fn first_duplicate<'i, T: Ord>(mut items: impl Iterator<Item = &'i T>) -> Option<&'i T> {
     let mut seen = BTreeSet::new();
     items.find(|item| !seen.insert(*item))

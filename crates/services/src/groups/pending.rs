@@ -31,7 +31,7 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(10 * 60);
 /// The maximum number of expired entries of ended transactions that one step removes.
 const EXPIRED_MAX: usize = 1_000;
 
-/// A group and a producer id.
+/// A consumer group's id, and the id of a transactional producer that commits offsets for that group.
 type GroupProducerKey = (String, i64);
 type OffsetsByPartition = BTreeMap<TopicPartition, CommittedOffsetEntry>;
 
@@ -106,7 +106,7 @@ impl PendingTransactionOffsets {
         step.change([&[KIND][..], &producer, group].concat().into(), self.value(key));
     }
 
-    /// Whether a marker has ended the transaction with this number.
+    /// Returns whether a commit or abort marker has already ended the producer's transaction with this number.
     fn has_ended(&self, key: &GroupProducerKey, number: u32) -> bool {
         self.ended.get(key).is_some_and(|(last, _)| number <= *last)
             || self.open.get(key).is_some_and(|(open, _)| number < *open)

@@ -51,10 +51,10 @@ pub(super) struct GroupEventInputsAndEffects {
     pub joiner: Option<MemberPrincipal>,
     /// Random bits for the id of a new member.
     pub member_id_entropy: u128,
-    /// The number of generations that began in this step.
+    /// The number of group generations that began while this request or timer was handled.
     pub generations: u64,
     pub output: StateChangesAndResponses<GroupCoordinatorResponse>,
-    /// The total size of the values that this step has changed.
+    /// The total size in bytes of the persisted values that this request or timer has changed.
     pub changed_bytes: usize,
 }
 

@@ -42,7 +42,7 @@ impl DeliveryFailures {
         }
     }
 
-    /// Returns the bytes that a message's failure adds to a response.
+    /// Returns the number of bytes that a message's last delivery failure adds to a response, or 0 if it has none.
     pub fn response_bytes(&self, at: u32) -> usize {
         self.get(at).map_or(0, |failure| failure.text().len() + RESPONSE_OVERHEAD_BYTES)
     }

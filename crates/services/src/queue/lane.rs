@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 use std::iter::from_fn;
 
-/// The messages of one queue and fairness key.
+/// A lane, which holds the messages of one queue that have the same fairness key.
 #[derive(Debug)]
 pub(super) struct FairnessKeySubqueue {
     pub queue: u32,
@@ -33,7 +33,8 @@ impl FairnessKeySubqueue {
         Self { queue, key: key.into(), messages: 0, ready: BinaryHeap::new(), position: None }
     }
 
-    /// Pops the next valid entry from the heap, discarding stale ones. `number` is the lane's own index.
+    /// Pops the heap entry of the next deliverable message, discarding the entries of messages that have expired or are
+    /// no longer ready in this lane. `number` is the lane's own index.
     pub fn pop(
         &mut self,
         number: u32,
@@ -62,7 +63,7 @@ pub(super) struct FairnessKeyRoundRobin {
 }
 
 impl FairnessKeyRoundRobin {
-    /// Returns the position and index of the first lane at or after `position`.
+    /// Finds the first lane at or after `position` in the round-robin order, and returns its position and lane index.
     pub fn first_from(&self, position: u64) -> Option<(u64, u32)> {
         self.lanes.range(position..).next().map(|(position, lane)| (*position, *lane))
     }
@@ -75,7 +76,7 @@ impl FairnessKeyRoundRobin {
         self.lanes.values().copied()
     }
 
-    /// Appends a lane, unless it is already listed.
+    /// Adds a lane at the end of the round-robin order, unless the lane already has a position in it.
     pub fn add(&mut self, number: u32, lane: &mut FairnessKeySubqueue) {
         if lane.position.is_none() {
             self.last += 1;

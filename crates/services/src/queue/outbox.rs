@@ -49,12 +49,12 @@ pub struct OutgoingJobResult {
     pub id: MessageId,
     /// The record to append, and its destination.
     pub produce: JobResultRecord,
-    /// The time at which the message was finished.
+    /// The time at which a worker finished processing the message.
     pub at: Timestamp,
     /// The producer epoch, counted across all producer ids that the queue shard has used. The method `producer` splits
     /// it into a producer index and a Kafka producer epoch.
     pub epoch: u32,
-    /// The result's sequence number in that epoch.
+    /// The result's producer sequence number within `epoch`.
     pub sequence: i32,
 }
 
@@ -78,12 +78,12 @@ pub struct JobResultAppendReport {
     pub is_upgraded: bool,
 }
 
-/// A result that its partition does not accept.
+/// A job result that its target partition rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RejectedJobResult {
-    /// The id of the result's message.
+    /// The id of the queue message whose job produced the result.
     pub id: TimeOrderedUniqueId,
-    /// The epoch in which the result was sent.
+    /// The producer epoch with which the result was sent.
     pub epoch: u32,
     /// The reason for the rejection.
     pub cause: JobResultRejectionCause,
@@ -174,7 +174,7 @@ impl Outbox {
         self.results.insert(place, (id, result));
     }
 
-    /// Removes a message's result. Returns false if it has none.
+    /// Removes a message's pending job result from the outbox. Returns false if the message has none.
     pub fn remove(&mut self, id: TimeOrderedUniqueId) -> bool {
         let place = self.result_keys.remove(&id);
         let removed = place.and_then(|place| self.results.remove(&place));
@@ -194,7 +194,7 @@ impl Outbox {
         true
     }
 
-    /// Returns the partitions that have pending results.
+    /// Returns the target partitions for which job results are waiting to be appended.
     pub fn targets(&self) -> Vec<ResultPartition> {
         let first = self.results.keys().next().map(|(target, _)| *target);
         let after = |target: &ResultPartition| {

@@ -59,7 +59,7 @@ pub(super) struct StoredResultProducerState {
     pub epoch: u32,
     #[prost(uint64, tag = "2")]
     pub next: u64,
-    /// The number of the result that has sequence 0 in this epoch. Always 0 before cluster protocol 7.
+    /// The number of the job result that has producer sequence 0 in this epoch. Always 0 before cluster protocol 7.
     #[prost(uint64, tag = "3")]
     pub first: u64,
 }
@@ -78,7 +78,7 @@ pub(super) struct MessageSchedulingFields {
     pub at: i64,
     #[prost(enumeration = "StoredState", tag = "5")]
     pub state: i32,
-    /// The expiry time, or 0 for never.
+    /// The time at which the message expires, or 0 if it never expires.
     #[prost(int64, tag = "6")]
     pub expires: i64,
     #[prost(uint32, tag = "7")]
@@ -107,7 +107,7 @@ pub(super) struct StoredDeliveryFailure {
     pub lease_ended: bool,
 }
 
-/// The state of a message.
+/// The delivery state of a queue message, as it is persisted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 pub(super) enum StoredState {
     /// The message is waiting for a worker.
@@ -118,7 +118,7 @@ pub(super) enum StoredState {
     Leased = 2,
 }
 
-/// An event that happened to several messages at once.
+/// A log record for an event, such as a lease, that applies to several queue messages at once.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct MessageEventRecord {
     #[prost(enumeration = "MessageEventKind", tag = "1")]
@@ -137,7 +137,7 @@ pub(super) struct MessageEventRecord {
     /// not delay them even if it is in the future.
     #[prost(bool, tag = "5")]
     pub is_ready: bool,
-    /// The time at which the messages were returned, or 0 if an earlier release wrote the record.
+    /// The time at which a worker returned the messages to the queue, or 0 if an earlier release wrote the record.
     #[prost(int64, tag = "6")]
     pub returned: i64,
     /// The errors with which the messages were returned: either one for each message, or none at all.
@@ -145,7 +145,7 @@ pub(super) struct MessageEventRecord {
     pub errors: Vec<String>,
 }
 
-/// The event of a [`MessageEventRecord`].
+/// The kind of event that a [`MessageEventRecord`] describes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 pub(super) enum MessageEventKind {
     /// An event that only a newer release knows.
@@ -154,7 +154,7 @@ pub(super) enum MessageEventKind {
     Leased = 1,
     /// The lease was extended.
     Extended = 2,
-    /// A worker returned the messages.
+    /// A worker returned the messages to the queue without finishing them.
     Returned = 3,
     /// The messages were leased but not delivered, so the attempt does not count.
     Undelivered = 4,

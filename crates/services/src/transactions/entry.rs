@@ -48,7 +48,7 @@ pub(super) struct TransactionalIdState {
     pub host: String,
     /// The monotonic time at which this transactional id's timer is due. It is not stored in the log.
     pub timer_due: Option<Duration>,
-    /// The monotonic time since which this coordinator has known that the transaction is open. Not stored.
+    /// The monotonic time since which this coordinator has known that the transaction is open. It is not persisted.
     pub open_since: Duration,
 }
 
@@ -315,7 +315,7 @@ impl TransactionalIdState {
         Some(PendingTransactionMarker { id: Arc::clone(id), marker, participants })
     }
 
-    /// Updates the modification time, and returns the change that stores the entry.
+    /// Updates the modification time, and returns the key-value update that persists this transactional id's state.
     pub fn change(&mut self, id: &str, now: Timestamp) -> KeyValueUpdate {
         self.updated_at = now;
         KeyValueUpdate { key: stored::key(id), value: Some(stored::encode_entry(self)) }

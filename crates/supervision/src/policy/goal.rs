@@ -22,7 +22,8 @@ pub(super) enum AfterStopAction {
     StartAgain,
 }
 
-/// A group restart: the children from `first` on stop, and start again after `until`.
+/// A restart of several children together. The child `first` and all later children are stopped, and are started again
+/// after the time `until`.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct GroupRestart {
     pub first: ChildId,

@@ -1,4 +1,4 @@
-//! Commands from operators, and from code that builds the tree.
+//! Handles the commands that the supervision tree receives from operators, and from the code that builds the tree.
 
 use super::*;
 use crate::{Backoff, Restart};
@@ -56,7 +56,7 @@ impl SupervisionTree {
     /// thread as soon as it has the reply.
     fn send_reply(&mut self, done: CommandReplySender, outcome: Result<(), TreeError>) {
         self.apply_decisions();
-        // The caller may have stopped waiting.
+        // A failure to send is ignored, because the caller may have stopped waiting for the result.
         drop(done.send(outcome));
     }
 
@@ -179,7 +179,7 @@ impl SupervisionTree {
         let above = self.nodes.get(supervisor).and_then(|node| node.parent);
         let mut released = self.try_release(supervisor, child);
         if !released && child.is_none() {
-            // The supervisor's own policy has no quarantine, but its parent may have quarantined it as a child.
+            // The supervisor itself had nothing to release, but its parent may have quarantined it as a child.
             released = above.is_some_and(|above| self.try_release(above, Some(supervisor)));
         }
         if !released {

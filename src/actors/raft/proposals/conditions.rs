@@ -39,8 +39,8 @@ impl ProposalQueue {
         for (pending, precondition) in std::mem::take(&mut self.conditional) {
             let Precondition { key, condition, .. } = precondition;
             let is_entry_full = bytes > 0 && bytes + pending.bytes > entry_bytes_max;
-            // A write is deferred if the entry is full or already writes its key. The key's state is known again once
-            // the entry is committed.
+            // Defer the write if the Raft entry being built is full, or already has a write to the same key. The key's
+            // state is known again once that entry is committed.
             if is_entry_full || written.contains(&key) {
                 self.conditional.push_back((pending, precondition));
                 continue;
@@ -53,7 +53,7 @@ impl ProposalQueue {
                 {
                     self.pending_bytes -= pending.bytes;
                     outcomes.push((pending.requester.receipt, Answer::Refused));
-                    // The client may be gone, which is not an error.
+                    // A failure to send is ignored, because the client may have stopped waiting.
                     let _ = precondition.unmet.send(UnmetPrecondition { found, term });
                     continue;
                 }

@@ -61,7 +61,7 @@ impl PartitionHandle {
 
     /// Tells the raft actor that the table's index has changed, because proposals may be waiting for the index.
     pub(crate) fn index_changed(&self) {
-        // If the actor is down, its proposals are gone anyway.
+        // A failure to send is ignored, because a raft actor that is down has no waiting proposals.
         let _ = self.inner.raft.complete(IndexChanged);
     }
 

@@ -46,7 +46,7 @@ pub fn read(settings: &TopicSettings, name: &str, defaults: &TopicDefaults) -> O
     kafka_value.cloned().or(now)
 }
 
-/// Returns the Kafka value that a topic inherits from the node.
+/// Returns the node's default for the topic setting `name`, in Kafka's format.
 pub fn inherited(name: &str, defaults: &TopicDefaults) -> String {
     let number = match name {
         "retention.ms" => defaults.retention_age.map(millis),
@@ -57,7 +57,7 @@ pub fn inherited(name: &str, defaults: &TopicDefaults) -> String {
     number.map_or_else(|| NO_LIMIT.into(), |number| number.to_string())
 }
 
-/// Converts a Kafka value to a native value. Returns `None` if the node's default applies.
+/// Converts a setting's value from Kafka's format to duramen's. Returns `None` if the node's default applies.
 pub fn to_native_value(name: &str, kafka_value: &str, defaults: &TopicDefaults) -> Option<String> {
     let number = kafka_value.parse::<u64>().ok();
     if let Some((unlimited, from)) = unlimited(name)
@@ -75,7 +75,7 @@ pub fn to_native_value(name: &str, kafka_value: &str, defaults: &TopicDefaults) 
     })
 }
 
-/// Converts a native value to a Kafka value.
+/// Converts a setting's value from duramen's format, which has a unit, to Kafka's plain number.
 pub fn to_kafka_value(name: &str, effect: &str) -> Option<String> {
     let number = number(effect)?;
     let is_unlimited = unlimited(name).is_some_and(|(_, from)| number >= from);

@@ -34,7 +34,7 @@ pub enum RelayedShareRequest {
     Configured(Option<u32>),
 }
 
-/// Identifies one request of a member.
+/// Identifies one request within the share session of a group member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShareFetchId {
     pub member: String,
@@ -77,13 +77,13 @@ pub struct PartitionAckAndAcquireRequest {
     /// this range that have never been delivered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rest_of_batch: Option<ShareOffsetRange>,
-    /// The offsets that the partition holds. If this is `None`, no further records are locked.
+    /// The partition's offset bounds, within which records can be acquired. If `None`, no further records are locked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub offer: Option<LeaderReportedOffsets>,
 }
 
 impl PartitionAckAndAcquireRequest {
-    /// Creates an entry that acknowledges and acquires nothing.
+    /// Creates a request for one partition that neither acknowledges nor acquires any records.
     pub fn new(name: TopicName, topic: TopicId, partition: u32) -> Self {
         let acks = Vec::new();
         let holes = Vec::new();
@@ -94,7 +94,7 @@ impl PartitionAckAndAcquireRequest {
     }
 }
 
-/// The offsets that a partition holds, as reported by its leader.
+/// A partition's start offset, last stable offset and end offset, as reported by its leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaderReportedOffsets {
     /// The leader's term.
@@ -142,7 +142,7 @@ pub enum ShareAckKind {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WaitForRecordsRequest {
     pub by: ShareFetchId,
-    /// The topic id, index and end offset of each partition.
+    /// The partitions to wait for, each as its topic id, partition index and end offset.
     pub partitions: Vec<(TopicId, u32, u64)>,
     pub at_most: Duration,
 }

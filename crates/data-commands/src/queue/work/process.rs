@@ -47,7 +47,7 @@ pub struct JobProgram {
     pub guard: OrphanKillerProcess,
 }
 
-/// A command that was started.
+/// The running child process that handles one queue message.
 pub struct RunningJobProcess {
     child: Child,
     group: ProcessGroup,
@@ -97,7 +97,7 @@ fn write_metadata_file(metadata: &[u8]) -> io::Result<TempPath> {
     save().map_err(|error| io::Error::other(format!("cannot save the metadata in TMPDIR: {error}")))
 }
 
-/// The failure of a command.
+/// The failure of the command that was run for a queue message.
 pub struct JobProcessFailure {
     /// A description of how the command exited.
     pub status: String,
@@ -223,7 +223,7 @@ async fn forward_stderr(
     tail
 }
 
-/// Whether standard output, which the commands share, has lost its reader.
+/// Returns whether the reader of the worker's standard output has closed it. The job commands write there too.
 pub async fn is_output_closed() -> bool {
     let output = io::stdout().as_fd().try_clone_to_owned();
     // Registering the descriptor with the runtime fails for a regular file, which has no reader that could go away.

@@ -11,7 +11,7 @@ use crate::kafka::session::KafkaSession;
 pub struct InjectedFaultEffects {
     pub has_fired: bool,
     error: Option<Code>,
-    /// The topic that the error is limited to, if any.
+    /// The only topic that the injected error applies to, or `None` if it applies to all topics.
     topic: Option<String>,
     pub drops_response: bool,
 }
@@ -31,7 +31,7 @@ impl InjectedFaultEffects {
         self.error.is_some()
     }
 
-    /// Returns the response, or an error if the fault drops it.
+    /// Returns `response` unchanged, or an error that closes the connection if the injected fault drops the response.
     pub fn deliver<A>(&self, response: A) -> Result<A, FatalRequestError> {
         if self.drops_response {
             Err(FatalRequestError::Unavailable("an injected fault dropped the response".into()))

@@ -1,4 +1,4 @@
-//! A single fault, and its representation in the gRPC and HTTP APIs.
+//! A rule that injects a fault into Kafka requests, and its representation in the gRPC and HTTP APIs.
 
 use crate::kafka::errors::Code;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 /// The longest time for which a fault may delay a request.
 const DELAY_MAX: Duration = Duration::from_secs(600);
-/// The maximum length of a fault's client id, in bytes.
+/// The maximum length of the client id that a fault rule targets, in bytes.
 const CLIENT_ID_BYTES_MAX: usize = 1024;
 /// An exclusive upper bound on Kafka's error codes.
 const CODES_END: i16 = 256;
@@ -19,7 +19,7 @@ pub enum FaultableRequestKind {
     Fetch,
     /// An offset commit, including a transactional one.
     OffsetCommit,
-    /// A heartbeat of either group protocol.
+    /// A heartbeat of the classic or the KIP-848 consumer group protocol.
     Heartbeat,
     EndTxn,
 }

@@ -9,7 +9,7 @@ use crate::kafka::redirect::{CurrentLeader, LeaderRedirects};
 use duramen_api::groups::share::AcquiredRecordRange;
 use std::time::Duration;
 
-/// The top-level fields of a response.
+/// The fields of a `ShareFetch` or `ShareAcknowledge` response that do not belong to a single partition.
 #[derive(Debug)]
 pub struct ShareResponseHeader {
     pub is_fetch: bool,

@@ -231,7 +231,7 @@ impl Authenticator {
         Ok(auth)
     }
 
-    /// Rejects an attempt if too many attempts from that address have failed with this name or token.
+    /// Rejects a sign-in attempt if too many attempts from `source` have failed with the same user name or token.
     fn check_failure_limit(&self, source: IpAddr, name: Option<&str>) -> Result<(), Denied> {
         let now = self.clock.monotonic();
         match self.failures().retry_delay(source, name, now) {
@@ -296,7 +296,8 @@ pub struct CallerAuthorizer {
 }
 
 impl CallerAuthorizer {
-    /// Returns the context of a call. A call that did not pass through an authenticator was made by this process.
+    /// Returns the authorizer that is stored in a request's extensions. A request without one did not pass through an
+    /// authenticator, so it was made by this process.
     pub fn of(extensions: &Extensions) -> Self {
         extensions.get().cloned().unwrap_or_else(|| Self {
             authenticator: None,
@@ -334,8 +335,8 @@ impl CallerAuthorizer {
         authenticator.authenticate(credentials, &self.caller, *peer, (protocol, call))
     }
 
-    /// Returns the context of the client `named`, if the caller is another node that acts on its behalf. For other
-    /// callers, the name is ignored.
+    /// Returns an authorizer for the client `named`, if the caller is another node that acts on that client's behalf.
+    /// For other callers, the name is ignored.
     #[must_use]
     pub fn relayed_for(self, named: &str) -> Self {
         if !self.is_node {
@@ -396,7 +397,7 @@ impl CallerAuthorizer {
     /// Checks the permission that a method requires. Topic permissions are left to the method's handler.
     ///
     /// # Errors
-    /// [`Denied`].
+    /// Returns [`Denied`] if the caller does not have the required access.
     pub fn check_required_access(&self, needed: RequiredAccess) -> Result<(), Denied> {
         match needed {
             RequiredAccess::Nothing => Ok(()),
@@ -481,7 +482,7 @@ impl CallerAuthorizer {
     /// Checks that the caller has a permission.
     ///
     /// # Errors
-    /// [`Denied`].
+    /// Returns [`Denied`] if the caller may not perform `action` on `object`.
     pub fn check(&self, action: Action, object: &str) -> Result<(), Denied> {
         let Some(authenticator) = &self.authenticator else { return Ok(()) };
         let decision = self

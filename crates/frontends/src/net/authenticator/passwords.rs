@@ -30,7 +30,7 @@ use tokio::sync::Semaphore;
 const WAITING_MAX: usize = 256;
 /// The retry delay when too many passwords are waiting to be hashed.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
-/// The maximum number of connections whose last password is remembered.
+/// The maximum number of connections for which the digest of their last password is cached.
 const CONNECTIONS_MAX: usize = 16_384;
 /// The minimum interval between log entries about one user's failed authentication attempts.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
@@ -63,7 +63,7 @@ pub type PasswordCheckResult = Result<VerifiedUser, FailedSignIn>;
 
 type PasswordDigest = [u8; 32];
 
-/// The users, and the cache of their verified passwords.
+/// Verifies the passwords of the cluster's users, and caches the successful verifications.
 pub(super) struct PasswordVerifier {
     /// The current users, or `None` while this node does not know them.
     pub users: ArcSwapOption<Users>,
@@ -72,7 +72,7 @@ pub(super) struct PasswordVerifier {
     /// The HMAC key for the cached password digests. The key never leaves this process.
     key: OnceLock<hmac::Key>,
     verified: Mutex<VerifiedPasswordCache>,
-    /// Throttles the logging of failures, per user.
+    /// Limits how often failed sign-ins are logged for each user.
     log_throttles: Mutex<HashMap<Arc<str>, LogThrottle>>,
 }
 
@@ -121,7 +121,7 @@ impl PasswordVerifier {
         self.users.load_full().ok_or_else(users_not_known)
     }
 
-    /// Returns the name if such a user exists.
+    /// Returns `name` if it is the name of an existing user, and `None` otherwise.
     pub fn existing(&self, name: Option<&str>) -> Option<Arc<str>> {
         let users = self.current_users().ok()?;
         name.filter(|name| users.by_name.contains_key(*name)).map(Arc::from)

@@ -24,7 +24,8 @@ use std::time::Duration;
 use throttled::ThrottledClients;
 use tokio::sync::watch;
 
-/// The quotas of a node. Clones share them. While no quota is configured, a request costs one branch.
+/// Enforces the client quotas of a node. Clones share their state. While no quota is configured, the overhead for a
+/// request is a single branch.
 ///
 /// Other nodes and this process are exempt from quotas, as is a client passed as `None`.
 #[derive(Debug, Clone)]
@@ -92,7 +93,7 @@ impl Quotas {
         shared.changes.send_replace(());
     }
 
-    /// Returns the per-partition flood limits, which alerts add and remove.
+    /// Returns the throttles on partitions that are flooded with traffic. Alerts add and remove these throttles.
     pub fn floods(&self) -> &HotPartitionThrottles {
         &self.0.floods
     }
@@ -109,10 +110,11 @@ impl Quotas {
         self.limits_for(client, Flow::Write).map_or(Ok(()), |limited| self.admit(limited, bytes()))
     }
 
-    /// Admits and counts a request that reads. The caller then counts its bytes with [`Quotas::count_read`].
+    /// Checks a read request against the client's quota, and counts the request. After the read, the caller must report
+    /// the bytes with [`Quotas::count_read`].
     ///
     /// # Errors
-    /// [`OverQuota`].
+    /// Returns [`OverQuota`] if the client has exceeded its quota.
     pub fn admit_read(&self, client: Option<&CallerAuthorizer>) -> Result<(), OverQuota> {
         self.limits_for(client, Flow::Read).map_or(Ok(()), |limited| self.admit(limited, 0))
     }

@@ -1,4 +1,4 @@
-//! Tests that hidden topic settings take effect only from the protocol that introduced them.
+//! Tests that hidden topic settings take effect only once the cluster uses the protocol version that introduced them.
 
 use super::*;
 

@@ -111,7 +111,8 @@ impl<'p> Re2Translator<'p> {
         })
     }
 
-    /// Parses what follows `(`. Returns whether a group begins, and whether case is ignored from here on.
+    /// Parses the regex syntax after `(`. Returns whether it opens a group rather than only setting flags, and whether
+    /// case is ignored from here on.
     fn group(&mut self, mut folds: bool) -> Option<(bool, bool)> {
         if self.one_of(&["?P<", "?<"]).is_some() {
             return self.until(">").filter(|name| is_name(name)).map(|_| (true, folds));

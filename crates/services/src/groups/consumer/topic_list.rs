@@ -31,7 +31,7 @@ pub struct ClusterTopicsSnapshot {
 }
 
 impl ClusterTopicsSnapshot {
-    /// Builds the list for `catalogue`, or returns `None` if this list was already built from it.
+    /// Builds a new snapshot of the topics in `catalogue`. Returns `None` if this snapshot was already built from it.
     #[must_use]
     pub fn rebuild_if_changed(&self, catalogue: &Arc<Catalogue>) -> Option<Self> {
         if self.source.as_ptr() == Arc::as_ptr(catalogue) {
@@ -49,7 +49,8 @@ impl ClusterTopicsSnapshot {
         Some(Self { source: Arc::downgrade(catalogue), ..list })
     }
 
-    /// Creates a list. `newest` is the id of the newest topic, even if it has been deleted.
+    /// Creates a snapshot of `topics`. `newest` is the id of the most recently created topic, which may have been
+    /// deleted since.
     #[must_use]
     pub fn new(newest: u32, topics: Vec<TopicSnapshotEntry>) -> Self {
         let mut list = Self { fingerprint: (newest, topics.len(), 0), ..Self::default() };

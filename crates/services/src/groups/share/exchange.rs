@@ -150,7 +150,7 @@ impl ShareGroupState {
         true
     }
 
-    /// Stores a partition's deliveries if they have changed, and wakes the fetches that can get records now.
+    /// Persists a partition's delivery state if it has changed, and wakes the waiting fetches that can get records now.
     pub(super) fn store_deliveries(
         &mut self,
         key: (TopicId, u32),

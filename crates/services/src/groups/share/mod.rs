@@ -36,7 +36,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use stored::ShareRecordKind;
 
-/// The share groups on one partition of the internal topic.
+/// The share groups whose state is stored in one partition of the group coordinator's internal topic.
 #[derive(Debug, Default)]
 pub(super) struct ShareGroupTable {
     groups: BTreeMap<Arc<str>, ShareGroupState>,
@@ -53,7 +53,7 @@ struct ShareGroupState {
     partitions: BTreeMap<(TopicId, u32), PartitionDeliveryState>,
     settings: ShareSettingOverrides,
     config: ShareGroupConfig,
-    /// The waiting fetches, by session.
+    /// The share fetches that are waiting for records, by share session id.
     waiters: BTreeMap<u64, PendingShareFetch>,
     /// The time since which the group has had members at this coordinator.
     has_members_since: Duration,
@@ -61,7 +61,7 @@ struct ShareGroupState {
     /// The catalogue version that the group's partitions were last checked against.
     reconciled: Option<TopicMetadataVersion>,
     next_tick_at: Option<Duration>,
-    /// Whether a newer release wrote one of the group's records.
+    /// Whether one of the group's stored records is unreadable, because a newer release wrote it.
     is_unreadable: bool,
 }
 
@@ -176,7 +176,7 @@ impl ShareGroupTable {
         is_read
     }
 
-    /// Returns the encoded value for `key`, if it is a share group's key.
+    /// Encodes the current state that is persisted under the record key `key`, if the key belongs to a share group.
     pub fn encoded(&self, key: &[u8]) -> Option<Bytes> {
         let (id, part) = stored::read_key(key)?;
         let share = self.groups.get(id)?;
@@ -192,7 +192,7 @@ impl ShareGroupTable {
         }
     }
 
-    /// Restarts the timeout of every member and every lock at `now`.
+    /// Restarts the session timeout of every member and the timeout of every record lock at `now`.
     pub fn restart_timeouts<'k>(
         &mut self,
         now: Duration,
@@ -263,8 +263,8 @@ impl ShareGroupTable {
 pub(super) type ShareRecordCorrection<'k> =
     (Option<Bytes>, Option<(&'k str, TopicName, u32, u64, Offset)>);
 
-/// Corrects a restored record: removes members, releases locks, and truncates deliveries at their partition's end.
-/// Returns `None` if the record needs no change.
+/// Adapts a share group's stored record to a restored cluster: removes members, releases record locks, and drops the
+/// delivery state beyond the restored partition's end. Returns `None` if the record needs no change.
 pub(super) fn correct_restored_record<'k>(
     key: &'k [u8],
     value: &[u8],

@@ -22,7 +22,7 @@ pub fn names(topics: &[&str]) -> Option<Vec<TopicName>> {
 }
 
 impl SimulatedConsumer {
-    /// Creates a client that subscribes to `t`.
+    /// Creates a client that subscribes to the topic `t`.
     pub fn new(id: &str) -> Self {
         let member = id.into();
         let rebalance_timeout = Some(seconds(60));

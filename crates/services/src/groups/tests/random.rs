@@ -22,7 +22,7 @@ struct SimulatedGroupMember {
     pending_request: Option<(PendingRequestId, GroupRequest)>,
 }
 
-/// Records the clients' responses, to detect contradictions.
+/// Records the responses that the clients receive, in order to detect responses that contradict each other.
 #[derive(Default)]
 struct ResponseConsistencyChecker {
     /// The group leader, keyed by coordinator and generation. The key includes the coordinator because a new
