@@ -18,7 +18,8 @@ use std::ops::Range;
 /// The approximate number of bytes of a stored file that are decoded at a time.
 const READ_BYTES: usize = 1 << 20;
 
-/// Returns the files of the earlier backup that match the beginning of the partition.
+/// Returns the files of the earlier backup that can be reused, because the partition still has the same records.
+/// Returns no files if the partition has diverged from that backup.
 pub(super) async fn matching_files(
     to: BackupDestination<'_>,
     admin: &Admin,

@@ -82,7 +82,7 @@ pub(super) fn unknown_backup_error(store: &Store, name: &str) -> BackupError {
 /// Returns the names of the complete backups, oldest first.
 ///
 /// # Errors
-/// The store failed.
+/// Fails if a request to the object store fails.
 pub async fn names(store: &Store) -> Result<Vec<String>, BackupError> {
     let mut names = listed_names(store).await?;
     let listed = names.len();

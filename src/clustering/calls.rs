@@ -21,7 +21,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(250);
 /// The maximum number of concurrent calls on one connection. It stays below the peer's default `rpc.streams_max`.
 const CALLS_PER_CONNECTION_MAX: usize = 50;
 
-/// The outcome of connecting, for all calls that share the connection.
+/// A connection to another node that several calls share, or the error with which connecting failed.
 type SharedConnection = OnceCell<Result<PeerClient, ControlError>>;
 
 /// Makes the controller's calls to other nodes.

@@ -10,7 +10,7 @@ use duramen_api::compaction::CompactionState as State;
 use duramen_model::{NodeId, Offset, RaftIndex};
 use std::time::Duration;
 
-/// The pause after a compaction run that changed nothing.
+/// The delay before the next compaction run, if the previous run changed nothing.
 const NO_CHANGE_BACKOFF: Duration = Duration::from_secs(10);
 /// The delay before retrying a compaction run that the compactor rejected. It is short because a retry is cheap, and
 /// because the replica cannot start copying cold files from its leader during the delay.
@@ -93,7 +93,7 @@ pub enum CompactionRunOutcome {
     Failed(CompactionFailure),
     /// The compactor stopped while the compaction run was queued.
     Dropped,
-    /// The compactor is out of service.
+    /// The compaction run could not be queued, because the compactor is out of service.
     Rejected(CompactionFailure),
 }
 
@@ -183,7 +183,8 @@ impl RecordLifecycleStateMachine {
         self.compaction.is_some() || self.pending_copy.is_some() || self.is_copying
     }
 
-    /// Accepts new client requests. A request that arrives during a compaction run gets a run of its own.
+    /// Accepts new compaction requests from clients, given the total number of `requests` so far. A request that
+    /// arrives during a compaction run causes another run.
     fn take_request(&mut self, requests: u64) {
         if requests > self.accepted_requests {
             self.request = CompactionRequestState::New;

@@ -23,7 +23,7 @@ const DAMAGED_FILES_MAX: usize = 32;
 pub(super) struct PersistedIntegrityCheckState {
     /// The start of the latest background scan, in wall-clock milliseconds, or 0 if there was none.
     pub began_ms: i64,
-    /// The end of the last background scan that could read all files, or 0 if there was none.
+    /// The wall-clock time at which a background scan last finished after reading all files, or 0 if none has.
     pub finished_ms: i64,
     /// The position of the background scan in progress, if any.
     pub cursor: Option<IntegrityScanCursor>,

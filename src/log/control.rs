@@ -65,7 +65,7 @@ mod injected {
 
 #[cfg(test)]
 mod tests {
-    /// The tests that inject bugs, and expect their checks to fail.
+    /// The source code of the tests that inject bugs to prove that their checks detect them.
     const CONTROLS: [&str; 4] = [
         include_str!("tests/damage.rs"),
         include_str!("tests/faults.rs"),

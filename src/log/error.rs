@@ -5,7 +5,7 @@ use duramen_model::{Disposition, Offset, RaftIndex, Term};
 use rustix::io::Errno;
 use std::io;
 
-/// Every way in which the commit log can refuse or fail.
+/// An error of the commit log: either a rejected request or a storage failure.
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the message of each variant names its fields")]
 pub enum LogError {
@@ -24,12 +24,12 @@ pub enum LogError {
     /// A data entry without a record batch.
     #[error("entry {index} holds no record batch")]
     EmptyEntry { index: RaftIndex },
-    /// An entry larger than a frame may be.
+    /// An entry exceeds the maximum size of a frame, the unit in which an entry is stored on disk.
     #[error(
         "entry of {frame_bytes} bytes exceeds the limit of {frame_bytes_max}; split the batch or raise the limit"
     )]
     EntryTooLarge { frame_bytes: u64, frame_bytes_max: u64 },
-    /// Options that contradict each other or a fixed limit.
+    /// The log's options contradict each other, or one of them is outside its allowed range.
     #[error("option {field} is out of range: {reason}")]
     InvalidOption { field: &'static str, reason: String },
     /// Not enough free space. Nothing was written. Reads continue; appends resume when there is space.

@@ -20,7 +20,7 @@ static ZEROS: [u8; 4096] = [0; 4096];
 #[derive(Debug, Clone, Copy)]
 pub(super) struct FrameScanStart {
     pub position_bytes: u64,
-    /// The index of the first entry; `None` when it is unknown.
+    /// The Raft index that the first scanned entry must have, or `None` if it is unknown.
     pub index: Option<RaftIndex>,
     pub next: Offset,
     /// The term of the entry before the scan's start.
@@ -47,7 +47,7 @@ pub(super) struct ScannedFrame {
 pub enum Tail {
     /// The file ends, or only zeros follow.
     End,
-    /// Remains of a write that was never known to be durable.
+    /// A torn write: the invalid bytes belong to a write that is not known to have been synced.
     Torn { reason: String },
     /// Damage in bytes that had already been synced.
     Corrupt { reason: String },
@@ -55,7 +55,7 @@ pub enum Tail {
     UnknownVersion { found: u8 },
 }
 
-/// The result of a scan.
+/// The result of scanning the frames in a segment's store file.
 #[derive(Debug)]
 pub(super) struct FrameScanResult {
     pub frames: Vec<ScannedFrame>,
@@ -118,7 +118,7 @@ pub(super) fn scan(
     Ok(scan)
 }
 
-/// The frame that is expected at the first bad position.
+/// The header values that a valid frame would have at the position where the scan found invalid bytes.
 struct ExpectedFrameHeader {
     index: Option<RaftIndex>,
     next: Offset,
@@ -166,7 +166,7 @@ fn classify_tail(
     }
 }
 
-/// A moving window over a file, read in large steps.
+/// A read buffer that slides over a file, so that a scan needs only a few large reads.
 struct FileScanWindow<'f> {
     file: &'f dyn DiskFile,
     len_bytes: u64,
@@ -194,7 +194,7 @@ impl<'f> FileScanWindow<'f> {
         Ok(&self.bytes[at..at + count])
     }
 
-    /// The whole, verified frame at `position`.
+    /// Reads the complete frame at byte `position`, and verifies it. The inner error says why the frame is invalid.
     fn frame(&mut self, position: u64) -> io::Result<Result<ScannedFrame, FrameFault>> {
         let header = match FrameHeader::parse(self.get(position, HEADER_BYTES)?) {
             Ok(header) => header,

@@ -10,7 +10,7 @@ use slog::{Logger, warn};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The pause before failed changes are retried.
+/// The delay before retrying a failed attempt to bring this node's replicas in line with the catalogue.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// How long to wait for the controller to confirm that the node's catalogue is current, before asking again.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);

@@ -11,12 +11,12 @@ use tokio::sync::watch;
 /// How many times per `stale_after` period the node asks the controller to confirm that its catalogue is current. It
 /// is more than two, so that one controller election does not make the catalogue count as stale.
 const CONFIRMATIONS_PER_PERIOD: u32 = 3;
-/// The delay before a failed confirmation is retried.
+/// The delay before retrying a failed attempt to confirm that the catalogue is current.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// Checks whether the catalogue is still current.
 pub(crate) struct CatalogueFreshnessMonitor<F> {
-    /// The time for which a confirmation is valid.
+    /// How long the catalogue counts as current after the controller's leader has confirmed it.
     pub stale_after: Duration,
     /// Returns whether staleness matters for the given catalogue. While it does not, no confirmation is requested.
     pub must_be_current: F,

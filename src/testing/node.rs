@@ -27,7 +27,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The number of events that a failure message shows.
+/// The number of recent supervision events that are included in a test's failure message.
 const EVENTS_SHOWN: usize = 40;
 
 /// One run of a node, from its start until it stops.
@@ -55,7 +55,7 @@ impl TestNode {
         Self::builder().start()
     }
 
-    /// Configures a node before its start.
+    /// Returns a builder with which a test configures a node before starting it.
     pub fn builder() -> TestNodeBuilder {
         TestNodeBuilder::new()
     }
@@ -93,7 +93,7 @@ impl TestNode {
         &self.installation().settings
     }
 
-    /// The seed of random decisions.
+    /// Returns the seed from which the node's random choices are derived.
     pub fn seed(&self) -> u64 {
         self.installation().seed
     }
@@ -191,7 +191,7 @@ impl TestNode {
         self.await_event_after(Mark::START, path, what)
     }
 
-    /// Waits for an event after a mark.
+    /// Waits for a matching supervision event that happened after `mark`, a point in the event history.
     ///
     /// # Panics
     /// Panics on timeout.
@@ -219,7 +219,7 @@ impl TestNode {
         self.handles().history.mark()
     }
 
-    /// Returns all events of the supervision tree after a mark.
+    /// Returns all supervision events that happened after `mark`, a point in the event history.
     ///
     /// # Panics
     /// Panics if events were missed, because the absence of an event then proves nothing.
@@ -423,7 +423,7 @@ impl TestNode {
     /// The error that a reader would get.
     pub fn values(&self) -> Result<Vec<Vec<u8>>, ReadError> {
         let log = self.log();
-        // A partition begins to serve a moment before it knows how much is committed.
+        // Wait for the high watermark, because a partition starts serving shortly before it learns that offset.
         self.until_some("it is known how much is committed", |_| {
             let read = block_on(log.read_records(log.start_offset(), 1, 1));
             let serves = log.describe().state == PartitionState::Serving;
@@ -444,7 +444,7 @@ impl TestNode {
         Ok(values)
     }
 
-    /// Begins to produce and consume through gRPC clients.
+    /// Starts a background workload that produces to and consumes from this node over gRPC.
     pub fn load(&self, plan: LoadPlan) -> Load {
         Load::start(LoadGeneratorTarget::at(self.rpc_addr()), plan, self.installation().timeout)
     }

@@ -18,7 +18,8 @@ pub struct TieredRetentionLimits {
     pub bytes_max: Option<u64>,
 }
 
-/// The objects of a partition. They may overlap, because two leaders may have uploaded the same records.
+/// A listing of one partition's objects in the object store. Their offset ranges may overlap, because two leaders may
+/// have uploaded the same records.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PartitionObjectListing {
     all: Vec<TieredObject>,
@@ -27,7 +28,7 @@ pub struct PartitionObjectListing {
     /// The objects that readers need, sorted by offset. This omits objects that lie entirely below the start offset or
     /// within another object, so both the base offsets and the end offsets ascend.
     needed: Vec<TieredObject>,
-    /// The offset ranges that `needed` covers. There is a gap between any two ranges.
+    /// The offset ranges that the objects in `needed` cover. Adjacent and overlapping ranges are merged.
     covered: Vec<Range<Offset>>,
     bytes: u64,
     conflict: Option<Offset>,
@@ -131,12 +132,12 @@ impl PartitionObjectListing {
         self.conflict
     }
 
-    /// The objects that readers need, in the order of their offsets.
+    /// Returns the objects in offset order, except those entirely below the start offset or within another object.
     pub fn objects(&self) -> &[TieredObject] {
         &self.needed
     }
 
-    /// Returns the total size of the objects that readers need.
+    /// Returns the total size of the objects that `objects` returns.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }

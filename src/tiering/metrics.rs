@@ -1,4 +1,4 @@
-//! The metrics of tiering. Partitions that are not tiered have no such series.
+//! The metrics of tiered storage. They are reported only for tiered partitions.
 
 use crate::partition::handle::PartitionHandle;
 use duramen_api::partition::PartitionApi;
@@ -6,7 +6,7 @@ use duramen_api::tiering::TieringStatus;
 use duramen_observe::metrics::Snapshot;
 use duramen_observe::metrics::catalogue as of;
 
-/// Adds the tiering metrics, summed over these replicas, to a snapshot.
+/// Adds the tiering metrics, summed over the replicas in `handles`, to a metrics snapshot.
 pub(crate) fn read(snapshot: &mut Snapshot, place: [&str; 2], handles: &[&PartitionHandle]) {
     let all: Vec<_> = handles.iter().filter_map(|handle| handle.tiering()).collect();
     if all.is_empty() {

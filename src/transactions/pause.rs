@@ -18,20 +18,22 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-/// The maximum time that a commit waits for a backup.
+/// The maximum time for which a backup may pause transaction commits.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
-/// The interval at which commits in progress are polled.
+/// The interval between checks of whether the transaction commits in progress have finished.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The maximum number of stuck commits that a node reports.
 const REPORTED_COMMITS_MAX: usize = 3;
 
-/// A pause of commits. Commits resume when it is dropped, or after [`PAUSE_MAX`].
+/// A guard that stops this node's coordinators from committing transactions. Commits resume when the guard is dropped,
+/// or after [`PAUSE_MAX`].
 pub(crate) struct CommitPauseGuard {
     transactions: NodeTransactionCoordinators,
     /// The channel that releases the pause. Its receiver is dropped when the pause expires.
     release: oneshot::Sender<()>,
-    /// The coordinators on this node, with their terms.
+    /// The partitions of the internal transaction topic that this node led when the pause began, each as topic name,
+    /// topic id, partition index and Raft term.
     pub coordinators: Vec<(TopicName, TopicId, u32, Term)>,
 }
 

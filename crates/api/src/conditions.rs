@@ -44,14 +44,14 @@ pub enum NodeImpairment {
     Probation,
     /// The node's disk is slow; see [`NodeSelfReportedHealth::is_disk_slow`].
     SlowDisk,
-    /// Kafka clients cannot reach the partitions that the node leads.
+    /// The node's Kafka port is out of service, so Kafka clients cannot reach the partitions that the node leads.
     KafkaPort,
     /// The disk has stalled, so the partitions that the node leads acknowledge nothing.
     StalledDisk,
 }
 
 impl NodeSelfReportedHealth {
-    /// Returns the most serious handicap of the node.
+    /// Returns the most serious of the problems that make this node a worse leader than others.
     pub fn handicap(&self) -> NodeImpairment {
         if self.is_disk_stalled {
             NodeImpairment::StalledDisk
@@ -108,7 +108,7 @@ impl NodeSelfReportedHealth {
     }
 }
 
-/// The conditions of all nodes, as far as this node knows. Callable from any thread.
+/// The latest health report that this node has from each node, including itself. It can be used from any thread.
 #[derive(Debug, Default)]
 pub struct NodeHealthTable {
     local: watch::Sender<Arc<NodeSelfReportedHealth>>,
@@ -116,13 +116,13 @@ pub struct NodeHealthTable {
     is_local_disk_stalled: AtomicBool,
     /// Whether any node in `unwell` has a full disk. The flag is cached here because leaders read it for each proposal.
     is_any_disk_full: AtomicBool,
-    /// The conditions of all unhealthy nodes, including this one.
+    /// The health reports of all unhealthy nodes, which may include this node.
     unhealthy: RwLock<BTreeMap<NodeId, Arc<NodeSelfReportedHealth>>>,
     healthy: Arc<NodeSelfReportedHealth>,
 }
 
 impl NodeHealthTable {
-    /// Returns the condition of this node.
+    /// Returns this node's own health report.
     pub fn own(&self) -> Arc<NodeSelfReportedHealth> {
         Arc::clone(&self.local.borrow())
     }
@@ -132,12 +132,12 @@ impl NodeHealthTable {
         self.is_local_disk_stalled.load(Ordering::Relaxed)
     }
 
-    /// Subscribes to changes of this node's condition.
+    /// Subscribes to changes of this node's own health report.
     pub fn watch_own(&self) -> watch::Receiver<Arc<NodeSelfReportedHealth>> {
         self.local.subscribe()
     }
 
-    /// Publishes the condition of this node. `me` is `None` until the node is a member of a cluster.
+    /// Publishes this node's health report. `me` is this node's id, or `None` until it has joined a cluster.
     pub fn set_own(&self, me: Option<NodeId>, condition: NodeSelfReportedHealth) {
         if let Some(me) = me {
             self.learn(me, condition.clone());
@@ -148,7 +148,7 @@ impl NodeHealthTable {
         }
     }
 
-    /// Returns the last condition that a member reported, even if the member is now unreachable.
+    /// Returns a node's latest health report, even if that node is now unreachable.
     pub fn of(&self, node: NodeId) -> Arc<NodeSelfReportedHealth> {
         Arc::clone(self.unhealthy.read().get(&node).unwrap_or(&self.healthy))
     }
@@ -170,7 +170,7 @@ impl NodeHealthTable {
         self.is_any_disk_full.load(Ordering::Relaxed)
     }
 
-    /// Returns the conditions of all nodes that currently report a problem.
+    /// Returns the health reports of all nodes that currently report a problem.
     pub fn unwell(&self) -> BTreeMap<NodeId, Arc<NodeSelfReportedHealth>> {
         self.unhealthy.read().clone()
     }

@@ -125,13 +125,13 @@ pub trait ControlApi: Send + Sync + fmt::Debug {
 /// A response, or a redirect to the controller's leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answered<T> {
-    /// The response from this node.
+    /// This node handled the request itself, with this result.
     Here(T),
     /// This node does not lead the controller. The caller should retry at the given address.
     AskAt(String),
 }
 
-/// The request of a node that wants to join.
+/// A node's request to join the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeJoinRequest {
     /// The joining node's description of itself.
@@ -170,7 +170,7 @@ pub enum ControlError {
     /// The controller cannot accept commands at the moment, for example because it has no leader. Nothing was changed.
     #[error("{message}")]
     Unavailable {
-        /// A message that says what is missing and what to check.
+        /// A message that tells the user why the controller is unavailable, and what to check.
         message: String,
         /// The delay before the caller should retry.
         retry_after: Duration,
@@ -178,7 +178,7 @@ pub enum ControlError {
     /// It is not known whether the change was made.
     #[error("{message}")]
     Unknown {
-        /// A description of what happened.
+        /// A description of why the outcome is unknown.
         message: String,
     },
     /// The request is malformed.

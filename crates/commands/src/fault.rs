@@ -68,7 +68,7 @@ struct FaultEffectArgs {
     disconnect: bool,
 }
 
-/// Changes or lists the faults, and prints them.
+/// Runs `duramen fault`: adds or clears injected faults if requested, and prints the node's list of faults.
 pub fn run(args: FaultArgs) -> Result<(), Failure> {
     let (added, clears, NodeCommonArgs { output_format, node }) = match args.command {
         FaultCommand::Add(FaultAddArgs { request, effect, times, topic, client_id, common }) => {

@@ -8,7 +8,7 @@ use duramen_model::Clock;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The error of a guarded call.
+/// The reason why a call made through `Guarded` failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum GuardedError<E> {
     /// The breaker rejected the call; nothing was sent.
@@ -56,7 +56,7 @@ pub struct Guarded {
     pub retry: RetryPolicy,
     /// The maximum time for all attempts together.
     pub deadline: Duration,
-    /// Measures how long a call took.
+    /// The clock with which the duration of calls is measured.
     pub clock: Arc<dyn Clock>,
 }
 

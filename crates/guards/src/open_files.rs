@@ -20,10 +20,10 @@ const RESERVED_FILES_MAX: usize = 512;
 /// takes milliseconds.
 const COUNT_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The open files of a process, and their limit.
+/// The number of file descriptors that a process has open, and the maximum that it may open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Usage {
-    /// Files and sockets that are open.
+    /// The number of open files and sockets.
     pub open: usize,
     /// The maximum number of files and sockets that this process may have open.
     pub limit: usize,
@@ -96,7 +96,8 @@ impl OpenFiles {
         })
     }
 
-    /// Whether a file may be opened for this purpose at `now` (monotonic time). If so, it counts as open at once.
+    /// Returns whether enough file descriptors are free for `claim`, and if so counts them as in use immediately.
+    /// `now` is the monotonic time.
     pub fn admit(&self, claim: FileClaim, now: Duration) -> bool {
         let mut known = self.cached_usage.lock();
         let is_fresh = known.is_some_and(|(at, _)| now.saturating_sub(at) < COUNT_INTERVAL);

@@ -1,4 +1,4 @@
-//! Patterns over paths of actors, as on the command line: `partitions/*/log`.
+//! Glob patterns that select actors by their path, such as `partitions/*/log` on the command line.
 
 use std::fmt;
 
@@ -40,7 +40,7 @@ impl Pattern {
         is_sound.then(|| Self { text: text.into(), segments: steps })
     }
 
-    /// Returns whether the pattern covers this path. Does not allocate.
+    /// Returns whether the pattern matches this actor path. Does not allocate.
     pub fn covers(&self, path: &str) -> bool {
         self.covers_steps(path.split('/'))
     }

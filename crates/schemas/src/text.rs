@@ -25,7 +25,7 @@ pub fn compact(json: &str) -> String {
     json.chars().filter(is_kept).collect()
 }
 
-/// Returns the number as an integer if it has no fraction, however it was written.
+/// Returns a JSON number as an integer if it is a whole number, even if it was written as `1.0` or `1e3`.
 pub fn integer_of(number: &Number) -> Option<i128> {
     const INTEGERS: std::ops::Range<f64> = i64::MIN as f64..u64::MAX as f64;
     number.as_i128().or_else(|| {

@@ -155,7 +155,7 @@ impl ContainerAuthToken {
     }
 }
 
-/// The HTTP service that sends the requests for a role's credentials.
+/// The HTTP client that fetches temporary credentials for an IAM role.
 #[derive(Debug)]
 struct CredentialHttpClient {
     transport: Transport,

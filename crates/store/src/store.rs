@@ -1,4 +1,5 @@
-//! The operations that all kinds of store share. They validate keys, add the prefix and name the object in errors.
+//! The operations that all object store backends share. Each one validates its key, prepends the store's key prefix,
+//! and includes the object's name in errors.
 
 use crate::backend::Backend;
 use crate::directory::DirectoryBackend;

@@ -46,7 +46,7 @@ impl<R> Reply<R> {
         !self.sender.is_closed()
     }
 
-    /// Returns the size in bytes with which the request was admitted.
+    /// Returns the number of bytes that the request counts towards the actor's admission limit.
     pub fn bytes(&self) -> usize {
         self.permit.bytes()
     }

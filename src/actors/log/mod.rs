@@ -78,11 +78,11 @@ pub fn spec() -> ChildSpec {
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct Attach {
-    /// The incarnation of the raft actor that subscribes. Its successor after a restart must attach again.
+    /// The raft actor incarnation that will receive the write results. A restarted raft actor must attach again.
     pub to: InstanceAddr<RaftActor>,
 }
 
-/// The attached raft actor. The open log reports to it directly.
+/// The address of the raft actor that has sent `Attach`, if any. Write results are sent directly to this address.
 pub(super) type AttachedRaftAddr = Arc<ArcSwapOption<InstanceAddr<RaftActor>>>;
 
 /// Requests that the Raft hard state and then the entries are persisted. The reply is [`super::raft::Persisted`].
@@ -91,7 +91,7 @@ pub(super) type AttachedRaftAddr = Arc<ArcSwapOption<InstanceAddr<RaftActor>>>;
 pub struct Append {
     /// An id that is echoed in the reply.
     pub number: u64,
-    /// The new hard state, which is written first.
+    /// The new Raft hard state, if it has changed. It is written before the entries.
     pub hard_state: Option<HardState>,
     /// A snapshot that resets the log before the entries are written.
     pub install: Option<Box<SnapshotToInstall>>,
@@ -127,11 +127,12 @@ pub struct WaitAwhile {
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct AwaitSpace {
-    /// The bytes that the refused append needed.
+    /// The disk space needed by the append that was rejected because the disk was full.
     pub needed_bytes: u64,
 }
 
-/// A request from the journal actor to sync the segment, so that the journal can reuse a file.
+/// A request from the journal actor to sync the log's active segment, so that the journal can reuse the files that
+/// hold copies of this log's entries.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct SyncSegment;
@@ -154,7 +155,7 @@ pub struct SaveAndRetain {
 pub struct LogActor {
     pub(crate) env: ActorEnv<Self>,
     pub(crate) plan: Arc<LogPlan>,
-    /// The version of the configuration that the actor has adopted.
+    /// The log configuration that this actor currently uses.
     pub(crate) config: Arc<LogConfig>,
     jobs: Option<LogJobSender>,
     raft: AttachedRaftAddr,
@@ -239,13 +240,13 @@ impl LogActor {
     }
 
     pub(crate) fn send(&self, job: LogJob) {
-        // The queue is missing only after a failure, when this actor is about to stop.
+        // `jobs` is `None` only after a failure. The actor is then about to stop, so the job can be dropped.
         if let Some(jobs) = &self.jobs {
             jobs.send(job);
         }
     }
 
-    /// Stops this actor with a failure of the given disposition.
+    /// Marks the replica as not serving, and stops this actor. `disposition` tells the supervisor how to react.
     fn fail(&mut self, reason: String, disposition: Disposition, context: &mut Context<Self>) {
         self.plan.published.mark_not_serving(&reason);
         self.env.fail(reason, disposition);

@@ -41,7 +41,7 @@ pub(super) fn start(
     sender
 }
 
-/// A pool task that opens a log.
+/// A task that opens a log on a thread of the log I/O pool.
 pub(super) struct LogOpeningTask {
     thread_guard: CounterGuard,
     worker: LogWorker,
@@ -49,17 +49,17 @@ pub(super) struct LogOpeningTask {
     /// The fence token from an earlier attempt to open the log. It is kept because each instance of the log actor can
     /// obtain a token only once.
     fence: Option<FenceToken>,
-    /// The resource that the last attempt lacked.
+    /// The resource (file descriptors or disk space) that the last attempt to open the log lacked, if any.
     shortage: Option<ResourceShortage>,
 }
 
 impl LogOpeningTask {
-    /// Whether this log is opened before other logs.
+    /// Returns whether this log has priority over other logs that are waiting to be opened.
     pub fn is_urgent(&self) -> bool {
         self.worker.plan.is_urgent
     }
 
-    /// Whether the last attempt hit the limit of open files.
+    /// Returns whether the last attempt to open the log hit the limit on open files.
     pub fn is_short_of_files(&self) -> bool {
         self.shortage == Some(ResourceShortage::Files)
     }

@@ -4,7 +4,7 @@
 use duramen_api::presence::ReportVersion;
 use std::collections::BTreeMap;
 
-/// The maximum size of node metadata in memberlist.
+/// The maximum size of a node's metadata that the gossip library, `memberlist`, allows.
 pub const META_BYTES_MAX: usize = 512;
 const FORMAT: u8 = 1;
 const TEXT_BYTES_MAX: usize = 255;
@@ -23,7 +23,7 @@ pub struct GossipMetadata {
     /// The address at which clients and other nodes reach the node.
     #[prost(string, tag = "4")]
     pub rpc_addr: String,
-    /// The newest cluster protocol that the node supports.
+    /// The highest cluster protocol version that the node supports.
     #[prost(uint32, tag = "5")]
     pub protocol_max: u32,
     /// A number that increases at each start of the node.
@@ -43,10 +43,10 @@ pub struct GossipMetadata {
 /// The reason why a node's gossip metadata is ignored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum GossipMetadataError {
-    /// The bytes are not a report, or have a newer format.
+    /// The bytes are not a node's gossip metadata, or use a newer format than this binary knows.
     #[error("its format is unknown to this binary")]
     Format,
-    /// The report cannot be decoded.
+    /// The metadata has a known format, but cannot be decoded.
     #[error("it cannot be read")]
     Unreadable,
     /// The named field is empty, is too long, or has characters that are not allowed in a name or an address.
@@ -60,7 +60,7 @@ impl GossipMetadata {
         !own.is_empty() && !self.cluster_id.is_empty() && self.cluster_id != own
     }
 
-    /// Returns the log message about a node of another cluster.
+    /// Returns the message to log if this metadata belongs to a node of another cluster. `own` is the local cluster id.
     pub fn foreign_cluster_message(&self, own: &str) -> String {
         let Self { name, cluster_id, .. } = self;
         format!(

@@ -24,7 +24,7 @@ const FAILURE_RECENT: Duration = Duration::from_secs(60);
 /// takes a few bytes in a batch can take hundreds once it is decoded.
 const RECORDS_MAX: u32 = 200_000;
 
-/// The plugins of one partition.
+/// The sequence of plugins that process a partition's records before they are stored.
 #[derive(Debug)]
 pub struct Chain {
     /// All plugins of the node.
@@ -33,7 +33,7 @@ pub struct Chain {
     pub names: Vec<String>,
     /// Topic and partition.
     pub place: (TopicName, u32),
-    /// The timeout for each plugin.
+    /// The timeout of each call to a plugin.
     pub deadline: Duration,
     /// Whether an unavailable plugin is skipped, so that the records are stored without passing through it.
     pub skips: bool,

@@ -18,7 +18,7 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
 use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
 
-/// Time between SIGTERM and SIGKILL.
+/// How long a plugin's process has to exit after SIGTERM, before it is sent SIGKILL.
 const STOP_GRACE: Duration = Duration::from_secs(2);
 /// The maximum length of a logged line of plugin output, in bytes. Longer lines are split.
 const LINE_BYTES_MAX: u64 = 4096;
@@ -30,7 +30,7 @@ pub struct PluginProgram {
     pub plugin: Arc<Plugin>,
     /// The program and its arguments.
     pub command: Vec<String>,
-    /// The time within which the process must print its address.
+    /// The time within which a newly started process must print the address on which it listens.
     pub start_timeout: Duration,
     /// The logger for the output of the process.
     pub logger: Logger,
@@ -46,7 +46,7 @@ impl ProcessGroup {
 
     fn signal(&self, signal: Signal) {
         if let Some(group) = self.0 {
-            // This fails if all processes in the group have exited.
+            // The error is ignored, because sending the signal fails if all processes in the group have already exited.
             let _ = kill_process_group(group, signal);
         }
     }

@@ -1,4 +1,4 @@
-//! Reads the committed offsets of Kafka's groups for the selected topics.
+//! Reads the consumer groups' committed offsets from the source Kafka cluster, for the topics being backed up.
 
 use super::brokers::{SourceKafkaClient, SourceTopicListing, kafka_name};
 use super::earlier_copies::EarlierKafkaBackupContents;

@@ -28,7 +28,7 @@ pub(super) struct PartitionReader<'r> {
     brokers: &'r SourceKafkaClient<'r>,
     topic: &'r CopiedTopic<'r>,
     partition: usize,
-    /// The leader's address, or `None` after a failure.
+    /// The address of the broker that leads the partition, or `None` if it must be looked up again after a failure.
     leader: Option<String>,
     /// The last batch of the previous read, as the broker sent it.
     last_batch: Option<Bytes>,

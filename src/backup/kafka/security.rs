@@ -100,7 +100,7 @@ fn read(file: &Path) -> Result<Vec<u8>, String> {
 }
 
 fn login(properties: &mut Properties) -> Result<SaslCredentials, String> {
-    // The plural spelling is used by librdkafka.
+    // Also accept `sasl.mechanisms`, which is librdkafka's name for this property.
     let mechanism =
         properties.remove("sasl.mechanism").or_else(|| properties.remove("sasl.mechanisms"));
     let mechanism = mechanism.unwrap_or_default().to_uppercase();

@@ -43,17 +43,17 @@ pub struct Restored {
     pub cluster_id: String,
     /// The id of the cluster that the records came from.
     pub old_cluster_id: String,
-    /// The size of all records.
+    /// The total size of the restored records, in bytes.
     pub bytes: u64,
     /// All partitions, including internal ones.
     pub partitions: Vec<RestoredPartition>,
-    /// The topics that were not chosen.
+    /// The source's topics that were not selected for the restore.
     pub omitted_topics: Vec<TopicName>,
     /// Committed offsets that were lowered because they lay beyond their partition's end.
     pub lowered_positions: Vec<LoweredPosition>,
 }
 
-/// A partition of the new node.
+/// A restored partition and its offset range.
 #[derive(Debug, Serialize)]
 pub struct RestoredPartition {
     /// The topic name.

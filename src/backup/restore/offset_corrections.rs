@@ -44,7 +44,8 @@ impl CommittedOffsetCorrections {
         Ok(())
     }
 
-    /// Returns the records to append, and the committed offsets that they lower.
+    /// Returns the correcting records to append to the consumer groups' internal topic, and a list of the committed
+    /// offsets that those records lower.
     pub fn finish(self) -> (Vec<Record>, Vec<LoweredPosition>) {
         let now = SystemClock::new().wall();
         let mut records = Vec::new();

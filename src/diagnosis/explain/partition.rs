@@ -1,4 +1,4 @@
-//! The rules that explain a partition. The first rule that applies determines the reason.
+//! The rules with which `duramen explain` diagnoses a partition. The first rule that applies provides the diagnosis.
 
 use super::actor::{explain_state, long_handler};
 use super::group::{RaftGroupProblem, group_problem, slow_replica, spare_replicas};
@@ -11,7 +11,7 @@ use duramen_observe::Wait;
 use duramen_supervision::{Load, TreeStatus};
 use std::time::Duration;
 
-/// The duration from which a flush counts as slow.
+/// The threshold at which a disk flush is reported as slow.
 pub const SLOW_FLUSH: Duration = Duration::from_millis(100);
 /// The duration from which a single slow disk operation is reported. Shorter outliers also occur on healthy disks.
 const SINGLE_SLOW_JOB_THRESHOLD: Duration = Duration::from_secs(1);

@@ -1,4 +1,5 @@
-//! The state that a replica publishes about its old records. It outlives restarts of the replica's actors.
+//! The state of a replica's compaction, tiering and cold files, published for other threads to read. It outlives
+//! restarts of the replica's actors.
 
 use super::HistoryEvent;
 use crate::actors::log::{LogActor, LogConfig};
@@ -55,7 +56,7 @@ impl PublishedRecordLifecycleState {
         self.store.load_full()
     }
 
-    /// Returns a reader of this log and of the cold files before it.
+    /// Returns a reader that covers both `log` and the cold files, which hold the records before the log's start.
     pub fn reader<'a>(&'a self, log: &'a LogView) -> LogAndColdFileReader<'a> {
         LogAndColdFileReader { log, cold: &self.store }
     }

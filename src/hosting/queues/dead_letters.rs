@@ -20,7 +20,7 @@ pub(crate) struct DeadLetterTracker(BTreeMap<(String, usize), DeadLetterCount>);
 #[derive(Debug)]
 struct DeadLetterCount {
     count: usize,
-    /// The time at which the count last increased.
+    /// The time at which the queue's number of dead letters was last seen to increase, if any.
     increased_at: Option<Duration>,
 }
 

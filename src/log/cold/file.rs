@@ -13,7 +13,7 @@ pub(super) const EXTENSION: &str = ".cold";
 /// The maximum offset or length. Both must fit into Kafka's signed integers.
 pub(super) const NUMBER_MAX: u64 = i64::MAX as u64;
 
-/// The description of a cold file. Two files with equal descriptions have the same bytes.
+/// The metadata of a cold file, as stored in its header. Two files with equal metadata have the same bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ColdFile {
     /// The first offset that the file covers. There need not be a record at this offset.
@@ -53,7 +53,7 @@ impl ColdFile {
         name.ends_with(EXTENSION)
     }
 
-    /// The length of each value, if the file holds rows.
+    /// Returns the length of each record value in a file of fixed-length rows, or `None` for a file of record batches.
     pub fn record_bytes(&self) -> Option<u32> {
         match self.layout {
             ColdFileLayout::Batches { .. } => None,

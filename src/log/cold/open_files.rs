@@ -15,7 +15,7 @@ use std::sync::{Arc, Weak};
 /// which takes 128 KiB for a 256 MiB file.
 pub(super) const OPEN_FILES_MAX: usize = 64;
 
-/// The open files. The next candidate for closing is at the front.
+/// All cold files that this process keeps open. The next candidate for closing is at the front.
 static OPEN: Mutex<VecDeque<Weak<ColdFileHandle>>> = Mutex::new(VecDeque::new());
 
 /// A cold file that is opened on demand. All views that contain the file share this handle, and dropping the last of

@@ -27,7 +27,7 @@ pub struct ColdReader {
     path: PathBuf,
     source: ColdFileByteSource,
     file: ColdFile,
-    /// The block table. Empty for a file of rows.
+    /// The metadata of each block of record batches. Empty if the file stores fixed-length rows instead of batches.
     blocks: Vec<ColdFileBlockMetadata>,
 }
 
@@ -39,7 +39,8 @@ enum ColdFileByteSource {
 }
 
 impl ColdReader {
-    /// Returns a reader of `blocks`. `bytes` holds the file's content from `position_bytes` on.
+    /// Creates a reader for some `blocks` of a cold file that are already in memory. `bytes` holds the file's content
+    /// starting at `position_bytes`.
     pub(super) fn in_memory(
         path: PathBuf,
         file: ColdFile,
@@ -95,7 +96,7 @@ impl ColdReader {
         Ok(Self { path: path.to_owned(), source: ColdFileByteSource::Disk(handle), file, blocks })
     }
 
-    /// Returns the description in the file's header.
+    /// Returns the metadata from the cold file's header, such as its offset range and size.
     pub fn file(&self) -> &ColdFile {
         &self.file
     }

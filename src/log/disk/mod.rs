@@ -96,7 +96,7 @@ pub trait Map: Send + Sync + fmt::Debug + 'static {
     fn is_empty(&self) -> bool {
         self.len() == 0
     }
-    /// Copies `target.len()` bytes from `at`.
+    /// Fills `target` with the mapped bytes that start at byte position `at`.
     fn load(&self, at: usize, target: &mut [u8]);
     /// Copies `source` into the mapping at position `at`. Readers must not read that range until the writer has
     /// published it.

@@ -35,7 +35,7 @@ impl DiskWriteStallTracker {
     }
 }
 
-/// Counts a call as pending until it returns or panics.
+/// A guard that counts a disk write or sync as pending until that call returns or panics.
 struct PendingDiskCallGuard<'a> {
     writes: &'a DiskWriteStallTracker,
     round: u64,

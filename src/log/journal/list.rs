@@ -9,13 +9,13 @@ use std::path::{Path, PathBuf};
 
 const MAGIC: [u8; 4] = *b"DRjl";
 const VERSION: u32 = 1;
-/// The value stored instead of the length of a file that is still being written.
+/// The placeholder that the list stores as the length of a journal file that is still being written.
 const OPEN: u64 = u64::MAX;
 
 /// An entry of the `JOURNAL` list, which describes one use of a reusable journal file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct JournalFileListEntry {
-    /// The number in the file's name.
+    /// The number that identifies the journal file: `N` in its name, `N.journal`.
     pub slot: usize,
     /// A value that changes each time the file is reused, so that leftover data is not mistaken for current data.
     pub salt: u64,
@@ -69,7 +69,7 @@ impl JournalFileList {
         stable::write(disk, &Self::path(data_dir), MAGIC, VERSION, &self.encode())
     }
 
-    /// Reads the list. Returns `None` if the file does not exist.
+    /// Reads the list of journal files from the `JOURNAL` file. Returns `None` if that file does not exist.
     pub fn read(disk: &dyn Disk, data_dir: &Path) -> Result<Option<Self>, LogError> {
         let path = Self::path(data_dir);
         stable::read_optional(disk, &path, MAGIC, VERSION, |_, content| {

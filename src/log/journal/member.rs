@@ -14,10 +14,10 @@ use std::sync::atomic::Ordering;
 const CUTS_NAME: &str = "cuts";
 const CUTS_MAGIC: [u8; 4] = *b"DRct";
 const CUTS_VERSION: u32 = 1;
-/// The number of entries that are replayed with one write.
+/// The maximum number of entries per write when recovery replays entries from the journal into the log.
 const REPLAYED_AT_ONCE: usize = 64;
 
-/// A log's membership in a journal.
+/// One log's handle to the node's shared journal. It tracks the last entry that the log has copied there.
 #[derive(Debug)]
 pub(in crate::log) struct PerLogJournalHandle {
     journal: Arc<Journal>,
@@ -36,7 +36,8 @@ impl PerLogJournalHandle {
         }
     }
 
-    /// The last entry that is durable in the journal.
+    /// Returns the index of the last entry copied to the journal, or `None` if the journal has not synced it yet or the
+    /// segment has been synced since.
     fn last_durable_index(&self) -> Option<RaftIndex> {
         let (index, ticket) = self.staged.as_ref()?;
         ticket.load(Ordering::Acquire).then_some(*index)
@@ -128,7 +129,7 @@ impl Log {
         self.journal_membership.as_ref().is_some_and(|member| member.staged.is_some())
     }
 
-    /// As [`Log::sync`], but without a disk call if the log [is covered](Log::is_covered).
+    /// Like [`Log::sync`], but skips the fsync if the entries are [already durable in the journal](Log::is_covered).
     ///
     /// # Errors
     /// As [`Log::sync`].

@@ -38,7 +38,7 @@ pub struct LogKey {
 }
 
 impl LogKey {
-    /// The key of a replica's log.
+    /// Creates the key that identifies a replica's log in the journal.
     pub fn new(group: GroupId, replica: ReplicaId) -> Self {
         Self { group: group.raw(), replica: replica.raw() }
     }

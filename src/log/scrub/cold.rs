@@ -13,7 +13,7 @@ pub(super) struct ColdFileIntegrityCheck {
     store: Arc<ColdStore>,
     file: ColdFile,
     reader: Option<ColdReader>,
-    /// The records before this offset are intact.
+    /// The offset at which the check continues. All records before it were found intact.
     pub next: Offset,
 }
 

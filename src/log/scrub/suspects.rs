@@ -23,7 +23,7 @@ struct SuspectFileQueue {
     waker: Option<Waker>,
 }
 
-/// The sink to which the readers of one replica report damage. It does nothing until it is connected.
+/// The handle through which one replica's readers report damaged files. Reports are dropped until `connect` is called.
 #[derive(Debug, Default)]
 pub struct DamageSink(OnceLock<Arc<SuspectFiles>>);
 
@@ -48,7 +48,7 @@ impl DamageSink {
         self.0.get_or_init(|| Arc::clone(suspects));
     }
 
-    /// Connects `other` to the same set of suspects as this sink.
+    /// Makes `other` report damaged files to the same `SuspectFiles` as `self`.
     pub fn share(&self, other: &Self) {
         if let Some(suspects) = self.0.get() {
             other.connect(suspects);
@@ -62,7 +62,7 @@ impl DamageSink {
         }
     }
 
-    /// Requests a check of a file.
+    /// Queues a possibly damaged file for an integrity check.
     pub fn suspect(&self, file: PathBuf) {
         let Some(suspects) = self.0.get() else { return };
         let mut waiting = suspects.0.lock();

@@ -227,7 +227,7 @@ impl JournalTestHarness {
         Ok(())
     }
 
-    /// Returns the machine after a power cut, once its logs have been checked.
+    /// Simulates a power cut, checks the recovered logs, and returns a harness for the recovered state.
     fn after_crash(&self, seed: u64, mode: CrashMode) -> Result<Self, String> {
         let disk = self.disk.after_crash(seed, mode);
         let mut next = Self::start(&disk, self.expected.clone()).map_err(|it| it.to_string())?;

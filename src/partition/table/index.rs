@@ -68,11 +68,11 @@ pub fn keyed_records(batches: &Bytes, from: Offset) -> Result<Vec<KeyedRecord>, 
 /// The result of looking up a key in the index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KeyLookupResult {
-    /// The offset of the key's value, or `None` if there is no such key.
+    /// The offset of the record with the key's current value, or `None` if the key is absent or deleted.
     Known(Option<Offset>),
-    /// A transaction has written the key at or after the stable offset.
+    /// The key's value is not known yet, because a transaction has written it at or after the last stable offset.
     InTransaction,
-    /// The index has not read far enough.
+    /// The index has not yet reached the minimum offset that the lookup requires.
     Behind,
 }
 
@@ -94,7 +94,7 @@ pub struct KeyIndex {
 }
 
 impl KeyIndex {
-    /// Returns the offset up to which a section has been indexed.
+    /// Returns the offset up to which the stable or the unstable section of the index has been built.
     pub fn end_of(&self, section: StableOrUnstableRecords) -> Offset {
         match section {
             StableOrUnstableRecords::Stable => self.stable_end,
@@ -102,7 +102,7 @@ impl KeyIndex {
         }
     }
 
-    /// Adds the next records of a section. [`KeyIndex::advance`] must be called afterwards.
+    /// Adds records to the stable or the unstable section of the index. Call [`KeyIndex::advance`] afterwards.
     pub fn add(&mut self, section: StableOrUnstableRecords, records: &[KeyedRecord]) {
         if section == StableOrUnstableRecords::Unstable {
             return self.unstable.extend(records.iter().map(|record| (record.key, *record)));

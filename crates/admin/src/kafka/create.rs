@@ -1,4 +1,4 @@
-//! Requests that create topics and partitions. Any node accepts them.
+//! Handles Kafka's `CreateTopics` and `CreatePartitions` requests. Any node accepts them.
 
 use super::configs::{ConfigEdit, TopicSettingsWithDefaults};
 use super::topics::{
@@ -26,7 +26,7 @@ use kafka_protocol::protocol::StrBytes;
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
-/// The partition count or replication factor that selects the node's default.
+/// The value that a client sends as the partition count or replication factor to request the node's default.
 const DEFAULT: i32 = -1;
 
 /// The partitions and replicas that a client requests.

@@ -85,7 +85,7 @@ pub enum ConsumerGroupRequest {
 pub struct ConsumerHeartbeat {
     /// The member id that the client chose. If it is empty when the member joins, the coordinator generates an id.
     pub member: String,
-    /// The epoch from the last response, or [`JOINS`], [`LEAVES`] or [`PAUSES`].
+    /// The member epoch from the last heartbeat response, or a special value: [`JOINS`], [`LEAVES`] or [`PAUSES`].
     pub epoch: i32,
     /// See [`GroupMemberIdentity::instance`].
     pub instance: Option<String>,
@@ -124,7 +124,7 @@ pub enum ConsumerGroupResponse {
 pub struct MemberHeartbeatResponse {
     /// The member's id.
     pub member: String,
-    /// The epoch for the member's next requests.
+    /// The member epoch that the member must send in its next requests.
     pub epoch: i32,
     /// The time until the member should send its next heartbeat.
     pub interval: Duration,

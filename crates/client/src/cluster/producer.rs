@@ -180,7 +180,7 @@ impl ClusterProducer {
         Ok(Receipt(receipt))
     }
 
-    /// The number of partitions to choose from.
+    /// Returns the topic's partition count, or 1 if the count is unknown.
     async fn partitions(&self) -> u32 {
         self.cluster.partitions(&self.topic).await.unwrap_or(1).max(1)
     }

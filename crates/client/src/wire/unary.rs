@@ -21,7 +21,7 @@ use tonic::{GrpcMethod, Request, Response, Status};
 /// A message of any type that is about to be sent.
 pub struct OutgoingMessage(Box<dyn EncodeMessage>);
 
-/// The part of [`Message`] that sending needs, as a trait object.
+/// The encoding half of [`Message`], in a form that can be used as a trait object.
 trait EncodeMessage: Send + Sync {
     fn encode_into(&self, buffer: &mut EncodeBuf<'_>);
 }

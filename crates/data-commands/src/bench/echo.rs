@@ -90,7 +90,8 @@ impl Log for EchoLogService {
     }
 }
 
-/// Serves on a free port until it is killed. Prints its address on the first line of standard output.
+/// Runs the echo server on a free port until the process is killed. Prints the server's address as the first line of
+/// standard output.
 pub async fn serve() -> Result<(), BenchError> {
     let listening = BenchError::io("the echo server cannot listen");
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.map_err(listening)?;

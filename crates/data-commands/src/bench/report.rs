@@ -24,7 +24,7 @@ pub struct MedianAndRange {
 }
 
 impl MedianAndRange {
-    /// Summarises the values, or returns `None` if no run has the metric.
+    /// Computes the median and range of one metric's values. Returns `None` if no run has a finite value.
     pub fn of(figures: impl Iterator<Item = f64>) -> Option<Self> {
         let mut sorted: Vec<f64> = figures.filter(|figure| figure.is_finite()).collect();
         sorted.sort_unstable_by(f64::total_cmp);
@@ -61,7 +61,7 @@ impl BenchReportRow {
         self.figure(|run| latency_us(&run.node, quantile))
     }
 
-    /// The cluster's results under the same load, and their ratios to the single node.
+    /// Returns the report columns for this case when run against a cluster, including ratios to a single node.
     fn cluster_figures(&self) -> MetricColumns {
         let of = |figure: fn(&BenchRunResult, &LoadStatsAndResourceUsage) -> Option<f64>| {
             self.figure(|run| figure(run, run.cluster.as_ref()?))

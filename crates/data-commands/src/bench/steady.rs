@@ -34,7 +34,7 @@ const CALLS_MAX: usize = 900;
 /// calls that a node allows each connection even then.
 const FETCHES_PER_CONNECTION: (usize, usize) = (100, 8);
 
-/// The parameters of a steady load.
+/// The options of a benchmark load that produces records at a constant rate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SteadyLoadOptions {
     /// The number of records per second.

@@ -19,7 +19,7 @@ pub async fn has_key_schema(cluster: &ClusterClient, topic: &str) -> bool {
     matches!(response, Ok(Ok(response)) if response.status == 200)
 }
 
-/// Explains why a key that is given as text matches no encoded key.
+/// Returns a hint that a plain-text key may not match, because the topic's keys are probably encoded with a schema.
 pub fn cause(topic: &str) -> String {
     format!(
         "the subject {topic}-key exists, so the topic's keys are probably encoded with a schema, \

@@ -119,7 +119,7 @@ pub struct ProduceArgs {
     schemas: SchemaArgs,
 }
 
-/// The choice of partition for the records.
+/// The way in which `duramen produce` chooses each record's partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum PartitionArg {
     Number(u32),
@@ -127,7 +127,7 @@ enum PartitionArg {
     Key,
     /// Round-robin over all partitions.
     Any,
-    /// The partition that an exported record names.
+    /// Each record goes to the partition given in its own input line (`--input records`).
     FromRecord,
 }
 
@@ -190,7 +190,7 @@ fn positive_duration(text: &str) -> Result<Duration, String> {
     if time.is_zero() { Err("expected a time above zero, such as 30s".into()) } else { Ok(time) }
 }
 
-/// Appends all lines or values.
+/// Runs `duramen produce`, which appends the input lines or the value arguments to a topic.
 pub fn run(mut args: ProduceArgs) -> Result<(), Failure> {
     let named_format = args.format.format();
     if args.schemas.encode && args.values.is_empty() && args.key_separator.is_none() {

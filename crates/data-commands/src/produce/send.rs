@@ -33,7 +33,7 @@ pub struct ProduceCommandState {
 }
 
 impl ProduceCommandState {
-    /// Sends all batches. Afterwards `ledger` shows what was acknowledged, even if this method fails.
+    /// Sends all batches. Afterwards `tracker` shows which were acknowledged, even if this method fails.
     pub async fn run(
         &mut self,
         producer: &mut ClusterProducer,

@@ -117,7 +117,7 @@ impl Resolver {
         packet
     }
 
-    /// Checks the client's query quota. Loopback clients are exempt.
+    /// Returns whether the client is within its quota of DNS queries. Loopback clients are exempt.
     fn admits(&self, client: IpAddr) -> bool {
         if client.to_canonical().is_loopback() {
             return true;

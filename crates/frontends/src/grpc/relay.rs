@@ -118,7 +118,8 @@ impl GrpcCallForwarder {
     }
 }
 
-/// Sends a client's call with this node's headers in place of the client's.
+/// Relays a client's call to another node over `channel`. The client's headers, except for its message size limit,
+/// are replaced with the metadata of `marked`.
 async fn send(
     channel: Channel,
     marked: tonic::Request<Request<Bytes>>,

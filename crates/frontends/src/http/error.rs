@@ -19,7 +19,7 @@ use tonic::Code;
 /// The text that is recorded for the operator when a client sends an invalid request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum InvalidRequestLogText {
-    /// The error message is recorded.
+    /// The operator sees the same error message that the client receives.
     Message,
     /// This text is recorded instead of the error message. The message quotes the request's data, which must not appear
     /// in the node's logs.

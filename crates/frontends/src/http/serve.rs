@@ -55,9 +55,9 @@ pub struct HttpLimits {
     /// The maximum number of open connections. At the limit, an idle connection is closed to make room, or else the new
     /// one is refused.
     pub connections_max: usize,
-    /// The number of additional connections on which queue workers may wait.
+    /// The number of connections allowed beyond `connections_max` for queue workers that wait for messages.
     pub workers_max: usize,
-    /// The memory budget shared by incomplete requests.
+    /// The memory budget shared by all request bodies that are still being received.
     pub request_budget: BodyMemoryBudget,
     /// The largest request body.
     pub body_bytes_max: usize,
@@ -203,7 +203,7 @@ impl HttpFrontend {
     }
 }
 
-/// An accepted connection, with the metrics that count its bytes.
+/// A client's connection to the HTTP port, with the metrics that count its traffic.
 struct AcceptedHttpConnection {
     stream: MaybeTlsStream,
     metrics: Arc<ProtocolMetrics>,

@@ -38,7 +38,7 @@ impl FatalRequestError {
     }
 }
 
-/// Reads fields. Every length is checked against the remaining input before anything is allocated.
+/// A reader for the fields of a Kafka message. It checks each length against the remaining input before allocating.
 #[derive(Debug, Clone)]
 pub struct KafkaFieldReader {
     rest: Bytes,
@@ -101,7 +101,8 @@ impl KafkaFieldReader {
         Err(FatalRequestError::Invalid("a varint is not terminated".into()))
     }
 
-    /// Reads a length, using `plain` if the message is not flexible. Returns `None` for null.
+    /// Reads a length prefix: a varint in flexible versions, and otherwise the fixed-width integer that `plain` reads.
+    /// Returns `None` for a null field.
     fn length(
         &mut self,
         plain: impl FnOnce(&mut Self) -> Result<i32, FatalRequestError>,
@@ -164,7 +165,7 @@ impl KafkaFieldReader {
     }
 }
 
-/// Writes fields. Records are kept as separate buffers rather than copied, unless they are small.
+/// A writer for the fields of a Kafka message. To avoid copies, it keeps all but small record data in separate buffers.
 #[derive(Debug)]
 pub struct KafkaFieldWriter {
     parts: Vec<Bytes>,

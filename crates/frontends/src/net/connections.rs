@@ -23,11 +23,11 @@ pub struct ConnectionActivityTracker(Arc<ConnectionActivity>);
 #[derive(Debug)]
 struct ConnectionActivity {
     clock: Arc<dyn Clock>,
-    /// The number of open calls.
+    /// The number of calls in progress on the connection.
     open: AtomicUsize,
     /// The total number of calls begun.
     calls_started: AtomicU64,
-    /// The number of open authorized calls.
+    /// The number of calls in progress that have passed authorization.
     authorized: AtomicUsize,
     /// The monotonic time in milliseconds at which an authorized call last began, ended or sent data. 0 before the
     /// first one.
@@ -36,7 +36,7 @@ struct ConnectionActivity {
 }
 
 impl ConnectionActivityTracker {
-    /// Creates the slot of a new connection.
+    /// Creates the activity tracker for a new connection.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
         let (open, authorized) = Default::default();
         let (begun, used_ms, is_closed) = Default::default();
@@ -85,7 +85,7 @@ impl ConnectionActivityTracker {
 }
 
 impl Default for ConnectionActivityTracker {
-    /// Returns a slot for a request that has no connection.
+    /// Returns a standalone tracker, for a request that does not belong to a connection.
     fn default() -> Self {
         Self::new(Arc::new(SystemClock::new()))
     }
@@ -145,7 +145,7 @@ pub(super) enum ConnectionSlotKind {
     Reserved,
 }
 
-/// The connections of a port.
+/// The open connections of one listening port, tracked to enforce its connection limit.
 pub(super) struct ConnectionTable {
     limit: usize,
     reserved: usize,
@@ -178,8 +178,8 @@ impl ConnectionTable {
         Self { limit, reserved, open: Vec::new(), evicted: None, counters, clock, logger }
     }
 
-    /// Finds room for one more connection. Returns its class and whether another connection was evicted for it, or
-    /// `None` if it must be refused.
+    /// Finds room for one more connection. Returns the kind of slot that it gets and whether another connection was
+    /// evicted for it, or `None` if it must be refused.
     pub fn make_room(&mut self) -> Option<(ConnectionSlotKind, bool)> {
         self.open.retain(|entry| !entry.slot.is_closed());
         for (class, limit) in [
@@ -207,7 +207,7 @@ impl ConnectionTable {
         if !has_files && class == ConnectionSlotKind::Ordinary {
             counters.short_of_files.one();
             let short = counters.short_of_files.get();
-            // Log only at powers of two, so that a flood of connections does not flood the log.
+            // Log only when the count reaches a power of two, so that a flood of connections does not flood the log.
             if short.is_power_of_two() {
                 warn!(self.logger, "the process is close to its open file limit: new connections \
                      close idle ones, or are refused";
@@ -286,7 +286,7 @@ mod tests {
     use duramen_guards::{OpenFiles, Usage as FileUsage};
     use duramen_model::ManualClock;
 
-    /// A port that serves nothing, with two connections reserved beyond its limit.
+    /// A connection table for tests, with two reserved slots beyond its limit.
     struct ConnectionTableFixture {
         table: ConnectionTable,
         counters: Arc<ConnectionCounters>,

@@ -26,7 +26,7 @@ const IN_FLIGHT_KIB_MAX: usize = 64 << 10;
 const REQUEST_KIB_MIN: u32 = 16;
 /// The maximum number of outstanding requests to one node.
 const OUTSTANDING_MAX: usize = 256;
-/// A connection without requests is closed after this time.
+/// The idle time after which a forwarding connection to a leader is closed.
 const IDLE_MAX: Duration = Duration::from_secs(30);
 /// How long a leader may leave all forwarded requests without a response before its connection is closed, even if it
 /// still responds to pings. Closing the connection frees in-flight capacity for requests to other leaders.
@@ -48,14 +48,14 @@ struct ForwarderState {
     links: PeerConnectionPool,
 }
 
-/// The stream of requests to a node.
+/// The stream over which this node forwards produce requests to one leader node.
 #[derive(Debug)]
 struct ProduceStreamToLeader {
     address: String,
     jobs: mpsc::UnboundedSender<QueuedForwardRequest>,
 }
 
-/// A request that waits to be sent.
+/// A produce request that is waiting to be forwarded to its partition's leader.
 #[derive(Debug)]
 struct QueuedForwardRequest {
     request: pb::ProduceRequest,

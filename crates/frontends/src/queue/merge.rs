@@ -42,7 +42,7 @@ type DequeueResult = Result<Vec<pb::DeliveredMessage>, Refusal>;
 pub struct CrossShardDequeueState {
     seed_counter: AtomicU64,
     pub(super) slow_shards: Mutex<SlowShardTracker>,
-    /// The wait lists, by namespace id and queue name.
+    /// The dequeue requests that are waiting for messages, by namespace id and queue name.
     wait_lists: Mutex<HashMap<(u32, String), Weak<DequeueWaiters>>>,
 }
 

@@ -213,7 +213,7 @@ impl Refusal {
         &self.message
     }
 
-    /// Whether the client lacks the permission.
+    /// Returns whether the request was rejected because the client lacks a permission.
     pub fn is_denied(&self) -> bool {
         self.reason == DENIED
     }

@@ -41,13 +41,13 @@ impl TlsError {
 /// The paths of the certificate, key, CA and revocation files of a node or a client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlsFiles {
-    /// The trusted CAs, one or several.
+    /// The file with the certificates of one or more trusted CAs.
     pub ca: PathBuf,
-    /// The local certificate, followed by its intermediate certificates.
+    /// The file with this node's or client's own certificate, followed by its intermediate certificates.
     pub cert: PathBuf,
     /// The certificate's private key.
     pub key: PathBuf,
-    /// The revocation lists, if any.
+    /// The file with the certificate revocation lists, if any.
     pub crl: Option<PathBuf>,
     /// Whether the file of revocation lists must exist. If false, the lists take effect once the file appears.
     pub crl_required: bool,

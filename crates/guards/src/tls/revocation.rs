@@ -1,5 +1,5 @@
-//! Sets of revocation lists. A list is matched to its CA by issuer name, and each CA's list with the highest number
-//! applies.
+//! Handles sets of certificate revocation lists (CRLs). A CRL is matched to its CA by issuer name. If a CA has several
+//! CRLs, the one with the highest CRL number applies.
 
 use super::credentials::parse_pem_sections;
 use super::describe::{describe, revoked_in};
@@ -12,7 +12,7 @@ use std::path::Path;
 /// A certificate revocation list.
 pub(super) type Crl = CertificateRevocationListDer<'static>;
 
-/// Parses the lists of a PEM file, and returns them newest first.
+/// Parses the certificate revocation lists in a PEM file, and returns them newest first.
 pub(super) fn parse(file: (&Path, &[u8])) -> Result<Vec<Crl>, TlsError> {
     parse_pem_sections(file, "a list of revoked certificates").map(newest_first)
 }
@@ -49,12 +49,12 @@ pub(super) fn not_superseded(earlier: &[Crl], current: &[Crl]) -> Vec<Crl> {
     earlier.iter().filter(|old| !is_superseded(old)).cloned().collect()
 }
 
-/// The names of these CAs.
+/// Returns the subject names of these CA certificates, skipping any that cannot be parsed.
 pub(super) fn subjects(authorities: &[CertificateDer<'_>]) -> BTreeSet<String> {
     authorities.iter().filter_map(|ca| Some(describe(ca).ok()?.subject)).collect()
 }
 
-/// The names of the CAs that signed these lists.
+/// Returns the names of the CAs that issued these revocation lists.
 pub(super) fn issuers(crls: &[Crl]) -> BTreeSet<String> {
     crls.iter().map(issuer).collect()
 }

@@ -140,7 +140,7 @@ pub fn check_node_report(node: &NodeReport) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// Checks that a node supports the cluster's protocol.
+/// Checks that the range of protocol versions that a node supports includes the cluster's version, `cluster`.
 pub fn check_node_protocol(node: &NodeReport, cluster: u32) -> Result<(), Rejection> {
     let NodeReport { name, protocol_min: min, protocol_max: max, version, .. } = node;
     if (*min..=*max).contains(&cluster) {

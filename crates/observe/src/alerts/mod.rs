@@ -88,7 +88,7 @@ pub struct Alert {
     pub ended: Option<Timestamp>,
     /// The human-readable name of the client or follower that causes the alert, if known.
     pub client: Option<String>,
-    /// A description of the node's reaction, or an empty string if there is none.
+    /// A description of what the node did automatically in response to the alert, or an empty string if nothing.
     pub reaction: String,
 }
 
@@ -99,7 +99,7 @@ pub struct Alerts {
     pub active: BTreeMap<Cause, Alert>,
     /// The resolved alerts, newest first.
     resolved: VecDeque<Alert>,
-    /// The alerts that are active while a condition holds.
+    /// The alerts for conditions that are always a problem, as opposed to deviations from a learned baseline.
     pub services: ServiceAlerts,
 }
 
@@ -146,7 +146,7 @@ impl Alerts {
         self.active.values().chain(&self.resolved).cloned().collect()
     }
 
-    /// Adds the number of active alerts to a snapshot.
+    /// Adds the number of active alerts of each kind to a metrics snapshot.
     pub fn read(&self, snapshot: &mut Snapshot) {
         for kind in kinds::ALL {
             let learned = self.active.keys().filter(|cause| cause.kind() == kind.name).count();

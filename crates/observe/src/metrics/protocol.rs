@@ -18,7 +18,7 @@ pub struct Protocol {
 }
 
 impl Protocol {
-    /// The index of the method with this label.
+    /// Returns the index of the method whose metric label is `label`, or of the final catch-all entry if there is none.
     pub fn method(&self, label: &str) -> usize {
         self.index(|(name, _)| *name == label)
     }
@@ -125,7 +125,8 @@ impl ProtocolMetrics {
 pub struct LabeledCounters(Mutex<BTreeMap<[&'static str; 3], u64>>);
 
 impl LabeledCounters {
-    /// Increments a count. `label` is empty if the metric has only the label `protocol`.
+    /// Increments the counter for this metric, protocol and label value. Pass an empty `label` if the metric has no
+    /// label besides `protocol`.
     pub fn increment(&self, family: &'static Family, protocol: &Protocol, label: &'static str) {
         *self.counts().entry([family.name, protocol.name, label]).or_default() += 1;
     }

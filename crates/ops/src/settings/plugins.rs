@@ -61,7 +61,7 @@ impl Value for CommandLine {
 /// What happens to produced records while a plugin that should process them is unavailable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WhenUnavailable {
-    /// The producer gets an error that it can retry.
+    /// The records are rejected, and the producer gets a retriable error.
     Reject,
     /// The unavailable plugin is skipped, and the records are stored anyway.
     Skip,

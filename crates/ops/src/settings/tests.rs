@@ -320,7 +320,8 @@ fn yaml(text: &str) -> SettingSources {
     SettingSources { file: Some(("node.yaml".into(), text.into())), ..SettingSources::default() }
 }
 
-/// These inputs would overflow the stack without the limit, because dropping a document recurses into each level.
+/// Without the limit on nesting depth, these inputs would overflow the stack, because a parsed YAML document is
+/// dropped recursively.
 #[test]
 fn yaml_that_is_nested_without_end_is_refused() {
     for text in ["- ".repeat(20_000), "? ".repeat(20_000), format!("a:\n{}b: 1", " ".repeat(101))] {

@@ -35,12 +35,12 @@ const BATCH_WAIT: Duration = Duration::from_millis(200);
 /// The timeout of one export.
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The export destinations, and the name of this instance.
+/// The options for exporting metrics and traces: where they are sent, and the name that identifies this process.
 #[derive(Debug, Clone)]
 pub struct TelemetryOptions {
     /// The address of an OTLP collector, as `http://host:port`.
     pub otlp_endpoint: Option<String>,
-    /// A directory for debug files; created if it does not exist.
+    /// A directory in which metrics and traces are written to files for debugging. It is created if necessary.
     pub debug_dir: Option<PathBuf>,
     /// Time between two exports of all metrics.
     pub metrics_interval: Duration,
@@ -76,7 +76,7 @@ pub enum TelemetryError {
     },
 }
 
-/// A running exporter. Dropping it stops the exporter without waiting.
+/// A handle to the thread that exports metrics and traces. Dropping the handle stops the thread without waiting.
 pub struct Telemetry {
     spans: Arc<SpanQueue>,
     metrics_source: Arc<OnceLock<Arc<dyn MetricsSource>>>,

@@ -1,5 +1,5 @@
-//! Checks whether a reader's Protobuf file can read the records of a writer's. Fields are matched by number, messages
-//! by name.
+//! Checks whether records written with one Protobuf schema (the writer's) can be read with another (the reader's).
+//! Fields are matched by number, and messages by name.
 
 use super::ProtobufSchema;
 use super::print::{real_oneof, type_name};

@@ -9,7 +9,7 @@ use prost::encoding::{decode_varint, encode_varint};
 use prost_reflect::{DynamicMessage, FileDescriptor, MessageDescriptor, Value};
 use std::collections::BTreeSet;
 
-/// The rule for which map entries occupy a message index.
+/// The rule for whether map entry types are counted when nested messages are numbered. Serializers differ in this.
 #[derive(Debug, Clone, Copy)]
 pub enum MapEntryIndexingRule {
     /// Only map entries that the source declares as explicit messages take an index. This is Confluent's rule.
@@ -32,7 +32,7 @@ impl MessageIndexes {
         Self { file, implicit_entries }
     }
 
-    /// Returns the nested messages that take an index, in order.
+    /// Returns the nested message types that are assigned a message index, in index order.
     fn children<'a>(
         &'a self,
         parent: &'a MessageDescriptor,
@@ -63,7 +63,7 @@ impl MessageIndexes {
         Some((message, body))
     }
 
-    /// Writes the indexes of one of the file's messages.
+    /// Writes the path of message indexes that identifies the type `message` within its Protobuf file.
     pub fn write(&self, message: &MessageDescriptor, output: &mut Vec<u8>) {
         let mut indexes = Vec::new();
         let mut current = message.clone();

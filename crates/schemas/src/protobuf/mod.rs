@@ -55,7 +55,7 @@ pub fn parse(source: &str, imports: &[Import]) -> Result<Schema, Error> {
     let root = source::parse(ROOT, source).map_err(convert_compiler_error)?;
     let implicit_entries = map_entries::implicit(root.file_descriptor_proto());
     let file = compile(root, imports)?;
-    // The size includes the built-in imports.
+    // Measure the compiled schema together with all files that it imports, including the built-in ones.
     let bytes = file.parent_pool().file_descriptor_protos().map(Message::encoded_len).sum();
     let canonical = print::canonical(&file);
     let indexes = MessageIndexes::new(file.clone(), implicit_entries);

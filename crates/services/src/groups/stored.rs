@@ -16,9 +16,9 @@ use std::time::Duration;
 const GROUP: u8 = 1;
 const OFFSET: u8 = 2;
 const MEMBER: u8 = 4;
-/// The version of group records, and of offset records without a topic id.
+/// The format version of group records, and of committed-offset records without a topic id.
 const VERSION: u8 = 1;
-/// The version of offset records with a topic id.
+/// The format version of committed-offset records that include a topic id.
 const VERSION_WITH_TOPIC_ID: u8 = 2;
 
 /// The error for a record that was written by a newer release, or is damaged.
@@ -37,7 +37,7 @@ impl From<FromUtf8Error> for UnreadableGroupRecord {
     }
 }
 
-/// The decoded key of a record.
+/// The decoded key of a record in the group coordinator's internal topic. It says what the record's value holds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum GroupRecordKey {
     /// A group's generation and members.
@@ -228,7 +228,7 @@ impl RecordValueReader {
         })
     }
 
-    /// Returns `read` if the whole value has been consumed, and an error otherwise.
+    /// Finishes decoding, and returns the decoded result `read`. Fails if the record's value has unread bytes left.
     pub fn end<T>(self, read: T) -> Result<T, UnreadableGroupRecord> {
         if self.0.is_empty() { Ok(read) } else { Err(UnreadableGroupRecord) }
     }

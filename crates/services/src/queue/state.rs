@@ -189,7 +189,7 @@ impl ShardMessages {
         self.add_to_indexes(at);
     }
 
-    /// Counts a delivery attempt or, if `counts` is false, undoes one.
+    /// Increments a message's count of delivery attempts, or decrements it if `counts` is false.
     pub fn count_attempt(&mut self, at: u32, counts: bool) {
         let attempts = &mut self.messages[at as usize].attempts;
         *attempts = if counts { attempts.saturating_add(1) } else { attempts.saturating_sub(1) };
@@ -333,12 +333,12 @@ impl ShardMessages {
         offer
     }
 
-    /// Returns the approximate number of ready messages in this message's lane.
+    /// Returns the approximate number of ready messages with the same queue and fairness key as the message at `at`.
     pub fn backlog(&self, at: u32) -> usize {
         self.lanes[self.get(at).lane as usize].ready.len()
     }
 
-    /// Returns the next message whose timer is due at `now`, if any.
+    /// Returns the slab index of the next message whose delay, lease or lifetime has expired by `now`, if any.
     pub fn next_due(&self, now: i64) -> Option<u32> {
         self.timers.first().filter(|(due, _)| *due <= now).map(|(_, at)| *at)
     }
@@ -370,7 +370,7 @@ impl ShardMessages {
         self.get(at).size.bytes() + self.failures.response_bytes(at)
     }
 
-    /// Returns the timers from `first` on, each as its time and its message's index.
+    /// Iterates over the message timers in order, starting at `first`. Each is a due time and a message's slab index.
     pub fn timers_from(&self, first: (i64, u32)) -> impl Iterator<Item = (i64, u32)> {
         self.timers.range(first..).copied()
     }
@@ -423,7 +423,7 @@ impl ShardMessages {
         next
     }
 
-    /// Returns an exclusive upper bound on all message indexes.
+    /// Returns an exclusive upper bound on the slab indexes of all messages.
     pub fn index_bound(&self) -> usize {
         self.messages.capacity()
     }
@@ -479,7 +479,8 @@ impl ShardMessages {
         queue.counts[message.state as usize] += 1;
         if message.state == State::Ready {
             lane.ready.push(Reverse(ReadyMessageHeapEntry { rank: message.rank(), at }));
-            // Only deliveries pop entries, and a follower delivers nothing, so stale entries must be pruned here.
+            // Prune stale entries from the heap of ready messages. Only deliveries pop them otherwise, and a
+            // follower delivers nothing.
             if lane.ready.len() > 2 * lane.messages + STALE_MAX {
                 let messages = &self.messages;
                 let number = message.lane;
@@ -491,7 +492,7 @@ impl ShardMessages {
         }
     }
 
-    /// The opposite of [`ShardMessages::add_to_indexes`]. The lane stays, even if it is empty.
+    /// Undoes [`ShardMessages::add_to_indexes`]. The subqueue of the message's fairness key is kept, even if empty.
     fn remove_from_indexes(&mut self, at: u32) {
         let message = &self.messages[at as usize];
         if let Some(due) = message.due() {

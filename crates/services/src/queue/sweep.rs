@@ -11,7 +11,7 @@ use duramen_model::released_texts::{HAS_LEASED_MESSAGE, MESSAGE};
 /// may pass many messages that belong to other queues.
 const STEP_INDEXES_MAX: usize = 200_000;
 
-/// The point at which a purge or redrive continues. The default is the beginning.
+/// The position at which the next step of a purge or redrive resumes scanning messages. The default is the start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct PurgeOrRedriveCursor {
     /// The leader that issued the cursor. The cursor is valid only on that leader, because slab indexes differ between
@@ -70,7 +70,7 @@ impl QueueShard {
         )
     }
 
-    /// Removes one message, or redrives one dead letter.
+    /// Applies `sweep` to a single message: a purge deletes it, and a redrive returns a dead letter to its queue.
     pub(super) fn sweep_message(
         &mut self,
         message: &MessageRef,

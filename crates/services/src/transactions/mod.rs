@@ -44,7 +44,7 @@ pub const SERVICE: &str = duramen_metadata::cluster::TRANSACTIONS_SERVICE;
 /// The idle time after which a transactional id expires when the coordinator is filling up. It applies instead of
 /// [`IDLE_MAX`] while more than half of [`IDS_MAX`] ids are in use.
 const CROWDED_IDLE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
-/// The interval between scans for expired ids.
+/// The interval between scans for expired transactional ids.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(10 * 60);
 /// The delay before a transaction's completion is stored. If the next transaction begins sooner, its record covers the
 /// completion, which saves a write.
@@ -65,7 +65,7 @@ pub enum TransactionCoordinatorRequest {
     /// Reports that all participants have stored this marker.
     MarkersStored(Arc<str>, Marker),
     List(TransactionFilter),
-    /// Polls for overdue markers and for metrics.
+    /// Requests the transaction markers whose delivery is overdue, and the coordinator's statistics.
     Poll,
 }
 
@@ -111,7 +111,7 @@ pub struct TransactionOutcomeCounters {
     pub fenced: Counter,
 }
 
-/// All transactional ids on one partition of the internal topic.
+/// A coordinator's state: all transactional ids that map to one partition of the internal transaction topic.
 #[derive(Debug)]
 pub struct TransactionCoordinatorState {
     rng: Chance,
@@ -120,7 +120,7 @@ pub struct TransactionCoordinatorState {
     timers: BTreeSet<(Duration, Arc<str>)>,
     /// The ids with an unfinished transaction, and the monotonic time at which its markers become overdue.
     unfinished: BTreeMap<Arc<str>, Duration>,
-    /// The monotonic time of the next scan for expired ids.
+    /// The monotonic time of the next scan for expired transactional ids.
     expiry_due: Duration,
     /// Records written by a newer release. They are kept unchanged.
     unreadable: BTreeMap<Bytes, Bytes>,

@@ -20,7 +20,7 @@ const SILENCE: &str = "";
 /// response repeats.
 struct CannedResponseServer {
     url: String,
-    /// The head of each request, in lower case.
+    /// The request line and headers of each request received so far, in lower case.
     seen: Arc<Mutex<Vec<String>>>,
 }
 
@@ -57,7 +57,7 @@ impl CannedResponseServer {
         Self { url, seen }
     }
 
-    /// Returns a store on this server that retries a request for `seconds`.
+    /// Returns an object store client for this mock server. It retries a failed request for up to `seconds` seconds.
     fn store(&self, seconds: u64) -> Store {
         let times = [seconds, 60].map(Duration::from_secs);
         let budget = Patience::default().with_times(times[0], times[1]);

@@ -1,4 +1,4 @@
-//! Tests of the contract that all kinds of store share, and of the specifics of each kind.
+//! Tests of the behaviour that all object store backends share, and of what is specific to each backend.
 #![expect(clippy::disallowed_methods, reason = "the tests look at the directory's files")]
 
 mod canned_responses;

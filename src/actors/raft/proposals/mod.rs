@@ -23,7 +23,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A proposal that waits to become part of an entry.
+/// A proposed write that is queued until it is batched into a Raft entry.
 #[derive(Debug)]
 struct PendingProposal {
     body: ProposalBody,
@@ -31,7 +31,7 @@ struct PendingProposal {
     requester: WaitingProposer,
 }
 
-/// The sender of a proposal that is not part of an entry yet.
+/// The caller that awaits the response to a proposal which has not been batched into a Raft entry yet.
 #[derive(Debug)]
 struct WaitingProposer {
     reply: AckSender,
@@ -78,7 +78,7 @@ impl PendingProposal {
     }
 }
 
-/// A proposal that is part of an entry.
+/// A proposal that has been batched into a Raft entry, and is waiting for that entry to commit.
 #[derive(Debug)]
 pub(crate) struct InFlightProposal {
     reply: AckSender,
@@ -93,7 +93,7 @@ pub(crate) struct InFlightProposal {
     _permit: Permit,
 }
 
-/// The contents of the next entry.
+/// The proposals that have been combined to form the next Raft entry.
 #[derive(Debug)]
 pub(super) struct ProposalBatch {
     pub payload: EntryPayload,
@@ -145,7 +145,7 @@ impl ProposalQueue {
         }
     }
 
-    /// Queues a proposal for a later entry.
+    /// Queues a proposal, to be batched into a Raft entry later.
     pub fn enqueue(&mut self, propose: Propose) {
         let pending = self.pending_of(propose);
         self.pending.push_back(pending);
@@ -160,7 +160,7 @@ impl ProposalQueue {
         PendingProposal { body, bytes, requester }
     }
 
-    /// Whether nothing waits to become part of an entry.
+    /// Returns whether no proposals are queued. Proposals that are already in a Raft entry do not count.
     pub fn is_empty(&self) -> bool {
         self.pending.is_empty() && self.conditional.is_empty()
     }
@@ -180,7 +180,7 @@ impl ProposalQueue {
         !self.in_flight.is_empty()
     }
 
-    /// The longest wait for further proposals.
+    /// Returns the maximum time to wait for more proposals before a Raft entry is built.
     pub fn wait_max(&self) -> Duration {
         self.batching.wait_max()
     }
@@ -377,7 +377,7 @@ impl ProposalQueue {
         self.in_flight.push_back(InFlightEntry { index, requesters });
     }
 
-    /// The parent spans for the next flush.
+    /// Returns the trace contexts of in-flight proposals, to be used as the parent spans of the next disk flush.
     pub fn spans(&self) -> Vec<TraceContext> {
         super::traces::parent_spans(&self.in_flight)
     }
@@ -458,7 +458,7 @@ impl ProposalQueue {
 /// Adds a record to `builder`. If the record does not fit, moves the current batch to `batches` and starts a new one.
 fn push(builder: &mut BatchBuilder, record: &Record, batches: &mut Vec<ValidBatches>) {
     if builder.push(record).is_err() {
-        // The batch is full, or the timestamp is too far from that of its first record.
+        // Start a new batch, because this one is full or the record's timestamp is too far from the batch's first.
         batches.extend(builder.finish());
         builder.push(record).expect("checked when it was proposed");
     }

@@ -58,7 +58,7 @@ impl StdinWatcher {
         Ok(Self(Some(closed)))
     }
 
-    /// Completes once the pipe has closed. Never completes if standard input is not a pipe.
+    /// Waits until standard input is closed. Never completes if standard input is not a pipe.
     pub async fn closed(&mut self) {
         match &mut self.0 {
             // Nothing is ever sent on this channel, so `changed` returns only when the reading thread drops the sender.

@@ -1,4 +1,4 @@
-//! Holds syncs back, so that a test decides when a flush completes.
+//! Blocks the fsync calls of a simulated disk, so that a test decides when a flush completes.
 
 use super::SyncHook;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
@@ -18,10 +18,10 @@ struct FsyncPauseGate {
 #[derive(Debug, Default)]
 struct FsyncPauseState {
     open: bool,
-    /// The number of syncs that may pass although the gate is shut.
+    /// The number of fsync calls that `release_one` has allowed to proceed while the others stay blocked.
     passes: u64,
     waiting: u64,
-    /// The number of syncs that have reached the gate so far.
+    /// The number of fsync calls made so far, whether or not they were blocked.
     arrived: u64,
 }
 
@@ -35,7 +35,7 @@ impl SyncHold {
         Arc::new(move |_| gate.pass())
     }
 
-    /// Blocks until at least one sync is being held.
+    /// Waits until at least one fsync call is blocked.
     pub fn wait_until_held(&self) {
         let mut state = self.gate.lock();
         while state.waiting == 0 {
@@ -43,18 +43,18 @@ impl SyncHold {
         }
     }
 
-    /// Returns the number of syncs that have arrived so far, held or not.
+    /// Returns the number of fsync calls made so far, whether or not they were blocked.
     pub fn arrived(&self) -> u64 {
         self.gate.lock().arrived
     }
 
-    /// Releases one sync, now or when it arrives.
+    /// Lets one blocked fsync call proceed, or the next call if none is blocked.
     pub fn release_one(&self) {
         self.gate.lock().passes += 1;
         self.gate.changed.notify_all();
     }
 
-    /// Releases all syncs, also later ones.
+    /// Lets all blocked fsync calls proceed, and stops blocking future calls.
     pub fn release(&self) {
         self.gate.lock().open = true;
         self.gate.changed.notify_all();

@@ -27,7 +27,7 @@ use tonic::{Status, Streaming};
 const TOPICS_MAX: usize = 1_000;
 /// The default session timeout. It determines how long a member stays in the group after its node fails.
 const SESSION_TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
-/// The default time that a client has to release its partitions.
+/// The default time that a client has to release its partitions during a rebalance.
 const REBALANCE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
 /// The heartbeat interval. It is short because a member only learns of a rebalance from its next heartbeat. Frequent
 /// heartbeats are cheap, since the coordinator runs in the same process.

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 /// The assignor's name.
 pub const NAME: &str = "range";
 
-/// Assigns the partitions of all topics. `count` returns a topic's partition count.
+/// Divides each subscribed topic's partitions among its subscribers. `count` returns a topic's partition count.
 pub fn assign(
     members: &[JoinedMember],
     count: impl Fn(&TopicName) -> u32,

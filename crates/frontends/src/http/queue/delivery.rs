@@ -91,11 +91,11 @@ impl From<pb::DeliveredMessage> for QueueMessageJson {
     }
 }
 
-/// A response that contains messages.
+/// The JSON body of an HTTP response that returns queue messages.
 #[derive(Serialize)]
 pub struct MessageListResponseBody {
     messages: Vec<QueueMessageJson>,
-    /// The cursor from which a listing continues.
+    /// The cursor with which the client requests the next page of a message listing, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     next: Option<String>,
 }

@@ -41,7 +41,7 @@ use tokio::time::Instant;
 
 const READ_COMMITTED: i8 = 1;
 
-/// Converts a Kafka isolation level.
+/// Converts the `isolation_level` field of a Kafka request to the node's own isolation level.
 pub fn isolation_of(level: i8) -> Isolation {
     if level == READ_COMMITTED { Isolation::CommittedWithMarkers } else { Isolation::Everything }
 }

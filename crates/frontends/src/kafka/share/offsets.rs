@@ -232,7 +232,7 @@ pub async fn alter_offsets(
     })
 }
 
-/// Deletes the offsets for some topics from a group that has no members.
+/// Deletes a share group's start offsets for the requested topics. The group must have no members.
 pub async fn delete_offsets(
     session: &mut KafkaSession,
     args: DeleteShareGroupOffsetsRequest,

@@ -10,7 +10,8 @@ use std::time::Duration;
 pub const START_HOLD_MAX: Duration = Duration::from_secs(3);
 
 impl Authenticator {
-    /// Whether requests of clients should wait for [`Authenticator::until_released`].
+    /// Returns whether the starting node is still delaying client requests. If so, a request must first await
+    /// [`Authenticator::until_released`].
     pub fn holds_clients(&self) -> bool {
         !self.startup_barrier.is_closed()
     }
@@ -20,7 +21,8 @@ impl Authenticator {
         self.startup_barrier.close();
     }
 
-    /// Waits until clients are released. The wait is bounded even if the task that releases them has failed.
+    /// Waits until the starting node stops delaying client requests. The wait has a timeout, in case the task that
+    /// calls `release_clients` has failed.
     pub async fn until_released(&self) {
         if self.holds_clients() {
             let _ = tokio::time::timeout(2 * START_HOLD_MAX, self.startup_barrier.acquire()).await;

@@ -12,7 +12,7 @@ use std::time::Duration;
 const TRACKED_MAX: usize = 100;
 /// The metric label for the sum of all throttled clients that are not tracked individually.
 const OTHERS: &str = "(other)";
-/// How long after its last pause a client still counts as throttled.
+/// How long a client is still reported as throttled after a quota last made it wait.
 const RECENT: Duration = Duration::from_secs(10);
 /// How long a client keeps its metric series after it has stopped counting as throttled.
 const SERIES_RETENTION: Duration = Duration::from_secs(600);
@@ -44,7 +44,7 @@ struct ThrottleStats {
 }
 
 impl ThrottledClients {
-    /// Counts a request that was rejected or delayed.
+    /// Records that a client's request was rejected or delayed because the client exceeded a quota.
     pub fn record(&mut self, client: ClientQuotaIdentity, over: OverQuota, now: Duration) {
         let key = (client, over.quota);
         if self.by_client.len() >= TRACKED_MAX && !self.by_client.contains_key(&key) {

@@ -126,7 +126,8 @@ impl<B> RequestBody<B> {
         if is_accepted { Ok(()) } else { Err(self.budget.exceeded(self.protocol)) }
     }
 
-    /// Checks the time limit and the budget while no data is arriving.
+    /// Returns an error if the body has timed out or the shared memory budget is exceeded, and `Pending` otherwise.
+    /// Called whenever the body has no data ready.
     fn wait(&mut self, cx: &mut Context<'_>) -> Poll<BodyError> {
         if self.budget_id.is_some_and(|number| !self.budget.register_waker(number, cx.waker())) {
             return Poll::Ready(self.budget.exceeded(self.protocol));

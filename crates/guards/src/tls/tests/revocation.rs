@@ -34,7 +34,7 @@ fn a_revoked_client_is_rejected_even_after_the_list_is_deleted() {
     assert!(tls.reload(false).unwrap_err().to_string().contains("is gone"));
     assert!(tls.now().lets_in(&chain(&ada), NOW).is_err());
 
-    // An older list is rejected too.
+    // Reloading also rejects a revocation list that is older than the one in use.
     write(dir.path(), "crl.pem", &list);
     let older = tls.reload(false).unwrap_err().to_string();
     assert!(older.contains("is older (number 1) than the one in force (2)"), "{older}");
@@ -91,7 +91,7 @@ fn each_ca_has_a_list_of_its_own_and_only_its_own_certificates_are_on_it() {
     // The reload must fail if one CA's list is missing, because the certificates on that list would be accepted again.
     write(dir.path(), "crl.pem", &list);
     assert!(tls.reload(false).unwrap_err().to_string().contains("is gone"));
-    // A list may be removed together with its CA.
+    // A revocation list may be removed if its CA is removed too.
     write(dir.path(), "ca.pem", &first_ca);
     assert_eq!(tls.reload(true).unwrap(), Reloaded::Changed);
 

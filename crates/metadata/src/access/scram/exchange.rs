@@ -26,15 +26,15 @@ pub enum ScramError {
 
 /// A client's first message.
 pub struct ClientFirstMessage<'m> {
-    /// The name that the client claims.
+    /// The user name that the client wants to authenticate as. It is not verified yet.
     pub name: String,
     header: &'m str,
-    /// The message without its header.
+    /// The message without its GS2 header (`client-first-message-bare` in RFC 5802).
     bare: &'m str,
     nonce: &'m str,
 }
 
-/// An exchange that waits for the client's proof.
+/// The server's state in a SCRAM exchange, after it has sent its challenge and before the client's proof arrives.
 pub struct ScramServerExchange {
     keys: SaltedKeys,
     /// The base64-encoded header of the client's first message. The client's final message must repeat it in `c=`.

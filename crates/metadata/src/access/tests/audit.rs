@@ -1,4 +1,4 @@
-//! The hash chain of the audit log.
+//! Tests of the audit log's hash chain.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Tests of when the controller balances, and of which partitions it moves.
+//! Tests of when the controller rebalances partitions across nodes, and of which partitions it moves.
 
 use super::*;
 use std::time::Duration;

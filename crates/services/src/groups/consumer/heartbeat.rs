@@ -118,7 +118,7 @@ impl ConsumerGroupState {
         Ok(response)
     }
 
-    /// Returns the id under which the group knows the sender, or `None` if the sender joins for the first time.
+    /// Returns the existing member id of the heartbeat's sender, or `None` if the sender is joining for the first time.
     fn sender(&self, heartbeat: &ConsumerHeartbeat) -> Result<Option<String>, ConsumerGroupError> {
         let member = self.members.get(&heartbeat.member);
         let is_same = |member: &ConsumerMemberState| {

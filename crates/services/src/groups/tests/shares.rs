@@ -167,7 +167,7 @@ impl ShareGroupFixture {
             .collect()
     }
 
-    /// The newest record of each key.
+    /// Returns the coordinator's persisted state: the value of the newest record of each key.
     fn stored(&self) -> BTreeMap<&[u8], &[u8]> {
         let newest: BTreeMap<_, _> =
             self.world.log.iter().map(|it| (&*it.key, &it.value)).collect();
