@@ -113,7 +113,7 @@ pub fn with_recorder<F: Future>(
     RECORDER.scope(recorder, work)
 }
 
-/// Returns the recorder of the calling task.
+/// Returns the flight recorder of the task actor in which the caller runs, or `None` outside such a task.
 pub fn recorder() -> Option<Arc<Recorder>> {
     RECORDER.try_with(Arc::clone).ok()
 }

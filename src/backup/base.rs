@@ -65,8 +65,9 @@ impl ReusableEarlierBackups {
         all.flat_map(|it| &it.files).map(|file| file.backup.as_str()).collect()
     }
 
-    /// Returns the base's partitions whose files are all present in the store. Partitions that come from the failed
-    /// backup are also added to `notes`. The caller must hold the new backup's lease.
+    /// Returns the partitions of earlier backups that the new backup can reuse, because all their files are still in
+    /// the store. Those that a failed backup uploaded are also recorded in `notes`, the new backup's upload progress.
+    /// The caller must hold the new backup's lease.
     pub async fn take_complete_partitions(
         &mut self,
         store: &Store,

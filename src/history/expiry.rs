@@ -11,10 +11,11 @@ use std::time::Duration;
 /// The time that a replica waits to learn from its peers which tombstones may expire. After this timeout, compaction
 /// proceeds but keeps all tombstones.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The maximum age at which a received tombstone expiry limit is still used.
+/// How long a replica may rely on a tombstone expiry limit after receiving it.
 const RESPONSE_AGE_MAX: Duration = Duration::from_secs(30);
 
-/// The limit that the other replicas place on tombstone expiry.
+/// The offset below which this replica may remove expired tombstones. It depends on how far the partition's other
+/// replicas have compacted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TombstoneExpiryOffsetLimit {
     /// The offset from which all tombstones are kept.
@@ -57,7 +58,7 @@ impl TombstoneExpiryState {
         self.response = Some((limit, now));
     }
 
-    /// Notes the replicas that the catalogue lists.
+    /// Updates the partition's replica list from the catalogue, and records the time if a replica has left.
     pub(super) fn set_replicas(&mut self, replicas: Vec<ReplicaId>, now: Duration) {
         if self.replicas.iter().any(|known| !replicas.contains(known)) {
             self.replica_left_at = Some(now);
@@ -65,7 +66,7 @@ impl TombstoneExpiryState {
         self.replicas = replicas;
     }
 
-    /// Discards the response, so that the next [`TombstoneExpiryState::take`] makes a new request.
+    /// Discards the received expiry limit, so that the next [`TombstoneExpiryState::take`] requests a new one.
     pub(super) fn discard_response(&mut self) {
         self.response = None;
     }

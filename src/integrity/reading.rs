@@ -1,4 +1,4 @@
-//! Checks one file at a limited read rate, and records the result.
+//! Checks one file of a replica for corruption, reading it at a limited rate, and records the result.
 
 use super::record::FileDamageRecord;
 use super::{IntegrityCheckTarget, IntegrityChecker};
@@ -18,7 +18,8 @@ use std::time::Duration;
 const STEP_BYTES_MIN: u64 = 32 << 10;
 /// The maximum number of attempts to check a file that the log keeps replacing.
 const ATTEMPTS_MAX: u32 = 3;
-/// The interval and the maximum number of polls while waiting for a replica's recovery.
+/// How an integrity check waits for a replica to finish recovery: the pause between two polls of the replica's state,
+/// and the number of polls after which the check gives up.
 const RECOVERY_POLLING: (Duration, u32) = (Duration::from_millis(200), 3000);
 
 impl IntegrityChecker {

@@ -30,7 +30,7 @@ use std::sync::Arc;
 /// four times as large, up to the configured limit.
 const ZERO_STEP_BYTES: u64 = 4 << 10;
 
-/// The segment that is being written, with the writer's own state.
+/// The segment to which the log currently appends, together with the state that only the writer needs.
 #[derive(Debug)]
 pub(super) struct ActiveSegment {
     pub segment: Arc<Segment>,
@@ -80,23 +80,23 @@ pub struct Log {
     pub(super) active: ActiveSegment,
     pub(super) last_term: Term,
     pub(super) previous_term: Term,
-    /// The position that the last sync covered.
+    /// The position up to which the log has been synced to disk.
     pub(super) durable: DurableLogPosition,
-    /// The content of the checkpoint file.
+    /// The checkpoint that is currently stored in the log's checkpoint file.
     pub(super) persisted: Checkpoint,
     pub(super) space: Arc<SpaceAccount>,
     /// The priority of the current write, which determines how much of the disk reserve it may use.
     pub(super) priority: Priority,
     pub(super) spare: Option<SpareSegmentFile>,
     pub(super) encoder: FrameEncoder,
-    /// The log's membership in a journal, if it has joined one.
+    /// The log's handle to the journal that the node's logs share, or `None` if this log has not joined the journal.
     pub(super) journal_membership: Option<PerLogJournalHandle>,
     /// The last entry that may be removed from the front of the log.
     pub(super) removable_index: RaftIndex,
     poison_reason: Option<String>,
 }
 
-/// The state that recovery hands to the writer.
+/// The state of a log as recovered from disk, from which writing resumes.
 pub(super) struct RecoveredLogState {
     pub segments: Vec<Arc<Segment>>,
     pub active: ActiveSegment,
@@ -178,12 +178,12 @@ impl Log {
         self.view.segments.load()[0].first_index
     }
 
-    /// The last Raft entry written.
+    /// Returns the index of the last Raft entry that was written, whether or not it has been synced.
     pub fn last_index(&self) -> RaftIndex {
         self.active.segment.last_index()
     }
 
-    /// The last Raft entry that a sync has covered.
+    /// Returns the index of the last Raft entry that has been synced to disk.
     pub fn durable_index(&self) -> RaftIndex {
         self.durable.index
     }
@@ -248,7 +248,8 @@ impl Log {
         Ok(Synced::new(self.durable.index, self.durable.next))
     }
 
-    /// Returns how much has been handed to the operating system, for durability levels below `fsync`.
+    /// Returns the position up to which the log has been written, but not necessarily synced. This suffices to
+    /// acknowledge records at durability levels weaker than `fsync`.
     pub fn written(&self) -> Written {
         Written::new(self.last_index(), self.next_offset())
     }
@@ -289,7 +290,7 @@ impl Log {
         }
     }
 
-    /// Permanently closes the log to writes.
+    /// Marks the log as failed because of `error`, so that it rejects all further writes. Returns `error` unchanged.
     pub(super) fn poison(&mut self, error: LogError) -> LogError {
         let cause = match std::error::Error::source(&error) {
             Some(source) => format!("{error}: {source}"),
@@ -393,7 +394,7 @@ impl Log {
         holds_records && self.options.closing_age().is_some_and(too_old)
     }
 
-    /// Encodes entries that fit the active segment.
+    /// Encodes `entries` as frames into the encoder's buffer. The entries must all fit into the active segment.
     fn encode_run(&mut self, entries: &[Entry]) {
         self.encoder.clear();
         let mut next = self.next_offset();
@@ -477,7 +478,7 @@ impl Log {
         Ok(())
     }
 
-    /// Returns the number of zeros to write after a write that ends at `end`.
+    /// Returns how many zero bytes to preallocate after a write of `bytes` bytes that ends at file position `end`.
     fn zeros_for(&self, end: u64, bytes: u64) -> u64 {
         let small = bytes < self.options.zero_ahead_below_bytes;
         // Preallocating with zeros makes a segment sync faster, but a log that uses the journal seldom syncs.
@@ -501,7 +502,7 @@ impl Log {
         Ok(())
     }
 
-    /// Writes the checkpoint file for the durable position.
+    /// Records in the checkpoint file the position up to which the log is durable.
     pub(super) fn write_checkpoint(&mut self, clean: bool) -> Result<(), LogError> {
         let segment = &self.active.segment;
         let same = self.durable.base == segment.base;

@@ -42,7 +42,7 @@ impl Node {
         &self.view
     }
 
-    /// The replicators: one for each other node.
+    /// Returns the replicators, the actors that send this node's Raft messages. There is one for each other node.
     pub fn peers(&self) -> &Arc<Peers> {
         &self.peers
     }
@@ -79,7 +79,7 @@ impl Node {
         self.kafka_advertised.store(addr.map(|addr| Arc::new(addr.to_string())));
     }
 
-    /// The node's identity, kept in its data directory.
+    /// Returns the node's unique id, which is stored in its data directory.
     pub fn node_id(&self) -> &str {
         self.data_dir.node_id()
     }
@@ -108,7 +108,7 @@ impl Node {
         &self.tree
     }
 
-    /// Returns the hub with the actors' recorders and taps.
+    /// Returns the hub through which the messages that actors handle are recorded and streamed to `duramen tap`.
     pub fn hub(&self) -> &Arc<Hub> {
         &self.hub
     }
@@ -123,7 +123,7 @@ impl Node {
         &self.crashes
     }
 
-    /// Returns the shards' threads, including abandoned ones.
+    /// Returns a handle to the node's shard threads, including those that were abandoned because they hung.
     pub fn shard_threads(&self) -> ShardThreads {
         self.shard_threads.clone()
     }
@@ -148,7 +148,7 @@ impl Node {
         while self.reads_its_catalogue() && begun.elapsed() < CATALOGUE_TIMEOUT {
             tokio::time::sleep(Duration::from_micros(500)).await;
         }
-        // The catalogue may have added replicas.
+        // Wait again, because reading the catalogue may have started further replicas, which also have to recover.
         partitions.wait_until_recovered().await;
         let out = partitions.states().into_iter().find(|state| *state != PartitionState::Serving);
         out.unwrap_or(PartitionState::Serving)

@@ -9,15 +9,15 @@ const HELD_MAX: usize = 4096;
 
 #[derive(Debug, Default)]
 pub(super) struct RaftMessageOutbox {
-    /// The number of the state machine's latest step.
+    /// The sequence number of the Raft state machine's latest step.
     step: u64,
-    /// The newest step that writes anything.
+    /// The number of the latest step that requested a disk write.
     last_write_step: u64,
-    /// The newest step that writes a term or a vote, or resets the log.
+    /// The number of the latest step that requested to persist a term or a vote, or to reset the log.
     last_vote_step: u64,
-    /// All steps up to this one are durable.
+    /// The number of the step up to which all requested disk writes are durable.
     durable_step: u64,
-    /// Messages in order, each with the step that it waits for.
+    /// The messages that are held back, in order. Each has the number of the step whose writes must be durable first.
     awaiting_disk: VecDeque<(u64, PeerMessage)>,
     sendable: Vec<PeerMessage>,
     /// The number of messages that were dropped because `awaiting_disk` was full.
@@ -57,7 +57,7 @@ impl RaftMessageOutbox {
         }
     }
 
-    /// Sends a message once everything that it depends on is durable.
+    /// Queues a Raft message for sending. It is held back until the disk writes that it depends on are durable.
     pub fn send(&mut self, message: PeerMessage) {
         let claims_entries = matches!(
             message.kind,

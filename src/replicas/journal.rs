@@ -1,4 +1,5 @@
-//! Manages the journal in a node: opens it before the logs, starts its actor, and closes it after the logs.
+//! Manages the node's journal, the shared write-ahead log that lets several partitions sync together. This module opens
+//! the journal before the partitions' logs, starts its actor, and closes it after those logs.
 
 use super::Partitions;
 use crate::actors::journal::{self, FindLogs, JournalActor};

@@ -21,7 +21,7 @@ use std::time::Duration;
 /// How long the replicas' requests for a tombstone expiry limit are collected, so that one call to each other node
 /// covers all partitions of a topic.
 const BATCHING_DELAY: Duration = Duration::from_millis(20);
-/// The maximum number of topics that are queried concurrently.
+/// The maximum number of topics whose compaction progress is requested from other nodes at the same time.
 const TOPICS_MAX: usize = 8;
 
 /// Spawns the task that coordinates the expiry of tombstones between replicas, as a child of `root`.
@@ -84,8 +84,8 @@ async fn send_expiry_limits(
         let placement = topic.partitions.get(number as usize);
         let (Some(placement), Some(started)) = (placement, local.started()) else { continue };
         let replicas: Vec<_> = placement.replicas.iter().map(|replica| replica.id).collect();
-        // Skip a replica that the placement does not list: it belongs to an earlier topic of this name, or has left
-        // this node.
+        // Skip a local replica that the catalogue does not list for this partition. It belongs to an earlier topic of
+        // the same name, or has been moved away from this node.
         if replicas.contains(&local.plan.replica_id) {
             let history = started.handle.published().history();
             let state = history.state();
@@ -113,8 +113,8 @@ async fn send_expiry_limits(
     }
 }
 
-/// Returns the strictest limit on tombstone expiry that the other replicas report. A replica that reports nothing
-/// allows no expiry.
+/// Returns the strictest limit on tombstone expiry that the other replicas report. If a replica has not reported its
+/// progress, no tombstone may expire.
 fn strictest_limit<'r>(
     catalogue: &Catalogue,
     others: impl Iterator<Item = &'r pb::ReplicaCompaction>,

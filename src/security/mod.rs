@@ -45,14 +45,14 @@ use tokio::time::Instant;
 
 /// The interval at which the node checks whether its policy and key files have changed and its catalogue is current.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// The poll interval while requests are denied because the catalogue is not current.
+/// How often the node checks whether its catalogue has become current, while it denies requests for that reason.
 const POLL_INTERVAL_WHILE_DENYING: Duration = Duration::from_millis(10);
-/// The poll interval while clients are waiting for the catalogue.
+/// How often the node checks whether its catalogue has become current, while it makes clients wait for that.
 const POLL_INTERVAL_WHILE_WAITING: Duration = Duration::from_millis(1);
 /// The name of the marker file that exists in the data directory while access control is on.
 pub(crate) const ACCESS_MARKER_FILE: &str = "ACCESS";
 
-/// The authenticator, and the state that keeps its policy up to date.
+/// Holds a node's authenticator, and keeps the access policies and token keys that the node enforces up to date.
 #[derive(Debug, Clone)]
 pub(crate) struct NodeAccessControl {
     pub authenticator: Arc<Authenticator>,
@@ -69,13 +69,14 @@ pub(crate) struct NodeAccessControl {
     logger: Logger,
 }
 
-/// The state of this node's knowledge of the cluster's policy.
+/// What this node currently knows about the cluster's access policy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum AccessPolicyStatus {
     Off,
     On,
     Unknown,
-    /// Access control was last known to be off, and clients wait for the catalogue.
+    /// Access control was last known to be off, but may have been turned on since. Clients wait until this node's
+    /// catalogue is current.
     Awaited,
     /// Access control is on, but this node's copy of the policy may be out of date.
     Doubtful,
@@ -140,7 +141,8 @@ impl NodeAccessControl {
 
     /// Spawns the task that keeps the access policy up to date, as a child of `root`.
     pub fn spawn(self, root: &Supervisor, control: Arc<dyn ControlApi>, quotas: Quotas) {
-        // The task is vital, because without it the node would keep granting revoked permissions.
+        // Mark the task as vital, so that the node exits if it keeps crashing. Without the task, the node would keep
+        // granting permissions that have been revoked.
         task::spawn(&root.vital(), "access", move || {
             let (sender, doubts) = watch::channel(false);
             let follow = self.clone().follow(Arc::clone(&control), quotas.clone(), doubts);
@@ -176,7 +178,8 @@ impl NodeAccessControl {
         }
     }
 
-    /// Reports when the catalogue may be stale, while access control is on.
+    /// While access control is on, publishes through `sender` whether this node's catalogue, and therefore its access
+    /// policy, may be out of date. Does nothing if `access.stale_after` is not set.
     async fn watch_staleness(self, control: Arc<dyn ControlApi>, sender: watch::Sender<bool>) {
         let clock = Arc::clone(&self.clock);
         match self.settings.stale_after {
@@ -407,7 +410,7 @@ fn warn_of_keys(settings: &AccessSettings, keys: &TokenKeys, logger: &Logger) {
     }
 }
 
-/// Builds the evaluator from this node's policy files. Returns `None` if the settings name none.
+/// Builds a policy evaluator from this node's casbin files. Returns `None` if no such files are configured.
 fn evaluator_of_files(settings: &AccessSettings) -> Option<Result<Evaluator, String>> {
     let evaluator = |model: &Path, policy: &Path| {
         Evaluator::of_files(&read(model)?, &read(policy)?).map_err(|error| error.to_string())

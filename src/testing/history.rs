@@ -9,7 +9,7 @@ use tokio::sync::broadcast::error::TryRecvError;
 /// The maximum number of events that are kept. Further events are only counted.
 const EVENTS_MAX: usize = 200_000;
 
-/// The kind of an event.
+/// The kind of an event in a node's supervision tree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum What {
     /// An actor or supervisor was started.
@@ -43,7 +43,7 @@ impl What {
     }
 }
 
-/// A point in a node's history, between two events.
+/// A position in the recorded sequence of supervision events. Tests use it to examine only the events that follow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Mark(usize);
 
@@ -52,7 +52,7 @@ impl Mark {
     pub const START: Self = Self(0);
 }
 
-/// The events so far, up to `EVENTS_MAX`.
+/// Records the events of a test node's supervision tree. At most `EVENTS_MAX` events are kept.
 #[derive(Debug)]
 pub(super) struct SupervisionEventHistory {
     recorded: Mutex<SupervisionEventBuffer>,
@@ -116,7 +116,7 @@ impl SupervisionEventHistory {
         recorded.events.get(mark.0..).unwrap_or_default().to_vec()
     }
 
-    /// The last events, and how many were missed.
+    /// Returns up to `events_max` of the latest recorded events, and the number of events that were not recorded.
     pub(super) fn recent_events(&self, events_max: usize) -> (Vec<Event>, u64) {
         let recorded = self.recorded();
         let from = recorded.events.len().saturating_sub(events_max);

@@ -31,7 +31,7 @@ pub enum Leak {
         /// The component's name.
         name: &'static str,
     },
-    /// Threads of the shards are still running, with their tasks.
+    /// Some of the node's shard threads, and the tasks on them, are still running.
     Threads {
         /// The number of threads.
         count: usize,
@@ -41,7 +41,7 @@ pub enum Leak {
         /// The file's path.
         path: PathBuf,
     },
-    /// A file below the data directory is mapped.
+    /// A file in the data directory is still memory-mapped.
     Mapping {
         /// The file's path.
         path: PathBuf,
@@ -86,7 +86,7 @@ pub(super) struct NodeLeakChecker {
     data_dir: PathBuf,
     sim_disk: Option<SimDisk>,
     ports: Vec<u16>,
-    /// The listening sockets, by inode.
+    /// The inode numbers of the node's listening sockets.
     listeners: BTreeSet<u64>,
 }
 
@@ -190,7 +190,7 @@ struct TcpSocketEntry {
     inode: u64,
 }
 
-/// The TCP sockets of this network namespace, by their local port.
+/// Returns the local port, state and inode number of every TCP socket in this network namespace.
 #[allow(clippy::disallowed_methods, reason = "procfs, not a file of the log")]
 fn sockets() -> Vec<TcpSocketEntry> {
     let table = |path| std::fs::read_to_string(path).unwrap_or_default();
@@ -208,7 +208,7 @@ fn sockets() -> Vec<TcpSocketEntry> {
         .collect()
 }
 
-/// The sockets that this process has open.
+/// Returns the inode numbers of the sockets that this process has open.
 fn open_sockets() -> BTreeSet<u64> {
     let inode = |target: PathBuf| {
         target.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.parse().ok()

@@ -19,7 +19,8 @@ const RETRIES: RetryPolicy = RetryPolicy::doubling(PAUSE_MIN, Duration::from_sec
 #[derive(Debug, Clone, Copy)]
 pub(super) struct TieringSyncCycle {
     may_upload: bool,
-    /// The replica's local start offset when the cycle's listing began, and the term in which the replica led then.
+    /// The replica's state when this cycle began to list the objects in the store: the first offset on its local disk,
+    /// and its term as leader, which is `None` if it was not the leader.
     at_listing_start: (Offset, Option<Term>),
     /// Whether the topic's settings changed during the cycle, in which case the controller may have confirmed outdated
     /// settings.
@@ -295,7 +296,8 @@ impl ReplicaTieringState {
         self.due_work(inputs).upload_range.map(ObjectStoreRequest::Upload)
     }
 
-    /// Ends a sync cycle that has neither failed nor succeeded.
+    /// Abandons the current sync cycle without counting it as a success or a failure. Releases the permit to use the
+    /// object store, and schedules the next check.
     fn abort_cycle(&mut self, out: &mut Vec<RecordLifecycleCommand>) {
         self.cycle = None;
         out.extend([

@@ -1,4 +1,5 @@
-//! The node operations that the gRPC port needs to make backups and to restore topics into a running cluster.
+//! The traits through which the gRPC services have a node take part in a backup, or restore topics into its running
+//! cluster.
 
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::refusal::Refusal;

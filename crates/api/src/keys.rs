@@ -8,11 +8,11 @@ use std::time::Duration;
 /// The maximum total size of the records in one response, in bytes. A response with a single record may exceed it.
 pub const ANSWER_BYTES_MAX: usize = 32 << 20;
 
-/// The properties of a topic that a request by key needs.
+/// The topic metadata that is needed to read or write a record by its key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct KeyValueTopicMetadata {
-    /// A checksum of the cluster's id.
+    /// A checksum of the cluster's id. Version strings include it, so that they are not valid in another cluster.
     cluster: u32,
     /// The topic's id.
     pub id: u32,
@@ -90,7 +90,7 @@ pub enum KeyWriteOutcome {
     Conflict(Option<Offset>),
 }
 
-/// The reason why a request by key failed.
+/// The reason why reading or writing a record by its key failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum KeyValueRequestError {
     /// The partition cannot be read.

@@ -91,7 +91,7 @@ pub struct Usage {
     pub appended_bytes: u64,
 }
 
-/// The file system of a node's data directory.
+/// The space usage of the file system that holds a node's data directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DiskUsage {
     pub free_bytes: u64,
@@ -123,7 +123,7 @@ impl Action {
 /// A future for the result of an operator's action on a component.
 pub type Acting = Pin<Box<dyn Future<Output = Result<Acted, ObserveError>> + Send>>;
 
-/// The result of an action.
+/// The result of an operator's action on a component, such as a restart.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Acted {
     /// The full path of the component.
@@ -140,7 +140,7 @@ pub struct Acted {
 pub struct OpenTap {
     /// The tap that delivers the messages.
     pub tap: Tap,
-    /// Warnings about the request, for example about unknown message names.
+    /// Warnings about the tap's filter, for example that it names an unknown message type.
     pub warnings: Vec<String>,
 }
 
@@ -199,10 +199,10 @@ pub enum ObserveError {
     UnknownPlace {
         /// The requested path.
         path: String,
-        /// A similar path that exists.
+        /// An existing path that resembles the requested one, to suggest to the user.
         nearest: Option<String>,
     },
-    /// The requested path is a suffix of several paths.
+    /// The requested path is ambiguous, because the paths of several components end with it.
     #[error("{path} matches {}: give more of the path", candidates.join(", "))]
     AmbiguousPlace {
         /// The requested path.
@@ -225,7 +225,7 @@ pub enum ObserveError {
     /// The maximum number of taps (live streams of actor messages) is already open.
     #[error(transparent)]
     TooManyTaps(#[from] TooManyTaps),
-    /// The node runs inside a program that has a logger of its own.
+    /// The log levels cannot be read or changed, because the application that embeds the node supplies the logger.
     #[error("this node's log levels are controlled by the application that embeds it")]
     ForeignLogger,
     /// The node has stopped.
@@ -244,7 +244,7 @@ impl ObserveError {
     }
 }
 
-/// The subject of an explanation.
+/// The part of a node that `duramen explain` is asked about.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Subject {
     /// The node as a whole.
@@ -258,7 +258,7 @@ pub enum Subject {
 /// Explains what a node, partition or actor is waiting for, and what to do about it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Explanation {
-    /// The path of the subject.
+    /// The path of the node, partition or actor that is being explained.
     pub subject: String,
     /// The machine-readable reason.
     pub reason: Reason,

@@ -147,7 +147,7 @@ impl ProduceError {
 /// The reason why a read failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// There is no such offset.
+    /// The requested offset is outside the range of offsets that the partition holds.
     #[error("offset {offset} is outside the log [{start}, {end})")]
     OutOfRange {
         /// The requested offset.

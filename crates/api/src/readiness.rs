@@ -3,7 +3,7 @@
 /// The identity of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeInfo {
-    /// The node's identity, kept in its data directory.
+    /// The node's unique id, which is stored in its data directory.
     pub node_id: String,
     /// The node's name.
     pub name: String,
@@ -13,7 +13,7 @@ pub struct NodeInfo {
     pub version: String,
 }
 
-/// The condition of a subsystem.
+/// Whether a subsystem of the node is working fully, partly or not at all.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SubsystemReadiness {
     /// The subsystem is fully working.

@@ -7,7 +7,7 @@ use tokio::sync::watch;
 /// The isolation level of a read, which decides which transactional records are visible.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Isolation {
-    /// Reads up to the stable offset, and skips transaction markers and aborted batches.
+    /// Reads up to the last stable offset, and skips transaction markers and the batches of aborted transactions.
     Committed,
     /// Reads up to the stable offset, and skips aborted batches but not markers, like Kafka's `read_committed`.
     CommittedWithMarkers,

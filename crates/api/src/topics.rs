@@ -10,7 +10,7 @@ use duramen_model::{NodeId, Term};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The maximum number of list items that an error message names.
+/// The maximum number of items, such as known topics, that an error message lists.
 const NAMED_MAX: usize = 5;
 
 /// The handle through which front ends access a node's topics. It is cheap to clone.
@@ -77,7 +77,7 @@ pub trait TopicsApi: Send + Sync + 'static {
     /// If this node leads the partition, hands leadership over to a replica that has caught up. Does not wait.
     fn hand_over(&self, topic: &str, partition: u32, to: duramen_model::ReplicaId);
 
-    /// The address of a node for clients; empty if it is not known.
+    /// Returns the address at which clients reach `node`, or an empty string if it is unknown.
     fn address_of(&self, node: NodeId) -> String;
 
     /// Returns a node's human-readable name, including its address.
@@ -90,7 +90,7 @@ pub trait TopicsApi: Send + Sync + 'static {
     /// The nodes, topics and leaders, from which a client learns where to send its requests.
     fn cluster(&self) -> ClusterTopology;
 
-    /// Returns the nodes of the cluster view.
+    /// Returns the cluster's nodes, as far as this node knows them.
     fn nodes(&self) -> Vec<NodeEndpoint> {
         self.cluster().nodes
     }
@@ -121,7 +121,7 @@ pub trait TopicsApi: Send + Sync + 'static {
     #[doc(hidden)]
     fn condition_of(&self, node: NodeId) -> Arc<NodeSelfReportedHealth>;
 
-    /// Returns one topic of the cluster view.
+    /// Returns the named topic with its partitions and leaders, or `None` if this node knows no such topic.
     fn topic(&self, name: &str) -> Option<TopicView> {
         self.cluster().topics.into_iter().find(|topic| topic.name == name)
     }
@@ -130,7 +130,7 @@ pub trait TopicsApi: Send + Sync + 'static {
     #[doc(hidden)]
     fn keyed_topic(&self, name: &str) -> Option<KeyValueTopicMetadata>;
 
-    /// Returns whether the cluster view includes every change that was committed before this node started.
+    /// Returns whether this node's cluster metadata includes every change that was committed before the node started.
     fn is_current(&self) -> bool;
 
     /// Returns whether the partition might exist although this node's catalogue, which may be stale, does not list it.
@@ -213,7 +213,7 @@ pub struct ClusterTopology {
     pub nodes: Vec<NodeEndpoint>,
     /// The topics, ordered by name.
     pub topics: Vec<TopicView>,
-    /// The node that leads the controller.
+    /// The node that leads the controller's Raft group, or `None` if no leader is known.
     pub controller_leader: Option<NodeId>,
 }
 
@@ -232,7 +232,7 @@ pub struct TopicView {
 pub struct PartitionView {
     /// The partition index.
     pub partition: u32,
-    /// The node that leads the partition.
+    /// The node that leads the partition, or `None` if no leader is known.
     pub leader: Option<NodeId>,
     /// The leader's term; 0 if no leader is known.
     pub term: Term,
@@ -265,7 +265,7 @@ pub enum TopicError {
         /// A few of the existing topics, to list in the error message. Empty while access control is on.
         known: Vec<String>,
     },
-    /// This node does not know all topics yet.
+    /// This node does not know the topic, but the topic may exist, because the node's catalogue has not caught up yet.
     #[error(
         "this node does not know a topic {topic:?}, and has not caught up with its cluster's \
          topics yet: try again"
@@ -318,7 +318,7 @@ impl TopicError {
     }
 }
 
-/// The replicas of this node. Callable from any thread.
+/// Reports on the partition replicas that this node hosts. Its methods can be called from any thread.
 pub trait LocalReplicas: Send + Sync + std::fmt::Debug {
     /// Returns the replicas that are out of service until an operator intervenes, as `TOPIC/NUMBER`.
     fn quarantined(&self) -> Vec<String>;

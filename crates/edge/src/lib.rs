@@ -50,7 +50,7 @@ const PURGE_COUNTERS: usize = 1024;
 /// The maximum number of entries in a [`CacheListing`].
 const LISTED_MAX: usize = 10_000;
 
-/// The cache of one origin, shared by all connections.
+/// An HTTP cache for the responses of one origin server. All client connections share it.
 pub struct EdgeCache {
     origin: SingleHostHttpClient,
     responses: Cache<Arc<ResponseVariants>>,

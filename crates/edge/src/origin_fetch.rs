@@ -190,7 +190,7 @@ impl EdgeCache {
         let purges_now = || self.purge_counter(&cache_request.url).load(Ordering::SeqCst);
         let before = purges_now();
         let variants = self.responses.get(&cache_request.url).await.unwrap_or_default();
-        // Discard the new response if it may predate a purge.
+        // Do not cache the new response if its URL may have been purged while the fetch was in flight.
         let new = if before == purges { new } else { None };
         let variants = variants.with_replacement(cache_request, new);
         let variants = variants.evict_to_fit(self.url_bytes_max, self.now());

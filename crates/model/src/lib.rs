@@ -183,7 +183,8 @@ pub fn with_causes(error: &dyn std::error::Error) -> String {
 pub const TERM_STEP: u64 = 1_000_000;
 
 impl Term {
-    /// Returns the initial term of a restored group, given that `self` is the highest known term of the original group.
+    /// Returns the initial term of a Raft group that is restored from a backup. `self` is the highest known term of the
+    /// original group.
     #[doc(hidden)]
     #[must_use]
     pub const fn after_restore(self) -> Self {

@@ -43,7 +43,7 @@ impl PathId {
         Self(id)
     }
 
-    /// The path; empty for [`PathId::NOBODY`].
+    /// Returns the interned path that this id stands for, or an empty string for [`PathId::NOBODY`].
     pub fn path(self) -> Arc<str> {
         let table = TABLE.read();
         Arc::clone(&table.paths[self.0 as usize])

@@ -34,11 +34,11 @@ impl Attention {
     }
 }
 
-/// Decides which messages are logged.
+/// Decides which actor messages are written to the node's diagnostic log.
 pub trait MessageFilter: Send + Sync + 'static {
     /// Returns whether to log the messages named `message` that the actor at `path` handles.
     fn wants(&self, path: &str, message: &str) -> bool;
-    /// Returns the epoch that advances whenever the results of `wants` change.
+    /// Returns a counter that advances whenever the results of `wants` change, so that callers can cache them.
     fn attention(&self) -> Arc<Attention>;
 }
 
@@ -62,10 +62,10 @@ impl Entry {
     }
 }
 
-/// The filter that selects the messages of a tap.
+/// Selects the actor messages that a tap (a live stream to `duramen tap`) receives.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TapFilter {
-    /// The pattern of actor paths.
+    /// The pattern that an actor's path must match for its messages to be tapped.
     pub pattern: Pattern,
     /// The names of the messages to show. An empty list selects all messages.
     pub messages: Vec<String>,
@@ -97,7 +97,7 @@ struct MessageTapSubscriber {
 }
 
 impl MessageTapSubscriber {
-    /// Whether the next matching message belongs to the tap's sample.
+    /// Counts a matching message, and returns whether to deliver it. A tap that samples gets only every Nth message.
     fn samples(&self) -> bool {
         let number = self.counts.seen.fetch_add(1, Ordering::Relaxed);
         self.filter.sample <= 1 || number.is_multiple_of(self.filter.sample)
@@ -164,7 +164,7 @@ impl Default for HubLimits {
     }
 }
 
-/// Limits the messages that are logged in each tenth of a second.
+/// Limits the rate at which actor messages are logged, by counting them in windows of 100 ms.
 #[derive(Debug, Default)]
 struct LogLineLimiter {
     window: AtomicU64,
@@ -201,7 +201,8 @@ impl LogLineLimiter {
     }
 }
 
-/// Passes the messages of all recorders of a node to the log and to taps.
+/// The registry of a node's flight recorders. It forwards the actor messages that they record to the diagnostic log
+/// and to taps, the live streams that `duramen tap` prints.
 pub struct Hub {
     logger: Logger,
     filter: Option<Arc<dyn MessageFilter>>,
@@ -221,7 +222,7 @@ pub struct Hub {
 /// The maximum number of open taps. Each tap needs a bit of [`MessageSubscriberMask::taps`].
 const TAPS_MAX: usize = u16::BITS as usize;
 
-/// The limit of open taps is reached.
+/// The error returned when a tap cannot be opened because the maximum number of taps is already open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{max} taps are open already: close one of them")]
 pub struct TooManyTaps {
@@ -278,7 +279,7 @@ impl Hub {
         Ok(Tap { number, queue, counts, hub: Arc::clone(self) })
     }
 
-    /// The recorder for this path. Creates one if there is none.
+    /// Returns the flight recorder of the actor at `path`, and creates it if it does not exist yet.
     pub fn recorder(self: &Arc<Self>, path: &str, clock: &Arc<dyn Clock>) -> Arc<Recorder> {
         let mut recorders = self.recorders.lock();
         if let Some(known) = recorders.get(path).and_then(Weak::upgrade) {
@@ -306,13 +307,13 @@ impl Hub {
         self.entries_each.load(Ordering::Relaxed)
     }
 
-    /// All recorders that are in use, by path.
+    /// Returns all flight recorders that are in use, sorted by the path of their actor.
     pub fn recorders(&self) -> Vec<Arc<Recorder>> {
         let recorders = self.recorders.lock();
         recorders.values().filter_map(Weak::upgrade).collect()
     }
 
-    /// The recorders of this path and of all paths below it.
+    /// Returns the flight recorders of the actor at `path` and of its descendants in the supervision tree.
     pub fn recorders_within(&self, path: &str) -> Vec<Arc<Recorder>> {
         let recorders = self.recorders.lock();
         let from = recorders.range::<str, _>((Bound::Included(path), Bound::Unbounded));

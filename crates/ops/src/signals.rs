@@ -84,7 +84,7 @@ pub enum SignalAction {
     Reload,
     /// Log the tree of actors, and continue.
     DumpTree,
-    /// Do nothing, as there are no log files to reopen.
+    /// Reopen the log files. This action has no effect, because the node has no log files to reopen.
     ReopenFiles,
 }
 

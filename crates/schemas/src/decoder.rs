@@ -18,7 +18,7 @@ pub fn schema_id(bytes: &[u8]) -> Option<u32> {
     Some(u32::from_be_bytes(id)).filter(|id| (1..=i32::MAX as u32).contains(id))
 }
 
-/// The result of decoding a key or value in the wire format.
+/// The result of decoding a record's key or value from Confluent's wire format.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DecodedPayload {
     pub id: u32,
@@ -58,7 +58,7 @@ impl Decoder {
         self.schemas.get(&id)?.as_ref().ok()
     }
 
-    /// Removes failed fetches from the cache, so that they are retried.
+    /// Removes the cached errors of schemas that could not be loaded, so that these schemas are fetched again.
     pub fn forget_failures(&mut self) {
         self.schemas.retain(|_, schema| schema.is_ok());
     }

@@ -24,7 +24,7 @@ use std::time::Duration;
 const RETRY_AFTER: Duration = Duration::from_millis(20);
 
 thread_local! {
-    /// The id of the instance that this thread is currently running, or 0 if there is none.
+    /// The id of the actor instance that this thread is currently running, or 0 if there is none.
     static RUNNING: Cell<u64> = const { Cell::new(0) };
 }
 
@@ -232,7 +232,7 @@ pub(super) struct ActorLifecycleStatus {
 pub(super) struct UntypedActorSlot {
     pub(super) path: ActorPath,
     pub(super) clock: Arc<dyn Clock>,
-    /// The number of the actor's shard. Unset for supervisors and for actors on the control thread.
+    /// The index of the shard thread that runs the actor. Unset for supervisors and for actors on the control thread.
     pub(super) shard: OnceLock<u32>,
     hub: Arc<Hub>,
     /// The actor's flight recorder. It is created lazily, because supervisors receive no messages and need no recorder.
@@ -288,7 +288,7 @@ impl UntypedActorSlot {
         self.account.load().as_ref().map_or(0, |account| account.in_flight())
     }
 
-    /// Returns why a caller cannot be served now.
+    /// Counts a rejected request, and returns the error that tells the caller why the actor is unavailable.
     pub(super) fn current_rejection(&self) -> Refused {
         self.refused.fetch_add(1, Ordering::Relaxed);
         let path = self.path.clone();
@@ -313,7 +313,7 @@ impl UntypedActorSlot {
     }
 }
 
-/// The handles through which callers reach one instance.
+/// The handles through which callers send messages to the running instance of an actor.
 pub(super) struct LiveInstance<A: Child> {
     pub(super) generation: u64,
     pub(super) addr: Addr<A>,
@@ -333,7 +333,7 @@ impl<A: Child> ActorSlot<A> {
         Arc::new(Self { state, admission, live: ArcSwapOption::empty() })
     }
 
-    /// Makes an instance reachable, unless it has been superseded or abandoned.
+    /// Makes `live` the actor instance that receives callers' messages, unless it has been superseded or abandoned.
     pub(super) fn publish(&self, live: LiveInstance<A>) {
         let generation = live.generation;
         let account = Arc::clone(&live.account);
@@ -363,7 +363,7 @@ impl<A: Child> ActorSlot<A> {
         completing: bool,
         with: impl FnOnce(&LiveInstance<A>) -> Result<T, Refused>,
     ) -> Result<T, Refused> {
-        // An abandoned thread may resume, and nothing that it sends may be delivered.
+        // A thread that was abandoned because it hung may resume later. Its messages must not be delivered.
         if thread_is_abandoned() {
             return Err(Refused::Stopped { path: self.state.path.clone() });
         }

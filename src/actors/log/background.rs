@@ -62,7 +62,7 @@ pub struct SlowFlush {
     pub is_repeated: bool,
 }
 
-/// The tracker of background work, shared by all logs of a node.
+/// Tracks the background disk work of all logs of a node, so that slow flushes can be attributed to it.
 #[derive(Debug, Default)]
 pub struct Background(Mutex<BackgroundWorkState>);
 
@@ -77,14 +77,14 @@ struct BackgroundWorkState {
     stall_end_times: VecDeque<Instant>,
 }
 
-/// The most recent uninterrupted period in which work of one kind ran.
+/// The most recent period in which background disk work of one kind was running without interruption.
 #[derive(Debug, Default)]
 struct BackgroundWorkPeriod {
     running: usize,
     span: Option<(Instant, Instant)>,
 }
 
-/// A guard that marks work as running until it is dropped.
+/// A guard that marks one kind of background disk work as running, until the guard is dropped.
 #[derive(Debug)]
 pub struct Running(Arc<Background>, Work);
 

@@ -13,13 +13,13 @@ use std::time::Duration;
 
 /// The idle time after which a log preallocates blocks for later appends.
 const PREPARE_AFTER: Duration = Duration::from_millis(200);
-/// The further idle time after which a log frees its buffers.
+/// How long a log that has nothing more to preallocate must stay idle before it frees its memory buffers.
 const FREE_BUFFERS_AFTER: Duration = Duration::from_secs(2);
 /// The interval at which a full disk is checked for free space.
 const SPACE_POLL: Duration = Duration::from_millis(250);
 /// The interval between write attempts on a full disk whose file system does not report its free space.
 const WRITE_RETRY_INTERVAL: Duration = Duration::from_secs(5);
-/// The minimum log size for preallocating blocks.
+/// The size that a log must have reached before it preallocates disk blocks while idle.
 const PREPARE_FROM_BYTES: u64 = 64 << 10;
 /// The maximum number of bytes that one preallocation step writes.
 const PREPARE_BYTES: u64 = 1 << 20;
@@ -103,7 +103,7 @@ impl OpenLog {
         }
     }
 
-    /// Performs the periodic sync for durability `interval`.
+    /// Syncs the log to disk, as is done periodically when the durability level is `interval`.
     pub fn sync_periodically(&mut self) -> Result<(), LogWorkerFailure> {
         let recorder = Arc::clone(&self.worker.recorder);
         let _handled = jobs::record_internal_work("Sync", &recorder);

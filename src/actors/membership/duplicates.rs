@@ -27,7 +27,7 @@ pub struct AddressConflict {
     pub gossip_addrs: [SocketAddr; 2],
 }
 
-/// The results of probing a conflict.
+/// Counts the successful and the missed probes of a node that gossip has reported at two addresses.
 #[derive(Debug, Default)]
 struct AddressConflictProbeCounts {
     responded: u32,

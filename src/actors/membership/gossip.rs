@@ -42,7 +42,7 @@ const LEAVE_TIMEOUT: Duration = Duration::from_millis(500);
 pub struct GossipIntervals {
     /// The interval between liveness probes. Each probe checks one other node.
     pub probe: Duration,
-    /// The timeout of a probe.
+    /// How long to wait for another node to respond to a liveness probe.
     pub probe_timeout: Duration,
     /// The time between two rounds of gossip.
     pub gossip: Duration,
@@ -158,12 +158,12 @@ impl MergeDelegate for MemberlistCallbacks {
 /// A node as gossip knows it.
 #[derive(Debug, Clone)]
 pub struct GossipMember {
-    /// The identity of the node's data directory.
+    /// The node's unique id, which is stored in its data directory.
     pub uuid: String,
     pub gossip_addr: SocketAddr,
     /// The node's encoded gossip metadata.
     pub meta: Vec<u8>,
-    /// Whether the node is reachable.
+    /// Whether gossip considers the node alive.
     pub is_alive: bool,
 }
 
@@ -226,7 +226,7 @@ impl Gossip {
         is_me || self.list.ping(memberlist::proto::Node::new(id, address)).await.is_ok()
     }
 
-    /// All nodes that are known, including this one.
+    /// Returns all nodes that gossip knows of, whether alive or not, including this node.
     pub async fn known_members(&self) -> Vec<GossipMember> {
         // memberlist does not expose the state of a single node, so look each known node up among the online nodes.
         let online: BTreeSet<GossipNodeId> =
@@ -240,7 +240,7 @@ impl Gossip {
         self.list.members().await.iter().map(of).collect()
     }
 
-    /// Exchanges all state with the node at an address. Host names are resolved.
+    /// Exchanges the full gossip membership state with the node at `address`, which may contain a host name.
     pub async fn sync_with(&self, address: &str) -> Result<(), String> {
         let reached = async {
             let found = tokio::net::lookup_host(address).await.map_err(|e| e.to_string())?;

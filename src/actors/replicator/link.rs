@@ -72,7 +72,7 @@ struct SendQueue {
     reported_leaderships: LeadershipsSentToPeer,
     /// Whether this node's condition, or the set of Raft groups that it leads, may have changed since the last report.
     is_report_due: bool,
-    /// The condition of this node, as last reported to the peer.
+    /// This node's report on its own health, as last sent to the peer.
     condition: Arc<NodeSelfReportedHealth>,
     commits: BTreeMap<GroupId, CommitNotice>,
 }
@@ -82,7 +82,7 @@ struct SendQueue {
 struct LeadershipsSentToPeer(BTreeMap<GroupId, (Term, ReplicaId)>);
 
 impl LeadershipsSentToPeer {
-    /// Returns the leadership changes since the last report.
+    /// Returns the changes in which Raft groups this node leads since the peer was last informed.
     fn take_changes(&mut self, leadership: &Leadership) -> Vec<pb::Leads> {
         let here = leadership.led_here().into_iter();
         let here = here.filter_map(|(group, known)| Some((group, (known.term, known.leader?))));
@@ -137,7 +137,7 @@ impl PeerLink {
         let seed = parts.seed ^ u64::from(self.peer.0) << 32;
         let mut waits = ReconnectBackoff { attempts: 0, rng: Chance::new(seed) };
         let mut changes = parts.addresses.changes();
-        // Drops messages from before a restart of the actor.
+        // Discard any messages that were queued in the outbox before this actor restarted.
         self.outbox.close();
         loop {
             let Some(place) = parts.addresses.of(self.peer) else {
@@ -291,7 +291,7 @@ impl PeerLink {
         }
     }
 
-    /// Takes all messages and notices from the outbox.
+    /// Takes all pending Raft messages and commit notices from the outbox, and queues them for sending to the peer.
     fn drain_outbox(&self, queue: &mut SendQueue, loader: &mut PayloadLoader) {
         queue.commits.append(&mut self.outbox.take_commits());
         for outgoing in self.outbox.take() {

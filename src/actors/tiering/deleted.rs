@@ -14,7 +14,8 @@ use tokio::time::{Instant, sleep};
 const GRACE_PERIOD_MS: i64 = 7 * 24 * 60 * 60 * 1000;
 /// The interval at which the store is searched for objects of deleted topics.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(3600);
-/// The interval at which a node checks whether it leads the controller.
+/// The interval at which a node checks whether it is the controller's leader. Only that node removes the objects of
+/// deleted topics.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
 impl TieringActorDeps {
@@ -77,7 +78,7 @@ async fn sweep(
         }
         let objects = request(LONG_REQUEST_TIMEOUT, Box::pin(store.list(&topic))).await?;
         if since.is_some() {
-            // The deletion mark sorts after the partitions' objects, so it is deleted last.
+            // The object that marks the topic as deleted sorts after the partitions' objects, so it is removed last.
             for object in &objects {
                 request(REQUEST_TIMEOUT, Box::pin(store.delete(&object.key))).await?;
             }

@@ -32,7 +32,7 @@ const DEFAULT_TOPIC_ID: TopicId = TopicId(1);
 /// The id of the internal topic for consumer groups.
 const GROUPS_TOPIC_ID: TopicId = TopicId(2);
 const GROUPS_REPLICAS: u32 = 3;
-/// The maximum number of topics in one request for settings.
+/// The maximum number of topics whose settings are fetched from Kafka in one request.
 const TOPICS_MAX: usize = 200;
 /// The maximum number of committed offsets in one record batch.
 const OFFSETS_PER_BATCH_MAX: usize = 200;
@@ -47,7 +47,7 @@ const NODE: &str = "kafka";
 /// the catalogue's placeholder node.
 const FINAL_LABEL: &str = "final";
 
-/// The kind of a backup of Kafka: final or preliminary.
+/// Whether a backup of a Kafka cluster is final, meaning that the cluster did not change while it was being copied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KafkaBackupFinality {
     /// Kafka was verified not to change during the copy.
@@ -239,7 +239,8 @@ async fn settings(
     topics.iter().map(of_topic).collect()
 }
 
-/// Builds the catalogue. `topics` must be sorted by id.
+/// Builds the catalogue (the cluster metadata) that describes the Kafka topics in the backup. `topics` must be sorted
+/// by id.
 fn catalogue(
     cluster_id: &str,
     is_final: bool,

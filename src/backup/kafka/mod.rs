@@ -45,7 +45,8 @@ use tokio::time::{Instant, sleep_until};
 
 /// The minimum time for which Kafka must be seen not to change before a backup counts as final.
 const UNCHANGED_TIME_MIN: Duration = Duration::from_secs(2);
-/// The maximum number of attempts if topics are deleted or partitions lose records during the copy.
+/// The maximum number of attempts at a backup. A backup is attempted again if a Kafka topic is deleted, or a partition
+/// loses records, while it is being copied.
 const ATTEMPTS_MAX: usize = 5;
 const NEVER_COPIED: &str = "users, ACLs, quotas and transactional ids";
 
@@ -66,14 +67,14 @@ pub struct KafkaBackupOptions {
     /// Whether to require that Kafka is idle. If set, the backup fails when an end offset or a committed offset moves,
     /// or when a transaction is open.
     pub is_final: bool,
-    /// The size limits of the nodes that the backup will be restored to.
+    /// The limits on record and batch sizes that apply on the nodes to which the backup will be restored.
     pub limits: BatchLimits,
     /// The maximum time for which a failing request is retried.
     pub retry_timeout: Duration,
 }
 
-/// Copies the topics with their settings and the groups' committed offsets. Also returns a human-readable list of what
-/// was not copied.
+/// Backs up a Kafka cluster: its topics, their settings, and the committed offsets of its consumer groups. Returns the
+/// backup's manifest, and a human-readable list of what was not copied.
 ///
 /// # Errors
 /// [`BackupError`]. Earlier backups are unchanged, and the next backup reuses the files that this one uploaded.

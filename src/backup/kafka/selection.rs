@@ -1,6 +1,6 @@
-//! Selects the source topics to copy.
+//! Selects which topics of an Apache Kafka cluster are copied into a backup.
 
-/// Patterns that choose topics. Each is a name, or a prefix followed by `*`.
+/// The patterns that select which Kafka topics to back up. A pattern is a topic name, or a prefix followed by `*`.
 #[derive(Debug, Clone, Default)]
 pub struct TopicSelection {
     /// The patterns of the topics to copy. An empty list selects all topics.
@@ -18,7 +18,7 @@ impl TopicSelection {
         self.excluded.iter().any(|pattern| matches(pattern, topic))
     }
 
-    /// Returns whether the topic belongs in the copy.
+    /// Returns whether the topic is to be backed up, which is the case if it is included and not excluded.
     pub(super) fn selects(&self, topic: &str) -> bool {
         self.includes(topic) && !self.excludes(topic)
     }

@@ -33,9 +33,9 @@ pub struct NodeObserver {
     pub tree: TreeHandle,
     /// The actors' message recorders, and the taps that stream their messages to operators.
     pub hub: Arc<Hub>,
-    /// The clock of the recorders.
+    /// The clock with which the message recorders timestamp their entries.
     pub clock: Arc<dyn Clock>,
-    /// The control of the log levels, or `None` if the node does not control its logger.
+    /// Reads and changes the log levels. It is `None` if an embedding application supplies the node's logger.
     pub log_levels: Option<Arc<dyn LogLevelControl>>,
     /// Explains why the node, a partition or an actor makes no progress.
     pub explainer: Arc<dyn WaitReasonExplainer>,
@@ -65,7 +65,7 @@ impl NodeObserver {
         self.component_reports().into_iter().map(|place| place.path).collect()
     }
 
-    /// Explains the partition at this path.
+    /// Explains what a partition is waiting for. `path` is the partition's path in the supervision tree.
     fn explain_partition(&self, path: &str) -> Result<Explanation, ObserveError> {
         let explained = |path: &str| {
             let (_, name) = path.split_once(PARTITIONS)?;

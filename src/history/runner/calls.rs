@@ -29,7 +29,7 @@ pub(super) async fn run_compaction(
     }
 }
 
-/// Asks the tiering actor to make a request to the store.
+/// Has the tiering actor send a request to the object store, and waits for the outcome.
 pub(super) async fn call_store(
     tiering: ActorRef<TieringActor>,
     request: ObjectStoreRequest,

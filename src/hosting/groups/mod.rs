@@ -65,7 +65,7 @@ struct GroupCoordinatorsInner {
     topics: NodeTopicService,
     links: PeerConnectionPool,
     logger: Logger,
-    /// The coordinators on this node.
+    /// The actors that run this node's group coordinators, each for one partition of the internal topic.
     hosts: Arc<PerPartitionServiceActors<GroupCoordinatorState>>,
     /// Notified when a client requests a group while the internal topic does not exist.
     topic_requested: Notify,
@@ -247,7 +247,8 @@ impl NodeGroupCoordinators {
         (leader.is_some() && leader != topics.control().node()).then(Vec::new)
     }
 
-    /// Returns a permanent error if retrying cannot help this node find a coordinator.
+    /// Returns the error to report if this node cannot find a group coordinator and retrying would not help. Returns
+    /// `None` otherwise.
     fn permanent_error(&self) -> Option<GroupError> {
         let catalogue = self.0.topics.control().catalogue();
         let read_only = &self.0.topics.read_only;

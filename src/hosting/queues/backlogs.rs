@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The maximum number of queues with their own series on one node.
+/// The maximum number of queues for which one node exports separate metric series.
 const QUEUES_MAX: usize = 200;
 /// The maximum number of queues that are selected for metrics by their dead-letter count. Dead letters are kept for a
 /// long time, so without this limit such queues could displace all others.
@@ -25,7 +25,7 @@ pub(super) struct TopQueueBacklogs {
 /// The metrics of one queue, including its dead-letter queue.
 #[derive(Debug, Default)]
 struct QueueBacklogMetrics {
-    /// The message counts, in the order of [`STATES`].
+    /// The number of the queue's messages in each state, in the order of [`STATES`].
     messages: [usize; 4],
     ready_for: Duration,
 }

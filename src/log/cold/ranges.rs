@@ -19,7 +19,7 @@ pub struct ColdIndex {
     blocks: Vec<ColdFileBlockMetadata>,
 }
 
-/// Neighbouring blocks, which are fetched together.
+/// A range of consecutive blocks of a cold file, which are fetched together.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ColdBlockRange {
     /// The byte range of the blocks in the file.
@@ -30,7 +30,7 @@ pub struct ColdBlockRange {
 }
 
 impl ColdIndex {
-    /// The byte range of the header.
+    /// The byte range that the header occupies in a cold file.
     pub const HEADER: Range<u64> = 0..HEADER_BYTES as u64;
 
     /// Decodes the header of a file that is `bytes` long. Returns the file's description and the byte range of its
@@ -92,7 +92,8 @@ impl ColdIndex {
         ColdBlockRange { bytes, offsets: from..until, blocks: first..end }
     }
 
-    /// Returns a reader for the fetched bytes of a part. It verifies checksums just as the reader of a local file does.
+    /// Returns a reader over `bytes`, the fetched content of the blocks in `part`. The reader verifies checksums, as it
+    /// does for a local file.
     pub fn reader(&self, part: &ColdBlockRange, bytes: Bytes) -> ColdReader {
         let blocks = self.blocks[part.blocks.clone()].to_vec();
         ColdReader::in_memory(self.path.clone(), self.file, blocks, part.bytes.start, bytes)

@@ -50,7 +50,8 @@ pub(super) fn convert(
     Ok(RewrittenOffsetRange { offsets: range.start..end, added, read_bytes, read_records })
 }
 
-/// Adds the records of a batch as rows. Returns false and adds nothing if the rows would lose any information.
+/// Writes the records of a batch to a cold file as fixed-length rows. Returns `false`, and writes nothing, if the row
+/// format cannot represent the batch without losing information.
 fn push_rows(
     writer: &mut ColdFileWriter,
     header: &BatchHeader,

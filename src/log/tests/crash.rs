@@ -7,7 +7,7 @@ use crate::log::disk::sim::{CrashMode, DiskCall, Fault};
 use crate::log::{Log, LogError, LogOptions};
 use duramen_model::{Chance, Offset, RaftIndex};
 
-/// The result of a workload, which is an error if the machine stopped.
+/// The result of running a test workload on a log. It is an error if the simulated machine crashed during the run.
 pub type WorkloadResult = Result<(), LogError>;
 
 /// When the test's writer acknowledges an entry. Acknowledging before the sync is a deliberate bug that the test must

@@ -12,7 +12,7 @@ use std::io::{self, IoSlice};
 use std::path::Path;
 use std::sync::Arc;
 
-/// The fate of the remaining bytes after a short write.
+/// What the test disk does with the remaining bytes after a write that stored only part of its buffer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ShortWriteBehavior {
     /// The remaining bytes are written by the retry loop that the real disk uses.

@@ -1,4 +1,4 @@
-//! The disk of a replica in the simulated group.
+//! A simulated disk for one replica in the Raft tests.
 
 use super::world::InjectedRaftBug;
 use super::*;
@@ -13,7 +13,7 @@ pub enum SimulatedRaftWrite {
     Done(u64),
 }
 
-/// The state that survives a crash.
+/// The Raft state that a simulated replica has persisted, and that therefore survives a crash.
 #[derive(Default)]
 pub struct SimulatedRaftDisk {
     pub hard: Option<HardState>,

@@ -13,7 +13,7 @@ fn voted(term: u64) -> Option<HardState> {
     Some(HardState { term: Term(term), vote: Some(replica(1)), commit: RaftIndex(1), ..lone })
 }
 
-/// A lone voter that won its election and has its no-op durable.
+/// Returns the leader of a single-voter Raft group, after the no-op entry of its term has become durable.
 fn leader() -> PartitionRaft {
     let mut raft = alone(None, RunLengthTerms::default());
     raft.campaign().expect("campaigns");

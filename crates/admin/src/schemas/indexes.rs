@@ -15,7 +15,8 @@ use std::sync::Arc;
 /// can end with this suffix, because those digests are Base64, which has no colon.
 const SUFFIX: &str = ":text-indexes";
 
-/// Returns the digest to store for a new id, given the hash of the schema's normal form.
+/// Returns the digest to store with a newly assigned schema id. It is `hash`, the hash of the normalized schema. If the
+/// schema declares a nested message after a map field, a suffix marks its message indexes as unambiguous.
 pub fn marked_digest(hash: Arc<str>, schema: &Schema) -> Arc<str> {
     if schema.has_message_after_map() { format!("{hash}{SUFFIX}").into() } else { hash }
 }

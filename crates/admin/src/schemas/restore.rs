@@ -30,14 +30,14 @@ type BackupVersionKey = (String, i32);
 struct RestorePlan<'r> {
     request: &'r RestoreRequest,
     versions: BTreeMap<BackupVersionKey, &'r BackedUpSubjectVersion>,
-    /// The registry before the request.
+    /// The state of the schema registry before this restore request changes it.
     before: &'r RegistryState,
     /// The schema ids that earlier restores reserved for the backup's cluster.
     reservations: Vec<RangeInclusive<u32>>,
     /// The registry with `edits` applied.
     after: RegistryState,
     edits: Vec<RegistryEdit>,
-    /// Maps each version of the backup to its subject and version number in `after`.
+    /// Maps each subject version in the backup to the subject and version number that it has after the restore.
     version_map: BTreeMap<BackupVersionKey, (SubjectName, i32)>,
     changed_subjects: BTreeSet<SubjectName>,
     response: RestoreResponse,

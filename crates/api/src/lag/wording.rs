@@ -1,9 +1,9 @@
-//! Formatting helpers for the sentences of diagnoses.
+//! Helpers that format the human-readable explanations of consumer lag.
 
 use super::GroupPartitionProgress;
 use std::time::Duration;
 
-/// The maximum number of list items that a sentence names.
+/// The maximum number of items that an explanation lists by name.
 const NAMED_MAX: usize = 5;
 
 /// Quotes a name that a client chose, so that a shell treats it as a single word.

@@ -49,7 +49,7 @@ impl<R> UnackedBatch<R> {
 pub struct AbandonedBatch<R> {
     /// The channel on which the batch's outcome is reported.
     pub reply: R,
-    /// Whether the batch may have been stored although it was given up.
+    /// Whether the server may have stored the batch, even though the client has stopped retrying it.
     pub is_unknown: bool,
 }
 
@@ -116,7 +116,7 @@ impl<R> InFlightWindow<R> {
         Some(pending.batch.clone())
     }
 
-    /// Removes the oldest in-flight batch, which was stored, and returns its reply channel.
+    /// Handles the acknowledgement of the oldest in-flight batch: removes the batch, and returns its reply channel.
     pub fn stored(&mut self) -> Option<R> {
         if !self.is_waiting() {
             return None;
@@ -137,7 +137,7 @@ impl<R> InFlightWindow<R> {
         }
     }
 
-    /// Returns the refusal of the oldest batch on the current stream, if any.
+    /// Returns the error with which the server rejected the oldest batch on the current stream, if it did.
     pub fn refusal(&self) -> Option<&Refusal> {
         self.batches.front()?.refusal.as_ref()
     }

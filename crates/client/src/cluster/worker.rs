@@ -16,7 +16,7 @@ use std::task::Poll;
 use std::time::Duration;
 use tokio::task::{JoinError, JoinSet};
 
-/// The long-poll time of a dequeue request.
+/// How long a dequeue request waits at the node for a message to become available.
 const LONG_POLL_TIME: Duration = Duration::from_secs(10);
 /// The maximum time to search for a reachable node.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -32,12 +32,12 @@ const DELAY_MAX: Duration = Duration::from_secs(5 * 60);
 /// making the request too large. It loses nothing, because the node truncates the error even further.
 const ERROR_CHARS_MAX: usize = 16 << 10;
 
-/// A message to work on.
+/// A message that a worker has leased from a queue, as it is passed to the worker's handler.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Job {
     /// The message's id.
     pub id: String,
-    /// The number of deliveries, including this one.
+    /// The number of times that this message has been delivered, including this delivery.
     pub attempt: u32,
     /// The time at which the message was enqueued.
     pub enqueued: Timestamp,

@@ -15,8 +15,8 @@ const OUTPUT_BYTES_MAX: u64 = 64 << 20;
 /// The maximum number of bytes kept from a command's standard error.
 const ERROR_BYTES_MAX: u64 = 4 << 10;
 
-/// A command line. Text from the client only appears as `--flag=TEXT` or after `--`, so it can never be parsed as a
-/// flag.
+/// The command line of a `duramen` subcommand that runs as a child process. Text from the MCP client only appears as
+/// `--flag=TEXT` or after `--`, so it can never be parsed as a flag.
 pub struct ChildCommandLine {
     command: &'static str,
     flags: Vec<String>,
@@ -64,7 +64,7 @@ pub struct SubcommandLauncher {
     pub data_dir: Option<PathBuf>,
 }
 
-/// The source that a command reads from.
+/// Where a subcommand gets its data: from the cluster, from one node, or from a local data directory.
 #[derive(Clone, Copy)]
 pub enum SubcommandDataSource<'a> {
     Cluster,

@@ -1,4 +1,5 @@
-//! Parses the position to read from. The current time is passed in, so the parser is pure.
+//! Parses the position in a partition at which a command starts reading, such as `start`, an offset or `@TIME`. The
+//! current time is passed in, so the parser is pure.
 
 use super::time;
 use duramen_client::Position;

@@ -199,7 +199,7 @@ pub fn verify(args: &VerifyArgs) -> Result<(), Failure> {
                 until.map_or_else(Default::default, |(role, until)| (role, until.rfc3339()));
             text += &format!("{}: good: {role}, until {until}\n", files.cert.display());
         }
-        // Report a problem in a shared file only once.
+        // Several certificates can share a file, such as that of the CA. Report a problem in such a file only once.
         found.retain(|problem| !problems.contains(problem));
         problems.extend(found);
     }

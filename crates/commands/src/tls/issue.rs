@@ -14,7 +14,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The validity of a CA, in days.
+/// The number of days for which a new CA certificate is valid.
 pub const CA_DAYS: u32 = 3650;
 /// The longest validity that Apple's systems accept for a server certificate. Their limit is 825 days, and our
 /// certificates are backdated by an hour.

@@ -13,14 +13,14 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
-/// The durations of a load's warm-up and measurement.
+/// How long a load generator warms up, and how long it is then measured.
 #[derive(Debug, Clone, Copy)]
 pub struct MeasurementWindow {
     pub warmup: Duration,
     pub measured: Duration,
 }
 
-/// The results of a load.
+/// The throughput and the latencies that were measured in one run of a load generator.
 #[derive(Debug, Clone)]
 pub struct LoadGeneratorStats {
     /// The number of records processed during the measurement, excluding the warm-up.
@@ -39,7 +39,7 @@ pub struct LoadGeneratorStats {
     pub latency: Histogram<u64>,
 }
 
-/// Creates a histogram of nanoseconds. Values above ten minutes are recorded as ten minutes.
+/// Creates a histogram for latencies in nanoseconds. Values above ten minutes are recorded as ten minutes.
 pub fn histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(1, 600_000_000_000, 3).expect("the bounds are in order")
 }
@@ -79,7 +79,7 @@ impl LoadGeneratorStats {
     }
 }
 
-/// Returns pseudo-random bytes, which do not compress.
+/// Returns a record value of the given size. Its bytes are pseudo-random, so that compression cannot shrink it.
 pub fn value(bytes: usize) -> Bytes {
     let mut state = 0x9E37_79B9_7F4A_7C15_u64;
     let next = || {

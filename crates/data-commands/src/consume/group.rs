@@ -29,7 +29,7 @@ const INITIAL_OFFSETS_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum time, on exit, for printing the last records and committing their offsets.
 const FINAL_COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The reads of all assigned partitions.
+/// The futures that read the partitions assigned to this group member, one for each partition.
 type PartitionReadFutures<'r> =
     FuturesUnordered<Pin<Box<dyn Future<Output = Result<(), Failure>> + 'r>>>;
 
@@ -199,7 +199,7 @@ impl<'r> ConsumerGroupReader<'r> {
     }
 
     fn handle_commit_result(&mut self, outcome: Result<(), String>) {
-        // If the commit failed, `stored` stays unchanged, so the next commit includes the same offsets again.
+        // If the commit failed, `committed_offsets` stays unchanged, so the next commit includes these offsets again.
         if let (Some(sent), Ok(())) = (self.commit_in_flight.take(), outcome) {
             self.committed_offsets.extend(sent);
         }
@@ -244,7 +244,7 @@ async fn first_offset_to_read(
     Ok(next.max(start))
 }
 
-/// Converts a group membership error to a failure.
+/// Converts an error in consumer group membership to the `Failure` with which the command exits.
 fn membership_failure(error: ClientError) -> Failure {
     let code = error.code();
     let failure = Failure::from(error);

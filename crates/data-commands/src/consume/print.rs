@@ -19,13 +19,13 @@ use tokio::sync::{mpsc, watch};
 /// The approximate amount of formatted output that is collected before a write.
 const WRITE_BUFFER_BYTES: usize = 64 << 10;
 
-/// A chunk, and which of its records to print.
+/// A chunk of record batches fetched from one partition, and the range of offsets to print from it.
 #[derive(Debug)]
 pub struct FetchedRecordsToPrint {
     pub partition: u32,
     /// The first offset to print. Batches arrive whole, and may begin earlier.
     pub first: Offset,
-    /// The offset to stop before.
+    /// The exclusive end of the offsets to print.
     pub end: Offset,
     pub chunk: Chunk,
 }
@@ -346,7 +346,7 @@ mod tests {
         }
     }
 
-    /// An output whose reader has gone away.
+    /// A writer that fails like a pipe whose reading end has been closed.
     struct BrokenPipeWriter;
 
     impl Write for BrokenPipeWriter {

@@ -20,7 +20,7 @@ pub use text::unicode_of;
 use duramen_model::{Header, Timestamp};
 use text::{InputLine, InputLineSplitter};
 
-/// The maximum size of a line or a row, which exceeds that of any record.
+/// The maximum size of an input line or a CSV row, in bytes. It is larger than the largest record that can be stored.
 const ROW_BYTES_MAX: usize = 16 << 20;
 /// The maximum size of a line with an exported record. It is larger than the limit for rows, because JSON escaping can
 /// turn one byte into six.
@@ -42,7 +42,7 @@ pub enum InputFormat {
 pub struct InputOptions {
     /// The encoding to use if the file has no byte-order mark. The default is UTF-8.
     pub encoding: Option<&'static Encoding>,
-    /// The column or JSON path of the key.
+    /// The CSV column or the JSON path from which each record's key is taken.
     pub key_field: Option<String>,
     /// The first line to import. Records before it are skipped.
     pub from_line: u64,
@@ -62,7 +62,8 @@ pub struct InputOptions {
     pub escapes: Option<CsvEscapeStyle>,
     /// JSON Lines: whether lines that are not valid JSON are accepted as records. If so, lines are not trimmed.
     pub allows_text: bool,
-    /// JSON Lines: whether a file that is a single array is a record, rather than an error.
+    /// For JSON Lines input, whether a file that consists of a single JSON array is imported as one record. Otherwise
+    /// such a file is rejected.
     pub allows_lone_array: bool,
 }
 
@@ -71,7 +72,7 @@ pub struct InputOptions {
 pub enum CsvQuote {
     /// No quoting, so quotes are ordinary characters.
     None,
-    /// ASCII punctuation other than the separator and the backslash.
+    /// Cells are quoted with this character, which is ASCII punctuation other than the separator and the backslash.
     Character(u8),
 }
 
@@ -95,7 +96,7 @@ pub enum CsvEscapeStyle {
     Mysql,
 }
 
-/// A record that was read.
+/// A record that was parsed from an input file.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct InputRecord<'e> {
     /// The record's first line in the file, counted from 1.
@@ -114,7 +115,7 @@ pub struct InputRecord<'e> {
     pub partition: Option<u32>,
 }
 
-/// Receives the records and notes of a reader, in file order.
+/// Receives the records parsed from an input file, and any notes for the user, in file order.
 pub trait InputRecordSink {
     /// The error that stops reading.
     type Error: From<InputError>;

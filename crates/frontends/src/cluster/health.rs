@@ -12,7 +12,7 @@ const CONFIRM_MAX: Duration = Duration::from_secs(1);
 
 /// Detects unhealthy nodes and replicas. It can be called from any thread, and never waits for an actor or a disk.
 pub trait HealthApi: Send + Sync + fmt::Debug {
-    /// Returns one problem for each node and cause.
+    /// Returns the health problems that this node has detected, with one entry for each affected node and cause.
     fn problems(&self) -> Vec<pb::NodeProblem>;
 }
 

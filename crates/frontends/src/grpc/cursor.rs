@@ -21,7 +21,7 @@ pub struct PartitionReadCursor {
     pub isolation: Isolation,
     pub drain: GracefulShutdownSignal,
     topic: String,
-    /// The client's permission, checked before each response.
+    /// The client's cached permissions. Its permission to read the topic is checked again before each response.
     permissions: CachedPermissions,
     quotas: Quotas,
     high_watermark: watch::Receiver<Offset>,

@@ -55,11 +55,11 @@ const FORWARDED_METHODS: [&str; 5] = [
     "/duramen.v1.Transactions/ListTransactions",
     "/duramen.v1.Transactions/AbortTransaction",
 ];
-/// The path prefix of the work queue's methods, all of which nodes forward.
+/// The path prefix of the work queue's gRPC methods. A node may forward any of these methods to another node.
 const QUEUE: &str = "/duramen.v1.Queue/";
 /// The work queue methods in which a worker's call may stay open while it waits for messages.
 const WORKER_METHODS: [&str; 3] = ["Dequeue", "DequeueStream", "GetOffer"];
-/// The services whose messages may be as large as a batch.
+/// The path prefixes of the gRPC services that carry records, whose messages may be as large as a record batch.
 const RECORD_SERVICES: [&str; 3] = ["/duramen.v1.Log/", "/duramen.v1.Keys/", QUEUE];
 /// The gRPC health check method, which health probes call.
 const PROBE: &str = "/grpc.health.v1.Health/Check";
@@ -71,7 +71,7 @@ type GrpcHttpResponse = http::Response<tonic::body::Body>;
 type NamedServices =
     Vec<(&'static str, BoxCloneSyncService<GrpcHttpRequest, GrpcHttpResponse, Infallible>)>;
 
-/// The limits on requests and calls of the port.
+/// The gRPC port's limits on the size, memory and arrival time of requests, and on the number of concurrent calls.
 #[derive(Debug, Clone)]
 pub struct GrpcAdmissionLimits {
     /// The memory budget shared by clients' incomplete requests.
@@ -91,7 +91,7 @@ pub struct GrpcAdmissionLimits {
 }
 
 impl GrpcAdmissionLimits {
-    /// Returns the call limits for a new connection.
+    /// Creates the counters that limit a new connection's open calls: one each for clients, nodes and queue workers.
     fn for_connection(&self) -> [OpenCallCounter; 3] {
         [&self.calls, &self.peer_calls, &self.worker_calls]
             .map(ConcurrentCallLimiter::for_connection)
@@ -107,7 +107,7 @@ pub struct GrpcDispatcher {
     calls: Arc<RequestMetricsRecorder>,
     authenticator: Arc<Authenticator>,
     limits: GrpcAdmissionLimits,
-    /// The call limits of this connection, for clients, nodes and workers.
+    /// The counters that limit this connection's open calls: one each for clients, other nodes and queue workers.
     call_limits: [OpenCallCounter; 3],
     /// The client of this connection.
     client: Option<ConnectedClient>,
@@ -124,7 +124,7 @@ pub struct GrpcDispatcher {
 /// the response.
 pub type ReservedForPeers = Arc<AtomicBool>;
 
-/// The client of a connection.
+/// The address and identity of the client at the other end of a gRPC connection.
 #[derive(Debug, Clone)]
 pub struct ConnectedClient {
     /// The client's address.
@@ -145,7 +145,7 @@ impl ConnectedClient {
 }
 
 impl GrpcDispatcher {
-    /// Creates a dispatcher with only the two log services.
+    /// Creates a dispatcher that serves only `log.v1.Log` and `duramen.v1.Log`.
     pub fn new(
         log_v1: log_v1::LogServer<LogV1Service>,
         duramen: duramen::LogServer<DuramenLogService>,

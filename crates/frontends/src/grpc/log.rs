@@ -323,7 +323,7 @@ fn metadata(view: ClusterTopology, requested_topics: &[String]) -> pb::MetadataR
     }
 }
 
-/// Turns a produce request into a proposal, and its outcome into a response.
+/// Converts a gRPC produce request into a proposal to append records, and the proposal's outcome into a response.
 #[derive(Clone)]
 pub struct GrpcProduceHandler {
     pub route: PartitionRouter,
@@ -335,7 +335,7 @@ pub struct GrpcProduceHandler {
     pub is_forwarded: bool,
     /// Whether the client requested an audit log entry for each request.
     pub is_audited: bool,
-    /// The permissions of the stream's client; `None` outside a stream.
+    /// The cached permissions of the client of a streaming call, or `None` if the request is not part of a stream.
     pub permissions: Option<CachedPermissions>,
 }
 
@@ -414,7 +414,8 @@ impl ProduceStreamProtocol for GrpcProduceHandler {
     }
 
     fn lane(&self, request: &pb::ProduceRequest) -> u64 {
-        // The hash is FNV-1a, because topic names are short and a client gains nothing from a collision.
+        // A simple, non-cryptographic hash (FNV-1a) suffices, because topic names are short and a client gains nothing
+        // from causing a collision.
         let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
         let hash = request.topic.bytes().fold(0xcbf2_9ce4_8422_2325, mix);
         request.partition.to_be_bytes().into_iter().fold(hash, mix)
@@ -439,7 +440,8 @@ impl ProduceStreamProtocol for GrpcProduceHandler {
         self.route.with_address(error).into()
     }
 
-    /// Reports a rejection as an ordinary response, so the stream continues.
+    /// Builds the response to a produce request. A rejection is sent as an ordinary response instead of a gRPC error,
+    /// so that the stream stays open.
     fn build_response(
         &self,
         correlation_id: u64,

@@ -41,7 +41,7 @@ const FIRST_FRAME_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval at which received frames are acknowledged to a peer. Acknowledging each frame would double the number
 /// of messages.
 const ACK_INTERVAL: Duration = Duration::from_millis(250);
-/// The minimum interval between log entries about the same rejected node.
+/// The minimum interval between log messages about the same rejected node.
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of rejected nodes tracked for log throttling.
 const REJECTED_NODES_MAX: usize = 64;
@@ -61,20 +61,20 @@ pub struct PeerService {
 
 #[derive(Default)]
 struct PeerRejectionLogLimiter {
-    /// The time of the last log entry for each node, by node id.
+    /// The time at which each node's rejection was last logged, by node id.
     last_logged_at: BTreeMap<u32, Duration>,
     unlogged: u64,
 }
 
 /// The components that the peer service uses.
 pub struct PeerServiceDeps {
-    /// This node's identity, set once it is a member.
+    /// This node's identity. It is set once the node has become a member of a cluster.
     pub me: Arc<OnceLock<LocalIdentity>>,
     /// Delivers messages to replicas.
     pub inbox: Arc<dyn PeerMessageInbox>,
     /// The known leaders of Raft groups, which are updated from the peers' frames.
     pub leadership: Arc<Leadership>,
-    /// The members and their addresses.
+    /// The nodes of the cluster and their addresses.
     pub addresses: Arc<Addresses>,
     /// The API for reading and changing the catalogue.
     pub control: Arc<dyn ControlApi>,
@@ -214,7 +214,7 @@ impl PeerService {
             "untold_before" => unlogged);
     }
 
-    /// Delivers the contents of a frame.
+    /// Passes the Raft messages and status updates in a peer's frame to the components of this node that handle them.
     fn deliver_frame(&self, from: NodeId, me: NodeId, frame: pb::PeerFrame) -> Result<(), Status> {
         let wrong =
             |what: String| Status::invalid_argument(format!("{} sent {what}", self.name(from)));
@@ -288,11 +288,11 @@ pub(super) struct DrainablePeerService {
     drain: GracefulShutdownSignal,
 }
 
-/// A peer's stream of frames.
+/// The receiving end of the stream on which another node sends frames of Raft messages to this node.
 struct InboundPeerFrameStream {
     service: PeerService,
     drain: GracefulShutdownSignal,
-    /// The peer's permission, checked again when the policy changes.
+    /// The peer's cached permissions, which are checked again whenever the access policy changes.
     permissions: CachedPermissions,
     frames: Streaming<pb::PeerFrame>,
     changes: AddressChanges,

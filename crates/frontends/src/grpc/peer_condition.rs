@@ -5,7 +5,7 @@ use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::wire::peer::CONDITION_REPLICAS_MAX;
 use duramen_model::GroupId;
 
-/// The maximum number of ports accepted from one report.
+/// The maximum number of ports that are read from one peer's health report.
 const PORTS_MAX: usize = 16;
 /// The maximum length of a port name.
 const PORT_NAME_BYTES_MAX: usize = 32;

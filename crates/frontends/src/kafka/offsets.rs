@@ -187,7 +187,7 @@ async fn first_at_or_after(partition: &Partition, at: Timestamp) -> Result<(i64,
     first_from(partition, partition.find_time(at).await?).await
 }
 
-/// Returns the timestamp and offset of the first record or marker at or after `from`.
+/// Returns the timestamp and offset of the first record or transaction marker at or after `from`.
 async fn first_from(partition: &Partition, mut from: Offset) -> Result<(i64, i64), ReadError> {
     loop {
         let chunk = partition.read_isolated(from, 1, Isolation::Everything).await?;

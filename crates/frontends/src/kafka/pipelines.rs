@@ -28,12 +28,13 @@ pub struct InFlightBatchTracker(Arc<Mutex<InFlightBatchesByProducer>>);
 
 #[derive(Debug, Default)]
 struct InFlightBatchesByProducer {
-    /// The pipelines that have an in-flight or rejected batch.
+    /// The state of each pair of producer and partition that has an in-flight or rejected batch.
     pipelines: HashMap<PipelineKey, ProducerInFlightBatches>,
     has_overflowed: bool,
 }
 
-/// The hash of the topic's name or id, the partition, and the producer's id.
+/// Identifies one producer's batches to one partition: a hash of the topic's name or id, the partition index, and the
+/// producer id.
 type PipelineKey = (u64, i32, i64);
 
 #[derive(Debug, Default)]

@@ -101,14 +101,15 @@ pub struct SharedKafkaFrontendState {
     pub late_end_txn: StaleEndTxnDetector,
     pub topic_ids: TopicIdCache,
     pub first_elections: InitialElectionWait,
-    /// Limits the state that connections cache between fetches.
+    /// Limits how much fetch session state the connections may keep between `Fetch` requests.
     pub fetches: FetchSessionCache,
-    /// Limits what each client appends and reads.
+    /// Enforces the quotas that limit the rate at which each client appends and reads.
     pub quotas: Quotas,
     pub limits: KafkaLimits,
     pub listeners: Vec<Arc<NamedListener>>,
     pub faults: KafkaFaults,
-    /// Reports errors that a client does not display itself, in the log and in `explain`.
+    /// Records errors that Kafka clients do not show to their users, so that they appear in the node's log and in
+    /// `duramen explain`.
     pub invalid_requests: Option<Arc<duramen_observe::InvalidRequestLog>>,
     /// Counts and traces requests.
     pub calls: Arc<RequestMetricsRecorder>,
@@ -129,7 +130,7 @@ pub struct KafkaSession {
     pub auth: CallerAuthorizer,
     /// The cached permissions of `auth`, for frequent checks.
     pub permissions: CachedPermissions,
-    /// The version of the current request.
+    /// The Kafka API version of the request that is being handled.
     pub version: i16,
     /// The client id in the current request.
     pub client: String,

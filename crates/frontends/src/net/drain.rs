@@ -1,5 +1,5 @@
-//! The drain is a one-time signal that the node is about to stop serving. Connections then close, and long-lived
-//! streams end.
+//! The one-time signal that starts the graceful shutdown of connections, also called the drain. Once the signal has
+//! fired, connections close and long-lived streams end.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker};
 use tokio::sync::watch;
 
-/// The switch that starts the drain, the graceful shutdown of connections. Dropping the switch also starts the drain.
+/// Starts the graceful shutdown of connections, either when `begin` is called or when this value is dropped.
 #[derive(Debug)]
 pub struct GracefulShutdownTrigger {
     begun: Arc<AtomicBool>,
@@ -16,7 +16,7 @@ pub struct GracefulShutdownTrigger {
 }
 
 impl GracefulShutdownTrigger {
-    /// Starts the drain. It cannot be cancelled.
+    /// Starts the graceful shutdown of connections. The shutdown cannot be cancelled.
     pub fn begin(&self) {
         self.begun.store(true, Ordering::Release);
         self.signal.send_replace(true);
@@ -29,7 +29,7 @@ impl Drop for GracefulShutdownTrigger {
     }
 }
 
-/// A signal that tells connections and streams whether the drain, their graceful shutdown, has begun.
+/// A signal that tells connections and streams whether graceful shutdown has begun.
 #[derive(Debug, Clone)]
 pub struct GracefulShutdownSignal {
     /// A copy of the signal for the hot path. Reading it is a single load, whereas the channel would take a lock.
@@ -57,29 +57,29 @@ impl GracefulShutdownSignal {
 
     /// Waits until graceful shutdown begins.
     pub async fn begun(mut self) {
-        // An error means that the switch was dropped, which starts the drain too.
+        // An error means that the trigger was dropped, which also starts graceful shutdown.
         let _ = self.signal.wait_for(|begun| *begun).await;
     }
 
-    /// Creates a poller for hand-written futures.
+    /// Converts this signal into a poller, with which a manual `Future` implementation can check for shutdown.
     #[must_use]
     pub fn poller(self) -> DrainPoller {
         DrainPoller { signal: self.clone(), begun: Some(Box::pin(self.begun())), waker: None }
     }
 }
 
-/// Polls for the drain from a hand-written future. It is used on the hottest path, so it registers a task's waker only
-/// once, and later polls cost one comparison.
+/// Lets a manual `Future` implementation check whether graceful shutdown has begun. It is used on the hot path, so it
+/// registers a task's waker only once, and later polls cost one comparison.
 pub struct DrainPoller {
     signal: GracefulShutdownSignal,
-    /// The future that waits for the drain, or `None` once the drain has begun.
+    /// The future that waits for graceful shutdown to begin, or `None` once it has begun.
     begun: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
     /// The waker that is registered with the `begun` future.
     waker: Option<Waker>,
 }
 
 impl DrainPoller {
-    /// Returns whether the drain has begun. If not, the task is woken when it does.
+    /// Returns whether graceful shutdown has begun. If it has not, the calling task is woken when it begins.
     pub fn poll_begun(&mut self, cx: &mut Context<'_>) -> bool {
         let Some(begun) = &mut self.begun else { return true };
         let registered = self.waker.as_ref().is_some_and(|waker| waker.will_wake(cx.waker()));

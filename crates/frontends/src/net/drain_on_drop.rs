@@ -14,9 +14,9 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
-/// The maximum time spent draining a request.
+/// The maximum time spent reading and discarding the unread rest of a request's body.
 const TIME_MAX: Duration = Duration::from_secs(2);
-/// The maximum number of bytes drained from a request.
+/// The maximum number of unread bytes of a request's body that are read and discarded.
 const BYTES_MAX: usize = 64 << 20;
 /// The maximum number of request bodies that are drained concurrently. Any further body is dropped unread.
 const REQUESTS_MAX: usize = 1024;
@@ -26,7 +26,7 @@ static PERMITS: Semaphore = Semaphore::const_new(REQUESTS_MAX);
 /// A request's body. If it is dropped before its end, the rest is read and discarded.
 #[derive(Debug)]
 pub struct DrainOnDropBody {
-    /// `None` once the body has ended or failed.
+    /// The wrapped body, or `None` once it has ended or failed.
     body: Option<Incoming>,
     is_endless: bool,
 }

@@ -1,4 +1,4 @@
-//! An accepted connection, with or without TLS.
+//! An incoming TCP connection that one of the node's ports has accepted, with or without TLS.
 
 use duramen_client::wire::read_ahead::ReadAheadStream;
 use std::io::{IoSlice, Result};

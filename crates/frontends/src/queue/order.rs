@@ -36,7 +36,7 @@ impl ShardDeliveryOrder {
         self.0.is_empty()
     }
 
-    /// Returns the number of messages that a shard should deliver.
+    /// Returns how many of this dequeue's messages should come from the given queue shard.
     pub fn share(&self, shard: u32) -> u32 {
         self.0.iter().filter(|known| **known == shard as usize).count() as u32
     }

@@ -14,14 +14,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::watch;
 
-/// The maximum number of decisions that one stream caches.
+/// The maximum number of authorization decisions that are cached for one stream of requests.
 const DECISIONS_MAX: usize = 8;
 
 /// The text that [`Gate::basis`] returns while access control is off. It must not change, because `duramen acl on`
 /// compares it with the responses of nodes, which may run older versions.
 pub const OPEN_TO_ALL: &str = "everybody may do everything";
 
-/// The state of one policy.
+/// Whether an access policy is off, in force or unusable on this node.
 #[derive(Debug, Default)]
 pub enum PolicyState {
     /// The policy is not in force, and denies nothing.
@@ -37,7 +37,7 @@ pub enum PolicyState {
 /// The policies in force on a node. A request is allowed only if all of them permit it.
 #[derive(Debug, Default)]
 pub struct Policies {
-    /// The policy of the cluster.
+    /// The cluster-wide access policy, which is stored in the catalogue.
     pub cluster: PolicyState,
     /// The generation of the cluster's policy.
     pub generation: u64,
@@ -123,7 +123,7 @@ struct ActiveAccessPolicies {
 }
 
 impl Policies {
-    /// Whether everything is permitted to everybody.
+    /// Returns whether both the cluster's policy and the local policy files are off, so that nothing is denied.
     fn are_off(&self) -> bool {
         matches!((&self.cluster, &self.files), (PolicyState::Off, PolicyState::Off))
     }
@@ -141,8 +141,8 @@ impl Policies {
     }
 }
 
-/// Truncates an object to the maximum length of a topic name. A longer object cannot name a topic, and the excess is
-/// neither stored nor echoed in errors.
+/// Truncates the name of the resource that a request accesses to the maximum length of a topic name. A longer name
+/// cannot be that of a topic, and truncating keeps the excess from being stored or echoed in errors.
 pub fn truncate_object(object: &str) -> &str {
     &object[..object.floor_char_boundary(TOPIC_BYTES_MAX)]
 }
@@ -232,12 +232,12 @@ impl Gate {
         let _ = changes.wait_for(is_in_force).await;
     }
 
-    /// Whether everything is permitted to everybody.
+    /// Returns whether no access policy is enabled on this node, so that every request is permitted.
     pub fn is_open(&self) -> bool {
         self.0.state.load().is_open
     }
 
-    /// Whether the node's settings permit everything to this subject.
+    /// Returns whether the node's settings make `subject` an administrator, who has all permissions.
     pub fn is_admin(&self, subject: &str) -> bool {
         self.0.state.load().policies.has_admin(subject)
     }

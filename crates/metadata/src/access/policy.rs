@@ -42,7 +42,7 @@ impl Effect {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Rule {
-    /// A name, `role:NAME`, or `*` for every authenticated client.
+    /// The clients that the ACL applies to: a user name, `role:NAME`, or `*` for every authenticated client.
     pub subject: String,
     /// A topic, a topic prefix (`orders-*`), or `*` for everything, including requests that do not concern a topic. A
     /// Kafka ACL also stores its operation here; see [`KafkaAcl`].
@@ -227,7 +227,7 @@ fn invalid_subject_error(subject: &str) -> PolicyError {
 }
 
 impl Policy {
-    /// Returns whether the policy has neither rules nor memberships.
+    /// Returns whether the policy has neither ACLs nor role assignments.
     pub fn is_empty(&self) -> bool {
         self.rules.is_empty() && self.members.is_empty()
     }
@@ -316,7 +316,7 @@ impl fmt::Display for Rule {
     }
 }
 
-/// Formats the membership as a line of a policy's text.
+/// Formats the role assignment as a line in casbin's CSV policy format.
 impl fmt::Display for Membership {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "g, {}, {}", self.subject, self.role)

@@ -9,7 +9,7 @@ use duramen_model::{GroupId, ReplicaId};
 /// The key of the label that lists a node's damaged replicas. The value identifies each partition replica by its
 /// incarnation, and the controller's replica by the word `controller`.
 pub const DAMAGED_LABEL: &str = "duramen.damaged";
-/// The maximum number of replicas that fit into a label's value. If there are more, the value is [`ALL`].
+/// The maximum number of damaged replicas that the node label lists. If there are more, its value is [`ALL`].
 const LISTED_MAX: usize = 20;
 const ALL: &str = "*";
 

@@ -6,7 +6,7 @@ use crate::Disposition;
 /// The reason why bytes are not a valid batch, or why a record does not fit into a batch.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
-    /// The bytes end inside a batch.
+    /// The input is truncated: it ends in the middle of a batch.
     #[error("batch is cut off: {have_bytes} bytes of {needed_bytes}")]
     Truncated {
         /// The bytes needed.
@@ -84,7 +84,7 @@ pub enum BatchError {
     /// The compression codec is not defined in format version 2.
     #[error("batch has unknown compression {id}; known: 0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd")]
     UnknownCompression {
-        /// Bits 0 to 2 of the attributes.
+        /// The codec's id, taken from bits 0 to 2 of the batch's attributes.
         id: u8,
     },
     /// A control, transactional or otherwise special batch, which clients may not append.

@@ -14,7 +14,7 @@ const DISK_BYTES_PER_SECOND: f32 = 50e6;
 /// a follower is behind all samples, the age of the oldest sample is a lower bound on its lag.
 const ENDS_MAX: usize = 64;
 
-/// A snapshot of a replica's counters, which are totals since its start.
+/// A snapshot of a replica's counters. Each counter is a total since the replica started.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct ReplicaCounterSample {
     /// Records appended.
@@ -27,7 +27,7 @@ pub struct ReplicaCounterSample {
     pub flush_time: Duration,
     /// The elapsed time of the flush in progress.
     pub flushing_for: Duration,
-    /// Requests that were rejected or have failed.
+    /// The number of requests that were rejected or have failed.
     pub errors: u64,
     /// The number of times that the replica has restarted.
     pub restarts: u64,
@@ -37,7 +37,7 @@ pub struct ReplicaCounterSample {
     pub followers: Vec<(NodeId, RaftIndex)>,
 }
 
-/// The learned baselines of one replica.
+/// The usual rates and latencies of one replica, learned from earlier samples. Alerts report deviations from them.
 #[derive(Debug)]
 pub struct ReplicaMetricBaselines {
     name: PartitionName,
@@ -53,7 +53,7 @@ pub struct ReplicaMetricBaselines {
 }
 
 impl ReplicaMetricBaselines {
-    /// Starts watching a replica whose counters were zero at `since`.
+    /// Creates empty baselines for a replica. `since` is the time at which the replica's counters were zero.
     pub fn new(name: PartitionName, since: Duration) -> Self {
         Self {
             name,

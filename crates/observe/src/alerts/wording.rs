@@ -3,7 +3,7 @@
 use super::{Alert, Cause, Departure, Quantity};
 
 impl Alert {
-    /// Returns the subject of the alert.
+    /// Returns the name of what the alert is about, such as a partition.
     pub fn subject(&self) -> String {
         match &self.worst.cause {
             Cause::SlowDisk => "disk".into(),

@@ -11,7 +11,7 @@ use std::cell::RefCell;
 use std::fmt::{self, Write as _};
 use std::io::{self, Write};
 
-/// The key for the time of a line, which comes first.
+/// The key of a log line's timestamp, which is the first field of the line.
 pub const TIME_KEY: &str = "ts";
 
 /// Formats a log line's timestamp, which `FilteringDrain` stores in the slog record's tag as Unix milliseconds.

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
 
-/// The maximum number of addresses in one list.
+/// The maximum number of addresses in a setting that takes a list of addresses.
 const ADDRESSES_MAX: usize = 64;
 /// The maximum number of labels of one node. The labels must fit into the node's gossip metadata of 512 bytes.
 const LABELS_MAX: usize = 8;
@@ -17,7 +17,7 @@ const LABELS_MAX: usize = 8;
 pub struct HostPort(Box<str>);
 
 impl HostPort {
-    /// The text as it was written.
+    /// Returns the `host:port` text exactly as it was configured.
     pub fn as_str(&self) -> &str {
         &self.0
     }

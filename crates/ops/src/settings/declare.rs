@@ -71,7 +71,7 @@ macro_rules! settings {
     };
 }
 
-/// Builds a row of `FIELDS`.
+/// Builds the `Field` that describes one setting in `FIELDS`, the table of all settings.
 macro_rules! field {
     (
         $key:expr, [$($doc:literal),+], $type:ty, $settings:ident => $value:expr

@@ -20,13 +20,13 @@ pub struct Field {
     pub expected: &'static str,
     /// The point at which a changed value takes effect.
     pub applies: Applies,
-    /// The smallest and largest value allowed, if there are limits.
+    /// Describes the smallest and largest allowed value, or returns `None` if the setting has no limits.
     pub limits: fn() -> Option<String>,
     /// Formats the value in `settings` as text that parses back to the same value.
     pub show: fn(&Settings) -> String,
     /// Sets the value from text. Returns false, and sets nothing, if the text has the wrong type.
     pub set: fn(&mut Settings, &str) -> bool,
-    /// Whether the value lies within the limits.
+    /// Returns whether this setting's value in the given `Settings` is within the allowed range.
     pub within_limits: fn(&Settings) -> bool,
 }
 
@@ -58,7 +58,7 @@ impl Field {
         redacted(self.key, (self.show)(settings))
     }
 
-    /// The value in `settings` as TOML.
+    /// Formats this setting's value in `settings` as a TOML value.
     pub fn show_toml(&self, settings: &Settings) -> String {
         let text = (self.show)(settings);
         match self.toml {
@@ -86,7 +86,8 @@ const SECRET_SUFFIXES: [&str; 8] = [
     "access_key_id",
 ];
 
-/// Redacts a secret value. Addresses need no redaction, because addresses with passwords are rejected.
+/// Replaces the value with a placeholder if `key` names a secret setting. Addresses need no redaction, because an
+/// address that contains a password is rejected as invalid.
 fn redacted(key: &str, value: String) -> String {
     if is_secret(key) && value != "none" { "(not shown)".into() } else { value }
 }
@@ -104,7 +105,7 @@ pub fn addresses(settings: &Settings) -> impl Iterator<Item = (&'static str, Soc
     ports.chain(settings.kafka.listeners.iter().map(|listener| ("kafka.listeners", listener.addr)))
 }
 
-/// The field with this key.
+/// Returns the metadata of the setting named `key`, or `None` if there is no such setting.
 pub fn find(key: &str) -> Option<&'static Field> {
     FIELDS.iter().find(|field| field.key == key)
 }

@@ -56,7 +56,7 @@ pub struct CompiledJsonSchema {
     root_types: OnceLock<JsonTypeSet>,
 }
 
-/// The assertions of one subschema. The default accepts everything.
+/// The constraints that one subschema places on a JSON value. The `Default` value has none, and accepts any JSON.
 #[derive(Debug, Default, PartialEq)]
 struct CompiledSubschema {
     /// The types that the subschema rejects.

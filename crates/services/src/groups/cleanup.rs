@@ -9,12 +9,12 @@ use std::time::Duration;
 
 /// The interval between two cleanup rounds over all groups.
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(10 * 60);
-/// The maximum number of groups that one step visits.
+/// The maximum number of consumer groups that one step of the offset cleanup examines.
 const GROUPS_MAX: usize = 1_000;
 /// The number of changed records after which a cleanup step stops visiting further groups.
 const CHANGES_MAX: usize = 1_000;
 
-/// The progress of the periodic cleanup.
+/// The progress of the periodic cleanup that removes expired committed offsets, and those of deleted topics.
 #[derive(Debug, Default)]
 pub(super) struct OffsetCleanupProgress {
     /// The monotonic time at which the next round begins.

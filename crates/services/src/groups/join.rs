@@ -7,7 +7,7 @@ use super::step::GroupEventInputsAndEffects;
 use crate::state_machine::PendingRequestId;
 use duramen_api::groups::{GROUP_BYTES_MAX, GroupError, GroupResponse, JoinGroup, MEMBERS_MAX};
 
-/// The maximum number of characters of the client's name at the start of a member id.
+/// The maximum number of characters of the client's name that are used as the prefix of a generated member id.
 const ID_CLIENT_CHARS_MAX: usize = 100;
 
 impl Group {
@@ -139,7 +139,7 @@ impl Group {
         Some(GroupResponse::Joined(joined))
     }
 
-    /// Puts the member into the next generation.
+    /// Adds the member to those that will form the group's next generation when the rebalance completes.
     fn add_to_next_generation(
         &mut self,
         id: String,

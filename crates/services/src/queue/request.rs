@@ -34,14 +34,16 @@ pub enum QueueShardRequest {
     Undelivered(Vec<TimeOrderedUniqueId>),
     /// Lists the shard's queues. The response is [`QueueShardResponse::Queues`].
     Queues,
-    /// Lists the partitions that have pending results. The response is [`QueueShardResponse::Targets`].
+    /// Lists the partitions to which job results still have to be appended. The response is
+    /// [`QueueShardResponse::Targets`].
     Targets,
     /// Reports which job results a partition has appended or rejected. The response is
     /// [`QueueShardResponse::Outgoing`].
     Appended(JobResultAppendReport),
     /// Returns the next messages of a queue without leasing them. The response is [`QueueShardResponse::Peeked`].
     Peek(String, usize),
-    /// Performs one step of a purge or redrive. The response is [`QueueShardResponse::Swept`].
+    /// Performs one step of a purge, which deletes messages, or of a redrive, which returns dead letters to their
+    /// queue. The response is [`QueueShardResponse::Swept`].
     Sweep(String, BulkQueueAction, PurgeOrRedriveCursor),
     /// Looks up one message. The response is [`QueueShardResponse::Shown`].
     Show(MessageRef),
@@ -62,11 +64,12 @@ pub enum QueueShardResponse {
     Settled(Result<Vec<bool>, QueueError>),
     /// The queues that are not empty.
     Queues(Vec<QueueStatus>),
-    /// The shard's number, as in [`MessageId::shard`], and the partitions that have pending results.
+    /// The queue shard's number, as in [`MessageId::shard`], and the partitions to which job results still have to be
+    /// appended.
     Targets(u32, Vec<ResultPartition>),
-    /// The next results to append to the partition, in order.
+    /// The next job results to append to their target partition, in order.
     Outgoing(Vec<OutgoingJobResult>),
-    /// Whether the shard was empty, and is therefore sealed now.
+    /// Whether the queue shard is now sealed against enqueue requests. Only an empty shard can be sealed.
     Sealed(bool),
     /// The ranks of the messages that would be delivered next.
     Previewed(PeekReadyMessagesResponse),
@@ -80,7 +83,7 @@ pub enum QueueShardResponse {
     Shown(Result<(MessageLeasedFromShard, String), QueueError>),
     /// The messages, and the cursor to continue from if there may be more.
     Listed(Vec<MessageLeasedFromShard>, Option<MessageListingCursor>),
-    /// The message was removed or moved.
+    /// The outcome of removing or redriving a single message.
     MessageSwept(Result<(), QueueError>),
 }
 
@@ -96,7 +99,8 @@ pub struct MessageLeasedFromShard {
 }
 
 impl MessageLeasedFromShard {
-    /// Builds the delivery from the message's stored form. Returns `None` if a newer release stored it.
+    /// Decodes the stored message into the `Delivery` that a worker receives. Returns `None` if the message was stored
+    /// by a newer release, in a format that this one cannot read.
     pub fn delivery(&self, stored: Bytes) -> Option<Delivery> {
         let StoredMessage { head, payload, metadata, trace, result: _ } =
             StoredMessage::decode(stored).ok()?;

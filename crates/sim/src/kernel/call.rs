@@ -22,7 +22,7 @@ pub(crate) enum SystemCall<'a> {
     OnDescriptor(i32, SocketCall<'a>),
 }
 
-/// A call on the descriptor of a socket, an epoll instance or an eventfd.
+/// A system call that operates on the file descriptor of a socket, an epoll instance or an eventfd.
 pub(crate) enum SocketCall<'a> {
     Receive { buffer: &'a mut [u8], flags: i32, from: Option<SockaddrOutParams<'a>> },
     Send { bytes: Vec<u8>, to: Option<SocketAddrV4> },
@@ -51,7 +51,7 @@ pub(crate) enum Deadline {
     Monotonic(Duration),
 }
 
-/// The output parameters for an address and its length.
+/// The output parameters in which a system call returns a socket address and the length of that address.
 pub(crate) struct SockaddrOutParams<'a>(
     pub(crate) &'a mut libc::sockaddr_in,
     pub(crate) &'a mut u32,

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 /// The simulated duration of a system call. It is not zero, so that time passes even in a loop that never blocks.
 const SYSCALL_DURATION: Duration = Duration::from_micros(2);
-/// The maximum lateness of a timer, which matches Linux's default timer slack.
+/// The maximum delay with which a timer fires after its deadline. It matches Linux's default timer slack.
 const TIMER_SLACK: Duration = Duration::from_micros(50);
 
 /// The id of a simulated thread. Ids are assigned in the order in which threads are created.
@@ -53,7 +53,7 @@ impl ThreadScheduler {
         self.running
     }
 
-    /// The machine of the running thread.
+    /// Returns the simulated machine that the currently running thread belongs to.
     pub(super) fn machine(&self) -> Machine {
         self.all[self.running.0].machine
     }
@@ -113,8 +113,8 @@ impl Kernel {
         }
     }
 
-    /// Chooses the next thread to run, advancing simulated time until a thread is runnable. Returns the gate on which
-    /// that thread waits.
+    /// Chooses the next thread to run, advancing simulated time until a thread is runnable. Returns the real futex on
+    /// which that thread is parked.
     fn choose(&mut self) -> &'static ThreadParkingFutex {
         loop {
             while let Some(event) = self.timeline.take_due() {

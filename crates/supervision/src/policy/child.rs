@@ -21,7 +21,7 @@ pub(super) enum ChildPhase {
 }
 
 impl ChildPhase {
-    /// Returns whether an instance is or may be running.
+    /// Returns whether an instance of the child is starting, running or still stopping.
     pub(super) fn is_active(self) -> bool {
         matches!(self, Self::Starting | Self::Live | Self::Stopping)
     }

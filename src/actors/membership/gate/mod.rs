@@ -55,7 +55,7 @@ const AMPLIFICATION_MAX: usize = 3;
 /// The maximum number of unknown senders whose response budget is tracked.
 const REQUESTERS_MAX: usize = 1024;
 
-/// The channel over which a message arrived.
+/// The transport over which a gossip message arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GossipTransportKind {
     /// The message arrived as a UDP packet.
@@ -67,9 +67,9 @@ pub enum GossipTransportKind {
 }
 
 pub struct GossipFilter {
-    /// The maximum size of a message on a connection.
+    /// The maximum size of a gossip message that arrives over TCP.
     pub message_bytes_max: usize,
-    /// The timeout for reading a message on a connection.
+    /// The timeout for reading one gossip message from a TCP connection.
     pub message_timeout: Duration,
     /// The limit on concurrent gossip connections. It applies separately to those whose message is being read, and to
     /// those that are being sent a response.
@@ -93,7 +93,7 @@ struct GossipFilterState {
     response_budgets: BTreeMap<SocketAddr, usize>,
 }
 
-/// Gossip knows too many nodes to admit another one.
+/// The error returned when a new node is rejected because gossip already tracks the maximum number of nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{NODES_MAX} nodes are known, and the catalogue does not have this one")]
 pub struct TooManyNodes;
@@ -281,7 +281,7 @@ type GossipMessageRef<'a> = MessageRef<
     <SocketAddr as memberlist::proto::Data>::Ref<'a>,
 >;
 
-/// Checks that a duramen node would send such a message over this channel.
+/// Rejects a gossip message that no duramen node would send over the transport on which it arrived.
 fn validate_message(
     message: &GossipMessageRef<'_>,
     channel: GossipTransportKind,
@@ -314,7 +314,8 @@ fn validate_message(
     if is_sound { Ok(()) } else { Err(GossipRefused::Message) }
 }
 
-/// The label of all messages.
+/// Returns the label that memberlist attaches to every gossip message, which distinguishes duramen's gossip from that
+/// of other programs.
 pub fn label() -> Label {
     LABEL.try_into().expect("the label is short")
 }

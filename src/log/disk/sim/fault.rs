@@ -4,7 +4,7 @@ use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-/// A kind of call that can be counted and made to fail.
+/// A kind of file system operation. The simulated disk counts the calls of each kind, and can make them fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum DiskCall {
     /// `create_dir_all`.
@@ -38,7 +38,7 @@ pub enum DiskCall {
 }
 
 impl DiskCall {
-    /// Returns whether the call changes the state that a crash may leave.
+    /// Returns whether the call modifies the disk, and can therefore affect which data survives a crash.
     pub(super) const fn is_mutation(self) -> bool {
         !matches!(self, Self::Open | Self::Read | Self::Map)
     }
@@ -65,19 +65,20 @@ impl From<Errno> for io::Error {
     }
 }
 
-/// A plan that makes certain calls fail. Calls are counted from the moment the fault is planned.
+/// An injected fault that makes selected calls to the simulated disk fail. Calls are counted from the moment at which
+/// the fault is injected.
 #[derive(Debug, Clone)]
 pub struct Fault {
     call: DiskCall,
     errno: Errno,
-    /// The matching calls that fail, counted from 1.
+    /// Which of the matching calls fail, by their ordinal number. The first matching call has the number 1.
     calls: Range<u64>,
     file: Option<PathBuf>,
     seen: u64,
 }
 
 impl Fault {
-    /// Fails every call of a kind with `EIO`. The other methods narrow this down.
+    /// Creates a fault that fails every call of the given kind with `EIO`. Use `during` and `on` to restrict it.
     pub fn every(call: DiskCall) -> Self {
         Self { call, errno: Errno::Io, calls: 1..u64::MAX, file: None, seen: 0 }
     }
@@ -134,7 +135,7 @@ pub(super) struct DamagedFileRange {
 }
 
 impl DamagedFileRange {
-    /// Applies the damage to what was read from `at`.
+    /// Simulates this damage for a read that began at file position `at`, if the read overlaps the damaged range.
     pub(super) fn apply_damage(
         &self,
         path: &Path,

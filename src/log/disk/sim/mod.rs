@@ -37,7 +37,7 @@ pub enum CrashMode {
 }
 
 impl CrashMode {
-    /// All modes, to be tried in turn.
+    /// All crash modes, for tests that try each of them.
     pub const ALL: [Self; 3] = [Self::Clean, Self::Lost, Self::Torn];
 }
 
@@ -93,12 +93,12 @@ impl SimDisk {
         Self::default()
     }
 
-    /// Sets the capacity; may be called again to raise or lower it.
+    /// Sets the size of the simulated disk. It may be called again to grow or shrink the disk.
     pub fn set_capacity(&self, capacity_bytes: u64) {
         self.shared.file_system().capacity_bytes = capacity_bytes;
     }
 
-    /// Returns the space that named files occupy, in bytes, rounded up to pages of 4 KiB.
+    /// Returns the space used by files that have not been unlinked, in bytes, rounded up to pages of 4 KiB.
     pub fn used_bytes(&self) -> u64 {
         self.shared.file_system().used_bytes()
     }
@@ -108,7 +108,7 @@ impl SimDisk {
         self.shared.file_system().faults.push(fault);
     }
 
-    /// Forgets all planned faults and damaged ranges.
+    /// Removes all injected faults and all damaged ranges from the simulated disk.
     pub fn heal(&self) {
         let mut file_system = self.shared.file_system();
         file_system.faults.clear();

@@ -14,12 +14,12 @@ use std::path::{Path, PathBuf};
 
 pub(super) type FileId = u64;
 
-/// The reason why a call failed.
+/// The reason why an operation on the simulated disk failed.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum SimDiskCallError {
     /// The simulated machine has crashed or was stopped.
     Crashed,
-    /// A planned fault, or no free space.
+    /// The operation failed because of an injected fault, or because the disk is full.
     Fault(Errno),
 }
 
@@ -37,11 +37,11 @@ pub(super) struct SimInode {
     pub(super) path: PathBuf,
     /// The content that programs read, as in the page cache.
     pub(super) cached: SparseFileImage,
-    /// The content that is certain to be on the medium.
+    /// The file content that has been synced, and is therefore certain to survive a crash.
     durable: SparseFileImage,
     /// The sectors written since the last sync. A failed sync clears this set without making the sectors durable.
     dirty: BTreeSet<u64>,
-    /// Pages reserved from the start of the file.
+    /// The number of disk pages that are allocated to the file, counted from its start.
     allocated_pages: u64,
     pub(super) handles: usize,
 }
@@ -202,7 +202,8 @@ impl SimFileSystem {
         {
             operations.push(Operation { call, file: path.to_owned(), range });
         }
-        // Every fault counts the call, even if an earlier fault makes it fail.
+        // Show the call to every injected fault, even if an earlier fault already fails it, so that each fault's call
+        // count stays correct.
         let injected_error =
             self.faults.iter_mut().filter_map(|fault| fault.error_for_call(call, path)).last();
         injected_error.map_or(Ok(()), |errno| Err(SimDiskCallError::Fault(errno)))
@@ -378,7 +379,7 @@ impl SimFileSystem {
         Ok(())
     }
 
-    /// Inverts a bit on the medium and in the cache.
+    /// Corrupts a file by inverting one bit, both in its durable content and in the simulated page cache.
     pub(super) fn flip(&mut self, path: &Path, at: u64, bit: u8) {
         let id = *self.names.get(path).expect("the file to damage exists");
         let node = self.node(id);

@@ -41,7 +41,7 @@ pub struct ScriptedClusterState {
     /// A simulated election. It holds the number of further requests to refuse because there is no leader, and the node
     /// that becomes the leader afterwards.
     pub election: Option<(u32, u32)>,
-    /// Each batch with its first offset.
+    /// The batches that the scripted cluster has stored, each with its base offset.
     pub stored: Vec<(Bytes, u64)>,
     /// For each producer id, the next expected sequence number and the offset stored for each earlier sequence number.
     producers: BTreeMap<i64, (i32, BTreeMap<i32, u64>)>,
@@ -368,7 +368,7 @@ impl Log for ScriptedClusterNode {
         Ok(Response::new(Box::pin(chunks.chain(waits))))
     }
 
-    /// Resolves a position, without returning records.
+    /// Resolves the request's position, such as the end of the log, to an offset. The response contains no records.
     async fn fetch_once(
         &self,
         request: Request<pb::FetchRequest>,

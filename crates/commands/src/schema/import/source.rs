@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The placeholder subject for schema ids that belong to no subject in the source registry. Each such schema is stored
 /// as a soft-deleted version of this subject, with the schema id as its version number.
 pub const UNLISTED_SUBJECT: &str = "_unlisted";
-/// The number of entries requested per page of a list. The source may send fewer.
+/// The number of entries requested per page of a paginated list. The source registry may send fewer.
 const PAGE_ENTRIES: usize = 1_000;
 /// The maximum number of entries in one list, which also limits the total number of schema versions. The cluster's
 /// registry cannot hold more.
@@ -69,7 +69,7 @@ pub struct RegistrySnapshot {
     pub versions: BTreeMap<SubjectVersionKey, SchemaVersionToImport>,
     /// The compatibility levels, keyed by the request path that sets them.
     pub levels: BTreeMap<String, String>,
-    /// An upper bound on the ids that the source has assigned.
+    /// An upper bound on the schema ids that the source registry has assigned.
     pub last_id: u32,
     /// The reasons why the snapshot may be incomplete.
     pub problems: Vec<String>,
@@ -322,7 +322,8 @@ impl SourceRegistryReader<'_> {
             let key = (UNLISTED_SUBJECT.to_owned(), id.cast_signed());
             self.insert(key, SchemaVersionToImport { id, deleted: true, ..schema })?;
         } else {
-            // Apicurio assigns ids to other documents, such as OpenAPI, from the same sequence.
+            // Apicurio Registry numbers other documents, such as OpenAPI specifications, from the same sequence
+            // as schemas, so this id is in use too.
             self.add_id(id);
             check_size(self.ids.len())?;
         }

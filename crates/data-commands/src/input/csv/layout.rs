@@ -8,12 +8,12 @@ use std::collections::BTreeSet;
 
 /// The separators that are detected automatically.
 const SEPARATORS: [u8; 4] = [b',', b';', b'\t', b'|'];
-/// The maximum number of title rows that are skipped automatically.
+/// The maximum number of title rows above the header row that are detected and skipped automatically.
 const TITLE_ROWS_MAX: usize = 5;
 /// The name given to an unnamed first column. pandas and R export their row index as such a column.
 pub const UNNAMED_FIRST_COLUMN: &str = "column1";
 
-/// The first lines of a file, with their numbers.
+/// The first lines of a CSV file, each with its line number.
 pub type CsvLeadingLines = [(u64, String)];
 
 /// The layout of a CSV file, which determines how its rows are parsed.

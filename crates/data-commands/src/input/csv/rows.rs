@@ -9,14 +9,14 @@ use crate::input::{CsvEscapeStyle, CsvQuote, InputError, InputOptions, ROW_BYTES
 /// The maximum number of cells in a row, which is the column limit of spreadsheets.
 const CELLS_MAX: usize = 16_384;
 
-/// The null marker of MySQL and PostgreSQL.
+/// The text that stands for a null value in files exported by MySQL and PostgreSQL.
 pub const NULL: &str = "\\N";
 pub const QUOTES_ARE_TEXT: &str =
     "if quotes are ordinary characters in this file, give --quote none";
 pub const BACKSLASHES_ESCAPE: &str =
     "if backslashes escape characters in this file, give --escapes spark or --escapes mysql";
 
-/// The special characters of a CSV file.
+/// The separator, the quote character and the escape style that a CSV file uses.
 #[derive(Debug, Clone, Copy)]
 pub struct CsvDialect {
     pub separator: u8,
@@ -43,14 +43,14 @@ struct CsvCell {
 /// An incremental row parser, which holds one row at a time.
 pub struct CsvRowParser {
     pub dialect: CsvDialect,
-    /// The cells, without their quotes and escapes.
+    /// The concatenated text of the current row's cells, with quotes and escapes removed.
     text: Vec<u8>,
     cells: Vec<CsvCell>,
     /// A cell that continues in the next line.
     unfinished_cell: Option<CsvCell>,
     /// The row's first line.
     pub line: u64,
-    /// The row's last line so far.
+    /// The number of the last input line that was added to the current row.
     pub last_line: u64,
     /// For a row that spans several lines, the minimum and maximum number of cells that its lines would have if quotes
     /// were ordinary characters.

@@ -20,7 +20,8 @@ use tokio::time::Instant;
 /// whether a replica in the consumer's rack should serve the fetch, because their result depends on elapsed time.
 const READ_ALL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The partitions of a fetch. Each keeps its slot, an index into `parts`, for as long as it is listed.
+/// The partitions that a Kafka fetch request or fetch session reads. Each partition has a slot, its index in
+/// `partitions`, which does not change while the partition is in the list.
 #[derive(Debug, Default)]
 pub struct FetchPartitionList {
     partitions: Vec<Option<FetchPartitionState>>,

@@ -22,9 +22,9 @@ const DEBT_EXPIRY: Duration = Duration::from_secs(15);
 /// The per-second limits for each client, from the node's settings. `None` means unlimited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct QuotaLimits {
-    /// The number of requests that append or read records.
+    /// The maximum number of requests per second that append or read records.
     pub requests: Option<u32>,
-    /// The number of record bytes, appended and read combined.
+    /// The maximum number of record bytes per second, counting appends and reads together.
     pub bytes: Option<u32>,
 }
 
@@ -62,7 +62,7 @@ impl QuotaKind {
         }
     }
 
-    /// Returns the direction that a user quota limits, or `None` for the quotas in the settings.
+    /// Returns whether this per-user quota limits writes or reads, or `None` for a quota from the node's settings.
     pub const fn flow(self) -> Option<Flow> {
         match self {
             Self::Requests | Self::Bytes => None,
@@ -152,16 +152,16 @@ pub struct QuotaUsageByClient {
 
 #[derive(Debug)]
 struct ClientQuotaUsage {
-    /// The window of recent requests, with its limit.
+    /// The sliding window that counts the client's recent requests, and the limit in requests per second.
     requests: Option<(SlidingWindow, u64)>,
     bytes: Option<ByteRateTokenBucket>,
     written: Option<ByteRateTokenBucket>,
     read: Option<ByteRateTokenBucket>,
-    /// The time at which the client has its whole quota again.
+    /// The time at which the client's quota will be fully replenished. This entry can be removed after that.
     until: Duration,
 }
 
-/// A token bucket that holds one second's worth of bytes.
+/// A token bucket that enforces a byte rate. Its capacity is the number of bytes allowed in one second.
 #[derive(Debug)]
 struct ByteRateTokenBucket {
     quota: QuotaKind,
@@ -238,7 +238,8 @@ impl ClientQuotaUsage {
         }
     }
 
-    /// Counts requests and bytes, even beyond the quota. Returns the exceeded quota that requires the longest pause.
+    /// Adds requests and bytes to the client's usage, even if that exceeds a quota. If any quotas are exceeded, returns
+    /// the one for which the client must wait longest.
     fn add(
         &mut self,
         rate: Option<UserByteRateLimit>,
@@ -325,7 +326,7 @@ impl QuotaUsageByClient {
     }
 
     fn usage_of(&mut self, client: ClientQuotaIdentity, now: Duration) -> &mut ClientQuotaUsage {
-        // Sweep once a second, so that idle clients take no memory.
+        // Once a second, forget the clients whose quota is fully replenished, so that idle clients take no memory.
         if now >= self.swept_at + SECOND {
             self.clients.retain(|_, used| used.until > now);
             self.swept_at = now;

@@ -18,7 +18,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use tokio::time::Sleep;
 
-/// The retry delay for a request that was rejected for exceeding the budget.
+/// The retry delay suggested to a client whose request was rejected because the memory budget was exceeded.
 pub const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The metric label for requests that were rejected because the memory budget was exceeded.
 const OVER_BUDGET: &str = "bytes";
@@ -28,7 +28,7 @@ const LATE: &str = "time";
 /// An error that stops the rest of a request from being read.
 #[derive(Debug, thiserror::Error)]
 pub enum BodyError {
-    /// The budget is exceeded, and this was the oldest request.
+    /// Partly received requests exceeded their shared memory budget, and this one was rejected as the oldest.
     #[error(
         "incomplete requests exceed {bytes_max} bytes (admission.incoming_bytes_max), and this one was the \
          oldest: retry, or send less at once"
@@ -53,7 +53,7 @@ pub enum BodyError {
     /// The request did not arrive completely within this time limit.
     #[error("the request did not arrive within {0:?}; nothing was changed")]
     TimedOut(Duration),
-    /// The request ended within a message.
+    /// The request's body ended in the middle of a gRPC message.
     #[error(
         "the call ended {missing} bytes before the end of its message; that message was not \
          processed"
@@ -67,7 +67,7 @@ pub enum BodyError {
     Broken(Box<dyn Error + Send + Sync>),
 }
 
-/// The memory budget shared by all incomplete requests. Clones share it.
+/// Limits the total memory of the requests that have been received only in part. Clones share the same budget.
 #[derive(Debug, Clone)]
 pub struct BodyMemoryBudget(Arc<BodyMemoryBudgetState>);
 
@@ -86,7 +86,7 @@ struct BodyMemoryReservations {
     by_age: BTreeMap<u64, BodyMemoryReservation>,
 }
 
-/// One request's share of the budget.
+/// The memory that one partly received request has reserved from the shared budget.
 #[derive(Debug)]
 struct BodyMemoryReservation {
     bytes: usize,
@@ -160,7 +160,7 @@ impl BodyMemoryBudget {
         }
     }
 
-    /// Creates the tracker for the requests of a connection that does not use HTTP.
+    /// Creates the limiter that applies this budget and a receive timeout to the requests of a non-HTTP connection.
     pub fn frame_limiter(
         &self,
         protocol: &'static Protocol,
@@ -181,7 +181,8 @@ impl BodyMemoryBudget {
     }
 }
 
-/// Applies the budget and the time limit to the successive requests of a connection that does not use HTTP.
+/// Limits the memory that a request may hold while it is being received, and the time that it may take to arrive. One
+/// limiter serves the successive requests of a connection that does not use HTTP.
 #[derive(Debug)]
 pub struct RequestMemoryAndTimeLimiter {
     budget: BodyMemoryBudget,

@@ -9,11 +9,11 @@ use base64::engine::general_purpose::STANDARD;
 /// password take minutes.
 const ITERATIONS_MAX: u32 = 1 << 20;
 
-/// The client's state after it has sent its first message.
+/// The state of a SCRAM client that has sent its first message and awaits the server's challenge.
 pub struct ScramClient {
     mechanism: Scram,
     nonce: String,
-    /// The first message without its header.
+    /// The client's first message without its GS2 header, which RFC 5802 calls `client-first-message-bare`.
     bare: String,
 }
 

@@ -51,7 +51,7 @@ impl Default for RequiredTokenClaims {
 pub struct VerifiedToken {
     /// The name of the caller.
     pub subject: Arc<str>,
-    /// The time at which the token expires, including the leeway.
+    /// The time at which the token stops being accepted: its expiry time plus the leeway for clock skew.
     pub until: Timestamp,
     /// The key that signed the token.
     pub key: KeyFingerprint,
@@ -63,7 +63,7 @@ pub struct KeyFingerprint([u8; 32]);
 
 impl KeyFingerprint {
     fn of(kid: &str, algorithm: Algorithm, key: &[u8]) -> Self {
-        // The zero byte separates the name from the key.
+        // In the hashed bytes, a zero byte separates the key's name (`kid`) from its algorithm and key material.
         let marked = [kid.as_bytes(), &[0, algorithm as u8], key].concat();
         let mut mark = [0; 32];
         mark.copy_from_slice(digest(&SHA256, &marked).as_ref());
@@ -81,7 +81,7 @@ impl fmt::Debug for KeyFingerprint {
 /// The reason why a token is rejected. The error reveals nothing about the token's content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    /// The text is not a token.
+    /// The text cannot be parsed as a JSON Web Token.
     #[error("{THE_TOKEN} cannot be read")]
     Unreadable,
     /// The token is longer than a node accepts.
@@ -121,7 +121,7 @@ pub enum TokenError {
 #[error("the keys for tokens cannot be used: {0}")]
 pub struct TokenKeyFileError(String);
 
-/// The kind of a key.
+/// The algorithm with which a key signs and verifies tokens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TokenSigningAlgorithm {
     /// An Ed25519 key pair. Nodes hold only the public key.
@@ -141,7 +141,7 @@ struct VerificationKey {
 pub struct TokenKeys {
     keys: Vec<VerificationKey>,
     terms: RequiredTokenClaims,
-    /// Whether the set also holds private keys.
+    /// Whether the key set from which these keys were read also contains private keys.
     with_private: bool,
     ignored_keys: Vec<String>,
 }

@@ -25,7 +25,7 @@ pub(super) struct TcpState {
     /// For a listener, the connections that have not been accepted yet.
     pub(super) backlog: Option<VecDeque<SocketId>>,
     pub(super) peer: Option<SocketId>,
-    /// The error that the next call reports, or zero.
+    /// The `errno` that the next system call on this socket returns, or zero if no error is pending.
     pub(super) error: i32,
     /// Whether outgoing packets are held back, as if the link were cut.
     pub(super) is_held: bool,
@@ -252,7 +252,8 @@ impl Kernel {
         let is_wanted = socket.options.get(&(libc::SOL_SOCKET, libc::SO_KEEPALIVE)) == Some(&1);
         if is_wanted && socket.stream.peer.is_some() && !socket.stream.is_probing {
             socket.stream.is_probing = true;
-            // Wait a second before the first probe, because the program sets the idle time in a later call.
+            // Delay the first probe by a second, because the simulated program configures the keep-alive idle time
+            // only after it has set `SO_KEEPALIVE`.
             let at = self.timeline.now + Duration::from_secs(1);
             self.schedule_network_event(at, NetworkEvent::Probe(id, 0));
         }
