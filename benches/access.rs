@@ -5,7 +5,7 @@
 
 use criterion::{Criterion, criterion_group, criterion_main};
 use duramen::access::{
-    Action, DecisionCache, Evaluator, Gate, Policies, Policy, PolicyState, RULES_MAX,
+    Action, AuthorizationCache, Evaluator, Gate, Policies, Policy, PolicyState, RULES_MAX,
 };
 use duramen::model::{Caller, Proof};
 use std::fmt::Write;
@@ -64,7 +64,7 @@ fn decisions(c: &mut Criterion) {
             .iter(|| open.check(black_box(&ada), Action::Produce, black_box("orders-1")).unwrap());
     });
     group.bench_function("on a stream, asked before", |bencher| {
-        let mut pass = DecisionCache::new(gate.clone());
+        let mut pass = AuthorizationCache::new(gate.clone());
         bencher.iter(|| pass.check(black_box(&ada), Action::Produce, "orders-1").unwrap());
     });
     let mut name = String::new();

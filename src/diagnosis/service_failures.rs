@@ -27,9 +27,9 @@ pub struct FailureSeries {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct ServiceFailures(Mutex<(Option<FailureSeries>, LogThrottle)>);
+pub(crate) struct ServiceFailureTracker(Mutex<(Option<FailureSeries>, LogThrottle)>);
 
-impl ServiceFailures {
+impl ServiceFailureTracker {
     fn lock(&self) -> MutexGuard<'_, (Option<FailureSeries>, LogThrottle)> {
         self.0.lock()
     }

@@ -29,20 +29,20 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A handle to this node's service directory. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct NodeServiceDirectory {
+pub(crate) struct ServiceDirectoryHandle {
     topics: NodeTopicService,
     hosts: Arc<PerPartitionServiceActors<ServiceDirectoryState>>,
     registrations: Registrations,
     clock: Arc<dyn Clock>,
 }
 
-impl fmt::Debug for NodeServiceDirectory {
+impl fmt::Debug for ServiceDirectoryHandle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("NodeServiceDirectory")
+        f.write_str("ServiceDirectoryHandle")
     }
 }
 
-impl NodeServiceDirectory {
+impl ServiceDirectoryHandle {
     pub fn new(topics: NodeTopicService, clock: Arc<dyn Clock>) -> Self {
         let known = Registrations::default();
         let of_host = known.clone();
@@ -115,7 +115,7 @@ impl NodeServiceDirectory {
     }
 }
 
-impl DirectoryApi for NodeServiceDirectory {
+impl DirectoryApi for ServiceDirectoryHandle {
     fn send_request(
         &self,
         request: DirectoryRequest,

@@ -26,18 +26,18 @@ const REPLICATION_FACTOR: u32 = 7;
 
 /// A handle to this node's schema registry. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct NodeSchemaRegistry {
+pub(crate) struct SchemaRegistryHandle {
     topics: NodeTopicService,
     hosts: Arc<PerPartitionServiceActors<SchemaStoreService>>,
 }
 
-impl fmt::Debug for NodeSchemaRegistry {
+impl fmt::Debug for SchemaRegistryHandle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("NodeSchemaRegistry")
+        f.write_str("SchemaRegistryHandle")
     }
 }
 
-impl NodeSchemaRegistry {
+impl SchemaRegistryHandle {
     /// Starts the task that runs the schema registry, as a child of `root`.
     pub fn spawn(
         root: &Supervisor,
@@ -129,7 +129,7 @@ impl NodeSchemaRegistry {
     }
 }
 
-impl SchemasApi for NodeSchemaRegistry {
+impl SchemasApi for SchemaRegistryHandle {
     fn read(&self) -> SchemasFuture<Arc<RegistryState>> {
         Box::pin(self.clone().snapshot())
     }

@@ -19,13 +19,13 @@ use std::time::Duration;
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug)]
-pub(crate) struct NodeIntegrityService {
+pub(crate) struct IntegrityCheckService {
     checker: Arc<IntegrityChecker>,
     topics: NodeTopicService,
     links: PeerConnectionPool,
 }
 
-impl NodeIntegrityService {
+impl IntegrityCheckService {
     pub fn new(
         checker: Arc<IntegrityChecker>,
         topics: NodeTopicService,
@@ -84,7 +84,7 @@ impl NodeIntegrityService {
     }
 }
 
-impl IntegrityApi for NodeIntegrityService {
+impl IntegrityApi for IntegrityCheckService {
     fn local_status(&self, groups: RangeInclusive<u64>, start: bool) -> Vec<pb::ReplicaCheck> {
         let mut targets = self.checker.targets();
         let mut requests = self.checker.requests.lock();

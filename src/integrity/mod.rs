@@ -10,7 +10,7 @@ mod record;
 mod report;
 mod rounds;
 
-pub(crate) use api::NodeIntegrityService;
+pub(crate) use api::IntegrityCheckService;
 
 use crate::actors::log::RunRetention;
 use crate::log::disk::Disk;

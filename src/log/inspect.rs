@@ -182,11 +182,11 @@ pub struct Dump {
     disk: Arc<dyn Disk>,
     /// The segment data files that have not been read yet, in reverse order.
     stores: Vec<(Offset, PathBuf)>,
-    open: Option<OpenSegmentFile>,
+    open: Option<SegmentFileCursor>,
 }
 
 #[derive(Debug)]
-struct OpenSegmentFile {
+struct SegmentFileCursor {
     path: PathBuf,
     file: Arc<dyn DiskFile>,
     len_bytes: u64,
@@ -211,7 +211,7 @@ impl Iterator for Dump {
             let (_, path) = self.stores.pop()?;
             match open(self.disk.as_ref(), &path) {
                 Ok((file, len_bytes)) => {
-                    self.open = Some(OpenSegmentFile { path, file, len_bytes, position: 0 });
+                    self.open = Some(SegmentFileCursor { path, file, len_bytes, position: 0 });
                 }
                 Err(error) => return Some(Err(error)),
             }
@@ -219,7 +219,7 @@ impl Iterator for Dump {
     }
 }
 
-impl OpenSegmentFile {
+impl SegmentFileCursor {
     fn advance(&mut self) -> Result<Option<DumpedFrame>, LogError> {
         let position_bytes = self.position;
         let failed = |source| LogError::ReadFailed {

@@ -11,7 +11,7 @@ use super::early_roll::EarlySegmentRollThreshold;
 use super::entry::{ReadMode, ReadOutcome};
 use super::error::LogError;
 use super::frame_part;
-use super::scrub::DamageSink;
+use super::scrub::DamagedFileReporter;
 use super::segment::Segment;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use duramen_model::{Offset, RaftIndex};
@@ -28,7 +28,7 @@ pub struct LogView {
     pub(super) limits: BatchLimits,
     pub(super) early_roll: ArcSwapOption<EarlySegmentRollThreshold>,
     start: AtomicU64,
-    damage: DamageSink,
+    damage: DamagedFileReporter,
 }
 
 /// The largest frame size that a non-blocking read accepts from the segment index without verifying it. This keeps a
@@ -56,7 +56,7 @@ impl LogView {
     ) -> Self {
         let segments = ArcSwap::from_pointee(segments);
         let start = AtomicU64::new(start.0);
-        let damage = DamageSink::default();
+        let damage = DamagedFileReporter::default();
         Self {
             segments,
             disk,
@@ -73,7 +73,7 @@ impl LogView {
     }
 
     /// Returns the sink to which readers of this view report damage.
-    pub(crate) fn damage(&self) -> &DamageSink {
+    pub(crate) fn damage(&self) -> &DamagedFileReporter {
         &self.damage
     }
 

@@ -23,7 +23,7 @@ pub use duramen_frontends::cluster::ClusterView;
 pub use start::offline;
 
 use crate::actors::replicator::Peers;
-use crate::clustering::NodeFormationHost;
+use crate::clustering::LocalClusterMemberSetup;
 use crate::clustering::handover::ShutdownLeadershipTransfer;
 use crate::log::disk::{Disk, PatientDisk, RealDisk};
 use crate::security::certificates::NodeCertificates;
@@ -88,7 +88,7 @@ pub struct Node {
     pub(crate) telemetry: Option<Telemetry>,
     pub(crate) view: ClusterView,
     pub(crate) peers: Arc<Peers>,
-    formation_host: Option<Arc<NodeFormationHost>>,
+    formation_host: Option<Arc<LocalClusterMemberSetup>>,
     pub(crate) certificates: Option<Arc<NodeCertificates>>,
     hand_over: ShutdownLeadershipTransfer,
     pub(crate) audit: AuditLog,

@@ -4,7 +4,7 @@
 use super::table::Table;
 use crate::actors::raft::TopicAppendSettings;
 use crate::history::runner::PublishedRecordLifecycleState;
-use crate::log::scrub::DamageSink;
+use crate::log::scrub::DamagedFileReporter;
 use crate::log::{FreeSpaceWaiter, LogView};
 use crate::raft::Membership;
 use crate::tiering::{ReplicaTieringDeps, TieredReplica};
@@ -93,7 +93,7 @@ pub struct Published {
     is_table: AtomicBool,
     entry_limits: ArcSwapOption<TopicAppendSettings>,
     space_wait: ArcSwapOption<FreeSpaceWaiter>,
-    damage: DamageSink,
+    damage: DamagedFileReporter,
     transactions: PublishedTransactions,
 }
 
@@ -123,7 +123,7 @@ impl Default for Published {
             is_table: AtomicBool::new(false),
             entry_limits: ArcSwapOption::empty(),
             space_wait: ArcSwapOption::empty(),
-            damage: DamageSink::default(),
+            damage: DamagedFileReporter::default(),
             transactions: PublishedTransactions::default(),
         }
     }
@@ -251,7 +251,7 @@ impl Published {
     }
 
     /// Returns the sink to which readers of the replica's files report damage.
-    pub(crate) fn damage(&self) -> &DamageSink {
+    pub(crate) fn damage(&self) -> &DamagedFileReporter {
         &self.damage
     }
 

@@ -13,7 +13,7 @@ use crate::actors::raft::{
     self as raft_actor, RaftActor, RaftOptions, RaftPlan, TopicAppendSettings,
 };
 use crate::actors::tiering::SharedObjectStoreHandle;
-use crate::backup::restore::uploads::UploadedBackupFiles;
+use crate::backup::restore::uploads::RestoreStagingArea;
 use crate::history::RecordLifecycleStateMachine;
 use crate::history::runner::RecordLifecycleContext;
 use crate::log::batch::BatchLimits;
@@ -78,7 +78,7 @@ pub(crate) struct SharedReplicaDeps {
     /// The node's access to the object store, or `None` if it has no store.
     pub store: Option<Arc<SharedObjectStoreHandle>>,
     pub suspect_files: Arc<SuspectFiles>,
-    pub(crate) uploads: Arc<UploadedBackupFiles>,
+    pub(crate) uploads: Arc<RestoreStagingArea>,
     pub groups: Arc<Groups>,
     pub leadership: Arc<Leadership>,
     pub peer_sender: Arc<dyn PeerPost>,

@@ -1,4 +1,4 @@
-//! Enforces the cluster's access policy, users and quotas, and the node's own policy files. `NodeAccessControl` keeps
+//! Enforces the cluster's access policy, users and quotas, and the node's own policy files. `AccessControlManager` keeps
 //! them current from a task on the control thread, which is supervised like a front end.
 //!
 //! A node that does not know the current policy denies requests:
@@ -54,7 +54,7 @@ pub(crate) const ACCESS_MARKER_FILE: &str = "ACCESS";
 
 /// Holds a node's authenticator, and keeps the access policies and token keys that the node enforces up to date.
 #[derive(Debug, Clone)]
-pub(crate) struct NodeAccessControl {
+pub(crate) struct AccessControlManager {
     pub authenticator: Arc<Authenticator>,
     pub gate: Gate,
     tokens: SharedTokenKeys,
@@ -85,7 +85,7 @@ enum AccessPolicyStatus {
 /// The metadata of the casbin model, policy and token key files, which is compared to detect that a file has changed.
 type FileStamps = [Option<FileStamp>; 3];
 
-impl NodeAccessControl {
+impl AccessControlManager {
     /// Creates the access state of a starting node. If access control may be on, requests are denied until the policy
     /// is known.
     pub fn new(

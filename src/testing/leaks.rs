@@ -79,7 +79,7 @@ impl fmt::Display for Leak {
 
 /// The references, paths and ports with which a stopped node is checked for leaks.
 #[derive(Debug)]
-pub(super) struct NodeLeakChecker {
+pub(super) struct ResourceLeakChecker {
     hub: Arc<Hub>,
     shard: ShardThreads,
     components: Vec<(&'static str, Weak<dyn Any + Send + Sync>)>,
@@ -90,7 +90,7 @@ pub(super) struct NodeLeakChecker {
     listeners: BTreeSet<u64>,
 }
 
-impl NodeLeakChecker {
+impl ResourceLeakChecker {
     /// Collects the resources to check later. This must be called while the node is running.
     pub(super) fn of(
         handles: &TestNodeHandles,

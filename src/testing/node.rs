@@ -3,7 +3,7 @@
 use super::builder::{PersistentTestNodeState, TestNodeBuilder};
 use super::control::{ControlThread, TestNodeHandles};
 use super::history::{Mark, SupervisionEventDisplay, What};
-use super::leaks::NodeLeakChecker;
+use super::leaks::ResourceLeakChecker;
 use super::load::{Load, LoadGeneratorTarget, LoadPlan};
 use super::stopped::Stopped;
 use super::switchable_disk::PowerSwitchedDisk;
@@ -485,9 +485,9 @@ impl TestNode {
     }
 
     /// Collects the resources to check for leaks after the node has stopped.
-    pub(super) fn leak_checker(&self) -> NodeLeakChecker {
+    pub(super) fn leak_checker(&self) -> ResourceLeakChecker {
         let PersistentTestNodeState { settings, sim_disk, .. } = self.installation();
-        NodeLeakChecker::of(self.handles(), &settings.data_dir, sim_disk.clone())
+        ResourceLeakChecker::of(self.handles(), &settings.data_dir, sim_disk.clone())
     }
 
     fn end(&mut self, grace: Option<Duration>) -> Stopped {

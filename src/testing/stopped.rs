@@ -2,7 +2,7 @@
 
 use super::builder::PersistentTestNodeState;
 use super::failure_output;
-use super::leaks::{Leak, NodeLeakChecker};
+use super::leaks::{Leak, ResourceLeakChecker};
 use super::node::TestNode;
 use super::wait::{eventually, until_or};
 use crate::log::disk::SimDisk;
@@ -13,7 +13,7 @@ use std::path::Path;
 #[derive(Debug)]
 pub struct Stopped {
     pub(super) installation: Option<PersistentTestNodeState>,
-    pub(super) leak_checker: NodeLeakChecker,
+    pub(super) leak_checker: ResourceLeakChecker,
 }
 
 impl Stopped {

@@ -41,7 +41,7 @@ const MARKER_DELIVERY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A handle to this node's transaction coordinators. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct NodeTransactionCoordinators(pub(super) Arc<TransactionCoordinatorsInner>);
+pub(crate) struct LocalTransactionCoordinators(pub(super) Arc<TransactionCoordinatorsInner>);
 
 pub(super) struct TransactionCoordinatorsInner {
     pub(super) topics: NodeTopicService,
@@ -62,13 +62,13 @@ pub(super) struct TransactionCoordinatorsInner {
 /// Identifies a partition of the internal transaction topic by its topic id and partition index.
 pub(super) type CoordinatorPartitionKey = (TopicId, u32);
 
-impl fmt::Debug for NodeTransactionCoordinators {
+impl fmt::Debug for LocalTransactionCoordinators {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("NodeTransactionCoordinators")
+        f.write_str("LocalTransactionCoordinators")
     }
 }
 
-impl NodeTransactionCoordinators {
+impl LocalTransactionCoordinators {
     pub fn new(
         topics: NodeTopicService,
         groups: Arc<dyn GroupsApi>,
@@ -109,7 +109,7 @@ impl NodeTransactionCoordinators {
         first.map(|(name, topic)| (name.clone(), topic.id))
     }
 
-    /// Like [`NodeTransactionCoordinators::topic`], but returns an error that explains why there is no usable topic.
+    /// Like [`LocalTransactionCoordinators::topic`], but returns an error that explains why there is no usable topic.
     fn usable_topic(&self) -> Result<TopicId, TransactionError> {
         let TransactionCoordinatorsInner { topics, hosts, .. } = &*self.0;
         if topics.read_only.is_some() {
@@ -288,7 +288,7 @@ fn partition_of(id: &str) -> u32 {
     crc32c::crc32c(id.as_bytes()) % PARTITIONS
 }
 
-impl TransactionsApi for NodeTransactionCoordinators {
+impl TransactionsApi for LocalTransactionCoordinators {
     fn coordinator(&self, id: &str) -> TransactionFuture<NodeId> {
         let this = self.clone();
         let partition = partition_of(id);

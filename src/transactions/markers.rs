@@ -1,6 +1,6 @@
 //! Delivers a transaction's markers to all its participants concurrently, and retries those that fail.
 
-use super::coordinator::NodeTransactionCoordinators;
+use super::coordinator::LocalTransactionCoordinators;
 use crate::log::batch::Marker;
 use duramen_api::partition::PartitionApi;
 use duramen_api::transactions::{TransactionParticipant, TxnOffsetsRequest};
@@ -27,7 +27,7 @@ const MARKER_WRITE_TIMEOUT: Duration = CALL_MAX.saturating_sub(Duration::from_se
 /// The participants that have not stored their marker, each with the error.
 pub(super) type UndeliveredMarkers = Vec<(TransactionParticipant, String)>;
 
-impl NodeTransactionCoordinators {
+impl LocalTransactionCoordinators {
     /// Delivers a transaction's markers, and returns once all are committed. Failed deliveries are retried, so the
     /// caller must apply a timeout.
     pub(super) async fn finish(
@@ -38,7 +38,7 @@ impl NodeTransactionCoordinators {
         self.finish_reporting(host, delivery, &mut |_| true).await;
     }
 
-    /// Like [`NodeTransactionCoordinators::finish`], but calls `failed` after each failed attempt. Delivery is retried
+    /// Like [`LocalTransactionCoordinators::finish`], but calls `failed` after each failed attempt. Delivery is retried
     /// only if `failed` returns `true`.
     pub(super) async fn finish_reporting(
         &self,

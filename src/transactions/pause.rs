@@ -1,7 +1,7 @@
 //! Pauses transaction commits while a backup collects the partitions' end offsets, so that the backup never contains
 //! half a commit. During the pause, each transaction has its commit marker either in all participants or in none.
 
-use super::coordinator::{CoordinatorPartitionKey, NodeTransactionCoordinators, PARTITIONS};
+use super::coordinator::{CoordinatorPartitionKey, LocalTransactionCoordinators, PARTITIONS};
 use crate::diagnosis::explain::StuckTransactionMarker;
 use duramen_api::confirm::confirm_leadership;
 use duramen_api::partition::PartitionApi;
@@ -29,7 +29,7 @@ const REPORTED_COMMITS_MAX: usize = 3;
 /// A guard that stops this node's coordinators from committing transactions. Commits resume when the guard is dropped,
 /// or after [`PAUSE_MAX`].
 pub(crate) struct CommitPauseGuard {
-    transactions: NodeTransactionCoordinators,
+    transactions: LocalTransactionCoordinators,
     /// The channel that releases the pause. Its receiver is dropped when the pause expires.
     release: oneshot::Sender<()>,
     /// The partitions of the internal transaction topic that this node led when the pause began, each as topic name,
@@ -37,7 +37,7 @@ pub(crate) struct CommitPauseGuard {
     pub coordinators: Vec<(TopicName, TopicId, u32, Term)>,
 }
 
-impl NodeTransactionCoordinators {
+impl LocalTransactionCoordinators {
     /// Stops the coordinators on this node from deciding commits, and waits for the markers of the commits that are
     /// already decided.
     ///

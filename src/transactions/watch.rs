@@ -1,7 +1,7 @@
 //! The node's background task for transactions. It creates the internal topic, finishes transactions that have timed
 //! out or were abandoned, and collects the data for metrics and `explain`. It is idle while the topic does not exist.
 
-use super::coordinator::{CoordinatorPartitionKey, NodeTransactionCoordinators, PARTITIONS};
+use super::coordinator::{CoordinatorPartitionKey, LocalTransactionCoordinators, PARTITIONS};
 use super::markers::UndeliveredMarkers;
 use crate::diagnosis::explain::StuckTransactionMarker;
 use crate::hosting::hosts::ServiceActorPlacement;
@@ -45,7 +45,7 @@ const ID_LOOKUP_INTERVAL: Duration = Duration::from_secs(2);
 /// The maximum number of long-open transactions whose transactional ids are looked up at a time.
 const ID_LOOKUPS_MAX: usize = 100;
 
-impl NodeTransactionCoordinators {
+impl LocalTransactionCoordinators {
     /// Spawns the task that runs the transaction coordinators, as a child of `root` and on the Kafka port's thread.
     pub fn spawn(&self, root: &Supervisor, place: ServiceActorPlacement) {
         let this = self.clone();

@@ -1,6 +1,6 @@
 //! `duramen describe` prints the state of a topic's partitions, as a table or as JSON.
 
-use crate::support::names::NodeNameMap;
+use crate::support::names::NodeNamesById;
 use crate::support::stdout;
 use crate::{ClusterAddress, Failure, block_on};
 use clap::Args;
@@ -27,7 +27,7 @@ pub struct DescribeArgs {
 pub fn run(args: &DescribeArgs) -> Result<(), Failure> {
     let (description, names) = block_on(async {
         let cluster = args.cluster.connect(None).await?;
-        Ok((cluster.describe(&args.topic).await?, NodeNameMap::of(&cluster)))
+        Ok((cluster.describe(&args.topic).await?, NodeNamesById::of(&cluster)))
     })?;
     let text =
         if args.json { as_json(&description, &names) } else { as_table(&description, &names) };
@@ -59,7 +59,7 @@ fn replica(replica: &ReplicaProgress) -> serde_json::Value {
     })
 }
 
-fn as_json(description: &DescribeResponse, names: &NodeNameMap) -> String {
+fn as_json(description: &DescribeResponse, names: &NodeNamesById) -> String {
     let partition = |partition: &Partition| {
         json!({
             "id": partition.id,
@@ -102,7 +102,7 @@ fn as_json(description: &DescribeResponse, names: &NodeNameMap) -> String {
     format!("{object}\n")
 }
 
-fn as_table(description: &DescribeResponse, names: &NodeNameMap) -> String {
+fn as_table(description: &DescribeResponse, names: &NodeNamesById) -> String {
     let mut rows = vec![
         [
             "PARTITION",
@@ -214,7 +214,7 @@ mod tests {
 
     #[test]
     fn the_table_is_aligned_and_says_why_a_partition_does_not_serve() {
-        let text = as_table(&described(), &NodeNameMap::example());
+        let text = as_table(&described(), &NodeNamesById::example());
         let lines: Vec<_> = text.lines().collect();
         assert_eq!(lines[2].find("END"), lines[3].find("1234567"), "{text}");
         assert!(lines[3].contains("3.0 MiB"), "{text}");
@@ -225,18 +225,18 @@ mod tests {
     fn a_copy_says_how_far_it_is_behind_its_source() {
         let mut description = described();
         description.partitions[0].source_end = Some(1_234_600);
-        let text = as_table(&description, &NodeNameMap::example());
+        let text = as_table(&description, &NodeNamesById::example());
         let expected = "partition 0: this copy lacks 33 records; the source ends at 1234600\n";
         assert!(text.contains(expected), "{text}");
         let object: serde_json::Value =
-            serde_json::from_str(&as_json(&description, &NodeNameMap::example())).unwrap();
+            serde_json::from_str(&as_json(&description, &NodeNamesById::example())).unwrap();
         assert_eq!(object["partitions"][0]["lag"], 33);
     }
 
     #[test]
     fn the_json_has_the_durability_by_name() {
         let object: serde_json::Value =
-            serde_json::from_str(&as_json(&described(), &NodeNameMap::example())).unwrap();
+            serde_json::from_str(&as_json(&described(), &NodeNamesById::example())).unwrap();
         assert_eq!(object["partitions"][0]["durability"], "fsync");
         assert_eq!(object["partitions"][0]["high_watermark"], 1_234_567);
     }

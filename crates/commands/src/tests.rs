@@ -1,7 +1,7 @@
 //! Tests of the output of the cluster commands.
 
 use crate::support::admin::admin_failure;
-use crate::support::names::NodeNameMap;
+use crate::support::names::NodeNamesById;
 use crate::{FailureClass, cluster, getservers, topic};
 use duramen_client::wire::pb::duramen::v1::*;
 use duramen_client::{ClientError, Refusal};
@@ -43,7 +43,7 @@ fn status() -> ClusterStatus {
 
 #[test]
 fn a_topic_is_printed_with_its_settings_and_the_states_of_its_replicas() {
-    let text = topic::as_text(&topic(), &NodeNameMap::example());
+    let text = topic::as_text(&topic(), &NodeNamesById::example());
     assert!(text.contains("topic orders (id 2): 2 partitions, 3 replicas wanted"), "{text}");
     assert!(text.contains("retention_age = 7d"), "{text}");
     assert!(text.contains("n1 n3 (joining)"), "{text}");

@@ -33,7 +33,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use stored::RETENTION_MAX;
 use tokio::sync::Semaphore;
-use variants::{CAPACITY_DIVISOR, ResponseVariants};
+use variants::{CAPACITY_DIVISOR, CachedResponseVariants};
 
 pub use handler::LIST_PATH;
 
@@ -53,7 +53,7 @@ const LISTED_MAX: usize = 10_000;
 /// An HTTP cache for the responses of one origin server. All client connections share it.
 pub struct EdgeCache {
     origin: SingleHostHttpClient,
-    responses: Cache<Arc<ResponseVariants>>,
+    responses: Cache<Arc<CachedResponseVariants>>,
     /// The maximum memory for the responses of one URL, in bytes.
     url_bytes_max: u64,
     /// Coalesces concurrent origin requests with the same URL and `PublicSiteAddress`, unless the response is known to be

@@ -16,9 +16,9 @@ pub const CAPACITY_DIVISOR: u64 = 8;
 
 /// The responses for one URL, newest first.
 #[derive(Debug, Default)]
-pub struct ResponseVariants(Vec<Arc<CachedResponse>>);
+pub struct CachedResponseVariants(Vec<Arc<CachedResponse>>);
 
-impl ResponseVariants {
+impl CachedResponseVariants {
     /// Returns the newest response that matches a request, whether or not it is fresh.
     pub fn find(&self, request: &CacheRequest) -> Option<&Arc<CachedResponse>> {
         self.0.iter().find(|stored| stored.matches(request))

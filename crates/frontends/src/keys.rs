@@ -35,7 +35,7 @@ use tonic::Code;
 const PARTITIONS_AT_ONCE: usize = 8;
 
 /// The caller, timeout and forwarding details of a request that reads or writes keys.
-pub struct KeyValueCaller<'a> {
+pub struct KeyValueRequestContext<'a> {
     pub auth: &'a CallerAuthorizer,
     /// How long the request may take.
     pub timeout: Duration,
@@ -45,7 +45,7 @@ pub struct KeyValueCaller<'a> {
     pub topic_id: Option<u32>,
 }
 
-impl KeyValueCaller<'_> {
+impl KeyValueRequestContext<'_> {
     /// Returns the client whose quota to charge, or `None` if the forwarding node has already charged it.
     fn client_to_charge(&self) -> Option<&CallerAuthorizer> {
         (!self.auth.is_relayed()).then_some(self.auth)
@@ -63,7 +63,7 @@ impl KeyValueRequestHandler {
     /// Looks up the requested keys in a topic, and returns the current state of each.
     pub async fn get(
         &self,
-        by: &KeyValueCaller<'_>,
+        by: &KeyValueRequestContext<'_>,
         request: pb::GetKeysRequest,
     ) -> Result<Vec<pb::KeyState>, Refusal> {
         by.auth.check(Action::Consume, &request.topic)?;
@@ -83,7 +83,7 @@ impl KeyValueRequestHandler {
 
     async fn find(
         &self,
-        by: &KeyValueCaller<'_>,
+        by: &KeyValueRequestContext<'_>,
         request: &pb::GetKeysRequest,
     ) -> Result<Vec<pb::KeyState>, Refusal> {
         let to_read = if request.stale {
@@ -134,7 +134,7 @@ impl KeyValueRequestHandler {
     /// other replicas.
     async fn find_in(
         &self,
-        by: &KeyValueCaller<'_>,
+        by: &KeyValueRequestContext<'_>,
         args: &pb::GetKeysRequest,
         to_read: TopicWithReadConsistency,
         partition: u32,
@@ -207,7 +207,7 @@ impl KeyValueRequestHandler {
 
     pub async fn put(
         &self,
-        by: &KeyValueCaller<'_>,
+        by: &KeyValueRequestContext<'_>,
         request: pb::PutKeyRequest,
     ) -> Result<pb::PutKeyResponse, Refusal> {
         let name = &request.topic;
@@ -273,7 +273,7 @@ impl KeyValueRequestHandler {
 
     async fn forward(
         &self,
-        by: &KeyValueCaller<'_>,
+        by: &KeyValueRequestContext<'_>,
         args: pb::PutKeyRequest,
         topic: FreshlyResolvedTopic,
         partition: u32,
@@ -302,7 +302,7 @@ impl KeyValueRequestHandler {
 
     async fn current_topic(
         &self,
-        by: &KeyValueCaller<'_>,
+        by: &KeyValueRequestContext<'_>,
         name: &str,
     ) -> Result<FreshlyResolvedTopic, Refusal> {
         let topics = &self.route.topics;

@@ -10,11 +10,11 @@ use std::fmt;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pattern {
     text: Box<str>,
-    segments: Box<[PatternSegment]>,
+    segments: Box<[ActorPathPatternSegment]>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum PatternSegment {
+enum ActorPathPatternSegment {
     /// The wildcard `**`, which matches any number of path segments, even none.
     ZeroOrMore,
     /// The wildcard `*`, which matches one or more path segments.
@@ -31,11 +31,11 @@ impl Pattern {
     pub fn new(text: &str) -> Option<Self> {
         let text = text.trim_matches('/');
         let step = |step: &str| match step {
-            "**" => PatternSegment::ZeroOrMore,
-            "*" => PatternSegment::OneOrMore,
-            name => PatternSegment::One(name.into()),
+            "**" => ActorPathPatternSegment::ZeroOrMore,
+            "*" => ActorPathPatternSegment::OneOrMore,
+            name => ActorPathPatternSegment::One(name.into()),
         };
-        let steps: Box<[PatternSegment]> = text.split('/').map(step).collect();
+        let steps: Box<[ActorPathPatternSegment]> = text.split('/').map(step).collect();
         let is_sound = !text.is_empty() && steps.len() <= SEGMENTS_MAX;
         is_sound.then(|| Self { text: text.into(), segments: steps })
     }
@@ -54,7 +54,7 @@ impl Pattern {
 
     /// Returns whether the pattern's first segment is `name`.
     pub fn begins_with(&self, name: &str) -> bool {
-        matches!(self.segments.first(), Some(PatternSegment::One(step)) if **step == *name)
+        matches!(self.segments.first(), Some(ActorPathPatternSegment::One(step)) if **step == *name)
     }
 
     /// Returns whether the pattern covers the given path segments. To avoid backtracking, all partial matches are
@@ -75,14 +75,14 @@ impl Pattern {
                     continue;
                 }
                 next |= match step {
-                    PatternSegment::ZeroOrMore => here,
-                    PatternSegment::OneOrMore => here | here << 1,
-                    PatternSegment::One(pattern)
+                    ActorPathPatternSegment::ZeroOrMore => here,
+                    ActorPathPatternSegment::OneOrMore => here | here << 1,
+                    ActorPathPatternSegment::One(pattern)
                         if step_matches(pattern.as_bytes(), name.as_bytes()) =>
                     {
                         here << 1
                     }
-                    PatternSegment::One(_) => 0,
+                    ActorPathPatternSegment::One(_) => 0,
                 };
             }
             reached = self.past_any(next);
@@ -93,7 +93,7 @@ impl Pattern {
     /// Adds the states that are reachable without consuming a segment of the path, because `**` may match nothing.
     fn past_any(&self, mut reached: u64) -> u64 {
         for (at, step) in self.segments.iter().enumerate() {
-            if *step == PatternSegment::ZeroOrMore {
+            if *step == ActorPathPatternSegment::ZeroOrMore {
                 reached |= (reached & (1 << at)) << 1;
             }
         }

@@ -2,7 +2,7 @@
 //!
 //! It is always on and survives restarts of the actor. The actor's thread writes it; any thread may read it.
 
-use super::ring::{MessageRecorderState, PackedRecorderEntry};
+use super::ring::{MessageRecorderState, PackedFlightRecorderEntry};
 use super::tap::{Hub, MessageSubscriberMask, TappedMessage};
 use super::{
     CurrentActorMessage, CurrentActorMessageGuard, MailLoad, MessageId, PathId, Stamp, Wait,
@@ -266,7 +266,7 @@ impl Recorder {
             let mut state = self.state.lock();
             state.handling = Some((message, stamp.id, taken_ns));
             let (kind, interest) = state.kind(message, &self.hub, &self.text);
-            let packed = PackedRecorderEntry {
+            let packed = PackedFlightRecorderEntry {
                 id: stamp.id,
                 cause: stamp.cause,
                 request: stamp.call.request,

@@ -72,7 +72,7 @@ impl SlowestMessageTracker {
 
 /// A compact form of [`Entry`]. It saves memory, because a node can have thousands of recorders.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct PackedRecorderEntry {
+pub(super) struct PackedFlightRecorderEntry {
     pub id: MessageId,
     pub cause: MessageId,
     pub request: u64,
@@ -92,7 +92,7 @@ pub(super) struct PackedRecorderEntry {
 
 #[derive(Debug, Default)]
 pub(super) struct MessageRecorderState {
-    pub ring: Vec<PackedRecorderEntry>,
+    pub ring: Vec<PackedFlightRecorderEntry>,
     pub next: usize,
     pub handled: u64,
     pub kinds: Vec<MessageStatsAndSubscribers>,
@@ -102,7 +102,7 @@ pub(super) struct MessageRecorderState {
 }
 
 impl MessageRecorderState {
-    pub fn entry(&self, packed: &PackedRecorderEntry) -> Entry {
+    pub fn entry(&self, packed: &PackedFlightRecorderEntry) -> Entry {
         Entry {
             id: packed.id,
             cause: packed.cause,
@@ -119,7 +119,7 @@ impl MessageRecorderState {
         }
     }
 
-    pub fn keep(&mut self, entry: PackedRecorderEntry, entries_max: usize) -> usize {
+    pub fn keep(&mut self, entry: PackedFlightRecorderEntry, entries_max: usize) -> usize {
         if self.ring.len() != entries_max && self.next > 0 || self.ring.len() > entries_max {
             // The ring's size limit has changed, so reorder the entries oldest first and drop those that no longer fit.
             self.ring.rotate_left(self.next);

@@ -278,7 +278,7 @@ impl<A: Child> ActorInstanceStartArgs<A> {
             logger,
         } = self;
         let state = Arc::clone(&exit_guard.state);
-        let bounds = InstanceRequestLimits {
+        let bounds = ActorAdmissionLimits {
             account: Arc::clone(&state.account),
             admission: exit_guard.slot.admission,
             mailbox_len_max,
@@ -334,13 +334,13 @@ impl<A: Child> ActorInstanceStartArgs<A> {
 }
 
 /// The limits on the in-flight requests and the mailbox length of one actor instance.
-struct InstanceRequestLimits {
+struct ActorAdmissionLimits {
     account: Arc<InFlightRequests>,
     admission: Admission,
     mailbox_len_max: usize,
 }
 
-impl InstanceRequestLimits {
+impl ActorAdmissionLimits {
     fn inject_overload<A: Child>(&self, what: Load, time: Duration, ctx: &mut Context<A>) {
         let Admission { messages_max, bytes_max } = self.admission;
         let injected = match what {
@@ -363,7 +363,7 @@ fn apply<A: Child>(
     control: InstanceControlMessage,
     ctx: &mut Context<A>,
     progress: &ActorLivenessCounters,
-    bounds: &InstanceRequestLimits,
+    bounds: &ActorAdmissionLimits,
 ) {
     match control {
         InstanceControlMessage::Stop | InstanceControlMessage::Inject(Fault::Exit) => ctx.stop(),

@@ -29,16 +29,16 @@ thread_local! {
 }
 
 /// Records that the calling thread is running the actor instance `instance_id`, until the returned guard is dropped.
-pub(super) fn run_as(instance_id: u64) -> CurrentInstanceGuard {
-    CurrentInstanceGuard { before: RUNNING.replace(instance_id) }
+pub(super) fn run_as(instance_id: u64) -> CurrentActorInstanceGuard {
+    CurrentActorInstanceGuard { before: RUNNING.replace(instance_id) }
 }
 
 /// A guard that restores the thread's previous instance id when it is dropped; see [`run_as`].
-pub(super) struct CurrentInstanceGuard {
+pub(super) struct CurrentActorInstanceGuard {
     before: u64,
 }
 
-impl Drop for CurrentInstanceGuard {
+impl Drop for CurrentActorInstanceGuard {
     fn drop(&mut self) {
         RUNNING.set(self.before);
     }

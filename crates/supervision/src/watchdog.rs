@@ -28,7 +28,7 @@ const PING_POLLS: u64 = 2;
 
 /// A snapshot of an actor's progress counters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct ProgressSnapshot {
+pub(super) struct ActorProgressSnapshot {
     /// The number of the last ping that the actor replied to.
     pub(super) last_acked_ping: u64,
     /// The number of finished requests and progress reports.
@@ -76,7 +76,7 @@ impl<T: PartialEq> UnchangedValueTimer<T> {
 
 /// Detects whether one running instance of an actor has hung.
 #[derive(Debug)]
-pub(super) struct InstanceWatchdog {
+pub(super) struct ActorWatchdog {
     hang_after: Duration,
     last_sent_ping: u64,
     polls_at_last_ping: u64,
@@ -87,7 +87,7 @@ pub(super) struct InstanceWatchdog {
     thread_staleness: UnchangedValueTimer<u64>,
 }
 
-impl InstanceWatchdog {
+impl ActorWatchdog {
     /// Creates the watchdog for one instance. `id` staggers the pings of idle actors across checks.
     pub(super) fn new(hang_after: Duration, id: u64) -> Self {
         Self {
@@ -105,7 +105,11 @@ impl InstanceWatchdog {
         (self.hang_after / CHECKS_UNTIL_HUNG).max(Duration::from_millis(1))
     }
 
-    pub(super) fn check(&mut self, snapshot: ProgressSnapshot, now: Duration) -> WatchdogDecision {
+    pub(super) fn check(
+        &mut self,
+        snapshot: ActorProgressSnapshot,
+        now: Duration,
+    ) -> WatchdogDecision {
         let reply = self.reply_staleness.check((snapshot.last_acked_ping, snapshot.finished), now);
         let call = self.call_staleness.check((snapshot.in_poll, snapshot.polls), now);
         let thread = self.thread_staleness.check(snapshot.thread_polls, now);
@@ -143,7 +147,7 @@ impl InstanceWatchdog {
     }
 }
 
-impl ProgressSnapshot {
+impl ActorProgressSnapshot {
     pub(super) fn take(progress: &ActorLivenessCounters, finished: u64) -> Self {
         Self {
             last_acked_ping: progress.last_acked_ping.load(Ordering::Acquire),
@@ -203,7 +207,7 @@ impl ControlThreadWatchdog {
 mod tests {
     use super::*;
 
-    const WELL: ProgressSnapshot = ProgressSnapshot {
+    const WELL: ActorProgressSnapshot = ActorProgressSnapshot {
         last_acked_ping: 0,
         finished: 0,
         polls: 10,
@@ -213,8 +217,8 @@ mod tests {
 
     /// Passes the same progress snapshot to a watchdog at each check interval, and returns the decision that follows
     /// the hang timeout.
-    fn judge(snapshot: ProgressSnapshot) -> WatchdogDecision {
-        let mut watch = InstanceWatchdog::new(SILENT, 0);
+    fn judge(snapshot: ActorProgressSnapshot) -> WatchdogDecision {
+        let mut watch = ActorWatchdog::new(SILENT, 0);
         assert_eq!(watch.check(WELL, Duration::ZERO), WatchdogDecision::Ping(1));
         for check in 1..=CHECKS_UNTIL_HUNG {
             let verdict = watch.check(snapshot, watch.interval() * check);
@@ -231,9 +235,10 @@ mod tests {
 
     #[test]
     fn an_instance_that_answers_a_ping_gets_the_next() {
-        let mut watch = InstanceWatchdog::new(SILENT, 0);
+        let mut watch = ActorWatchdog::new(SILENT, 0);
         for ping in 0..20 {
-            let snapshot = ProgressSnapshot { last_acked_ping: ping, polls: 10 + 5 * ping, ..WELL };
+            let snapshot =
+                ActorProgressSnapshot { last_acked_ping: ping, polls: 10 + 5 * ping, ..WELL };
             let now = watch.interval() * u32::try_from(ping).unwrap();
             assert_eq!(watch.check(snapshot, now), WatchdogDecision::Ping(ping + 1));
         }
@@ -243,7 +248,7 @@ mod tests {
     fn an_idle_instance_is_pinged_now_and_then_and_its_neighbours_at_other_checks() {
         let mut asked = [0; IDLE_CHECKS as usize * 4];
         for id in 0..IDLE_CHECKS {
-            let mut watch = InstanceWatchdog::new(SILENT, id);
+            let mut watch = ActorWatchdog::new(SILENT, id);
             let mut snapshot = WELL;
             for (check, asked) in (1..).zip(&mut asked) {
                 if let WatchdogDecision::Ping(number) =
@@ -262,7 +267,7 @@ mod tests {
 
     #[test]
     fn an_instance_that_stays_in_one_call_is_hung() {
-        let inside = ProgressSnapshot { in_poll: true, polls: 11, thread_polls: 51, ..WELL };
+        let inside = ActorProgressSnapshot { in_poll: true, polls: 11, thread_polls: 51, ..WELL };
         assert_eq!(judge(inside), WatchdogDecision::Hung(LONG));
     }
 
@@ -273,12 +278,12 @@ mod tests {
 
     #[test]
     fn an_instance_that_runs_but_cannot_answer_is_stuck_and_its_thread_is_not() {
-        let mut watch = InstanceWatchdog::new(SILENT, 0);
+        let mut watch = ActorWatchdog::new(SILENT, 0);
         watch.check(WELL, Duration::ZERO);
         let verdicts: Vec<_> = (1..=5)
             .map(|check| {
                 let polls = WELL.polls + u64::from(check);
-                let snapshot = ProgressSnapshot { polls, thread_polls: polls + 40, ..WELL };
+                let snapshot = ActorProgressSnapshot { polls, thread_polls: polls + 40, ..WELL };
                 watch.check(snapshot, watch.interval() * check)
             })
             .collect();
@@ -287,31 +292,31 @@ mod tests {
 
     #[test]
     fn an_instance_starved_by_its_neighbours_is_not_blamed() {
-        let mut watch = InstanceWatchdog::new(SILENT, 0);
+        let mut watch = ActorWatchdog::new(SILENT, 0);
         watch.check(WELL, Duration::ZERO);
         for check in 1..40 {
-            let snapshot = ProgressSnapshot { thread_polls: 50 + u64::from(check), ..WELL };
+            let snapshot = ActorProgressSnapshot { thread_polls: 50 + u64::from(check), ..WELL };
             assert_eq!(watch.check(snapshot, watch.interval() * check), WatchdogDecision::Wait);
         }
     }
 
     #[test]
     fn a_flooded_instance_that_finishes_requests_is_not_hung() {
-        let mut watch = InstanceWatchdog::new(SILENT, 0);
+        let mut watch = ActorWatchdog::new(SILENT, 0);
         watch.check(WELL, Duration::ZERO);
         for check in 1..40 {
             let finished = u64::from(check);
-            let busy = ProgressSnapshot { finished, in_poll: true, polls: 11, ..WELL };
+            let busy = ActorProgressSnapshot { finished, in_poll: true, polls: 11, ..WELL };
             assert_eq!(watch.check(busy, watch.interval() * check), WatchdogDecision::Wait);
         }
     }
 
     #[test]
     fn a_watchdog_that_was_delayed_itself_reports_no_hang_at_once() {
-        let mut watch = InstanceWatchdog::new(SILENT, 0);
+        let mut watch = ActorWatchdog::new(SILENT, 0);
         watch.check(WELL, Duration::ZERO);
         assert_eq!(watch.check(WELL, SILENT * 100), WatchdogDecision::Wait);
-        let well_again = ProgressSnapshot { last_acked_ping: 1, polls: 20, ..WELL };
+        let well_again = ActorProgressSnapshot { last_acked_ping: 1, polls: 20, ..WELL };
         assert_eq!(watch.check(well_again, SILENT * 101), WatchdogDecision::Ping(2));
     }
 }

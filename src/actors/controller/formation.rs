@@ -132,7 +132,7 @@ pub async fn form(
     clock: Arc<dyn Clock>,
     logger: Logger,
 ) -> FormationError {
-    let mut form = FormationTask {
+    let mut form = ClusterFormationTask {
         control,
         host,
         options,
@@ -146,7 +146,7 @@ pub async fn form(
     }
 }
 
-struct FormationTask {
+struct ClusterFormationTask {
     control: Control,
     host: Arc<dyn FormationHost>,
     options: FormationOptions,
@@ -156,7 +156,7 @@ struct FormationTask {
     logger: Logger,
 }
 
-impl FormationTask {
+impl ClusterFormationTask {
     async fn become_member(&mut self) -> Result<(), FormationError> {
         let Some((_, node)) = self.host.cluster() else {
             return if self.options.joins {

@@ -4,7 +4,7 @@
 use super::background::Work;
 use super::flush_metrics::FlushMeasurement;
 use super::open_log::OpenLog;
-use super::plan::CounterGuard;
+use super::plan::LogActivityGuard;
 use super::pool::PoolThreadHandle;
 use super::rounds::JOURNAL_BYTES_MAX;
 use super::worker::LogWorkerFailure;
@@ -28,7 +28,7 @@ pub(super) struct UnreportedAppend {
     measurement: FlushMeasurement,
     /// A guard that includes this append in the node's count of pending appends that could use the journal. That count
     /// decides whether the journal is worth using.
-    pending_guard: Option<CounterGuard>,
+    pending_guard: Option<LogActivityGuard>,
 }
 
 /// An append whose entries are written, but are not durable until the journal's next group commit (sync round).
@@ -41,7 +41,7 @@ impl OpenLog {
         &mut self,
         job: Append,
         queued_at: Duration,
-        pending_guard: Option<CounterGuard>,
+        pending_guard: Option<LogActivityGuard>,
         slot: &mut PoolThreadHandle<'_>,
     ) -> Result<(), LogWorkerFailure> {
         let Append { number, hard_state, install, entries, traces } = job;

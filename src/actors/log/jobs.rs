@@ -1,7 +1,7 @@
 //! The jobs that the log actor sends to its open log, and the reports that come back. Jobs are timestamped and recorded
 //! like messages between actors.
 
-use super::plan::CounterGuard;
+use super::plan::LogActivityGuard;
 use super::{Append, LogConfig, timers};
 use crate::actors::raft::LogReady;
 use crate::history::runner::{ColdFileCopyTask, ColdFileListChangeRequest, RecordLifecycleSession};
@@ -118,11 +118,15 @@ pub(super) struct QueuedJob {
     /// For a `Wait` job, the time at which the wait ends, unless another job is queued sooner.
     pub not_before: Option<Instant>,
     /// A guard that includes an append in the node's count of pending appends that could use the journal.
-    pub pending_guard: Option<CounterGuard>,
+    pub pending_guard: Option<LogActivityGuard>,
 }
 
 impl QueuedJob {
-    pub fn new(job: LogJob, mailbox: &Arc<Mailbox>, pending_guard: Option<CounterGuard>) -> Self {
+    pub fn new(
+        job: LogJob,
+        mailbox: &Arc<Mailbox>,
+        pending_guard: Option<LogActivityGuard>,
+    ) -> Self {
         let not_before =
             if let LogJob::Wait(wait) = job { Some(timers::now() + wait) } else { None };
         let stamp = Stamp::now(&**mailbox.recorder().clock());

@@ -10,7 +10,7 @@ use super::append::AppendAwaitingJournalSync;
 use super::config::LogConfig;
 use super::idle::IdleLogAction;
 use super::jobs::{LogJob, QueuedJob, Report};
-use super::plan::{CounterGuard, LogPlan};
+use super::plan::{LogActivityGuard, LogPlan};
 use super::pool::PoolThreadHandle;
 use super::queue::{JobQueuePollResult, LogJobQueue};
 use super::rounds::LogAwaitingJournalSync;
@@ -51,10 +51,10 @@ pub(crate) struct OpenLog {
     pub awaiting_space: Option<(u64, Duration)>,
     /// The work to do when the log next becomes idle, and a guard that counts the log as recently written. An append of
     /// records sets this field, and it is cleared once the log has been idle for a while.
-    pub(super) in_use: Option<(IdleLogAction, CounterGuard)>,
+    pub(super) in_use: Option<(IdleLogAction, LogActivityGuard)>,
     /// Throttles log messages about slow flushes.
     pub last_slow_logged: LogThrottle,
-    _open: CounterGuard,
+    _open: LogActivityGuard,
 }
 
 impl OpenLog {

@@ -1,7 +1,7 @@
 //! Opens a log for one incarnation of its actor, as soon as file descriptors and disk space allow it.
 
 use super::open_log::OpenLog;
-use super::plan::{CounterGuard, LogPlan};
+use super::plan::{LogActivityGuard, LogPlan};
 use super::pool::{IoTask, PoolThreadHandle};
 use super::queue::{self, LogJobQueue, LogJobSender};
 use super::worker::{LogWorker, LogWorkerReplyAddrs, ResourceShortage};
@@ -43,7 +43,7 @@ pub(super) fn start(
 
 /// A task that opens a log on a thread of the log I/O pool.
 pub(super) struct LogOpeningTask {
-    thread_guard: CounterGuard,
+    thread_guard: LogActivityGuard,
     worker: LogWorker,
     jobs: Arc<LogJobQueue>,
     /// The fence token from an earlier attempt to open the log. It is kept because each instance of the log actor can

@@ -85,16 +85,16 @@ impl SharedLogState {
 
 /// A guard that increments a shared counter, and decrements it again when dropped.
 #[derive(Debug)]
-pub(crate) struct CounterGuard(Arc<AtomicUsize>);
+pub(crate) struct LogActivityGuard(Arc<AtomicUsize>);
 
-impl CounterGuard {
+impl LogActivityGuard {
     pub fn increment(count: &Arc<AtomicUsize>) -> Self {
         count.fetch_add(1, Ordering::AcqRel);
         Self(Arc::clone(count))
     }
 }
 
-impl Drop for CounterGuard {
+impl Drop for LogActivityGuard {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::AcqRel);
     }
@@ -109,8 +109,8 @@ impl LogPlan {
 
     /// Counts a thread as working on the log until the returned guard is dropped. Drop the guard only after the thread
     /// has released the log's resources, because `is_closed` relies on this count.
-    pub(super) fn count_thread(&self) -> CounterGuard {
-        CounterGuard::increment(&self.shared.threads)
+    pub(super) fn count_thread(&self) -> LogActivityGuard {
+        LogActivityGuard::increment(&self.shared.threads)
     }
 
     /// Counts background work as running until the returned value is dropped.
@@ -119,13 +119,13 @@ impl LogPlan {
     }
 
     /// Counts the log as open until the returned value is dropped.
-    pub(crate) fn count_open(&self) -> CounterGuard {
-        CounterGuard::increment(&self.shared.open_count)
+    pub(crate) fn count_open(&self) -> LogActivityGuard {
+        LogActivityGuard::increment(&self.shared.open_count)
     }
 
     /// Counts the log as recently written until the returned value is dropped.
-    pub(super) fn count_in_use(&self) -> CounterGuard {
-        CounterGuard::increment(&self.shared.in_use_count)
+    pub(super) fn count_in_use(&self) -> LogActivityGuard {
+        LogActivityGuard::increment(&self.shared.in_use_count)
     }
 
     /// Returns whether the log is open but idle: it was not written recently, and no thread is working on it.

@@ -3,7 +3,7 @@
 
 use super::background::{Background, Work};
 use super::open_log::OpenLog;
-use super::plan::CounterGuard;
+use super::plan::LogActivityGuard;
 use super::queue::LogJobQueue;
 use super::timers;
 use crate::actors::journal::{JournalActor, RoundPanicked, SyncsDue};
@@ -52,8 +52,8 @@ impl JournalGroupCommitter {
     }
 
     /// Counts a pending append that could use the journal, until the returned guard is dropped.
-    pub fn count_append(&self) -> CounterGuard {
-        CounterGuard::increment(&self.appends)
+    pub fn count_append(&self) -> LogActivityGuard {
+        LogActivityGuard::increment(&self.appends)
     }
 
     /// Returns whether an append should use the journal. Sharing a sync pays off only while several logs are busy, so
@@ -116,7 +116,7 @@ pub(super) struct LogAwaitingJournalSync {
     pub log: Box<OpenLog>,
     pub queue: Arc<LogJobQueue>,
     /// A guard that counts a thread as working on the log. It must be dropped after `log`.
-    pub thread_guard: CounterGuard,
+    pub thread_guard: LogActivityGuard,
 }
 
 impl LogAwaitingJournalSync {

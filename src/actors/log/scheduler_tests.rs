@@ -14,7 +14,7 @@ enum ThreadActivity {
     Hung,
 }
 
-struct PoolModel {
+struct SimulatedIoPool {
     pool: IoPoolScheduler<u32, u32, usize>,
     threads: BTreeMap<usize, (RunningThreadToken, ThreadActivity)>,
     started: usize,
@@ -26,7 +26,7 @@ struct PoolModel {
     rng: Chance,
 }
 
-impl PoolModel {
+impl SimulatedIoPool {
     fn new(seed: u64) -> Self {
         Self {
             pool: IoPoolScheduler::default(),
@@ -150,7 +150,7 @@ impl PoolModel {
 fn no_task_is_left_without_a_thread_and_no_idle_thread_stays() {
     let mut hung = 0;
     for seed in 0..200 {
-        let mut world = PoolModel::new(seed);
+        let mut world = SimulatedIoPool::new(seed);
         let steps_between = 1 + world.rng.below(40);
         for task in 0..200 {
             let priority =
@@ -160,8 +160,9 @@ fn no_task_is_left_without_a_thread_and_no_idle_thread_stays() {
             (0..world.rng.below(steps_between)).for_each(|_| world.step());
         }
         world.has_faults = false;
-        let is_at_rest =
-            |world: &PoolModel| world.unfinished.is_empty() && world.threads.len() == world.hung;
+        let is_at_rest = |world: &SimulatedIoPool| {
+            world.unfinished.is_empty() && world.threads.len() == world.hung
+        };
         let has_settled = (0..50_000).any(|_| {
             world.step();
             is_at_rest(&world)

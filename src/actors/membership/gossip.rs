@@ -11,7 +11,7 @@ use super::MembershipOptions;
 use super::duplicates::{AddressConflict, CONFLICTS_MAX};
 use super::gate::{GossipFilter, GossipNodeId, TooManyNodes, label};
 use super::meta::GossipMetadata;
-use super::transport::{FilteredTransport, FilteredTransportOptions};
+use super::transport::{FilteredGossipTransport, GossipTransportOptions};
 use futures_util::FutureExt;
 use memberlist::Memberlist;
 use memberlist::delegate::{
@@ -71,7 +71,7 @@ type Delegates = CompositeDelegate<
     MemberlistCallbacks,
     NoopDelegate,
 >;
-type GossipMemberlist = Memberlist<FilteredTransport, Delegates>;
+type GossipMemberlist = Memberlist<FilteredGossipTransport, Delegates>;
 
 /// The callbacks for memberlist, which calls them on its own tasks.
 #[derive(Clone)]
@@ -199,7 +199,7 @@ impl Gossip {
             .with_event_delegate(callbacks.clone())
             .with_merge_delegate(callbacks.clone())
             .with_node_delegate(callbacks);
-        let transport = FilteredTransportOptions::new(id, options, filter);
+        let transport = GossipTransportOptions::new(id, options, filter);
         let list = GossipMemberlist::with_delegate(delegates, transport, settings(options)).await;
         list.map(|list| Self { list, shared }).map_err(|error| error.to_string())
     }

@@ -41,13 +41,13 @@ type InnerStream = TcpStream<TokioRuntime>;
 type GossipTransportError = NetTransportError<Resolver>;
 
 /// The options of the filtered transport: the sockets to open, and the gossip filter.
-pub struct FilteredTransportOptions {
+pub struct GossipTransportOptions {
     net: NetTransportOptions<GossipNodeId, Resolver, Layer>,
     rounds: Option<SocketAddr>,
     filter: Arc<GossipFilter>,
 }
 
-impl FilteredTransportOptions {
+impl GossipTransportOptions {
     /// Creates the options for the node `id`.
     pub fn new(id: GossipNodeId, options: &MembershipOptions, filter: Arc<GossipFilter>) -> Self {
         let mut net = NetTransportOptions::new(id).with_packet_buffer_size(PACKETS_WAITING_MAX);
@@ -59,12 +59,12 @@ impl FilteredTransportOptions {
     }
 }
 
-pub struct FilteredTransport {
+pub struct FilteredGossipTransport {
     inner: InnerTransport,
     rounds: Option<Arc<MulticastSocket>>,
     filter: Arc<GossipFilter>,
     packets: PacketSubscriber<SocketAddr, Instant>,
-    streams: StreamSubscriber<SocketAddr, FilteredStream>,
+    streams: StreamSubscriber<SocketAddr, GossipTcpStream>,
 }
 
 async fn forward_packets(
@@ -94,7 +94,7 @@ async fn forward_packets(
 async fn forward_streams(
     filter: Arc<GossipFilter>,
     come: StreamSubscriber<SocketAddr, InnerStream>,
-    go: StreamProducer<SocketAddr, FilteredStream>,
+    go: StreamProducer<SocketAddr, GossipTcpStream>,
 ) {
     let response_permits = Arc::new(Semaphore::new(filter.connections_max));
     let mut reading = JoinSet::new();
@@ -122,7 +122,7 @@ async fn forward_streams(
         let response_permits = Arc::clone(&response_permits);
         let go = go.clone();
         let task = reading.spawn(async move {
-            let mut stream = FilteredStream::new(stream);
+            let mut stream = GossipTcpStream::new(stream);
             let read = tokio::time::timeout(filter.message_timeout, stream.reader.fill(&filter));
             let read = read.await.unwrap_or(Err(GossipReadError::Refused(GossipRefused::Late)));
             let permit = read.and_then(|()| {
@@ -145,19 +145,19 @@ async fn forward_streams(
     }
 }
 
-impl Transport for FilteredTransport {
+impl Transport for FilteredGossipTransport {
     type Error = GossipTransportError;
     type Id = GossipNodeId;
     type Address = SocketAddr;
     type ResolvedAddress = SocketAddr;
     type Resolver = Resolver;
-    type Connection = FilteredStream;
+    type Connection = GossipTcpStream;
     type Runtime = TokioRuntime;
-    type Options = FilteredTransportOptions;
+    type Options = GossipTransportOptions;
 
     #[allow(clippy::disallowed_methods, reason = "ends with the transport of one gossip actor")]
     async fn new(
-        FilteredTransportOptions { net, rounds, filter }: FilteredTransportOptions,
+        GossipTransportOptions { net, rounds, filter }: GossipTransportOptions,
     ) -> Result<Self, GossipTransportError> {
         let inner = InnerTransport::new(net).await?;
         let rounds = rounds.map(|group| MulticastSocket::open(group, *inner.advertise_address()));
@@ -208,7 +208,7 @@ impl Transport for FilteredTransport {
     async fn read(
         &self,
         _: &SocketAddr,
-        reader: &mut FilteredReader,
+        reader: &mut GossipStreamReader,
     ) -> Result<usize, GossipTransportError> {
         match reader.fill(&self.filter).await {
             Ok(()) => Ok(0),
@@ -245,15 +245,15 @@ impl Transport for FilteredTransport {
         &self,
         addr: &SocketAddr,
         deadline: Instant,
-    ) -> Result<FilteredStream, GossipTransportError> {
-        self.inner.open(addr, deadline).await.map(FilteredStream::new)
+    ) -> Result<GossipTcpStream, GossipTransportError> {
+        self.inner.open(addr, deadline).await.map(GossipTcpStream::new)
     }
 
     fn packet(&self) -> PacketSubscriber<SocketAddr, Instant> {
         self.packets.clone()
     }
 
-    fn stream(&self) -> StreamSubscriber<SocketAddr, FilteredStream> {
+    fn stream(&self) -> StreamSubscriber<SocketAddr, GossipTcpStream> {
         self.streams.clone()
     }
 
@@ -287,28 +287,28 @@ impl From<GossipRefused> for GossipReadError {
 }
 
 /// A gossip TCP connection, which receives one message and sends at most one.
-pub struct FilteredStream {
-    reader: FilteredReader,
-    writer: FilteredWriter,
+pub struct GossipTcpStream {
+    reader: GossipStreamReader,
+    writer: GossipStreamWriter,
 }
 
-impl FilteredStream {
+impl GossipTcpStream {
     fn new(stream: InnerStream) -> Self {
         let (reader, writer) = stream.split();
-        let reader = FilteredReader { inner: reader, message: Bytes::new(), is_filled: false };
-        Self { reader, writer: FilteredWriter { inner: writer, permit: None } }
+        let reader = GossipStreamReader { inner: reader, message: Bytes::new(), is_filled: false };
+        Self { reader, writer: GossipStreamWriter { inner: writer, permit: None } }
     }
 }
 
 /// The read half of a gossip TCP connection. It buffers one whole message before it yields any bytes, and yields
 /// nothing beyond that message.
-pub struct FilteredReader {
+pub struct GossipStreamReader {
     inner: <InnerStream as Connection>::Reader,
     message: Bytes,
     is_filled: bool,
 }
 
-impl FilteredReader {
+impl GossipStreamReader {
     async fn fill(&mut self, filter: &GossipFilter) -> Result<(), GossipReadError> {
         if self.is_filled {
             return Ok(());
@@ -343,7 +343,7 @@ impl FilteredReader {
     }
 }
 
-impl ProtoReader for FilteredReader {
+impl ProtoReader for GossipStreamReader {
     async fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.copy_buffered(buffer);
         self.message.advance(count);
@@ -366,12 +366,12 @@ impl ProtoReader for FilteredReader {
 
 /// The write half of a gossip connection. It counts against the limit on concurrent responses until it is closed or
 /// dropped.
-pub struct FilteredWriter {
+pub struct GossipStreamWriter {
     inner: <InnerStream as Connection>::Writer,
     permit: Option<OwnedSemaphorePermit>,
 }
 
-impl ProtoWriter for FilteredWriter {
+impl ProtoWriter for GossipStreamWriter {
     async fn close(&mut self) -> io::Result<()> {
         ProtoWriter::close(&mut self.inner).await?;
         self.permit = None;
@@ -387,11 +387,11 @@ impl ProtoWriter for FilteredWriter {
     }
 }
 
-impl Connection for FilteredStream {
-    type Reader = FilteredReader;
-    type Writer = FilteredWriter;
+impl Connection for GossipTcpStream {
+    type Reader = GossipStreamReader;
+    type Writer = GossipStreamWriter;
 
-    fn split(self) -> (FilteredReader, FilteredWriter) {
+    fn split(self) -> (GossipStreamReader, GossipStreamWriter) {
         (self.reader, self.writer)
     }
 

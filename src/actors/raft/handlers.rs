@@ -2,7 +2,7 @@
 //! actor. The handlers that concern the members of its group are in [`super::members`].
 
 use super::messages::Pump;
-use super::replica::PublishedRole;
+use super::replica::LastPublishedRaftRole;
 use super::tail::TailCache;
 use super::{
     Committed, FromPeer, ListProducers, LogReady, PeerFound, PeerLost, Persisted, Propose,
@@ -193,7 +193,7 @@ impl RaftActor {
         info!(self.env.logger(), "the disk has room again"; "was" => reason);
         // Clearing the cached role makes `publish_role` publish everything again, including that the partition is
         // serving.
-        self.published_role = PublishedRole::default();
+        self.published_role = LastPublishedRaftRole::default();
         let result = if self.needs_rebuild { self.rebuild_raft() } else { Ok(()) };
         self.publish_role();
         self.finish_handling(result, context);

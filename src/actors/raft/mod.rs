@@ -58,7 +58,7 @@ use duramen_observe::{Mail, Wait};
 use duramen_supervision::{ActorEnv, ActorRef, ChildSpec, Receives};
 use proposals::{ProposalBatch, ProposalOutcomes, ProposalQueue};
 use reads::PendingReadQueue;
-use replica::PublishedRole;
+use replica::LastPublishedRaftRole;
 use slog::{debug, info, warn};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -121,7 +121,7 @@ pub struct RaftActor {
     /// has a full disk, because the state machine then has entries that the log rejected.
     pub(crate) needs_rebuild: bool,
     /// The role of this replica, as last published.
-    published_role: PublishedRole,
+    published_role: LastPublishedRaftRole,
     tick_timer: Option<SpawnHandle>,
     /// The time of the last tick.
     last_tick_at: Option<Instant>,
@@ -174,7 +174,7 @@ impl RaftActor {
             disk_full_reason: None,
             needs_rebuild: false,
             resets: resets::PendingLogResets::default(),
-            published_role: PublishedRole::default(),
+            published_role: LastPublishedRaftRole::default(),
             tick_timer: None,
             last_tick_at: None,
             ticks: 0,

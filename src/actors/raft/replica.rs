@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 /// The Raft role, term, leader and membership that a replica last published to the rest of the node.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct PublishedRole {
+pub(super) struct LastPublishedRaftRole {
     pub role: Option<Role>,
     pub term: Term,
     leader: Option<ReplicaId>,
@@ -88,7 +88,7 @@ impl RaftActor {
                 "leader_node" => leader.map(|leader| self.plan.name_of(leader.node())));
         }
         self.published_role =
-            PublishedRole { role: Some(role), term, leader, members: Arc::clone(&members) };
+            LastPublishedRaftRole { role: Some(role), term, leader, members: Arc::clone(&members) };
         let group = self.plan.group;
         let me = self.plan.me;
         if role == Role::Leader {

@@ -20,7 +20,7 @@ pub struct QueuedProposalSpan {
 
 /// The `append` trace span, which covers the time that a sampled proposal's Raft entry takes to reach the log.
 #[derive(Debug, Clone, Copy)]
-pub struct AppendSpan {
+pub struct AppendTraceSpan {
     request: TraceContext,
     /// The span of the append, which is the parent of the flush's span.
     append: TraceContext,
@@ -49,11 +49,11 @@ impl ProposalTracer {
     pub fn gathered(
         &self,
         QueuedProposalSpan { request, since }: QueuedProposalSpan,
-    ) -> AppendSpan {
+    ) -> AppendTraceSpan {
         let now = self.tracer.now();
         let place = self.tracer.below(request);
         self.tracer.internal("queue", place, request.span_id, (since, now), Vec::new(), None);
-        AppendSpan { request, append: self.tracer.below(request), since: now }
+        AppendTraceSpan { request, append: self.tracer.below(request), since: now }
     }
 
     /// Records the time at which the log reported entries as written, which is when their `append` spans end.
@@ -64,8 +64,8 @@ impl ProposalTracer {
     }
 
     /// Records that the proposal is committed and is being acknowledged.
-    pub fn committed(&self, appending: AppendSpan, base: Offset, records: u32) {
-        let AppendSpan { request, append, since } = appending;
+    pub fn committed(&self, appending: AppendTraceSpan, base: Offset, records: u32) {
+        let AppendTraceSpan { request, append, since } = appending;
         let now = self.tracer.now();
         let persisted_at = self.persisted_at.clamp(since, now);
         let attributes = vec![("duramen.records", u64::from(records).into())];
@@ -78,8 +78,8 @@ impl ProposalTracer {
     }
 
     /// Records that the proposal has failed.
-    pub fn record_failure(&self, appending: AppendSpan, reason: &str) {
-        let AppendSpan { request, append, since } = appending;
+    pub fn record_failure(&self, appending: AppendTraceSpan, reason: &str) {
+        let AppendTraceSpan { request, append, since } = appending;
         let span = (since, self.tracer.now());
         let error = Some(reason.to_owned().into());
         self.tracer.internal("append", append, request.span_id, span, Vec::new(), error);

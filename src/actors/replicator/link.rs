@@ -3,7 +3,7 @@
 //! All queued messages are batched into the next frame, so one frame can carry the heartbeats of many Raft groups.
 
 use super::outbox::Outbox;
-use super::payload_loader::{DequeuedMessage, PayloadLoader, UnreadableMessage};
+use super::payload_loader::{DequeuedRaftMessage, PayloadLoader, UnreadableMessage};
 use super::{Connected, ConnectionLost, PeersParts, ReplicatorActor};
 use duramen_api::addresses::NodeLocation;
 use duramen_api::conditions::NodeSelfReportedHealth;
@@ -67,7 +67,7 @@ impl From<ClientError> for DisconnectReason {
 /// The data to send in the next frames to the peer.
 #[derive(Default)]
 struct SendQueue {
-    ready: VecDeque<DequeuedMessage>,
+    ready: VecDeque<DequeuedRaftMessage>,
     ready_bytes: u64,
     reported_leaderships: LeadershipsSentToPeer,
     /// Whether this node's condition, or the set of Raft groups that it leads, may have changed since the last report.
@@ -296,7 +296,7 @@ impl PeerLink {
         queue.commits.append(&mut self.outbox.take_commits());
         for outgoing in self.outbox.take() {
             let counted_bytes = wire_bytes(&outgoing.message);
-            let dequeued = DequeuedMessage { outgoing, counted_bytes };
+            let dequeued = DequeuedRaftMessage { outgoing, counted_bytes };
             if let Some(older) = loader.repeated_by(&dequeued) {
                 self.outbox.gone(1, std::mem::replace(older, dequeued).counted_bytes);
             } else if let Some(dequeued) = loader.pass_or_enqueue(dequeued) {
@@ -372,7 +372,7 @@ impl PeerLink {
 }
 
 impl SendQueue {
-    fn push(&mut self, dequeued: DequeuedMessage) {
+    fn push(&mut self, dequeued: DequeuedRaftMessage) {
         self.ready_bytes += wire_bytes(&dequeued.outgoing.message);
         self.ready.push_back(dequeued);
     }

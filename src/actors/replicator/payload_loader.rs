@@ -9,7 +9,7 @@ use tokio::task::JoinHandle;
 
 /// A Raft message that has been taken from the outbox in order to be sent to the peer.
 #[derive(Debug)]
-pub(super) struct DequeuedMessage {
+pub(super) struct DequeuedRaftMessage {
     pub outgoing: Outgoing,
     /// The number of bytes for which the message counts against the outbox's limit.
     pub counted_bytes: u64,
@@ -27,7 +27,7 @@ pub(super) struct UnreadableMessage {
 /// preserve their order. All other messages bypass this queue.
 #[derive(Debug, Default)]
 pub(super) struct PayloadLoader {
-    waiting: VecDeque<DequeuedMessage>,
+    waiting: VecDeque<DequeuedRaftMessage>,
     /// For each Raft group, the number of append messages that are queued here or whose payload is being read.
     groups: BTreeMap<GroupId, usize>,
     reading: Option<PayloadReadTask>,
@@ -40,10 +40,10 @@ struct PayloadReadTask {
     /// Whether the connection that this read was started for has been lost. The next read still waits for this read, so
     /// that a hung disk does not fill the blocking pool.
     is_stale: bool,
-    task: JoinHandle<Result<DequeuedMessage, String>>,
+    task: JoinHandle<Result<DequeuedRaftMessage, String>>,
 }
 
-fn is_stored(dequeued: &DequeuedMessage) -> bool {
+fn is_stored(dequeued: &DequeuedRaftMessage) -> bool {
     let mut entries = dequeued.outgoing.message.entries.iter();
     entries.any(|entry| entry.payload == PeerPayload::Stored)
 }
@@ -52,8 +52,8 @@ impl PayloadLoader {
     /// Finds a queued append of which `new` is a duplicate. A leader resends an unacknowledged append after each
     /// heartbeat. If many Raft groups queued all their duplicates, the disk reads and the follower would never catch
     /// up.
-    pub fn repeated_by(&mut self, new: &DequeuedMessage) -> Option<&mut DequeuedMessage> {
-        let place = |dequeued: &DequeuedMessage| {
+    pub fn repeated_by(&mut self, new: &DequeuedRaftMessage) -> Option<&mut DequeuedRaftMessage> {
+        let place = |dequeued: &DequeuedRaftMessage| {
             let message = &dequeued.outgoing.message;
             (message.group, message.to, message.term, message.index)
         };
@@ -64,7 +64,10 @@ impl PayloadLoader {
     }
 
     /// Returns the message if it can be sent at once, and otherwise queues it.
-    pub fn pass_or_enqueue(&mut self, dequeued: DequeuedMessage) -> Option<DequeuedMessage> {
+    pub fn pass_or_enqueue(
+        &mut self,
+        dequeued: DequeuedRaftMessage,
+    ) -> Option<DequeuedRaftMessage> {
         let group = dequeued.outgoing.message.group;
         let kind = dequeued.outgoing.message.kind;
         let waits =
@@ -78,7 +81,7 @@ impl PayloadLoader {
     }
 
     /// Waits until the payloads of the next queued message are loaded, and returns it. This method is cancel safe.
-    pub async fn next(&mut self) -> Result<DequeuedMessage, UnreadableMessage> {
+    pub async fn next(&mut self) -> Result<DequeuedRaftMessage, UnreadableMessage> {
         loop {
             let Some(reading) = &mut self.reading else {
                 let Some(dequeued) = self.waiting.pop_front() else {
@@ -129,7 +132,7 @@ impl PayloadLoader {
 }
 
 /// Reads the message's missing payloads from the log. This function blocks on disk I/O.
-fn load_payloads(mut dequeued: DequeuedMessage) -> Result<DequeuedMessage, String> {
+fn load_payloads(mut dequeued: DequeuedRaftMessage) -> Result<DequeuedRaftMessage, String> {
     let Outgoing { message, log } = &mut dequeued.outgoing;
     let log = log.as_deref().ok_or("it refers to stored entries but has no log")?;
     for entry in &mut message.entries {
@@ -161,7 +164,7 @@ mod tests {
     use super::*;
     use duramen_model::{NodeId, PeerMessage, RaftIndex, ReplicaId, Term};
 
-    fn append_after(index: u64) -> DequeuedMessage {
+    fn append_after(index: u64) -> DequeuedRaftMessage {
         let one = ReplicaId::new(NodeId(1), 1);
         let two = ReplicaId::new(NodeId(2), 2);
         let mut message = PeerMessage::new(GroupId::LOG, PeerKind::Append, one, two, Term(1));
@@ -169,7 +172,7 @@ mod tests {
         let term = Term(1);
         let index = RaftIndex(index + 1);
         message.entries.push(PeerEntry { term, index, payload: PeerPayload::Stored });
-        DequeuedMessage { outgoing: Outgoing { message, log: None }, counted_bytes: 0 }
+        DequeuedRaftMessage { outgoing: Outgoing { message, log: None }, counted_bytes: 0 }
     }
 
     #[test]

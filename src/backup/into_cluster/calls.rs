@@ -19,7 +19,7 @@ const FIRST_CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A connection to one node of the cluster into which topics are restored.
 #[derive(Clone)]
-pub(super) struct RestoreConnection {
+pub(super) struct TargetNodeConnection {
     client: Client,
     /// Whether a call on this connection has timed out. If so, further calls on it fail immediately instead of each
     /// waiting for the timeout.
@@ -27,12 +27,12 @@ pub(super) struct RestoreConnection {
 }
 
 /// A restore's connections to the nodes of the target cluster.
-pub(super) struct RestoreConnections<'t> {
+pub(super) struct TargetClusterConnections<'t> {
     target: &'t ClusterRestoreOptions,
     /// The addresses that the user gave, and those learned from the nodes.
     addresses: Vec<String>,
     /// The connection to the node that responded most recently.
-    current: Option<RestoreConnection>,
+    current: Option<TargetNodeConnection>,
     has_reached_node: bool,
 }
 
@@ -49,7 +49,7 @@ pub(super) fn make_retriable(error: BackupError) -> BackupError {
     }
 }
 
-impl RestoreConnection {
+impl TargetNodeConnection {
     /// Connects to a node, and returns the connection with the restore state that the node reports.
     async fn connect(
         address: &str,
@@ -104,13 +104,13 @@ impl RestoreConnection {
     }
 }
 
-impl<'t> RestoreConnections<'t> {
+impl<'t> TargetClusterConnections<'t> {
     pub fn new(target: &'t ClusterRestoreOptions) -> Self {
         Self { target, addresses: target.addresses.clone(), current: None, has_reached_node: false }
     }
 
-    /// Returns the node that responded to [`RestoreConnections::describe`].
-    pub fn current_node(&self) -> Result<&RestoreConnection, BackupError> {
+    /// Returns the node that responded to [`TargetClusterConnections::describe`].
+    pub fn current_node(&self) -> Result<&TargetNodeConnection, BackupError> {
         self.current.as_ref().ok_or_else(|| interrupted("no node responds"))
     }
 
@@ -127,7 +127,7 @@ impl<'t> RestoreConnections<'t> {
         for _ in 0..self.addresses.len() {
             let address = self.addresses[0].clone();
             self.addresses.rotate_left(1);
-            match RestoreConnection::connect(&address, self.target, topics.clone()).await {
+            match TargetNodeConnection::connect(&address, self.target, topics.clone()).await {
                 Ok((node, state)) => {
                     let new = state.rpc_addrs.iter().filter(|it| !self.addresses.contains(it));
                     self.addresses.extend(new.cloned().collect::<Vec<_>>());
@@ -154,11 +154,11 @@ impl<'t> RestoreConnections<'t> {
 
     /// Connects to the nodes that can host new replicas and are in contact with a majority. If this machine reaches
     /// none of them at its advertised address, falls back to the node that responded most recently.
-    pub async fn reachable(&self, state: &pb::RestoreState) -> Vec<RestoreConnection> {
+    pub async fn reachable(&self, state: &pb::RestoreState) -> Vec<TargetNodeConnection> {
         let all = state
             .rpc_addrs
             .iter()
-            .map(|address| RestoreConnection::connect(address, self.target, Vec::new()));
+            .map(|address| TargetNodeConnection::connect(address, self.target, Vec::new()));
         let nodes: Vec<_> =
             join_all(all).await.into_iter().flatten().map(|(node, _)| node).collect();
         if nodes.is_empty() { self.current.iter().cloned().collect() } else { nodes }

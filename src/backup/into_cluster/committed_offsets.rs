@@ -1,6 +1,6 @@
 //! Reads the groups' committed offsets from a backup, and sends them to the group coordinators.
 
-use super::calls::RestoreConnection;
+use super::calls::TargetNodeConnection;
 use super::records::visit_records;
 use super::{TopicToRestore, partitions_of};
 use crate::backup::error::interrupted;
@@ -129,7 +129,7 @@ impl OffsetsToRestore {
     /// Sends each pending request, trying one node after another. `ids` holds the new ids of the restored topics.
     pub async fn store(
         &mut self,
-        nodes: &[RestoreConnection],
+        nodes: &[TargetNodeConnection],
         ids: &[u32],
         advanced_at: &Cell<Instant>,
     ) -> Result<(), BackupError> {

@@ -1,7 +1,7 @@
 //! Transfers the backup files of one partition from the object store to a node, during a restore.
 
 use super::ClusterRestoreRun;
-use super::calls::RestoreConnection;
+use super::calls::TargetNodeConnection;
 use crate::backup::error::interrupted;
 use crate::backup::{BackupError, Partition, StoredFile, load};
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -15,7 +15,7 @@ const PART_BYTES: usize = 1 << 20;
 /// Uploads the files that the node lacks, and makes the node start the partition. `topic_id` is the topic's new id.
 pub(super) async fn upload_partition(
     run: &ClusterRestoreRun<'_>,
-    node: &RestoreConnection,
+    node: &TargetNodeConnection,
     old: &Topic,
     topic_id: u32,
     partition: &Partition,
@@ -56,7 +56,7 @@ pub(super) async fn upload_partition(
 
 async fn upload(
     run: &ClusterRestoreRun<'_>,
-    node: &RestoreConnection,
+    node: &TargetNodeConnection,
     topic_id: u32,
     of: &Partition,
     file: &StoredFile,

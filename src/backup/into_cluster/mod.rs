@@ -12,7 +12,7 @@ use super::run::COPIES_MAX;
 use super::{
     BackupError, LoweredPosition, Manifest, Partition, ProgressReporter, VerifyDepth, check,
 };
-use calls::{RestoreConnections, make_retriable};
+use calls::{TargetClusterConnections, make_retriable};
 use committed_offsets::OffsetsToRestore;
 use duramen_client::ClientOptions;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -96,7 +96,7 @@ struct ClusterRestoreRun<'r> {
     target: &'r ClusterRestoreOptions,
     backup: &'r str,
     topics: Vec<TopicToRestore<'r>>,
-    nodes: RestoreConnections<'r>,
+    nodes: TargetClusterConnections<'r>,
     has_begun: bool,
     /// The ids of the restored topics in the target cluster, once they are known.
     ids: Vec<u32>,
@@ -142,7 +142,7 @@ pub async fn restore_into_cluster(
     } else {
         None
     };
-    let nodes = RestoreConnections::new(target);
+    let nodes = TargetClusterConnections::new(target);
     let backup = &*manifest.name;
     let advanced_at = Cell::new(Instant::now());
     let ids = Vec::new();

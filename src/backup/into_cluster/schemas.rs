@@ -4,7 +4,7 @@
 //! shows which of the backup's ids are missing from the cluster or assigned to other schemas. Only if there are such
 //! ids are the backup's records scanned to see whether they use any of them.
 
-use super::calls::RestoreConnection;
+use super::calls::TargetNodeConnection;
 use super::records::visit_records;
 use super::{ClusterRestoreRun, partitions_of};
 use crate::backup::error::{failed, interrupted};
@@ -301,7 +301,7 @@ fn schema_id_in(part: &[u8], has_subject: bool) -> Option<u32> {
     schema_id(part)
 }
 
-async fn cluster_id(node: &RestoreConnection) -> Result<String, BackupError> {
+async fn cluster_id(node: &TargetNodeConnection) -> Result<String, BackupError> {
     let metadata = node.call_client(async |mut client| client.metadata(Vec::new()).await).await?;
     if metadata.cluster_id.is_empty() {
         return Err(interrupted("the node does not know its cluster yet"));
@@ -310,7 +310,7 @@ async fn cluster_id(node: &RestoreConnection) -> Result<String, BackupError> {
 }
 
 async fn send(
-    node: &RestoreConnection,
+    node: &TargetNodeConnection,
     request: &RestoreRequest,
 ) -> Result<Option<RestoreResponse>, BackupError> {
     let body = json!(request).to_string().into();

@@ -49,14 +49,14 @@ const FINAL_LABEL: &str = "final";
 
 /// Whether a backup of a Kafka cluster is final, meaning that the cluster did not change while it was being copied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum KafkaBackupFinality {
+pub enum KafkaBackupKind {
     /// Kafka was verified not to change during the copy.
     Final,
     /// Kafka's clients may have been running, or the backup is from an older version that did not record its kind.
     Preliminary,
 }
 
-impl KafkaBackupFinality {
+impl KafkaBackupKind {
     /// Returns the kind of a backup of Kafka, or `None` for a backup of a duramen cluster.
     pub fn of(manifest: &Manifest) -> Option<Self> {
         let (catalogue, _) = manifest.snapshot().ok()?;
@@ -67,10 +67,10 @@ impl KafkaBackupFinality {
 
 pub(super) struct KafkaBackupCatalogue<'s> {
     catalogue: Catalogue,
-    pub topics: Vec<CopiedTopic<'s>>,
+    pub topics: Vec<TopicToBackUp<'s>>,
 }
 
-pub(super) struct CopiedTopic<'s> {
+pub(super) struct TopicToBackUp<'s> {
     pub name: &'s TopicName,
     pub source: &'s SourceTopic,
     /// The topic's id in the backup. It stays the same across backups, because a backup can reuse earlier files only if
@@ -128,7 +128,14 @@ impl<'s> KafkaBackupCatalogue<'s> {
                     last = TopicId(last.0.saturating_add(1));
                     last
                 });
-                topics.push(CopiedTopic { name, source, id, identity, delete_retention, settings });
+                topics.push(TopicToBackUp {
+                    name,
+                    source,
+                    id,
+                    identity,
+                    delete_retention,
+                    settings,
+                });
             }
         }
         not_copied.extend(left_out.iter().map(|(setting, topics)| match topics.len() {
@@ -244,7 +251,7 @@ async fn settings(
 fn catalogue(
     cluster_id: &str,
     is_final: bool,
-    topics: &[CopiedTopic<'_>],
+    topics: &[TopicToBackUp<'_>],
 ) -> Result<Catalogue, String> {
     let node = NodeReport {
         uuid: NODE.into(),

@@ -1,7 +1,7 @@
 //! Copies one partition of an Apache Kafka cluster into the files of a backup.
 
 use super::brokers::SourceKafkaClient;
-use super::catalogue::CopiedTopic;
+use super::catalogue::TopicToBackUp;
 use super::reader::{FetchOutcome, FetchSizeMode, PartitionReader};
 use super::source_snapshot::SourceOffsetBounds;
 use super::{KafkaError, KafkaFault};
@@ -23,14 +23,14 @@ const EXTENSIONS_MAX: usize = 8;
 
 /// The progress of a backup from Kafka. Kafka does not report how many bytes are left, so they are estimated from the
 /// remaining offsets.
-pub(super) struct CopyProgress<'m> {
+pub(super) struct KafkaBackupProgress<'m> {
     reporter: &'m ProgressReporter,
     offsets_left: Cell<u64>,
     /// The number of offsets and bytes read so far.
     read: Cell<(u64, u64)>,
 }
 
-impl<'m> CopyProgress<'m> {
+impl<'m> KafkaBackupProgress<'m> {
     pub fn new(progress: &'m ProgressReporter, offsets: u64) -> Self {
         Self { reporter: progress, offsets_left: Cell::new(offsets), read: Cell::default() }
     }
@@ -51,9 +51,9 @@ impl<'m> CopyProgress<'m> {
 
 pub(super) struct KafkaPartitionCopier<'c> {
     destination: BackupDestination<'c>,
-    topic: &'c CopiedTopic<'c>,
+    topic: &'c TopicToBackUp<'c>,
     partition: usize,
-    progress: &'c CopyProgress<'c>,
+    progress: &'c KafkaBackupProgress<'c>,
     reader: PartitionReader<'c>,
 }
 
@@ -61,9 +61,9 @@ impl<'c> KafkaPartitionCopier<'c> {
     pub fn new(
         to: BackupDestination<'c>,
         brokers: &'c SourceKafkaClient<'c>,
-        topic: &'c CopiedTopic<'c>,
+        topic: &'c TopicToBackUp<'c>,
         number: usize,
-        progress: &'c CopyProgress<'c>,
+        progress: &'c KafkaBackupProgress<'c>,
     ) -> Self {
         Self {
             destination: to,

@@ -22,7 +22,7 @@ mod source_snapshot;
 mod tests;
 mod throttle;
 
-pub use catalogue::KafkaBackupFinality;
+pub use catalogue::KafkaBackupKind;
 pub use error::{KafkaError, KafkaFault};
 pub use security::KafkaSecurityConfig;
 pub use selection::TopicSelection;
@@ -35,7 +35,7 @@ use super::{BackupError, Manifest, ProgressReporter, SettingsAccess};
 use crate::log::batch::BatchLimits;
 use brokers::SourceKafkaClient;
 use catalogue::KafkaBackupCatalogue;
-use copy::{CopyProgress, KafkaPartitionCopier};
+use copy::{KafkaBackupProgress, KafkaPartitionCopier};
 use duramen_store::Store;
 use earlier_copies::EarlierKafkaBackupContents;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -157,7 +157,7 @@ async fn attempt(
     }
     let layout = KafkaBackupCatalogue::of(brokers, &survey, stored, not_copied).await?;
     not_copied.extend(survey.not_copied.iter().cloned());
-    let progress = CopyProgress::new(to.progress, survey.offset_count());
+    let progress = KafkaBackupProgress::new(to.progress, survey.offset_count());
     let all = layout
         .topics
         .iter()

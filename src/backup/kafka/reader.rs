@@ -5,7 +5,7 @@
 //! therefore checks that the leader still has the batch that was read last. This works with every version of `Fetch`.
 
 use super::brokers::{SourceKafkaClient, kafka_name};
-use super::catalogue::CopiedTopic;
+use super::catalogue::TopicToBackUp;
 use super::committed::{CommittedBatches, extract_committed};
 use super::error::check;
 use super::source_snapshot::{stable_end_of, start_of};
@@ -26,7 +26,7 @@ const FETCH_WAIT_MS: i32 = 500;
 
 pub(super) struct PartitionReader<'r> {
     brokers: &'r SourceKafkaClient<'r>,
-    topic: &'r CopiedTopic<'r>,
+    topic: &'r TopicToBackUp<'r>,
     partition: usize,
     /// The address of the broker that leads the partition, or `None` if it must be looked up again after a failure.
     leader: Option<String>,
@@ -53,7 +53,7 @@ pub(super) enum FetchSizeMode {
 impl<'r> PartitionReader<'r> {
     pub fn new(
         brokers: &'r SourceKafkaClient<'r>,
-        topic: &'r CopiedTopic<'r>,
+        topic: &'r TopicToBackUp<'r>,
         number: usize,
     ) -> Self {
         let leader = Some(topic.source.leaders[number].address.clone());

@@ -6,7 +6,7 @@ mod last_backup;
 mod restores;
 
 pub(crate) use last_backup::LastBackupTimeFile;
-pub(crate) use restores::NodeRestoreService;
+pub(crate) use restores::TopicRestoreService;
 
 use crate::actors::log::Work;
 use crate::history::runner::{RetentionHoldCounter, RetentionHoldGuard};
@@ -14,7 +14,7 @@ use crate::log::disk::Disk;
 use crate::partition::handle::PartitionHandle;
 use crate::replicas::partition::SharedReplicaDeps;
 use crate::replicas::topics::NodeTopicService;
-use crate::transactions::coordinator::NodeTransactionCoordinators;
+use crate::transactions::coordinator::LocalTransactionCoordinators;
 use crate::transactions::pause::CommitPauseGuard;
 use crate::tree::task::blocking;
 use bytes::Bytes;
@@ -51,7 +51,7 @@ pub(crate) struct NodeBackups(Arc<NodeBackupsInner>);
 
 struct NodeBackupsInner {
     topics: NodeTopicService,
-    transactions: NodeTransactionCoordinators,
+    transactions: LocalTransactionCoordinators,
     holds: RetentionHoldCounter,
     last: Arc<LastBackupTimeFile>,
     cut_history: BackupCutHistory,
@@ -74,7 +74,7 @@ impl NodeBackups {
     pub fn new(
         SharedReplicaDeps { settings, disk, history, .. }: &SharedReplicaDeps,
         topics: NodeTopicService,
-        transactions: NodeTransactionCoordinators,
+        transactions: LocalTransactionCoordinators,
         last: Arc<LastBackupTimeFile>,
         logger: Logger,
     ) -> Self {

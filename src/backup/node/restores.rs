@@ -1,7 +1,7 @@
 //! The server side of restoring a topic into a running cluster. The node accepts uploaded backup files for partitions
 //! that no node has restored yet.
 
-use crate::backup::restore::uploads::{LockedPartitionUploadDir, UploadError, UploadedBackupFiles};
+use crate::backup::restore::uploads::{LockedPartitionUploadDir, RestoreStagingArea, UploadError};
 use crate::tree::task::blocking;
 use duramen_admin::backup::RestoreApi;
 use duramen_api::control::ControlApi;
@@ -13,12 +13,12 @@ use std::sync::Arc;
 
 /// Serves the requests that restore a topic's partitions on this node from uploaded backup files. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct NodeRestoreService {
-    pub uploads: Arc<UploadedBackupFiles>,
+pub(crate) struct TopicRestoreService {
+    pub uploads: Arc<RestoreStagingArea>,
     pub control: Arc<dyn ControlApi>,
 }
 
-impl NodeRestoreService {
+impl TopicRestoreService {
     /// Calls `work` with the partition's uploaded files, its topic's name and its initial Raft term. Skips the call if
     /// some node has already restored the partition. This function blocks.
     fn unless_filled<T: Default>(
@@ -47,7 +47,7 @@ impl NodeRestoreService {
     }
 }
 
-impl RestoreApi for NodeRestoreService {
+impl RestoreApi for TopicRestoreService {
     fn upload(&self, request: pb::UploadPartRequest) -> BoxFuture<'_, Result<(), Refusal>> {
         let node = self.clone();
         Box::pin(blocking(move || {

@@ -3,9 +3,9 @@
 use super::catalogue::keeps_records;
 use super::node::{DataDirBuilder, OldClusterState};
 use super::parallel::in_parallel;
-use super::replica::ReplicaBuilder;
+use super::replica::RestoredReplicaBuilder;
 use super::{OnProgress, RestoreError, Restored, check_target};
-use crate::backup::kafka::KafkaBackupFinality;
+use crate::backup::kafka::KafkaBackupKind;
 use crate::backup::{self, BackupError, Manifest, StoredFile, VerifyDepth};
 use crate::log::cold::{ColdFile, ColdReader};
 use crate::log::disk::RealDisk;
@@ -66,7 +66,7 @@ pub(super) fn build(
         return Err(RestoreError::Unknown { what: "topic", name: name.to_string() });
     }
     let mut chosen = chosen.to_vec();
-    if chosen.is_empty() && KafkaBackupFinality::of(&manifest).is_some() {
+    if chosen.is_empty() && KafkaBackupKind::of(&manifest).is_some() {
         // Skip a Kafka topic with the name of the audit topic, which the node would mistake for its own audit log.
         chosen.extend(catalogue.topics.keys().filter(|name| name.as_str() != AUDIT_TOPIC).cloned());
     }
@@ -124,7 +124,7 @@ fn describes(stored: &StoredFile, file: &ColdFile) -> bool {
 
 /// Hard-links a standby's cold file into the replica, and returns whether that succeeded. The file was already verified
 /// and synced when the standby downloaded it.
-fn link(replica: &ReplicaBuilder, from: &Path, stored: &StoredFile) -> bool {
+fn link(replica: &RestoredReplicaBuilder, from: &Path, stored: &StoredFile) -> bool {
     let file = ColdReader::open(&RealDisk, from, None).map(|reader| *reader.file());
     let is_linked = |file: &ColdFile| {
         describes(stored, file) && std::fs::hard_link(from, replica.path_of(file)).is_ok()

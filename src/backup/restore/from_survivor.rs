@@ -7,7 +7,7 @@ use super::offset_corrections::{CommittedOffsetCorrections, TopicEndOffsets};
 use super::old_log::SurvivingReplicaLog;
 use super::overlay::OverlayDisk;
 use super::parallel::{WAITING_THREADS, in_parallel};
-use super::replica::ReplicaBuilder;
+use super::replica::RestoredReplicaBuilder;
 use super::target::{LOCK, io_error_at};
 use super::{LoweredPosition, OnProgress, RestoreError, Restored, RestoredAccess};
 use crate::backup::SettingsAccess;
@@ -340,7 +340,7 @@ impl<'s> Survivor<'s> {
 
 fn copy_records(
     log: &SurvivingReplicaLog,
-    replica: &ReplicaBuilder,
+    replica: &RestoredReplicaBuilder,
     node: &DataDirBuilder<'_>,
 ) -> Result<(), RestoreError> {
     replica.extend_offsets(log.offsets.clone());

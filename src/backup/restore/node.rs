@@ -4,7 +4,7 @@
 use super::catalogue::{NODE, build_new_catalogue, first_term};
 use super::offset_corrections::{CommittedOffsetCorrections, TopicEndOffsets};
 use super::parallel::{WAITING_THREADS, in_parallel};
-use super::replica::{ReplicaBuilder, new_log, write_log};
+use super::replica::{RestoredReplicaBuilder, new_log, write_log};
 use super::target::{TargetDirectory, io_error_at};
 use super::{
     LoweredPosition, OnProgress, RestoreError, Restored, RestoredAccess, RestoredPartition,
@@ -46,7 +46,7 @@ pub(super) struct DataDirBuilder<'n> {
     origin: OldClusterState<'n>,
     pub catalogue: Catalogue,
     term: Term,
-    replicas: BTreeMap<GroupId, ReplicaBuilder>,
+    replicas: BTreeMap<GroupId, RestoredReplicaBuilder>,
     done_bytes: AtomicU64,
     on_progress: OnProgress<'n>,
     data_dir: DataDir,
@@ -91,8 +91,12 @@ impl<'n> DataDirBuilder<'n> {
             };
             let directory = data_dir.path().join(PARTITIONS).join(topic.as_str());
             let directory = directory.join(hosted.partition.to_string());
-            let replica =
-                ReplicaBuilder::create(Arc::new(RealDisk), directory, record, placement.start)?;
+            let replica = RestoredReplicaBuilder::create(
+                Arc::new(RealDisk),
+                directory,
+                record,
+                placement.start,
+            )?;
             replicas.lock().insert(*group, replica);
             Ok(())
         })?;
@@ -103,7 +107,7 @@ impl<'n> DataDirBuilder<'n> {
     }
 
     /// Returns the builder of the new replica for the partition whose Raft group is `group`.
-    pub fn replica(&self, group: GroupId) -> &ReplicaBuilder {
+    pub fn replica(&self, group: GroupId) -> &RestoredReplicaBuilder {
         &self.replicas[&group]
     }
 
@@ -136,7 +140,7 @@ impl<'n> DataDirBuilder<'n> {
         let restored = Restored {
             cluster_id,
             old_cluster_id: self.origin.catalogue.cluster_id.clone(),
-            bytes: self.replicas.values().map(ReplicaBuilder::size_bytes).sum(),
+            bytes: self.replicas.values().map(RestoredReplicaBuilder::size_bytes).sum(),
             partitions: partitions.collect(),
             omitted_topics: omitted.cloned().collect(),
             lowered_positions,

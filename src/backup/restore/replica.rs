@@ -31,7 +31,7 @@ pub(super) type BatchCallback<'t> = &'t mut dyn FnMut(&Bytes) -> Result<(), LogE
 
 /// Builds a restored replica's directory. Several threads may add cold files at once.
 #[derive(Debug)]
-pub(super) struct ReplicaBuilder {
+pub(super) struct RestoredReplicaBuilder {
     pub record: ReplicaRecord,
     disk: Arc<dyn Disk>,
     directory: PathBuf,
@@ -39,7 +39,7 @@ pub(super) struct ReplicaBuilder {
     list: Mutex<ColdList>,
 }
 
-impl ReplicaBuilder {
+impl RestoredReplicaBuilder {
     /// Creates the replica's directory and writes its marker file. Records before `start` count as deleted.
     pub fn create(
         disk: Arc<dyn Disk>,

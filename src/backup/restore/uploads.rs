@@ -6,7 +6,7 @@
 //! directory's marker file, and moves the directory into place.
 
 use super::RestoreError;
-use super::replica::{ReplicaBuilder, write_vote};
+use super::replica::{RestoredReplicaBuilder, write_vote};
 use super::target::io_error_at;
 use crate::log::cold::{ColdFile, ColdReader};
 use crate::log::disk::Disk;
@@ -33,7 +33,7 @@ const SPARE_BYTES: u64 = 48 << 20;
 
 /// The backup files that restores have uploaded to this node. All methods block unless documented otherwise.
 #[derive(Debug)]
-pub(crate) struct UploadedBackupFiles {
+pub(crate) struct RestoreStagingArea {
     disk: Arc<dyn Disk>,
     space: Arc<SpaceAccount>,
     root: PathBuf,
@@ -45,7 +45,7 @@ pub(crate) struct UploadedBackupFiles {
 
 /// The locked upload directory of one partition.
 pub(crate) struct LockedPartitionUploadDir<'u> {
-    uploads: &'u UploadedBackupFiles,
+    uploads: &'u RestoreStagingArea,
     group: GroupId,
     directory: PathBuf,
     _directory_guard: MutexGuard<'u, ()>,
@@ -84,7 +84,7 @@ fn directories(root: &Path) -> io::Result<Vec<String>> {
     names.collect::<io::Result<BTreeSet<_>>>().map(Vec::from_iter)
 }
 
-impl UploadedBackupFiles {
+impl RestoreStagingArea {
     /// Creates the handle to the node's staging area for uploaded backup files. Does not block.
     pub fn new(disk: Arc<dyn Disk>, space: Arc<SpaceAccount>, settings: &Settings) -> Self {
         let root = settings.data_dir.join(DIRECTORY);
@@ -275,7 +275,8 @@ impl LockedPartitionUploadDir<'_> {
             settings: Default::default(),
         };
         let disk = Arc::clone(&self.uploads.disk);
-        let replica = ReplicaBuilder::create(disk, self.directory.clone(), record, offsets.start)?;
+        let replica =
+            RestoredReplicaBuilder::create(disk, self.directory.clone(), record, offsets.start)?;
         replica.extend_offsets(offsets);
         for file in cold {
             let from = self.path(&file.name(), UPLOAD);
@@ -324,9 +325,9 @@ mod tests {
     use super::*;
     use crate::log::disk::RealDisk;
 
-    fn uploads(settings: &Settings) -> UploadedBackupFiles {
+    fn uploads(settings: &Settings) -> RestoreStagingArea {
         let space = SpaceAccount::new(Arc::new(RealDisk), &settings.data_dir, 0);
-        UploadedBackupFiles::new(Arc::new(RealDisk), Arc::new(space), settings)
+        RestoreStagingArea::new(Arc::new(RealDisk), Arc::new(space), settings)
     }
 
     #[test]

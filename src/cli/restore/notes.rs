@@ -2,7 +2,7 @@
 //! its topics.
 
 use crate::cli::store_flags::note;
-use duramen::backup::kafka::{KafkaBackupFinality, SCHEMAS_TOPIC};
+use duramen::backup::kafka::{KafkaBackupKind, SCHEMAS_TOPIC};
 use duramen::backup::{self, Manifest};
 use duramen_client::wire::notes::two_replicas_warning;
 use duramen_commands::{Failure, FailureClass};
@@ -30,7 +30,7 @@ pub(super) fn topics_of_new_node(
     let mut names = chosen.to_vec();
     if names.is_empty() {
         let topics = manifest.snapshot().map(|(catalogue, _)| catalogue.topics).unwrap_or_default();
-        if topics.contains_key(AUDIT_TOPIC) && KafkaBackupFinality::of(manifest).is_some() {
+        if topics.contains_key(AUDIT_TOPIC) && KafkaBackupKind::of(manifest).is_some() {
             note(&format!(
                 "Kafka's topic {AUDIT_TOPIC} is left out, because the audit log has that name: {}",
                 renaming_advice(AUDIT_TOPIC)
@@ -51,7 +51,7 @@ pub(super) fn before_restore(
     manifest: &Manifest,
     names: &[(TopicName, TopicName)],
 ) -> Result<(), Failure> {
-    let copy_kind = KafkaBackupFinality::of(manifest);
+    let copy_kind = KafkaBackupKind::of(manifest);
     if copy_kind.is_some()
         && let Some((from, _)) = names.iter().find(|(_, name)| name.as_str() == AUDIT_TOPIC)
     {
@@ -60,7 +60,7 @@ pub(super) fn before_restore(
             Failure::new(FailureClass::BadInput, error).advice(renaming_advice(from.as_str()))
         );
     }
-    if copy_kind == Some(KafkaBackupFinality::Preliminary) {
+    if copy_kind == Some(KafkaBackupKind::Preliminary) {
         eprintln!(
             "warning: the backup {} is not marked as a final copy, so it lacks whatever Kafka has \
              received since {}. For the cut-over, stop Kafka's clients and copy with --final until \

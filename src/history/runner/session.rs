@@ -2,7 +2,7 @@
 //! log actor stops.
 
 use super::{HistoryEvent, PublishedRecordLifecycleState, RecordLifecycleContext};
-use crate::actors::log::plan::{CounterGuard, LogPlan};
+use crate::actors::log::plan::{LogActivityGuard, LogPlan};
 use crate::actors::log::worker::LogWorker;
 use crate::history::{CompactionFailure, Event};
 use crate::log::cold::ColdStore;
@@ -76,7 +76,7 @@ impl RecordLifecycleSession {
 
     /// Acquires the guards needed to write to the replica's directory, or returns `None` if the log actor has stopped.
     /// While they are held, the log counts as open, so the directory cannot be deleted or reused by another replica.
-    pub(super) fn enter(&self) -> Option<(FencedDiskWriteGuard<'_>, CounterGuard)> {
+    pub(super) fn enter(&self) -> Option<(FencedDiskWriteGuard<'_>, LogActivityGuard)> {
         // Mark the log as open before checking the actor. A log is closed only after its actor has stopped, so if the
         // actor is still running, the code that later closes the log is sure to see the mark.
         let open = self.worker.plan.count_open();

@@ -59,7 +59,7 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A handle to this node's group coordinators. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct NodeGroupCoordinators(Arc<GroupCoordinatorsInner>);
+pub(crate) struct LocalGroupCoordinators(Arc<GroupCoordinatorsInner>);
 
 struct GroupCoordinatorsInner {
     topics: NodeTopicService,
@@ -94,13 +94,13 @@ impl LeadershipCheckMode {
     }
 }
 
-impl fmt::Debug for NodeGroupCoordinators {
+impl fmt::Debug for LocalGroupCoordinators {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "NodeGroupCoordinators({} partitions)", self.0.hosts.all().len())
+        write!(f, "LocalGroupCoordinators({} partitions)", self.0.hosts.all().len())
     }
 }
 
-impl NodeGroupCoordinators {
+impl LocalGroupCoordinators {
     pub fn new(
         topics: NodeTopicService,
         links: PeerConnectionPool,
@@ -306,7 +306,7 @@ impl NodeGroupCoordinators {
             && topics.leader(name.as_str(), partition).is_some_and(is_me)
     }
 
-    /// Like [`NodeGroupCoordinators::host_of`], but waits briefly if the coordinator is still starting. librdkafka's
+    /// Like [`LocalGroupCoordinators::host_of`], but waits briefly if the coordinator is still starting. librdkafka's
     /// admin client would not retry after an error.
     async fn started_host_of(
         &self,
@@ -357,7 +357,7 @@ impl NodeGroupCoordinators {
     }
 }
 
-impl GroupsApi for NodeGroupCoordinators {
+impl GroupsApi for LocalGroupCoordinators {
     fn send_group_request(
         &self,
         group: &str,

@@ -1,6 +1,6 @@
 //! Routes requests to the coordinators of share groups, on this node or on another.
 
-use super::{GroupCoordinatorsInner, LeadershipCheckMode, NodeGroupCoordinators};
+use super::{GroupCoordinatorsInner, LeadershipCheckMode, LocalGroupCoordinators};
 use duramen_api::groups::share::{
     RelayError, RelayedShareRequest, RelayedShareResponse, ShareGroupError, ShareGroupRequest,
     ShareGroupResponse,
@@ -14,7 +14,7 @@ use duramen_services::groups::{GroupCoordinatorRequest, GroupCoordinatorResponse
 use duramen_services::host::ServiceUnavailable;
 use futures_util::future::try_join_all;
 
-impl NodeGroupCoordinators {
+impl LocalGroupCoordinators {
     /// Returns whether the cluster may have nodes that do not support share groups.
     fn may_lack_share_support(&self) -> bool {
         self.0.hosts.is_catalogue_current()

@@ -2,7 +2,7 @@
 //! scrape returns the latest values.
 
 use super::backlogs::{STATES, TopQueueBacklogs};
-use crate::hosting::queues::NodeQueues;
+use crate::hosting::queues::WorkQueueService;
 use crate::hosting::queues::dead_letters::DeadLetterTracker;
 use crate::hosting::queues::failures::JobResultAppendFailures;
 use crate::hosting::queues::slow_shards::SlowQueueShards;
@@ -47,7 +47,7 @@ struct QueueNamespaceMetrics {
 
 impl QueueMetrics {
     /// Gathers the metrics for as long as the node runs.
-    pub async fn run(&self, queue: &NodeQueues) {
+    pub async fn run(&self, queue: &WorkQueueService) {
         loop {
             tokio::time::sleep(GATHER_INTERVAL).await;
             let mut gathered = Vec::new();

@@ -54,7 +54,7 @@ type QueueShardKey = (TopicId, u32);
 
 /// A handle to this node's work queue. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct NodeQueues {
+pub(crate) struct WorkQueueService {
     topics: NodeTopicService,
     hosts: Arc<PerPartitionServiceActors<QueueShard>>,
     disk_reserve: Arc<QueueDiskReserve>,
@@ -67,13 +67,13 @@ pub(crate) struct NodeQueues {
     metrics: Arc<QueueMetrics>,
 }
 
-impl fmt::Debug for NodeQueues {
+impl fmt::Debug for WorkQueueService {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "NodeQueues({} shards)", self.hosts.all().len())
+        write!(f, "WorkQueueService({} shards)", self.hosts.all().len())
     }
 }
 
-impl NodeQueues {
+impl WorkQueueService {
     /// Creates the node's work queue. `replication_default` is the setting `cluster.replication_factor`.
     pub fn new(
         topics: NodeTopicService,
@@ -276,7 +276,7 @@ fn namespace_by_number(catalogue: &Catalogue, number: u32) -> Option<Namespace> 
     catalogue.topics.iter().find(|(_, topic)| topic.id.0 == number).and_then(namespace)
 }
 
-impl QueueApi for NodeQueues {
+impl QueueApi for WorkQueueService {
     fn create_namespace(
         &self,
         name: TopicName,

@@ -1,6 +1,6 @@
 //! Reads the payloads of messages from a queue shard's log.
 
-use super::{NodeQueues, QueueShardKey, namespace_by_number};
+use super::{QueueShardKey, WorkQueueService, namespace_by_number};
 use bytes::Bytes;
 use duramen_api::partition::PartitionApi;
 use duramen_api::queue::{Delivery, QueueError, TimeOrderedUniqueId};
@@ -12,7 +12,7 @@ const READ_AT_ONCE: (usize, usize) = (100, 1 << 20);
 /// offset.
 const READS_MAX: usize = 3;
 
-impl NodeQueues {
+impl WorkQueueService {
     /// Loads the payloads of messages and returns their deliveries. If a leased message cannot be read, its lease is
     /// released, so that it can be dequeued again immediately.
     pub(super) async fn load_deliveries(

@@ -17,7 +17,7 @@ use duramen_metadata::cluster::Catalogue;
 use duramen_model::{Chance, Clock, Record, TopicName, with_causes};
 use duramen_services::host::ServiceHandle;
 use duramen_services::queue::{
-    JobResultAppendReport, JobResultRejectionCause, OutgoingJobResult, QueueShard,
+    JobResultDeliveryReport, JobResultRejectionCause, OutgoingJobResult, QueueShard,
     QueueShardRequest, QueueShardResponse, RejectedJobResult, ResultPartition,
 };
 use futures_util::future::join_all;
@@ -224,8 +224,12 @@ impl JobResultAppender {
     ) -> Option<Vec<OutgoingJobResult>> {
         let _permit = self.request_permits.acquire().await.ok()?;
         let is_upgraded = self.is_upgraded();
-        let progress =
-            JobResultAppendReport { target: self.target, appended, rejected: refused, is_upgraded };
+        let progress = JobResultDeliveryReport {
+            target: self.target,
+            appended,
+            rejected: refused,
+            is_upgraded,
+        };
         match self.host.request(QueueShardRequest::Appended(progress)).await {
             Ok(QueueShardResponse::Outgoing(next)) => Some(next),
             _ => None,

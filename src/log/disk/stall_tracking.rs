@@ -11,10 +11,10 @@ use std::sync::Arc;
 /// A call's age is measured in *rounds*, the number of periodic stall checks since it began. Disk calls therefore need
 /// not read a clock, and a pause of the whole process is not mistaken for a disk stall.
 #[derive(Debug, Default)]
-pub(crate) struct DiskWriteStallTracker(Mutex<PendingWriteAges>);
+pub(crate) struct DiskWriteStallTracker(Mutex<PendingDiskCalls>);
 
 #[derive(Debug, Default)]
-struct PendingWriteAges {
+struct PendingDiskCalls {
     current: u64,
     /// The round of stall checks in which each pending call began. Each thread has at most one pending call.
     start_rounds: Vec<u64>,

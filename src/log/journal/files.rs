@@ -4,7 +4,7 @@
 //! last round can therefore be torn by a crash. An invalid round that is followed by a valid one is damage.
 
 use super::list::{JournalFileList, JournalFileListEntry};
-use super::round::{self, ALIGN_BYTES, GroupCommitHeader, HEADER_BYTES, JournaledLogEntry};
+use super::round::{self, ALIGN_BYTES, HEADER_BYTES, JournalWriteHeader, JournaledLogEntry};
 use super::{FILES_MAX, LogKey, file_path};
 use crate::log::disk::{Disk, DiskFile};
 use crate::log::{Entry, LogError};
@@ -142,9 +142,9 @@ impl<'a> JournalFileReader<'a> {
             [(at - self.buffer_position) as usize..(end - self.buffer_position) as usize])
     }
 
-    fn header(&mut self, at: u64) -> Result<Option<GroupCommitHeader>, LogError> {
+    fn header(&mut self, at: u64) -> Result<Option<JournalWriteHeader>, LogError> {
         let salt = self.open.listed.salt;
-        Ok(GroupCommitHeader::parse(self.bytes(at, HEADER_BYTES)?, salt, at))
+        Ok(JournalWriteHeader::parse(self.bytes(at, HEADER_BYTES)?, salt, at))
     }
 
     fn scan(mut self, found: &mut dyn FnMut(u64, JournaledLogEntry<'_>)) -> Result<(), LogError> {

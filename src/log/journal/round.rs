@@ -19,12 +19,12 @@ const INTERNAL: u8 = 2;
 
 /// The header of a journal round, after its checksum, salt and position have been verified.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct GroupCommitHeader {
+pub(super) struct JournalWriteHeader {
     pub body_bytes: usize,
     body_crc: u32,
 }
 
-impl GroupCommitHeader {
+impl JournalWriteHeader {
     pub fn encode(salt: u64, position_bytes: u64, body: &[u8]) -> [u8; HEADER_BYTES] {
         let mut bytes = [0; HEADER_BYTES];
         let mut rest = &mut bytes[..];

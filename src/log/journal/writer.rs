@@ -5,7 +5,7 @@ use super::ages::JournalFileAges;
 use super::files::{JournalFiles, OpenJournalFile};
 use super::list::{JournalFileList, JournalFileListEntry};
 use super::pins::JournalFilePins;
-use super::round::{self, COPY_HEADER_BYTES, GroupCommitHeader, HEADER_BYTES};
+use super::round::{self, COPY_HEADER_BYTES, HEADER_BYTES, JournalWriteHeader};
 use super::{FILES_MAX, FOLDER, JournalOptions, LogKey, file_path};
 use crate::log::commit_log::{sync_failed, write_failed};
 use crate::log::control::{InjectedBug, is_injected};
@@ -282,7 +282,7 @@ impl Journal {
         let claim =
             (upto > *len_bytes).then(|| self.space.claim(upto - *len_bytes, Priority::Optional));
         let _claim = claim.transpose().map_err(to_journal_failure)?;
-        let header = GroupCommitHeader::encode(listed.salt, *end_bytes, body);
+        let header = JournalWriteHeader::encode(listed.salt, *end_bytes, body);
         zeros::write_after(&**file, &[&header, body], zeros, *end_bytes)
             .map_err(|source| to_journal_failure(write_failed("write", path, source)))?;
         if !is_injected(InjectedBug::JournalNotSynced) {

@@ -23,13 +23,13 @@ fn facts(producer_id: i64, epoch: i16, first_sequence: i32, record_count: u32) -
 
 /// A test stand-in for a partition: the producer table under test, and the batches that it has accepted.
 #[derive(Default)]
-struct ModelPartition {
+struct PartitionWithProducerTable {
     table: ProducerTable,
     stored: Vec<(Offset, BatchFacts)>,
     next: Offset,
 }
 
-impl ModelPartition {
+impl PartitionWithProducerTable {
     fn with_limit(producers_max: u32) -> Self {
         Self { table: ProducerTable::new(producers_max), ..Self::default() }
     }
@@ -47,7 +47,7 @@ impl ModelPartition {
 
 #[test]
 fn a_batch_is_new_once_and_a_retry_tells_where_it_is() {
-    let mut partition = ModelPartition::default();
+    let mut partition = PartitionWithProducerTable::default();
     assert_eq!(partition.send(facts(1, 0, 0, 3)), Verdict::New);
     assert_eq!(partition.send(facts(2, 0, 0, 1)), Verdict::New);
     assert_eq!(partition.send(facts(1, 0, 3, 2)), Verdict::New);
@@ -61,7 +61,7 @@ fn a_batch_is_new_once_and_a_retry_tells_where_it_is() {
 
 #[test]
 fn a_later_life_of_a_producer_begins_at_0_and_fences_the_earlier() {
-    let mut partition = ModelPartition::default();
+    let mut partition = PartitionWithProducerTable::default();
     assert_eq!(partition.send(facts(1, 3, 0, 2)), Verdict::New);
     assert_eq!(partition.send(facts(1, 4, 2, 2)), Verdict::OutOfOrder { expected: 0 });
     assert_eq!(partition.send(facts(1, 4, 0, 2)), Verdict::New, "no retry of the earlier life's");
@@ -72,7 +72,7 @@ fn a_later_life_of_a_producer_begins_at_0_and_fences_the_earlier() {
 
 #[test]
 fn sequences_go_on_at_0_behind_the_largest() {
-    let mut partition = ModelPartition::default();
+    let mut partition = PartitionWithProducerTable::default();
     let mut next = 0;
     for count in [i32::MAX as u32 - 1, 5, 3] {
         assert_eq!(partition.send(facts(1, 0, next, count)), Verdict::New, "at {next}");
@@ -86,7 +86,7 @@ fn sequences_go_on_at_0_behind_the_largest() {
 
 #[test]
 fn the_producer_unused_for_longest_is_forgotten_and_refused() {
-    let mut partition = ModelPartition::with_limit(2);
+    let mut partition = PartitionWithProducerTable::with_limit(2);
     for (id, sequence) in [(1, 0), (2, 0), (1, 1), (3, 0)] {
         assert_eq!(partition.send(facts(id, 0, sequence, 1)), Verdict::New);
     }
@@ -122,7 +122,7 @@ fn step() -> impl Strategy<Value = ProducerTestAction> {
 }
 
 /// A simulated producer that remembers its stored batches. Its sequence numbers start just before they wrap around.
-struct ModelProducer {
+struct FakeIdempotentProducer {
     epoch: i16,
     next: i32,
     sent: Vec<(BatchFacts, Offset)>,
@@ -130,14 +130,22 @@ struct ModelProducer {
 
 const NEAR_WRAP: i32 = i32::MAX - 12;
 
-fn begin(partition: &mut ModelPartition, id: i64, epoch: i16) -> ModelProducer {
+fn begin(
+    partition: &mut PartitionWithProducerTable,
+    id: i64,
+    epoch: i16,
+) -> FakeIdempotentProducer {
     let first = facts(id, epoch, 0, NEAR_WRAP as u32);
     let base = partition.next;
     assert_eq!(partition.send(first), Verdict::New);
-    ModelProducer { epoch, next: NEAR_WRAP, sent: vec![(first, base)] }
+    FakeIdempotentProducer { epoch, next: NEAR_WRAP, sent: vec![(first, base)] }
 }
 
-fn take(step: &ProducerTestAction, partition: &mut ModelPartition, clients: &mut [ModelProducer]) {
+fn take(
+    step: &ProducerTestAction,
+    partition: &mut PartitionWithProducerTable,
+    clients: &mut [FakeIdempotentProducer],
+) {
     match *step {
         ProducerTestAction::Send(id, count) => {
             let client = &mut clients[id as usize];
@@ -189,7 +197,7 @@ proptest! {
     fn each_batch_is_stored_once_whatever_is_sent_again(
         steps in proptest::collection::vec(step(), 1..80),
     ) {
-        let mut partition = ModelPartition::default();
+        let mut partition = PartitionWithProducerTable::default();
         let mut clients: Vec<_> = (0..4).map(|id| begin(&mut partition, id, 0)).collect();
         for step in &steps {
             take(step, &mut partition, &mut clients);
@@ -210,7 +218,7 @@ proptest! {
         saved in 0usize..60,
         replayed in 0usize..60,
     ) {
-        let mut partition = ModelPartition::with_limit(4);
+        let mut partition = PartitionWithProducerTable::with_limit(4);
         let mut tables = vec![partition.table.encode()];
         for id in ids {
             let newest = partition.table.producers.get(&id).and_then(|known| known.recent_batches.back());
@@ -238,7 +246,7 @@ proptest! {
 }
 
 fn some_table() -> ProducerTable {
-    let mut partition = ModelPartition::with_limit(10);
+    let mut partition = PartitionWithProducerTable::with_limit(10);
     for batch in [facts(4, 1, 0, 2), facts(9, 0, 0, 3), facts(4, 1, 2, 1)] {
         assert_eq!(partition.send(batch), Verdict::New);
     }

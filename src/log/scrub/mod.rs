@@ -9,7 +9,7 @@ mod segment;
 mod suspects;
 mod uncached;
 
-pub use suspects::{DamageSink, SuspectFiles};
+pub use suspects::{DamagedFileReporter, SuspectFiles};
 
 use super::cold::ColdStore;
 use super::segment::SegmentFileKind;

@@ -25,7 +25,7 @@ struct SuspectFileQueue {
 
 /// The handle through which one replica's readers report damaged files. Reports are dropped until `connect` is called.
 #[derive(Debug, Default)]
-pub struct DamageSink(OnceLock<Arc<SuspectFiles>>);
+pub struct DamagedFileReporter(OnceLock<Arc<SuspectFiles>>);
 
 impl SuspectFiles {
     /// Waits until there are suspect files, and takes them all. Only one caller may wait at a time.
@@ -42,7 +42,7 @@ impl SuspectFiles {
     }
 }
 
-impl DamageSink {
+impl DamagedFileReporter {
     /// Sends all further reports to `suspects`.
     pub fn connect(&self, suspects: &Arc<SuspectFiles>) {
         self.0.get_or_init(|| Arc::clone(suspects));

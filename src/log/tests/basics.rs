@@ -7,11 +7,11 @@ use crate::log::{Entry, EntryPayload, Log, LogError, LogOptions, ReadMode, ReadO
 use duramen_model::{Chance, Disposition, Offset, RaftIndex, Record, Term, Timestamp};
 use std::time::Duration;
 
-fn filled(entries: u64) -> (SimDisk, Log, ExpectedLogModel) {
+fn filled(entries: u64) -> (SimDisk, Log, ExpectedLogState) {
     let disk = SimDisk::new();
     let (mut log, recovered) = open(&disk, &small()).unwrap();
     assert!(recovered.clean);
-    let mut model = ExpectedLogModel { term: 1, ..ExpectedLogModel::default() };
+    let mut model = ExpectedLogState { term: 1, ..ExpectedLogState::default() };
     for _ in 0..entries {
         let entry = model.propose(3, 100);
         let appended = log.append(&[entry]).unwrap();
@@ -58,7 +58,7 @@ fn a_checkpoint_spares_the_next_start_what_lies_below_it() {
     let options = LogOptions { segment_bytes_max: 1 << 20, ..small() };
     let disk = SimDisk::new();
     let (mut log, _) = open(&disk, &options).unwrap();
-    let mut model = ExpectedLogModel { term: 1, ..ExpectedLogModel::default() };
+    let mut model = ExpectedLogState { term: 1, ..ExpectedLogState::default() };
     for _ in 0..200 {
         log.append(&[model.propose(1, 1000)]).unwrap();
     }
@@ -131,7 +131,7 @@ fn a_cold_read_is_not_waited_for_unless_asked() {
 fn internal_entries_take_no_offset_and_are_not_shown_to_readers() {
     let disk = SimDisk::new();
     let (mut log, _) = open(&disk, &small()).unwrap();
-    let mut model = ExpectedLogModel { term: 1, ..ExpectedLogModel::default() };
+    let mut model = ExpectedLogState { term: 1, ..ExpectedLogState::default() };
     for round in 0..40 {
         let mut entries = vec![model.propose_internal()];
         entries.extend((0..round % 3).map(|_| model.propose(2, 50)));
@@ -191,7 +191,7 @@ fn a_truncation_that_removes_the_segment_of_the_checkpoint_leaves_a_log_that_ope
     let options = LogOptions { segment_entries_max: 2, ..small() };
     let disk = SimDisk::new();
     let (mut log, _) = open(&disk, &options).unwrap();
-    let mut model = ExpectedLogModel { term: 1, ..ExpectedLogModel::default() };
+    let mut model = ExpectedLogState { term: 1, ..ExpectedLogState::default() };
     for _ in 0..3 {
         log.append(&[model.propose(1, 10)]).unwrap();
     }
@@ -249,7 +249,7 @@ fn retention_by_bytes_keeps_what_is_not_committed_and_the_active_segment() {
     let options = LogOptions { retention_bytes_max: Some(1), ..small() };
     let disk = SimDisk::new();
     let (mut log, _) = open(&disk, &options).unwrap();
-    let mut model = ExpectedLogModel { term: 1, ..ExpectedLogModel::default() };
+    let mut model = ExpectedLogState { term: 1, ..ExpectedLogState::default() };
     for _ in 0..60 {
         log.append(&[model.propose(3, 100)]).unwrap();
     }
@@ -335,7 +335,7 @@ fn a_spare_is_prepared_while_idle_and_taken_by_the_next_segment() {
     let disk = SimDisk::new();
     let (mut log, _) = open(&disk, &options).unwrap();
     assert!(!log.zero_ahead(u64::MAX).unwrap(), "an empty log is left alone");
-    let mut model = ExpectedLogModel { term: 1, ..ExpectedLogModel::default() };
+    let mut model = ExpectedLogState { term: 1, ..ExpectedLogState::default() };
     for _ in 0..3 {
         log.append(&[model.propose(1, 700 << 10)]).unwrap();
     }

@@ -8,7 +8,7 @@ use duramen_model::{Chance, Offset, RaftIndex, Term};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Compares the results of all reads by index with the model's list of entries.
-pub fn check_by_index(log: &Log, model: &ExpectedLogModel) -> Result<(), String> {
+pub fn check_by_index(log: &Log, model: &ExpectedLogState) -> Result<(), String> {
     let view = log.view();
     let first = log.first_index().0;
     let last = model.last();
@@ -69,10 +69,10 @@ pub fn check_by_index(log: &Log, model: &ExpectedLogModel) -> Result<(), String>
 }
 
 /// A log with empty entries at the ends of segments, entries of different lengths, and some that fill a segment.
-fn uneven() -> (SimDisk, Log, ExpectedLogModel) {
+fn uneven() -> (SimDisk, Log, ExpectedLogState) {
     let disk = SimDisk::new();
     let (mut log, _) = open(&disk, &small()).unwrap();
-    let mut model = ExpectedLogModel { term: 1, ..ExpectedLogModel::default() };
+    let mut model = ExpectedLogState { term: 1, ..ExpectedLogState::default() };
     for round in 0..12 {
         log.append(&[model.propose_internal(), model.propose(2, 900)]).unwrap();
         log.append(&[model.propose(1, 700 + round * 10)]).unwrap();
@@ -114,7 +114,7 @@ fn a_run_is_one_read_in_each_segment() {
     let disk = SimDisk::new();
     let options = LogOptions { segment_bytes_max: 1 << 20, ..small() };
     let (mut log, _) = open(&disk, &options).unwrap();
-    let mut model = ExpectedLogModel { term: 1, ..ExpectedLogModel::default() };
+    let mut model = ExpectedLogState { term: 1, ..ExpectedLogState::default() };
     for _ in 0..100 {
         log.append(&[model.propose(1, 50)]).unwrap();
     }

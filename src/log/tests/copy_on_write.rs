@@ -7,7 +7,7 @@ use crate::log::{Log, LogError, LogOptions};
 use duramen_model::Offset;
 
 /// Appends until the disk is full.
-fn fill(log: &mut Log, model: &mut ExpectedLogModel) -> LogError {
+fn fill(log: &mut Log, model: &mut ExpectedLogState) -> LogError {
     loop {
         let before = model.clone();
         match log.append(&[model.propose(2, 300)]) {
@@ -27,7 +27,7 @@ fn a_full_copy_on_write_disk_refuses_appends_and_never_ends_the_process() {
         let disk = SimDisk::new();
         disk.set_copy_on_write();
         let (mut log, _) = open(&disk, &options).unwrap();
-        let mut model = ExpectedLogModel { term: 1, ..ExpectedLogModel::default() };
+        let mut model = ExpectedLogState { term: 1, ..ExpectedLogState::default() };
         for _ in 0..=spare {
             log.append(&[model.propose(2, 300)]).unwrap();
         }
@@ -52,7 +52,7 @@ fn a_log_opens_for_reading_on_a_full_copy_on_write_disk_after_every_kind_of_cras
             let disk = SimDisk::new();
             disk.set_copy_on_write();
             let (mut log, _) = open(&disk, &options).unwrap();
-            let mut model = ExpectedLogModel { term: 1, ..ExpectedLogModel::default() };
+            let mut model = ExpectedLogState { term: 1, ..ExpectedLogState::default() };
             disk.set_capacity(48 << 10);
             fill(&mut log, &mut model);
             let disk = disk.crash(seed, mode);
@@ -86,7 +86,7 @@ fn records_that_only_the_page_cache_holds_are_not_taken_for_durable_on_a_full_di
     let disk = SimDisk::new();
     disk.set_copy_on_write();
     let (mut log, _) = open(&disk, &small()).unwrap();
-    let mut model = ExpectedLogModel { term: 1, ..ExpectedLogModel::default() };
+    let mut model = ExpectedLogState { term: 1, ..ExpectedLogState::default() };
     log.append(&[model.propose(2, 300)]).unwrap();
     model.durable = log.sync().unwrap().upto().0;
     log.append(&[model.propose(2, 300)]).unwrap();
@@ -109,7 +109,7 @@ fn a_log_whose_indexes_cannot_be_mapped_is_written_and_read_all_the_same() {
     let disk = SimDisk::new();
     disk.fail(Fault::every(DiskCall::Map));
     let (mut log, _) = open(&disk, &small()).unwrap();
-    let mut model = ExpectedLogModel { term: 1, ..ExpectedLogModel::default() };
+    let mut model = ExpectedLogState { term: 1, ..ExpectedLogState::default() };
     for _ in 0..60 {
         log.append(&[model.propose(2, 100)]).unwrap();
     }

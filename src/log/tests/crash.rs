@@ -21,7 +21,7 @@ pub enum AckPolicy {
 /// Runs a seeded mix of appends, internal entries, rolls, checkpoints, truncations at both ends and idle work.
 pub fn workload(
     log: &mut Log,
-    model: &mut ExpectedLogModel,
+    model: &mut ExpectedLogState,
     seed: u64,
     ack_policy: AckPolicy,
 ) -> WorkloadResult {
@@ -90,7 +90,7 @@ fn one_crash(
 ) -> Result<(), String> {
     let disk = SimDisk::new();
     disk.stop_after(stop);
-    let mut model = ExpectedLogModel::default();
+    let mut model = ExpectedLogState::default();
     if let Ok((mut log, _)) = open(&disk, options) {
         let ended = workload(&mut log, &mut model, seed, ack_policy);
         if ended.is_ok() {
@@ -119,7 +119,7 @@ fn one_crash(
 fn mutations_of(options: &LogOptions, seed: u64) -> u64 {
     let disk = SimDisk::new();
     let (mut log, _) = open(&disk, options).unwrap();
-    let mut model = ExpectedLogModel::default();
+    let mut model = ExpectedLogState::default();
     workload(&mut log, &mut model, seed, AckPolicy::AcknowledgesAfterSync).unwrap();
     model.check(&log).unwrap();
     log.close().unwrap();
@@ -172,7 +172,7 @@ fn a_writer_that_acknowledges_before_the_sync_is_caught() {
 fn what_a_failed_sync_left_in_the_page_cache_is_written_again_at_the_next_open() {
     let disk = SimDisk::new();
     let options = small();
-    let mut model = ExpectedLogModel { term: 1, ..ExpectedLogModel::default() };
+    let mut model = ExpectedLogState { term: 1, ..ExpectedLogState::default() };
     let (mut log, _) = open(&disk, &options).unwrap();
     log.append(&[model.propose(2, 100)]).unwrap();
     let _ = log.sync().unwrap();

@@ -8,23 +8,23 @@ use crate::log::segment::SegmentFileKind;
 use duramen_model::{Chance, ManualClock, Offset, Timestamp};
 
 /// Builds the files of a log with one segment. Each entry is synced separately, and the log is not closed cleanly.
-fn one_segment(entries: u64) -> (Files, ExpectedLogModel, LogOptions) {
+fn one_segment(entries: u64) -> (Files, ExpectedLogState, LogOptions) {
     let options = LogOptions { segment_bytes_max: 1 << 20, ..small() };
     let (disk, model) = write(&options, entries);
     (files_of(&disk), model, options)
 }
 
 /// Builds the files of a log that has several segments and was not closed cleanly.
-fn segments(entries: u64) -> (Files, ExpectedLogModel, LogOptions) {
+fn segments(entries: u64) -> (Files, ExpectedLogState, LogOptions) {
     let options = LogOptions { segment_bytes_max: 4096, ..small() };
     let (disk, model) = write(&options, entries);
     (files_of(&disk), model, options)
 }
 
-fn write(options: &LogOptions, entries: u64) -> (SimDisk, ExpectedLogModel) {
+fn write(options: &LogOptions, entries: u64) -> (SimDisk, ExpectedLogState) {
     let disk = SimDisk::new();
     let (mut log, _) = open(&disk, options).unwrap();
-    let mut model = ExpectedLogModel { term: 1, ..ExpectedLogModel::default() };
+    let mut model = ExpectedLogState { term: 1, ..ExpectedLogState::default() };
     for number in 0..entries {
         let entry = match number % 5 {
             3 => model.propose_internal(),
@@ -119,7 +119,7 @@ fn a_recovery_that_keeps_more_or_less_than_the_whole_prefix_is_caught() {
 /// Truncates each index file at every byte in turn. Fails if the reopened log has lost any entry.
 fn cut_indexes(
     files: &Files,
-    model: &ExpectedLogModel,
+    model: &ExpectedLogState,
     options: &LogOptions,
 ) -> Result<(), String> {
     for name in files.keys().filter(|name| name.ends_with(".index")) {
@@ -200,7 +200,7 @@ fn flip_all(
     files: &Files,
     name: &str,
     bits: impl Iterator<Item = usize>,
-    model: &ExpectedLogModel,
+    model: &ExpectedLogState,
     options: &LogOptions,
     allowed: impl Fn(usize, DamagedLogOpenOutcome) -> bool,
 ) -> Result<(), String> {
@@ -341,7 +341,7 @@ fn mixed_blocks(files: &Files, name: &str, blocks: usize) -> Vec<(usize, String,
 }
 
 /// Opens each damaged copy that `mixed_blocks` makes of an uncleanly closed log. Fails at the first wrong outcome.
-fn mix_all(files: &Files, model: &ExpectedLogModel, options: &LogOptions) -> Result<(), String> {
+fn mix_all(files: &Files, model: &ExpectedLogState, options: &LogOptions) -> Result<(), String> {
     let name = store(0);
     let places = frame_places(&files[&name]);
     let blocks = places.last().unwrap() / 512;
@@ -392,7 +392,7 @@ fn a_recovery_that_cuts_what_was_durable_or_ignores_checksums_is_caught() {
 }
 
 /// Appends a copy of each frame in turn to the data file. Fails if recovery accepts the stale copy as a new entry.
-fn repeat_all(files: &Files, model: &ExpectedLogModel, options: &LogOptions) -> Result<(), String> {
+fn repeat_all(files: &Files, model: &ExpectedLogState, options: &LogOptions) -> Result<(), String> {
     let name = store(0);
     let places = frame_places(&files[&name]);
     for frame in places.windows(2) {
@@ -493,7 +493,7 @@ fn a_log_stored_as_a_record_is_not_taken_for_frames_of_this_log() {
     let options = LogOptions { segment_bytes_max: 1 << 20, frame_bytes_max: 1 << 20, ..small() };
     let disk = SimDisk::new();
     let (mut log, _) = open_at(&disk, &options, clock).unwrap();
-    let mut model = ExpectedLogModel { term: 1, ..ExpectedLogModel::default() };
+    let mut model = ExpectedLogState { term: 1, ..ExpectedLogState::default() };
     log.append(&[model.propose(1, 10)]).unwrap();
     let _ = log.sync().unwrap();
     log.append(&[data(2, 1, &[inner])]).unwrap();

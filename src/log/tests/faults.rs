@@ -11,7 +11,7 @@ use std::time::Duration;
 
 /// Runs a workload of appends, rolls, checkpoints, truncations and preallocation. Counts disk-full errors and continues
 /// after them, because they must leave the log unchanged. Stops at any other error.
-fn workload(log: &mut Log, model: &mut ExpectedLogModel) -> Result<u64, LogError> {
+fn workload(log: &mut Log, model: &mut ExpectedLogState) -> Result<u64, LogError> {
     let mut refused = 0;
     let mut tolerate = |outcome: Result<(), LogError>| match outcome {
         Err(error) if error.is_disk_full() => {
@@ -26,7 +26,7 @@ fn workload(log: &mut Log, model: &mut ExpectedLogModel) -> Result<u64, LogError
         match log.append(&entries) {
             Ok(_) => {}
             Err(error) if error.is_disk_full() => {
-                *model = ExpectedLogModel { numbers: model.numbers, ..before };
+                *model = ExpectedLogState { numbers: model.numbers, ..before };
                 tolerate(Err(error))?;
             }
             Err(error) => return Err(error),
@@ -63,7 +63,7 @@ fn workload(log: &mut Log, model: &mut ExpectedLogModel) -> Result<u64, LogError
 }
 
 /// Checks that all acknowledged records can be read, even if the log is poisoned.
-fn acknowledged_is_served(log: &Log, model: &ExpectedLogModel) -> Result<(), String> {
+fn acknowledged_is_served(log: &Log, model: &ExpectedLogState) -> Result<(), String> {
     let until = Offset(model.next_after(model.durable.min(log.last_index().0)));
     let wanted = until.0 - log.log_start().0.min(until.0);
     let found = read_all(&log.view(), until, 1 << 20).map_err(|error| error.to_string())?;
@@ -74,7 +74,7 @@ fn acknowledged_is_served(log: &Log, model: &ExpectedLogModel) -> Result<(), Str
 fn one_fault(fault: &Fault, mode: CrashMode, seed: u64) -> Result<bool, String> {
     let disk = SimDisk::new();
     disk.fail(fault.clone());
-    let mut model = ExpectedLogModel { term: 1, ..ExpectedLogModel::default() };
+    let mut model = ExpectedLogState { term: 1, ..ExpectedLogState::default() };
     let mut met = true;
     match open(&disk, &small()) {
         Err(error) if error.disposition() == Disposition::TellCaller && !error.is_disk_full() => {
@@ -158,7 +158,7 @@ fn a_file_system_that_turns_read_only_stops_writes_and_not_reads() {
 fn an_acknowledgement_in_spite_of_a_failed_sync_is_caught() {
     let disk = SimDisk::new();
     let (mut log, _) = open(&disk, &small()).unwrap();
-    let mut model = ExpectedLogModel { term: 1, ..ExpectedLogModel::default() };
+    let mut model = ExpectedLogState { term: 1, ..ExpectedLogState::default() };
     log.append(&[model.propose(1, 10)]).unwrap();
     disk.fail(Fault::every(DiskCall::Sync));
     let _ = log.sync().unwrap_err();
@@ -208,7 +208,7 @@ fn a_full_disk_refuses_appends_serves_reads_and_takes_up_again_when_space_return
             Ok(opened) => opened,
             Err(error) => panic!("{capacity} KiB: {error}"),
         };
-        let mut model = ExpectedLogModel { term: 1, ..ExpectedLogModel::default() };
+        let mut model = ExpectedLogState { term: 1, ..ExpectedLogState::default() };
         let error = loop {
             let before = model.clone();
             let entry = model.propose(2, 300);
@@ -246,7 +246,7 @@ fn an_acknowledgement_in_spite_of_a_full_disk_is_caught() {
     let disk = SimDisk::new();
     disk.set_capacity(64 << 10);
     let (mut log, _) = open(&disk, &small()).unwrap();
-    let mut model = ExpectedLogModel { term: 1, ..ExpectedLogModel::default() };
+    let mut model = ExpectedLogState { term: 1, ..ExpectedLogState::default() };
     while log.append(&[model.propose(2, 300)]).is_ok() {
         model.durable = log.sync().unwrap().upto().0;
     }
@@ -263,7 +263,7 @@ fn space_kept_in_reserve_is_not_taken_by_appends() {
     let disk = SimDisk::new();
     disk.set_capacity(128 << 10);
     let (mut log, _) = open(&disk, &options).unwrap();
-    let mut model = ExpectedLogModel { term: 1, ..ExpectedLogModel::default() };
+    let mut model = ExpectedLogState { term: 1, ..ExpectedLogState::default() };
     let error = loop {
         if let Err(error) = log.append(&[model.propose(1, 2000)]) {
             break error;
@@ -276,7 +276,7 @@ fn space_kept_in_reserve_is_not_taken_by_appends() {
 
 /// Builds a log whose sealed segments have all expired, and whose active segment is past its maximum age. The log is
 /// reopened, so that the sealed segments' time indexes are not in memory.
-fn expired(disk: &SimDisk) -> (Log, ExpectedLogModel) {
+fn expired(disk: &SimDisk) -> (Log, ExpectedLogState) {
     let options = LogOptions {
         retention_age_max: Some(Duration::from_secs(60)),
         segment_age_max: Some(Duration::from_secs(30)),
@@ -285,7 +285,7 @@ fn expired(disk: &SimDisk) -> (Log, ExpectedLogModel) {
     };
     let clock = clock();
     let (mut log, _) = open_at(disk, &options, clock.clone()).unwrap();
-    let mut model = ExpectedLogModel { term: 1, ..ExpectedLogModel::default() };
+    let mut model = ExpectedLogState { term: 1, ..ExpectedLogState::default() };
     for _ in 0..60 {
         log.append(&[model.propose(3, 100)]).unwrap();
     }
@@ -363,7 +363,7 @@ fn retention_by_size_passes_over_a_segment_that_cannot_be_read() {
     let options = LogOptions { retention_bytes_max: Some(1), ..small() };
     let disk = SimDisk::new();
     let (mut log, _) = open(&disk, &options).unwrap();
-    let mut model = ExpectedLogModel { term: 1, ..ExpectedLogModel::default() };
+    let mut model = ExpectedLogState { term: 1, ..ExpectedLogState::default() };
     for _ in 0..60 {
         log.append(&[model.propose(3, 100)]).unwrap();
     }

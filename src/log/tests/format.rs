@@ -99,7 +99,7 @@ fn verify_counts_what_is_whole_and_names_the_first_bad_place() {
 fn verify_sees_that_only_the_last_segment_may_end_early() {
     let disk = SimDisk::new();
     let (mut log, _) = open(&disk, &small()).unwrap();
-    let mut model = ExpectedLogModel { term: 1, ..ExpectedLogModel::default() };
+    let mut model = ExpectedLogState { term: 1, ..ExpectedLogState::default() };
     for _ in 0..40 {
         log.append(&[model.propose(3, 100)]).unwrap();
     }

@@ -124,7 +124,7 @@ pub struct ExpectedEntry {
 
 /// A model of the entries that a log must hold, and of those that it may hold.
 #[derive(Debug, Clone, Default)]
-pub struct ExpectedLogModel {
+pub struct ExpectedLogState {
     /// All entries that the test tried to append, successfully or not, in order. Raft index 1 is at position 0.
     pub entries: Vec<ExpectedEntry>,
     /// The last entry that was acknowledged as durable.
@@ -135,7 +135,7 @@ pub struct ExpectedLogModel {
     pub numbers: u64,
 }
 
-impl ExpectedLogModel {
+impl ExpectedLogState {
     pub fn last(&self) -> u64 {
         self.entries.len() as u64
     }
@@ -312,7 +312,7 @@ pub enum DamagedLogOpenOutcome {
 /// returns wrong data.
 pub fn outcome_of_open(
     files: &Files,
-    model: &ExpectedLogModel,
+    model: &ExpectedLogState,
     options: &LogOptions,
 ) -> Result<DamagedLogOpenOutcome, String> {
     let disk = disk_of(files);
@@ -352,7 +352,7 @@ pub fn outcome_of_open(
 }
 
 /// Reads each data entry, and describes the first one whose records differ from the model's.
-fn first_wrong(log: &Log, model: &ExpectedLogModel) -> Result<Option<String>, String> {
+fn first_wrong(log: &Log, model: &ExpectedLogState) -> Result<Option<String>, String> {
     let view = log.view();
     for entry in model.entries.iter().take(log.last_index().0 as usize) {
         let Some(values) = &entry.values else { continue };

@@ -10,7 +10,7 @@ use duramen_model::{Offset, RaftIndex, Term};
 use proptest::prelude::*;
 
 #[derive(Debug, Clone)]
-enum LogModelAction {
+enum LogOperation {
     /// Appends entries, each given as a record count and a record size. A count of 0 makes an internal entry.
     Append(Vec<(usize, usize)>),
     Sync,
@@ -26,19 +26,19 @@ enum LogModelAction {
     Crash(CrashMode, u64),
 }
 
-fn step() -> impl Strategy<Value = LogModelAction> {
+fn step() -> impl Strategy<Value = LogOperation> {
     let entry = (0usize..4, 0usize..700);
     let mode = prop_oneof![Just(CrashMode::Clean), Just(CrashMode::Lost), Just(CrashMode::Torn),];
     prop_oneof![
-        8 => proptest::collection::vec(entry, 1..6).prop_map(LogModelAction::Append),
-        4 => Just(LogModelAction::Sync),
-        1 => (0u64..8).prop_map(LogModelAction::TruncateAfter),
-        1 => (0u64..100).prop_map(LogModelAction::TruncateBefore),
-        1 => (0u64..150, 0u64..150).prop_map(|(index, offset)| LogModelAction::Reset(index, offset)),
-        1 => Just(LogModelAction::Checkpoint),
-        1 => Just(LogModelAction::ZeroAhead),
-        1 => Just(LogModelAction::Reopen),
-        1 => (mode, any::<u64>()).prop_map(|(mode, seed)| LogModelAction::Crash(mode, seed)),
+        8 => proptest::collection::vec(entry, 1..6).prop_map(LogOperation::Append),
+        4 => Just(LogOperation::Sync),
+        1 => (0u64..8).prop_map(LogOperation::TruncateAfter),
+        1 => (0u64..100).prop_map(LogOperation::TruncateBefore),
+        1 => (0u64..150, 0u64..150).prop_map(|(index, offset)| LogOperation::Reset(index, offset)),
+        1 => Just(LogOperation::Checkpoint),
+        1 => Just(LogOperation::ZeroAhead),
+        1 => Just(LogOperation::Reopen),
+        1 => (mode, any::<u64>()).prop_map(|(mode, seed)| LogOperation::Crash(mode, seed)),
     ]
 }
 
@@ -54,9 +54,9 @@ fn options() -> impl Strategy<Value = LogOptions> {
     })
 }
 
-fn take(step: &LogModelAction, log: &mut Log, model: &mut ExpectedLogModel) {
+fn take(step: &LogOperation, log: &mut Log, model: &mut ExpectedLogState) {
     match step {
-        LogModelAction::Append(sizes) => {
+        LogOperation::Append(sizes) => {
             let entries: Vec<_> = sizes
                 .iter()
                 .map(|(records, bytes)| match records {
@@ -66,8 +66,8 @@ fn take(step: &LogModelAction, log: &mut Log, model: &mut ExpectedLogModel) {
                 .collect();
             log.append(&entries).unwrap();
         }
-        LogModelAction::Sync => model.durable = log.sync().unwrap().upto().0,
-        LogModelAction::TruncateAfter(back) => {
+        LogOperation::Sync => model.durable = log.sync().unwrap().upto().0,
+        LogOperation::TruncateAfter(back) => {
             let to = model.last().saturating_sub(*back);
             if to >= log.first_index().0 && model.next_after(to) > model.start.0 {
                 log.truncate_after(RaftIndex(to)).unwrap();
@@ -75,13 +75,13 @@ fn take(step: &LogModelAction, log: &mut Log, model: &mut ExpectedLogModel) {
                 model.term += 1;
             }
         }
-        LogModelAction::TruncateBefore(share) => {
+        LogOperation::TruncateBefore(share) => {
             let upto = model.next_offset() * share / 100;
             let removed = log.truncate_before(Offset(upto)).unwrap();
             assert!(removed.log_start.0 <= upto.max(model.start.0));
             model.start = (removed.log_start.0, removed.log_start.0);
         }
-        LogModelAction::Reset(index, offset) => {
+        LogOperation::Reset(index, offset) => {
             let index = RaftIndex(model.last() * index / 100);
             let offset = Offset(if index.0 == 0 { 0 } else { model.next_offset() * offset / 100 });
             let term = Term(if index.0 == 0 { 0 } else { model.term });
@@ -89,9 +89,9 @@ fn take(step: &LogModelAction, log: &mut Log, model: &mut ExpectedLogModel) {
             log.reset(start).unwrap();
             model.reset(start);
         }
-        LogModelAction::Checkpoint => log.checkpoint().unwrap(),
-        LogModelAction::ZeroAhead => drop(log.zero_ahead(2048).unwrap()),
-        LogModelAction::Reopen | LogModelAction::Crash(..) => unreachable!("the caller's"),
+        LogOperation::Checkpoint => log.checkpoint().unwrap(),
+        LogOperation::ZeroAhead => drop(log.zero_ahead(2048).unwrap()),
+        LogOperation::Reopen | LogOperation::Crash(..) => unreachable!("the caller's"),
     }
 }
 
@@ -104,11 +104,11 @@ proptest! {
         steps in proptest::collection::vec(step(), 1..60),
     ) {
         let mut disk = SimDisk::new();
-        let mut model = ExpectedLogModel { term: 1, ..ExpectedLogModel::default() };
+        let mut model = ExpectedLogState { term: 1, ..ExpectedLogState::default() };
         let (mut log, _) = open(&disk, &options).unwrap();
         for step in &steps {
             match step {
-                LogModelAction::Reopen => {
+                LogOperation::Reopen => {
                     log.close().unwrap();
                     model.durable = model.last();
                     let (opened, recovered) = open(&disk, &options).unwrap();
@@ -116,7 +116,7 @@ proptest! {
                     model.check_recovered(&log, &recovered).unwrap();
                     prop_assert!(recovered.clean);
                 }
-                LogModelAction::Crash(mode, seed) => {
+                LogOperation::Crash(mode, seed) => {
                     disk = disk.crash(*seed, *mode);
                     let (opened, recovered) = open(&disk, &options).unwrap();
                     log = opened;

@@ -12,10 +12,10 @@ fn to(index: u64, term: u64, offset: u64) -> ResetTo {
     ResetTo { index: RaftIndex(index), term: Term(term), offset: Offset(offset) }
 }
 
-fn filled() -> (SimDisk, Log, ExpectedLogModel) {
+fn filled() -> (SimDisk, Log, ExpectedLogState) {
     let disk = SimDisk::new();
     let (mut log, _) = open(&disk, &small()).unwrap();
-    let mut model = ExpectedLogModel { term: 3, ..ExpectedLogModel::default() };
+    let mut model = ExpectedLogState { term: 3, ..ExpectedLogState::default() };
     for _ in 0..20 {
         log.append(&[model.propose(3, 200), model.propose_internal()]).unwrap();
     }
@@ -77,7 +77,7 @@ fn retention_and_truncation_work_on_after_it() {
     let disk = SimDisk::new();
     let options = LogOptions { retention_bytes_max: Some(8000), ..small() };
     let (mut log, _) = open(&disk, &options).unwrap();
-    let mut model = ExpectedLogModel { term: 1, ..ExpectedLogModel::default() };
+    let mut model = ExpectedLogState { term: 1, ..ExpectedLogState::default() };
     log.append(&[model.propose(3, 200)]).unwrap();
     let start = to(70, 5, 700);
     log.reset(start).unwrap();

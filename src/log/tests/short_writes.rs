@@ -144,8 +144,8 @@ impl DiskFile for ShortWriteFile {
 }
 
 /// Runs a workload to its end and closes the log.
-fn run(disk: Arc<dyn Disk>, seed: u64) -> Result<ExpectedLogModel, String> {
-    let mut model = ExpectedLogModel::default();
+fn run(disk: Arc<dyn Disk>, seed: u64) -> Result<ExpectedLogState, String> {
+    let mut model = ExpectedLogState::default();
     let (mut log, _) = open_on(disk, &small(), clock()).map_err(|error| error.to_string())?;
     workload(&mut log, &mut model, seed, AckPolicy::AcknowledgesAfterSync)
         .map_err(|error| error.to_string())?;
@@ -201,7 +201,7 @@ fn a_crash_between_two_pieces_of_a_write_loses_nothing_acknowledged() {
             let mode = CrashMode::ALL[((stop + seed) % 3) as usize];
             let disk = SimDisk::new();
             disk.stop_after(stop);
-            let mut model = ExpectedLogModel::default();
+            let mut model = ExpectedLogState::default();
             let rough = Arc::new(ShortWriteDisk::new(&disk, seed, ShortWriteBehavior::Written));
             if let Ok((mut log, _)) = open_on(rough, &small(), clock()) {
                 let ack_policy = AckPolicy::AcknowledgesAfterSync;
@@ -217,14 +217,14 @@ fn a_crash_between_two_pieces_of_a_write_loses_nothing_acknowledged() {
 }
 
 /// Makes a series of appends, some of which hit a full disk part-way through. Returns how many were rejected.
-fn append_all(log: &mut Log, model: &mut ExpectedLogModel) -> u64 {
+fn append_all(log: &mut Log, model: &mut ExpectedLogState) -> u64 {
     let mut refused = 0;
     for round in 0..25 {
         let before = model.clone();
         let entries: Vec<_> = (0..1 + round % 4).map(|_| model.propose(2, 90)).collect();
         if let Err(error) = log.append(&entries) {
             assert!(error.is_disk_full(), "{error}");
-            *model = ExpectedLogModel { numbers: model.numbers, ..before };
+            *model = ExpectedLogState { numbers: model.numbers, ..before };
             refused += 1;
         }
         model.durable = log.sync().unwrap().upto().0;
@@ -237,7 +237,7 @@ fn a_disk_that_is_full_after_some_pieces_leaves_nothing_of_them() {
     let mut refused = 0;
     for n in 3..=80 {
         let disk = SimDisk::new();
-        let mut model = ExpectedLogModel { term: 1, ..ExpectedLogModel::default() };
+        let mut model = ExpectedLogState { term: 1, ..ExpectedLogState::default() };
         let rough = Arc::new(ShortWriteDisk::new(&disk, n, ShortWriteBehavior::Written));
         let (mut log, _) = open_on(rough, &small(), clock()).unwrap();
         disk.fail(Fault::every(DiskCall::Write).during(n..n + 2).with(Errno::NoSpace));

@@ -5,14 +5,14 @@ use crate::clustering::ClusterComponents;
 use crate::clustering::membership::advertised_rpc;
 use crate::clustering::usage::PartitionUsageMeter;
 use crate::diagnosis::health::HealthCheck;
-use crate::integrity::NodeIntegrityService;
+use crate::integrity::IntegrityCheckService;
 use crate::metrics::NodeMetrics;
 use crate::ports::{BoundListenerSockets, FrontendDeps};
 use crate::replicas::compaction::NodeCompactionService;
 use crate::replicas::offset_lookup::PartitionOffsetLookup;
 use crate::replicas::topics::NodeTopicService;
 use crate::replicas::{tombstones, topic_settings};
-use crate::transactions::coordinator::NodeTransactionCoordinators;
+use crate::transactions::coordinator::LocalTransactionCoordinators;
 use crate::tree::supervisor;
 use duramen_admin::grpc::AdminService;
 use duramen_api::end_offsets::EndOffsetsApi;
@@ -76,7 +76,7 @@ impl NodeStartupDeps {
         history.connect(Arc::downgrade(&compaction) as _);
         tombstones::spawn(&self.root, topics.clone(), Arc::clone(&compaction) as _, history);
         let checker = Arc::clone(&metrics.checker);
-        let integrity = NodeIntegrityService::new(checker, topics.clone(), self.links.clone());
+        let integrity = IntegrityCheckService::new(checker, topics.clone(), self.links.clone());
         CompactionAndIntegrityApis { compaction, integrity: Arc::new(integrity) }
     }
 
@@ -85,7 +85,7 @@ impl NodeStartupDeps {
         cluster: &ClusterComponents,
         compaction: &Arc<dyn CompactionApi>,
         groups: &duramen_frontends::grpc::GroupsServiceDeps,
-        transactions: &NodeTransactionCoordinators,
+        transactions: &LocalTransactionCoordinators,
         integrity: &Arc<dyn IntegrityApi>,
     ) -> PeerService {
         PeerService::new(PeerServiceDeps {
@@ -108,7 +108,7 @@ impl NodeStartupDeps {
         &self,
         cluster: &ClusterComponents,
         files: CompactionAndIntegrityApis,
-        transactions: NodeTransactionCoordinators,
+        transactions: LocalTransactionCoordinators,
         health: &Arc<HealthCheck>,
         topics: &NodeTopicService,
         metrics: &NodeMetrics,

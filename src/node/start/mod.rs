@@ -12,7 +12,7 @@ use super::{ClusterView, MirrorPlan, Node, Surroundings, housekeeping};
 use crate::actors::compactor::Compactor;
 use crate::actors::log::IoPool;
 use crate::actors::replicator::Peers;
-use crate::backup::restore::uploads::UploadedBackupFiles;
+use crate::backup::restore::uploads::RestoreStagingArea;
 use crate::clustering::handover::ShutdownLeadershipTransfer;
 use crate::clustering::membership::advertised_rpc;
 use crate::clustering::{ClusterComponents, advertise, peer_proof};
@@ -40,7 +40,7 @@ use crate::replicas::partition::{SharedReplicaDeps, log_options};
 use crate::replicas::shards::NodeShardThreads;
 use crate::replicas::topics::NodeTopicService;
 use crate::replicas::{LocalReplicaRegistry, Partitions, journal, plugins, reconcile};
-use crate::security::NodeAccessControl;
+use crate::security::AccessControlManager;
 use crate::security::audit::{AuditLogCopier, report_truncated_log};
 use crate::security::certificates::NodeCertificates;
 use crate::tree::{NodeError, supervisor};
@@ -248,7 +248,7 @@ impl NodeStartupDeps {
         let compactor = Compactor::spawn(&root);
         let partition_context = SharedReplicaDeps {
             settings: Arc::clone(&settings),
-            uploads: Arc::new(UploadedBackupFiles::new(
+            uploads: Arc::new(RestoreStagingArea::new(
                 Arc::clone(&disk),
                 Arc::clone(&space),
                 &settings,
@@ -393,7 +393,7 @@ impl NodeStartupDeps {
         (cluster, Some(copies))
     }
 
-    fn view(&self, cluster: &ClusterComponents, access: &NodeAccessControl) -> ClusterView {
+    fn view(&self, cluster: &ClusterComponents, access: &AccessControlManager) -> ClusterView {
         ClusterView {
             control: Arc::clone(&cluster.control),
             leadership: Arc::clone(&self.partition_context.leadership),
@@ -412,18 +412,23 @@ impl NodeStartupDeps {
         }
     }
 
-    fn audit_and_access(&self) -> (AuditLog, NodeAccessControl) {
+    fn audit_and_access(&self) -> (AuditLog, AccessControlManager) {
         let directory = self.data_dir.path();
         let audit = AuditLog::new(directory, Arc::clone(&self.clock), self.named_logger("node"));
         report_truncated_log(&audit, directory, &self.named_logger("node/audit"));
         let logger = self.named_logger("node/access");
         let access =
-            NodeAccessControl::new(&self.settings, &self.data_dir, &self.clock, &audit, logger);
+            AccessControlManager::new(&self.settings, &self.data_dir, &self.clock, &audit, logger);
         (audit, access)
     }
 
     /// Copies the audit log to its topic, unless `access.audit_topic` is off or the node is read-only.
-    fn copy_audit(&self, audit: &AuditLog, topics: &NodeTopicService, access: &NodeAccessControl) {
+    fn copy_audit(
+        &self,
+        audit: &AuditLog,
+        topics: &NodeTopicService,
+        access: &AccessControlManager,
+    ) {
         if !self.settings.access.audit_topic || topics.read_only.is_some() {
             return;
         }
@@ -482,7 +487,7 @@ impl NodeStartupDeps {
         &self,
         registry: &LocalReplicaRegistry,
         copies: Option<Arc<MirrorProgressTracker>>,
-        access: &NodeAccessControl,
+        access: &AccessControlManager,
         cluster: &ClusterComponents,
     ) -> Arc<NodeMetrics> {
         let context = &self.partition_context;

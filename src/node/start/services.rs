@@ -2,19 +2,19 @@
 
 use super::NodeStartupDeps;
 use crate::actors::tiering::{self, TieringActor, TieringActorDeps};
-use crate::backup::node::{NodeBackups, NodeRestoreService};
-use crate::hosting::directory::NodeServiceDirectory;
-use crate::hosting::groups::NodeGroupCoordinators;
+use crate::backup::node::{NodeBackups, TopicRestoreService};
+use crate::hosting::directory::ServiceDirectoryHandle;
+use crate::hosting::groups::LocalGroupCoordinators;
 use crate::hosting::hosts::ServiceActorPlacement;
-use crate::hosting::queues::NodeQueues;
+use crate::hosting::queues::WorkQueueService;
 use crate::hosting::queues::headroom::QueueDiskReserve;
-use crate::hosting::schemas::NodeSchemaRegistry;
+use crate::hosting::schemas::SchemaRegistryHandle;
 use crate::log::LogError;
 use crate::metrics::NodeMetrics;
 use crate::replicas::LocalReplicaRegistry;
 use crate::replicas::partition::SharedReplicaDeps;
 use crate::replicas::topics::NodeTopicService;
-use crate::transactions::coordinator::NodeTransactionCoordinators;
+use crate::transactions::coordinator::LocalTransactionCoordinators;
 use crate::tree::{CLOSE_GRACE, supervisor};
 use duramen_admin::grpc::BackupAndRestoreApis;
 use duramen_admin::schemas::SchemaRegistry;
@@ -93,7 +93,7 @@ impl NodeStartupDeps {
         let SharedReplicaDeps { seed, shard, .. } = &self.partition_context;
         let headroom = QueueDiskReserve::new(&self.partition_context);
         let queue_metrics = Arc::clone(&metrics.queue);
-        let queues = NodeQueues::new(
+        let queues = WorkQueueService::new(
             topics.clone(),
             headroom,
             self.settings.cluster.replication_factor,
@@ -126,7 +126,7 @@ impl NodeStartupDeps {
             session_timeout,
             ..GroupCoordinatorOptions::default()
         };
-        let groups = NodeGroupCoordinators::new(
+        let groups = LocalGroupCoordinators::new(
             topics.clone(),
             self.links.clone(),
             clock,
@@ -149,8 +149,8 @@ impl NodeStartupDeps {
         topics: &NodeTopicService,
         groups: &GroupsServiceDeps,
         metrics: &NodeMetrics,
-    ) -> NodeTransactionCoordinators {
-        let transactions = NodeTransactionCoordinators::new(
+    ) -> LocalTransactionCoordinators {
+        let transactions = LocalTransactionCoordinators::new(
             topics.clone(),
             Arc::clone(&groups.groups),
             self.links.clone(),
@@ -168,7 +168,7 @@ impl NodeStartupDeps {
     pub(super) fn backups(
         &self,
         topics: &NodeTopicService,
-        transactions: &NodeTransactionCoordinators,
+        transactions: &LocalTransactionCoordinators,
         metrics: &NodeMetrics,
     ) -> Option<BackupAndRestoreApis> {
         let context = &self.partition_context;
@@ -177,7 +177,7 @@ impl NodeStartupDeps {
         let node = NodeBackups::new(context, topics.clone(), transactions.clone(), last, logger);
         let control = Arc::clone(&topics.groups.view.control);
         let restores =
-            Arc::new(NodeRestoreService { uploads: Arc::clone(&context.uploads), control });
+            Arc::new(TopicRestoreService { uploads: Arc::clone(&context.uploads), control });
         topics.read_only.is_none().then(|| BackupAndRestoreApis {
             api: Arc::new(node),
             restores,
@@ -193,7 +193,7 @@ impl NodeStartupDeps {
         if topics.read_only.is_some() {
             return None;
         }
-        let schemas = NodeSchemaRegistry::spawn(
+        let schemas = SchemaRegistryHandle::spawn(
             &self.root,
             self.host_placement(&ActorThread::Control),
             topics.clone(),
@@ -210,7 +210,7 @@ impl NodeStartupDeps {
         if topics.read_only.is_some() {
             return None;
         }
-        let directory = NodeServiceDirectory::new(topics.clone(), Arc::clone(&self.clock));
+        let directory = ServiceDirectoryHandle::new(topics.clone(), Arc::clone(&self.clock));
         directory.spawn(&self.root, self.host_placement(&ActorThread::Control));
         Some(Arc::new(directory))
     }

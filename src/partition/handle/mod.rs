@@ -17,7 +17,7 @@ use super::published::{Phase, Published};
 use crate::actors::plugins::PluginQueue;
 use crate::actors::raft::{BatchTransactionInfo, ProposalBody, Propose, RaftActor, ReadIndex};
 use crate::diagnosis::explain::{GroupFacts, OverloadFacts, PartitionFacts};
-use crate::diagnosis::service_failures::ServiceFailures;
+use crate::diagnosis::service_failures::ServiceFailureTracker;
 use crate::log::batch::{self, BatchBuilder, BatchLimits, Compression, ValidBatches};
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
@@ -68,7 +68,7 @@ pub(crate) struct PartitionHandleInner {
     durability: Durability,
     cold_reads: Semaphore,
     rejected_requests: AtomicU64,
-    service_failures: ServiceFailures,
+    service_failures: ServiceFailureTracker,
     overload: Mutex<OverloadRejectionTracker>,
     /// The times of the first and the last error in the latest series of reads that hit damaged data.
     damage_seen_at: Mutex<Option<(Duration, Duration)>>,
@@ -110,7 +110,7 @@ impl PartitionHandle {
             durability,
             cold_reads,
             rejected_requests: refused,
-            service_failures: ServiceFailures::default(),
+            service_failures: ServiceFailureTracker::default(),
             overload,
             damage_seen_at: Mutex::default(),
             logger,

@@ -78,7 +78,7 @@ pub enum KeyLookupResult {
 
 /// A section of a key index. `Stable` covers the records below the last stable offset, and `Unstable` covers the rest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum StableOrUnstableRecords {
+pub enum KeyIndexSection {
     Stable,
     Unstable,
 }
@@ -95,16 +95,16 @@ pub struct KeyIndex {
 
 impl KeyIndex {
     /// Returns the offset up to which the stable or the unstable section of the index has been built.
-    pub fn end_of(&self, section: StableOrUnstableRecords) -> Offset {
+    pub fn end_of(&self, section: KeyIndexSection) -> Offset {
         match section {
-            StableOrUnstableRecords::Stable => self.stable_end,
-            StableOrUnstableRecords::Unstable => self.unstable_end.max(self.stable_end),
+            KeyIndexSection::Stable => self.stable_end,
+            KeyIndexSection::Unstable => self.unstable_end.max(self.stable_end),
         }
     }
 
     /// Adds records to the stable or the unstable section of the index. Call [`KeyIndex::advance`] afterwards.
-    pub fn add(&mut self, section: StableOrUnstableRecords, records: &[KeyedRecord]) {
-        if section == StableOrUnstableRecords::Unstable {
+    pub fn add(&mut self, section: KeyIndexSection, records: &[KeyedRecord]) {
+        if section == KeyIndexSection::Unstable {
             return self.unstable.extend(records.iter().map(|record| (record.key, *record)));
         }
         for record in records {
@@ -119,10 +119,10 @@ impl KeyIndex {
     }
 
     /// Records that all records of a section below `end` have been added.
-    pub fn advance(&mut self, section: StableOrUnstableRecords, end: Offset) {
+    pub fn advance(&mut self, section: KeyIndexSection, end: Offset) {
         match section {
-            StableOrUnstableRecords::Stable => self.stable_end = end,
-            StableOrUnstableRecords::Unstable => self.unstable_end = end,
+            KeyIndexSection::Stable => self.stable_end = end,
+            KeyIndexSection::Unstable => self.unstable_end = end,
         }
     }
 
@@ -134,7 +134,7 @@ impl KeyIndex {
 
     /// Returns a key's state as of offset `min_offset` or later.
     pub fn look_up(&self, key: KeyHash, min_offset: Offset) -> KeyLookupResult {
-        if self.end_of(StableOrUnstableRecords::Unstable) < min_offset {
+        if self.end_of(KeyIndexSection::Unstable) < min_offset {
             return KeyLookupResult::Behind;
         }
         match self.unstable.get(&key).filter(|record| record.offset >= self.stable_end) {
@@ -208,23 +208,20 @@ mod tests {
                 newest.filter(|(it, _)| !it.is_tombstone).map(|(it, _)| it.offset)
             };
             let mut index = KeyIndex::default();
-            while index.end_of(StableOrUnstableRecords::Stable) < Offset(60) {
-                let section = if chance.coin() {
-                    StableOrUnstableRecords::Stable
-                } else {
-                    StableOrUnstableRecords::Unstable
-                };
+            while index.end_of(KeyIndexSection::Stable) < Offset(60) {
+                let section =
+                    if chance.coin() { KeyIndexSection::Stable } else { KeyIndexSection::Unstable };
                 let from = index.end_of(section).0 as usize;
                 let end = (from + chance.below(6) as usize).min(60);
-                let read = log[from..end].iter().filter(|(_, is_aborted)| {
-                    section == StableOrUnstableRecords::Unstable || !is_aborted
-                });
+                let read = log[from..end]
+                    .iter()
+                    .filter(|(_, is_aborted)| section == KeyIndexSection::Unstable || !is_aborted);
                 index.add(section, &read.map(|(it, _)| *it).collect::<Vec<_>>());
                 index.advance(section, Offset(end as u64));
                 if chance.coin() {
                     index.prune();
                 }
-                let last = index.end_of(StableOrUnstableRecords::Unstable).0;
+                let last = index.end_of(KeyIndexSection::Unstable).0;
                 let key = record(chance.below(4), 0).key;
                 let min_offset = last + 1 - chance.below(last + 2).min(4);
                 match index.look_up(key, Offset(min_offset)) {
@@ -250,7 +247,7 @@ mod tests {
         for step in 0..100 {
             let more: Vec<_> =
                 (step * 1000..(step + 1) * 1000).map(|key| record(key, key)).collect();
-            index.add(StableOrUnstableRecords::Stable, &more);
+            index.add(KeyIndexSection::Stable, &more);
             records.extend(more);
             assert!(
                 step < 5 || index.bytes() <= 64 * index.keys(),
@@ -260,7 +257,7 @@ mod tests {
             );
         }
         records.iter_mut().for_each(|record| record.is_tombstone = true);
-        index.add(StableOrUnstableRecords::Stable, &records);
+        index.add(KeyIndexSection::Stable, &records);
         assert_eq!(index.keys(), 0);
         assert!(index.bytes() < 64 << 10, "{}", index.bytes());
     }

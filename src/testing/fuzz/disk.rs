@@ -114,7 +114,7 @@ pub(super) fn reference_log() -> &'static ReferenceLogFixture {
 
 /// The files of the reference log after the edits in a fuzz input have been applied.
 #[derive(Debug, Default)]
-pub(super) struct EditedLogFiles {
+pub(super) struct MutatedLogFiles {
     pub files: FilesByName,
     /// Whether an edit has corrected checksums. If so, the log cannot detect the damage, and reads may return data that
     /// was never written.
@@ -123,9 +123,9 @@ pub(super) struct EditedLogFiles {
 
 /// Applies the edits in `script` to those files of the reference log that `takes` selects. Each edit is encoded as an
 /// operation, a file, a position, a length and that many bytes. Out-of-range values are brought into range.
-pub(super) fn apply_edits(mut script: &[u8], takes: impl Fn(&str) -> bool) -> EditedLogFiles {
+pub(super) fn apply_edits(mut script: &[u8], takes: impl Fn(&str) -> bool) -> MutatedLogFiles {
     let mut edited =
-        EditedLogFiles { files: reference_log().files.clone(), has_fixed_checksums: false };
+        MutatedLogFiles { files: reference_log().files.clone(), has_fixed_checksums: false };
     for _ in 0..EDITS_MAX {
         let Some((&[operation, file, high, low, length], rest)) = script.split_first_chunk() else {
             break;

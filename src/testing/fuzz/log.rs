@@ -2,7 +2,7 @@
 //! one uses arbitrary bytes as the log's only segment.
 
 use super::disk::{
-    CHECKPOINTED, EditedLogFiles, FilesByName, apply_edits, directory, disk_of, entry, files_of,
+    CHECKPOINTED, FilesByName, MutatedLogFiles, apply_edits, directory, disk_of, entry, files_of,
     first_at, open, reference_log,
 };
 use crate::log::batch::{BatchLimits, records};
@@ -15,7 +15,7 @@ use std::sync::Arc;
 /// Edits or removes `.index` and `.time` files. The log must still open and return every record, because those files
 /// can be rebuilt from the segments.
 pub(super) fn index(bytes: &[u8]) {
-    let EditedLogFiles { files, has_fixed_checksums: is_sealed } =
+    let MutatedLogFiles { files, has_fixed_checksums: is_sealed } =
         apply_edits(bytes, |name| name.ends_with(".index") || name.ends_with(".time"));
     let disk = disk_of(&files);
     let (log, recovered) = open(&disk).expect("an index is rebuilt");
@@ -47,7 +47,7 @@ pub(super) fn index(bytes: &[u8]) {
 /// truncate entries that were proven durable, or return data that was not written. Opening it again must give the same
 /// result.
 pub(super) fn recovery(bytes: &[u8]) {
-    let EditedLogFiles { files, has_fixed_checksums: is_sealed } = apply_edits(bytes, |_| true);
+    let MutatedLogFiles { files, has_fixed_checksums: is_sealed } = apply_edits(bytes, |_| true);
     let proven = last_proven_durable_index(&files);
     check_open(&files, |log, disk| {
         if is_sealed {

@@ -25,12 +25,12 @@ fn facts(batch: &ValidBatches) -> ProducerBatch {
 
 /// A simulated partition leader. Each of its Raft entries holds exactly one record, so entry `i` has offset `i - 1`.
 #[derive(Default)]
-struct ModelPartitionLeader {
+struct SimulatedPartitionLeader {
     sequences: ProducerSequenceTracker,
     log: Vec<ValidBatches>,
 }
 
-impl ModelPartitionLeader {
+impl SimulatedPartitionLeader {
     fn propose(&mut self, batch: ValidBatches, number: Option<u32>) -> BatchAdmissionDecision {
         let decision = self
             .sequences
@@ -61,7 +61,7 @@ impl ModelPartitionLeader {
 #[test]
 fn a_late_batch_neither_opens_a_transaction_nor_joins_the_next() {
     for commits in [false, true] {
-        let mut leader = ModelPartitionLeader::default();
+        let mut leader = SimulatedPartitionLeader::default();
         assert_eq!(leader.fault(records(7, 0, 0), None), Some(NotEnlisted));
         // The abort marker reaches the leader before the only batch of its transaction does.
         assert_eq!(leader.propose(marker(7, 0, 1, false), None), BatchAdmissionDecision::New);
@@ -86,7 +86,7 @@ fn a_late_batch_neither_opens_a_transaction_nor_joins_the_next() {
 #[test]
 fn a_late_marker_does_not_end_the_next_transaction() {
     for commits in [false, true] {
-        let mut leader = ModelPartitionLeader::default();
+        let mut leader = SimulatedPartitionLeader::default();
         leader.propose(marker(7, 0, 2, true), None);
         leader.propose(records(7, 0, 0), Some(3));
         leader.commit_if(commits);
@@ -106,7 +106,7 @@ fn a_late_marker_does_not_end_the_next_transaction() {
 #[test]
 fn a_marker_fences_earlier_epochs_and_is_never_fenced() {
     for commits in [false, true] {
-        let mut leader = ModelPartitionLeader::default();
+        let mut leader = SimulatedPartitionLeader::default();
         leader.propose(records(7, 3, 0), Some(1));
         leader.propose(marker(7, 4, 1, false), None);
         leader.commit_if(commits);
@@ -132,7 +132,7 @@ fn a_marker_fences_earlier_epochs_and_is_never_fenced() {
 #[test]
 fn no_batch_from_outside_enters_a_transaction_or_fences_its_producer() {
     let plain = |epoch, sequence| build(BatchBuilder::new().with_producer(7, epoch, sequence));
-    let mut leader = ModelPartitionLeader::default();
+    let mut leader = SimulatedPartitionLeader::default();
     leader.propose(records(7, 0, 0), Some(1));
     assert_eq!(leader.fault(plain(0, 1), None), Some(Conflict));
     assert_eq!(leader.fault(records(7, 1, 0), Some(2)), Some(Conflict));
@@ -144,7 +144,7 @@ fn no_batch_from_outside_enters_a_transaction_or_fences_its_producer() {
 #[test]
 fn a_plain_batch_does_not_fence_a_producer_before_its_first_transaction_here() {
     for commits in [false, true] {
-        let mut leader = ModelPartitionLeader::default();
+        let mut leader = SimulatedPartitionLeader::default();
         leader.propose(build(BatchBuilder::new().with_producer(7, 9, 0)), None);
         leader.commit_if(commits);
         assert_ne!(
@@ -178,7 +178,7 @@ const PRODUCERS: usize = 3;
 /// and delays requests.
 #[derive(Default)]
 struct TransactionRulesSimulation {
-    leader: ModelPartitionLeader,
+    leader: SimulatedPartitionLeader,
     committed: usize,
     /// The number of the transaction that each entry was sent for.
     sent_for: Vec<u32>,

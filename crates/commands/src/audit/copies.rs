@@ -3,7 +3,7 @@
 //! Each line contains the hash of the line before it, so the lines of one node must form a hash chain without gaps.
 
 use super::TRUNCATION_CAUSE;
-use crate::support::names::NodeNameMap;
+use crate::support::names::NodeNamesById;
 use crate::{ClusterAddress, Failure, FailureClass};
 use duramen_client::{Chunk, Consistency, FetchOptions, Position, Target};
 use duramen_metadata::access::{AUDIT_TOPIC, AuditEntry, verify_line};
@@ -30,7 +30,7 @@ pub(super) struct AuditHashChainsByNode {
     /// those clusters had the same ids as the current nodes, but different audit logs.
     chains_before_restore: Vec<(String, AuditLogHashChain)>,
     /// The names of the current cluster's nodes.
-    names: NodeNameMap,
+    names: NodeNamesById,
     /// The cluster's restore count as of the batch that was read last. It is derived from the batch's Raft term rather
     /// than from the audit lines, because a node that copies its lines cannot forge the term.
     restores: u64,
@@ -91,7 +91,7 @@ impl AuditHashChainsByNode {
         mut each: impl FnMut(AuditEntrySourceNode, AuditEntry),
     ) -> Result<(), Failure> {
         let cluster = address.connect(None).await?;
-        self.names = NodeNameMap::of(&cluster);
+        self.names = NodeNamesById::of(&cluster);
         let options = FetchOptions {
             position: Position::Start,
             chunk_bytes_max: 0,
@@ -216,7 +216,7 @@ impl AuditHashChainsByNode {
         if writer.restores != self.restores {
             return None;
         }
-        let number = NodeNameMap::parse_node_id(&writer.label)?;
+        let number = NodeNamesById::parse_node_id(&writer.label)?;
         self.names.get(number)
     }
 
@@ -226,7 +226,7 @@ impl AuditHashChainsByNode {
     }
 
     fn display_label(&self, label: &str, is_current: bool) -> String {
-        let shown = match NodeNameMap::parse_node_id(label) {
+        let shown = match NodeNamesById::parse_node_id(label) {
             Some(number) if is_current => self.names.full(number),
             Some(number) => format!("node {number} before a restore"),
             None => label.into(),

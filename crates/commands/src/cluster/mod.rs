@@ -6,7 +6,7 @@ mod health;
 mod init;
 
 use crate::support::admin::{ClusterCommonArgs, admin_failure};
-use crate::support::names::NodeNameMap;
+use crate::support::names::NodeNamesById;
 use crate::support::stdout;
 use crate::support::table::{align, dash};
 use crate::topic::{as_table as topics_table, compact_note};
@@ -125,7 +125,7 @@ async fn check_none_is_newer(common: &ClusterCommonArgs) -> Result<(), Failure> 
 }
 
 pub(crate) fn as_text(status: &ClusterStatus) -> String {
-    let names = NodeNameMap::in_status(status);
+    let names = NodeNamesById::in_status(status);
     let mut text = format!(
         "cluster {}, as {} sees it; controller {} in term {}; protocol {}\n\n{}",
         status.cluster_id,

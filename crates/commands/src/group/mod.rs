@@ -4,7 +4,7 @@ mod share_group;
 
 use crate::support::admin::ClusterCommonArgs;
 use crate::support::consent::UserConfirmation;
-use crate::support::names::NodeNameMap;
+use crate::support::names::NodeNamesById;
 use crate::support::position::{ParsePositionError, parse as parse_position};
 use crate::support::stdout;
 use crate::support::table::{align, dash, time_ms};
@@ -161,7 +161,7 @@ pub fn run(args: GroupArgs) -> Result<(), Failure> {
         }
         GroupCommand::Describe(GroupDescribeArgs { name, common }) => {
             let request = common.request_cluster(async |cluster| {
-                Ok((fetch_description(cluster, &name).await?, NodeNameMap::of(cluster)))
+                Ok((fetch_description(cluster, &name).await?, NodeNamesById::of(cluster)))
             });
             let (group, names) =
                 block_on(request).map_err(|failure| with_group_advice(failure, &name))?;
@@ -392,7 +392,7 @@ fn as_table(listed: &ListGroupsResponse) -> String {
     align(&rows)
 }
 
-fn as_text(group: &GroupDescription, names: &NodeNameMap) -> String {
+fn as_text(group: &GroupDescription, names: &NodeNamesById) -> String {
     let mut text = format!(
         "group {}: {}, lag {}, unread {}, generation {}, coordinated by {}\n",
         one_line(&group.group),
@@ -507,7 +507,7 @@ mod tests {
                 lag: Some(21),
                 ..Default::default()
             },
-            &NodeNameMap::example(),
+            &NodeNamesById::example(),
         );
         assert!(text.starts_with("group billing: Stable, lag 21, "), "{text}");
         assert!(text.contains("orders:0,1\n"), "{text}");

@@ -2,7 +2,7 @@
 
 use super::{ReplicaIntegrityClient, as_text, place, replica_label};
 use crate::support::admin::ClusterCommonArgs;
-use crate::support::names::NodeNameMap;
+use crate::support::names::NodeNamesById;
 use crate::support::progress::ProgressLine;
 use crate::{Failure, FailureClass, block_on};
 use clap::Args;
@@ -58,11 +58,11 @@ pub(super) fn run(args: &PartitionCheckArgs) -> Result<(), Failure> {
 async fn check(
     args: &PartitionCheckArgs,
     progress: &ProgressLine,
-) -> Result<(ReplicaChecks, NodeNameMap), Failure> {
+) -> Result<(ReplicaChecks, NodeNamesById), Failure> {
     let replicas =
         ReplicaIntegrityClient::connect(&args.common, args.place.as_ref(), args.node.as_ref())
             .await?;
-    let names = NodeNameMap::of(&replicas.cluster);
+    let names = NodeNamesById::of(&replicas.cluster);
     let poll = async |start| {
         let mut all = replicas.fetch_checks(start).await?;
         all.replicas.retain(|replica| all.node == 0 || replica.node == all.node);

@@ -4,7 +4,7 @@ mod check;
 mod repair;
 
 use crate::support::admin::{ClusterCommonArgs, admin_failure, with_admin_timeout};
-use crate::support::names::NodeNameMap;
+use crate::support::names::NodeNamesById;
 use crate::support::table::{align, dash};
 use crate::{Failure, FailureClass};
 use clap::{Args, Subcommand};
@@ -94,12 +94,12 @@ fn is_retriable(failure: &Failure) -> bool {
     matches!(failure.class, FailureClass::Temporary | FailureClass::Unavailable)
 }
 
-fn replica_label(replica: &ReplicaCheck, names: &NodeNameMap) -> String {
+fn replica_label(replica: &ReplicaCheck, names: &NodeNamesById) -> String {
     format!("{} on {}", replica.name, names.full(replica.node))
 }
 
 /// Formats a row for each replica, and a line for each damaged file.
-fn as_text(all: &ReplicaChecks, names: &NodeNameMap) -> String {
+fn as_text(all: &ReplicaChecks, names: &NodeNamesById) -> String {
     let mut rows = vec![["PARTITION", "NODE", "SIZE", "FILES"].map(String::from).to_vec()];
     let mut lines = String::new();
     for replica in &all.replicas {

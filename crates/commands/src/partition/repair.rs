@@ -7,7 +7,7 @@
 use super::{ReplicaIntegrityClient, is_retriable, place, replica_label, to_failure};
 use crate::support::admin::{ClusterCommonArgs, with_admin_timeout};
 use crate::support::duration::duration;
-use crate::support::names::NodeNameMap;
+use crate::support::names::NodeNamesById;
 use crate::support::progress::ProgressLine;
 use crate::{Failure, FailureClass, block_on};
 use clap::Args;
@@ -74,7 +74,7 @@ struct RepairTracker {
     /// so that the command does not wait for membership changes that somebody else starts later.
     checked_groups: BTreeSet<u64>,
     report: RepairReport,
-    names: NodeNameMap,
+    names: NodeNamesById,
 }
 
 pub(super) fn run(args: &PartitionRepairArgs) -> Result<(), Failure> {
@@ -95,7 +95,7 @@ pub(super) fn run(args: &PartitionRepairArgs) -> Result<(), Failure> {
     first.map_or(Ok(()), Err)
 }
 
-fn as_text(report: &RepairReport, names: &NodeNameMap) -> String {
+fn as_text(report: &RepairReport, names: &NodeNamesById) -> String {
     let line = |replica: &RepairedReplica| {
         format!("{} on {} was replaced\n", replica.name, names.full(replica.node))
     };
@@ -115,7 +115,7 @@ impl RepairTracker {
         let replicas =
             ReplicaIntegrityClient::connect(&args.common, args.place.as_ref(), args.node.as_ref())
                 .await?;
-        self.names = NodeNameMap::of(&replicas.cluster);
+        self.names = NodeNamesById::of(&replicas.cluster);
         let mut all = replicas.fetch_checks(false).await?;
         let clock = SystemClock::new();
         let mut polls = 0;

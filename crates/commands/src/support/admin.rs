@@ -3,7 +3,7 @@
 //! These commands print tables on a terminal, and otherwise JSON with the field names of
 //! `proto/duramen/v1/admin.proto`.
 
-use super::names::NodeNameMap;
+use super::names::NodeNamesById;
 use super::shape::OutputFormatArgs;
 use crate::{ClusterAddress, Failure, FailureClass, block_on};
 use clap::Args;
@@ -38,9 +38,9 @@ impl ClusterCommonArgs {
     pub(crate) fn request_blocking_with_names<T>(
         &self,
         request: impl AsyncFnOnce(&mut Admin) -> Result<T, ClientError>,
-    ) -> Result<(T, NodeNameMap), Failure> {
+    ) -> Result<(T, NodeNamesById), Failure> {
         block_on(self.request_cluster(async |cluster| {
-            Ok((request(&mut cluster.admin().await?).await?, NodeNameMap::of(cluster)))
+            Ok((request(&mut cluster.admin().await?).await?, NodeNamesById::of(cluster)))
         }))
     }
 

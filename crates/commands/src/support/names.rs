@@ -12,17 +12,17 @@ use std::collections::BTreeMap;
 
 /// Node names by id. In responses, the id 0 means no node.
 #[derive(Debug, Clone, Default, Serialize)]
-pub struct NodeNameMap(BTreeMap<u32, String>);
+pub struct NodeNamesById(BTreeMap<u32, String>);
 
 /// A response for JSON output, extended with a map from node ids to node names.
 #[derive(Serialize)]
 struct ResponseWithNodeNames<'a, T> {
     #[serde(flatten)]
     answer: &'a T,
-    node_names: &'a NodeNameMap,
+    node_names: &'a NodeNamesById,
 }
 
-impl NodeNameMap {
+impl NodeNamesById {
     /// Returns the node names that the client fetched while connecting. They are available without any permission.
     pub fn of(cluster: &ClusterClient) -> Self {
         Self(cluster.node_names())
@@ -78,7 +78,7 @@ pub fn name_or_id<'a>(name: &'a str, id: &'a str) -> &'a str {
 }
 
 #[cfg(test)]
-impl NodeNameMap {
+impl NodeNamesById {
     /// Returns example names in which node 1 is `n1`, node 2 is `n3`, and no other node is known.
     pub fn example() -> Self {
         Self([(1, "n1".into()), (2, "n3".into())].into())

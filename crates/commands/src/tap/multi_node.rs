@@ -3,7 +3,7 @@
 
 use super::merge::{HOLD_BACK, RECEIVED, TappedMessageMerger};
 use super::{TapArgs, as_text};
-use crate::support::names::NodeNameMap;
+use crate::support::names::NodeNamesById;
 use crate::support::observer::observe_failure;
 use crate::support::shape::json_line;
 use crate::support::stdout;
@@ -30,7 +30,7 @@ const WAITING_MAX: usize = 1024;
 const READ_AHEAD_LINES: usize = 16_384;
 
 /// Writes the merged actor messages as text, as JSON or as a sequence diagram.
-struct MergedTapWriter {
+struct MergedActorMessageWriter {
     output: BufWriter<File>,
     names: Vec<String>,
     is_json: bool,
@@ -38,9 +38,9 @@ struct MergedTapWriter {
     remaining_messages: u64,
 }
 
-impl MergedTapWriter {
+impl MergedActorMessageWriter {
     /// Opens the output. `members` provides the participants' labels in a sequence diagram.
-    fn open(args: &TapArgs, names: Vec<String>, members: &NodeNameMap) -> Result<Self, Failure> {
+    fn open(args: &TapArgs, names: Vec<String>, members: &NodeNamesById) -> Result<Self, Failure> {
         let mut output = stdout::buffered()?;
         if args.sequence {
             stdout::check_write(output.write_all(b"sequenceDiagram\n"))?;
@@ -109,12 +109,12 @@ async fn open(
     address: &str,
     options: ClientOptions,
     request: TapRequest,
-    members: &mut NodeNameMap,
+    members: &mut NodeNamesById,
 ) -> Result<(String, Tapped), ClientError> {
     let client = Client::connect(address, options).await?;
     let status = client.admin().cluster_status(ClusterStatusRequest {}).await;
     let name = status.ok().and_then(|status| {
-        *members = NodeNameMap::in_status(&status);
+        *members = NodeNamesById::in_status(&status);
         members.get(status.node).map(String::from)
     });
     let tapped = client.observer().tap(request).await?;
@@ -126,9 +126,9 @@ async fn open(
 pub fn tap(args: &TapArgs, addresses: &[String], request: &TapRequest) -> Result<(), Failure> {
     let options = args.secure.options()?;
     block_on(async {
-        let mut members = NodeNameMap::default();
+        let mut members = NodeNamesById::default();
         let (names, responses) = open_all(addresses, &options, request, &mut members).await?;
-        print(MergedTapWriter::open(args, names, &members)?, responses).await
+        print(MergedActorMessageWriter::open(args, names, &members)?, responses).await
     })
 }
 
@@ -142,7 +142,7 @@ async fn open_all(
     addresses: &[String],
     options: &ClientOptions,
     request: &TapRequest,
-    members: &mut NodeNameMap,
+    members: &mut NodeNamesById,
 ) -> Result<(Vec<String>, TapResponseReceiver), Failure> {
     let (sender, responses) = mpsc::channel(WAITING_MAX);
     let mut names = Vec::new();
@@ -190,7 +190,7 @@ async fn forward_responses(
 
 /// Merges the messages of all taps by time, and prints them.
 async fn print(
-    mut writer: MergedTapWriter,
+    mut writer: MergedActorMessageWriter,
     mut responses: TapResponseReceiver,
 ) -> Result<(), Failure> {
     let mut merge = TappedMessageMerger::new(writer.names.len());
@@ -240,7 +240,7 @@ pub fn from_logs(args: &TapArgs) -> Result<(), Failure> {
         logs.push(Some(BufReader::new(file).lines()));
     }
     let names = args.from_log.iter().map(|path| stem(path)).collect();
-    let mut writer = MergedTapWriter::open(args, names, &NodeNameMap::default())?;
+    let mut writer = MergedActorMessageWriter::open(args, names, &NodeNamesById::default())?;
     let mut merge = TappedMessageMerger::new(logs.len());
     let wanted = |envelope: &Envelope| {
         pattern.covers(&envelope.path)

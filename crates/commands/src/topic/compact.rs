@@ -1,7 +1,7 @@
 //! `duramen topic compact`, and the formatting of compaction status for other commands.
 
 use crate::support::admin::{ClusterCommonArgs, admin_failure, with_admin_timeout};
-use crate::support::names::NodeNameMap;
+use crate::support::names::NodeNamesById;
 use crate::support::progress::ProgressLine;
 use crate::support::table::{align, dash};
 use crate::{Failure, FailureClass, block_on};
@@ -62,7 +62,7 @@ pub(super) fn run(args: TopicCompactArgs) -> Result<(), Failure> {
 async fn compact(
     args: &TopicCompactArgs,
     progress: &ProgressLine,
-) -> Result<(TopicCompaction, NodeNameMap), Failure> {
+) -> Result<(TopicCompaction, NodeNamesById), Failure> {
     let name = &args.name;
     let cluster = with_admin_timeout(args.common.cluster.connect(None)).await?;
     let mut admin =
@@ -111,12 +111,12 @@ async fn compact(
             *same = missed;
         }
     }
-    Ok((state, NodeNameMap::of(&cluster)))
+    Ok((state, NodeNamesById::of(&cluster)))
 }
 
 /// Formats each replica's compaction status as a table row, followed by the reasons why some replicas are not
 /// reclaiming space.
-pub(super) fn as_text(topic: &TopicCompaction, names: &NodeNameMap) -> String {
+pub(super) fn as_text(topic: &TopicCompaction, names: &NodeNamesById) -> String {
     let heads =
         ["PARTITION", "NODE", "COMPACTION", "KEPT", "WAITING", "RECLAIMED", "REMOVED", "LAST PASS"];
     let mut rows = vec![heads.map(String::from).to_vec()];
@@ -142,7 +142,7 @@ pub(super) fn as_text(topic: &TopicCompaction, names: &NodeNameMap) -> String {
     text
 }
 
-fn row(replica: &ReplicaCompaction, names: &NodeNameMap) -> Vec<String> {
+fn row(replica: &ReplicaCompaction, names: &NodeNamesById) -> Vec<String> {
     let mut row = vec![replica.partition.to_string(), names.short(replica.node)];
     let Some(compaction): Option<&Compaction> = replica.compaction.as_ref() else {
         row.extend(["unknown".into(), dash(), dash(), dash(), dash(), dash()]);
@@ -187,7 +187,7 @@ mod tests {
             replica(2, Some(waiting), ""),
             replica(3, None, "it does not answer"),
         ];
-        let text = as_text(&TopicCompaction { replicas }, &NodeNameMap::example());
+        let text = as_text(&TopicCompaction { replicas }, &NodeNamesById::example());
         assert_eq!(text.matches("3.0 MiB").count(), 2, "{text}");
         let reasons = "\n\npartition 0 on n1 (node 1): all is in the open segment\n\
                        partition 0 on node 3: it does not answer\n";

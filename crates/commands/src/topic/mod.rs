@@ -4,7 +4,7 @@ mod compact;
 
 use crate::support::admin::ClusterCommonArgs;
 use crate::support::consent::UserConfirmation;
-use crate::support::names::NodeNameMap;
+use crate::support::names::NodeNamesById;
 use crate::support::stdout;
 use crate::support::table::{align, dash};
 use crate::{Failure, FailureClass};
@@ -302,7 +302,7 @@ pub(crate) fn as_table(listed: &ListTopicsResponse) -> String {
     align(&rows)
 }
 
-pub(crate) fn as_text(topic: &TopicDescription, names: &NodeNameMap) -> String {
+pub(crate) fn as_text(topic: &TopicDescription, names: &NodeNamesById) -> String {
     let partitions = topic.partitions.len();
     let mut text = format!(
         "topic {} (id {}): {partitions} partition{}, {} replicas wanted of each\n",
@@ -389,7 +389,7 @@ pub(crate) fn compact_note(topic: &TopicDescription) -> Option<String> {
 }
 
 /// Formats a partition's row. Replicas that are not ordinary members are shown with their state.
-fn row(partition: &PartitionPlacement, names: &NodeNameMap) -> Vec<String> {
+fn row(partition: &PartitionPlacement, names: &NodeNamesById) -> Vec<String> {
     let replicas: Vec<String> = partition
         .replicas
         .iter()

@@ -352,11 +352,11 @@ struct JsonRecord<'r> {
     #[serde(skip_serializing_if = "Option::is_none")]
     value_base64: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    headers: Vec<JsonHeader<'r>>,
+    headers: Vec<JsonRecordHeader<'r>>,
 }
 
 #[derive(Serialize)]
-struct JsonHeader<'r> {
+struct JsonRecordHeader<'r> {
     key: &'r str,
     #[serde(skip_serializing_if = "Option::is_none")]
     value: Option<Option<&'r str>>,
@@ -382,7 +382,7 @@ impl<'r> JsonRecord<'r> {
         let (value, value_base64) = text_or_base64(&record.value);
         let headers = record.headers.iter().map(|header| {
             let (value, value_base64) = text_or_base64(&header.value);
-            JsonHeader { key: &header.key, value, value_base64 }
+            JsonRecordHeader { key: &header.key, value, value_base64 }
         });
         Self {
             partition: position.partition,

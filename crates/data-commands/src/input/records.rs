@@ -26,12 +26,12 @@ struct ExportedRecord {
     value: NullableField,
     value_base64: Option<String>,
     #[serde(default)]
-    headers: Vec<ExportedHeader>,
+    headers: Vec<ExportedRecordHeader>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct ExportedHeader {
+struct ExportedRecordHeader {
     key: String,
     #[serde(default, deserialize_with = "present")]
     value: NullableField,

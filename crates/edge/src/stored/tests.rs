@@ -1,7 +1,7 @@
 //! Tests of when a response may be cached and reused.
 
 use super::*;
-use crate::variants::{RESPONSES_MAX, ResponseVariants, VARIANTS_MAX};
+use crate::variants::{CachedResponseVariants, RESPONSES_MAX, VARIANTS_MAX};
 use http::Request;
 use std::time::UNIX_EPOCH;
 
@@ -151,13 +151,13 @@ fn a_confirmation_changes_headers_but_not_the_body() {
 
 #[test]
 fn each_variant_has_one_answer_and_their_number_is_limited() {
-    let add = |variants: &mut ResponseVariants, request: &[&str]| {
+    let add = |variants: &mut CachedResponseVariants, request: &[&str]| {
         let new = admit(request, &["cache-control: max-age=60", "vary: accept-language, cookie"]);
         *variants = variants.with_replacement(&asked(request), new).evict_to_fit(u64::MAX, at(0));
         assert!(variants.find(&asked(request)).is_some());
         variants.all().count()
     };
-    let mut variants = ResponseVariants::default();
+    let mut variants = CachedResponseVariants::default();
     assert_eq!(add(&mut variants, &["cookie: a", "cookie: b"]), 1);
     assert_eq!(add(&mut variants, &["cookie: a", "cookie: c"]), 2);
     assert_eq!(add(&mut variants, &["cookie: a", "cookie: b"]), 2);
@@ -174,15 +174,16 @@ fn each_variant_has_one_answer_and_their_number_is_limited() {
 
 #[test]
 fn the_bytes_of_a_url_are_limited_and_answers_with_hits_stay() {
-    let add = |variants: ResponseVariants, host: &str, hits, bytes_max, now| {
+    let add = |variants: CachedResponseVariants, host: &str, hits, bytes_max, now| {
         let request = asked(&[&format!("x-forwarded-host: {host}")]);
         let new =
             CachedResponse::admit(&request, &answer(&["cache-control: max-age=60"]), now, now);
         let new = new.map(|new| new.with_body(vec![0; 100_000].into(), hits));
         variants.with_replacement(&request, new).evict_to_fit(bytes_max, now)
     };
-    let hosts = |all: &ResponseVariants| all.all().map(|one| one.name().host()).collect::<Vec<_>>();
-    let mut variants = ResponseVariants::default();
+    let hosts =
+        |all: &CachedResponseVariants| all.all().map(|one| one.name().host()).collect::<Vec<_>>();
+    let mut variants = CachedResponseVariants::default();
     for (host, hits) in [("liked", 5), ("a", 0), ("b", 0), ("c", 0)] {
         variants = add(variants, host, hits, 350_000, at(0));
     }

@@ -20,7 +20,7 @@ mod system_resolver;
 mod upstream;
 
 pub use faults::{DELAY_MAX, DnsFaultKind, DnsFaultRule, DnsFaults, FAULTS_MAX, TooManyFaults};
-pub use records::{DnsRecordFile, RecordFileError};
+pub use records::{DnsRecordFile, DnsRecordFileError};
 pub use serve::{DnsFrontend, DnsLimits};
 
 use duramen_observe::metrics::Protocol;

@@ -105,7 +105,7 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for BoundedListVisitor<T> {
 /// A header of a record.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct JsonHeader {
+pub struct JsonRecordHeader {
     key: String,
     value: Option<TextOrBase64Bytes>,
 }
@@ -117,14 +117,14 @@ pub struct JsonInputRecord {
     key: Option<TextOrBase64Bytes>,
     value: Option<TextOrBase64Bytes>,
     #[serde(default)]
-    headers: Vec<JsonHeader>,
+    headers: Vec<JsonRecordHeader>,
     timestamp_ms: Option<i64>,
 }
 
 impl JsonInputRecord {
     /// Converts the JSON input into a `Record`. If the client gave no timestamp, `arrival` is used.
     pub fn into_record(self, arrival: Timestamp) -> Record {
-        let header = |header: JsonHeader| Header {
+        let header = |header: JsonRecordHeader| Header {
             key: header.key,
             value: header.value.map(|value| value.0),
         };
@@ -144,13 +144,13 @@ pub struct JsonOutputRecord {
     timestamp_ms: i64,
     key: Option<TextOrBase64Bytes>,
     value: Option<TextOrBase64Bytes>,
-    headers: Vec<JsonHeader>,
+    headers: Vec<JsonRecordHeader>,
 }
 
 impl JsonOutputRecord {
     /// Converts a stored record.
     pub fn new(offset: Offset, record: Record) -> Self {
-        let header = |header: Header| JsonHeader {
+        let header = |header: Header| JsonRecordHeader {
             key: header.key,
             value: header.value.map(TextOrBase64Bytes),
         };

@@ -3,7 +3,7 @@
 use super::body;
 use super::error::{HttpError, InvalidRequestLogText};
 use super::serve::HttpAppState;
-use crate::keys::KeyValueCaller;
+use crate::keys::KeyValueRequestContext;
 use crate::net::authenticator::CallerAuthorizer;
 use axum::Json;
 use axum::body::Body;
@@ -52,8 +52,11 @@ fn decode_key_path(uri: &Uri) -> (String, Bytes) {
     (percent_decode_str(topic).decode_utf8_lossy().into(), percent_decode_str(key).collect())
 }
 
-fn request_context<'a>(app: &HttpAppState, auth: &'a CallerAuthorizer) -> KeyValueCaller<'a> {
-    KeyValueCaller {
+fn request_context<'a>(
+    app: &HttpAppState,
+    auth: &'a CallerAuthorizer,
+) -> KeyValueRequestContext<'a> {
+    KeyValueRequestContext {
         auth,
         timeout: app.limits.request_deadline,
         is_forwarded: false,

@@ -14,7 +14,9 @@ use super::sasl::SaslState;
 use super::share::{ConnectionShareSessions, ShareSessions};
 use super::topic_defaults::TopicDefaults;
 use super::topics::TopicIdCache;
-use super::transactions::{ApiVersionsRespondedAt, LastTransactionByProducer, StaleEndTxnDetector};
+use super::transactions::{
+    ApiVersionsResponseTimestamp, LastTransactionByProducer, StaleEndTxnDetector,
+};
 use crate::calls::RequestMetricsRecorder;
 use crate::cluster::{CATALOGUE_BEHIND, wait_until};
 use crate::groups::caller_permissions;
@@ -143,7 +145,7 @@ pub struct KafkaSession {
     /// The connection's transactional producers.
     pub producers: LastTransactionByProducer,
     /// The time of the response to the connection's `ApiVersions` request, used to detect delayed `EndTxn` requests.
-    pub api_versions_time: ApiVersionsRespondedAt,
+    pub api_versions_time: ApiVersionsResponseTimestamp,
     /// Whether the client identified itself as librdkafka in `ApiVersions`.
     pub is_librdkafka: bool,
     /// Whether the client has sent a `Produce` request.
@@ -178,7 +180,7 @@ impl KafkaSession {
             close_after_response: false,
             pipelines: InFlightBatchTracker::default(),
             producers: LastTransactionByProducer::default(),
-            api_versions_time: ApiVersionsRespondedAt::default(),
+            api_versions_time: ApiVersionsResponseTimestamp::default(),
             is_librdkafka: false,
             has_produced: false,
             racks: ReadReplicaCheckSchedule::default(),

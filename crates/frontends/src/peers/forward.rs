@@ -38,10 +38,10 @@ const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 /// Forwards appends to leaders, over a dedicated connection per leader and thread. Clones share the connections.
 #[derive(Debug, Clone)]
-pub struct ProduceForwarder(Arc<ForwarderState>);
+pub struct ProduceForwarder(Arc<ProduceForwarderState>);
 
 #[derive(Debug)]
-struct ForwarderState {
+struct ProduceForwarderState {
     streams: PerThread<Mutex<BTreeMap<NodeId, ProduceStreamToLeader>>>,
     in_flight: Arc<Semaphore>,
     request_bytes_max: usize,
@@ -68,7 +68,7 @@ impl ProduceForwarder {
     /// Creates a forwarder for requests of at most `request_bytes_max` bytes.
     pub fn new(request_bytes_max: usize, links: PeerConnectionPool) -> Self {
         let in_flight = Arc::new(Semaphore::new(IN_FLIGHT_KIB_MAX));
-        Self(Arc::new(ForwarderState {
+        Self(Arc::new(ProduceForwarderState {
             streams: PerThread::default(),
             in_flight,
             request_bytes_max,
@@ -135,7 +135,7 @@ async fn run_stream(
     name: String,
     address: String,
     mut jobs: mpsc::UnboundedReceiver<QueuedForwardRequest>,
-    inner: Arc<ForwarderState>,
+    inner: Arc<ProduceForwarderState>,
 ) {
     let mut ended = "the connection is closed".to_owned();
     let opened = tokio::time::timeout(CONNECT_MAX, open(&address, &inner)).await;
@@ -188,7 +188,7 @@ async fn run_stream(
 
 type OpenProduceStream = (mpsc::Sender<pb::ProduceRequest>, Streaming<pb::ProduceResponse>);
 
-async fn open(address: &str, inner: &ForwarderState) -> Result<OpenProduceStream, String> {
+async fn open(address: &str, inner: &ProduceForwarderState) -> Result<OpenProduceStream, String> {
     let channel = inner.links.connect(address).await?;
     let mut client = LogClient::new(channel)
         .max_encoding_message_size(inner.request_bytes_max)

@@ -41,7 +41,7 @@ pub(super) type WatchedFileStamps = Vec<Option<FileStamp>>;
 
 /// The subset of TLS files to reload. For all other files, the contents that were loaded earlier stay in use.
 #[derive(Debug, Clone, Copy)]
-enum ReloadScope {
+enum TlsReloadScope {
     Everything,
     CasAndLists,
     Lists,
@@ -111,7 +111,7 @@ impl NodeFiles {
         now: Timestamp,
         peers: Option<&PeerIdentity>,
     ) -> TlsReloadOutcome {
-        let lists_only = self.reread(in_force, ReloadScope::Lists).ok();
+        let lists_only = self.reread(in_force, TlsReloadScope::Lists).ok();
         let lists_only = lists_only.map(|(generation, _)| generation);
         // Find the checks that already fail with the old files, for example because the old certificate was revoked.
         // Failing the same check is no reason to reject the new files.
@@ -127,10 +127,10 @@ impl NodeFiles {
                 None => Ok((generation, problem)),
             }
         };
-        match attempt(ReloadScope::Everything) {
+        match attempt(TlsReloadScope::Everything) {
             Ok((generation, problem)) => TlsReloadOutcome { generation: Some(generation), problem },
             Err(problem) => {
-                let with_cas = attempt(ReloadScope::CasAndLists).ok();
+                let with_cas = attempt(TlsReloadScope::CasAndLists).ok();
                 let generation = with_cas.map(|(generation, _)| generation).or(lists_only);
                 TlsReloadOutcome { generation, problem: Some(problem) }
             }
@@ -142,7 +142,7 @@ impl NodeFiles {
     fn reread(
         &self,
         in_force: &Generation,
-        scope: ReloadScope,
+        scope: TlsReloadScope,
     ) -> Result<(Generation, Option<TlsError>), TlsError> {
         let (served, problem) = self.reread_one(&self.served, in_force.served(), scope)?;
         let dialed = match &self.dialed {
@@ -156,7 +156,7 @@ impl NodeFiles {
         &self,
         files: &TlsFiles,
         in_force: &Credentials,
-        scope: ReloadScope,
+        scope: TlsReloadScope,
     ) -> Result<(Credentials, Option<TlsError>), TlsError> {
         let with_cas = |authorities| -> Result<Credentials, TlsError> {
             let mut crls = files.crls()?;
@@ -164,9 +164,9 @@ impl NodeFiles {
             in_force.with_trust(files, authorities, crls)
         };
         let read = match scope {
-            ReloadScope::Everything => self.load_one(files)?,
-            ReloadScope::CasAndLists => with_cas(certificates_in(&files.ca)?)?,
-            ReloadScope::Lists => with_cas(in_force.authorities().to_vec())?,
+            TlsReloadScope::Everything => self.load_one(files)?,
+            TlsReloadScope::CasAndLists => with_cas(certificates_in(&files.ca)?)?,
+            TlsReloadScope::Lists => with_cas(in_force.authorities().to_vec())?,
         };
         keep_lists_in_force(files, read, in_force)
     }

@@ -441,19 +441,19 @@ impl ActiveAccessPolicies {
 /// A cache of the permissions most recently granted to one stream. While the policies are unchanged, a repeated check
 /// is served from the cache without evaluating them.
 #[derive(Debug)]
-pub struct DecisionCache {
+pub struct AuthorizationCache {
     gate: Gate,
     generation: u64,
     pub(super) granted: Vec<(Option<Arc<str>>, Action, Box<str>)>,
 }
 
-impl Clone for DecisionCache {
+impl Clone for AuthorizationCache {
     fn clone(&self) -> Self {
         Self::new(self.gate.clone())
     }
 }
 
-impl DecisionCache {
+impl AuthorizationCache {
     pub fn new(gate: Gate) -> Self {
         Self { generation: gate.generation(), gate, granted: Vec::new() }
     }

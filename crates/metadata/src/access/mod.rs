@@ -21,7 +21,9 @@ pub use audit::{
     AuditWriteCounts, verify_line,
 };
 pub use evaluator::{BrokenPolicy, Evaluator};
-pub use gate::{DecisionCache, Denied, Gate, OPEN_TO_ALL, Policies, PolicyState, truncate_object};
+pub use gate::{
+    AuthorizationCache, Denied, Gate, OPEN_TO_ALL, Policies, PolicyState, truncate_object,
+};
 pub use policy::{
     ANYONE, Effect, Membership, Policy, PolicyError, ROLE_PREFIX, RULES_MAX, Rule, is_subject,
 };

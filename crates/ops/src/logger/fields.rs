@@ -100,14 +100,14 @@ impl Serializer for ExplicitLogFields {
 
 /// The context fields that a log line inherits from its thread if it does not set them explicitly. A line with its own
 /// `message` field inherits none of them, because it may be about a different message than the one being handled.
-pub struct InheritedFields<'a> {
+pub struct InheritedLogFields<'a> {
     /// The actor message that the logging thread is currently handling.
     pub scope: &'a CurrentActorMessage,
     /// The fields that the line sets itself.
     pub named: &'a ExplicitLogFields,
 }
 
-impl KV for InheritedFields<'_> {
+impl KV for InheritedLogFields<'_> {
     /// Emits the fields in reverse order, like slog's own lists.
     fn serialize(&self, _: &Record<'_>, serializer: &mut dyn Serializer) -> slog::Result {
         let Self { scope, named } = self;

@@ -91,7 +91,7 @@ impl Subscriber for TracingBridge {
 
     fn event(&self, event: &Event<'_>) {
         let metadata = event.metadata();
-        let mut line = EventFields::default();
+        let mut line = TracingEventFields::default();
         event.record(&mut line);
         line.actor = path(metadata.target());
         let location = RecordLocation {
@@ -120,13 +120,13 @@ impl Subscriber for TracingBridge {
 
 /// The fields of a `tracing` event, collected for a log line.
 #[derive(Default)]
-struct EventFields {
+struct TracingEventFields {
     actor: String,
     message: String,
     fields: Vec<(&'static str, String)>,
 }
 
-impl Visit for EventFields {
+impl Visit for TracingEventFields {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         let mut text = TruncatedText(String::new());
         // An error only means that the text was truncated.
@@ -147,7 +147,7 @@ impl Visit for EventFields {
     }
 }
 
-impl KV for EventFields {
+impl KV for TracingEventFields {
     fn serialize(&self, _: &Record<'_>, serializer: &mut dyn Serializer) -> slog::Result {
         debug_assert!(self.fields.iter().all(|(name, _)| *name != MESSAGE_KEY));
         for (name, value) in self.fields.iter().rev() {

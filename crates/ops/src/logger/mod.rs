@@ -25,7 +25,7 @@ use crate::settings::{LogFormat, LoggerSettings};
 use arc_swap::ArcSwap;
 use duramen_model::Clock;
 use duramen_observe::{Attention, CurrentActorMessage, MessageFilter};
-use fields::{ExplicitLogFields, InheritedFields};
+use fields::{ExplicitLogFields, InheritedLogFields};
 use lines::TIME_KEY;
 use parking_lot::Mutex;
 use slog::{BorrowedKV, Drain, Level, Logger, Never, OwnedKVList, Record, RecordStatic, o};
@@ -247,7 +247,7 @@ impl FilteringDrain {
         &self,
         record: &Record<'_>,
         values: &OwnedKVList,
-        added: Option<InheritedFields<'_>>,
+        added: Option<InheritedLogFields<'_>>,
     ) -> bool {
         // A slog record has no timestamp field, so pass the time to the writer thread in the otherwise unused tag.
         let time = self.clock.wall().0.to_string();
@@ -299,7 +299,7 @@ impl Drain for FilteringDrain {
         {
             return Ok(());
         }
-        let added = named.as_ref().map(|named| InheritedFields { scope: &scope, named });
+        let added = named.as_ref().map(|named| InheritedLogFields { scope: &scope, named });
         if self.forward_line(record, values, added) {
             self.log_dropped(values);
         } else {

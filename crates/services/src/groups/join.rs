@@ -2,7 +2,7 @@
 //! member that has its instance id.
 
 use super::group::{Group, RebalancePhase, format_rebalance_cause};
-use super::member::{ClassicMemberState, PendingMemberRequest, bytes_of};
+use super::member::{ClassicMemberState, PendingJoinOrSync, bytes_of};
 use super::step::GroupEventInputsAndEffects;
 use crate::state_machine::PendingRequestId;
 use duramen_api::groups::{GROUP_BYTES_MAX, GroupError, GroupResponse, JoinGroup, MEMBERS_MAX};
@@ -159,7 +159,7 @@ impl Group {
                 step.respond(waits.ticket(), Err(GroupError::RebalanceInProgress));
             }
         }
-        member.pending_request = Some(PendingMemberRequest::ToJoin(ticket));
+        member.pending_request = Some(PendingJoinOrSync::ToJoin(ticket));
         self.members.insert(id, member);
         if let RebalancePhase::Preparing { initial_delay_until: Some(until), .. } = &mut self.phase
             && is_new

@@ -27,7 +27,7 @@ pub(super) struct ClassicMemberState {
     /// The monotonic time at which the session expires unless it is renewed.
     pub expires: Duration,
     /// The member's pending request. The session does not expire while there is one.
-    pub pending_request: Option<PendingMemberRequest>,
+    pub pending_request: Option<PendingJoinOrSync>,
     /// Whether the member has requested its assignment for this generation.
     pub has_synced: bool,
 }
@@ -56,14 +56,14 @@ impl Subscription {
 
 /// A member's request whose response is deferred until other members have done their part of the rebalance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum PendingMemberRequest {
+pub(super) enum PendingJoinOrSync {
     /// A `JoinGroup` that waits for the next generation.
     ToJoin(PendingRequestId),
     /// A `SyncGroup` that waits for the leader's assignments.
     ToSync(PendingRequestId),
 }
 
-impl PendingMemberRequest {
+impl PendingJoinOrSync {
     pub fn ticket(self) -> PendingRequestId {
         match self {
             Self::ToJoin(ticket) | Self::ToSync(ticket) => ticket,
@@ -110,7 +110,7 @@ impl ClassicMemberState {
 
     /// Returns whether the member has joined the next generation.
     pub fn has_joined(&self) -> bool {
-        matches!(self.pending_request, Some(PendingMemberRequest::ToJoin(_)))
+        matches!(self.pending_request, Some(PendingJoinOrSync::ToJoin(_)))
     }
 
     pub fn supports(&self, protocol: &str) -> bool {

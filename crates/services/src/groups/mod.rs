@@ -34,7 +34,7 @@ mod stored;
 mod tests;
 mod topics;
 
-pub use consumer::{ClusterTopicsSnapshot, TopicSnapshotEntry, compile_pattern, reencode_member};
+pub use consumer::{AssignableTopic, ClusterTopicsSnapshot, compile_pattern, reencode_member};
 pub use restored::{RestoredRecordCorrection, correction};
 pub use restoring::{StoredGroupOffset, partition_of_group};
 pub use share::{reencode_share, stored_share_settings};

@@ -1,7 +1,7 @@
 //! Classic rebalancing: all members join, the leader assigns the partitions, and each member fetches its assignment.
 
 use super::group::{Group, RebalancePhase};
-use super::member::{ClassicMemberState, PendingMemberRequest};
+use super::member::{ClassicMemberState, PendingJoinOrSync};
 use super::step::GroupEventInputsAndEffects;
 use crate::state_machine::PendingRequestId;
 use duramen_api::groups::{
@@ -25,7 +25,7 @@ impl Group {
             self.cause = cause;
             self.sync_due = None;
             for member in self.members.values_mut() {
-                if let Some(PendingMemberRequest::ToSync(ticket)) = member.pending_request {
+                if let Some(PendingJoinOrSync::ToSync(ticket)) = member.pending_request {
                     member.pending_request = None;
                     member.renew(since);
                     step.respond(ticket, Err(GroupError::RebalanceInProgress));
@@ -188,7 +188,7 @@ impl Group {
             RebalancePhase::Completing => {
                 member.has_synced = true;
                 if let Some(earlier) =
-                    member.pending_request.replace(PendingMemberRequest::ToSync(ticket))
+                    member.pending_request.replace(PendingJoinOrSync::ToSync(ticket))
                 {
                     step.respond(earlier.ticket(), Err(GroupError::RebalanceInProgress));
                 }

@@ -29,7 +29,7 @@ mod tests;
 mod unique;
 
 pub use outbox::{
-    JobResultAppendReport, JobResultRejectionCause, OutgoingJobResult, RejectedJobResult,
+    JobResultDeliveryReport, JobResultRejectionCause, OutgoingJobResult, RejectedJobResult,
     ResultPartition,
 };
 pub use recent::RecentMessageCache;
@@ -50,7 +50,7 @@ use duramen_model::{Chance, Timestamp};
 use outbox::Outbox;
 use polls::{LongPoll, PendingLongPolls};
 use prost::Message as _;
-use state::ShardMessages;
+use state::QueueShardMessages;
 use std::time::Duration;
 use stored::{
     MessageEventKind, MessageEventRecord, StoredMessage, StoredMessageSummary, StoredState as State,
@@ -65,7 +65,7 @@ const STEP_MESSAGES_MAX: usize = 10_000;
 #[derive(Debug)]
 pub struct QueueShard {
     number: u32,
-    messages: ShardMessages,
+    messages: QueueShardMessages,
     /// The waiting dequeue requests, each with its message limit and lease duration.
     polls: PendingLongPolls<(usize, Duration)>,
     /// The waiting delivery preview requests, each with its message limit and number of workers.
@@ -102,7 +102,7 @@ impl QueueShard {
         own.copy_from_slice(&Chance::new(seed).next_u64().to_be_bytes()[..5]);
         Self {
             number,
-            messages: ShardMessages::default(),
+            messages: QueueShardMessages::default(),
             polls: PendingLongPolls::default(),
             preview_polls: PendingLongPolls::default(),
             sealed_generation: 0,

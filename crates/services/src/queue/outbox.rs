@@ -67,7 +67,7 @@ impl OutgoingJobResult {
 
 /// Reports which of the job results sent to a partition were appended or rejected.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct JobResultAppendReport {
+pub struct JobResultDeliveryReport {
     /// The partition that the results were sent to.
     pub target: ResultPartition,
     /// The messages whose results the partition has stored.
@@ -233,7 +233,11 @@ impl Outbox {
 
     /// Removes the results that `progress` reports as appended or permanently rejected. Begins a new producer epoch if
     /// the target partition no longer accepts the current epoch or its sequence numbers.
-    pub fn advance(&mut self, progress: &JobResultAppendReport, changes: &mut Vec<KeyValueUpdate>) {
+    pub fn advance(
+        &mut self,
+        progress: &JobResultDeliveryReport,
+        changes: &mut Vec<KeyValueUpdate>,
+    ) {
         let appended = progress.appended.iter().filter(|id| self.remove(**id));
         changes.extend(appended.map(|id| removal(*id)));
         let target = progress.target;

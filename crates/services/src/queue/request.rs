@@ -1,7 +1,7 @@
 //! The requests and responses of a queue shard.
 
 use super::stored::{MessageSchedulingFields, StoredMessage};
-use super::{JobResultAppendReport, OutgoingJobResult, PurgeOrRedriveCursor, ResultPartition};
+use super::{JobResultDeliveryReport, OutgoingJobResult, PurgeOrRedriveCursor, ResultPartition};
 use bytes::Bytes;
 use duramen_api::queue::{
     BulkQueueAction, Delivery, EnqueueOutcome, LeaseMessagesRequest, ListDelayedOrLeasedRequest,
@@ -39,7 +39,7 @@ pub enum QueueShardRequest {
     Targets,
     /// Reports which job results a partition has appended or rejected. The response is
     /// [`QueueShardResponse::Outgoing`].
-    Appended(JobResultAppendReport),
+    Appended(JobResultDeliveryReport),
     /// Returns the next messages of a queue without leasing them. The response is [`QueueShardResponse::Peeked`].
     Peek(String, usize),
     /// Performs one step of a purge, which deletes messages, or of a redrive, which returns dead letters to their

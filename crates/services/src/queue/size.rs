@@ -7,9 +7,9 @@ const DELIVERY_BYTES: usize = 64;
 /// The size of a delivered message, rounded up and encoded in one byte with three bits of mantissa and five of
 /// exponent.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct OneByteMessageSize(u8);
+pub(super) struct ApproximateMessageSize(u8);
 
-impl OneByteMessageSize {
+impl ApproximateMessageSize {
     /// Returns the size in a response of a message whose stored record is `stored_bytes` long.
     pub fn of(stored_bytes: usize) -> Self {
         let bytes = stored_bytes + DELIVERY_BYTES;
@@ -33,7 +33,7 @@ mod tests {
         fn a_size_is_rounded_up_by_an_eighth_at_most(bits in 0..30usize, low: u32) {
             let stored = low as usize % (1 << bits);
             let exact = stored + DELIVERY_BYTES;
-            let rounded = OneByteMessageSize::of(stored).bytes();
+            let rounded = ApproximateMessageSize::of(stored).bytes();
             assert!((exact..=exact + exact / 8).contains(&rounded), "{exact} {rounded}");
         }
     }

@@ -6,7 +6,7 @@
 
 use super::failures::DeliveryFailures;
 use super::lane::{FairnessKeyRoundRobin, FairnessKeySubqueue, ReadyMessageHeapEntry};
-use super::size::OneByteMessageSize;
+use super::size::ApproximateMessageSize;
 use super::stored::{MessageSchedulingFields, StoredDeliveryFailure, StoredState as State};
 use super::unique::DeduplicationKeyIndex;
 use duramen_api::queue::{
@@ -49,7 +49,7 @@ pub(super) struct Message {
     /// The maximum number of attempts, or 0 for no limit.
     attempts_max: u16,
     pub state: State,
-    size: OneByteMessageSize,
+    size: ApproximateMessageSize,
 }
 
 impl Message {
@@ -100,7 +100,7 @@ struct Queue {
 /// All messages of a queue shard. A message is identified by its slab index, which is valid only until the message is
 /// removed.
 #[derive(Debug, Default)]
-pub(super) struct ShardMessages {
+pub(super) struct QueueShardMessages {
     messages: Slab<Message>,
     by_id: HashTable<u32>,
     hasher: RandomState,
@@ -113,7 +113,7 @@ pub(super) struct ShardMessages {
     pub failures: DeliveryFailures,
 }
 
-impl ShardMessages {
+impl QueueShardMessages {
     pub fn len(&self) -> usize {
         self.messages.len()
     }
@@ -152,7 +152,7 @@ impl ShardMessages {
             attempts: number(head.attempts),
             attempts_max: number(head.attempts_max),
             state,
-            size: OneByteMessageSize::of(stored_bytes),
+            size: ApproximateMessageSize::of(stored_bytes),
         }) as u32;
         let messages = &self.messages;
         let hasher = &self.hasher;
@@ -195,7 +195,7 @@ impl ShardMessages {
         *attempts = if counts { attempts.saturating_add(1) } else { attempts.saturating_sub(1) };
     }
 
-    /// Records why a delivery failed. Must be called before [`ShardMessages::requeue_or_dead_letter`]. A dead letter
+    /// Records why a delivery failed. Must be called before [`QueueShardMessages::requeue_or_dead_letter`]. A dead letter
     /// keeps its failure, unless a worker of the dead-letter queue reports another error.
     pub fn fail(&mut self, at: u32, failure: StoredDeliveryFailure) {
         let message = self.get(at);
@@ -280,7 +280,7 @@ impl ShardMessages {
         leased
     }
 
-    /// Returns the messages that [`ShardMessages::lease`] would take, without advancing the lanes' round-robin order.
+    /// Returns the messages that [`QueueShardMessages::lease`] would take, without advancing the lanes' round-robin order.
     pub fn peek(&mut self, queue: &str, limit: usize, now: i64) -> Vec<u32> {
         let Some(queue) = self.by_name.get(queue) else { return Vec::new() };
         let mut turns = self.queues[*queue as usize].round_robin.iter();
@@ -492,7 +492,7 @@ impl ShardMessages {
         }
     }
 
-    /// Undoes [`ShardMessages::add_to_indexes`]. The subqueue of the message's fairness key is kept, even if empty.
+    /// Undoes [`QueueShardMessages::add_to_indexes`]. The subqueue of the message's fairness key is kept, even if empty.
     fn remove_from_indexes(&mut self, at: u32) {
         let message = &self.messages[at as usize];
         if let Some(due) = message.due() {

@@ -28,7 +28,7 @@ impl ChildPhase {
 }
 
 #[derive(Debug)]
-pub(super) struct ChildRecord {
+pub(super) struct SupervisedChildState {
     pub(super) restart: Restart,
     backoff: Backoff,
     pub(super) generation: u64,
@@ -47,7 +47,7 @@ pub(super) struct ChildRecord {
     backoff_count: u32,
 }
 
-impl ChildRecord {
+impl SupervisedChildState {
     pub(super) fn new(restart: Restart, backoff: Backoff, generation: u64) -> Self {
         Self {
             restart,

@@ -2,7 +2,7 @@
 //! such as how many are active. Checking every child at every event would take quadratic time.
 
 use super::InheritedSupervisorState;
-use super::child::{ChildPhase, ChildRecord};
+use super::child::{ChildPhase, SupervisedChildState};
 use super::decision::{ChangedChildren, ChildId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use std::time::Duration;
 pub(super) struct ChildTable {
     /// The state of each child. Boxing saves memory, because a B-tree node reserves room for eleven values, and most
     /// supervisors have only two or three children.
-    records: BTreeMap<ChildId, Box<ChildRecord>>,
+    records: BTreeMap<ChildId, Box<SupervisedChildState>>,
     totals: Option<Box<ChildStateCounts>>,
 }
 
@@ -45,7 +45,7 @@ struct ChildStateFlags {
 }
 
 impl ChildStateFlags {
-    fn of(record: &ChildRecord) -> Self {
+    fn of(record: &SupervisedChildState) -> Self {
         let is_idle = record.state == ChildPhase::Idle && record.quarantine.is_none();
         Self {
             is_active: record.state.is_active(),
@@ -81,16 +81,16 @@ impl ChildTable {
         }
     }
 
-    pub fn get(&self, child: ChildId) -> Option<&ChildRecord> {
+    pub fn get(&self, child: ChildId) -> Option<&SupervisedChildState> {
         self.records.get(&child).map(|record| &**record)
     }
 
-    pub fn get_mut(&mut self, child: ChildId) -> Option<&mut ChildRecord> {
+    pub fn get_mut(&mut self, child: ChildId) -> Option<&mut SupervisedChildState> {
         self.touch(child);
         self.records.get_mut(&child).map(|record| &mut **record)
     }
 
-    pub fn insert(&mut self, child: ChildId, record: ChildRecord) {
+    pub fn insert(&mut self, child: ChildId, record: SupervisedChildState) {
         self.touch(child);
         self.records.insert(child, Box::new(record));
     }
@@ -104,7 +104,7 @@ impl ChildTable {
         self.records.keys().copied()
     }
 
-    pub fn all(&self) -> impl Iterator<Item = &ChildRecord> {
+    pub fn all(&self) -> impl Iterator<Item = &SupervisedChildState> {
         self.records.values().map(|record| &**record)
     }
 
@@ -112,7 +112,7 @@ impl ChildTable {
     pub fn all_mut(
         &mut self,
         first: ChildId,
-    ) -> impl DoubleEndedIterator<Item = (ChildId, &mut ChildRecord)> {
+    ) -> impl DoubleEndedIterator<Item = (ChildId, &mut SupervisedChildState)> {
         self.touch_all();
         self.records.range_mut(first..).map(|(child, record)| (*child, &mut **record))
     }

@@ -25,7 +25,7 @@ pub(super) enum AfterStopAction {
 /// A restart of several children together. The child `first` and all later children are stopped, and are started again
 /// after the time `until`.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) struct GroupRestart {
+pub(super) struct PendingChildrenRestart {
     pub first: ChildId,
     pub until: Duration,
 }

@@ -21,10 +21,10 @@ mod tests;
 
 use super::spec::{Backoff, Exhausted, Order, Restart, Strategy, SupervisorSpec};
 use super::{ExitReason, Intensity};
-use child::{ChildPhase, ChildRecord};
+use child::{ChildPhase, SupervisedChildState};
 use children::ChildTable;
 pub use decision::{ChangedChildren, ChildId, SupervisorDecision, VisibleChildState};
-use goal::{AfterStopAction, GroupRestart, SupervisorTargetState};
+use goal::{AfterStopAction, PendingChildrenRestart, SupervisorTargetState};
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -37,7 +37,7 @@ pub struct SupervisorPolicy {
     exhausted: Exhausted,
     children: ChildTable,
     goal: SupervisorTargetState,
-    group: Option<GroupRestart>,
+    group: Option<PendingChildrenRestart>,
     quarantine: Option<String>,
     crashes: VecDeque<Duration>,
     has_reported_up: bool,
@@ -49,7 +49,7 @@ pub struct SupervisorPolicy {
 struct InheritedSupervisorState {
     goal: std::mem::Discriminant<SupervisorTargetState>,
     is_stopping_for_good: bool,
-    group: Option<GroupRestart>,
+    group: Option<PendingChildrenRestart>,
     is_quarantined: bool,
 }
 
@@ -82,7 +82,7 @@ impl SupervisorPolicy {
         generation: u64,
         now: Duration,
     ) -> Vec<SupervisorDecision> {
-        self.children.insert(child, ChildRecord::new(restart, backoff, generation));
+        self.children.insert(child, SupervisedChildState::new(restart, backoff, generation));
         self.step(now)
     }
 
@@ -391,10 +391,10 @@ impl SupervisorPolicy {
     }
 
     fn drain_from(&mut self, first: ChildId, until: Duration) {
-        let known = self.group.unwrap_or(GroupRestart { first, until });
+        let known = self.group.unwrap_or(PendingChildrenRestart { first, until });
         let first = first.min(known.first);
         let until = until.max(known.until);
-        self.group = Some(GroupRestart { first, until });
+        self.group = Some(PendingChildrenRestart { first, until });
     }
 
     fn first_to_restart(&self, child: ChildId) -> ChildId {

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 /// An event that the test applies to a supervisor with five children.
 #[derive(Debug, Clone)]
-enum ModelEvent {
+enum SupervisorTestEvent {
     ChildStarted(usize),
     ChildExited(usize, u8),
     AdvanceTime(u64),
@@ -20,17 +20,17 @@ enum ModelEvent {
     Start,
 }
 
-fn event_sequences() -> impl Gen<Value = Vec<ModelEvent>> {
+fn event_sequences() -> impl Gen<Value = Vec<SupervisorTestEvent>> {
     let child_index = 0..5usize;
     let event = prop_oneof![
-        8 => child_index.clone().prop_map(ModelEvent::ChildStarted),
-        6 => (child_index.clone(), 0..4u8).prop_map(|(child, how)| ModelEvent::ChildExited(child, how)),
-        6 => (0..4_000u64).prop_map(ModelEvent::AdvanceTime),
-        1 => child_index.clone().prop_map(ModelEvent::Restart),
-        1 => child_index.clone().prop_map(ModelEvent::Quarantine),
-        2 => child_index.prop_map(ModelEvent::Release),
-        1 => Just(ModelEvent::Stop),
-        1 => Just(ModelEvent::Start),
+        8 => child_index.clone().prop_map(SupervisorTestEvent::ChildStarted),
+        6 => (child_index.clone(), 0..4u8).prop_map(|(child, how)| SupervisorTestEvent::ChildExited(child, how)),
+        6 => (0..4_000u64).prop_map(SupervisorTestEvent::AdvanceTime),
+        1 => child_index.clone().prop_map(SupervisorTestEvent::Restart),
+        1 => child_index.clone().prop_map(SupervisorTestEvent::Quarantine),
+        2 => child_index.prop_map(SupervisorTestEvent::Release),
+        1 => Just(SupervisorTestEvent::Stop),
+        1 => Just(SupervisorTestEvent::Start),
     ];
     prop::collection::vec(event, 0..200)
 }
@@ -120,16 +120,16 @@ impl SupervisorModel {
         assert!(recent <= self.restarts_max as usize, "{recent} restarts in one window");
     }
 
-    fn play(&mut self, event: ModelEvent) {
+    fn play(&mut self, event: SupervisorTestEvent) {
         let now = self.now;
         let id = |index: usize| index as u64 + 1;
         let decisions = match event {
-            ModelEvent::ChildStarted(index) => {
+            SupervisorTestEvent::ChildStarted(index) => {
                 let Some(instance) = self.instances.get_mut(&id(index)) else { return };
                 instance.1 = true;
                 self.policy.started(id(index), instance.0, now)
             }
-            ModelEvent::ChildExited(index, how) => {
+            SupervisorTestEvent::ChildExited(index, how) => {
                 let Some((generation, ..)) = self.instances.remove(&id(index)) else { return };
                 let reason = match how {
                     0 => ExitReason::Normal,
@@ -140,22 +140,24 @@ impl SupervisorModel {
                 all.extend(self.policy.exited(id(index), generation, &reason, 0.3, now));
                 all
             }
-            ModelEvent::AdvanceTime(millis) => {
+            SupervisorTestEvent::AdvanceTime(millis) => {
                 self.now += Duration::from_millis(millis);
                 self.timers.retain(|timer| *timer > self.now);
                 self.policy.wake(self.now)
             }
-            ModelEvent::Restart(index) => self.policy.restart(Some(id(index)), now),
-            ModelEvent::Quarantine(index) => self.policy.quarantine(Some(id(index)), "test", now),
-            ModelEvent::Release(index) => {
+            SupervisorTestEvent::Restart(index) => self.policy.restart(Some(id(index)), now),
+            SupervisorTestEvent::Quarantine(index) => {
+                self.policy.quarantine(Some(id(index)), "test", now)
+            }
+            SupervisorTestEvent::Release(index) => {
                 let released = self.policy.release(Some(id(index)), now);
                 if released.is_some() {
                     self.restart_times.clear();
                 }
                 released.unwrap_or_default()
             }
-            ModelEvent::Stop => self.policy.stop(now),
-            ModelEvent::Start => self.policy.start(now),
+            SupervisorTestEvent::Stop => self.policy.stop(now),
+            SupervisorTestEvent::Start => self.policy.start(now),
         };
         self.carry_out(decisions);
         self.check();
@@ -175,8 +177,10 @@ impl SupervisorModel {
                     let decisions = self.policy.exited(child, generation, &normal, 0.3, self.now);
                     self.carry_out(decisions);
                 }
-                (None, Some(child), _) => self.play(ModelEvent::ChildStarted(child as usize - 1)),
-                (None, None, false) => self.play(ModelEvent::AdvanceTime(5_000)),
+                (None, Some(child), _) => {
+                    self.play(SupervisorTestEvent::ChildStarted(child as usize - 1))
+                }
+                (None, None, false) => self.play(SupervisorTestEvent::AdvanceTime(5_000)),
                 (None, None, true) => return,
             }
         }
@@ -216,7 +220,7 @@ proptest! {
             let decisions = world.policy.add(child, Restart::Permanent, BACKOFF, 0, world.now);
             world.carry_out(decisions);
         }
-        world.play(ModelEvent::Start);
+        world.play(SupervisorTestEvent::Start);
         for played in moves {
             world.play(played);
         }

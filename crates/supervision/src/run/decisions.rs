@@ -52,7 +52,7 @@ impl SupervisionTree {
                 let inbox = &self.shared.inbox;
                 match contain(|| runner.start(id, generation, inbox, &logger)) {
                     Ok(handle) => {
-                        let watch = InstanceWatchdog::new(*hang_after, id);
+                        let watch = ActorWatchdog::new(*hang_after, id);
                         let interval = watch.interval();
                         *instance = Some((handle, watch));
                         let check = TreeTimer::Check { id, generation };
@@ -137,7 +137,8 @@ impl SupervisionTree {
         else {
             return;
         };
-        let snapshot = ProgressSnapshot::take(&handle.progress, handle.state.account.finished());
+        let snapshot =
+            ActorProgressSnapshot::take(&handle.progress, handle.state.account.finished());
         let interval = watch.interval();
         match watch.check(snapshot, now) {
             WatchdogDecision::Wait => {}

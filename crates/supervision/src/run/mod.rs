@@ -15,7 +15,7 @@ use super::shard::Shard;
 use super::slot::UntypedActorSlot;
 use super::tree::{SharedTreeState, TreePhase};
 use super::watchdog::{
-    CONTROL_HEARTBEAT_INTERVAL, ControlThreadWatchdog, InstanceWatchdog, ProgressSnapshot,
+    ActorProgressSnapshot, ActorWatchdog, CONTROL_HEARTBEAT_INTERVAL, ControlThreadWatchdog,
     WatchdogDecision,
 };
 use super::{
@@ -24,7 +24,7 @@ use super::{
 };
 use duramen_model::{Chance, Timestamp};
 use duramen_observe::PastExit;
-use nodes::TreeNodeMap;
+use nodes::SupervisionNodesById;
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap, HashMap, VecDeque};
 use std::sync::Arc;
@@ -117,7 +117,7 @@ enum TreeNodeKind {
         runner: Box<dyn ChildRunner>,
         hang_after: Duration,
         shutdown_grace: Duration,
-        instance: Option<(ActorInstanceHandle, InstanceWatchdog)>,
+        instance: Option<(ActorInstanceHandle, ActorWatchdog)>,
         /// The generation of the latest instance of this actor that is known to have exited.
         last_exited_generation: u64,
     },
@@ -142,7 +142,7 @@ const ALL_CHILDREN: ChildId = 0;
 pub(super) struct SupervisionTree {
     shared: Arc<SharedTreeState>,
     inbox: mpsc::UnboundedReceiver<TreeInboxMessage>,
-    nodes: TreeNodeMap,
+    nodes: SupervisionNodesById,
     root: u64,
     timers: BinaryHeap<Reverse<(Duration, TreeTimer)>>,
     rng: Chance,
@@ -195,7 +195,7 @@ impl SupervisionTree {
             rng: Chance::new(shared.environment.seed),
             shared,
             inbox,
-            nodes: TreeNodeMap::default(),
+            nodes: SupervisionNodesById::default(),
             root: 0,
             timers: BinaryHeap::new(),
             generation_floor: 0,

@@ -6,9 +6,9 @@ use std::collections::HashMap;
 use std::ops::Index;
 
 #[derive(Default)]
-pub(super) struct TreeNodeMap(HashMap<u64, Box<TreeNode>>);
+pub(super) struct SupervisionNodesById(HashMap<u64, Box<TreeNode>>);
 
-impl TreeNodeMap {
+impl SupervisionNodesById {
     pub fn get(&self, id: u64) -> Option<&TreeNode> {
         self.0.get(&id).map(|node| &**node)
     }
@@ -34,7 +34,7 @@ impl TreeNodeMap {
     }
 }
 
-impl Index<u64> for TreeNodeMap {
+impl Index<u64> for SupervisionNodesById {
     type Output = TreeNode;
 
     fn index(&self, id: u64) -> &TreeNode {

@@ -4,7 +4,7 @@
 mod conditions;
 
 use super::messages::{Precondition, ProposalBody, Propose};
-use super::traces::{AppendSpan, ProposalTracer, QueuedProposalSpan};
+use super::traces::{AppendTraceSpan, ProposalTracer, QueuedProposalSpan};
 use super::{RaftPlan, TopicAppendSettings};
 use crate::log::batch::{BatchBuilder, BatchFacts, ProducerBatch, ValidBatches};
 use crate::log::{EntryPayload, Placed};
@@ -83,7 +83,7 @@ impl PendingProposal {
 pub(crate) struct InFlightProposal {
     reply: AckSender,
     pub receipt: Receipt,
-    pub span: Option<AppendSpan>,
+    pub span: Option<AppendTraceSpan>,
     /// The offset of the proposal's first record, relative to the start of the entry.
     offset_delta: u32,
     records: u32,

@@ -20,13 +20,13 @@ pub struct DnsRecordFile {
     branches: HashSet<Name>,
     /// The zones for which the file is authoritative: names with a SOA record, and the parents of wildcards.
     zones: HashSet<Name>,
-    warnings: Vec<RecordFileError>,
+    warnings: Vec<DnsRecordFileError>,
 }
 
 /// A problem with a line of the record file.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {cause}")]
-pub struct RecordFileError {
+pub struct DnsRecordFileError {
     /// The line number, starting at 1.
     pub line: usize,
     /// A description of the problem and of the expected input.
@@ -38,12 +38,12 @@ impl DnsRecordFile {
     ///
     /// # Errors
     /// Returns an error if a line is invalid.
-    pub fn parse(text: &str) -> Result<Self, RecordFileError> {
+    pub fn parse(text: &str) -> Result<Self, DnsRecordFileError> {
         let mut records = Self::default();
         let mut servers = Vec::new();
         let mut reader = parse::RecordFileParser::default();
         for (line, entry) in parse::entries(text)? {
-            let at_line = |cause| RecordFileError { line, cause };
+            let at_line = |cause| DnsRecordFileError { line, cause };
             let read = reader.read(&entry).map_err(at_line)?;
             records.warnings.extend(reader.warnings.drain(..).map(at_line));
             let Some((name, record)) = read else { continue };
@@ -59,7 +59,7 @@ impl DnsRecordFile {
                     "{name} has an NS record and no SOA record, and names cannot be delegated to \
                      other servers: add its SOA record, or remove the line"
                 );
-                Err(RecordFileError { line, cause })
+                Err(DnsRecordFileError { line, cause })
             }
         }
     }
@@ -81,7 +81,7 @@ impl DnsRecordFile {
 
     /// Returns warnings about lines that were accepted but are probably mistakes. They do not prevent a node from
     /// starting.
-    pub fn warnings(&self) -> &[RecordFileError] {
+    pub fn warnings(&self) -> &[DnsRecordFileError] {
         &self.warnings
     }
 

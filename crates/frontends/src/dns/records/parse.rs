@@ -1,7 +1,7 @@
 //! Reads the lines of the record file: `NAME [TTL] [IN] TYPE VALUE` as in zone files (RFC 1035, section 5),
 //! `NAME [TTL] ADDRESS` and `NAME BLOCK`.
 
-use super::{RecordFileError, TTL};
+use super::{DnsRecordFileError, TTL};
 use duramen_model::{escape, lines_of};
 use hickory_proto::ProtoError;
 use hickory_proto::rr::{Name, RData, Record, RecordType};
@@ -30,7 +30,7 @@ const TTL_MAX: u32 = i32::MAX.unsigned_abs();
 ///
 /// Comments are removed. A comment starts at any unquoted `;`, or at an unquoted `#` that begins a word. An entry can
 /// span several lines inside parentheses, provided that the `(` begins a word.
-pub fn entries(text: &str) -> Result<Vec<(usize, String)>, RecordFileError> {
+pub fn entries(text: &str) -> Result<Vec<(usize, String)>, DnsRecordFileError> {
     let mut entries = Vec::new();
     let mut entry = String::new();
     let mut first = 1;
@@ -63,7 +63,7 @@ pub fn entries(text: &str) -> Result<Vec<(usize, String)>, RecordFileError> {
         }
     }
     if is_open {
-        return Err(RecordFileError { line: first, cause: "a ( is not closed".into() });
+        return Err(DnsRecordFileError { line: first, cause: "a ( is not closed".into() });
     }
     Ok(entries)
 }

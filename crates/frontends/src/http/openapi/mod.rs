@@ -61,7 +61,7 @@ mod tests {
         for (schema, fields) in [
             ("Append", fields_of::<records::AppendRequestBody>()),
             ("NewRecord", fields_of::<json::JsonInputRecord>()),
-            ("Header", fields_of::<json::JsonHeader>()),
+            ("Header", fields_of::<json::JsonRecordHeader>()),
             ("NewNamespace", fields_of::<namespaces::NewNamespace>()),
             ("Resize", fields_of::<namespaces::ResizeRequestBody>()),
             ("WhichNamespace", fields_of::<namespaces::NamespaceSelector>()),

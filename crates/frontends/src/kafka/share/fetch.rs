@@ -13,9 +13,9 @@
 //! Any node accepts acknowledgements, because the group's coordinator keeps the locks, not the partition's leader.
 
 use super::fetch_partition::{AckAndAcquireSummary, ShareFetchPartition, read_rejection};
-use super::read::{ResponseSizeBudget, ShareReadResult};
+use super::read::{ResponseSizeBudget, ShareFetchReadResult};
 use super::request::{ShareFetchLimits, ShareFetchOrAckRequest, TopicIdPartition};
-use super::response::{self, ShareResponseHeader};
+use super::response::{self, ShareResponseTopLevelFields};
 use super::sessions::{CLOSING_EPOCH, OPENING_EPOCH, ValidatedShareRequest};
 use super::stored;
 use crate::kafka::errors::{Code, KafkaError, denial_error_code, read_error_code};
@@ -112,7 +112,7 @@ pub async fn handle_share_request(
     }
     let throttle = if is_fetch { session.shares.quota_pause() } else { Duration::ZERO };
     let throttle_ms = throttle.min(THROTTLE_MAX).as_millis() as i32;
-    let head = ShareResponseHeader { is_fetch, throttle_ms, outcome, lock, redirects };
+    let head = ShareResponseTopLevelFields { is_fetch, throttle_ms, outcome, lock, redirects };
     Ok(Some(response::write(&request, &head, parts)))
 }
 
@@ -520,7 +520,7 @@ impl KafkaSession {
             let mut all = Vec::with_capacity(all_locked.len());
             for (leader, locked) in &all_locked {
                 all.push(
-                    ShareReadResult::read(&leader.replica, locked, isolation, &mut room).await,
+                    ShareFetchReadResult::read(&leader.replica, locked, isolation, &mut room).await,
                 );
             }
             all

@@ -1,7 +1,7 @@
 //! The state of one partition in a `ShareFetch` or `ShareAcknowledge`: what remains to be sent to the coordinator, and
 //! the response.
 
-use super::read::ShareReadResult;
+use super::read::ShareFetchReadResult;
 use super::request::TopicIdPartition;
 use crate::kafka::errors::{Code, KafkaError, read_error_code};
 use crate::kafka::redirect::CurrentLeader;
@@ -53,7 +53,7 @@ impl ShareFetchPartition {
     /// Records the result of a read, to be reported in the next request to the share coordinator.
     pub fn note_read(
         &mut self,
-        found: &mut ShareReadResult,
+        found: &mut ShareFetchReadResult,
         locked: &[AcquiredRecordRange],
         may_take_rest: bool,
     ) {
@@ -82,7 +82,7 @@ impl ShareFetchPartition {
     /// expired meanwhile, because their delivery count has already been incremented.
     pub fn deliver(
         &mut self,
-        found: ShareReadResult,
+        found: ShareFetchReadResult,
         locked: &[AcquiredRecordRange],
         later: Option<&PartitionAcquireOutcome>,
     ) {

@@ -24,7 +24,7 @@ pub struct ResponseSizeBudget {
 
 /// The result of reading the records that a share fetch has locked in one partition.
 #[derive(Debug, Default)]
-pub struct ShareReadResult {
+pub struct ShareFetchReadResult {
     /// The complete record batches that were read, each with its offset range.
     pub batches: Vec<(ShareOffsetRange, Bytes)>,
     pub holes: Vec<ShareOffsetRange>,
@@ -37,7 +37,7 @@ pub struct ShareReadResult {
     next: u64,
 }
 
-impl ShareReadResult {
+impl ShareFetchReadResult {
     /// Reads the locked records that are on the disk or in the cache. The read does not wait for the object store,
     /// because the locks could expire in the meantime.
     pub async fn read(

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 /// The fields of a `ShareFetch` or `ShareAcknowledge` response that do not belong to a single partition.
 #[derive(Debug)]
-pub struct ShareResponseHeader {
+pub struct ShareResponseTopLevelFields {
     pub is_fetch: bool,
     pub throttle_ms: i32,
     pub outcome: Result<(), KafkaError>,
@@ -28,7 +28,7 @@ fn write_outcome(writer: &mut KafkaFieldWriter, outcome: &Result<(), KafkaError>
 
 pub fn write(
     request: &KafkaRequest,
-    head: &ShareResponseHeader,
+    head: &ShareResponseTopLevelFields,
     mut parts: Vec<ShareFetchPartition>,
 ) -> ResponseFrame {
     parts.sort_by_key(|part| part.topic_partition);

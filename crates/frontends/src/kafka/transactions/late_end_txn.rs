@@ -42,12 +42,12 @@ impl StaleEndTxnDetector {
 /// arrive together. The time therefore stays unconfirmed until the node sends a response with no further request
 /// waiting to be read.
 #[derive(Debug, Default)]
-pub struct ApiVersionsRespondedAt {
+pub struct ApiVersionsResponseTimestamp {
     unconfirmed: Option<Duration>,
     confirmed: Option<Duration>,
 }
 
-impl ApiVersionsRespondedAt {
+impl ApiVersionsResponseTimestamp {
     pub fn record_response(&mut self, now: Duration) {
         self.unconfirmed = Some(now);
     }

@@ -10,7 +10,7 @@ mod offset_commit;
 
 pub use admin::{describe_transactions, list_transactions, write_markers};
 pub use batches::transactional_producer;
-pub use late_end_txn::{ApiVersionsRespondedAt, StaleEndTxnDetector};
+pub use late_end_txn::{ApiVersionsResponseTimestamp, StaleEndTxnDetector};
 pub use offset_commit::commit_offsets;
 
 use super::errors::{Code, OK, topic_error_code};

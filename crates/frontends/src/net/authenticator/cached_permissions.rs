@@ -1,7 +1,7 @@
 //! Caches permission checks, so that each of the many requests on a stream can be authorized cheaply.
 
 use super::{Authenticator, CallerAuthorizer, RequiredAccess};
-use duramen_metadata::access::{AUDIT_TOPIC, Action, DecisionCache, Denied, truncate_object};
+use duramen_metadata::access::{AUDIT_TOPIC, Action, AuthorizationCache, Denied, truncate_object};
 use duramen_model::Caller;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use tokio::sync::watch;
 #[derive(Debug)]
 pub struct CachedPermissions {
     auth: CallerAuthorizer,
-    cache: Option<(DecisionCache, watch::Receiver<u64>)>,
+    cache: Option<(AuthorizationCache, watch::Receiver<u64>)>,
     /// Whether the call claims that another node forwarded it. The claim is unverified, and any client can make it.
     is_forwarded: bool,
 }
@@ -21,7 +21,7 @@ impl CallerAuthorizer {
     /// behalf it is made.
     pub fn cached_permissions(&self, is_forwarded: bool) -> CachedPermissions {
         let cache = self.authenticator.as_ref().map(|authenticator| {
-            (DecisionCache::new(authenticator.gate.clone()), authenticator.gate.watch())
+            (AuthorizationCache::new(authenticator.gate.clone()), authenticator.gate.watch())
         });
         CachedPermissions { auth: self.clone(), cache, is_forwarded }
     }

@@ -3,7 +3,7 @@
 use super::*;
 
 /// The TLS files of the cluster node `n1`, with an old and a new CA. One client certificate is revoked.
-struct RotationFixture {
+struct CaRotationFixture {
     dir: tempfile::TempDir,
     old: Authority,
     old_ca: String,
@@ -26,7 +26,7 @@ fn is_revoked(tls: &Tls, issued: &Issued) -> bool {
     tls.now().lets_in(&chain(issued), NOW).is_err_and(|error| error.contains("is revoked"))
 }
 
-impl RotationFixture {
+impl CaRotationFixture {
     fn new() -> Self {
         let (old, old_ca) = Authority::new("old", NOW, 30).unwrap();
         let (new, new_ca) = Authority::new("new", NOW, 30).unwrap();
@@ -65,7 +65,7 @@ impl RotationFixture {
 
 #[test]
 fn a_new_ca_needs_no_list_and_old_revocations_stay() {
-    let fixture = RotationFixture::new();
+    let fixture = CaRotationFixture::new();
     let tls = fixture.start();
     let ada = fixture.new.issue(&client("ada"), NOW, 30).unwrap();
     fixture.trust_both();
@@ -84,7 +84,7 @@ fn a_new_ca_needs_no_list_and_old_revocations_stay() {
 
 #[test]
 fn overwriting_one_list_with_that_of_another_ca_undoes_no_revocation_even_after_a_restart() {
-    let fixture = RotationFixture::new();
+    let fixture = CaRotationFixture::new();
     fixture.trust_both();
     let tls = fixture.start();
     fixture.write("saved", &tls.now().crl_pem());
@@ -98,7 +98,7 @@ fn overwriting_one_list_with_that_of_another_ca_undoes_no_revocation_even_after_
 
 #[test]
 fn a_restart_with_an_older_list_undoes_no_revocation() {
-    let fixture = RotationFixture::new();
+    let fixture = CaRotationFixture::new();
     let older = fixture.start().now().crl_pem();
     let ada = fixture.old.issue(&client("ada"), NOW, 30).unwrap();
     let file = Path::new("any.pem");
@@ -112,7 +112,7 @@ fn a_restart_with_an_older_list_undoes_no_revocation() {
 
 #[test]
 fn a_node_keeps_its_certificate_if_others_would_reject_the_new_one() {
-    let fixture = RotationFixture::new();
+    let fixture = CaRotationFixture::new();
     let tls = fixture.start();
     let first = tls.now();
     let hosts = vec!["localhost".parse().unwrap()];
@@ -136,7 +136,7 @@ fn a_node_keeps_its_certificate_if_others_would_reject_the_new_one() {
 
 #[test]
 fn a_node_keeps_the_ca_of_its_own_certificate() {
-    let fixture = RotationFixture::new();
+    let fixture = CaRotationFixture::new();
     let tls = fixture.start();
     let first = tls.now();
     fixture.write("ca.pem", &fixture.new_ca);
@@ -146,7 +146,7 @@ fn a_node_keeps_the_ca_of_its_own_certificate() {
 
 #[test]
 fn new_cas_and_revocations_apply_while_the_certificate_is_unusable() {
-    let fixture = RotationFixture::new();
+    let fixture = CaRotationFixture::new();
     let tls = fixture.start();
     let ada = fixture.new.issue(&client("ada"), NOW, 30).unwrap();
     fixture.write("node.pem", "half a fi");
@@ -162,7 +162,7 @@ fn new_cas_and_revocations_apply_while_the_certificate_is_unusable() {
 
 #[test]
 fn a_list_that_revokes_the_node_itself_is_applied() {
-    let fixture = RotationFixture::new();
+    let fixture = CaRotationFixture::new();
     let own = fixture.old.issue(&node("n1"), NOW, 30).unwrap();
     fixture.install(&own);
     let tls = fixture.start();

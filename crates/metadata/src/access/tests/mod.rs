@@ -272,7 +272,7 @@ fn fields_of_casbins_files_may_be_quoted_with_commas_and_quotes_in_them() {
 #[test]
 fn a_change_of_the_policies_invalidates_cached_decisions() {
     let gate = gate("p, alice, log, produce");
-    let mut cache = DecisionCache::new(gate.clone());
+    let mut cache = AuthorizationCache::new(gate.clone());
     let alice = caller("alice");
     assert!(cache.check(&alice, Action::Produce, "log").is_ok());
     let before = gate.generation();
@@ -295,9 +295,9 @@ fn a_change_of_the_policies_invalidates_cached_decisions() {
 #[test]
 fn the_decision_cache_stores_only_possible_names() {
     let gate = Gate::default();
-    let mut cache = DecisionCache::new(gate);
+    let mut cache = AuthorizationCache::new(gate);
     let kept =
-        |cache: &DecisionCache| cache.granted.iter().map(|given| given.2.len()).sum::<usize>();
+        |cache: &AuthorizationCache| cache.granted.iter().map(|given| given.2.len()).sum::<usize>();
     let long = "x".repeat(250);
     for _ in 0..20 {
         assert!(

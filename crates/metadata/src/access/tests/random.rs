@@ -87,7 +87,7 @@ proptest! {
             ..Policies::default()
         });
         let casbin = (!policy.rules.is_empty()).then(|| casbin_of(&policy));
-        let mut cache = DecisionCache::new(gate.clone());
+        let mut cache = AuthorizationCache::new(gate.clone());
         for user in ["a", "b", "d"] {
             for action in [Action::Produce, Action::Consume, Action::Admin, Action::Peer] {
                 for object in ["*", "t", "t1", "u"] {

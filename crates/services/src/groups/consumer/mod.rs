@@ -27,7 +27,7 @@ mod topic_list;
 
 pub use pattern::compile_pattern;
 pub use stored::reencode_member;
-pub use topic_list::{ClusterTopicsSnapshot, TopicSnapshotEntry};
+pub use topic_list::{AssignableTopic, ClusterTopicsSnapshot};
 
 use super::step::GroupEventInputsAndEffects;
 use super::stored::member_key;

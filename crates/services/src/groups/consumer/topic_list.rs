@@ -12,7 +12,7 @@ pub(super) type TopicListFingerprint = (u32, usize, u64);
 
 /// A topic in a [`ClusterTopicsSnapshot`].
 #[derive(Debug)]
-pub struct TopicSnapshotEntry {
+pub struct AssignableTopic {
     pub id: TopicId,
     pub name: TopicName,
     pub partitions: u32,
@@ -26,7 +26,7 @@ pub struct TopicSnapshotEntry {
 pub struct ClusterTopicsSnapshot {
     source: Weak<Catalogue>,
     pub(super) fingerprint: TopicListFingerprint,
-    by_id: BTreeMap<TopicId, TopicSnapshotEntry>,
+    by_id: BTreeMap<TopicId, AssignableTopic>,
     by_name: BTreeMap<TopicName, TopicId>,
 }
 
@@ -37,7 +37,7 @@ impl ClusterTopicsSnapshot {
         if self.source.as_ptr() == Arc::as_ptr(catalogue) {
             return None;
         }
-        let topics = catalogue.topics.iter().map(|(name, topic)| TopicSnapshotEntry {
+        let topics = catalogue.topics.iter().map(|(name, topic)| AssignableTopic {
             id: topic.id,
             name: name.clone(),
             // List a topic that is being restored right away, but without partitions. Subscriptions examine only topic
@@ -52,7 +52,7 @@ impl ClusterTopicsSnapshot {
     /// Creates a snapshot of `topics`. `newest` is the id of the most recently created topic, which may have been
     /// deleted since.
     #[must_use]
-    pub fn new(newest: u32, topics: Vec<TopicSnapshotEntry>) -> Self {
+    pub fn new(newest: u32, topics: Vec<AssignableTopic>) -> Self {
         let mut list = Self { fingerprint: (newest, topics.len(), 0), ..Self::default() };
         for topic in topics {
             list.fingerprint.2 += u64::from(topic.partitions);
@@ -66,7 +66,7 @@ impl ClusterTopicsSnapshot {
         self.fingerprint.0
     }
 
-    pub(crate) fn get(&self, id: TopicId) -> Option<&TopicSnapshotEntry> {
+    pub(crate) fn get(&self, id: TopicId) -> Option<&AssignableTopic> {
         self.by_id.get(&id)
     }
 
@@ -80,7 +80,7 @@ impl ClusterTopicsSnapshot {
     }
 
     /// Returns the topics that were created after the topic with the id `number`.
-    pub(super) fn after(&self, number: u32) -> impl Iterator<Item = &TopicSnapshotEntry> {
+    pub(super) fn after(&self, number: u32) -> impl Iterator<Item = &AssignableTopic> {
         let later = self.by_id.range((Bound::Excluded(TopicId(number)), Bound::Unbounded));
         later.map(|(_, topic)| topic)
     }

@@ -1,9 +1,8 @@
 //! A test harness: a coordinator with its log, a manual clock, and clients that remember their requests.
 
 use crate::groups::{
-    ClusterTopicsSnapshot, GroupCoordinatorOptions, GroupCoordinatorRequest,
+    AssignableTopic, ClusterTopicsSnapshot, GroupCoordinatorOptions, GroupCoordinatorRequest,
     GroupCoordinatorResponse, GroupCoordinatorState, TopicLookup, TopicMetadataVersion,
-    TopicSnapshotEntry,
 };
 use crate::state_machine::{
     KeyValueUpdate, MonotonicAndWallTime, PendingRequestId, Service, StateChangesAndResponses,
@@ -76,7 +75,7 @@ impl TopicLookup for Mutex<FakeTopicLookup> {
 
     fn list(&self, _: &ClusterTopicsSnapshot) -> Option<ClusterTopicsSnapshot> {
         let FakeTopicLookup { numbers, newest, partitions, .. } = &*self.lock();
-        let topics = numbers.iter().map(|(name, id)| TopicSnapshotEntry {
+        let topics = numbers.iter().map(|(name, id)| AssignableTopic {
             id: *id,
             name: name.clone(),
             partitions: partitions.get(id).copied().unwrap_or(4),

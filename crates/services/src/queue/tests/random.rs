@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 #[derive(Debug, Clone)]
-struct ModelMessage {
+struct ExpectedMessageState {
     queue: &'static str,
     key: &'static str,
     priority: i32,
@@ -30,7 +30,7 @@ const SLACK: Duration = Duration::from_millis(2);
 struct QueueScenario {
     world: QueueShardHarness,
     chance: Chance,
-    known: BTreeMap<MessageId, ModelMessage>,
+    known: BTreeMap<MessageId, ExpectedMessageState>,
     done: BTreeSet<MessageId>,
     waiting: BTreeMap<PendingRequestId, &'static str>,
 }
@@ -51,7 +51,14 @@ impl QueueScenario {
             let lifetime = self.pick(&[None, None, Some(seconds(20))]);
             let expires = lifetime.map(|lifetime| self.world.now + lifetime);
             let from = self.world.now + delay;
-            added.push(ModelMessage { queue, key, priority, from, expires, is_leased: false });
+            added.push(ExpectedMessageState {
+                queue,
+                key,
+                priority,
+                from,
+                expires,
+                is_leased: false,
+            });
             let message = NewMessage {
                 priority,
                 delay,
@@ -88,7 +95,7 @@ impl QueueScenario {
         }
         for id in ids {
             let taken = self.known[id].clone();
-            let is_better = |other: &&ModelMessage| {
+            let is_better = |other: &&ExpectedMessageState| {
                 let is_ready = !other.is_leased && other.from + SLACK <= now;
                 let is_alive = other.expires.is_none_or(|expires| now + SLACK < expires);
                 let is_same = (other.queue, other.key) == (taken.queue, taken.key);

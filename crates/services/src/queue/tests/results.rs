@@ -2,7 +2,7 @@
 
 use super::world::*;
 use crate::queue::{
-    JobResultAppendReport, JobResultRejectionCause, OutgoingJobResult, QueueShardRequest,
+    JobResultDeliveryReport, JobResultRejectionCause, OutgoingJobResult, QueueShardRequest,
     QueueShardResponse, RejectedJobResult, ResultPartition,
 };
 use duramen_api::queue::*;
@@ -49,10 +49,10 @@ fn with_results(count: usize, bytes: usize) -> (QueueShardHarness, Vec<MessageId
 
 fn advance(
     world: &mut QueueShardHarness,
-    progress: JobResultAppendReport,
+    progress: JobResultDeliveryReport,
 ) -> Vec<OutgoingJobResult> {
     match world
-        .ask(QueueShardRequest::Appended(JobResultAppendReport { target: TARGET, ..progress }))
+        .ask(QueueShardRequest::Appended(JobResultDeliveryReport { target: TARGET, ..progress }))
     {
         QueueShardResponse::Outgoing(next) => next,
         other => panic!("{other:?}"),
@@ -66,7 +66,11 @@ fn appended(
     let appended = results.iter().map(|one| one.id.xid).collect();
     advance(
         world,
-        JobResultAppendReport { appended, is_upgraded: true, ..JobResultAppendReport::default() },
+        JobResultDeliveryReport {
+            appended,
+            is_upgraded: true,
+            ..JobResultDeliveryReport::default()
+        },
     )
 }
 
@@ -79,10 +83,10 @@ fn refused(
     let refused = Some(RejectedJobResult { id: result.id.xid, epoch: result.epoch, cause });
     advance(
         world,
-        JobResultAppendReport {
+        JobResultDeliveryReport {
             rejected: refused,
             is_upgraded,
-            ..JobResultAppendReport::default()
+            ..JobResultDeliveryReport::default()
         },
     )
 }

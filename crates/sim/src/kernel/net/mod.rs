@@ -7,7 +7,7 @@ mod readiness;
 mod stream;
 
 pub(super) use calls::serve;
-pub use delay::{InjectedTcpDelayGuard, TcpDelayDirection};
+pub use delay::{InjectedTcpDelayGuard, RequestOrResponse};
 pub(super) use readiness::poll;
 
 use super::threads::ThreadId;
