@@ -2,8 +2,8 @@
 //! consumers that hold a stream without reading. It also maintains the node's ballast file, which reserves disk space
 //! that is released when the disk fills up.
 //!
-//! The actor sends one *round* of reminders per interval. A checkpoint costs several disk syncs, so each round includes
-//! only a few of the logs that have grown just a little. The number of syncs then depends on the bytes written, not on
+//! The actor sends one *round* of reminders per interval. A checkpoint costs several disk syncs, so logs that have
+//! grown only a little take turns, a few in each round. The number of syncs then depends on the bytes written, not on
 //! the number of partitions. The reminders of a round are spread over the interval, because many simultaneous
 //! checkpoints would delay the syncs of client appends.
 

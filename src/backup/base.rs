@@ -1,5 +1,5 @@
-//! Finds the base of an incremental backup: the cluster's newest backup, and the files that a failed backup has
-//! uploaded since then.
+//! Finds the base of an incremental backup: the cluster's newest backup, and the files that a later backup uploaded
+//! before it failed.
 
 use super::check::check_file_sizes;
 use super::layout::{manifest_key, open};

@@ -2,8 +2,8 @@
 //! interrupted deletion therefore leaves only unused files, which the next deletion removes.
 //!
 //! An object store's listing may be incomplete, which would make needed files look unused. Two checks therefore precede
-//! the removal of any file. Each unlisted backup that the index or an unused file names is looked up by its key, and
-//! the listings must include probe objects that were written just before.
+//! the removal of any file. First, if the index or an unused file refers to a backup that is not listed, that backup is
+//! looked up by its key. Second, the listings must include probe objects that were written just before.
 
 use super::check::BackupDataFileListing;
 use super::error::interrupted;

@@ -1,6 +1,6 @@
 //! Leases protect a running backup from concurrent deletions. A lease is an object that names the running backup and
-//! the earlier backups whose files it reuses. Their files are not deleted until the lease expires. This scheme needs
-//! neither locks nor conditional writes from the object store.
+//! the earlier backups whose files it reuses. The files of all these backups are not deleted until the lease expires.
+//! This scheme needs neither locks nor conditional writes from the object store.
 
 use super::BackupError;
 use super::error::failed;

@@ -1,5 +1,5 @@
-//! The writer's work while it is idle: it preallocates blocks by writing zeros past the end of the data, so that small
-//! appends change no file metadata, and prepares a spare data file for the next segment.
+//! Preallocates disk blocks while the log's writer is idle. The writer fills the space past the end of the data with
+//! zeros, so that small appends change no file metadata. It also prepares a spare data file for the next segment.
 
 use super::commit_log::{Log, write_failed};
 use super::error::{LogError, is_full};

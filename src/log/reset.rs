@@ -6,8 +6,8 @@
 //! 3. Create the first new segment.
 //! 4. Write a checkpoint that marks the reset as finished.
 //!
-//! Step 1 is the commit point. After an earlier crash, recovery finds the old log unchanged. After a later crash,
-//! recovery finishes the reset.
+//! Step 1 is the commit point. If the node crashes before that step, recovery finds the old log unchanged. If it
+//! crashes after that step, recovery finishes the reset.
 
 use super::checkpoint::{Checkpoint, DurableLogPosition};
 use super::commit_log::{Log, sync_failed, write_failed};

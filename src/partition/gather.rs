@@ -2,8 +2,8 @@
 //! counts and returns a verdict.
 //!
 //! While a flush is in flight, proposals accumulate by themselves. Before a *small* flush it pays to wait briefly for
-//! the other producers that had requests outstanding recently. This halves the number of flushes; with 64 producers it
-//! was the only measure that raised throughput. A lone producer never waits, and neither do bulk writes.
+//! the other producers that had requests outstanding recently. Waiting halves the number of flushes. With 64 producers,
+//! it was the only optimisation that raised throughput. A lone producer never waits, and neither do bulk writes.
 
 use std::time::Duration;
 

@@ -4,7 +4,8 @@
 //! Ordering rules, which the tests check:
 //!
 //! - A vote and the entries of a step are durable before any message that depends on them is sent.
-//! - An entry is persisted, committed, applied and acknowledged, in that order. Commit moves only inside `persisted`.
+//! - An entry is persisted, committed, applied and acknowledged, in that order. The commit index advances only inside
+//!   `persisted`.
 //! - The library's `advance` and `advance_append` are never called, because they would count entries as persisted
 //!   too early.
 //! - The library is polled again after each `persisted`, because only then does it report what is committed.
@@ -396,14 +397,14 @@ impl PartitionRaft {
         }
     }
 
-    /// Tells the state machine that the writes of step `number` and of all earlier steps are durable. A step's writes
-    /// are its hard state, its snapshot install and its entries.
+    /// Tells the state machine that the writes of step `number` and of all earlier steps are durable. A step is one
+    /// `Ready` batch of the Raft library. Its writes are the hard state, a snapshot install and the entries.
     pub fn persisted(&mut self, number: u64) {
         self.outbox.persisted(number);
         self.report();
     }
 
-    /// Tells the Raft library which steps have become durable.
+    /// Tells the Raft library which of its `Ready` batches, called steps here, have become durable.
     pub(super) fn report(&mut self) {
         let number = self.outbox.durable();
         if number <= self.last_reported_step || number < self.last_replace_step {

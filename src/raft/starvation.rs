@@ -2,7 +2,7 @@
 //! peers are silent or it is late in reading their messages. A follower therefore waits one more election timeout
 //! before it gives up on its leader, and a leader waits equally long before it steps down.
 //!
-//! Safety does not depend on this, because no read relies on a lease.
+//! The longer wait does not affect Raft's safety, because no read relies on a leader lease.
 
 use super::partition::PartitionRaft;
 use duramen_model::ReplicaId;

@@ -2,10 +2,10 @@
 //! *suspects* that the leader has failed. To fail over faster, the suspecting replicas then start elections early, one
 //! after the other in a fixed order.
 //!
-//! Safety does not depend on this. A wrong suspicion does not disturb a live leader, because candidates request
-//! pre-votes first, and a replica that still hears the leader grants none. If two replicas start an election at once,
-//! the one that is later in the order supports the earlier one. Otherwise they would split the votes, and would have to
-//! wait for a full election timeout.
+//! Early elections do not affect Raft's safety. A wrong suspicion does not disturb a live leader, because candidates
+//! request pre-votes first, and a replica that still hears the leader grants none. If two replicas start an election at
+//! once, the one that is later in the order supports the earlier one. Otherwise they would split the votes, and would
+//! have to wait for a full election timeout.
 
 use super::effects::Role;
 use super::partition::PartitionRaft;

@@ -1,6 +1,6 @@
-//! The replicas of this node, and how they follow the catalogue. A replica is recorded in `replicas.json` before
-//! anything is written to its log. After a restart, the recorded replicas start before the node has heard from other
-//! nodes.
+//! Starts, stops and configures this node's replicas to match the catalogue. A replica is recorded in `replicas.json`
+//! before anything is written to its log. After a restart, the recorded replicas start before the node has heard from
+//! other nodes.
 //!
 //! Start with `partition.rs`, which adds one replica to the supervision tree. `reconcile.rs` is the task that follows
 //! the catalogue, and `topics.rs` shows all topics to the front ends.

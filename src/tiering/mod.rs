@@ -2,9 +2,9 @@
 //!
 //! Start with `state.rs`, which holds a replica's knowledge of its objects. It is a pure state machine, and a part of
 //! [`crate::history`]. A replica works on the store in *sync cycles* (also called turns), each a short sequence of
-//! requests: `plan.rs` decides when a cycle is due, and `sync_cycle.rs` which requests it needs. [`crate::actors::tiering`]
-//! makes those requests. `object.rs` and `listing.rs` interpret the names in the store. Readers enter through
-//! `read.rs`, and share `cache.rs`.
+//! requests: `plan.rs` decides when a cycle is due, and `sync_cycle.rs` decides which requests it needs.
+//! [`crate::actors::tiering`] makes those requests. `object.rs` and `listing.rs` interpret the names in the store.
+//! Readers enter through `read.rs`, and share `cache.rs`.
 
 mod cache;
 pub(crate) mod explain;

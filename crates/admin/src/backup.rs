@@ -1,5 +1,5 @@
-//! The traits through which the gRPC services have a node take part in a backup, or restore topics into its running
-//! cluster.
+//! The node's backup and restore interfaces. The gRPC services call these traits to back up the node's data, and to
+//! restore topics into the running cluster.
 
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::refusal::Refusal;

@@ -3,8 +3,9 @@
 //!
 //! A node's catalogue can be out of date, so the node may not know that a topic was deleted and recreated under the
 //! same name. Confirming a partition's leadership is not enough to detect this. If the deleted topic had one replica,
-//! that replica still forms a majority of its Raft group. Such responses therefore need a [`FreshlyResolvedTopic`], which can
-//! only be obtained after the controller has confirmed that the catalogue is up to date.
+//! that replica still forms a majority of its Raft group. A response that must not be stale therefore needs a
+//! [`FreshlyResolvedTopic`], which can only be obtained after the controller has confirmed that the catalogue is up to
+//! date.
 
 use super::confirm::{catch_up_if_unknown, is_confirmed};
 use super::keys::KeyValueTopicMetadata;

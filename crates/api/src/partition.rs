@@ -1,6 +1,7 @@
 //! The interface between front ends and a partition: the requests that a protocol can make, and their responses.
 //!
-//! Front ends call [`PartitionApi`] on a [`Partition`], and know neither actors, mailboxes nor files.
+//! Front ends call [`PartitionApi`] on a [`Partition`], which hides the partition's actors, mailboxes and files from
+//! them.
 
 use super::append::{AppendError, AppendRequest};
 use super::current_topic::{FreshlyResolvedTopic, TopicWithReadConsistency};

@@ -1,5 +1,6 @@
-//! The cached responses for one URL. There can be several, one for each combination of site address (`PublicSiteAddress`) and
-//! request headers that `Vary` names. Together they form one cache entry, so a purge removes all of them.
+//! The cached responses for one URL. There can be several, one for each combination of site address
+//! (`PublicSiteAddress`) and the request headers listed in `Vary`. Together they form one cache entry, so a purge
+//! removes all of them.
 
 use super::stored::{CacheRequest, CachedResponse};
 use std::cmp::Reverse;

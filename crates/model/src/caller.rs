@@ -6,12 +6,13 @@ use std::sync::Arc;
 /// The way in which a caller authenticated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum Proof {
-    /// The caller is not authenticated. It used neither TLS nor a token.
+    /// The caller is not authenticated. It presented no client certificate, token or password, although its connection
+    /// may use TLS.
     #[default]
     None,
     /// The caller presented a certificate from the CA that this node trusts.
     Certificate,
-    /// The caller presented a token that this node trusts.
+    /// The caller presented a token that this node trusts, or a user's correct password.
     Token,
 }
 

@@ -1,5 +1,5 @@
-//! Injectable clocks. The wall clock is for record timestamps and retention, and the monotonic clock is for every
-//! decision about waiting.
+//! Injectable clocks. The wall clock is for record timestamps and retention, and the monotonic clock is for all
+//! timeouts and delays.
 
 use std::fmt;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};

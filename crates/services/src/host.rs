@@ -1,8 +1,8 @@
 //! Runs a service on one partition. Every replica applies the log; the leader also serves requests.
 //!
 //! The leader works in rounds: it handles all queued requests, stores their changes with one append, and responds when
-//! that is committed. Each request therefore sees the changes of earlier ones, and no response reveals a change that
-//! could still be lost. A round without changes sends its responses once a majority has confirmed the leader.
+//! that append is committed. Each request therefore sees the changes of earlier ones, and no response reveals a change
+//! that could still be lost. A round without changes sends its responses once a majority has confirmed the leader.
 //!
 //! Requests, and rounds that store something, appear as messages in the flight recorder of the actor that runs the
 //! service, so that `duramen tap` shows them.

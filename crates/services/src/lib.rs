@@ -1,5 +1,6 @@
-//! Replicated services: state machines whose input is the committed records of a partition. Start with `state_machine`, which
-//! defines the `Service` trait, and `host`, which runs a service. Each other module is one service.
+//! Replicated services: state machines whose input is the committed records of a partition. Start with `state_machine`,
+//! which defines the `Service` trait, and `host`, which runs a service. Each of the other modules implements one
+//! service.
 //!
 //! This crate is internal to duramen. Its types are stable only where the `duramen` crate's public API exposes them.
 

@@ -1,9 +1,9 @@
 //! Prevents threads that are left over from before an actor's restart from writing to the disk.
 //!
 //! A hung thread cannot be killed, and may resume its work at any time. Every call that modifies the disk is therefore
-//! made while holding a [`FencedDiskWriteGuard`], and a restarted writer first [advances](Fence::advance) the fence. From then
-//! on, older generations are rejected permanently, and the new generation gets its token only once no older guard is
-//! held.
+//! made while holding a [`FencedDiskWriteGuard`], and a restarted writer first [advances](Fence::advance) the fence.
+//! From then on, older generations are rejected permanently, and the new generation gets its token only after all older
+//! guards have been released.
 
 use parking_lot::{Condvar, Mutex};
 use std::sync::Arc;

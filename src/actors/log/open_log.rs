@@ -249,8 +249,8 @@ impl OpenLog {
             LogJob::Wait(_) => self.worker.reports.to_raft(WaitOver),
             LogJob::Sync => self.sync_segment()?,
             LogJob::AwaitSpace { needed_bytes } => {
-                // Wait for more space than the rejected append needed, or the next append would find the disk full
-                // again.
+                // Wait for at least as much space as the rejected append needed, or the next append would find the disk
+                // full again.
                 let free_bytes = match self.plan.shared.priority {
                     Priority::Freeing => needed_bytes + RESERVE_RESUME_BYTES,
                     _ => self.plan.options.reserve_free_bytes + needed_bytes.max(RESUME_BYTES),

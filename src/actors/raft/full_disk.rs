@@ -1,6 +1,6 @@
-//! The behaviour of a replica whose disk is full. It leaves leadership to replicas with free space. But if all are
-//! full, one of them must lead: retention removes only what is known to be committed, and only a leader accepts
-//! `DeleteRecords`.
+//! The behaviour of a replica whose disk is full. It leaves leadership to replicas with free space. If the disks of all
+//! replicas are full, one of them must still lead so that space can be freed. Retention removes only what is known to
+//! be committed, and only a leader accepts `DeleteRecords`.
 
 use super::RaftActor;
 use crate::log::batch;

@@ -1,5 +1,5 @@
-//! The cold files in a snapshot. They hold the records before the log's start, so a follower may accept a snapshot
-//! only when it has copied them.
+//! Handles the cold files that a Raft snapshot lists. These immutable files hold the records before the log's start, so
+//! a follower may accept a snapshot only when it has copied them.
 
 use super::RaftActor;
 use crate::history::runner::HistoryEvent;

@@ -1,8 +1,8 @@
 //! Adds the schemas of restored topics to the cluster's registry.
 //!
 //! Records refer to their schema by id, and in another cluster the same id may refer to a different schema. A dry run
-//! shows which of the backup's ids are missing from the cluster or assigned to other schemas. Only if there are such
-//! ids are the backup's records scanned to see whether they use any of them.
+//! shows which of the backup's ids are missing from the cluster or assigned to other schemas. If there are such ids,
+//! the restore scans the backup's records to see whether any record uses one.
 
 use super::calls::TargetNodeConnection;
 use super::records::visit_records;

@@ -67,7 +67,8 @@ fn escaped(letter: char) -> char {
     }
 }
 
-/// Returns the options in `MODULE required NAME="VALUE" …;`, or `None` if the entry has another form.
+/// Returns the options of a JAAS entry, `MODULE required NAME="VALUE" …;`, or `None` if an option is malformed. Parsing
+/// is lenient: the module name and the flag are not checked, and the final semicolon is optional.
 pub(crate) fn jaas_options(entry: &str) -> Option<Properties> {
     let (_module, rest) = jaas_word(skip_comments(entry), &[';']);
     let (_flag, rest) = jaas_word(skip_comments(rest), &[';']);

@@ -1,8 +1,8 @@
 //! The actor that raises alerts.
 //!
-//! At every interval, it samples all replicas and passes the active alerts to each [`AlertReaction`]. Less often, it also
-//! collects *symptoms*, the problems that `cluster health` and `explain node` report. It reads only state that
-//! partitions publish, so it keeps working while a shard thread or a disk hangs.
+//! At every interval, the actor samples all replicas and passes the active alerts to each [`AlertReaction`]. Less
+//! often, it also collects *symptoms*, the problems that `cluster health` and `explain node` report. It reads only
+//! state that partitions publish, so it keeps working while a shard thread or a disk hangs.
 
 mod reactions;
 

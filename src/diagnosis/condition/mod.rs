@@ -1,4 +1,5 @@
-//! The task that measures this node's [`NodeSelfReportedHealth`], and notifies the replicas when any node's condition changes.
+//! The task that measures this node's [`NodeSelfReportedHealth`], and notifies the replicas when any node's reported
+//! health changes.
 //!
 //! The task reads only in-memory state, so it keeps working while the disk or a shard thread hangs.
 

@@ -1,8 +1,8 @@
 //! Carries out what [`crate::history`] decides about a replica's old records.
 //!
 //! Start with [`log_actor`], where the log actor runs the state machine. It calls two other actors ([`calls`]):
-//! [`crate::actors::compactor`] executes compaction runs ([`compaction_run`]), and [`crate::actors::tiering`] makes the requests
-//! to the store.
+//! [`crate::actors::compactor`] executes compaction runs ([`compaction_run`]), and [`crate::actors::tiering`] makes the
+//! requests to the object store.
 //!
 //! Compaction and the copying of a leader's cold files ([`copy`]) write only new files, which are not in the replica's
 //! list of cold files yet. That list is changed only by log jobs ([`list`]), so its changes are ordered with the log's

@@ -1,5 +1,5 @@
-//! The context in which compaction runs and copies of cold files write to a replica's directory. It is valid until the
-//! log actor stops.
+//! The context that a task needs to write to a replica's directory, when it compacts records or copies cold files. The
+//! context is valid until the log actor stops.
 
 use super::{HistoryEvent, PublishedRecordLifecycleState, RecordLifecycleContext};
 use crate::actors::log::plan::{LogActivityGuard, LogPlan};

@@ -1,5 +1,6 @@
 //! Metrics, lag histories and alerts for the consumer groups that this node coordinates. They are collected
-//! periodically, because that takes requests to coordinators and other nodes. These requests wake no idle Raft group.
+//! periodically rather than on demand, because collecting them takes requests to coordinators and other nodes. These
+//! requests wake no idle Raft group.
 
 use crate::hosting::groups::stuck_group::{LastGroupActivity, StuckGroupAlert};
 use arc_swap::ArcSwap;

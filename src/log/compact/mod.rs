@@ -1,9 +1,9 @@
 //! Compaction moves the records of sealed segments into [`super::cold`] files, and drops the records that are no longer
 //! needed. The code is synchronous, works on a disk, and takes the time as an argument.
 //!
-//! [`Backlog`] decides whether a compaction run is due. A run, called a [`CompactionRun`], works in steps. Each step writes at
-//! most one new cold file, and returns a new list of cold files for the caller to apply. The new file is unused until
-//! then, so a crash at any point leaves a valid list.
+//! [`Backlog`] decides whether a compaction run is due. A [`CompactionRun`] works in steps. Each step writes at most
+//! one new cold file, and returns a new list of cold files for the caller to apply. The new file is unused until then,
+//! so a crash at any point leaves a valid list.
 //!
 //! Invariants:
 //! - Files are rewritten oldest first, so a tombstone outlives the values that it deletes.

@@ -1,7 +1,7 @@
-//! A disk that retries for a while when too many files are open.
+//! A `Disk` wrapper that retries an operation for a while if it fails because too many files are open.
 //!
 //! A running log opens a file for each vote, checkpoint and new segment. A shortage of file descriptors usually clears
-//! within moments, as connections close. An error here would take a healthy log out of service.
+//! within moments, as connections close. Returning the error at once would take a healthy log out of service.
 
 use super::{Disk, DiskFile};
 use crate::log::error::is_out_of_files;

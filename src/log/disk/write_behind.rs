@@ -1,7 +1,8 @@
 //! Decides when to start the write-back of a file. Does no I/O.
 //!
 //! A sync that finds megabytes in the page cache keeps the device busy, and the syncs of clients' appends wait behind
-//! it. So each file is written back in small steps while it grows. That makes nothing durable.
+//! it. So each file is written back in small steps while it grows. Write-back does not make the data durable, so a sync
+//! is still needed.
 
 use std::ops::Range;
 

@@ -1,10 +1,10 @@
 //! Idempotent producers, as in KIP-98. Remembers the last batches of each producer, to
 //! recognise a batch that is sent again, and to reject one that is out of order.
 //!
-//! Only [`save`], [`save_ahead`] and [`load`] do I/O. The table is a function of the committed log: replicas that apply
-//! the same entries hold equal tables, except for when they forget finished transactions. Therefore only committed
-//! entries may be applied to a table that is saved or sent. A leader checks new batches against a copy, to which it
-//! also applies the entries in flight.
+//! Only [`save`], [`save_ahead`] and [`load`] do I/O. The producer table is a function of the committed log. Replicas
+//! that apply the same entries hold equal tables, although they may forget finished transactions at different times.
+//! Therefore only committed entries may be applied to a table that is saved or sent. A leader checks new batches
+//! against a copy, to which it also applies the entries in flight.
 
 mod aborted;
 mod codec;

@@ -1,8 +1,9 @@
-//! Checks the files of a running log for damage, in steps, from the device and not from the page cache.
+//! Checks the files of a running log for damage. A check proceeds in steps, and reads from the device rather than from
+//! the page cache.
 //!
-//! [`ReplicaFileSet`] lists a replica's files, and opens a [`FileCheck`] for one of them. The caller sets the pace. A file that
-//! the log has removed or truncated during the check is never reported as damaged. Readers report their errors to
-//! [`SuspectFiles`], as hints about which files to check.
+//! [`ReplicaFileSet`] lists a replica's files, and opens a [`FileCheck`] for one of them. The caller decides when each
+//! step runs. A file that the log has removed or truncated during the check is never reported as damaged. Readers
+//! report their errors to [`SuspectFiles`], as hints about which files to check.
 
 mod cold;
 mod segment;

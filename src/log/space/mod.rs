@@ -1,5 +1,5 @@
-//! Tracks a file system's free space. All writers of a node share one account, so that together they leave the
-//! configured reserve free. A log that is opened outside a node has its own.
+//! Tracks a file system's free space. All writers of a node share one tracker, so that together they leave the
+//! configured reserve free. A log that is opened outside a node has its own tracker.
 //!
 //! The reserve is kept so that a node with a full disk can still make the writes that free space. A write's
 //! [`Priority`] determines how much of the reserve it may use.

@@ -1,6 +1,6 @@
 //! The schema registry: Confluent's HTTP API, served on both the HTTP and the gRPC port. Start with `serve`. Any node
-//! forwards a request to the registry's leader, where a `RegistryRequestHandler` executes it against a snapshot, on a
-//! thread that serves no connections.
+//! forwards a request to the registry's leader, where a `RegistryRequestHandler` executes it against a snapshot of the
+//! registry, on a thread that serves no connections.
 
 mod config;
 mod decode;

@@ -394,7 +394,7 @@ pub struct QueueStatus {
     pub leased: usize,
     /// The number of worker requests that are waiting for a message.
     pub waiting_workers: usize,
-    /// The time for which the next message to be delivered has been ready.
+    /// How long the message at the head of the queue has been ready for delivery.
     pub ready_for: Option<Duration>,
     /// The time until the next message becomes ready because its delay or lease expires.
     pub next_in: Option<Duration>,

@@ -1,4 +1,4 @@
-//! Chooses a node that can serve requests from the addresses that the caller gave.
+//! Searches the caller's list of addresses for a node that can serve requests.
 //!
 //! The nodes are probed with read-only requests before the caller's own request is sent. A request that changes
 //! something therefore goes to only one node, and failing over from an unhealthy node never sends it twice.

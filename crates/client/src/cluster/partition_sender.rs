@@ -1,5 +1,6 @@
 //! The producer's task for one partition. It sends the partition's batches over a stream to the leader, and opens a new
-//! stream to the next leader when that stream ends. [`InFlightWindow`] tracks the batches' state; this module does the I/O.
+//! stream to the next leader when that stream ends. [`InFlightWindow`] tracks the batches' state, and this module does
+//! the I/O.
 
 use super::producer::{Delivered, ProducerOptions, QuotaListener};
 use super::window::InFlightWindow;

@@ -2,7 +2,7 @@
 //! numbers, so that the server stores each batch once, however often it is sent.
 //!
 //! Invariants: responses arrive in the order in which the batches were sent. A sequence number is reused for another
-//! batch only once it is certain that the first one was never stored.
+//! batch only once it is certain that the batch which had that number was never stored.
 
 use super::stamp::{sequence_after, stamp_producer};
 use crate::Refusal;

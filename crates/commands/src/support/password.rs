@@ -1,5 +1,5 @@
-//! Reads passwords from a terminal, a file or standard input. They are never taken from an argument, which other users
-//! can see.
+//! Reads passwords from a terminal, a file or standard input. They are never taken from a command-line argument,
+//! because other users of the machine can see a process's arguments.
 
 use crate::{Failure, FailureClass};
 use duramen_model::escape::one_line;

@@ -1,5 +1,5 @@
-//! Creates and revokes certificates. No file is ever overwritten
-//! except revocation lists; keys are readable by their owner only.
+//! Creates and revokes certificates. Revocation lists are the only files that are ever overwritten. Private keys are
+//! readable only by their owner.
 
 use super::{ClientArgs, Failure, FailureClass, InitArgs, NodeArgs, RevokeArgs};
 use crate::support::stdout;

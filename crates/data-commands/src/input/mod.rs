@@ -1,5 +1,5 @@
 //! Parses the files that `duramen produce --input` accepts: CSV, JSON Lines, and exported records. This module does no
-//! I/O. Start reading at `InputFileReader`, which passes records to a `InputRecordSink`.
+//! I/O. Start reading at `InputFileReader`, which passes records to an `InputRecordSink`.
 //!
 //! The input arrives in pieces, and the result does not depend on where they are split. Memory use is bounded by one
 //! line or row, plus the first lines of a CSV file. Anything ambiguous results in a note or an error. The module is

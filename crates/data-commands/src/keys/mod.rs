@@ -1,6 +1,6 @@
 //! `duramen get`, `put` and `delete`: read and write records by key.
 //!
-//! `get` implements the read, and `write` the other two commands.
+//! The module `get` implements `duramen get`, and the module `write` implements `put` and `delete`.
 
 pub mod get;
 mod schema_hint;

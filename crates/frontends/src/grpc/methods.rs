@@ -1,5 +1,5 @@
 //! The methods of the gRPC port, with their metric labels and required permissions. A test checks that the permission
-//! table lists every method, because any authenticated client could call a missing one.
+//! table lists every method, because any authenticated client could call a method that the table omits.
 
 use crate::net::authenticator::RequiredAccess;
 use duramen_metadata::access::Action;

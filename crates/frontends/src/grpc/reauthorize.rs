@@ -1,6 +1,6 @@
-//! Checks the permission of a single-message call again once its message has fully arrived. The client may send it
-//! slowly, and the permission may be revoked in the meantime. Topic permissions are checked by the call's handler,
-//! which has the decoded message.
+//! Checks the permission of a single-message call again once its message has fully arrived. The client may send the
+//! message slowly, and the permission may be revoked in the meantime. Topic permissions are checked by the call's
+//! handler, which has the decoded message.
 
 use crate::net::authenticator::{CallerAuthorizer, RequiredAccess};
 use crate::refusal::Refusal;

@@ -1,5 +1,5 @@
-//! Lets `Metadata` wait for the first leaders of new partitions. Kafka chooses them when it creates a topic, so its
-//! clients do not expect `LEADER_NOT_AVAILABLE` from a topic that another client has just created.
+//! Lets `Metadata` wait for the first leaders of new partitions. Kafka chooses the leaders when it creates a topic, so
+//! its clients do not expect `LEADER_NOT_AVAILABLE` from a topic that another client has just created.
 
 use super::session::KafkaSession;
 use duramen_api::topics::TopicView;

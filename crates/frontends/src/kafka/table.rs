@@ -1,5 +1,6 @@
-//! The requests that the node serves. A new one needs a handler, a row here, and its fields in `shape/requests.rs`.
-//! `ApiVersions` lists the rows. The handlers of the rows with `admin::dispatch_admin` are in `duramen-admin`.
+//! The table of the Kafka requests that the node serves. A new request type needs a handler, a row here, and its fields
+//! in `shape/requests.rs`. `ApiVersions` lists the rows. The handlers of the rows with `admin::dispatch_admin` are in
+//! `duramen-admin`.
 
 use super::fields::FatalRequestError;
 use super::frame::{KafkaRequest, ResponseFrame};

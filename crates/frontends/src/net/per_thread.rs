@@ -1,5 +1,6 @@
-//! Gives each thread its own copy of state that holds tasks or connections to other nodes. Those run on the thread that
-//! started them, so if they were shared, one hung thread would block all other threads, including its replacement.
+//! Gives each thread its own copy of state that holds tasks or connections to other nodes. Tasks and connections run on
+//! the thread that started them, so if they were shared, one hung thread would block all other threads, including its
+//! replacement.
 
 use parking_lot::Mutex;
 use std::sync::{Arc, Weak};

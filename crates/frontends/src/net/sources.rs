@@ -2,7 +2,8 @@
 //!
 //! Each source address has a separate limit for each of a few user names or tokens, and one limit that all further
 //! names share. A client with an outdated password therefore slows down only itself. The number of tracked addresses is
-//! bounded, but an attacker cannot reset the limit of an address with many failures by filling the table from others.
+//! bounded, but an attacker cannot reset the limit of an address with many failures by filling the table with other
+//! addresses.
 
 use duramen_guards::{TokenBucket, TokenBucketOptions};
 use std::collections::HashMap;

@@ -1,7 +1,7 @@
-//! The connection pool for calls to other nodes. A node has one [`PeerConnectionPool`], which authenticates each call by TLS or
-//! the nodes' shared secret, applies keep-alive and a timeout, and replaces failed connections. A node limits the
-//! number of calls per connection, and forwarded dequeues are long polls, so the pool opens as many connections as the
-//! open calls need.
+//! The connection pool for calls to other nodes. A node has one [`PeerConnectionPool`], which authenticates each call
+//! by TLS or the nodes' shared secret, applies keep-alive and a timeout, and replaces failed connections. The receiving
+//! node limits the number of calls per connection, and forwarded dequeues are long polls, so the pool opens as many
+//! connections as the open calls need.
 
 use crate::net::per_thread::PerThread;
 use crate::refusal::Refusal;

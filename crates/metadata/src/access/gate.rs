@@ -34,7 +34,8 @@ pub enum PolicyState {
     Unknown(String),
 }
 
-/// The policies in force on a node. A request is allowed only if all of them permit it.
+/// The policies in force on a node. The subjects in `admins` bypass them. Any other caller's request is allowed only if
+/// all the policies permit it.
 #[derive(Debug, Default)]
 pub struct Policies {
     /// The cluster-wide access policy, which is stored in the catalogue.

@@ -250,7 +250,7 @@ mod tests {
         }
     }
 
-    /// Returns a replay that starts from a snapshot with this protocol and these users.
+    /// Returns a catalogue replayer that starts from a snapshot with this protocol version and these users.
     fn replay(protocol: u32, users: &Users) -> CatalogueLogReplayer {
         let catalogue = Catalogue { cluster_id: "c".into(), protocol, ..Catalogue::default() };
         let users = users.clone();

@@ -1,9 +1,9 @@
 //! The audit log, which records denied requests and administrative actions as hash-chained JSON lines in `audit/` below
 //! the data directory. Start reading at `AuditLog`.
 //!
-//! Lines are written to local files first, because denials must be recorded even while no Raft group has a leader.
-//! They are then copied to a topic ([`AuditLogTailer`]), so that an attacker who controls a node's disk cannot rewrite its
-//! history.
+//! Lines are written to local files first, because denials must be recorded even while no Raft group has a leader. They
+//! are then copied to a topic ([`AuditLogTailer`]), so that an attacker who controls a node's disk cannot rewrite that
+//! node's audit history.
 //!
 //! Identical events within a short time are merged into one line with a count. Each source (a client's name and
 //! address) is rate limited, so that it cannot crowd out the others: its events above the limit are only counted. The

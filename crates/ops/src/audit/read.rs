@@ -1,4 +1,4 @@
-//! Reads an audit log. `read` goes through the whole log and verifies its hash chain, and `AuditLogTailer` follows the log
+//! Reads an audit log. `read` scans the whole log and verifies its hash chain, and `AuditLogTailer` follows the log
 //! while it is being written.
 
 use super::{CURRENT_FILE, FILE_BYTES_MAX, FILES_MAX};

@@ -1,9 +1,9 @@
-//! A disk in memory that fails on demand: it loses or tears unsynced data, flips bits, fills up, stalls. For
-//! tests and benches of everything that is built on [`Disk`]. The same seed always gives the same crash.
+//! An in-memory disk that fails on demand. It can lose or tear unsynced data, flip bits, fill up and stall. It is used
+//! to test and benchmark everything that is built on [`Disk`]. The same seed always gives the same crash.
 //!
 //! The simulation is harsher than most real disks, and never more forgiving. In a torn crash, each unsynced sector and
-//! each unsynced name survives or is lost independently. A failed write is half done. A failed sync discards the data
-//! and lets the next sync succeed, as ext4 does.
+//! each unsynced directory entry survives or is lost independently. A failed write is half done. A failed sync discards
+//! the data and lets the next sync succeed, as ext4 does.
 
 mod fault;
 mod hold;

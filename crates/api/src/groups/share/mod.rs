@@ -1,6 +1,6 @@
-//! Share groups (KIP-932). Their members read the same partitions. Each record is locked for one member at a time,
-//! which accepts, releases or rejects it. The group's coordinator holds the locks, and partition leaders request locks
-//! from it.
+//! Share groups (KIP-932). Their members read the same partitions. Each record is locked for one member at a time, and
+//! that member accepts, releases or rejects the record. The group's coordinator holds the locks, and partition leaders
+//! request locks from it.
 
 mod relayed;
 mod settings;

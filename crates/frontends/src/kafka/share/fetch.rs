@@ -291,8 +291,8 @@ impl KafkaSession {
         ))
     }
 
-    /// Sends each partition's pending acknowledgements and available offsets to the share coordinator. Returns the
-    /// outcome for each partition that had something to send.
+    /// Sends each partition's pending acknowledgements to the share coordinator, along with the offset bounds within
+    /// which the coordinator may lock records. Returns the outcome for each partition that had something to send.
     async fn sync_with_coordinator(
         &self,
         fetch: &mut ShareFetchState<'_>,
