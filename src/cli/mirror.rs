@@ -42,9 +42,9 @@ pub struct MirrorArgs {
     /// Format of log lines: auto, text, json or logfmt [default: auto].
     #[arg(long, value_name = "FORMAT")]
     log_format: Option<String>,
-    /// Use TLS for clients and for the source, with ca.pem, node.pem and node-key.pem from this
-    /// directory. The source expects a client's certificate: set tls.peer_cert_file, or create
-    /// node.pem with `duramen tls node NAME --client`.
+    /// Use TLS for connections from clients and to the source cluster, with ca.pem, node.pem and node-key.pem from this
+    /// directory. The mirror needs a client certificate to connect to the source, so either set tls.peer_cert_file or
+    /// create node.pem with `duramen tls node NAME --client`.
     #[arg(long, value_name = "DIR")]
     tls_dir: Option<String>,
     #[command(flatten)]

@@ -7,7 +7,8 @@ use duramen_store::{Location, Patience, Secret, Store, StoreError, StoreOptions}
 use std::io::IsTerminal;
 use std::path::PathBuf;
 
-/// Keys are never flags, because other users of a machine can read a command line.
+/// Options for accessing a bucket. No flag takes an access key directly, because other users of the machine can read a
+/// command line.
 #[derive(Debug, Default, clap::Args)]
 #[command(about = None, long_about = None)]
 pub struct ObjectStoreFlags {

@@ -58,8 +58,9 @@ struct AclCommonArgs {
 struct AclEntryArgs {
     /// The principal: a client name, role:NAME, or * for every authenticated client.
     subject: String,
-    /// The resource: a topic, a topic prefix (orders-*), or * for everything; or a role (role:NAME). Kafka-style
-    /// resources are also accepted: group:NAME, transaction:ID, topic:NAME (each also as a prefix), or cluster:*.
+    /// The resource that the rule covers, or the role to assign (role:NAME). A resource is a topic, a topic prefix
+    /// (orders-*), or * for everything. Kafka-style resources are also accepted: group:NAME, transaction:ID, topic:NAME
+    /// (each also as a prefix), or cluster:*.
     object: String,
     /// One or more of produce, consume, create, alter, delete, describe, observe, admin and peer, separated by commas;
     /// or *. Kafka's operation names, such as Read and Write, are also accepted.

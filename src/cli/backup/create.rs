@@ -43,8 +43,8 @@ pub(super) struct CreateArgs {
 #[derive(Debug, Args)]
 #[command(about = None, long_about = None)]
 struct KafkaArgs {
-    /// Back up the Kafka cluster with these brokers: committed records with their original offsets, settings, and the
-    /// committed offsets of groups.
+    /// Back up the Kafka cluster at these broker addresses. The backup contains the committed records with their
+    /// original offsets, the topic settings, and the committed offsets of consumer groups.
     #[arg(long, value_name = "HOST:PORT[,HOST:PORT...]", value_delimiter = ',', conflicts_with = "addr", help_heading = KAFKA_HEADING)]
     from_kafka: Vec<String>,
     /// Properties file with TLS and SASL settings, in the format used by Kafka's tools.
@@ -56,7 +56,8 @@ struct KafkaArgs {
     /// Exclude this topic, or with `NAME*` all topics with that prefix; repeatable.
     #[arg(long, value_name = "TOPIC", requires = "from_kafka", help_heading = KAFKA_HEADING)]
     exclude_topic: Vec<String>,
-    /// Fail if an end offset or a group's committed offset changes during the backup, or if a transaction is open.
+    /// Verify that the Kafka cluster is idle, for the last backup of a migration. The backup fails if a transaction is
+    /// open, or if an end offset or a group's committed offset changes while it runs.
     #[arg(long = "final", requires = "from_kafka", conflicts_with = "every", help_heading = KAFKA_HEADING)]
     is_final: bool,
     /// The log.batch_bytes_max setting of the nodes that the backup will be restored to [default: 16MiB].

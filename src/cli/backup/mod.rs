@@ -33,8 +33,8 @@ pub struct BackupArgs {
 
 #[derive(Debug, Subcommand)]
 enum BackupSubcommand {
-    /// Back up a running node or cluster, or Apache Kafka. Incremental: stores only data that is missing from its
-    /// previous backup at the same URL.
+    /// Back up a running node or cluster, or Apache Kafka. Backups are incremental: data that is already in the
+    /// cluster's previous backup at the same URL is not stored again.
     Create(Box<create::CreateArgs>),
     /// List the complete backups, oldest first.
     List {

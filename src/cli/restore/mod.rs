@@ -52,8 +52,8 @@ pub struct RestoreArgs {
     /// The backup to restore, as shown by `duramen backup list` [default: the newest, of any cluster].
     #[arg(long, value_name = "NAME")]
     backup: Option<String>,
-    /// Restore only this topic and the groups' committed offsets for it; repeatable. A new node also gets all users and
-    /// ACLs, but gets a work queue namespace only if the namespace's topic is listed.
+    /// Restore only this topic and the consumer groups' committed offsets for it; repeatable. With --data-dir, all
+    /// users and ACLs are still restored. To restore a work queue namespace, name the topic that stores it.
     #[arg(long, value_name = "TOPIC", value_parser = TopicName::new)]
     topic: Vec<TopicName>,
     /// Disable retention by removing `delete` from each topic's `cleanup` setting. Otherwise, records that exceed the
@@ -76,12 +76,12 @@ pub struct RestoreArgs {
     /// Do not restore the groups' committed offsets (positions), for example for a copy that the groups will not read.
     #[arg(long, help_heading = INTO_CLUSTER_HEADING)]
     no_positions: bool,
-    /// Leave the schema registry unchanged, and restore the records even if their schema ids refer to different schemas
-    /// in it.
+    /// Do not restore schemas. The records are restored even if their schema ids refer to different schemas in the
+    /// running cluster's registry.
     #[arg(long, help_heading = INTO_CLUSTER_HEADING)]
     no_schemas: bool,
-    /// Run as a standby: keep the directory up to date with the newest backup of one cluster. --backup selects that
-    /// cluster.
+    /// Run as a standby: keep the data directory up to date with a cluster's newest backup. If the URL holds backups of
+    /// several clusters, select the cluster by passing one of its backups to --backup.
     #[arg(long, conflicts_with_all = ["into_cluster", "topic", "no_retention"], help_heading = STANDBY_HEADING)]
     follow: bool,
     /// Interval between checks for a newer backup [default: 2s].
@@ -90,8 +90,8 @@ pub struct RestoreArgs {
     /// Serve /metrics, including the standby's lag, at this address.
     #[arg(long, value_name = "IP:PORT", requires = "follow", help_heading = STANDBY_HEADING)]
     metrics_addr: Option<SocketAddr>,
-    /// Stop following backups, so that a node can start on the directory. The URL is optional; if it is given, the
-    /// newest backup is fetched first.
+    /// Turn a standby's directory (see --follow) into a data directory on which a node can start. If a URL is given,
+    /// the newest backup is fetched first.
     #[arg(long, conflicts_with_all = ["into_cluster", "follow", "backup"], help_heading = STANDBY_HEADING)]
     finish: bool,
     #[command(flatten)]

@@ -24,7 +24,7 @@ pub struct RecoverArgs {
     /// The old cluster's store.url, if it has tiered topics. Their objects are copied for the new cluster.
     #[arg(long, value_name = "URL")]
     store: Option<String>,
-    /// Omit the surviving node's records of this partition, if they are damaged; repeatable.
+    /// Leave out the surviving node's records of this partition. Use this if they are damaged; repeatable.
     #[arg(long, value_name = "TOPIC/NUMBER")]
     without: Vec<String>,
     /// Do not ask for confirmation.

@@ -34,8 +34,8 @@ pub struct SegmentArgs {
 
 #[derive(Debug, Subcommand)]
 enum SegmentCommand {
-    /// Print the batches in a log's cold files (compacted or fixed-length records), then the frames in its segments,
-    /// up to the first damaged one.
+    /// Print the contents of a log's files, stopping at the first damage. The batches in cold files (which hold
+    /// compacted or fixed-length records) come first, followed by the frames in segments.
     Dump {
         /// A segment's store file, a cold file, a log directory, or a data directory (to dump its topic `log`).
         #[arg(value_parser = path())]

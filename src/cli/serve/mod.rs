@@ -77,7 +77,8 @@ pub struct ServeArgs {
     /// Accept access tokens signed with the keys in this JSON Web Key Set (JWKS) file.
     #[arg(long, value_name = "FILE")]
     pub(super) token_keys_file: Option<String>,
-    /// A casbin model for access control on this node; needs --acl-policy-file.
+    /// The model file for an additional access policy on this node, in the format of the Casbin authorization library.
+    /// Requires --acl-policy-file.
     #[arg(long, value_name = "FILE")]
     pub(super) acl_model_file: Option<String>,
     /// The casbin policy for --acl-model-file.

@@ -51,13 +51,12 @@ enum AuditCommand {
     },
     /// Check that no line was changed, inserted or removed.
     ///
-    /// Lines removed from the end of the log are only detected if they had already been copied to the topic _audit.
-    /// This command detects them until the node restarts; after that, use --cluster. Someone who can write to the data
-    /// directory could also rewrite the whole log. --cluster with --data-dir detects that for the lines that had been
-    /// copied.
+    /// Two kinds of tampering can only be detected for lines that the node has already copied to the topic _audit. The
+    /// first is removing lines from the end of the log: once the node has restarted, detecting this requires --cluster.
+    /// The second is rewriting the whole log: detecting this requires --cluster with --data-dir.
     Verify {
-        /// Check the copies of all nodes in the topic _audit. With --data-dir, also check that the
-        /// node's own lines match its copies, and that none is missing at the end.
+        /// Check the copies of all nodes' audit logs in the topic _audit. With --data-dir, also check that the node's
+        /// local log matches its copy and has not been truncated.
         #[arg(long)]
         cluster: bool,
         #[command(flatten)]

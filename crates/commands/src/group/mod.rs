@@ -66,8 +66,8 @@ struct GroupDescribeArgs {
 struct GroupResetArgs {
     /// The group; it is created if it does not exist.
     name: String,
-    /// The topic, or one partition as TOPIC:N; can be repeated [default: all for which the group has a committed
-    /// offset].
+    /// The topic to reset, or one partition as TOPIC:N; can be repeated [default: all partitions for which the group
+    /// has a committed offset].
     #[arg(long = "topic", value_name = "TOPIC[:N]", value_parser = parse_topic_partition)]
     places: Vec<(String, Option<u32>)>,
     /// The new committed offset: start, end, an offset, @TIME as in `duramen consume`, or -N or +N to move back or

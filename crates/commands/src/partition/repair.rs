@@ -28,8 +28,8 @@ pub(super) struct PartitionRepairArgs {
     /// Repair all reported damage, in all topics.
     #[arg(long, conflicts_with = "place")]
     all: bool,
-    /// Repair only replicas on this node, given by name or number. With TOPIC/N, the replica is replaced even if no
-    /// damage is known.
+    /// Repair only replicas on this node, given by name or id. If you also name a single partition (TOPIC/N), its
+    /// replica on this node is replaced even if no damage is known.
     #[arg(long)]
     node: Option<String>,
     /// Timeout: stop waiting when no repair has made progress for this long. The repairs continue in the cluster.

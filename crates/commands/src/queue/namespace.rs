@@ -21,14 +21,15 @@ enum NamespaceCommand {
     Create {
         /// The name of the namespace.
         name: String,
-        /// Initial number of shards, which is also the minimum.
+        /// Initial number of queue shards. The namespace cannot later be resized to fewer.
         #[arg(long, value_name = "NUMBER", default_value_t = 1)]
         #[arg(value_parser = clap::value_parser!(u32).range(1..))]
         shards: u32,
         #[command(flatten)]
         common: ClusterCommonArgs,
     },
-    /// Add shards, or drain the last ones: they accept no more messages, and are retired when empty.
+    /// Change the number of queue shards. When it is reduced, the highest-numbered shards stop accepting messages, and
+    /// are retired once they are empty.
     Resize {
         /// The name of the namespace.
         name: String,

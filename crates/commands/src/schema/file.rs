@@ -25,8 +25,8 @@ pub struct SchemaFile {
     /// The schema format [default: detected from the file's name and content].
     #[arg(long = "type", value_name = "FORMAT", ignore_case = true)]
     kind: Option<SchemaFormatArg>,
-    /// A referenced schema; can be repeated. NAME is the imported file, the type's full name, or the target of $ref.
-    /// VERSION defaults to the subject's latest version.
+    /// Another schema that this schema refers to; can be repeated. NAME is the imported file (Protobuf), the type's
+    /// full name (Avro), or the target of $ref (JSON Schema). VERSION defaults to the subject's latest version.
     #[arg(long = "reference", value_name = "NAME=SUBJECT[:VERSION]", value_parser = reference)]
     references: Vec<Reference>,
 }

@@ -75,7 +75,7 @@ enum SchemaCommand {
     },
     /// Show or set the compatibility level for new schema versions.
     Level {
-        /// The subject. If omitted, the global level, which applies to subjects without a level of their own.
+        /// The subject. Omit it to show or set the global level, which applies to subjects without their own.
         #[arg(value_parser = NonEmptyStringValueParser::new())]
         subject: Option<String>,
         /// The new level: NONE, BACKWARD, FORWARD or FULL. The last three also take the suffix _TRANSITIVE.
@@ -84,7 +84,8 @@ enum SchemaCommand {
         #[command(flatten)]
         common: SchemaCommonArgs,
     },
-    /// Delete a subject, or one version. Its records can still be decoded, unless --permanent is given.
+    /// Delete a subject, or one version of it. Records written with its schemas can still be decoded, unless
+    /// --permanent is given.
     Delete(SchemaDeleteArgs),
     /// Import all subjects from another registry, with their ids and compatibility levels. Run it again to import later
     /// additions.

@@ -52,15 +52,16 @@ pub struct TapArgs {
     /// Stop after this many messages.
     #[arg(short = 'n', long, value_name = "COUNT")]
     count: Option<u64>,
-    /// Print one client request as a Mermaid sequence diagram, from its arrival to its response, and exit. With
-    /// --slower-than, print the first request that takes longer. With several nodes, print the messages between
-    /// replicas instead, as they arrive.
+    /// Draw the actor messages of one client request as a Mermaid sequence diagram, and exit. With --slower-than, draw
+    /// the first request that exceeds that time. If several nodes are tapped, the diagram instead shows the messages
+    /// between their replicas, as they arrive.
     #[arg(long, conflicts_with_all = ["messages", "sample", "json", "table"])]
     sequence: bool,
     #[command(flatten)]
     output_format: OutputFormatArgs,
-    /// gRPC addresses of the nodes. Messages from several nodes are merged by time; a received message is held for up
-    /// to 5 s so that it appears after the matching send [env: DURAMEN_ADDR] [default: 127.0.0.1:8400].
+    /// gRPC addresses of the nodes to tap. The output of several nodes is merged in time order. The line for receiving
+    /// a message is delayed by up to 5 s, so that it follows the line for sending it [env: DURAMEN_ADDR] [default:
+    /// 127.0.0.1:8400].
     #[arg(
         long,
         visible_alias = "rpc-addr",

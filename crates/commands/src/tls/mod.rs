@@ -94,7 +94,7 @@ struct NodeArgs {
     /// repeated.
     #[arg(long, value_name = "HOST")]
     host: Vec<String>,
-    /// Also allow the node to act as a client of the same name, as a mirror does.
+    /// Make the certificate valid as a client certificate too. A mirror needs one to connect to its source cluster.
     #[arg(long)]
     client: bool,
     #[command(flatten)]

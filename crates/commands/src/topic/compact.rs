@@ -24,7 +24,7 @@ const REASONS_MAX: usize = 10;
 
 #[derive(Debug, Args)]
 pub(super) struct TopicCompactArgs {
-    /// The topic; it must have the setting cleanup=compact or record_bytes.
+    /// The topic. It must be compacted (cleanup=compact) or have fixed-length records (the setting record_bytes).
     name: String,
     /// Start the compaction runs, and do not wait for them to finish.
     #[arg(long)]

@@ -96,11 +96,11 @@ struct BenchLoadArgs {
     /// Warm-up time before each row is measured, in seconds
     #[arg(long, default_value_t = 0.5, value_parser = seconds)]
     warmup: f64,
-    /// Number of connections for the p64 workload, and the maximum number for the steady workload
+    /// Number of connections for the `p64-sync` workload, and the maximum number for the `steady` workload
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=4096))]
     connections: u32,
-    /// Spread the records over this many partitions, with separate rows for each count. Does not apply to catch-up,
-    /// tail and connect
+    /// Numbers of partitions to spread the records over; each number is measured separately. Not available for the
+    /// workloads `catch-up`, `tail` and `connect`
     #[arg(long, value_name = "COUNT,...", value_delimiter = ',', default_value = "1")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=5000), conflicts_with = "guarded")]
     partitions: Vec<u32>,
@@ -131,7 +131,8 @@ struct BenchLoadArgs {
     /// with both. Print the ratios to the unsecured node
     #[arg(long, conflicts_with_all = ["rpc_addr", "cluster"])]
     guarded: bool,
-    /// Number of times to run each benchmark. They take turns, and each reports its median
+    /// Number of times to run each benchmark. The runs of the compared benchmarks are interleaved, and the median of
+    /// each benchmark is reported
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
     runs: u32,
     /// Print JSON instead of a table

@@ -49,7 +49,8 @@ pub struct QueueArgs {
     /// Payload size of a message, in bytes
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(0..=1_000_000))]
     size: u32,
-    /// Number of messages in the backlog while memory, dequeues and a restart are measured; 0 skips this test
+    /// Number of waiting messages for the backlog test, which measures memory, dequeue latency and restart time; 0
+    /// skips this test
     #[arg(long, default_value_t = 1_000_000)]
     waiting: u64,
     /// Parent directory for the temporary data directory

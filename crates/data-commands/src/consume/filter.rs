@@ -13,9 +13,9 @@ pub struct Filter {
     /// Print only records with exactly this key. Repeat it for several keys.
     #[arg(long = "where-key", value_name = "KEY", allow_negative_numbers = true)]
     keys: Vec<OsString>,
-    /// Print only records whose value matches this regular expression; '(?i)error' ignores case. Repeat it to match any
-    /// of several patterns. --count counts only printed records, but a group's committed offsets also advance past
-    /// skipped records.
+    /// Print only records whose value matches this regular expression; '(?i)error' ignores case. Repeat the flag to
+    /// match any of several patterns. Skipped records do not count towards --count. With --group, their offsets are
+    /// still committed.
     #[arg(long = "grep", value_name = "PATTERN", value_parser = Regex::new)]
     patterns: Vec<Regex>,
 }

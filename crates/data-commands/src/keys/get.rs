@@ -24,7 +24,8 @@ const LISTED_KEYS_MAX: usize = 5;
 #[derive(Debug, Args)]
 #[command(after_help = "Exit code 66: a key does not exist. The other keys are still printed.")]
 pub struct GetArgs {
-    /// The topic. A table (a topic indexed by key) is looked up in its index; any other topic is scanned from its end.
+    /// The topic. If it is a table (a topic indexed by key), the keys are looked up in its index. Otherwise the topic
+    /// is scanned from its end.
     topic: String,
     /// The keys to look up.
     #[arg(value_name = "KEY", required = true, allow_negative_numbers = true)]
@@ -38,7 +39,7 @@ pub struct GetArgs {
     /// Print the version and a space before each record, for `duramen put --if-version`.
     #[arg(long, conflicts_with = "json")]
     with_version: bool,
-    /// Print values in Confluent's wire format (Avro, Protobuf, JSON Schema) as JSON.
+    /// Decode values that are in Confluent's wire format (Avro, Protobuf, JSON Schema), and print them as JSON.
     #[arg(long)]
     decode: bool,
     #[command(flatten)]

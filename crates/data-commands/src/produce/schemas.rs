@@ -10,8 +10,8 @@ use duramen_schemas::Schema;
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Schemas")]
 pub struct SchemaArgs {
-    /// Parse each value as JSON and encode it with the latest schema of the subject TOPIC-value. Without --input, each
-    /// line is JSON, or an unquoted string as printed by `consume --decode`.
+    /// Parse each value as JSON and encode it with the latest schema of the subject TOPIC-value. If --input is not
+    /// given, a line may also be an unquoted string, as `consume --decode` prints it.
     #[arg(long, conflicts_with = "tombstones")]
     pub encode: bool,
     /// The subject for --encode, in place of TOPIC-value.

@@ -127,7 +127,8 @@ struct NackArgs {
     /// Delay before the messages are redelivered.
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "0s")]
     delay: Duration,
-    /// The attempt number that dequeue printed. A message that has since been redelivered stays with its new worker.
+    /// The delivery attempt to return, as printed by `duramen queue dequeue`. This prevents returning a message that
+    /// has since been redelivered to another worker.
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
     attempt: Option<u32>,
     /// The reason for the failure. A message in the dead-letter queue shows its last error.

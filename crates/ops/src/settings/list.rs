@@ -16,8 +16,9 @@ settings! {
     Settings {
         /// Directory for all of the node's data. A relative path is resolved against the node's working directory.
         data_dir: PathBuf = "./duramen-data".into();
-        /// Allows listening on addresses that other machines can reach without TLS certificates (section tls) or, for
-        /// gossip, without gossip.key. Traffic is then not encrypted, and clients are not authenticated.
+        /// Allows the node to serve other machines without encryption or authentication. If false, a listen address
+        /// that other machines can reach requires TLS certificates (section tls), or gossip.key in the case of the
+        /// gossip address.
         insecure_listen: bool = false;
     }
 
@@ -28,8 +29,8 @@ settings! {
         name: Option<String> = None;
         /// Labels of the node, such as `rack=a`. Replicas of a partition are placed on different racks if possible.
         labels: Labels = Labels::default();
-        /// Number of threads that run the node's partitions and its gRPC and Kafka connections. If none, half of the
-        /// processors available to the process, at least 1 and at most 8.
+        /// Number of threads that run the node's partitions and its gRPC and Kafka connections. If none, the node uses
+        /// half the number of available CPUs, but at least 1 and at most 8.
         shards: Option<u32> = None, in 1..=64;
         /// Size of the file BALLAST, which reserves space in the data directory. If another program fills the disk, the
         /// node shrinks this file so that it can still delete records and topics. 0 disables the file.
@@ -47,13 +48,13 @@ settings! {
         connections_max: u32 = 1024, in 1..=65_536;
         /// Maximum number of concurrent calls on one gRPC connection.
         streams_max: u32 = 128, in 1..=65_536;
-        /// Maximum number of concurrent client calls across all gRPC connections. At the limit, each connection may
-        /// still have eight calls open.
+        /// Maximum number of concurrent client calls across all gRPC connections. As an exception, a connection with
+        /// fewer than eight open calls may start another even when this limit is reached.
         calls_max: u32 = 1024, in 1..=1_048_576;
         /// Largest gRPC message accepted. Must be at least 64KiB larger than log.batch_bytes_max.
         message_bytes_max: ByteSize = mib(17), in kib(1)..=gib(1);
-        /// Maximum number of batches on one stream that are waiting for a response. At the limit, the node stops
-        /// reading from the stream.
+        /// Maximum number of record batches on one gRPC stream that the node has received but not yet responded to. At
+        /// the limit, the node stops reading from the stream.
         outstanding_batches_max: u32 = 16, in 1..=4096;
         /// Forwards appended records to the leader of their partition. If false, a node that is not the leader rejects
         /// them with an error that names the leader.
@@ -75,8 +76,9 @@ settings! {
         /// Maximum number of open HTTP connections. At the limit, a new connection replaces an idle one, or is refused
         /// if none is idle.
         connections_max: u32 = 256, in 1..=65_536;
-        /// Additional host names, such as a proxy's, that browsers may use to reach this node while it has neither TLS
-        /// nor access control. IP addresses, names without a dot, node.name and advertised names are always accepted.
+        /// Additional host names, such as a proxy's, by which browsers may reach this node. The node only checks the
+        /// host name if it has neither TLS nor access control. It always accepts IP addresses, names without a dot,
+        /// node.name and its advertised names.
         host_names: Vec<String> = Vec::new();
     }
 
@@ -90,8 +92,8 @@ settings! {
         /// connected to.
         advertised_addr: Option<HostPort> = None, applies OnSighup;
         /// Up to four additional listeners for Kafka clients, each as NAME=ADDRESS or NAME=ADDRESS@ADVERTISED, such as
-        /// `outside=0.0.0.0:9094@localhost:19092`. A client that connects to a listener is given the address of the
-        /// listener with the same name on each node.
+        /// `outside=0.0.0.0:9094@localhost:19092`. As in Kafka, a client that connects to the listener `outside` is
+        /// directed to the `outside` listeners of the other nodes.
         listeners: Vec<KafkaListener> = Vec::new();
         /// Maximum number of open connections from Kafka clients. At the limit, a new connection replaces an idle one,
         /// or is refused if none is idle.
@@ -102,18 +104,20 @@ settings! {
         /// Number of partitions of a topic that a Kafka client creates automatically or without a partition count.
         /// Corresponds to Kafka's num.partitions.
         num_partitions: u32 = 1, in 1..=10_000;
-        /// Time that an empty classic group waits for more members before it assigns partitions. Each new member
-        /// restarts the wait. Corresponds to Kafka's group.initial.rebalance.delay.ms.
+        /// Time that the first rebalance of an empty consumer group (group.protocol=classic) waits for more members to
+        /// join. Each new member restarts the wait. Corresponds to Kafka's group.initial.rebalance.delay.ms.
         group_initial_rebalance_delay: Duration = ms(100), in secs(0)..=secs(300);
         /// Time without a heartbeat after which a consumer with group.protocol=consumer is removed from its group. The
         /// heartbeat interval is one ninth of this, and at most 5s. Classic consumers set their own timeout.
         group_session_timeout: Duration = secs(45), in secs(1)..=secs(1800);
-        /// Makes an older client (before KIP-890) retry an EndTxn request that arrives on a connection that it has not
-        /// used during the transaction. If false, KafkaJS can commit after a lost connection, but a delayed EndTxn can
-        /// end the next transaction, as in Kafka.
+        /// Guards against a delayed EndTxn request ending the producer's next transaction, which can happen with
+        /// clients that predate KIP-890. If such a client sends EndTxn on a connection that it has not used during the
+        /// transaction, the node rejects the first attempt with a retriable error. KafkaJS does not retry, so set this
+        /// to false if KafkaJS must be able to commit after reconnecting.
         reject_late_end_txn: bool = true;
-        /// Maximum size of a Kafka request. All requests together use at most twice this much memory, or 64MiB; further
-        /// requests wait. If this setting is left at its default, a larger rpc.message_bytes_max raises it.
+        /// Maximum size of a Kafka request. Requests larger than 2MiB share a memory pool of twice this size, and wait
+        /// while it is full. Smaller requests have a separate pool of 64MiB. If this setting is at its default and
+        /// rpc.message_bytes_max is larger, that value is used instead.
         request_bytes_max: ByteSize = mib(100), in kib(64)..=gib(1);
         /// Allows `duramen fault add` to inject failures into Kafka requests, for testing. Without access control,
         /// anyone who can reach the node can then inject them.
@@ -128,11 +132,11 @@ settings! {
         addr: Option<SocketAddr> = None;
         /// Optional file with custom DNS records, such as `db.example.net. 10.0.0.7`.
         records: Option<PathBuf> = None, applies OnFileChange;
-        /// DNS server to which queries for all other names are forwarded, such as `10.0.0.1:53`. If none, those queries
-        /// are refused.
+        /// DNS server to which the node forwards queries for names that it does not serve itself, such as
+        /// `10.0.0.1:53`. If none, those queries are refused.
         upstream: Option<SocketAddr> = None;
-        /// Also forwards queries from other machines to dns.upstream. Anyone who can reach dns.addr can then use this
-        /// node as a resolver.
+        /// Forwards queries from any machine to dns.upstream, instead of only those from this machine. Anyone who can
+        /// reach dns.addr can then use this node as a resolver.
         open_recursion: bool = false;
         /// Maximum number of queries per second from each remote machine. Further queries are dropped.
         queries_per_second: u32 = 1000, in 1..=1_000_000;
@@ -145,7 +149,8 @@ settings! {
     #[derive(Eq)]
     tls: TlsSettings {
         /// Directory with ca.pem, node.pem, node-key.pem and, optionally, crl.pem, as created by `duramen tls init`. If
-        /// none, only the individual file settings are used. With certificates, the client ports use TLS.
+        /// none, the files can be given individually, with tls.cert_file and the related settings. Configuring
+        /// certificates enables TLS on the client ports.
         dir: Option<PathBuf> = None, applies OnFileChange;
         /// Whether clients must present a certificate signed by the CA. With optional, they may authenticate with a
         /// password or a token instead, which requires access.enabled. Nodes must always present a certificate.
@@ -179,12 +184,13 @@ settings! {
         /// Superusers of this node, who may do everything, such as write the first ACLs or repair broken ones. Each
         /// entry is the name of one client; `*` and roles are not accepted.
         admins: Vec<String> = Vec::new();
-        /// Name of the first administrator. A new cluster that this node bootstraps starts with access control on
-        /// (`duramen acl on`) and an ACL that allows this client everything. If none, it starts with access control
-        /// off. Has no effect on an existing cluster.
+        /// Name of the client that administers a new cluster. If this node bootstraps a cluster, it turns access
+        /// control on and adds an ACL that grants this client all permissions. If none, the new cluster starts with
+        /// access control off. Has no effect on an existing cluster.
         first_admin: Option<String> = None;
-        /// Casbin model file. Together with access.policy_file, it applies on this node in addition to the cluster's
-        /// ACLs. The object of every request is `*`.
+        /// Model file for a local access policy (access.policy_file), in the format of the Casbin authorization
+        /// library. A request to this node must pass both the local policy and the cluster's ACLs. The local policy
+        /// cannot distinguish between topics, because the node passes `*` to Casbin in place of the topic name.
         model_file: Option<PathBuf> = None, applies OnFileChange;
         /// Casbin policy file for access.model_file. While either file is unusable, all requests are denied.
         policy_file: Option<PathBuf> = None, applies OnFileChange;
@@ -199,9 +205,9 @@ settings! {
         /// JSON Web Key Set with the keys that verify tokens (see `duramen token keys`). If none, no tokens are
         /// accepted.
         token_keys_file: Option<PathBuf> = None, applies OnFileChange;
-        /// Required issuer of tokens.
+        /// Issuer (the `iss` claim) that an access token must have to be accepted.
         token_issuer: String = "duramen".into();
-        /// Required audience of tokens.
+        /// Audience (the `aud` claim) that an access token must have to be accepted.
         token_audience: String = "duramen".into();
         /// Allowed clock skew between a token's issuer and this node.
         token_leeway: Duration = secs(30), in secs(0)..=hours(1);
@@ -220,8 +226,8 @@ settings! {
         record_bytes_max: ByteSize = mib(8), in ByteSize(1)..=gib(1);
         /// Size at which a segment file is closed (rolled). Must be at least 4KiB larger than log.batch_bytes_max.
         segment_bytes_max: ByteSize = mib(256), in kib(64)..=gib(64);
-        /// Age at which a segment file is closed (rolled). Only closed segments can be deleted. If none, half of
-        /// log.retention_age is used, or there is no limit if that is also none.
+        /// Age at which a segment file is closed (rolled), so that retention can delete it. If none, half of
+        /// log.retention_age is used. If both are none, segments are not closed because of their age.
         segment_age_max: Option<Duration> = None, in secs(1)..=days(3650);
         /// Size of a partition's log above which its oldest closed segments are deleted. If none, there is no limit.
         retention_bytes: Option<ByteSize> = None, in kib(1)..=gib(1 << 30);
@@ -235,8 +241,9 @@ settings! {
         journal_bytes: ByteSize = mib(256), in ByteSize(0)..=gib(8);
         /// Age at which the journal erases its copies of records, so that deleted records do not remain readable there.
         journal_age_max: Duration = secs(600), in secs(1)..=days(365);
-        /// Fraction of the usual number of requests that the node waits for before a small flush, so that one flush
-        /// covers more requests (group commit). 0 disables the wait.
+        /// Controls group commit. The node briefly delays a small flush until the number of pending appends reaches
+        /// this fraction of the recent peak of concurrent appends, so that one flush covers more of them. 0 disables
+        /// the delay.
         gather_fraction: f64 = 0.9, in 0.0..=1.0;
         /// Maximum time that a flush waits for more requests (see log.gather_fraction).
         gather_wait_max: Duration = ms(1), in ms(0)..=ms(100);
@@ -277,8 +284,8 @@ settings! {
     /// Checks of stored files for corruption.
     #[derive(Eq)]
     check: CheckSettings {
-        /// Time between the starts of background checks, which read all of the node's files to detect corruption. If
-        /// none, they are disabled.
+        /// Interval at which the node starts a background check, which reads all of its files to detect corruption. If
+        /// none, background checks are disabled.
         interval: Option<Duration> = Some(days(7)), in secs(1)..=days(3650);
         /// Read rate of the background check. The default reads 4.6TiB in a week.
         bytes_per_second: ByteSize = mib(8), in kib(64)..=gib(16);
@@ -289,11 +296,13 @@ settings! {
     /// Alerts.
     #[derive(Eq)]
     alerts: AlertSettings {
-        /// Time between measurements of each partition. An alert is raised when seven out of eight are anomalous.
+        /// Interval at which the node samples each partition's metrics to detect anomalies. An alert is raised when
+        /// seven of the last eight samples are anomalous.
         interval: Duration = secs(2), in ms(50)..=hours(1);
         /// Transfers the leadership of this node's partitions to other nodes while its disk is unusually slow.
         hand_over_leadership: bool = false;
-        /// Throttles a client while it floods a partition.
+        /// Throttles the client that causes a `flood` alert (unusually heavy writes to a partition). A client is only
+        /// throttled if it sends more than half of that partition's traffic.
         throttle_floods: bool = false;
         /// Age of the latest backup above which the node warns. Applies only once the node has taken part in a backup.
         backup_age_max: Duration = hours(26), in secs(1)..=hours(87_600);
@@ -323,8 +332,8 @@ settings! {
         /// Multicast group that a node uses to discover other nodes if it knows of none, such as `239.255.84.0:8402`.
         /// If none, multicast discovery is disabled.
         multicast: Option<SocketAddr> = None;
-        /// Multicast group to which each gossip round is sent as one datagram, such as `239.255.84.0:8403`. Must be the
-        /// same on all nodes. If none, each round is sent to three nodes.
+        /// Multicast group for the periodic gossip messages, such as `239.255.84.0:8403`, so that one datagram reaches
+        /// all nodes. Must be the same on all nodes. If none, the node gossips with three nodes per round by unicast.
         multicast_rounds: Option<SocketAddr> = None;
     }
 
@@ -333,8 +342,9 @@ settings! {
     cluster: ClusterSettings {
         /// gRPC address that this node advertises to clients and other nodes. If none, the gRPC listen address is used.
         advertise_rpc: Option<HostPort> = None;
-        /// Names of the initial nodes of a new cluster, so that all nodes can have the same gossip.join. The first node
-        /// in the list bootstraps the cluster once it sees all the others and no member of an existing cluster.
+        /// Names of the initial nodes of a new cluster. This lets all nodes start with the same gossip.join, which
+        /// would otherwise have to be empty on one of them. The first node in the list bootstraps the cluster once it
+        /// has found all the others, unless it finds a member of an existing cluster.
         founders: Vec<String> = Vec::new();
         /// Length of a Raft tick, the unit of time for elections and heartbeats.
         tick: Duration = ms(50), in ms(5)..=secs(10);
@@ -343,8 +353,8 @@ settings! {
         election_ticks: u32 = 10, in 3..=1000;
         /// Ticks between two heartbeats of a leader.
         heartbeat_ticks: u32 = 2, in 1..=100;
-        /// Time after which a pending write or sync counts as a disk stall. The node then steps down as leader wherever
-        /// the other nodes can take over without it.
+        /// Time after which a pending write or sync counts as a disk stall. The node then steps down as leader of each
+        /// Raft group whose other replicas can continue without it.
         disk_stall_after: Duration = secs(5), in ms(100)..=hours(1);
         /// Time after which an unreachable node is removed from the cluster and its replicas are reassigned to other
         /// nodes. If none, only an operator removes nodes.
@@ -402,24 +412,24 @@ settings! {
         messages_max: u32 = 8192, in 1..=1_048_576;
         /// Maximum total size of the requests queued for one partition. Must be at least log.batch_bytes_max.
         bytes_max: ByteSize = mib(64), in kib(1)..=gib(64);
-        /// Maximum total size of partially received requests across all clients. Above the limit, the oldest is
-        /// rejected. Must be at least 64KiB larger than rpc.message_bytes_max and http.body_bytes_max.
+        /// Maximum total size of partially received requests across all clients. Above the limit, the oldest such
+        /// request is rejected. Must be at least 64KiB larger than both rpc.message_bytes_max and http.body_bytes_max.
         incoming_bytes_max: ByteSize = mib(18), in mib(1)..=gib(64);
-        /// Maximum number of work queue workers that may wait for messages, on each of the gRPC and HTTP ports. Once a
-        /// queue namespace exists, their connections and calls are allowed in addition to connections_max and
-        /// rpc.calls_max.
+        /// Number of work queue workers that may wait for messages without counting towards rpc.connections_max,
+        /// http.connections_max or rpc.calls_max. The gRPC and HTTP ports each get this allowance once a queue
+        /// namespace exists. Further workers count as ordinary clients.
         workers_max: u32 = 4096, in 0..=65_536;
     }
 
     /// Per-client rate limits for appends and reads on this node.
     #[derive(Eq)]
     quota: QuotaSettings {
-        /// Maximum number of append and read requests per second for each client on this node. If none, there is no
-        /// limit. Further requests are rejected with a retry delay. Kafka clients are throttled instead.
+        /// Maximum number of append and read requests per second for each client on this node. Above the limit, Kafka
+        /// clients are throttled, and other clients get an error that says when to retry. If none, there is no limit.
         requests_per_second: Option<u32> = None, in 1..=1_000_000;
-        /// Maximum bytes of records per second that each client can append and read on this node. If none, there is no
-        /// limit. Further requests are rejected with a retry delay. Streaming reads and Kafka clients are throttled
-        /// instead.
+        /// Maximum bytes of records per second that each client can append and read on this node. Above the limit,
+        /// streaming reads and Kafka clients are throttled, and other requests get an error that says when to retry. If
+        /// none, there is no limit.
         bytes_per_second: Option<ByteSize> = None, in kib(1)..=gib(1);
     }
 
@@ -445,9 +455,9 @@ settings! {
     /// The log on standard error.
     #[derive(Eq)]
     logger: LoggerSettings {
-        /// Default log level, followed by levels for individual actors and their messages, as in
-        /// `info,partitions/*/log:trace,*/Append:debug`. Libraries appear as actors under `library`, as in
-        /// `library/h2:debug`.
+        /// Default log level, followed by overrides for individual actors and message types, as in
+        /// `info,partitions/*/log:trace,*/Append:debug`. To set the level of a third-party library, use the path
+        /// `library/NAME`, as in `library/h2:debug`.
         spec: LevelSpec = LevelSpec::default(), applies OnSighup;
         /// Format of log lines: text, json or logfmt. With auto, it is text on a terminal and json otherwise.
         format: LogFormat = LogFormat::Auto;
@@ -477,7 +487,8 @@ settings! {
         /// OpenTelemetry collector that receives metrics and traces by OTLP over gRPC, such as `http://127.0.0.1:4317`.
         /// If none, nothing is sent.
         otlp_endpoint: Option<Url> = None;
-        /// Sampling ratio for requests that carry no trace context. For requests that carry one, the client decides.
+        /// Fraction of requests to trace. A request that already carries a trace context follows the client's sampling
+        /// decision instead.
         traces_ratio: f64 = 0.01, in 0.0..=1.0;
         /// Time between two exports of all metrics to the collector or to telemetry.debug_dir.
         metrics_interval: Duration = secs(10), in ms(100)..=hours(1);

@@ -50,15 +50,17 @@ const DEFAULTS: [(&str, &str); 2] = [("kafka.allow_faults", "true"), ("node.ball
 #[derive(Debug, Default, Args)]
 #[command(next_help_heading = "For tests")]
 pub struct TemporaryNodeArgs {
-    /// Use free ports and a temporary directory, allow fault injection, and print the addresses as one line of JSON. If
-    /// standard input is a pipe, exit when it closes. A directory given with --data-dir is not removed.
+    /// Run a throwaway node for a test. The node uses free ports and a temporary directory, allows fault injection, and
+    /// prints its addresses as one line of JSON. If standard input is a pipe, the node exits when the pipe closes. A
+    /// directory given with --data-dir is not removed.
     #[arg(long = "temporary", conflicts_with = "dry_run")]
     pub is_on: bool,
     /// Create this topic before printing the addresses; can be repeated.
     #[arg(long = "topic", value_name = "NAME[:PARTITIONS]", requires = "is_on")]
     #[arg(value_parser = NewTopic::read)]
     topics: Vec<NewTopic>,
-    /// Run a cluster of N nodes, and read the commands `kill N`, `stop N` and `start N` from standard input.
+    /// Run a cluster of N nodes, numbered from 1. To kill, stop or start one of them, write a line such as `kill 2`,
+    /// `stop 2` or `start 2` to standard input.
     #[arg(long, value_name = "N", requires = "is_on")]
     #[arg(value_parser = clap::value_parser!(u8).range(1..=7))]
     nodes: Option<u8>,
@@ -80,9 +82,9 @@ struct NewTopic {
 enum ReadinessCondition {
     /// The node has joined the cluster and has the whole catalogue.
     Joined,
-    /// In addition, all other nodes have joined, and this node has created the topics.
+    /// All nodes have joined the cluster, and this node has the whole catalogue and has created the topics.
     Last,
-    /// The node has finished recovery. Used when too few other nodes are running.
+    /// The node has recovered its local data. Used when too few nodes are running for it to rejoin the cluster.
     Recovered,
 }
 

@@ -58,7 +58,7 @@ pub struct WorkArgs {
     /// limit].
     #[arg(long, value_name = "TIME", value_parser = time_limit)]
     timeout: Option<Duration>,
-    /// Run as the guard process of a worker.
+    /// Run as a worker's helper process, which kills the running commands if the worker dies.
     #[arg(long, hide = true, exclusive = true)]
     guard: bool,
     #[command(flatten)]
