@@ -1,5 +1,5 @@
-//! Tests the state machine under seeded random schedules. Work completes in any order and with any outcome, interleaved
-//! with snapshots, backups, restarts and object store failures.
+//! Tests the state machine that manages a replica's old records, under seeded random schedules. Its tasks complete in
+//! any order and with any outcome, interleaved with snapshots, backups, restarts and object store failures.
 
 use super::*;
 use crate::log::LogError;

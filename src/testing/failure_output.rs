@@ -18,7 +18,7 @@ thread_local! {
 /// The recorded actor messages of one node, across all its restarts.
 #[derive(Debug)]
 pub(super) struct RecordedActorMessages {
-    /// The node's number among those that its thread started, counting from 1.
+    /// The node's position, counting from 1, in the order in which the test's thread started its nodes.
     number: usize,
     name: String,
     seed: u64,
@@ -75,7 +75,7 @@ fn entries(hub: &Hub) -> Vec<(Arc<str>, Entry)> {
     hub.recorders().into_iter().flat_map(of_one).collect()
 }
 
-/// If this thread is panicking, prints the messages of all its nodes, once.
+/// If this thread is panicking, prints the actor messages of the nodes that it started. Repeated calls print nothing.
 #[allow(clippy::print_stderr, reason = "what a failing test has to say goes where panics go")]
 pub(super) fn print_if_panicking() {
     if std::thread::panicking() && !IS_TOLD.replace(true) {

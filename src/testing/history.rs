@@ -18,7 +18,7 @@ pub enum What {
     Exited,
     /// An actor or supervisor is waiting to be restarted.
     Restarting,
-    /// A supervisor gave up.
+    /// A supervisor stopped restarting its children, and escalated the failure.
     Escalated,
     /// An actor or supervisor was quarantined.
     Quarantined,
@@ -91,7 +91,8 @@ impl SupervisionEventHistory {
         }
     }
 
-    /// Records events until the tree is dropped. `wakeups` is a second subscription that serves only as a wake-up.
+    /// Records events until the supervision tree is dropped. `wakeups` only signals that new events have arrived. The
+    /// events themselves are read from the buffer's own subscription.
     pub(super) async fn follow(&self, mut wakeups: broadcast::Receiver<Event>) {
         while !matches!(wakeups.recv().await, Err(broadcast::error::RecvError::Closed)) {
             drop(self.recorded());
@@ -102,7 +103,7 @@ impl SupervisionEventHistory {
         Mark(self.recorded().events.len())
     }
 
-    /// All events after a mark.
+    /// Returns all supervision events that were recorded after `mark`.
     ///
     /// # Panics
     /// Panics if events were missed, because the absence of an event then proves nothing.

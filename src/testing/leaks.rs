@@ -21,7 +21,7 @@ const CLOSE_WAIT: &str = "08";
 /// A resource that should have been released when the node stopped.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Leak {
-    /// An actor's mailbox, a reference to it or a message for it still exists.
+    /// An actor was not freed: its mailbox, a reference to the actor, or a message addressed to it still exists.
     Actor {
         /// The actor's path.
         path: String,
@@ -106,7 +106,7 @@ impl ResourceLeakChecker {
             .map(|socket| socket.inode)
             .filter(|inode| mine.contains(inode))
             .collect();
-        // Replicas come and go while a node runs, so add the current ones.
+        // Also track the node's current partition replicas. They are collected now because they change at run time.
         let mut parts = handles.traces.clone();
         parts.extend(handles.partitions.traces());
         Self {
@@ -133,7 +133,7 @@ impl ResourceLeakChecker {
         leaks
     }
 
-    /// Returns all resources that still exist.
+    /// Returns all resources that the stopped node has not released.
     pub(super) fn find_leaks(&self) -> Vec<Leak> {
         let mut leaks: Vec<Leak> = Vec::new();
         let recorders = self.hub.recorders();

@@ -9,8 +9,8 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread::Thread;
 use std::time::Duration;
 
-/// The default timeout for a condition in a test. It is generous because test machines can be slow, and is not a
-/// promise of speed.
+/// The default time that a test waits for a condition. It is far longer than operations should take, because test
+/// machines can be slow.
 pub const PATIENCE: Duration = Duration::from_secs(30);
 /// The shortest pause between two checks of a condition. The pause grows to an eighth of the time waited so far, so
 /// that a short wait ends promptly and a long one leaves the CPU to the nodes, even if each check starts a process.
@@ -26,7 +26,7 @@ pub fn until(what: &str, mut holds: impl FnMut() -> bool) {
     until_or(PATIENCE, || holds().then_some(()), || what.to_owned());
 }
 
-/// Repeats `attempt` until it succeeds, and returns its value. Blocks.
+/// Blocks the calling thread and retries `attempt` until it succeeds. Returns the value of the successful attempt.
 ///
 /// # Panics
 /// Panics like [`until`], with a message that also contains the last error.

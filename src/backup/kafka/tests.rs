@@ -80,7 +80,8 @@ impl KafkaLogModel {
         log
     }
 
-    /// Simulates a fetch that returns the whole first batch plus `more` bytes.
+    /// Simulates a Kafka fetch at offset `from`. Returns the first batch and up to `more` further bytes, along with the
+    /// aborted transactions that end at or after `from`.
     fn fetch(&self, from: u64, more: usize) -> (Bytes, Vec<(i64, i64)>) {
         let rest: Vec<_> =
             self.batches.iter().filter(|(end, _)| *end > from).map(|it| &it.1[..]).collect();

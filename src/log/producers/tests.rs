@@ -100,13 +100,14 @@ fn the_producer_unused_for_longest_is_forgotten_and_refused() {
 enum ProducerTestAction {
     /// Sends a producer's next batch. The fields are the producer id and the record count.
     Send(i64, u32),
-    /// Resends a producer's last batch, or the batch this many before it.
+    /// Resends a batch. The fields are the producer id and the number of batches to go back, where 0 means the latest.
     Retry(i64, usize),
     /// Sends a batch out of order. The fields are the producer id and the number of sequence numbers to skip.
     Skip(i64, i32),
     /// Restarts the producer with this id in a new epoch.
     Restart(i64),
-    /// Encodes and decodes the producer table, and then replays the log from this percentage of its length.
+    /// Simulates recovery by encoding and decoding the producer table, and then replaying the log. The field says where
+    /// the replay starts, as a percentage of the log's length.
     Recover(usize),
 }
 
@@ -157,8 +158,8 @@ fn take(
         }
         ProducerTestAction::Retry(id, back) => {
             let client = &clients[id as usize];
-            // The first batch is never retried, because after the wrap-around its sequence may be the expected next
-            // sequence again.
+            // Never retry the producer's first batch. Once sequence numbers have wrapped around, that batch may have
+            // the next expected sequence number, and would look like a new batch.
             let Some(place @ 1..) = client.sent.len().checked_sub(back + 1) else { return };
             let (batch, base_offset) = client.sent[place];
             let wanted = if back < BATCHES_KEPT {
@@ -270,7 +271,8 @@ fn a_changed_byte_of_a_snapshot_is_refused() {
 fn a_table_that_says_what_cannot_be_is_refused() {
     let right = some_table().encode();
     assert!(ProducerTable::decode(&right).is_ok());
-    // Each pair corrupts one field: the producer limit, the producer count, an id's order, a batch count, an offset.
+    // Each pair is a byte position and a value that corrupts the field there. The fields are the producer limit, the
+    // producer count, a producer id (which ends up out of order), a batch count and an offset.
     for (at, value) in [(3, 0), (15, 200), (23, 99), (26, 6), (42, 255)] {
         let mut wrong = right.to_vec();
         wrong[at] = value;
@@ -400,7 +402,8 @@ fn no_crash_while_beginning_anew_leaves_a_table_of_another_log() {
             }
             assert!(stop < 100, "an end is in sight");
         }
-        // Negative control: if the new table is saved over the old one, a crash loses the old one.
+        // `save_ahead` must always leave the right producer table. Plain `save` is the negative control: it overwrites
+        // the old table before the reset, so at least one crash must leave the wrong table.
         assert_eq!(torn == 0, ahead, "{torn} tables of another log");
     }
 }

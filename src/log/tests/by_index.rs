@@ -68,7 +68,8 @@ pub fn check_by_index(log: &Log, model: &ExpectedLogState) -> Result<(), String>
     Ok(())
 }
 
-/// A log with empty entries at the ends of segments, entries of different lengths, and some that fill a segment.
+/// Builds a log with an irregular layout. Entries vary in size, some fill a whole segment, and some segments end with
+/// an entry that has no records.
 fn uneven() -> (SimDisk, Log, ExpectedLogState) {
     let disk = SimDisk::new();
     let (mut log, _) = open(&disk, &small()).unwrap();

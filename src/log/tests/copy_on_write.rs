@@ -79,8 +79,8 @@ fn a_log_opens_for_reading_on_a_full_copy_on_write_disk_after_every_kind_of_cras
     }
 }
 
-/// After a failed sync, some records exist only in the page cache, and the full disk keeps recovery from rewriting
-/// them.
+/// After a failed sync, some records exist only in the page cache. Recovery normally rewrites them to make them
+/// durable. On a full disk it cannot, so it must not report them as durable.
 #[test]
 fn records_that_only_the_page_cache_holds_are_not_taken_for_durable_on_a_full_disk() {
     let disk = SimDisk::new();

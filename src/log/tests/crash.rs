@@ -80,7 +80,7 @@ pub fn workload(
     Ok(())
 }
 
-/// Runs a workload that stops after `stop` mutations, then crashes, recovers, checks the log and continues writing.
+/// Crashes a workload after `stop` disk changes. Checks that the log recovers correctly and accepts further writes.
 fn one_crash(
     options: &LogOptions,
     seed: u64,

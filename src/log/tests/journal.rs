@@ -19,8 +19,8 @@ const AGE_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone, Copy)]
 enum JournalTestAction {
-    /// Appends to these logs, and syncs the journal once. Any log that the journal reports as due then syncs its
-    /// segment.
+    /// Appends to each of these logs, and makes the entries durable with one journal sync. Afterwards, a log also syncs
+    /// its own segment if the journal asks it to.
     Round(&'static [u64]),
     /// Appends to this log and syncs its segment, without using the journal.
     Alone(u64),
@@ -33,8 +33,8 @@ enum JournalTestAction {
     Delete(u64),
     /// The log is dropped without being closed, and opened again.
     Restart(u64),
-    /// Expires the journal files that have reached [`AGE_MAX`] at this time, given in seconds. The open logs that need
-    /// those files then sync their segments.
+    /// Expires the journal files whose age has reached [`AGE_MAX`]. The field is the current time in seconds. Open logs
+    /// that still rely on those files for durability then sync their own segments.
     Expire(u64),
 }
 
@@ -75,7 +75,8 @@ struct ExpectedLogContent {
     /// The index of the last acknowledged entry, which must survive a crash.
     acknowledged: u64,
     term: u64,
-    /// The log's entries before the truncation or reset that is in progress, if any. A crash may leave these instead.
+    /// While a truncation or reset is in progress, the entries that the log had before it. After a crash, the log may
+    /// hold either these or `entries`.
     before: Option<EntriesByIndex>,
 }
 
@@ -202,8 +203,8 @@ impl JournalTestHarness {
         Ok(())
     }
 
-    /// Opens all logs and compares them with the expected state. The state that was found then becomes the expected
-    /// one.
+    /// Opens all logs and checks that they hold the expected entries. The entries that were recovered then become the
+    /// baseline for the next check.
     fn check(&mut self) -> Result<(), String> {
         for (number, expected) in self.expected.clone() {
             let log = self.log(number).map_err(|error| format!("log {number}: {error}"))?;
@@ -300,8 +301,8 @@ fn control_each_rule_of_the_journal_is_needed() {
     }
 }
 
-/// Leaves an entry of log 1 in the first journal file and drops that log, so it cannot sync. Other logs then cycle
-/// through the journal, and the entry must still survive a power cut.
+/// Checks that an idle log's entry survives a power cut, even after busy logs have written enough to reuse the journal
+/// files. The idle log is dropped before it syncs its segment, so the journal has the entry's only durable copy.
 fn quiet_log_among_busy_ones() -> Result<JournalTestHarness, String> {
     let mut machine = new_machine();
     machine.round(&[0, 1]).unwrap();
@@ -447,7 +448,7 @@ fn a_file_is_erased_at_its_age_unless_a_log_that_is_not_open_needs_it() {
     (5..8).for_each(|second| machine.take(JournalTestAction::Expire(second)).unwrap());
     assert_eq!((machine.journal.holders_of_expired(), has_copy(&machine, 1)), (vec![key(1)], true));
 
-    // After a restart, the age of the files is unknown.
+    // After a restart, the journal does not know how old its files are, so it must expire them at once.
     let mut machine = machine.after_crash(0, CrashMode::Lost).unwrap();
     machine.take(JournalTestAction::Expire(0)).unwrap();
     assert!(files(&machine).is_empty());
@@ -479,7 +480,8 @@ fn damage_before_the_last_round_and_a_missing_part_refuse_the_start() {
         JournalFiles::read(&disk, Path::new(DATA_DIR)).map(copies).map_err(|it| it.to_string())
     };
     assert_eq!(read(&|_| ()), Ok(6));
-    // Four rounds of 512 bytes fill the first file.
+    // Each journal sync wrote 512 bytes, so file 0 holds four syncs and file 1 holds two. All of these positions
+    // precede the last sync, so damage there cannot be a torn write and must be reported.
     for (file, byte) in [(0, 3), (0, 200), (0, 1600), (1, 20), (1, 100)] {
         let path = format!("/data/journal/{file}.journal");
         let error = read(&|disk| disk.flip_bit(&path, byte, 0)).unwrap_err();

@@ -8,7 +8,8 @@ use crate::log::frame::HEADER_BYTES;
 use crate::log::{Chunk, Entry, EntryPayload, Log, LogError, LogOptions, ReadMode, ReadOutcome};
 use duramen_model::{Chance, Offset, RaftIndex, Term};
 
-/// Builds a log with one frame for each element of `frames`. Each size in an element yields a batch of two records.
+/// Builds a log in which `frames[i][j]` describes batch `j` of frame `i`. Every batch has two records, and the number
+/// gives the size in bytes of the first record's value.
 fn log_of(disk: &SimDisk, frames: &[Vec<usize>]) -> Log {
     let options = LogOptions { segment_bytes_max: 8 << 20, frame_bytes_max: 4 << 20, ..small() };
     let (mut log, _) = open(disk, &options).unwrap();

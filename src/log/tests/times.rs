@@ -170,7 +170,7 @@ fn the_times_in_a_checkpoint_of_an_older_version_are_not_relied_on() {
     assert_eq!(log.retain(Offset(6)).unwrap().segments, 3, "the last one was closed by its age");
 }
 
-/// Kafka's clients may write -1 for "no timestamp".
+/// Kafka clients may send -1 for "no timestamp". Retention must keep such a record until the records after it expire.
 #[test]
 fn records_without_a_time_go_with_the_next_that_have_expired() {
     let disk = SimDisk::new();

@@ -179,7 +179,7 @@ fn a_change_is_in_the_hard_state_before_it_is_in_the_log_and_survives_a_restart(
     );
     assert!(!raft.membership().contains(replica(4)), "not before it is committed");
 
-    // The log has the entry, and another leader reports it as committed.
+    // Restart with the membership change in the log. It must take effect once a new leader reports it as committed.
     let mut again = start(1, &[], Some(hard.clone()), raft.terms());
     let mut says = append(3, (2, 2), &[], 2);
     says.from = replica(3);
@@ -190,7 +190,7 @@ fn a_change_is_in_the_hard_state_before_it_is_in_the_log_and_survives_a_restart(
     let hard_after = effects.iter().find_map(|e| e.hard_state.clone()).expect("written");
     assert_eq!((hard_after.membership_index, hard_after.pending.len()), (RaftIndex(2), 0));
 
-    // The log lost the entry, which was not flushed.
+    // Restart as if a crash had lost the unflushed entry. The membership change must then not take effect.
     let mut terms = raft.terms();
     terms.truncate_after(RaftIndex(1));
     let mut again = start(1, &[], Some(hard), terms);

@@ -64,7 +64,7 @@ pub fn steps(raft: &mut PartitionRaft) -> Vec<RaftStepEffects> {
     std::iter::from_fn(|| raft.step()).collect()
 }
 
-/// Makes all effects durable at once, and returns the messages sent meanwhile.
+/// Steps the replica until it is idle, reporting each write as durable at once. Returns the messages that it sent.
 pub fn settle(raft: &mut PartitionRaft) -> Vec<PeerMessage> {
     let mut sent = Vec::new();
     while let Some(effects) = raft.step() {

@@ -87,7 +87,8 @@ fn of_two_simultaneous_candidates_only_the_second_withdraws() {
     settle(&mut first);
     first.receive(&asks_for_a_vote(0)).expect("fine");
     assert_eq!(kinds(&settle(&mut first)), []);
-    // The first candidate must eventually respond to its rival's pre-vote request, because it may be unable to win.
+    // The first candidate ignores its rival's pre-vote requests only for a limited time. Otherwise, a first candidate
+    // that cannot win would block the election.
     (0..21).for_each(|_| first.tick());
     settle(&mut first);
     first.receive(&asks_for_a_vote(0)).expect("fine");

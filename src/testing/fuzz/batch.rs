@@ -43,7 +43,7 @@ fn sealed(bytes: &[u8]) -> Option<Bytes> {
 fn check_raw_batches(bytes: Bytes) {
     let accepted = validate(bytes.clone(), &LIMITS);
     assert_eq!(accepted, validate(bytes.clone(), &LIMITS), "results differ for the same bytes");
-    // Splitting and reading also work on invalid bytes, up to the first error.
+    // Split and read the input even if validation rejected it, because both operations must cope with invalid batches.
     let read: Result<Vec<(Offset, Record)>, BatchError> = records(bytes.clone(), LIMITS).collect();
     let split = batches(&bytes).filter_map(Result::ok);
     let whole: usize = split.map(|(_, batch)| batch.len()).sum();
@@ -151,7 +151,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     }
     let two = [seeds[0].clone(), seeds[0].clone()].concat();
     seeds.push(two);
-    // One record with nothing but headers, each as short as possible.
+    // Add a seed whose only record has no key or value, but very many empty headers.
     let headers = (0..1500).map(|_| ("", None));
     let mut many = BatchBuilder::new();
     many.push_parts(None, None, headers, Timestamp(0)).expect("it fits");

@@ -9,7 +9,8 @@ use duramen_ops::settings::{ByteSize, Value};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Decodes a record from each line, and applies it to two catalogues, which must stay equal.
+/// Checks that applying records is deterministic. Each input line is applied as a record to two catalogues, which must
+/// stay equal.
 pub(super) fn run(bytes: &[u8]) {
     let mut one = CatalogueLogReplayer::from(Offset(0));
     let mut other = CatalogueLogReplayer::from(Offset(0));

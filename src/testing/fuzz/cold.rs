@@ -33,8 +33,8 @@ fn both(bytes: &[u8]) {
     object(bytes);
 }
 
-/// Parses the bytes as a listing of tiered objects' names. Then reads them as the content of a tiered object, in
-/// byte ranges.
+/// Fuzzes two parsers of tiered storage. The input is used first as a list of object names, one per line, and then as
+/// the content of an object that is read by byte ranges.
 fn object(bytes: &[u8]) {
     if let Ok(name) = std::str::from_utf8(bytes) {
         let listing = PartitionObjectListing::new(&mut name.lines().map(|name| (name, 1)));
@@ -52,7 +52,8 @@ fn object(bytes: &[u8]) {
     }
 }
 
-/// Checks that reads advance or report damage, and that a file that passes verification can be read to its end.
+/// Reads the input as a cold file. Every read must make progress or report corruption. If the file passes verification,
+/// it must be readable to its end.
 fn file(bytes: &[u8]) {
     let disk = SimDisk::new();
     let path = Path::new("/log/a.cold");

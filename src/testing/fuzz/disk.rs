@@ -116,8 +116,8 @@ pub(super) fn reference_log() -> &'static ReferenceLogFixture {
 #[derive(Debug, Default)]
 pub(super) struct MutatedLogFiles {
     pub files: FilesByName,
-    /// Whether an edit has corrected checksums. If so, the log cannot detect the damage, and reads may return data that
-    /// was never written.
+    /// Whether an edit has recomputed checksums to match the damaged bytes. If so, the log cannot detect the damage,
+    /// and reads may return data that was never written.
     pub has_fixed_checksums: bool,
 }
 

@@ -35,8 +35,8 @@ fn vote(bytes: &[u8]) {
     assert_eq!(state.encode(), bytes, "there is one way to write a vote");
 }
 
-/// Reads the bytes as a vote file, whose container format all small files share. The read must either round-trip, or
-/// report damage or an unknown version.
+/// Fuzzes the container format of a node's small files, by reading the input as a Raft vote file. If the read succeeds,
+/// re-encoding must reproduce the input. Otherwise the error must report corruption or an unknown version.
 fn vote_file(bytes: &[u8]) {
     let disk = disk_with("vote", bytes);
     let path = Path::new(DIRECTORY).join("vote");

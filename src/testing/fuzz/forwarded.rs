@@ -34,9 +34,11 @@ fn split(bytes: &[u8], separator: u8) -> (&[u8], &[u8]) {
     (parts.next().unwrap_or_default(), parts.next().unwrap_or_default())
 }
 
-/// Checks the public host name that the edge derives from a `Forwarded` header. The name must depend on a host
-/// anywhere in the header, but not on the client's address. The input is the header's text before the host, a line
-/// feed, and the text after the host.
+/// Checks that the edge cache keeps the responses for different hosts apart, but shares responses between clients.
+///
+/// The cache separates responses by the name that `forward` returns. Changing `host=` in the `Forwarded` header must
+/// change that name, and changing the client address in `for=` must not. The input supplies the rest of the header,
+/// and its first line feed marks where `host=` is inserted.
 fn forwarded(bytes: &[u8]) {
     let (before, after) = split(bytes, b'\n');
     let name = |client: &str, host: &str| {

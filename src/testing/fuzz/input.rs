@@ -86,7 +86,8 @@ fn read(
     found
 }
 
-/// Checks that a row is an object of strings, and that the strings round-trip through a quoted CSV file.
+/// Checks that a parsed CSV row is a JSON object with string values, and that those values are unchanged after they are
+/// written as quoted CSV and parsed again.
 fn check_csv_round_trip(value: &[u8]) {
     let object = |json: &[u8]| -> BTreeMap<String, String> {
         serde_json::from_slice(json).expect("an object of texts")

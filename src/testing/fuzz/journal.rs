@@ -1,5 +1,5 @@
-//! Fuzzes reading a journal file. The input becomes the body of the file's only group of entries, with valid checksums
-//! so that the entry parser is reached. It is also used unchanged as the content of the journal's file list.
+//! Fuzzes the reading and replay of the journal. The input is written to a journal file after a header with valid
+//! checksums, so that it reaches the entry parser. The same input is also parsed as the list of journal files.
 
 use crate::log::batch::BatchBuilder;
 use crate::log::disk::{Disk, SimDisk};

@@ -4,7 +4,7 @@
 use duramen_services::groups::{reencode_member, reencode_share};
 use duramen_services::transactions::reencode;
 
-/// Checks that any record that can be decoded has a stable encoding.
+/// Checks that once a record has been decoded and re-encoded, a second round trip leaves its bytes unchanged.
 pub(super) fn run(bytes: &[u8]) {
     for reencode in [reencode, reencode_member, reencode_share] {
         if let Some(written) = reencode(bytes) {
@@ -19,14 +19,14 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     let one = [0, 0, 0, 1];
     let topic = [0, 0, 0, 7];
     let partition = [0, 0, 0, 3];
-    // A group member's record: epochs, a timeout and six empty strings; a topic's name and id; one assigned partition,
-    // and none to release.
+    // This seed encodes a consumer group member that subscribes to topic `t`, is assigned one partition, and has none
+    // to release. The 45 zero bytes include its epochs, a timeout and six empty strings.
     let member =
         [&[1][..], &[0; 45], &one, &one, b"t", &one, &topic, &one, &topic, &partition, &[0; 4]]
             .concat();
     assert!(reencode_member(&member).is_some());
-    // A share group's delivery state: a topic name and counts; no dropped records; one member, and a range of offsets
-    // that it has locked.
+    // This seed encodes a share group's delivery state for topic `t`. No records have been dropped, and the only
+    // member, `m`, has locked one range of offsets.
     let run = [&[0; 15][..], &[1, 0, 1], &one, &[0; 16]].concat();
     let deliveries =
         [&[1][..], &one, b"t", &[1; 32], &[0; 4], &one, &one, b"m", &one, &run].concat();

@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// The response timeout, after which the outcome counts as unknown.
+/// How long a client waits for a response before it records the request's outcome as unknown.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The delay before a retry, unless the node's error specifies one.
 const PAUSE: Duration = Duration::from_millis(2);
@@ -88,7 +88,7 @@ impl LoadGeneratorSharedState {
     }
 }
 
-/// Runs all clients to completion, and then reads everything back.
+/// Runs all producers and consumers to completion. Then reads the log back, and returns the ledger of the results.
 #[allow(clippy::disallowed_methods, reason = "a client of a test, which is awaited")]
 pub(super) async fn run(shared: Arc<LoadGeneratorSharedState>, wait_timeout: Duration) -> Ledger {
     let (goal, goals) = watch::channel(None);
@@ -117,8 +117,8 @@ pub(super) async fn run(shared: Arc<LoadGeneratorSharedState>, wait_timeout: Dur
         let mut misread = Vec::new();
         for (number, consumer) in consumers.into_iter().enumerate() {
             let consumer = consumer.await.expect("a consumer ends by itself");
-            // Compare digests only if both reads ended at the same offset. A consumer that read further has also
-            // seen later records from other clients.
+            // A consumer's digest is comparable with that of the final read-back only if both stopped at the same
+            // offset. A consumer that read further has also hashed records that other clients appended later.
             let is_same = consumer.next != all.next || consumer.digest == all.digest;
             if !is_same || consumer.gap.is_some() {
                 misread.push(number);
@@ -267,7 +267,7 @@ async fn follow(
     }
 }
 
-/// Reads everything from `begin` on, and collects this load's records. Retries until it succeeds.
+/// Reads the log from offset `begin`, and adds this load generator's records to `found`. Retries after any error.
 async fn read_back(
     shared: &LoadGeneratorSharedState,
     begin: u64,
@@ -323,7 +323,8 @@ impl ReadPositionWithDigest {
         Self { next, ..Self::default() }
     }
 
-    /// Reads whole batches, and skips records that were read before. Returns the number of new ones.
+    /// Adds each new record in `batches` to the digest, and passes it to `on_record`. Records that were already read
+    /// are skipped. Returns the number of new records.
     fn take(&mut self, batches: Bytes, mut on_record: impl FnMut(u64, &[u8])) -> u64 {
         let first = self.next;
         for item in batch::records(batches, BatchLimits::default()) {
@@ -378,7 +379,8 @@ fn is_definite(error: &ClientError) -> bool {
     error.is_definite()
 }
 
-/// A short name for the kind of error, with the actor or partition that it names.
+/// Returns the label under which `error` is counted. The label gives the kind of error, and the path of any actor or
+/// partition that the error message mentions.
 fn kind_of(error: &ClientError) -> String {
     match error {
         ClientError::Refused(Refusal { code, message, definite, .. }) => {

@@ -135,7 +135,8 @@ impl Ledger {
         self.others
     }
 
-    /// Returns the producers' error counts. Each key is a kind of error, with the actor or partition that it names.
+    /// Returns the producers' error counts by kind of error. If an error mentions an actor or partition, its key
+    /// includes that path.
     pub fn errors(&self) -> &BTreeMap<String, u64> {
         &self.errors
     }

@@ -50,7 +50,7 @@ impl SimulatedPartitionLeader {
         }
     }
 
-    /// Optionally commits the log, because the rules must hold for both in-flight and committed batches.
+    /// Commits all entries if `commits` is true. This lets a test cover both in-flight and committed batches.
     fn commit_if(&mut self, commits: bool) {
         if commits {
             self.sequences.commit(RaftIndex(self.log.len() as u64));
@@ -180,11 +180,11 @@ const PRODUCERS: usize = 3;
 struct TransactionRulesSimulation {
     leader: SimulatedPartitionLeader,
     committed: usize,
-    /// The number of the transaction that each entry was sent for.
+    /// For each log entry, the number of the transaction in which it was sent.
     sent_for: Vec<u32>,
     /// For each producer, its last finished transaction and its next sequence number.
     producers: [(u32, i32); PRODUCERS],
-    /// All requests that were ever sent.
+    /// Every batch or marker sent so far, with its transaction number. Each is kept so that it can be delivered again.
     network: Vec<(ValidBatches, u32)>,
     saved: (RaftIndex, ProducerTable),
     stable: usize,
@@ -254,7 +254,7 @@ impl TransactionRulesSimulation {
         }
     }
 
-    /// Checks that each record has the outcome of the transaction that it was sent for.
+    /// Checks that each record is committed, aborted or still open, matching the transaction in which it was sent.
     fn check(&mut self, seed: u64) {
         let view = self.leader.sequences.committed().transaction_view();
         let aborted = view.aborted.within(Offset(0)..Offset(u64::MAX));

@@ -24,7 +24,7 @@ fn detailed_reason(status: &Status) -> Option<DetailedReason> {
     DetailedReason::from_code(info.metadata.get("detailed_reason")?)
 }
 
-/// Checks an error's status, and that it is still the same after another node has forwarded it.
+/// Checks the gRPC status that `error` converts to, both before and after another node has forwarded that status.
 #[track_caller]
 fn check(
     error: impl Into<Refusal>,

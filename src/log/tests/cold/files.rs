@@ -1,4 +1,4 @@
-//! Cold files and their list: reads across holes, damage, copies, and limits.
+//! Tests of cold files and of the list that tracks them: reading across offset gaps, corruption, copying and limits.
 
 use super::replica::*;
 use crate::log::batch::{self, BatchBuilder};

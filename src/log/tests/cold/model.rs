@@ -112,7 +112,8 @@ fn three_replicas_that_compact_at_different_times_fold_to_the_same_map() {
         let mut dice = Chance::new(seed);
         let mut replicas = [(); 3].map(|()| Replica::with(&[]));
         for (hour, known) in (0..).zip((3..=120).step_by(3)) {
-            // Append an aborted batch together with its marker, because only the marker shows that it was aborted.
+            // Never stop between an aborted batch and its abort marker. Without the marker, the replica could not tell
+            // that the batch was aborted.
             let last = BatchHeader::parse(history[known - 1].bytes()).unwrap();
             let known = known + usize::from(is_aborted(&last));
             let [one, other] = [(); 2].map(|()| dice.below(3) as usize);

@@ -227,7 +227,7 @@ impl Replica {
         found
     }
 
-    /// The committed records as `offset:key=value`.
+    /// Formats each committed record as `offset:key=value`, for use in assertions.
     pub fn text(&self) -> String {
         let text =
             |part: Option<&[u8]>| String::from_utf8(part.unwrap_or_default().to_vec()).unwrap();
@@ -246,7 +246,7 @@ impl Replica {
         self.cold.view().list().files.clone()
     }
 
-    /// Panics unless the directory has the listed cold files and no others.
+    /// Asserts that the cold files on disk are exactly those in the replica's list of cold files.
     pub fn check_tidy(&self) {
         let mut names = self.disk.list(directory()).unwrap();
         names.retain(|name| name.contains("cold") && name != "cold");

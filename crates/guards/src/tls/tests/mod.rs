@@ -99,7 +99,7 @@ fn put(dir: &Path, stem: &str, issued: &Issued) {
     write(dir, &format!("{stem}-key.pem"), &issued.key);
 }
 
-/// A directory with the files of a node.
+/// Creates a temporary directory with the TLS files of the node `n1`. Returns the directory and the issuing CA.
 fn directory() -> (tempfile::TempDir, Authority) {
     let dir = tempfile::tempdir().unwrap();
     let (authority, ca) = Authority::new("test CA", NOW, 30).unwrap();

@@ -76,8 +76,8 @@ fn each_ca_has_a_list_of_its_own_and_only_its_own_certificates_are_on_it() {
     let numbers = |list| listed(list).into_iter().map(|(_, n, len)| (n, len)).collect::<Vec<_>>();
     assert_eq!(numbers(&both), [(1, 1), (1, 1)]);
     assert!(both.ends_with(&list), "the other CA's is as it was: {both}");
-    // If a CA has several lists, its new list is numbered after the highest of them, and has the entries of all of
-    // them.
+    // If a CA has several revocation lists, revoking a certificate merges their entries into one new list. That list's
+    // CRL number follows the highest existing one.
     let again = revoke(&first, &[&both, &list], &one(&first.issue(&client("c"), NOW, 1).unwrap()));
     assert_eq!(numbers(&again.unwrap()), [(2, 2), (1, 1)]);
 

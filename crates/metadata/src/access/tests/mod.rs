@@ -40,7 +40,7 @@ fn may(gate: &Gate, user: &str, action: Action, object: &str) -> bool {
     gate.check(&caller(user), action, object).is_ok()
 }
 
-// -- proglog's files
+// -- Tests with proglog's casbin model and policy files
 
 #[test]
 fn the_books_model_and_policy_work_unchanged() {
@@ -164,7 +164,7 @@ fn a_subject_that_looks_like_a_rule_gets_no_permission() {
     assert!(!may(&own, "rööt", Action::Consume, "öpen"), "and objects of all letters");
 }
 
-// -- our own model
+// -- Tests with duramen's built-in ACL model
 
 #[test]
 fn topics_are_named_by_name_beginning_or_all() {
@@ -348,7 +348,7 @@ fn a_policy_has_an_admin_if_some_subject_is_permitted_to_administer() {
         ("p, *, *, admin", true),
         ("p, role:ops, *, *", false),
         ("p, role:ops, *, *\ng, olga, role:ops", true),
-        // A rule that denies wins, whichever subject it names.
+        // A deny ACL overrides an allow ACL, whether it names the user or the wildcard `*`.
         ("p, root, *, *\np, *, *, admin, deny", false),
         ("p, root, *, *\np, root, *, admin, deny", false),
         ("p, root, *, *\np, root, *, admin, deny\np, olga, *, *", true),

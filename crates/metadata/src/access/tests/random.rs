@@ -1,5 +1,5 @@
-//! Property tests with random policies. They check that our index and casbin agree, and that no text makes the parser
-//! panic.
+//! Property tests with random policies. They check that the built-in ACL evaluation makes the same decisions as
+//! casbin, and that the policy parser never panics.
 
 use super::*;
 use crate::access::evaluator::enforcer;

@@ -137,7 +137,7 @@ fn keys_are_changed_by_adding_the_new_one_first() {
     assert!(both.verify(&token_of(&new, &terms), NOW).is_ok());
     let only_new = TokenKeys::read(&new.for_nodes(), terms.clone()).unwrap();
     assert_eq!(only_new.verify(&token_of(&old, &terms), NOW), Err(TokenError::UnknownKey));
-    // A verified token remains valid as long as its key is in the set.
+    // A verified token remains valid as long as the key set contains the key that verified it.
     let proven = [&old, &new].map(|by| both.verify(&token_of(by, &terms), NOW).unwrap().key);
     assert_eq!(proven.map(|key| both.hold(&key)), [true, true]);
     assert_eq!(proven.map(|key| only_new.hold(&key)), [false, true]);
@@ -251,7 +251,7 @@ fn an_ed25519_key_goes_by_both_names_of_its_algorithm() {
     assert_eq!(&*keys.verify(&token, NOW).unwrap().subject, "alice");
 }
 
-/// Keys and signatures are from OpenSSL.
+/// The keys and signatures in this test were generated with OpenSSL.
 #[test]
 fn tokens_of_identity_providers_are_verified() {
     const MODULUS: &str = "udG5zdbqGcEdqmF8-z13V4KenS-VeotVft23m_i2qd_D7OyObb-JLYudNgBxBGFxkr6zswPnxuB15aWP3ioTkkbrbj\

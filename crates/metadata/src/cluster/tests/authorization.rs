@@ -1,5 +1,5 @@
-//! Tests that clients' commands are authorized against the policy at their position in the log, regardless of which
-//! policy the receiving node knew.
+//! Tests that a client's command is authorized by the policy in effect at the command's offset in the controller's log,
+//! even if the node that received the request knew a different policy.
 
 use super::*;
 use crate::access::{Action, Policy};
@@ -80,7 +80,8 @@ fn it_counts_from_the_record_that_turns_access_control_on() {
     log.policy("p, root, *, *");
     log.fold(create("early", 1, 1), nobody()).unwrap();
     log.fold(create("also", 1, 1), by("alice")).unwrap();
-    // If the receiving node's own settings enforce the policy, it applies even while the cluster does not enforce it.
+    // A node can enable authorization in its own settings. The commands that it receives are then checked against the
+    // policy, even while authorization is disabled for the cluster.
     let strict = Some(OnBehalf { always: true, ..by("alice").unwrap() });
     assert_eq!(kind(log.fold(create("x", 1, 1), strict)), Some(RejectionKind::Denied));
     log.switch(true);

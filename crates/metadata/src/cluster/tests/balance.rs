@@ -63,7 +63,7 @@ impl SimulatedController {
         names
     }
 
-    /// Makes this node lead all partitions of a topic, as `duramen topic transfer` does.
+    /// Makes `node` the preferred leader of all partitions of the topic `name`, as `duramen topic transfer` does.
     fn transfer_all(&mut self, name: &str, node: u32) {
         let own = self.world.catalogue.partitions().filter(|(_, of, ..)| of.as_str() == name);
         let steps = own.map(|(group, .., placement)| Command::PreferLeader {

@@ -10,7 +10,8 @@ fn raise(catalogue: &mut Catalogue) {
     catalogue.apply(&Command::RaiseProtocol { protocol: PROTOCOL }).unwrap();
 }
 
-/// Changes a setting of the topic `log`. Returns whether its segments then roll at a fraction of `retention_bytes`.
+/// Changes a setting of the topic `log`. Returns whether the topic's segment size is afterwards limited to a fraction
+/// of `retention_bytes`.
 fn alter(catalogue: &mut Catalogue, key: &str, value: &str) -> bool {
     let name = topic("log");
     let settings = TopicSettings([(key.into(), value.into())].into());

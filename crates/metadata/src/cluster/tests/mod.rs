@@ -1,5 +1,5 @@
-//! A simulated cluster, consisting of the catalogue, the set of live nodes, and groups whose leaders immediately adopt
-//! the catalogue's placement.
+//! A simulated cluster for the catalogue tests. It consists of the catalogue, the set of live nodes, and Raft groups
+//! that immediately adopt the replica placement in the catalogue.
 
 mod authorization;
 mod balance;
@@ -73,7 +73,7 @@ impl CatalogueHarness {
         2 * alive.count() > voters.len()
     }
 
-    /// Starts each new Raft group, using the replicas that the catalogue lists as members as its voters.
+    /// Starts each new Raft group. Its initial voters are the replicas whose state in the catalogue is `Member`.
     fn groups_begin(&mut self) {
         for (group, _, _, placement) in self.catalogue.partitions() {
             let members = placement.replicas.iter().filter(|r| r.state == ReplicaState::Member);

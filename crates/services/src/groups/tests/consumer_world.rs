@@ -118,7 +118,7 @@ impl GroupHarness {
         }))
     }
 
-    /// Lets the members send heartbeats for a while. Returns how many partitions each then reads.
+    /// Lets the members send heartbeats so that the rebalance completes. Returns how many partitions each member owns.
     pub fn settle<const N: usize>(
         &mut self,
         mut members: [&mut SimulatedConsumer; N],

@@ -11,8 +11,8 @@ use duramen_model::{Chance, TopicId, TopicName};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Returns a group in which `a` was assigned all four partitions of `t`, and has been told to release two of them for
-/// `b`.
+/// Sets up a consumer group in the middle of a rebalance. Member `a` owned all four partitions of topic `t`, and has
+/// been told to release two of them to the new member `b`.
 fn revoking() -> (GroupHarness, SimulatedConsumer, SimulatedConsumer) {
     let mut world = GroupHarness::new(1);
     let mut a = SimulatedConsumer::new("a");
@@ -251,7 +251,7 @@ fn positions_of_subscribed_topics_stay_and_the_others_expire() {
     assert_eq!(world.ask(GroupRequest::Describe), Err(GroupError::UnknownGroup));
 }
 
-/// The permissions of a client that may consume only the topic with the same name as the client.
+/// The permissions of a client that may consume only one topic. The field names both the client and that topic.
 #[derive(Debug)]
 struct SingleTopicPermissions(&'static str);
 

@@ -8,7 +8,7 @@ use duramen_api::groups::{GroupError, GroupState};
 use duramen_model::{Chance, TopicId};
 use std::time::Duration;
 
-/// A client that takes time to apply a response, and reports only what has changed.
+/// A simulated consumer that applies new assignments after a delay. Its heartbeats normally omit unchanged state.
 struct SlowConsumer {
     consumer: SimulatedConsumer,
     /// The assignment that the client has not applied yet.

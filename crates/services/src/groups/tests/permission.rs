@@ -92,7 +92,7 @@ fn neither_a_forbidden_topic_in_its_subscription_nor_a_position_there_locks_a_cl
     assert!(is_denied(&mut world, &["t"], join(reader(&["u"]))));
     assert_eq!(ask(&mut world, &["u"], commit(None, "u", 1)), Some(Ok(GroupResponse::Done)));
     let place = joined(ask(&mut world, &["t", "v"], join(reader(&["t", "u", "v"]))).unwrap());
-    // The client's permission for `v` is revoked.
+    // Simulate that the client has lost its permission for `v`, by sending these requests with permission for `t` only.
     for request in [sync(&place, &[]), heartbeat(&place), commit(Some(by(&place)), "t", 1)] {
         assert!(matches!(ask(&mut world, &["t"], request), Some(Ok(_))));
     }

@@ -32,7 +32,7 @@ struct ResponseConsistencyChecker {
     plans: BTreeMap<i32, String>,
     coordinator: u32,
     plan: u32,
-    /// The newest acknowledged offset of each partition.
+    /// The latest committed offset that the coordinator has acknowledged for each partition.
     committed: [i64; PARTITIONS as usize],
     offset: i64,
     syncs: u32,
@@ -200,7 +200,7 @@ fn run(seed: u64) -> u32 {
                     world.load();
                 }
                 checker.coordinator += 1;
-                // Pending requests get no response, so the clients retry.
+                // The old coordinator will never respond to the pending requests, so drop them and let the clients retry.
                 clients.iter_mut().for_each(|client| client.pending_request = None);
                 check_positions(&mut world, &checker);
             }

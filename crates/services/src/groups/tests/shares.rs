@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The group `g` with the members `a` and `b`, which read `t/0` from its start.
+/// A share group `g` whose members `a` and `b` consume partition 0 of topic `t` from the earliest offset.
 struct ShareGroupFixture {
     world: GroupHarness,
     end: u64,
@@ -518,7 +518,7 @@ fn one_record_that_is_never_settled_lets_nothing_grow() {
         let mut stuck = it.fetch("a", 1).remove(0).0;
         for round in 1..=2_000 {
             let kind = if stays_locked { Renew } else { Release };
-            // Release the record only once per 100,000 records, so that it does not reach the delivery limit.
+            // Release the stuck record only every 200 rounds, so that it does not reach the limit on delivery attempts.
             if stays_locked || round % 200 == 0 {
                 it.ack("a", &[ShareAcknowledgement(stuck.clone(), kind)]).unwrap();
                 stuck = if stays_locked { stuck } else { it.fetch("a", 1).remove(0).0 };
@@ -608,7 +608,7 @@ fn a_record_of_a_newer_program_is_kept_and_its_group_is_not_served() {
     assert_eq!(it.beat("a", 1), Err(GroupError::Newer.into()));
 }
 
-/// Compares each delivery with a model that has one entry for each record.
+/// Checks the records that the share group delivers against a simple model, which tracks each record individually.
 #[test]
 fn random_requests_and_failovers_agree_with_a_plain_model() {
     for seed in 0..200 {

@@ -151,7 +151,7 @@ impl GroupHarness {
         MonotonicAndWallTime { monotonic: self.now, wall }
     }
 
-    /// Commits a step's changes, and sends its responses.
+    /// Appends a coordinator step's changes to the log and delivers its responses, unless a planned crash intervenes.
     fn finish(&mut self, step: StateChangesAndResponses<GroupCoordinatorResponse>) {
         self.largest_step = self.largest_step.max(step.changes.len());
         if self.fate != CoordinatorCrashPlan::Lost {
@@ -251,7 +251,7 @@ impl GroupHarness {
         joined(self.answer(ticket).expect("a generation begins"))
     }
 
-    /// Forms a stable group of one member, with its assignment.
+    /// Joins and syncs a single member, so that the consumer group becomes stable. Returns the join response.
     pub fn stable(&mut self, join: JoinGroup) -> JoinGroupOutcome {
         let joined = self.joined(join);
         let everything = [(joined.member.as_str(), "all")];
@@ -282,7 +282,7 @@ impl GroupHarness {
     }
 }
 
-/// Returns the join request of a client that skips the round trip for a member id.
+/// Builds a join request for a new member that joins directly, without first requesting a member id.
 pub fn client(name: &str) -> JoinGroup {
     JoinGroup {
         member: String::new(),

@@ -141,7 +141,8 @@ fn a_worker_that_waits_gets_the_next_message_and_one_that_left_loses_none() {
         panic!("no answer")
     };
     assert_eq!(world.payload(&leased[0]), "a");
-    // The first client has stopped waiting, so the next one gets the message, and the attempt does not count.
+    // Undo the lease, as if the first worker had stopped waiting. The second worker must then get the message, still as
+    // delivery attempt 1.
     let moment = world.moment();
     let step = world.shard.undo_undelivered(QueueShardResponse::Leased(leased), moment);
     world.store(step);
@@ -206,7 +207,7 @@ fn a_unique_key_is_taken_again_after_a_redrive() {
         });
         assert_ne!(ids[0], ids[1], "a dead letter does not hold the key");
         if changes_leader {
-            // Write enough records that the dead letters' records are rewritten at the end of the log.
+            // Grow the log until its old live records, which include the dead letters, are copied to its end.
             world.enqueue(vec![message("other", "x"); 2_000]);
             world.work("other", 2_000);
             world.change_leader();

@@ -55,7 +55,7 @@ fn a_sealed_shard_refuses_nodes_that_are_behind_until_it_is_used_again() {
     world.settle(id, SettleAction::Done);
     assert_eq!(world.ask(QueueShardRequest::Seal(2)), QueueShardResponse::Sealed(true));
     assert!(!accepts(&mut world, 1));
-    // Write enough records that the seal record is rewritten at the end of the log.
+    // Grow the log until its old live records, which include the queue shard's seal record, are copied to its end.
     for _ in 0..1_000 {
         assert!(accepts(&mut world, 3));
         world.work("q", 1);

@@ -48,7 +48,8 @@ impl QueueShardHarness {
         MonotonicAndWallTime { monotonic: self.now, wall: Timestamp(self.now.as_millis() as i64) }
     }
 
-    /// Stores a step's changes in the log. Like the service host, it appends old live records again if the log is long.
+    /// Appends a step's changes to the log. If the log has grown too long, this also copies the oldest live records to
+    /// the end of the log, as the service host does.
     pub fn store(&mut self, step: StateChangesAndResponses<QueueShardResponse>) {
         let mut changes = step.changes;
         if self.live.needs_rewrite() {
