@@ -200,7 +200,7 @@ fn run(seed: u64) -> u32 {
                     world.load();
                 }
                 checker.coordinator += 1;
-                // The old coordinator will never respond to the pending requests, so drop them and let the clients retry.
+                // The old coordinator will never respond to the pending requests, so let the clients retry.
                 clients.iter_mut().for_each(|client| client.pending_request = None);
                 check_positions(&mut world, &checker);
             }
