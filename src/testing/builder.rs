@@ -77,7 +77,7 @@ impl TestNodeBuilder {
         Self { log_control: Some(control), ..self }
     }
 
-    /// Sets the seed of random decisions; the default is [`seed`].
+    /// Sets the seed for the node's random choices. By default, the function [`seed`] provides it.
     #[must_use]
     pub fn seed(self, seed: u64) -> Self {
         Self { seed, ..self }
@@ -171,7 +171,7 @@ impl PersistentTestNodeState {
         let (thread, handles) = loop {
             let (settings, ports) = with_free_ports(&self.settings);
             match ControlThread::start(settings, surroundings()) {
-                // Another process has taken the port since it was found free.
+                // Retry with new ports, because another process took this one after `free_port` had checked it.
                 Err(NodeError::Listen { addr, source, .. })
                     if source.kind() == ErrorKind::AddrInUse && ports.contains(&addr.port()) => {}
                 started => break started?,
@@ -182,7 +182,7 @@ impl PersistentTestNodeState {
             incarnation: Some(TestNodeIncarnation { thread, handles, disk: machine }),
             installation: Some(self),
         };
-        // Use the default timeout, because a shorter configured one is meant only for the test's own conditions.
+        // Wait for recovery with the default timeout. A test may set a shorter one, but only for its own waits.
         let is_over = || {
             let state = node.log_if_here().map(|log| log.describe().state);
             let is_under_way =

@@ -94,8 +94,8 @@ impl Cluster {
         self.admit(node)
     }
 
-    /// Waits until a node that the test has started itself is a member, and adds it to this `Cluster`. Returns the
-    /// node's number.
+    /// Adds a node that the test has started by hand to this `Cluster`, after waiting for it to become a member.
+    /// Returns the node's number.
     ///
     /// # Panics
     /// See [`Cluster::add`].
@@ -279,7 +279,7 @@ impl Cluster {
         Load::start(aim, plan, PATIENCE)
     }
 
-    /// Updates the addresses that load clients use to those of the running nodes.
+    /// Gives the load generator's clients the addresses of the nodes that are currently running.
     fn update_load_addresses(&self) {
         let all = self.nodes().map(|(_, node)| node.rpc_addr().to_string()).collect();
         *self.load_addresses.write().unwrap_or_else(PoisonError::into_inner) = all;

@@ -59,7 +59,7 @@ impl ControlThread {
                     Ok(node) => node,
                     Err(error) => return drop(sender.send(Err(error))),
                 };
-                // Subscribe before the tree first runs, to miss no event.
+                // Subscribe before the supervision tree starts running, so that no event is missed.
                 let history = Arc::new(SupervisionEventHistory::of(node.tree().subscribe()));
                 let bell = node.tree().subscribe();
                 let following = {
@@ -92,7 +92,7 @@ impl ControlThread {
             end.send(grace).ok();
         }
         let is_over = eventually(timeout, || self.thread.is_finished().then_some(())).is_some();
-        // A panic on the node's thread has already been printed, so let the test continue and inspect what is left.
+        // Do not propagate a panic of the node's thread. It has been printed, and the test may still check for leaks.
         is_over && self.thread.join().is_ok()
     }
 }

@@ -38,8 +38,8 @@ pub(super) struct TestNodeIncarnation {
     pub(super) disk: PowerSwitchedDisk,
 }
 
-/// A running node under test. Dropping it stops the node without further checks, and prints its messages if the test is
-/// panicking.
+/// A running node under test. Dropping it stops the node without further checks. If the test is panicking, dropping it
+/// also prints the recent messages of the node's actors.
 pub struct TestNode {
     /// The running node, which is `None` only while it is being stopped.
     pub(super) incarnation: Option<TestNodeIncarnation>,
@@ -98,7 +98,7 @@ impl TestNode {
         self.installation().seed
     }
 
-    /// Returns partition 0 of the topic `log`, for access without a network.
+    /// Returns a handle to partition 0 of the topic `log`, through which a test can read and write without a client.
     ///
     /// # Panics
     /// Panics if the node has no replica of that partition.
@@ -111,7 +111,7 @@ impl TestNode {
         &self.handles().view
     }
 
-    /// Returns a partition that the node has a replica of, for access without a network.
+    /// Returns a handle to this node's replica of a partition, which a test can read and write without a client.
     ///
     /// # Panics
     /// Panics if the node has no replica of that partition.
@@ -183,7 +183,8 @@ impl TestNode {
         });
     }
 
-    /// Waits for a matching event, which may have happened at any time since the node's latest start.
+    /// Waits for the supervision event `what` of the actor or supervisor at `path`. A past event also counts if it
+    /// happened since the node last started.
     ///
     /// # Panics
     /// Panics on timeout.
@@ -201,7 +202,7 @@ impl TestNode {
         self.until_some(&wanted, |node| node.handles().history.find(mark, &path, what))
     }
 
-    /// Waits until an actor or supervisor is running with a generation above `generation`.
+    /// Waits until an actor or supervisor has restarted, that is, until it runs with a generation above `generation`.
     ///
     /// # Panics
     /// Panics on timeout.
@@ -247,7 +248,7 @@ impl TestNode {
         }
     }
 
-    /// Returns the number of times that an actor or supervisor was started after a mark.
+    /// Returns how often an actor or supervisor has started since `mark`, a point in the event history.
     ///
     /// # Panics
     /// See [`TestNode::events_after`].
@@ -275,7 +276,7 @@ impl TestNode {
         self.place(path).path
     }
 
-    /// The state of an actor or supervisor.
+    /// Returns the status of the actor or supervisor at `path`.
     ///
     /// # Panics
     /// See [`TestNode::path`].
@@ -296,7 +297,7 @@ impl TestNode {
         }
     }
 
-    /// The current generation of an actor or supervisor.
+    /// Returns the generation of an actor or supervisor, a number that increases with each restart.
     ///
     /// # Panics
     /// See [`TestNode::path`].
@@ -312,7 +313,7 @@ impl TestNode {
         self.place(path).last_exit
     }
 
-    /// The flight recorder of an actor, or of a worker below one (`log/0/log/flush`).
+    /// Returns the flight recorder of the actor at `path`, or of an actor's worker such as `log/0/log/flush`.
     ///
     /// # Panics
     /// Panics unless exactly one recorder matches.
@@ -332,7 +333,7 @@ impl TestNode {
         }
     }
 
-    /// Waits until an actor's recorder holds a message of this name with this outcome.
+    /// Waits until an actor's flight recorder has an entry for `message` with the given outcome, and returns the entry.
     ///
     /// # Panics
     /// Panics on timeout.
@@ -371,7 +372,8 @@ impl TestNode {
 
     // Fault injection
 
-    /// Injects a fault into an actor, within its own task. Returns a mark from just before the injection.
+    /// Injects a fault that takes effect inside an actor's own task. Returns the point in the event history just before
+    /// the injection, so that the test can wait for the resulting events.
     ///
     /// # Panics
     /// Panics if there is no such actor, or if it is not running before the timeout.
@@ -408,19 +410,19 @@ impl TestNode {
 
     // Clients
 
-    /// Appends one record and waits for the acknowledgement.
+    /// Appends one record to partition 0 of the topic `log`, and waits for the acknowledgement.
     ///
     /// # Errors
-    /// The error that a producer would get.
+    /// Returns the error that a producer would get.
     pub fn append(&self, value: impl Into<Vec<u8>>) -> Result<Ack, ProduceError> {
         let record = Record::of_value(value.into(), Timestamp(0));
         block_on(self.log().propose_records(vec![record])?)
     }
 
-    /// The values of all committed records.
+    /// Returns the values of all committed records in partition 0 of the topic `log`.
     ///
     /// # Errors
-    /// The error that a reader would get.
+    /// Returns the error that a consumer would get.
     pub fn values(&self) -> Result<Vec<Vec<u8>>, ReadError> {
         let log = self.log();
         // Wait for the high watermark, because a partition starts serving shortly before it learns that offset.
@@ -460,8 +462,8 @@ impl TestNode {
         self.end(Some(grace))
     }
 
-    /// Crashes the node as if its process had been killed, so that nothing it still does reaches a file. Returns once
-    /// its threads have exited.
+    /// Crashes the node as if its process had been killed. The disk is switched off first, so that no further write
+    /// reaches a file. Returns once the node's threads have exited.
     ///
     /// # Panics
     /// Panics if the node's threads do not exit in time.

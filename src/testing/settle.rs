@@ -11,7 +11,7 @@ use duramen_supervision::State;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// How long users' tests wait for a node to settle before they continue anyway.
+/// How long the harness waits for a node to settle in other projects' tests. Such a test continues after the timeout.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The timeout for a node to settle in duramen's own tests, which fail when it expires. It must be long enough for a
 /// heavily loaded machine.
@@ -136,7 +136,7 @@ fn check_partition(
     if leader? == me && (replica.leads().is_none() || replica.readable().is_err()) {
         return Err("a leader does not know what is committed");
     }
-    // A queue shard or group coordinator is ready once it reads its partition, so check that there is a reader.
+    // A queue shard or group coordinator reads its internal partition once it has started, so look for that reader.
     if topic.internal().is_some() && replica.published().readers().count() == 0 {
         return Err("the service of a partition is not started");
     }

@@ -1,4 +1,4 @@
-//! Tests the guarantees of recorders and taps.
+//! Tests of the actors' flight recorders, and of the taps through which their messages can be watched.
 
 use super::*;
 use duramen_model::{Clock, ManualClock, Timestamp};
@@ -209,7 +209,7 @@ async fn a_tap_for_slow_messages_sees_them_by_the_time_of_their_answer_too() {
     assert_eq!((seen.entry.outcome_name(), seen.entry.took_ns()), ("unknown", 21_000_000));
 }
 
-/// A message must only be rendered if something will show it. The test counts the calls that render it.
+/// A message must be formatted as text only if that text will be shown. The test counts the formatting calls.
 #[tokio::test]
 async fn nothing_is_rendered_for_a_tap_that_does_not_choose_the_message() {
     let fixture = fixture(8);
@@ -273,19 +273,19 @@ fn messages_beyond_the_rate_are_counted_and_not_logged() {
     logged.until_messages(20);
     assert_eq!(logged.count(Level::Warning), 1);
     assert_eq!(raft.reading().handled, 30, "all are recorded");
-    // The burst is over, so no later message would trigger the warning about unlogged messages.
+    // Request the warning about unlogged messages explicitly, because no further message arrives to trigger it.
     hub.tell_of_unlogged();
     assert_eq!((logged.count(Level::Warning), hub.unlogged()), (2, 10));
     hub.tell_of_unlogged();
     assert_eq!(logged.count(Level::Warning), 2, "logged once");
 }
 
-/// Counts lines by level.
+/// A log drain that records the level of each line, so that a test can count the lines of a level.
 #[derive(Default)]
 struct LogLineCounter(std::panic::AssertUnwindSafe<parking_lot::Mutex<Vec<Level>>>);
 
 impl LogLineCounter {
-    /// Waits until this many messages are logged, which happens on another thread.
+    /// Waits until the logging thread has logged `count` actor messages.
     fn until_messages(&self, count: usize) {
         for _ in 0..10_000 {
             if self.count(Level::Trace) == count {

@@ -1,4 +1,4 @@
-//! Randomised tests of the pool's scheduler, with simulated threads that work, hang, sleep, and fail to start.
+//! Randomised tests of the log pool's scheduler, with simulated threads that work, hang, sleep, and fail to start.
 
 use super::scheduler::*;
 use duramen_model::Chance;

@@ -23,7 +23,7 @@ use tokio::sync::oneshot;
 /// The timeout of a test's waits. It is generous, because the machine may be busy.
 const DEADLINE: Duration = Duration::from_secs(90);
 
-/// The log messages of a node, without their fields.
+/// A log drain that collects the text of a node's log messages, without their key-value fields.
 #[derive(Clone, Default)]
 struct LoggedMessages(Arc<std::panic::AssertUnwindSafe<Mutex<Vec<String>>>>);
 
@@ -107,7 +107,7 @@ struct RunningGossipNode {
     board: PresenceBoard,
     catalogue: watch::Sender<Arc<Catalogue>>,
     lines: LoggedMessages,
-    /// Stops the node. After a send, the node announces its departure. If the sender is dropped, it stops silently.
+    /// The stop signal. Sending on it makes the node announce its departure, and dropping it stops the node silently.
     end: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
@@ -252,7 +252,7 @@ async fn a_node_is_a_duplicate_only_while_it_answers_at_two_addresses() {
     let join = [seed.addr().await];
     let lost = start(plan("b", &join));
     seed.sees_alive(&["a", "b"]).await;
-    // The node comes back at a new address before its absence is noticed.
+    // Restart the node at a new address before its peers notice that it was down.
     let old = lost.addr().await;
     lost.kill();
     let _not_reused = UdpSocket::bind(old);
@@ -347,7 +347,8 @@ async fn a_node_that_ends_while_it_suspects_a_peer_releases_its_port() {
     let two = start(slowly(plan("b", std::slice::from_ref(&port))));
     one.sees_alive(&["a", "b"]).await;
     two.kill();
-    // The node is suspected after half a second, and declared dead two seconds later.
+    // Wait until `one` suspects `two`. The suspicion begins after half a second, and two seconds later `two` would be
+    // declared dead.
     tokio::time::sleep(Duration::from_millis(1200)).await;
     one.kill();
     for taken in [TcpListener::bind(&port).err(), UdpSocket::bind(&port).err()] {
@@ -429,7 +430,7 @@ async fn news_travels_by_multicast_alone_and_only_to_nodes_with_the_key() {
         plan.options.key = Some([key; 32]);
         start(plan)
     };
-    // These two nodes have no address to join, and no node is given theirs, so only multicast can reach them.
+    // These two nodes can be discovered only by multicast, because they have no join address and no node knows them.
     let listener = in_group("l", &[], 7);
     let stranger = in_group("x", &[], 8);
     listener.addr().await;

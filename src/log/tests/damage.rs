@@ -1,4 +1,4 @@
-//! Tests with files that are truncated, bit-flipped, zeroed, swapped or mixed up.
+//! Tests how the log recovers from files that are truncated, bit-flipped, zeroed, swapped or mixed up.
 
 use super::harness::*;
 use crate::log::LogOptions;
@@ -64,9 +64,9 @@ fn frame_places(store: &[u8]) -> Vec<usize> {
 /// The content of a file after the point at which a write was torn.
 #[derive(Clone, Copy)]
 enum ContentAfterTornWrite {
-    /// The file ends at the tear.
+    /// The file ends where the write was interrupted.
     Nothing,
-    /// Zeros follow the tear, because the file's length reached the disk before its bytes.
+    /// The rest of the file is zeros, because the file's new length reached the disk but the data did not.
     Zeros,
 }
 
@@ -150,7 +150,8 @@ fn an_index_cut_at_any_byte_or_gone_loses_nothing() {
     }
 }
 
-/// Writes impossible positions into index entries. Each entry has 12 bytes, of which the last eight are the position.
+/// The log must lose no records if an index entry points far beyond the end of the data file. Each index entry has 12
+/// bytes, of which the last eight are the file position.
 #[test]
 fn an_index_whose_places_no_file_can_have_loses_nothing() {
     let (files, model, options) = segments(60);
@@ -195,7 +196,7 @@ fn a_store_cut_below_its_checkpoint_is_refused() {
     }
 }
 
-/// Flips bits of a file, one at a time. Fails at the first outcome that is not `allowed`.
+/// Flips each of `bits` in the file `name` in turn, and opens the damaged log. Fails if `allowed` rejects an outcome.
 fn flip_all(
     files: &Files,
     name: &str,
@@ -340,7 +341,8 @@ fn mixed_blocks(files: &Files, name: &str, blocks: usize) -> Vec<(usize, String,
     all
 }
 
-/// Opens each damaged copy that `mixed_blocks` makes of an uncleanly closed log. Fails at the first wrong outcome.
+/// Checks how an uncleanly closed log recovers from zeroed, overwritten or swapped blocks in its data file. Fails at
+/// the first damaged copy from `mixed_blocks` that recovery handles wrongly.
 fn mix_all(files: &Files, model: &ExpectedLogState, options: &LogOptions) -> Result<(), String> {
     let name = store(0);
     let places = frame_places(&files[&name]);

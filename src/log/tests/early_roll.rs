@@ -6,7 +6,8 @@ use crate::log::{Log, LogOptions};
 
 const ROLL_BYTES: u64 = 1000;
 
-/// Appends one entry for each of these sizes; 0 stands for one without records. Returns the number of segments.
+/// Appends one entry for each element of `sizes`, and returns the log's segment count. Each entry holds one record
+/// whose value has that many bytes, except that a size of 0 gives an internal entry without records.
 fn append(log: &mut Log, sizes: &[usize]) -> usize {
     for bytes in sizes {
         let index = log.last_index().0 + 1;

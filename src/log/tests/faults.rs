@@ -168,8 +168,8 @@ fn an_acknowledgement_in_spite_of_a_failed_sync_is_caught() {
     assert!(model.check_recovered(&log, &recovered).is_err());
 }
 
-/// Runs the workload many times, and each time makes a different series of one to four `call`s fail with `ENOSPC`.
-/// Returns how many times the fault was triggered.
+/// Tests a disk that is briefly full at different points of the workload. In each run, one to four consecutive disk
+/// calls of the kind `call` fail with `ENOSPC`. Returns how many times the fault was triggered.
 fn full_disks(call: DiskCall) -> Result<u64, String> {
     let mut met = 0;
     for n in 3..=100 {
@@ -227,7 +227,7 @@ fn a_full_disk_refuses_appends_serves_reads_and_takes_up_again_when_space_return
         // The log must also serve reads after it restarts on the full disk.
         let (after, recovered) = open(&disk.after_crash(1, CrashMode::Clean), &options).unwrap();
         model.clone().check_recovered(&after, &recovered).unwrap();
-        // Deleting segments must work even if other programs have used all but one block of the reserve.
+        // Deleting segments must work even if other programs have used all but one block of the reserved disk space.
         disk.set_capacity(disk.used_bytes() + 4096);
         let removed = log.truncate_before(Offset(u64::MAX)).unwrap();
         model.start = (removed.log_start.0, removed.log_start.0);
@@ -311,7 +311,7 @@ fn retention_makes_room_though_the_disk_is_too_full_to_close_the_aged_segment() 
     assert_eq!(bases(&log), [newest], "the active one was not closed");
     model.start = (newest.0, newest.0);
     model.check(&log).unwrap();
-    // Now there is room to close the active segment, which has expired as well.
+    // The disk now has room to roll the active segment, so retention can remove that expired segment too.
     assert_eq!(log.retain(Offset(u64::MAX)).unwrap().segments, 1);
     log.append(&[model.propose(1, 100)]).unwrap();
     let _ = log.sync().unwrap();
@@ -346,7 +346,7 @@ fn a_segment_that_cannot_be_read_goes_with_the_next_one_that_has_expired() {
     assert_eq!(log.log_start(), bases[0]);
     let removed = log.retain(bases[2]).unwrap();
     assert_eq!((removed.segments, removed.unjudged), (2, 0));
-    // The last segment that may be removed is unreadable: only those before it are removed.
+    // If the newest segment that retention may remove is unreadable, only the segments before it are removed.
     hide(bases[3]);
     let removed = log.retain(bases[4]).unwrap();
     assert_eq!((removed.segments, removed.unjudged), (1, 1));

@@ -86,7 +86,7 @@ pub fn value(number: u64, bytes: usize) -> Vec<u8> {
     value
 }
 
-/// Every record from the start to `until`, read in chunks of about `max_bytes`.
+/// Returns the offset and value of every record from the log start up to `until`. Reads about `max_bytes` at a time.
 pub fn read_all(
     view: &LogView,
     until: Offset,
@@ -127,7 +127,7 @@ pub struct ExpectedEntry {
 pub struct ExpectedLogState {
     /// All entries that the test tried to append, successfully or not, in order. Raft index 1 is at position 0.
     pub entries: Vec<ExpectedEntry>,
-    /// The last entry that was acknowledged as durable.
+    /// The Raft index of the last entry that was acknowledged as durable.
     pub durable: u64,
     /// The lowest and the highest start offset that the log may have.
     pub start: (u64, u64),
@@ -144,7 +144,7 @@ impl ExpectedLogState {
         self.next_after(self.last())
     }
 
-    /// The offset after entry `index`.
+    /// Returns the offset that follows the records of the entry with the Raft index `index`.
     pub fn next_after(&self, index: u64) -> u64 {
         let Some(place) = index.checked_sub(1) else { return 0 };
         let entry = &self.entries[place as usize];
@@ -298,9 +298,9 @@ pub fn disk_of(files: &Files) -> SimDisk {
 /// The outcome of opening a log whose files were tampered with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DamagedLogOpenOutcome {
-    /// Opening failed, and left every byte as it was.
+    /// The log failed to open, and its files were left unchanged.
     Refused,
-    /// All entries are there.
+    /// The log opened with all its entries intact.
     Whole,
     /// The log opened, but recovery truncated this many entries from its end.
     Cut(u64),

@@ -27,7 +27,7 @@ struct SimulatedRaftReplica {
     proposed: BTreeMap<u64, PeerPayload>,
     applied: u64,
     starts: u64,
-    /// The highest term in the replica's messages, not counting pre-votes.
+    /// The highest term in any message that the replica has sent, not counting pre-votes.
     highest_sent_term: u64,
     reads: BTreeMap<u64, u64>,
 }
@@ -179,7 +179,7 @@ impl SimulatedRaftGroup {
         self.counts.crashes += 1;
     }
 
-    /// Carries out up to `count` queued writes of a node.
+    /// Completes up to `count` of a replica's queued disk writes.
     fn flush(&mut self, id: ReplicaId, count: usize) {
         let bug = self.bug;
         for _ in 0..count {
@@ -243,7 +243,8 @@ impl SimulatedRaftGroup {
         }
     }
 
-    /// Checks that all replicas apply the same entries in order, and only from their own disks.
+    /// Applies a replica's entries up to the index `upto`. Checks that each entry is on that replica's disk, and that
+    /// all replicas apply the same entries in the same order.
     fn apply(&mut self, id: ReplicaId, upto: u64) {
         let node = self.nodes.get_mut(&id).expect("a node");
         assert!(upto > node.applied, "{id} applies {upto} again after {}", node.applied);
@@ -397,7 +398,8 @@ impl SimulatedRaftGroup {
         self.carry_out(id);
     }
 
-    /// Has a leader announce its commits. Then delivers one random commit notice, which may be old or a duplicate.
+    /// Makes replica `id` announce its commit index if it is the leader. Then delivers one random commit notice, which
+    /// may be stale or a duplicate.
     fn announce(&mut self, id: ReplicaId) {
         if let Some(raft) = &mut self.nodes.get_mut(&id).expect("a node").raft {
             raft.announce_commits(|notice| self.notices.push(notice));
@@ -468,8 +470,8 @@ impl SimulatedRaftGroup {
         }
     }
 
-    /// Makes `late` more proposals, and then crashes the leader. Returns the number of ticks until another replica is
-    /// elected. If `is_noticed` is set, the other replicas suspect the dead leader at once.
+    /// Crashes the leader, and returns the number of ticks until another replica is elected. The leader proposes `late`
+    /// entries just before it crashes. If `is_noticed` is set, the other replicas suspect the dead leader at once.
     pub fn lose_leader(&mut self, is_noticed: bool, late: usize) -> usize {
         let leads = |node: &&ReplicaId| {
             self.nodes[*node].raft.as_ref().is_some_and(|raft| raft.role() == Role::Leader)
@@ -500,7 +502,8 @@ impl SimulatedRaftGroup {
         panic!("nobody leads after 100 ticks");
     }
 
-    /// Clears all faults. The group must converge on the wanted members and keep everything that was committed.
+    /// Clears all faults, and checks that the Raft group converges, with every replica as a member and with no
+    /// committed entry lost.
     pub fn heal(&mut self) {
         self.loss_percent = 0;
         self.cut = BTreeSet::new();

@@ -89,8 +89,8 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     let fetch = [&[0xff; 4][..], &[0; 12], &[0], &topic, &[0; 16]].concat();
     // The body of a version 7 fetch request that opens a fetch session and lists no forgotten topics.
     let session = [&[0xff; 4][..], &[0; 12], &[0], &[0; 8], &topic, &[0; 24], &[0; 4]].concat();
-    // The pieces of share group requests: the group's name and member id, one partition with two types of
-    // acknowledgement, and the fetch limits.
+    // Building blocks of share group requests. `member` holds the group id and the member id, `acks` holds two types of
+    // acknowledgement for one partition, and `limits` holds the fetch limits.
     let member = [0, 2, b'g', 2, b'm'];
     let acks = [&[2][..], &[7; 16], &[2], &[0; 4], &[2], &[0; 15], &[1, 3, 1, 2, 0, 0, 0]].concat();
     let limits = [one; 5].concat();
@@ -123,7 +123,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     all.into_iter().chain([together]).collect()
 }
 
-/// A node with one topic.
+/// A stub node that serves one topic with a single empty partition.
 #[derive(Clone)]
 struct SingleTopicStubNode;
 

@@ -43,9 +43,9 @@ pub(super) fn index(bytes: &[u8]) {
     }
 }
 
-/// Applies edits to any of the files. The log must either open, or report the damage and change nothing. It must never
-/// truncate entries that were proven durable, or return data that was not written. Opening it again must give the same
-/// result.
+/// Fuzzes recovery by applying the edits in `bytes` to any of a log's files. The log must either open, or report the
+/// damage and change nothing. It must never truncate entries that were proven durable, or return data that was not
+/// written. Opening it again must give the same result.
 pub(super) fn recovery(bytes: &[u8]) {
     let MutatedLogFiles { files, has_fixed_checksums: is_sealed } = apply_edits(bytes, |_| true);
     let proven = last_proven_durable_index(&files);
@@ -72,9 +72,9 @@ pub(super) fn store(bytes: &[u8]) {
 
 #[derive(PartialEq, Eq, Clone, Copy)]
 enum LogFileCompleteness {
-    /// All files are there.
+    /// The log has all its files.
     All,
-    /// A file is missing.
+    /// At least one of the log's files is missing.
     Partly,
 }
 
@@ -224,7 +224,7 @@ fn sealed(bytes: &[u8]) -> Vec<u8> {
     store
 }
 
-/// Encodes an edit for [`apply_edits`].
+/// Encodes one edit of a log file as fuzz input, in the format that [`apply_edits`] reads.
 pub(super) fn edit(operation: u8, file: u8, place: u16, given: &[u8]) -> Vec<u8> {
     let [high, low] = place.to_be_bytes();
     [&[operation, file, high, low, given.len() as u8], given].concat()
@@ -251,7 +251,7 @@ pub(super) fn recovery_seeds() -> Vec<Vec<u8>> {
     let checkpoint = of("checkpoint", 0);
     vec![
         Vec::new(),
-        // A truncation in the last frames, a truncation of durable data, and a flipped bit in a sealed segment.
+        // The next three seeds truncate the last frames, truncate durable data, and flip a bit in a sealed segment.
         edit(1, of("store", 2), 700, &[]),
         edit(1, of("store", 2), 9, &[]),
         edit(6, of("store", 0), 300, &[1]),

@@ -38,9 +38,9 @@ mod tests;
 /// A fuzz target for one kind of input.
 #[derive(Debug, Clone, Copy)]
 pub struct Target {
-    /// The target's name, and that of its corpus below `fuzz/corpus`.
+    /// The target's name, which is also the name of its directory in `fuzz/corpus`.
     pub name: &'static str,
-    /// Decodes the bytes, and checks the result.
+    /// Runs the code under test on one fuzz input, and checks the result.
     ///
     /// # Panics
     /// Panics if a check fails.
@@ -69,8 +69,8 @@ pub const TARGETS: &[Target] = &[
         name: "batch",
         run: batch::run,
         seeds: batch::seeds,
-        // The memory limit follows from the target's batch limits: the decompressed batch, doubled while its buffer
-        // grows, plus its records.
+        // The memory limit allows for the largest decompressed batch that the target accepts, and for its decoded
+        // records. The batch counts twice, because its buffer doubles as it grows.
         memory_bytes: 8 * MIB,
         memory_per_byte: 0,
     },
@@ -164,8 +164,8 @@ pub const TARGETS: &[Target] = &[
         name: "kafka",
         run: kafka::run,
         seeds: kafka::seeds,
-        // The memory limits cover the buffer that is reserved for a large request, and the metrics. A list item takes a
-        // few bytes in a request, but many times that in memory.
+        // The fixed limit covers the metrics, and the buffer that is reserved for a large request. The limit per byte
+        // is high because a list item takes a few bytes in a request, but many times that in memory.
         memory_bytes: 512 * KIB,
         memory_per_byte: 2 * KIB,
     },
@@ -173,7 +173,7 @@ pub const TARGETS: &[Target] = &[
         name: "settings",
         run: settings::run,
         seeds: settings::seeds,
-        // The memory limit allows for YAML aliases, of which the parser resolves at most a hundred thousand nodes.
+        // The memory limit allows for YAML aliases, which the parser may expand to as many as 100,000 YAML nodes.
         memory_bytes: 64 * MIB,
         memory_per_byte: 4 * KIB,
     },

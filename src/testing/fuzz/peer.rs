@@ -36,8 +36,8 @@ fn check_message<M: BoundedMessage + PartialEq + std::fmt::Debug>(bytes: &[u8]) 
     drop(decoded::<M>(bytes, false));
 }
 
-/// Checks that the bounds check can parse every message that the decoder can. Returns the decoded message if it is
-/// within the bounds.
+/// Decodes a peer's message, and returns it if it passes the bounds check, `M::check`. Asserts that the bounds check
+/// can parse every message that the decoder accepts.
 fn decoded<M: BoundedMessage + PartialEq + std::fmt::Debug>(
     bytes: &[u8],
     first: bool,
@@ -134,7 +134,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     let command = Bytes::from_static(br#"{"v":1}"#);
     let change = pb::ChangeRequest { command, ..Default::default() };
     seeds.push(super::of_kind(3, change.encode_to_vec()));
-    // Empty messages take two bytes each on the wire, but a whole struct in memory.
+    // Test the memory limit with 600 empty messages. Each takes two bytes on the wire, but a whole struct in memory.
     seeds.push(super::of_kind(0, [18, 0].repeat(600)));
     seeds.push(super::of_kind(6, snapshot_state(Offset(40), &table)));
     seeds.push(super::of_kind(6, of_one_producer()));

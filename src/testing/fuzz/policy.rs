@@ -12,7 +12,7 @@ const MODEL: &str = "[request_definition]\nr = sub, obj, act\n[policy_definition
 const UNAUTHORIZED_NAMES: [&str; 5] = ["mallory", "", "*", "role:w", "a,b"];
 const OBJECTS_MAX: usize = 3;
 
-/// Parses a policy in duramen's own format, and checks the decisions that follow from it.
+/// Parses the input as an access policy in duramen's own format, and checks which requests the policy permits.
 pub(super) fn run(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     let Ok(policy) = text.parse::<Policy>() else { return };
@@ -58,7 +58,7 @@ pub(super) fn model(bytes: &[u8]) {
         }
     }
     let Ok(evaluator) = Evaluator::of_files(model, policy) else { return };
-    // Skip names with a comma, which can be valid in quotes.
+    // Skip subject names that contain a comma, because a casbin policy can validly name them in a quoted field.
     for subject in
         ["alice", "root"].into_iter().chain(UNAUTHORIZED_NAMES).filter(|name| !name.contains(','))
     {

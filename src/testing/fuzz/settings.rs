@@ -45,7 +45,7 @@ fn check_round_trip(loaded: &Loaded) {
     assert!(again.settings == loaded.settings, "{:?}", loaded.changed_keys(&again.settings));
 }
 
-/// Sets one key (`KEY=VALUE`) through every source that accepts text, and checks that they all agree.
+/// Parses `text` as `KEY=VALUE`, and checks that the setting gets the same value from every source that accepts text.
 fn value(text: &str) {
     let Some((key, value)) = text.split_once('=') else { return };
     let Some(field) = FIELDS.iter().find(|field| field.key == key) else { return };

@@ -71,7 +71,7 @@ fn check_forged_token(bytes: &[u8]) {
     }
 }
 
-/// The claims that a node checks. A node skips other claims without decoding them, so those may hold invalid text.
+/// The JWT claims that a node checks. Other claims may hold invalid text, because a node never decodes them.
 #[derive(serde::Deserialize)]
 struct Claims {
     sub: Value,

@@ -1,5 +1,6 @@
-//! Generates load through real gRPC clients, and keeps a ledger. Acknowledged records must be in the log exactly once,
-//! in their producer's order. Records that were definitely rejected must not be in it.
+//! Generates load through real gRPC clients, and notes the outcome of each record in a ledger. A test can then check
+//! that acknowledged records are in the log exactly once and in their producer's order, and that definitely rejected
+//! records are absent.
 
 mod clients;
 mod ledger;
@@ -40,7 +41,7 @@ impl Default for LoadPlan {
 pub(super) struct LoadGeneratorTarget {
     /// The addresses of the currently running nodes. After an error, a client moves on to another one.
     pub addresses: Arc<RwLock<Vec<String>>>,
-    /// The topic; only partition 0 is used.
+    /// The topic to produce to and consume from. Only its partition 0 is used.
     pub topic: String,
 }
 
@@ -77,12 +78,12 @@ impl Load {
         Self { shared, thread: Some(thread), timeout }
     }
 
-    /// Records acknowledged so far.
+    /// Returns the number of records that have been acknowledged so far.
     pub fn acknowledged(&self) -> u64 {
         self.shared.acknowledged.load(Ordering::Acquire)
     }
 
-    /// Records read so far, by all consumers together.
+    /// Returns the total number of records that the consumers have read so far.
     pub fn consumed(&self) -> u64 {
         self.shared.consumed.load(Ordering::Acquire)
     }
@@ -108,8 +109,8 @@ impl Load {
         });
     }
 
-    /// Stops the load, and blocks until the producers have their last responses, the consumers have reached the end,
-    /// and the whole log has been read back. A node must be serving.
+    /// Stops the load and returns its ledger. Blocks until the producers have their last responses, the consumers have
+    /// reached the log end, and the whole log has been read back. At least one node must still be serving requests.
     ///
     /// # Panics
     /// Panics if the log cannot be read to its end in time.
@@ -122,7 +123,7 @@ impl Load {
 
 impl Drop for Load {
     fn drop(&mut self) {
-        // The test has failed or needs no ledger, so let the clients stop by themselves.
+        // Signal the clients to stop, but do not wait for them, because the test has failed or needs no ledger.
         self.shared.stop.store(true, Ordering::Release);
         self.shared.is_abandoned.store(self.thread.is_some(), Ordering::Release);
     }

@@ -13,7 +13,8 @@ struct SimulatedGroup {
 }
 
 impl SimulatedGroup {
-    /// Creates a group whose member `m` reads partitions with these committed offsets and end offsets.
+    /// Creates a consumer group with one member, `m`. Each pair in `partitions` gives the committed offset and the end
+    /// offset of a partition that the member reads.
     fn of(partitions: &[(Option<i64>, u64)]) -> Self {
         let member = DescribedMember {
             member: "m".into(),

@@ -1,11 +1,11 @@
-//! Tests of the readers, on whole files.
+//! Tests of parsing whole input files, such as CSV and JSON files, into records.
 
 use super::*;
 use proptest::prelude::*;
 
 #[derive(Debug, Default, PartialEq)]
 struct ParsedFileOutput {
-    /// Each record as `KEY VALUE`, with `-` for null.
+    /// The parsed records, each formatted as `KEY VALUE`, with `-` for a null key or value.
     records: Vec<String>,
     notes: String,
     error: String,

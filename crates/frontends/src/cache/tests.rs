@@ -1,4 +1,4 @@
-//! Tests of the cache. They run on the real clock, because moka supports no other.
+//! Tests of the cache. They run in real time, because the clock of the `moka` cache library cannot be replaced.
 
 use super::*;
 use futures_util::future::join_all;

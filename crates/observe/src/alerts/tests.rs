@@ -1,4 +1,4 @@
-//! Tests alerts with synthetic load, in rounds of two seconds.
+//! Tests alerts with synthetic load. Simulated time advances in steps of two seconds, called rounds.
 
 use super::*;
 use duramen_model::{Chance, RaftIndex};
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 const MINUTE: u32 = 30;
 
-/// The load on each partition in one round.
+/// The load on each partition during one round, which is two seconds of simulated time.
 #[derive(Clone, Copy)]
 struct PartitionLoad {
     records: u64,
@@ -37,7 +37,7 @@ struct AlertHarness {
 }
 
 impl AlertHarness {
-    /// Creates partitions that have had the usual load for a minute.
+    /// Creates a fixture with `partitions` partitions, and applies the `USUAL` load for a minute to set the baselines.
     fn of(partitions: u32) -> Self {
         let watch =
             |n| ReplicaMetricBaselines::new((TopicName::new("orders").unwrap(), n), Duration::ZERO);

@@ -109,7 +109,7 @@ fn the_oldest_files_go_and_what_is_left_is_a_chain() {
     let (file, line, what) = kept(4).unwrap_err();
     assert_eq!((file, line), (audit_dir.join(closed_name(4)), 1));
     assert!(what.contains("it is number 4"), "{what}");
-    // Rotation cannot have removed a file either if the oldest file is below the size limit.
+    // The missing lines are also an error if the oldest file is too small to have been rotated.
     let size = fs::metadata(audit_dir.join(closed_name(4))).unwrap().len();
     assert!(read_with_limits(&audit_dir, (size, 3), |_| {}).is_ok());
     assert!(read_with_limits(&audit_dir, (size + 1, 3), |_| {}).is_err());
@@ -261,7 +261,7 @@ fn a_change_shows_and_a_line_cut_off_by_a_crash_does_not_count() {
     let audit_dir = directory.path().join(DIRECTORY);
     let file = audit_dir.join(CURRENT_FILE);
     let whole = fs::read_to_string(&file).unwrap();
-    // The file ends in the middle of a character.
+    // Make the file end in the middle of a UTF-8 character, as it might after a crash.
     fs::write(&file, [whole.as_bytes(), b"{\"entry\":\"\xc3"].concat()).unwrap();
     let mut count = 0;
     read(&audit_dir, |_| count += 1).unwrap();

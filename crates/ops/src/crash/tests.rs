@@ -91,7 +91,7 @@ fn no_name_leads_out_of_the_directory() {
     }
     let missing = read(store.directory(), "20200101T000000.000Z-x.json");
     assert!(matches!(missing, Err(CrashFileError::Missing { .. })));
-    // Reading refuses a symbolic link in the report directory. The same file is readable once it replaces the link.
+    // A report must not be read through a symbolic link. Moving the link's target into its place makes it readable.
     let outside = data_dir.path().join("1.json");
     std::os::unix::fs::symlink(&outside, store.directory().join("1.json")).unwrap();
     assert!(matches!(read(store.directory(), "1.json"), Err(CrashFileError::Io { .. })));

@@ -90,7 +90,7 @@ fn an_actors_own_level_holds_for_it_alone() {
     assert_eq!(messages, [true; 3], "{text}");
 }
 
-/// Gives the thread the context of an actor that handles a message.
+/// Makes this thread log as if it were an actor that is handling `message`, until the returned guard is dropped.
 fn handling(message: &'static str, request: u64) -> duramen_observe::CurrentActorMessageGuard {
     let actor = duramen_observe::PathId::of("node/partitions/log/0/log");
     let call = duramen_observe::Call { request, trace: None };
@@ -185,7 +185,7 @@ fn libraries_write_below_their_name_and_only_what_is_asked_for() {
         let dispatch = library::dispatch(&handle.control(), logger.clone());
         tracing::dispatcher::with_default(&dispatch, || {
             events();
-            // Call sites re-evaluate their cached interest when the levels change.
+            // A change of log levels must take effect, although `tracing` caches whether each call site is enabled.
             handle.set_spec("debug,library/h2:debug".parse().unwrap());
             events();
             handle.set_spec("debug,library:off".parse().unwrap());
@@ -304,7 +304,7 @@ fn a_stalled_reader_blocks_no_thread_and_dropped_lines_are_counted() {
     assert_eq!(handle.dropped_count(), 5);
     *open.0.lock() = true;
     open.1.notify_all();
-    // Keep logging until the writer has made room in the channel, and a line gets through that reports the loss.
+    // Keep logging until the channel has room again, and the output reports how many lines were dropped.
     while !text_of(&output).contains("dropped_lines=") {
         info!(logger, "again");
         std::thread::yield_now();

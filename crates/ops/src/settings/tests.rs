@@ -1,5 +1,5 @@
-//! Tests the precedence of the settings' layers, the origins and suggestions in error messages, and the parsing of
-//! units.
+//! Tests which source of a setting takes precedence, and how units are parsed. Also tests that error messages name the
+//! source of an invalid setting and suggest a correction.
 
 use super::fields::FIELDS;
 use super::value::Value;
@@ -353,7 +353,7 @@ fn a_file_may_be_yaml_with_the_same_keys_and_the_same_faults() {
     }
 }
 
-/// The file that proglog's Helm chart writes for its second pod, except for the addresses.
+/// The configuration file that proglog's Helm chart generates for its second pod, with the addresses changed.
 const PROGLOG_CONFIG: &str = "data-dir: /var/run/proglog/data\nrpc-port: 8500\n\
     bind-addr: \"127.0.0.1:8501\"\nnode-name: proglog-1\nbootstrap: false\n\
     start-join-addrs:\n  - proglog-0.proglog.default.svc.cluster.local:8401\n\

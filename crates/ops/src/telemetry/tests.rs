@@ -1,4 +1,4 @@
-//! Tests that the exporter never blocks its callers, and counts what is lost.
+//! Tests that the telemetry exporter never blocks its callers, and that it counts the items that it fails to export.
 
 use super::*;
 use duramen_model::SystemClock;

@@ -129,8 +129,8 @@ fn only_records_arrays_and_maps_count_as_levels() {
     thread.spawn(check).unwrap().join().unwrap();
 }
 
-/// The test detects a linear search through the union's branches, because that would exhaust the work budget. The
-/// encoder would then fail, or the decoder would needlessly wrap values in branch names.
+/// Finding a value's branch in a large union must not take a linear search. Such a search would exhaust the work budget
+/// here, so the encoder would fail, or the decoder would needlessly wrap values in branch names.
 #[test]
 fn the_items_of_a_large_union_do_not_visit_all_branches() {
     let branches = (0..8_000).map(|n| format!("{{'type':'fixed','name':'F{n}','size':1}},"));

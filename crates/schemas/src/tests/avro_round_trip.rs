@@ -229,7 +229,7 @@ fn encoding_what_was_decoded_gives_the_same_values_and_branches() {
                 Ok(&datum),
                 "seed {seed}: {json}\n{source}"
             );
-            // Also encode the line that `consume --decode` would print.
+            // The line that `consume --decode` would print must also encode back to the original bytes.
             let bare =
                 serde_json::from_str::<String>(&json).ok().filter(|it| !schema.needs_quotes(it));
             bare_lines += u64::from(bare.is_some());

@@ -1,4 +1,4 @@
-//! Tests of encoding lines with unquoted strings, and CSV rows.
+//! Tests of encoding text input with a schema, where the input is a CSV row or a line with an unquoted string.
 
 use super::schema;
 use crate::Format::{Avro, Json, Protobuf};

@@ -1,4 +1,4 @@
-//! Validation and comparison of JSON Schemas.
+//! Tests of validating values against JSON Schemas, and of comparing such schemas.
 
 use super::{obstacles, schema};
 use crate::{Format, Schema};
@@ -52,7 +52,7 @@ fn an_anchor_belongs_to_the_nearest_schema_with_an_id() {
         format!(
             "{{'$ref':'#x','$defs':{{'a':{{'const':{{'$anchor':'x','type':'string'}}}},'enum':{number}}}}}"
         ),
-        // Schema generators give ids to properties, but their references are still relative to the whole file.
+        // Some schema generators give each property an `$id`, but still expect `$ref` to resolve in the whole file.
         format!("{{'allOf':[{{'$id':'/properties/a','$ref':'#x'}}],'$defs':{{'a':{number}}}}}"),
     ] {
         assert_validates(&short, "1", "'a'");

@@ -17,7 +17,7 @@ const NESTED: &str = "message Paid { int64 paid = 1; } message Refunded { int64 
 const PAID: &str = r#"{"paid":9}"#;
 const REFUNDED: &str = r#"{"refunded":9}"#;
 
-/// A file with one message, `M`, that has these declarations.
+/// Builds a Protobuf schema with one message, `M`, which contains the declarations in `parts`.
 fn event(parts: &[&str]) -> Schema {
     schema(Protobuf, &format!("M({})", parts.join(" ")))
 }
@@ -113,8 +113,8 @@ fn spellings_of_a_map_are_one_schema_only_if_the_indexes_agree() {
 
 #[test]
 fn lookups_ignore_what_confluent_ignores() {
-    // Each row has two message bodies, and whether they count as the same schema, first without and then with
-    // `normalize`.
+    // Each row has two message bodies and two flags. The first flag says whether the bodies count as the same schema
+    // without `normalize`, and the second says whether they do with it.
     let table = [
         (
             "oneof o { int32 a = 1; } optional int32 b = 2;",
@@ -194,7 +194,7 @@ fn an_invalid_map_entry_is_rejected() {
     assert!(error.starts_with("the map entry M.TagsEntry needs"), "{error}");
 }
 
-/// `google/protobuf/descriptor.proto` has options on single extension numbers.
+/// The parser must accept options on a single extension number, because `google/protobuf/descriptor.proto` uses them.
 #[test]
 fn a_single_extension_number_can_have_options() {
     let numbers = "syntax = 'proto2'; // it's a comment

@@ -1,4 +1,4 @@
-//! Generated Protobuf schemas with maps, oneofs and nested messages, and generated values for them.
+//! Tests with randomly generated Protobuf schemas and values. The schemas have maps, oneofs and nested messages.
 
 use crate::{Format, Schema};
 use base64::Engine;
@@ -34,7 +34,7 @@ fn pick<T: Copy>(rng: &mut Chance, choices: &[T]) -> T {
     choices[rng.below(choices.len() as u64) as usize]
 }
 
-/// A message of a generated file, with the indexes that Confluent's rule gives it.
+/// A message type in a generated `.proto` file, with the message indexes that identify it in Confluent's wire format.
 struct GeneratedMessage {
     name: String,
     indexes: Vec<u8>,

@@ -10,7 +10,7 @@ fn body(format: Format, short: &str, json: &str) -> Result<Vec<u8>, String> {
 const DECIMAL: &str = "{'type':'bytes','logicalType':'decimal','precision':5,'scale':2}";
 const EVENTS: &str = "['null',R(a='int'),{'type':'map','values':'int'}]";
 
-/// The expected bytes are derived from the specifications.
+/// Checks the conversion between JSON and encoded records. The expected bytes follow from each format's specification.
 #[test]
 fn json_and_bytes_stand_for_each_other() {
     let table: &[(Format, &str, &str, &[u8])] = &[

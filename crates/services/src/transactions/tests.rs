@@ -18,7 +18,7 @@ struct TransactionHarness {
     /// The coordinator's log in compacted form, which holds the newest value of each key.
     log: BTreeMap<Bytes, Bytes>,
     appends: usize,
-    /// The markers that were delivered, with their participants.
+    /// The transaction markers delivered so far, each with the participants to which it was sent.
     delivered: Vec<(Marker, Vec<TransactionParticipant>)>,
     seed: u64,
 }
@@ -97,7 +97,7 @@ impl TransactionHarness {
         producer
     }
 
-    /// Runs the timers, and delivers overdue markers.
+    /// Advances the clock by `time`, fires the coordinator's due timers, and delivers overdue transaction markers.
     fn pass(&mut self, time: Duration) {
         self.now += time;
         loop {
@@ -380,7 +380,7 @@ fn ask_unreliably(
     match rng.below(12) {
         0 => drop(world.service.handle(PendingRequestId(1), request, world.moment())),
         1 => drop(world.send(request)),
-        // The markers are left to the node's background task.
+        // Lose the response without a failover. The node's background task must then deliver the transaction markers.
         2 => {
             world.send(request);
             return None;
@@ -400,7 +400,7 @@ impl SimulatedTransactionalProducer {
         seen: &mut ClientRequestHistory,
     ) {
         let Some(producer) = self.producer else {
-            // Initialize a producer only rarely, because that fences the other client, which should get some work done.
+            // Initializing a producer fences the other client, so do it rarely enough for that client to make progress.
             let response = (rng.below(8) == 0).then(|| ask_unreliably(world, rng, init(None)));
             self.producer = response.flatten().map(|granted| granted.unwrap().producer);
             return;

@@ -36,7 +36,7 @@ fn connection() -> (TcpStream, TcpStream) {
     (client, server)
 }
 
-/// Returns more bytes than the buffers of a connection hold.
+/// Returns a payload that is too large to fit into a TCP connection's socket buffers.
 fn many_bytes() -> Vec<u8> {
     (0..=250).collect::<Vec<u8>>().repeat(40_000)
 }

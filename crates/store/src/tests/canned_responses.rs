@@ -13,11 +13,11 @@ use std::time::Duration;
 
 const KEYS: &str = r#"{"AccessKeyId":"ROLE","SecretAccessKey":"s","Token":"t","Expiration":"2999-01-01T00:00:00Z"}"#;
 const STORED: &str = "200\netag: 1\n";
-/// A pseudo-response: the server sends nothing and keeps the connection open.
+/// A special canned response that makes the server send nothing and keep the connection open.
 const SILENCE: &str = "";
 
-/// A mock server. Each canned response consists of a status, header lines, an empty line and the body. The last
-/// response repeats.
+/// A mock HTTP server that sends canned responses in order, and repeats the last one for all further requests. Each
+/// canned response consists of a status, header lines, an empty line and the body.
 struct CannedResponseServer {
     url: String,
     /// The request line and headers of each request received so far, in lower case.

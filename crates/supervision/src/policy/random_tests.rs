@@ -35,7 +35,7 @@ fn event_sequences() -> impl Gen<Value = Vec<SupervisorTestEvent>> {
     prop::collection::vec(event, 0..200)
 }
 
-/// A model that tracks the running children and checks every decision.
+/// A model of a supervisor that tracks which children are running, and checks each decision that the policy makes.
 struct SupervisorModel {
     policy: SupervisorPolicy,
     now: Duration,

@@ -332,6 +332,6 @@ fn a_group_that_leaves_service_as_it_starts_is_up_for_its_parent_which_waits() {
     assert_eq!(policy.started(1, 1, at(0)), [start(2, 1)]);
     let quarantine = SupervisorDecision::Quarantine { child: None, reason: fatal().to_string() };
     assert_eq!(policy.exited(1, 1, &fatal(), 0.0, at(0)), [quarantine, stop(2)]);
-    // The policy must report `Up` at this exit, because no other event will follow.
+    // The parent is waiting for `Up`. The policy must report it when the last child exits, as no other event follows.
     assert_eq!(policy.exited(2, 1, &ExitReason::Normal, 0.0, at(0)), [SupervisorDecision::Up]);
 }

@@ -191,8 +191,8 @@ fn a_transient_child_that_ends_normally_stays_down_and_says_so() {
     });
 }
 
-/// Crashes leak nothing. After 200 panics in a row on each of two threads, the test counts threads, tree members and
-/// requests in progress.
+/// Checks that actor crashes leak no threads, supervision tree entries or in-flight requests. The test counts these
+/// after 200 consecutive panics on each of two threads.
 #[test]
 fn a_storm_of_panics_leaks_neither_threads_nor_room() {
     on_system(async {

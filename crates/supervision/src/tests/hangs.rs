@@ -55,8 +55,8 @@ fn a_hung_shard_is_abandoned_and_what_wakes_there_is_fenced_off() {
     });
 }
 
-/// Messages in the mailbox of an abandoned instance do not count against the next instance. The test queues messages
-/// behind one that blocks the thread, and checks the message counts while that thread is still blocked.
+/// When a hung actor is replaced, the messages left in its mailbox must not be counted as its replacement's. The test
+/// queues messages behind one that blocks the thread, and checks the message counts while that thread is still blocked.
 #[test]
 fn messages_in_an_abandoned_mailbox_do_not_count_for_the_next_instance() {
     on_system(async {
@@ -87,8 +87,8 @@ fn messages_in_an_abandoned_mailbox_do_not_count_for_the_next_instance() {
     });
 }
 
-/// The actor that blocks the thread is blamed, even though another actor has the shorter hang timeout and is detected
-/// first.
+/// The actor that blocks a thread must be the one reported as hung, even if another actor on that thread reaches its
+/// hang timeout first.
 #[test]
 fn the_blocking_actor_is_blamed_for_a_hang_and_not_the_one_noticed_first() {
     on_system(async {
@@ -210,7 +210,7 @@ fn an_idle_or_busy_actor_is_not_taken_for_a_hung_one() {
         let watched = TreeWithEventLog::start(&root).await;
         for _ in 0..10 * watchdog::CHECKS_UNTIL_HUNG {
             clock.advance(with_short_hang_timeout("idle").hang_after / watchdog::CHECKS_UNTIL_HUNG);
-            // Any command makes the tree fire the timers that are due.
+            // Send a command only to wake the supervision tree, which then fires the timers that are due.
             watched.tree.release(idle.path()).await.unwrap_err();
             add(&busy, 1).await.unwrap();
             // Do not advance the clock until the shard's event loop has run.

@@ -151,7 +151,7 @@ fn a_detached_pair_answers_without_an_actor() {
     });
 }
 
-/// Many requests to one actor leak no permits. The test measures neither time nor allocations.
+/// Checks that every request to an actor releases its admission permit. This is not a test of speed or memory use.
 #[test]
 fn a_hundred_thousand_requests_leave_nothing_behind() {
     on_system(async {
@@ -172,7 +172,7 @@ fn a_hundred_thousand_requests_leave_nothing_behind() {
                 assert_eq!(answer.await, Ok(sum), "answers come in the order of the requests");
             }
         }
-        // A permit is dropped after its reply is sent, so the last one may still be held.
+        // Wait for the last request's permit, which is released only after the reply has been sent.
         while actor.in_flight() > 0 {
             tokio::task::yield_now().await;
         }

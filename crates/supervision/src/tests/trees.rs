@@ -67,7 +67,7 @@ fn a_child_that_waits_for_its_turn_is_starting() {
         while slow.generation() == 0 {
             tokio::task::yield_now().await;
         }
-        // The state must not be "stopped", because callers should retry.
+        // An actor that waits for its turn to start must appear as starting, not stopped, so that callers retry.
         assert_eq!(waiting.state(), State::Starting);
         let refused = waiting.admit(1).unwrap_err();
         assert!(matches!(refused, Refused::Restarting { .. }), "{refused}");
@@ -116,7 +116,7 @@ fn a_nested_supervisor_that_gives_up_is_restarted_by_its_parent_and_then_ends_th
         let actor = inner.child(spec("a"), ActorThread::Control, adder());
         let bystander = root.child(spec("b"), ActorThread::Control, adder());
         let mut watched = TreeWithEventLog::start(&root).await;
-        // Two crashes exceed the inner supervisor's limit, and two escalations exceed the root's.
+        // The inner supervisor escalates after two crashes, and the root gives up after two such escalations.
         for generation in 2..=4 {
             actor.ask(8, LONG, Ask::Panic).await.unwrap_err();
             watched.started(&actor, generation).await;
@@ -373,7 +373,7 @@ fn a_tree_whose_own_task_dies_says_so() {
         let actor = root.child(spec("a"), ActorThread::Control, adder());
         let watched = TreeWithEventLog::start(&root).await;
         clock.is_armed.store(true, Ordering::SeqCst);
-        // The tree dies while handling this command, whether or not it replies.
+        // Ignore the result, because the tree's task panics while handling this command and may not reply.
         watched.tree.inject(actor.path(), Fault::Exit).await.ok();
         let escalation = watched.tree.outcome().await.unwrap_err();
         assert!(escalation.reason.contains("the supervision tree's task exited"), "{escalation}");

@@ -42,7 +42,7 @@ fn gate(key: Option<[u8; 32]>, clock: Arc<dyn Clock>, catalogue: Catalogue) -> G
         metrics: Arc::default(),
         panics: || 0,
     };
-    // The sender may be dropped: the receiver keeps the last value.
+    // Dropping the sender is harmless, because a watch receiver keeps the last value.
     let (_, catalogue) = watch::channel(Arc::new(catalogue));
     GossipFilter::new(&options, catalogue, clock, Logger::root(slog::Discard, slog::o!()))
 }

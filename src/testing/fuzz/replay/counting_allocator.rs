@@ -12,7 +12,7 @@ thread_local! {
     static MOST: Cell<i64> = const { Cell::new(0) };
 }
 
-/// Returns this thread's peak memory use during `work`, in bytes above its use before.
+/// Runs `work`, and returns the peak number of additional bytes that this thread had allocated while it ran.
 pub fn peak_bytes(work: impl FnOnce()) -> usize {
     let before = HELD.get();
     MOST.set(before);
@@ -21,7 +21,7 @@ pub fn peak_bytes(work: impl FnOnce()) -> usize {
 }
 
 fn count(bytes: i64) {
-    // The counters of an exiting thread may already be destroyed.
+    // Use `try_with`, because an exiting thread may already have destroyed its thread-local counters.
     let _ = HELD.try_with(|held| {
         held.set(held.get() + bytes);
         let _ = MOST.try_with(|most| most.set(most.get().max(held.get())));

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 #[global_allocator]
 static METER: counting_allocator::CountingAllocator = counting_allocator::CountingAllocator;
 
-/// The total number of mutations per target.
+/// The number of mutated inputs on which each fuzz target is run.
 const MUTATIONS: u64 = 1_500;
 /// The number of mutations for slow targets, which plan a cluster, open a log or compile a pattern in each run.
 const MUTATIONS_OF_SLOW: u64 = 150;
@@ -98,7 +98,7 @@ fn number_of(variable: &str) -> Option<u64> {
 fn replay(target: &Target) {
     let seed = number_of(SEED_VARIABLE).unwrap_or(1);
     let kept = corpus(target.name);
-    // Warm up first, so that one-time allocations such as keys are not counted.
+    // Run the target once unmeasured, so that one-time allocations such as keys do not count against its memory limit.
     (target.run)(&kept[0].1);
     for (file, input) in &kept {
         if let Some(fault) = fault_of(target, input) {

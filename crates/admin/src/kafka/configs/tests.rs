@@ -68,7 +68,7 @@ impl TopicConfigFixture {
         Self::create(CLEANUP_SINCE, text).unwrap()
     }
 
-    /// Returns a topic that was created before a protocol upgrade.
+    /// Creates a topic under the cluster protocol version `OLD`, and then upgrades the cluster to `CLEANUP_SINCE`.
     fn upgraded(text: &str) -> Self {
         let mut topic = Self::create(OLD, text).unwrap();
         topic.catalogue.protocol = CLEANUP_SINCE;
@@ -92,7 +92,7 @@ impl TopicConfigFixture {
         self.catalogue.apply(&alter).unwrap();
     }
 
-    /// Changes native settings, as `duramen topic alter` does.
+    /// Changes the topic's settings by their duramen names instead of Kafka's, as `duramen topic alter` does.
     fn set_natively(&mut self, pairs: &[(&str, &str)]) {
         let pairs = pairs.iter().map(|(key, value)| ((*key).into(), (*value).into()));
         self.apply(TopicSettings(pairs.collect()));

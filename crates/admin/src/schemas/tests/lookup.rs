@@ -22,7 +22,7 @@ fn written_out() -> Value {
 }
 
 impl RegistryFixture {
-    /// Adds a version directly, with the digest that an earlier release stored for it.
+    /// Inserts a schema version directly into the registry, with the digest that an earlier release stored for it.
     fn load(&mut self, subject: &str, number: i32, id: u32, mut body: Value, digest: &str) {
         body["digest"] = digest.into();
         let stored: StoredSchema = serde_json::from_value(body).unwrap();

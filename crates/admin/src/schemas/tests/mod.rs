@@ -1,4 +1,4 @@
-//! Tests of Confluent's API against an in-memory registry.
+//! Tests of Confluent's Schema Registry API against an in-memory registry.
 
 mod lookup;
 mod protobuf;

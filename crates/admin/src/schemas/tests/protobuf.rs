@@ -1,5 +1,5 @@
-//! Tests which equivalent texts of a Protobuf schema share an id, and which message the indexes in their records
-//! select.
+//! Tests which equivalent texts of a Protobuf schema share a schema id. Also tests that the message indexes at the
+//! start of a record select the right message type.
 
 use super::RegistryFixture;
 use base64::Engine;
@@ -18,7 +18,7 @@ const NESTED: &str = "message Paid { int64 paid = 1; } message Refunded { int64 
 /// The digest that the release built from commit f550718c stores for `MAP` or `SPELLED_MAP` followed by `NESTED`.
 const RELEASED_DIGEST: &str = "1yW6H/ZCwokHqYexbQaYbM5M1Rr7Lka1j1xJxKYMVo4=";
 
-/// A request body whose schema is one message with these declarations.
+/// Builds a request body whose Protobuf schema has one message, `M`, which contains the declarations in `parts`.
 fn event(parts: &[&str]) -> Value {
     let schema = format!("syntax = \"proto3\"; message M {{ {} }}", parts.join(" "));
     json!({"schemaType": "PROTOBUF", "schema": schema})
@@ -44,7 +44,8 @@ impl RegistryFixture {
         api
     }
 
-    /// Decodes a record of the nested message with the index 1. Returns the JSON or the error.
+    /// Decodes a sample record that has the schema id `id`, and whose type is the nested message at index 1. Returns
+    /// the decoded JSON or the error message.
     fn decode_index_1(&mut self, id: u8) -> String {
         let record = STANDARD.encode([0, 0, 0, 0, id, 4, 0, 2, 8, 9]);
         let decoded = &self.send("POST /v1/schemas/decode", &json!([record])).unwrap()[0];

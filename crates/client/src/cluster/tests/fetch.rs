@@ -41,8 +41,9 @@ fn all(batches: u64) -> Vec<u64> {
     (0..batches).map(|number| number * 2).collect()
 }
 
-/// The client must keep using the address at which it reached a single node. The advertised address may be unusable,
-/// for example behind a forwarded port, or if the certificate has the node's host name but not its IP address.
+/// In a single-node cluster, the client must keep using the address to which it first connected. The node's advertised
+/// address may be unusable, for example behind a forwarded port, or if the certificate has the node's host name but not
+/// its IP address.
 #[tokio::test]
 async fn a_lone_node_is_read_where_it_answers_whatever_address_it_tells() {
     let world = filled_with(1, 3).await;
@@ -137,7 +138,7 @@ async fn a_read_ends_after_its_patience_if_all_nodes_are_down() {
     assert!(!matches!(error, ClientError::Refused(_)), "{error}");
 }
 
-/// Stores one more batch of two records.
+/// Produces a batch of two records to the topic `log`, and waits for the acknowledgement.
 async fn append(cluster: &ClusterClient, body: &str) {
     let mut producer = cluster.producer("log", ProducerOptions::default());
     let bytes = batch(2, body.as_bytes()).freeze();

@@ -34,7 +34,7 @@ async fn send(
     outcomes
 }
 
-/// Checks that all batches are acknowledged at their offsets, once and in order.
+/// Checks that every batch was stored exactly once and in order, and that its acknowledgement has the right offset.
 fn assert_stored_once(world: &ScriptedCluster, outcomes: Vec<Result<Delivered, ClientError>>) {
     let offsets: Vec<u64> =
         outcomes.into_iter().map(|outcome| outcome.unwrap().ack.base_offset.0).collect();

@@ -1,4 +1,5 @@
-// Scripted nodes. Each runs its server on its own thread, so that stopping a node breaks its connections.
+// Fake nodes whose behaviour a test scripts. Each runs its server on its own thread, so that stopping a node breaks its
+// connections.
 
 use super::super::stamp::tests::stamped;
 use super::*;
@@ -38,15 +39,15 @@ pub struct ScriptedClusterState {
     pub leader: u32,
     pub term: u64,
     pub faults: VecDeque<AppendFault>,
-    /// A simulated election. It holds the number of further requests to refuse because there is no leader, and the node
-    /// that becomes the leader afterwards.
+    /// The simulated election in progress, if any. The first value is how many more requests are refused for lack of a
+    /// leader, and the second is the node that then becomes the leader.
     pub election: Option<(u32, u32)>,
     /// The batches that the scripted cluster has stored, each with its base offset.
     pub stored: Vec<(Bytes, u64)>,
     /// For each producer id, the next expected sequence number and the offset stored for each earlier sequence number.
     producers: BTreeMap<i64, (i32, BTreeMap<i32, u64>)>,
     pub duplicates: u32,
-    /// The nodes that received a stream of appends.
+    /// The ids of the nodes to which the client has opened a produce stream.
     pub produce_stream_nodes: Vec<u32>,
     /// The number of batches that a node sends to a reader before the stream fails.
     pub cut_reads_after: Option<usize>,
@@ -60,7 +61,7 @@ pub struct ScriptedClusterState {
     pub topic_id: u32,
     /// Whether the topic has been deleted.
     pub is_deleted: bool,
-    /// A signal that sends a retriable error to every reader that is waiting at the log end, which ends its stream.
+    /// Notifying this ends the stream of every reader that is waiting at the log end, with a retriable error.
     pub stopping: Arc<tokio::sync::Notify>,
     /// The number of times that a new topic will still be described as having no leader.
     pub polls_until_leader: u32,

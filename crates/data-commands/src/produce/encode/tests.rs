@@ -1,4 +1,4 @@
-//! Tests of how lines and values are encoded.
+//! Tests of how `duramen produce` encodes its input lines and values.
 
 use super::*;
 use duramen_client::partition_of_key;

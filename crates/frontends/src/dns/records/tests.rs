@@ -1,4 +1,4 @@
-//! Tests of reading the record file and of looking up its names.
+//! Tests of parsing the DNS record file, and of looking up names in it.
 
 use super::*;
 use duramen_model::Chance;

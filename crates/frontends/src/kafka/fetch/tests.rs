@@ -1,4 +1,5 @@
-//! Tests of request decoding and of the cache limits. The other fetch tests are in `tests/it/frontends/kafka_fetch.rs`.
+//! Tests of decoding fetch requests, and of the limits of the fetch session cache. The other fetch tests are in
+//! `tests/it/frontends/kafka_fetch.rs`.
 
 use super::request::{CLOSING_EPOCH, FetchRequest, NO_SESSION, OPENING_EPOCH, TopicNameOrId};
 use super::sessions::{ConnectionFetchSessionCache, FetchSessionCache, IDLE_MAX};
@@ -39,7 +40,7 @@ fn request(session: (i32, i32), listed: Range<i32>) -> FetchRequest {
     .unwrap()
 }
 
-/// Runs a request, and returns the session id of its response.
+/// Passes a fetch request through the session cache, and returns the fetch session id for the response.
 fn ask(
     kept: &mut ConnectionFetchSessionCache,
     cache: &FetchSessionCache,

@@ -1,4 +1,4 @@
-//! Tests of the requests about consumer groups, in all their versions.
+//! Tests the handlers of Kafka's consumer group requests, in every supported API version.
 
 use super::*;
 use duramen_api::groups::{
@@ -111,7 +111,7 @@ impl FakeGroupConnection {
     }
 }
 
-/// Encodes and decodes a message, and returns what the other side would read.
+/// Simulates sending a Kafka message by encoding and decoding it. Returns the message as its receiver would see it.
 fn sent<M: Encodable + Decodable + Debug>(message: &M, version: i16) -> M {
     let mut bytes = bytes::BytesMut::new();
     message.encode(&mut bytes, version).unwrap_or_else(|error| panic!("{version}: {error}"));

@@ -1,4 +1,4 @@
-//! Compares the declared fields with what `kafka-protocol` decodes and encodes.
+//! Checks that the field layouts that we declare for Kafka requests match those of the `kafka-protocol` crate.
 
 use super::{FieldSpec, RequestLayout, WireFieldType, check, field};
 use crate::kafka::fields::{FatalRequestError, KafkaFieldReader, KafkaFieldWriter};
@@ -18,7 +18,7 @@ const READ_BY_HAND: [ApiKey; 6] = [
     ApiKey::DescribeShareGroupOffsets,
 ];
 
-/// Writes a struct in which every array has two items, and no value is null or zero.
+/// Encodes a sample struct with the layout `fields`. Every array in it has two items, and no value is null or zero.
 fn write_sample(fields: &[FieldSpec], version: i16, writer: &mut KafkaFieldWriter) {
     for field in fields.iter().filter(|field| field.exists_in(version)) {
         write_value(field.value_type, version, writer);

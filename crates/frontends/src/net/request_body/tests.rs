@@ -1,4 +1,4 @@
-//! Tests with bodies that arrive through a channel.
+//! Tests of reading request bodies. The tests supply each body through a channel.
 
 use super::framing::PREFIX_BYTES;
 use super::*;

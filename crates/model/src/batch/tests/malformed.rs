@@ -30,7 +30,7 @@ fn every_truncation_is_an_error_and_no_panic() {
             assert!(matches!(cut, Err(BatchError::Truncated { .. })), "{kind}, {end}: {cut:?}");
             assert!(verify_crc(&batch[..end]).is_err());
             assert!(read(batch.slice(..end)).is_err());
-            // Also truncate the records while adjusting the header's length to match.
+            // The truncated batch must also be rejected if its length field and CRC are corrected to match.
             if end >= HEADER_BYTES {
                 let mut agreed = batch[..end].to_vec();
                 agreed[8..12].copy_from_slice(&(end as u32 - 12).to_be_bytes());
@@ -80,7 +80,7 @@ proptest! {
     }
 }
 
-/// Returns the batch of [`small`] with some header bytes replaced and a valid CRC.
+/// Returns the batch that [`small`] builds, with `bytes` written over its header at `at`, and with the CRC recomputed.
 fn with_header_bytes(at: usize, bytes: &[u8]) -> Vec<u8> {
     let mut batch = small();
     batch[at..at + bytes.len()].copy_from_slice(bytes);
@@ -231,7 +231,7 @@ fn iteration_ends_after_the_first_error() {
     assert!(items.next().is_none());
 }
 
-/// A batch of one record with `count` empty headers, two bytes each.
+/// Builds a batch whose only record has `count` empty headers. Each header takes two bytes.
 fn of_headers(count: usize) -> Vec<u8> {
     let mut body = BytesMut::from(&[0, 0, 0, 1, 1][..]);
     varint::write(&mut body, count as i64);

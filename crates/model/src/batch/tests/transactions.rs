@@ -1,4 +1,4 @@
-//! Tests of which senders may submit transactional batches and markers, and of how they are read.
+//! Tests who may submit transactional batches and transaction markers, and how both are decoded.
 
 use super::super::header::seal;
 use crate::batch::{
@@ -10,7 +10,8 @@ use bytes::Bytes;
 
 const MARKER: Marker = Marker { producer_id: 7, epoch: 2, number: 258, is_commit: true };
 
-/// Returns whether the batch is accepted from a client, from a client inside a transaction, and from a leader.
+/// Validates the batch as if it came from a plain producer, from a transactional producer, and from the partition's
+/// leader. Returns whether it is accepted in each of the three cases.
 fn accepted(batch: &Bytes) -> [bool; 3] {
     let limits = BatchLimits::default();
     [validate, validate_transactional, receive].map(|check| check(batch.clone(), &limits).is_ok())
