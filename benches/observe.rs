@@ -5,7 +5,7 @@
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use duramen::model::{Clock, SystemClock};
-use duramen::observe::{Answer, Hub, HubLimits, MailLoad, Mailbox, Receipt, Stamp};
+use duramen::observe::{Answer, Hub, HubLimits, MailLoad, MailboxLengthCounter, Receipt, Stamp};
 use slog::{Discard, Logger, o};
 use std::hint::black_box;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ fn a_message(c: &mut Criterion) {
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     let hub = Hub::new(Logger::root(Discard, o!()), None, HubLimits::default());
     let recorder = hub.recorder("node/partitions/log/0/raft", &clock);
-    let mailbox = Mailbox::for_new_incarnation(&recorder);
+    let mailbox = MailboxLengthCounter::for_new_incarnation(&recorder);
     let load = MailLoad { items: 1, bytes: 100 };
     let mut group = c.benchmark_group("observe");
     group.throughput(Throughput::Elements(1));

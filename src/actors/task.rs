@@ -37,18 +37,18 @@ pub type ServeFuture = Pin<Box<dyn Future<Output = Result<(), String>>>>;
 /// Creates the future that a task actor runs: a front end or a background task. It is called each time the actor starts
 /// or restarts.
 #[derive(Clone)]
-pub struct TaskFactory {
+pub struct TaskFutureFactory {
     serve: Arc<dyn Fn(DrainSignal) -> ServeFuture + Send + Sync>,
     at_failure: Disposition,
 }
 
-impl TaskFactory {
+impl TaskFutureFactory {
     /// Creates a factory that calls `serve` on the actor's thread to build the future.
     pub fn new(serve: impl Fn(DrainSignal) -> ServeFuture + Send + Sync + 'static) -> Self {
         Self { serve: Arc::new(serve), at_failure: Disposition::RebuildActor }
     }
 
-    /// As [`TaskFactory::new`], but a failure is not retried: the actor is quarantined until an operator acts.
+    /// As [`TaskFutureFactory::new`], but a failure is not retried: the actor is quarantined until an operator acts.
     pub fn or_out_of_service(
         serve: impl Fn(DrainSignal) -> ServeFuture + Send + Sync + 'static,
     ) -> Self {
@@ -56,22 +56,22 @@ impl TaskFactory {
     }
 }
 
-impl fmt::Debug for TaskFactory {
+impl fmt::Debug for TaskFutureFactory {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("TaskFactory")
+        f.write_str("TaskFutureFactory")
     }
 }
 
 #[derive(Debug)]
 pub struct TaskActor {
     env: ActorEnv<Self>,
-    serve: TaskFactory,
+    serve: TaskFutureFactory,
     drain: watch::Sender<bool>,
     finished: bool,
 }
 
 impl TaskActor {
-    pub fn new(env: ActorEnv<Self>, serve: TaskFactory) -> Self {
+    pub fn new(env: ActorEnv<Self>, serve: TaskFutureFactory) -> Self {
         Self { env, serve, drain: watch::channel(false).0, finished: false }
     }
 }

@@ -161,7 +161,7 @@ async fn search<'l>(
 ) -> Result<UnusedBackupFiles<'l>, UnusedFileScanError> {
     let backups = listed_names(store).await?;
     let progress_notes = unfinished::list_notes(store).await?;
-    let BackupLeaseListing { running, leased } = leases(store, &backups, lease).await?;
+    let RunningAndLeasedBackups { running, leased } = leases(store, &backups, lease).await?;
     // List again to detect backups that ended during the search, which leave a manifest or progress notes. A backup
     // that starts later is safe, because it can only build on the backups that were listed.
     if listed_names(store).await? != backups
@@ -259,7 +259,7 @@ async fn mark_needed_files(
 }
 
 #[derive(Default)]
-struct BackupLeaseListing {
+struct RunningAndLeasedBackups {
     running: BTreeSet<String>,
     /// The names of the backups whose files the running backups need.
     leased: BTreeSet<String>,
@@ -270,8 +270,8 @@ async fn leases(
     store: &Store,
     complete: &[String],
     lease: Duration,
-) -> Result<BackupLeaseListing, UnusedFileScanError> {
-    let mut found = BackupLeaseListing::default();
+) -> Result<RunningAndLeasedBackups, UnusedFileScanError> {
+    let mut found = RunningAndLeasedBackups::default();
     if store.list(LEASES).await?.is_empty() {
         return Ok(found);
     }

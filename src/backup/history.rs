@@ -7,7 +7,7 @@ use super::reuse::{files_to_compare, reusable};
 use super::run::BackupDestination;
 use super::{BackupError, Partition, StoredFile, load};
 use crate::log::batch::{self, BatchLimits};
-use crate::log::cold::ColdReader;
+use crate::log::cold::ColdFileReader;
 use crate::log::{ReadMode, ReadOutcome};
 use bytes::Bytes;
 use duramen_client::Admin;
@@ -98,7 +98,7 @@ pub(super) fn read_file(
     from: Offset,
     take: &mut dyn FnMut(Bytes),
 ) -> Option<()> {
-    let reader = ColdReader::of_bytes(&file.name, bytes).ok()?;
+    let reader = ColdFileReader::of_bytes(&file.name, bytes).ok()?;
     let mut next = from.max(file.base);
     while next < file.end {
         match reader.read(next, file.end, READ_BYTES, ReadMode::Blocking).ok()? {

@@ -5,7 +5,7 @@ use super::BackupError;
 use super::error::{failed, interrupted};
 use super::manifest::snapshot_in;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_client::{Admin, BackupHoldCall, Client, ClientError, ClientOptions};
+use duramen_client::{Admin, Client, ClientError, ClientOptions, RetentionHoldStream};
 use duramen_metadata::cluster::NodeState;
 use duramen_model::with_causes;
 use futures_util::future::join_all;
@@ -33,15 +33,15 @@ pub struct ClusterBackupOptions {
 }
 
 /// A guard that stops one node from removing records. Dropping it lets the node resume retention.
-pub(super) struct NodeRetentionHold {
+pub(super) struct RetentionPauseGuard {
     pub admin: Admin,
-    hold: BackupHoldCall,
+    hold: RetentionHoldStream,
 }
 
 /// The guards that suspend retention on all reachable nodes of a cluster during a backup.
 pub(super) struct ClusterRetentionHold {
     pub cluster_id: String,
-    pub nodes: Vec<NodeRetentionHold>,
+    pub nodes: Vec<RetentionPauseGuard>,
     /// One error message for each node on which retention could not be suspended.
     pub skipped_node_reasons: Vec<String>,
 }
@@ -81,7 +81,7 @@ pub(super) fn timeout_error(address: &str) -> BackupError {
     interrupted(format!("the node at {address} does not respond"))
 }
 
-impl NodeRetentionHold {
+impl RetentionPauseGuard {
     /// Suspends retention on a node. Returns the guard for that hold, and the node's cluster id.
     async fn of(client: Client) -> Result<(Self, String), BackupError> {
         let mut admin = client.admin();
@@ -139,7 +139,7 @@ impl ClusterRetentionHold {
         client: Client,
         source: &ClusterBackupOptions,
     ) -> Result<Self, BackupError> {
-        let (mut first, cluster_id) = NodeRetentionHold::of(client).await?;
+        let (mut first, cluster_id) = RetentionPauseGuard::of(client).await?;
         let response = first.step(hold_request(pb::HoldStep::Catalogue)).await?;
         if !response.again.is_empty() {
             return Err(interrupted(response.again));
@@ -150,7 +150,7 @@ impl ClusterRetentionHold {
             others.filter(|(id, it)| id.0 != response.node && it.state != NodeState::Removed);
         let holding = others.map(|(_, node)| async {
             let client = Client::connect(&node.rpc_addr, source.options.clone()).await;
-            NodeRetentionHold::of(
+            RetentionPauseGuard::of(
                 client.map_err(|error| classify_client_error(&node.rpc_addr, error))?,
             )
             .await

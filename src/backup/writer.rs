@@ -8,7 +8,7 @@ use super::run::BackupDestination;
 use super::unfinished::NewlyUploadedPartitionFiles;
 use super::{BackupError, Partition, StoredFile};
 use crate::log::batch;
-use crate::log::cold::ColdEncoder;
+use crate::log::cold::ColdFileEncoder;
 use bytes::Bytes;
 use duramen_model::{Offset, Timestamp};
 use duramen_store::StoreError;
@@ -24,7 +24,7 @@ pub(super) struct PartitionFileWriter<'a> {
     destination: BackupDestination<'a>,
     partition: Partition,
     /// The file that is being filled, with its first offset and its last batch.
-    open: Option<(ColdEncoder, Offset, Bytes)>,
+    open: Option<(ColdFileEncoder, Offset, Bytes)>,
     upload: JoinSet<Result<Bytes, StoreError>>,
     /// The buffer of a file that has been uploaded, kept for reuse.
     spare_buffer: Option<Vec<u8>>,
@@ -63,7 +63,7 @@ impl<'a> PartitionFileWriter<'a> {
         let base = batch::verify_crc(&batch_bytes).map_err(failed)?.base_offset;
         let stable = self.partition.stable;
         // Start a new file at the last stable offset, because the next backup can reuse only files below that offset.
-        let is_due = |(file, first, _): &(ColdEncoder, Offset, Bytes)| {
+        let is_due = |(file, first, _): &(ColdFileEncoder, Offset, Bytes)| {
             file.bytes() >= FILE_BYTES || *first < stable && stable <= base
         };
         if self.open.as_ref().is_some_and(is_due) {
@@ -72,7 +72,7 @@ impl<'a> PartitionFileWriter<'a> {
         let capacity = (FILE_BYTES + SLACK_BYTES) as usize;
         let (file, _, last) = self.open.get_or_insert_with(|| {
             let buffer = self.spare_buffer.take().unwrap_or_else(|| Vec::with_capacity(capacity));
-            (ColdEncoder::in_buffer(base, buffer), base, Bytes::new())
+            (ColdFileEncoder::in_buffer(base, buffer), base, Bytes::new())
         });
         file.push(&batch_bytes).map_err(failed)?;
         *last = batch_bytes;

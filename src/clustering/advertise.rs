@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
 /// The machine's addresses, routes and name resolution.
-trait HostNetwork {
+trait HostAddressLookup {
     /// Returns the local address that the machine would use to reach `other`.
     fn local_address_for(&self, other: SocketAddr) -> Option<IpAddr>;
 
@@ -34,7 +34,7 @@ pub(crate) fn with_advertised_addresses(
     ports: &BTreeMap<&str, SocketAddr>,
     logger: &Logger,
 ) -> Settings {
-    let machine = SystemNetwork::default();
+    let machine = RealHostNetwork::default();
     let completed = fill_advertised(settings, rpc_addr, &machine);
     if let Cow::Owned(new) = &completed {
         let rpc = new.cluster.advertise_rpc.as_ref().map(HostPort::to_string);
@@ -72,7 +72,11 @@ pub(crate) fn with_advertised_addresses(
 }
 
 /// Returns the address to which other nodes direct Kafka clients of this node.
-fn kafka_address(settings: &Settings, listens: SocketAddr, routes: &dyn HostNetwork) -> String {
+fn kafka_address(
+    settings: &Settings,
+    listens: SocketAddr,
+    routes: &dyn HostAddressLookup,
+) -> String {
     let advertised = settings.kafka.advertised_addr.as_ref().map(HostPort::to_string);
     advertised.unwrap_or_else(|| default_advertised_address(settings, listens, routes))
 }
@@ -81,7 +85,7 @@ fn kafka_address(settings: &Settings, listens: SocketAddr, routes: &dyn HostNetw
 fn default_advertised_address(
     settings: &Settings,
     listens: SocketAddr,
-    routes: &dyn HostNetwork,
+    routes: &dyn HostAddressLookup,
 ) -> String {
     let ip = match listens.ip() {
         any if any.is_unspecified() => most_reachable_ip(any, settings, routes),
@@ -114,7 +118,7 @@ pub(crate) fn is_loopback(addr: &str) -> bool {
 fn fill_advertised<'s>(
     settings: &'s Settings,
     rpc_addr: SocketAddr,
-    routes: &dyn HostNetwork,
+    routes: &dyn HostAddressLookup,
 ) -> Cow<'s, Settings> {
     let gossip = &settings.gossip;
     let fills_rpc = rpc_addr.ip().is_unspecified() && settings.cluster.advertise_rpc.is_none();
@@ -144,7 +148,11 @@ fn fill_advertised<'s>(
 /// - The address on the route to a seed that is given by name.
 /// - The address on the default route, and then any other address.
 /// - The loopback address, if the machine has no other address.
-fn most_reachable_ip(listens: IpAddr, settings: &Settings, routes: &dyn HostNetwork) -> IpAddr {
+fn most_reachable_ip(
+    listens: IpAddr,
+    settings: &Settings,
+    routes: &dyn HostAddressLookup,
+) -> IpAddr {
     let suits = |own: &IpAddr| {
         let is_link_local = match own {
             IpAddr::V4(own) => own.is_link_local(),
@@ -173,14 +181,14 @@ fn most_reachable_ip(listens: IpAddr, settings: &Settings, routes: &dyn HostNetw
     })
 }
 
-/// The `HostNetwork` of the real machine.
+/// The `HostAddressLookup` of the real machine.
 #[derive(Default)]
-struct SystemNetwork {
+struct RealHostNetwork {
     /// The addresses of the hosts in the settings, which are resolved once, on first use.
     names: OnceCell<HostAddresses>,
 }
 
-impl HostNetwork for SystemNetwork {
+impl HostAddressLookup for RealHostNetwork {
     fn local_address_for(&self, other: SocketAddr) -> Option<IpAddr> {
         let any: IpAddr = match other {
             SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
@@ -215,7 +223,7 @@ mod tests {
     /// A fake machine with the given local addresses. It reaches 10.1.0.0/16 from the last of them.
     struct FakeNetwork(&'static [&'static str]);
 
-    impl HostNetwork for FakeNetwork {
+    impl HostAddressLookup for FakeNetwork {
         fn local_address_for(&self, other: SocketAddr) -> Option<IpAddr> {
             if self.local_addresses().contains(&other.ip()) {
                 return Some(other.ip());
@@ -321,9 +329,9 @@ mod tests {
     #[test]
     fn the_machine_has_a_route_to_itself() {
         let other = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-        let towards = SystemNetwork::default().local_address_for(other.local_addr().unwrap());
+        let towards = RealHostNetwork::default().local_address_for(other.local_addr().unwrap());
         assert_eq!(towards, Some(Ipv4Addr::LOCALHOST.into()));
-        assert!(SystemNetwork::default().local_addresses().contains(&Ipv4Addr::LOCALHOST.into()));
+        assert!(RealHostNetwork::default().local_addresses().contains(&Ipv4Addr::LOCALHOST.into()));
     }
 
     /// Returns the longest list of generated items that the setting accepts.

@@ -57,7 +57,7 @@ pub(crate) struct ClusterComponents {
     /// Measures partition sizes and activity for [`ReplicaControl::usage`]. It is set later during startup.
     pub usage_meter: Arc<OnceLock<PartitionUsageMeter>>,
     /// The node's side of bootstrapping or joining a cluster, or `None` on a mirror.
-    pub formation_host: Option<Arc<LocalClusterMemberSetup>>,
+    pub formation_host: Option<Arc<ClusterComponentStarter>>,
     /// This node's replica of the controller's Raft group. It is set once the replica has started.
     pub controller: Arc<OnceLock<PartitionHandle>>,
 }
@@ -103,7 +103,7 @@ impl ClusterComponents {
             known_members: KnownMembers::of(data_dir.path()),
         };
         let controller = Arc::<OnceLock<PartitionHandle>>::default();
-        let formation_host = Arc::new(LocalClusterMemberSetup {
+        let formation_host = Arc::new(ClusterComponentStarter {
             controller: Arc::clone(&controller),
             context: context.clone(),
             data_dir: Arc::clone(data_dir),
@@ -194,7 +194,7 @@ fn own_node_report(settings: &Settings, me: &LocalNodeInfo) -> NodeReport {
 
 /// Performs the local steps of becoming a cluster member, such as starting the controller's replica and the
 /// replicators.
-pub(crate) struct LocalClusterMemberSetup {
+pub(crate) struct ClusterComponentStarter {
     context: SharedReplicaDeps,
     data_dir: Arc<DataDir>,
     parent: Supervisor,
@@ -213,13 +213,13 @@ struct ReplicatorSpawnDeps {
     known_members: KnownMembers,
 }
 
-impl std::fmt::Debug for LocalClusterMemberSetup {
+impl std::fmt::Debug for ClusterComponentStarter {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "LocalClusterMemberSetup({:?})", self.data_dir.cluster())
+        write!(f, "ClusterComponentStarter({:?})", self.data_dir.cluster())
     }
 }
 
-impl LocalClusterMemberSetup {
+impl ClusterComponentStarter {
     /// Returns this node's replica of the controller's Raft group, if it has one.
     pub fn group(&self) -> Option<RunningReplica> {
         self.group.lock().clone()
@@ -292,7 +292,7 @@ impl LocalClusterMemberSetup {
     }
 }
 
-impl FormationHost for LocalClusterMemberSetup {
+impl FormationHost for ClusterComponentStarter {
     fn cluster(&self) -> Option<(String, NodeId)> {
         self.data_dir.cluster().map(|record| (record.cluster_id.clone(), record.node))
     }

@@ -6,17 +6,18 @@ use crate::actors::tiering::SharedObjectStoreHandle;
 use crate::backup::node::LastBackupTimeFile;
 use crate::clustering::advertise::is_loopback;
 use crate::diagnosis::explain::{
-    ClusterObservations, EarlyWarningInputs, Explanation, NodeObservations, PartitionFacts,
-    PortConnectionUsage, RemotePartitionInfo, Subject, ThrottledClientInfo, explain, symptoms,
+    ClusterStateSeenByNode, DiskTlsAndBackupStatus, Explanation, NodeDiagnosticSnapshot,
+    PartitionFacts, PortConnectionUsage, RemotePartitionInfo, Subject, ThrottledClientInfo,
+    explain, symptoms,
 };
-use crate::history::runner::RecordLifecycleContext;
+use crate::history::runner::NodeWideRecordLifecycleState;
 use crate::hosting::groups::metrics::GroupMetrics;
 use crate::hosting::queues::failures::JobResultAppendFailures;
 use crate::integrity::IntegrityChecker;
 use crate::log::journal::LogKey;
 use crate::metrics::space::DiskSpaceMonitor;
 use crate::metrics::throughput::AppendThroughputCounter;
-use crate::ports::{Ports, RunningFrontendPort};
+use crate::ports::{RunningFrontendPort, RunningFrontendPorts};
 use crate::replicas::LocalReplicaRegistry;
 use crate::replicas::group_health::{RaftGroupHealth, name_of};
 use crate::replicas::shards::ShardThreadsView;
@@ -26,7 +27,7 @@ use duramen_api::observe::{LogLevelControl, ShardsReport, Usage, WaitReasonExpla
 use duramen_api::partition::PartitionState;
 use duramen_frontends::cluster::describe_handover;
 use duramen_frontends::kafka::{KAFKA_ADVERTISED_LABEL, KAFKA_LABEL, listener_label};
-use duramen_frontends::net::quota::{ClientQuotaIdentity, Quotas, ThrottledClient};
+use duramen_frontends::net::quota::{ClientQuotaEnforcer, ClientQuotaIdentity, ThrottledClient};
 use duramen_metadata::cluster::{Catalogue, INTERNAL, NodeState};
 use duramen_model::GroupId;
 use duramen_observe::alerts::Symptom;
@@ -66,17 +67,17 @@ pub(crate) struct NodeDiagnosticsCollector {
     pub checker: Arc<IntegrityChecker>,
     pub groups: RaftGroupHealth,
     pub consumer_groups: Arc<GroupMetrics>,
-    pub history: Arc<RecordLifecycleContext>,
+    pub history: Arc<NodeWideRecordLifecycleState>,
     /// The node's access to the object store, or `None` if it has no store.
     pub store: Option<Arc<SharedObjectStoreHandle>>,
     pub result_failures: Arc<JobResultAppendFailures>,
     pub transactions: Arc<TransactionMetrics>,
     pub invalid_requests: Arc<InvalidRequestLog>,
     pub settings: Arc<Settings>,
-    pub ports: Ports,
+    pub ports: RunningFrontendPorts,
     pub shards: ShardThreadsView,
     pub io_pool: Arc<IoPool>,
-    pub quotas: Quotas,
+    pub quotas: ClientQuotaEnforcer,
     pub space: Arc<DiskSpaceMonitor>,
     pub throughput: AppendThroughputCounter,
     pub backup: Arc<LastBackupTimeFile>,
@@ -119,7 +120,7 @@ impl NodeDiagnosticsCollector {
         down.map(|local| local.plan.name()).collect()
     }
 
-    fn cluster(&self) -> ClusterObservations {
+    fn cluster(&self) -> ClusterStateSeenByNode {
         let view = &self.groups.view;
         let catalogue = view.control.catalogue();
         let me = view.control.node();
@@ -141,7 +142,7 @@ impl NodeDiagnosticsCollector {
             (is_loopback(address) && !is_loopback(&own.rpc_addr)).then(|| address.clone())
         });
         let names = catalogue.nodes.keys().map(|node| (*node, name_of(&catalogue, *node)));
-        ClusterObservations {
+        ClusterStateSeenByNode {
             nodes: names.collect(),
             is_behind: !(view.control.is_current() && catalogue.is_founded()),
             is_removed: state == Some(NodeState::Removed),
@@ -207,11 +208,11 @@ impl NodeDiagnosticsCollector {
         [view.troubles(&view.control.catalogue()), symptoms(&self.facts())].concat()
     }
 
-    fn early_warning_inputs(&self) -> EarlyWarningInputs {
+    fn early_warning_inputs(&self) -> DiskTlsAndBackupStatus {
         let (free_bytes, trend) = self.space.last_measurement();
         let now = self.groups.clock.monotonic();
         let certificate = self.certificates.as_ref().and_then(|all| all.served_certificate());
-        EarlyWarningInputs {
+        DiskTlsAndBackupStatus {
             free_bytes,
             full_for: trend.full_since().map(|since| now.saturating_sub(since)),
             full_in: trend.full_in(),
@@ -222,7 +223,7 @@ impl NodeDiagnosticsCollector {
         }
     }
 
-    fn facts(&self) -> NodeObservations {
+    fn facts(&self) -> NodeDiagnosticSnapshot {
         let recorders = self.hub.recorders();
         let readings =
             recorders.iter().map(|known| (known.path_text().to_string(), known.reading()));
@@ -237,7 +238,7 @@ impl NodeDiagnosticsCollector {
                 })
             });
         let clock = &self.groups.clock;
-        NodeObservations {
+        NodeDiagnosticSnapshot {
             now: clock.monotonic(),
             wall: clock.wall(),
             tree: self.tree.status(),

@@ -150,7 +150,7 @@ pub struct RecordLifecycleInputs<'f> {
     pub wants_purge: bool,
     pub cold: &'f ColdList,
     /// The records on the replica's disk, or `None` before the log's first recovery.
-    pub local: Option<&'f dyn LocalLogExtent>,
+    pub local: Option<&'f dyn LocalLogOffsetsAndSize>,
     /// The last stable offset, below which no transaction is open.
     pub stable: Offset,
     /// The offset up to which a table topic's key index has read the log, or the maximum offset if there is no index.
@@ -162,13 +162,13 @@ pub struct RecordLifecycleInputs<'f> {
 }
 
 /// Reports the offsets and the size of the records on the replica's own disk. [`Local`] implements it.
-pub trait LocalLogExtent {
+pub trait LocalLogOffsetsAndSize {
     fn start(&self) -> Offset;
     fn closed_end(&self) -> Offset;
     fn bytes_from(&self, from: Offset) -> u64;
 }
 
-impl LocalLogExtent for Local {
+impl LocalLogOffsetsAndSize for Local {
     fn start(&self) -> Offset {
         self.start()
     }

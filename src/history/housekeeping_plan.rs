@@ -4,7 +4,7 @@ use super::{
     CompactionFailure, FollowerProgressTracker, RecordLifecycleCommand, RecordLifecycleInputs,
     RecordLifecycleStateMachine, TombstoneExpiryOffsetLimit,
 };
-use crate::log::compact::{Backlog, Verdict, Wait};
+use crate::log::compact::{CompactionBacklogSizes, Verdict, Wait};
 use crate::tiering::ReplicaTieringState;
 use duramen_api::compaction::CompactionState as State;
 use duramen_model::{NodeId, Offset, RaftIndex};
@@ -70,7 +70,7 @@ pub struct LogHousekeepingOutcome {
 
 #[derive(Debug)]
 pub struct MeasuredCompactionBacklog {
-    pub backlog: Backlog,
+    pub backlog: CompactionBacklogSizes,
     pub verdict: Verdict,
     pub stable: Offset,
     pub committed: Offset,

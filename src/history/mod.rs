@@ -17,7 +17,7 @@ mod tests;
 
 pub use copies::{ColdFileCopyOutcome, ColdFileCopySource};
 pub use events::{
-    CompactionFailure, Event, LocalLogExtent, RecordLifecycleCommand, RecordLifecycleInputs,
+    CompactionFailure, Event, LocalLogOffsetsAndSize, RecordLifecycleCommand, RecordLifecycleInputs,
 };
 pub use expiry::{TombstoneExpiryOffsetLimit, TombstoneExpiryState};
 pub use followers::FollowerProgressTracker;

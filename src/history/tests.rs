@@ -3,7 +3,7 @@
 
 use super::*;
 use crate::log::LogError;
-use crate::log::compact::{Backlog, Verdict, Wait};
+use crate::log::compact::{CompactionBacklogSizes, Verdict, Wait};
 use crate::tiering::{
     ObjectStoreRequest, ObjectStoreResponse, PartitionObjectListing, TieredObject,
     TieredRetentionLimits,
@@ -16,12 +16,12 @@ use std::time::Instant;
 /// The number of records in each simulated log segment and in each tiered object.
 const SEGMENT: u64 = 10;
 
-struct FakeLocalLogExtent {
+struct FakeLocalLogOffsets {
     start: Offset,
     closed_end: Offset,
 }
 
-impl LocalLogExtent for FakeLocalLogExtent {
+impl LocalLogOffsetsAndSize for FakeLocalLogOffsets {
     fn start(&self) -> Offset {
         self.start
     }
@@ -45,10 +45,10 @@ struct PendingRecordLifecycleTasks {
     request: Option<ObjectStoreRequest>,
 }
 
-struct RecordLifecycleSimulation {
+struct RetentionAndTieringSimulation {
     history: RecordLifecycleStateMachine,
     running: PendingRecordLifecycleTasks,
-    disk: FakeLocalLogExtent,
+    disk: FakeLocalLogOffsets,
     store: PartitionObjectListing,
     is_held: bool,
     has_current_settings: bool,
@@ -61,7 +61,7 @@ struct RecordLifecycleSimulation {
     counts: BTreeMap<&'static str, u32>,
 }
 
-impl RecordLifecycleSimulation {
+impl RetentionAndTieringSimulation {
     fn new(seed: u64, is_tiered: bool) -> Self {
         let retention = TieredRetentionLimits { age_max: None, bytes_max: Some(5 * SEGMENT) };
         let policy = TopicCompactionPolicy {
@@ -74,7 +74,7 @@ impl RecordLifecycleSimulation {
                 is_tiered.then(|| ReplicaTieringState::new(retention, true)),
             ),
             running: PendingRecordLifecycleTasks::default(),
-            disk: FakeLocalLogExtent { start: Offset(0), closed_end: Offset(0) },
+            disk: FakeLocalLogOffsets { start: Offset(0), closed_end: Offset(0) },
             store: PartitionObjectListing::default(),
             is_held: false,
             has_current_settings: true,
@@ -248,7 +248,7 @@ impl RecordLifecycleSimulation {
             self.disk.start = self.disk.start.max(granted);
         }
         let verdict = if self.fault(2) { Verdict::Due } else { Verdict::Wait(Wait::NothingNew) };
-        let backlog = Backlog::default();
+        let backlog = CompactionBacklogSizes::default();
         let follower = None;
         let measured = MeasuredCompactionBacklog {
             backlog,
@@ -321,10 +321,14 @@ fn some_instant() -> Instant {
     Instant::now()
 }
 
-fn search(is_tiered: bool, seen: &[&str], is_done: impl Fn(&RecordLifecycleSimulation) -> bool) {
+fn search(
+    is_tiered: bool,
+    seen: &[&str],
+    is_done: impl Fn(&RetentionAndTieringSimulation) -> bool,
+) {
     let mut counts = BTreeMap::<_, u32>::new();
     for seed in 0..100 {
-        let mut world = RecordLifecycleSimulation::new(seed, is_tiered);
+        let mut world = RetentionAndTieringSimulation::new(seed, is_tiered);
         assert!(world.run(&is_done), "seed {seed}: {:#?}", world.history);
         world.counts.into_iter().for_each(|(name, n)| *counts.entry(name).or_default() += n);
     }
@@ -341,7 +345,7 @@ fn passes_and_copies_never_meet_and_every_request_ends() {
 #[test]
 fn local_records_go_only_when_stored_and_the_store_ends_within_its_limit() {
     search(true, &["Uploaded", "ObjectsDeleted", "StoreFailed"], |world| {
-        let RecordLifecycleSimulation { store, disk, .. } = world;
+        let RetentionAndTieringSimulation { store, disk, .. } = world;
         let is_tidy = store.bytes() <= 5 * SEGMENT && store.obsolete_names(1).is_empty();
         is_tidy && store.end() == disk.closed_end && disk.start == disk.closed_end
     });
@@ -349,7 +353,7 @@ fn local_records_go_only_when_stored_and_the_store_ends_within_its_limit() {
 
 #[test]
 fn neither_retention_nor_a_pass_runs_on_settings_that_may_be_outdated() {
-    let mut world = RecordLifecycleSimulation::new(1, false);
+    let mut world = RetentionAndTieringSimulation::new(1, false);
     for is_current in [false, true] {
         world.has_current_settings = is_current;
         let followers = FollowerProgressTracker::default();
@@ -362,7 +366,7 @@ fn neither_retention_nor_a_pass_runs_on_settings_that_may_be_outdated() {
 
 #[test]
 fn no_object_is_deleted_until_the_controller_confirms_the_settings() {
-    let mut world = RecordLifecycleSimulation::new(1, true);
+    let mut world = RetentionAndTieringSimulation::new(1, true);
     world.has_faults = false;
     world.disk.closed_end = Offset(10 * SEGMENT);
     for _ in 0..5_000 {
@@ -377,7 +381,7 @@ fn no_object_is_deleted_until_the_controller_confirms_the_settings() {
 
 #[test]
 fn a_confirmation_does_not_count_for_settings_that_came_meanwhile() {
-    let mut world = RecordLifecycleSimulation::new(1, true);
+    let mut world = RetentionAndTieringSimulation::new(1, true);
     world.has_faults = false;
     world.disk.closed_end = Offset(10 * SEGMENT);
     for _ in 0..5_000 {

@@ -6,11 +6,12 @@ use super::leader_wait::LeaderChangeWaiter;
 use crate::replicas::topics::NodeTopicService;
 use crate::tree::task;
 use duramen_api::directory::{
-    DIRECTORY_TOPIC, DirectoryApi, DirectoryError, DirectoryRequest, DirectoryResult, Registration,
+    DIRECTORY_TOPIC, DirectoryApi, DirectoryResult, RegisteredServiceAddress,
+    ServiceDirectoryError, ServiceDiscoveryRequest,
 };
 use duramen_api::topics::TopicsApi;
 use duramen_model::{Clock, GroupId, TopicId, TopicName};
-use duramen_services::directory::{Registrations, ServiceDirectoryState};
+use duramen_services::directory::{ServiceDirectoryState, ServiceRegistrationTable};
 use duramen_supervision::Supervisor;
 use std::fmt;
 use std::net::SocketAddr;
@@ -32,7 +33,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) struct ServiceDirectoryHandle {
     topics: NodeTopicService,
     hosts: Arc<PerPartitionServiceActors<ServiceDirectoryState>>,
-    registrations: Registrations,
+    registrations: ServiceRegistrationTable,
     clock: Arc<dyn Clock>,
 }
 
@@ -44,7 +45,7 @@ impl fmt::Debug for ServiceDirectoryHandle {
 
 impl ServiceDirectoryHandle {
     pub fn new(topics: NodeTopicService, clock: Arc<dyn Clock>) -> Self {
-        let known = Registrations::default();
+        let known = ServiceRegistrationTable::default();
         let of_host = known.clone();
         let create = move |_, _| ServiceDirectoryState::new(of_host.clone());
         let hosts =
@@ -65,12 +66,12 @@ impl ServiceDirectoryHandle {
         (topic.internal() == Some(SERVICE)).then_some(topic.id)
     }
 
-    async fn create(&self) -> Result<(), DirectoryError> {
+    async fn create(&self) -> Result<(), ServiceDirectoryError> {
         let name = TopicName::new(DIRECTORY_TOPIC)
-            .map_err(|error| DirectoryError::NotNow(error.to_string()))?;
+            .map_err(|error| ServiceDirectoryError::NotNow(error.to_string()))?;
         let created = self.hosts.create_topic(name, 1, REPLICATION_FACTOR, None).await;
         created.map(drop).map_err(|error| {
-            DirectoryError::NotNow(match error {
+            ServiceDirectoryError::NotNow(match error {
                 CreateServiceTopicError::UpgradeRequired => format!("services cannot be registered yet: {error}"),
                 CreateServiceTopicError::NameTaken => format!(
                     "the topic {DIRECTORY_TOPIC} is not internal: delete it, as registrations need its name"
@@ -82,14 +83,14 @@ impl ServiceDirectoryHandle {
 
     /// Waits until a leader is known, and passes the request to the local replica. Fails with the leader's address if
     /// another node leads.
-    async fn send_to_leader(&self, request: DirectoryRequest) -> DirectoryResult {
+    async fn send_to_leader(&self, request: ServiceDiscoveryRequest) -> DirectoryResult {
         if self.topic().is_none() {
-            if matches!(request, DirectoryRequest::Register { .. }) {
+            if matches!(request, ServiceDiscoveryRequest::Register { .. }) {
                 self.create().await?;
             } else {
                 // If the topic does not exist, nothing was ever registered. This node's catalogue may be stale, though,
                 // so bring it up to date and look for the topic again.
-                self.topics.control().confirm().await.map_err(|_| DirectoryError::Busy)?;
+                self.topics.control().confirm().await.map_err(|_| ServiceDirectoryError::Busy)?;
                 if self.topic().is_none() {
                     return Ok(Vec::new());
                 }
@@ -101,7 +102,7 @@ impl ServiceDirectoryHandle {
             let me = self.topics.control().node();
             if let Some(leader) = leader.filter(|leader| Some(leader.node) != me) {
                 let name = self.topics.name_of(leader.node);
-                return Err(DirectoryError::Elsewhere(leader, name));
+                return Err(ServiceDirectoryError::Elsewhere(leader, name));
             }
             let host = self.topic().and_then(|topic| self.hosts.get(topic, PARTITION));
             if let Some(host) = host
@@ -118,13 +119,13 @@ impl ServiceDirectoryHandle {
 impl DirectoryApi for ServiceDirectoryHandle {
     fn send_request(
         &self,
-        request: DirectoryRequest,
+        request: ServiceDiscoveryRequest,
     ) -> Pin<Box<dyn Future<Output = DirectoryResult> + Send>> {
         let directory = self.clone();
         Box::pin(async move {
             let pending = directory.send_to_leader(request);
             let result = tokio::time::timeout(REQUEST_TIMEOUT, pending).await;
-            result.unwrap_or(Err(DirectoryError::Busy))
+            result.unwrap_or(Err(ServiceDirectoryError::Busy))
         })
     }
 
@@ -135,7 +136,7 @@ impl DirectoryApi for ServiceDirectoryHandle {
         Some(self.registrations.find(service, self.clock.wall()))
     }
 
-    fn list(&self) -> Vec<Registration> {
+    fn list(&self) -> Vec<RegisteredServiceAddress> {
         self.registrations.list(None, self.clock.wall())
     }
 }

@@ -15,7 +15,7 @@ use duramen_metadata::cluster::{
 };
 use duramen_model::{Clock, GroupId, TopicId, TopicName, with_causes};
 use duramen_services::host::{self, ServiceHandle};
-use duramen_services::state_machine::Service;
+use duramen_services::state_machine::ServiceStateMachine;
 use duramen_supervision::{ActorPath, ActorThread, Shard, Supervisor};
 use parking_lot::Mutex;
 use slog::{Logger, warn};
@@ -84,7 +84,7 @@ impl<F: FnMut()> Drop for RunOnDropGuard<F> {
     }
 }
 
-pub(crate) struct PerPartitionServiceActors<S: Service> {
+pub(crate) struct PerPartitionServiceActors<S: ServiceStateMachine> {
     /// The name by which the catalogue identifies this service's internal topics.
     service: &'static str,
     topics: NodeTopicService,
@@ -100,7 +100,7 @@ pub(crate) struct PerPartitionServiceActors<S: Service> {
     task_starts: AtomicU64,
 }
 
-impl<S: Service> PerPartitionServiceActors<S> {
+impl<S: ServiceStateMachine> PerPartitionServiceActors<S> {
     pub fn new(
         service: &'static str,
         topics: NodeTopicService,

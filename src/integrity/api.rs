@@ -1,6 +1,6 @@
 //! Serves requests from clients and other nodes to start integrity checks and to report their results.
 
-use super::{IntegrityCheckRequestState, IntegrityCheckTarget, IntegrityChecker};
+use super::{IntegrityCheckRequestState, IntegrityChecker, ReplicaToCheckForDamage};
 use crate::replicas::topics::NodeTopicService;
 use duramen_api::partition::{PartitionApi, PartitionState};
 use duramen_api::topics::TopicsApi;
@@ -34,7 +34,7 @@ impl IntegrityCheckService {
         Self { checker, topics, links }
     }
 
-    fn report(&self, target: &IntegrityCheckTarget) -> pb::ReplicaCheck {
+    fn report(&self, target: &ReplicaToCheckForDamage) -> pb::ReplicaCheck {
         let request = self.checker.requests.lock().get(&target.key).cloned();
         let status = target.handle.as_ref().map(PartitionApi::describe);
         let size_bytes = status.as_ref().map_or(0, |status| status.size_bytes);

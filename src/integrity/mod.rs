@@ -75,14 +75,14 @@ enum IntegrityCheckRequestState {
 
 /// A local replica whose files can be checked for damage.
 #[derive(Debug, Clone)]
-struct IntegrityCheckTarget {
+struct ReplicaToCheckForDamage {
     key: CheckedReplicaKey,
     handle: Option<PartitionHandle>,
     /// The partition replica, or `None` for the controller's replica.
     local: Option<Arc<LocalReplica>>,
 }
 
-impl IntegrityCheckTarget {
+impl ReplicaToCheckForDamage {
     fn of(local: Arc<LocalReplica>) -> Self {
         let key = (local.plan.group.raw(), local.plan.replica_id.incarnation());
         let handle = local.started().map(|started| started.handle.clone());
@@ -174,29 +174,32 @@ impl IntegrityChecker {
     }
 
     /// Returns all local replicas, sorted by Raft group id.
-    fn targets(&self) -> Vec<IntegrityCheckTarget> {
-        let partitions =
-            self.partitions.all().into_iter().map(|(_, _, local)| IntegrityCheckTarget::of(local));
-        let mut all: Vec<IntegrityCheckTarget> =
+    fn targets(&self) -> Vec<ReplicaToCheckForDamage> {
+        let partitions = self
+            .partitions
+            .all()
+            .into_iter()
+            .map(|(_, _, local)| ReplicaToCheckForDamage::of(local));
+        let mut all: Vec<ReplicaToCheckForDamage> =
             self.controller_target().into_iter().chain(partitions).collect();
         all.sort_unstable_by_key(|target| target.key);
         all
     }
 
-    fn controller_target(&self) -> Option<IntegrityCheckTarget> {
+    fn controller_target(&self) -> Option<ReplicaToCheckForDamage> {
         let handle = Some(self.controller.get()?.clone());
         // Replicas of the controller always have incarnation 1.
-        Some(IntegrityCheckTarget { key: (GroupId::CONTROLLER.raw(), 1), handle, local: None })
+        Some(ReplicaToCheckForDamage { key: (GroupId::CONTROLLER.raw(), 1), handle, local: None })
     }
 
     /// Looks the replica up again, in case `target` is stale. Returns `None` if the replica has left the node.
-    fn current(&self, target: &IntegrityCheckTarget) -> Option<IntegrityCheckTarget> {
+    fn current(&self, target: &ReplicaToCheckForDamage) -> Option<ReplicaToCheckForDamage> {
         let Some((topic, partition)) =
             target.local.as_ref().and_then(|it| it.plan.topic_partition.as_ref())
         else {
             return self.controller_target();
         };
-        let now = IntegrityCheckTarget::of(self.partitions.local(topic.as_str(), *partition)?);
+        let now = ReplicaToCheckForDamage::of(self.partitions.local(topic.as_str(), *partition)?);
         (now.key == target.key).then_some(now)
     }
 
@@ -222,7 +225,7 @@ impl IntegrityChecker {
         }
     }
 
-    async fn serve_request(&self, target: &IntegrityCheckTarget) {
+    async fn serve_request(&self, target: &ReplicaToCheckForDamage) {
         match self.requests.lock().get_mut(&target.key) {
             Some(request @ IntegrityCheckRequestState::Waiting) => {
                 *request = IntegrityCheckRequestState::Running { done_bytes: 0 }
@@ -248,7 +251,7 @@ impl IntegrityChecker {
     /// Checks all files of a replica. If any cannot be read, returns the first error.
     async fn check_replica(
         &self,
-        target: &IntegrityCheckTarget,
+        target: &ReplicaToCheckForDamage,
         count: &dyn Fn(u64),
     ) -> Result<(), String> {
         let mut outcome = Ok(());

@@ -1,10 +1,10 @@
 //! Checks one file of a replica for corruption, reading it at a limited rate, and records the result.
 
 use super::record::FileDamageRecord;
-use super::{IntegrityCheckTarget, IntegrityChecker};
+use super::{IntegrityChecker, ReplicaToCheckForDamage};
 use crate::actors::log::Work;
 use crate::log::scrub::{
-    FileCheck, FileCheckOutcome, FileCheckStepOutcome, FileToCheck, ReplicaFileSet,
+    FileCheckOutcome, FileCheckStepOutcome, FileIntegrityCheck, FileToScrub, ReplicaFileSet,
 };
 use crate::tree::task::{self, blocking};
 use duramen_api::partition::PartitionState;
@@ -27,7 +27,7 @@ impl IntegrityChecker {
     /// because the replica has left the node or failed to start. A failed start is reported separately.
     pub(super) async fn files_of(
         &self,
-        target: &IntegrityCheckTarget,
+        target: &ReplicaToCheckForDamage,
     ) -> Result<Option<ReplicaFileSet>, String> {
         let (pause, polls) = RECOVERY_POLLING;
         for _ in 0..polls {
@@ -44,8 +44,8 @@ impl IntegrityChecker {
     /// error means that the check was inconclusive, not that the file is damaged.
     pub(super) fn check_file<'a>(
         &'a self,
-        target: &'a IntegrityCheckTarget,
-        file: &'a FileToCheck,
+        target: &'a ReplicaToCheckForDamage,
+        file: &'a FileToScrub,
         rate: ByteSize,
         count: &'a dyn Fn(u64),
     ) -> LocalBoxFuture<'a, Result<(), String>> {
@@ -63,8 +63,8 @@ impl IntegrityChecker {
 
     async fn check_with_retries(
         &self,
-        target: &IntegrityCheckTarget,
-        file: &FileToCheck,
+        target: &ReplicaToCheckForDamage,
+        file: &FileToScrub,
         rate: ByteSize,
         count: &dyn Fn(u64),
     ) -> Result<(), String> {
@@ -75,7 +75,7 @@ impl IntegrityChecker {
             // Discard the result and try again if the log was recovered or reset during the check, because the files
             // may have changed.
             let now = self.current(target).filter(has_stable_files);
-            let is_same = |now: &IntegrityCheckTarget| {
+            let is_same = |now: &ReplicaToCheckForDamage| {
                 now.files().is_some_and(|it| Arc::ptr_eq(&it.log, &files.log))
             };
             let Some(now) = now.filter(is_same) else { continue };
@@ -110,10 +110,10 @@ impl IntegrityChecker {
 
     async fn read(
         &self,
-        mut check: FileCheck,
+        mut check: FileIntegrityCheck,
         rate: ByteSize,
         count: &dyn Fn(u64),
-    ) -> (FileCheckOutcome, FileCheck) {
+    ) -> (FileCheckOutcome, FileIntegrityCheck) {
         loop {
             let started_at = self.clock.monotonic();
             let step;
@@ -134,7 +134,7 @@ impl IntegrityChecker {
     /// Records the damage found in a file, or clears its earlier damage record if `found` is `None`.
     async fn record_file_result(
         &self,
-        target: &IntegrityCheckTarget,
+        target: &ReplicaToCheckForDamage,
         file: &str,
         found: Option<FileDamageRecord>,
     ) {
@@ -156,7 +156,7 @@ impl IntegrityChecker {
 }
 
 /// Returns whether the replica's files are stable, meaning that no recovery or reset is changing them.
-fn has_stable_files(target: &IntegrityCheckTarget) -> bool {
+fn has_stable_files(target: &ReplicaToCheckForDamage) -> bool {
     match target.state().0 {
         PartitionState::Serving => !target
             .handle

@@ -1,6 +1,6 @@
 //! Reports the known damage for `explain`, alerts, metrics and leader selection, without reading any file.
 
-use super::{IntegrityCheckTarget, IntegrityChecker};
+use super::{IntegrityChecker, ReplicaToCheckForDamage};
 use crate::diagnosis::explain::DamagedReplicaInfo;
 use duramen_api::partition::PartitionState;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -16,7 +16,7 @@ const LISTED_FILES_MAX: usize = 3;
 impl IntegrityChecker {
     /// Returns the replica's files that are known to be damaged and have not been removed since. If the replica failed
     /// to start, returns a single entry without a file name.
-    pub(super) fn damage_of(&self, target: &IntegrityCheckTarget) -> Vec<pb::DamagedFile> {
+    pub(super) fn damage_of(&self, target: &ReplicaToCheckForDamage) -> Vec<pb::DamagedFile> {
         let files = target.files();
         if files.is_none()
             && let (PartitionState::Quarantined, reason) = target.state()
@@ -37,9 +37,12 @@ impl IntegrityChecker {
         found.collect()
     }
 
-    fn damaged(&self) -> Vec<(IntegrityCheckTarget, Vec<pb::DamagedFile>)> {
-        let partitions =
-            self.partitions.all().into_iter().map(|(_, _, local)| IntegrityCheckTarget::of(local));
+    fn damaged(&self) -> Vec<(ReplicaToCheckForDamage, Vec<pb::DamagedFile>)> {
+        let partitions = self
+            .partitions
+            .all()
+            .into_iter()
+            .map(|(_, _, local)| ReplicaToCheckForDamage::of(local));
         let all = self.controller_target().into_iter().chain(partitions);
         let all = all.map(|target| (self.damage_of(&target), target));
         all.filter(|(damage, _)| !damage.is_empty())
@@ -49,7 +52,7 @@ impl IntegrityChecker {
 
     /// Returns a description of each damaged replica, for `explain` and alerts.
     pub fn facts(&self) -> Vec<DamagedReplicaInfo> {
-        let facts = |(target, damage): (IntegrityCheckTarget, Vec<pb::DamagedFile>)| {
+        let facts = |(target, damage): (ReplicaToCheckForDamage, Vec<pb::DamagedFile>)| {
             let partition = target.name();
             let advice = match target.local {
                 Some(_) => format!(
@@ -88,7 +91,7 @@ impl IntegrityChecker {
     pub fn label(&self) -> Option<String> {
         let damaged = self.damaged();
         let replicas = damaged.iter().filter_map(
-            |(IntegrityCheckTarget { key: (group, incarnation), .. }, _)| {
+            |(ReplicaToCheckForDamage { key: (group, incarnation), .. }, _)| {
                 Some((GroupId::from_raw(*group)?, *incarnation))
             },
         );
@@ -98,7 +101,7 @@ impl IntegrityChecker {
     /// Makes each damaged leader transfer leadership once the controller prefers another replica. A leader normally
     /// waits for the preferred replica to catch up, but that never happens if the replica needs the damaged records.
     pub fn hand_over(&self, catalogue: &Catalogue) {
-        for (IntegrityCheckTarget { handle, local, .. }, _) in self.damaged() {
+        for (ReplicaToCheckForDamage { handle, local, .. }, _) in self.damaged() {
             let (Some(handle), Some(local)) = (handle, local) else { continue };
             let group = local.plan.group;
             let me = local.plan.replica_id;

@@ -2,8 +2,8 @@
 //! interrupts resumes from its saved position.
 
 use super::record::{IntegrityScanCursor, PersistedIntegrityCheckState};
-use super::{IntegrityCheckTarget, IntegrityChecker};
-use crate::log::scrub::FileToCheck;
+use super::{IntegrityChecker, ReplicaToCheckForDamage};
+use crate::log::scrub::FileToScrub;
 use duramen_model::{Offset, Timestamp};
 use slog::{info, warn};
 use std::time::Duration;
@@ -61,7 +61,12 @@ impl IntegrityChecker {
         self.save().await;
     }
 
-    fn skip(&self, target: &IntegrityCheckTarget, reason: &str, cursor: &mut IntegrityScanCursor) {
+    fn skip(
+        &self,
+        target: &ReplicaToCheckForDamage,
+        reason: &str,
+        cursor: &mut IntegrityScanCursor,
+    ) {
         warn!(self.logger, "files were not checked"; "partition" => target.name(), "reason" => reason);
         cursor.has_skipped = true;
     }
@@ -101,7 +106,7 @@ fn time_until_next_round(
 }
 
 /// Returns whether a background scan that was resumed at `cursor` has yet to check this file of `group`.
-fn is_ahead(cursor: IntegrityScanCursor, group: u64, file: &FileToCheck) -> bool {
+fn is_ahead(cursor: IntegrityScanCursor, group: u64, file: &FileToScrub) -> bool {
     group > cursor.group || cursor.offset == Offset(0) || file.offsets.end > cursor.offset
 }
 
@@ -130,7 +135,7 @@ mod tests {
         assert_eq!(due(900_000, None), 10, "the clock was set back");
         assert_eq!(due(97_000, Some(cursor)), 0);
         let file =
-            |end| FileToCheck { name: String::new(), offsets: Offset(0)..Offset(end), bytes: 1 };
+            |end| FileToScrub { name: String::new(), offsets: Offset(0)..Offset(end), bytes: 1 };
         assert!(!is_ahead(cursor, 7, &file(20)));
         assert!(is_ahead(cursor, 7, &file(21)) && is_ahead(cursor, 8, &file(1)));
     }

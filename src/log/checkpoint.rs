@@ -34,7 +34,7 @@ pub(super) struct DurableLogPosition {
 
 /// The checkpoint file's content.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(super) struct Checkpoint {
+pub(super) struct LogRecoveryCheckpoint {
     pub mark: DurableLogPosition,
     /// The first offset that may be read.
     pub log_start: Offset,
@@ -55,7 +55,7 @@ pub(super) struct Checkpoint {
     pub time_index: Vec<u8>,
 }
 
-impl Checkpoint {
+impl LogRecoveryCheckpoint {
     pub fn path(directory: &Path) -> PathBuf {
         directory.join("checkpoint")
     }

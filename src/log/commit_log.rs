@@ -6,8 +6,8 @@
 //! - Readers see a frame only when it is completely written.
 //! - After a failed write or sync, the log rejects all further changes.
 
-use super::checkpoint::{Checkpoint, DurableLogPosition};
-use super::control::{InjectedBug, is_injected};
+use super::checkpoint::{DurableLogPosition, LogRecoveryCheckpoint};
+use super::control::{InjectedLogBug, is_injected};
 use super::disk::Disk;
 use super::entry::{Appended, Entry, EntryPayload, Placed, Recovered, Synced, Written};
 use super::error::{LogError, is_full};
@@ -16,7 +16,7 @@ use super::index::IndexEntry;
 use super::journal::PerLogJournalHandle;
 use super::options::LogOptions;
 use super::recovery;
-use super::segment::{Segment, SegmentExtent};
+use super::segment::{Segment, SegmentEndPosition};
 use super::space::{Priority, SpaceAccount};
 use super::spare::SpareSegmentFile;
 use super::view::LogView;
@@ -57,7 +57,7 @@ impl ActiveSegment {
 
     /// Returns the position after the segment's last frame.
     pub fn mark(&self) -> DurableLogPosition {
-        let SegmentExtent { entries, bytes, next } = self.segment.extent();
+        let SegmentEndPosition { entries, bytes, next } = self.segment.extent();
         let base = self.segment.base;
         DurableLogPosition {
             base,
@@ -83,7 +83,7 @@ pub struct Log {
     /// The position up to which the log has been synced to disk.
     pub(super) durable: DurableLogPosition,
     /// The checkpoint that is currently stored in the log's checkpoint file.
-    pub(super) persisted: Checkpoint,
+    pub(super) persisted: LogRecoveryCheckpoint,
     pub(super) space: Arc<SpaceAccount>,
     /// The priority of the current write, which determines how much of the disk reserve it may use.
     pub(super) priority: Priority,
@@ -100,7 +100,7 @@ pub struct Log {
 pub(super) struct RecoveredLogState {
     pub segments: Vec<Arc<Segment>>,
     pub active: ActiveSegment,
-    pub persisted: Checkpoint,
+    pub persisted: LogRecoveryCheckpoint,
     pub previous_term: Term,
     pub identity: u32,
 }
@@ -355,7 +355,7 @@ impl Log {
 
     /// Whether an entry needs a new segment. A segment without records accepts any entry, because a new segment would
     /// begin at the same offset and have the same name.
-    fn is_full_for(&self, frame_bytes: u64, records: u64, extent: SegmentExtent) -> bool {
+    fn is_full_for(&self, frame_bytes: u64, records: u64, extent: SegmentEndPosition) -> bool {
         let relative_end = extent.next.0 + records - self.active.segment.base.0;
         // An entry without records, such as a new leader's first entry, may use the full segment size. If it closed
         // the segment early, an election alone could let retention remove all of the log's records.
@@ -458,7 +458,7 @@ impl Log {
             zeroed = end;
         }
         if let Err(source) = outcome {
-            if is_full(&source) && !is_injected(InjectedBug::LeaveHalfAWrite) {
+            if is_full(&source) && !is_injected(InjectedLogBug::LeaveHalfAWrite) {
                 // Remove the partial write. Otherwise a later, shorter write would overwrite only some of it, and
                 // recovery would find the rest.
                 segment
@@ -515,7 +515,7 @@ impl Log {
         let relative_end = self.durable.next.0.saturating_sub(segment.base.0);
         let times =
             if same { segment.time_index().map(|times| times.encode(relative_end)) } else { None };
-        let checkpoint = Checkpoint {
+        let checkpoint = LogRecoveryCheckpoint {
             mark: self.durable,
             log_start: self.log_start(),
             first_index: self.first_index(),

@@ -3,7 +3,7 @@
 
 /// A bug that a test can inject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum InjectedBug {
+pub(crate) enum InjectedLogBug {
     /// Checksums of stored bytes are not verified.
     IgnoreChecksums,
     /// Recovery also drops the last whole frame before the first bad position.
@@ -37,20 +37,20 @@ pub(crate) use injected::{is_injected, with_injected};
 
 /// Returns whether the cluster simulation has injected `bug`. It can inject only `JournalNotSynced` into the log.
 #[cfg(not(test))]
-pub(super) fn is_injected(bug: InjectedBug) -> bool {
+pub(super) fn is_injected(bug: InjectedLogBug) -> bool {
     use duramen_metadata::injected::{InjectedBug as OfNodes, is_injected};
-    bug == InjectedBug::JournalNotSynced && is_injected(OfNodes::JournalNotSynced)
+    bug == InjectedLogBug::JournalNotSynced && is_injected(OfNodes::JournalNotSynced)
 }
 
 #[cfg(test)]
 mod injected {
-    use super::InjectedBug;
+    use super::InjectedLogBug;
     use std::cell::Cell;
 
-    thread_local!(static INJECTED: Cell<Option<InjectedBug>> = const { Cell::new(None) });
+    thread_local!(static INJECTED: Cell<Option<InjectedLogBug>> = const { Cell::new(None) });
 
     /// Runs `run` with `bug` injected on this thread.
-    pub fn with_injected<T>(bug: InjectedBug, run: impl FnOnce() -> T) -> T {
+    pub fn with_injected<T>(bug: InjectedLogBug, run: impl FnOnce() -> T) -> T {
         INJECTED.set(Some(bug));
         let outcome = run();
         INJECTED.set(None);
@@ -58,7 +58,7 @@ mod injected {
     }
 
     /// True while a test injects `bug` on this thread.
-    pub fn is_injected(bug: InjectedBug) -> bool {
+    pub fn is_injected(bug: InjectedLogBug) -> bool {
         INJECTED.get() == Some(bug)
     }
 }

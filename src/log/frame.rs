@@ -5,7 +5,7 @@
 //! covers the rest. A batch that was verified on receipt therefore needs no second checksum pass when it is written.
 
 use super::batch::{self, PREFIX_BYTES};
-use super::control::{InjectedBug, is_injected};
+use super::control::{InjectedLogBug, is_injected};
 use super::entry::{Entry, EntryPayload};
 use bytes::Bytes;
 use crc32c::{crc32c, crc32c_append};
@@ -196,7 +196,7 @@ pub fn verify(bytes: &[u8]) -> Result<FrameHeader, FrameFault> {
 
 /// Checks a stored batch against its own checksum.
 pub(super) fn check_batch(stored: &[u8]) -> Result<batch::BatchHeader, batch::BatchError> {
-    if is_injected(InjectedBug::IgnoreChecksums) {
+    if is_injected(InjectedLogBug::IgnoreChecksums) {
         batch::BatchHeader::parse(stored)
     } else {
         batch::verify_crc(stored)
@@ -221,7 +221,7 @@ fn verify_head(frame: &[u8], header: &FrameHeader) -> Result<(), FrameFault> {
             }
         }
     }
-    if crc != header.crc && !is_injected(InjectedBug::IgnoreChecksums) {
+    if crc != header.crc && !is_injected(InjectedLogBug::IgnoreChecksums) {
         return Err(FrameFault::FrameChecksum);
     }
     if header.version != VERSION {

@@ -1,7 +1,7 @@
 //! Inspects a log offline and read-only, to report what its files hold and whether they are intact. The `segment`
 //! subcommands use it.
 
-use super::checkpoint::Checkpoint;
+use super::checkpoint::LogRecoveryCheckpoint;
 use super::disk::{Disk, DiskFile};
 use super::error::LogError;
 use super::frame::{self, FrameHeader, HEADER_BYTES};
@@ -56,14 +56,14 @@ pub fn verify(disk: &dyn Disk, path: &Path) -> Result<Vec<StoreReport>, LogError
     let mut reports: Vec<StoreReport> = Vec::new();
     let mut stores = match stores(disk, path) {
         Err(LogError::FileMissing { .. })
-            if disk.exists(&Checkpoint::path(path)).unwrap_or(false) =>
+            if disk.exists(&LogRecoveryCheckpoint::path(path)).unwrap_or(false) =>
         {
             Vec::new()
         }
         found => found?,
     };
     let is_file = stores.first().is_some_and(|(_, store)| store == path);
-    let checkpoint = if is_file { None } else { Checkpoint::read(disk, path)? };
+    let checkpoint = if is_file { None } else { LogRecoveryCheckpoint::read(disk, path)? };
     if let Some(checkpoint) = &checkpoint {
         stores.retain(|(base, _)| checkpoint.keeps(*base));
     }
@@ -317,7 +317,8 @@ fn report(
 
 /// Returns the last Raft index that the checkpoint in the directory of `store` covers, or 0 if none can be read.
 fn last_checkpointed_index(disk: &dyn Disk, store: &Path) -> RaftIndex {
-    let checkpoint = store.parent().and_then(|folder| Checkpoint::read(disk, folder).ok()?);
+    let checkpoint =
+        store.parent().and_then(|folder| LogRecoveryCheckpoint::read(disk, folder).ok()?);
     checkpoint.map_or(RaftIndex(0), |found| found.mark.index)
 }
 

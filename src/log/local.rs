@@ -5,7 +5,7 @@
 //! which follows changes of the list and of the log's start.
 
 use super::batch::{self, BatchHeader};
-use super::cold::{ColdStore, ColdView};
+use super::cold::{ColdFileStore, ColdView};
 use super::{LogError, LogView, ReadMode, ReadOutcome};
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
@@ -117,7 +117,7 @@ impl LocalRecordReader<'_> {
 pub(crate) struct LogAndColdFileReader<'l> {
     pub log: &'l LogView,
     /// The replica's cold files, or `None` until the log has been recovered for the first time.
-    pub cold: &'l ArcSwapOption<ColdStore>,
+    pub cold: &'l ArcSwapOption<ColdFileStore>,
 }
 
 /// The reason why a [`LogAndColdFileReader`] returned no records.

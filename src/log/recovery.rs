@@ -1,9 +1,9 @@
 //! The repair phase of log recovery. Before the log is used, it durably makes the repairs that the read-only inspection
 //! in `recovery_plan.rs` has planned. If a crash interrupts a repair, the next recovery plans that repair again.
 
-use super::checkpoint::Checkpoint;
+use super::checkpoint::LogRecoveryCheckpoint;
 use super::commit_log::{ActiveSegment, RecoveredLogState, sync_failed, write_failed};
-use super::control::{InjectedBug, is_injected};
+use super::control::{InjectedLogBug, is_injected};
 use super::disk::{Disk, DiskFile};
 use super::entry::Recovered;
 use super::error::{LogError, is_full};
@@ -153,14 +153,14 @@ impl LogRecoveryRunner<'_> {
         let since = known.map_or_else(|| clock.wall(), |known| known.segment_created_at);
         let segment = segments.last().expect("at least the active one").clone();
         // The previous writer may have crashed in the middle of a truncation.
-        let has_unsynced_truncation = !is_injected(InjectedBug::IgnoreRemains);
+        let has_unsynced_truncation = !is_injected(InjectedLogBug::IgnoreRemains);
         let active = ActiveSegment {
             has_unsynced_truncation,
             ..ActiveSegment::new(segment, zeroed_bytes, since)
         };
-        let persisted = survey.checkpoint.unwrap_or_else(|| Checkpoint {
+        let persisted = survey.checkpoint.unwrap_or_else(|| LogRecoveryCheckpoint {
             log_start: recovered.log_start,
-            ..Checkpoint::default()
+            ..LogRecoveryCheckpoint::default()
         });
         let previous_term = survey.previous_term;
         let identity = self.identity(clock, survey.identity);

@@ -1,8 +1,8 @@
 //! The first half of recovery: inspects every file of a log and decides which repairs are needed, without changing
 //! anything. A directory that cannot be recovered stays byte for byte as it was.
 
-use super::checkpoint::{Checkpoint, DurableLogPosition};
-use super::control::{InjectedBug, is_injected};
+use super::checkpoint::{DurableLogPosition, LogRecoveryCheckpoint};
+use super::control::{InjectedLogBug, is_injected};
 use super::disk::Disk;
 use super::error::LogError;
 use super::frame::{self, FrameHeader, HEADER_BYTES};
@@ -10,7 +10,7 @@ use super::index::IndexEntry;
 use super::options::INDEX_ENTRY_BYTES;
 use super::producers;
 use super::scan::{self, FrameScanResult, ScannedFrame, Tail};
-use super::segment::{SegmentExtent, SegmentFileKind, StoreFile};
+use super::segment::{SegmentEndPosition, SegmentFileKind, StoreFile};
 use super::spare;
 use super::time_index::TimeIndex;
 use duramen_model::{Offset, RaftIndex, Term, Timestamp};
@@ -22,7 +22,7 @@ use std::path::{Path, PathBuf};
 pub(super) struct SegmentRecoveryFindings {
     pub base: Offset,
     pub first_index: RaftIndex,
-    pub extent: SegmentExtent,
+    pub extent: SegmentEndPosition,
     pub store: StoreFile,
     /// The length of the data file. It exceeds `extent.bytes` if zeros or a torn write follow the last frame.
     pub store_bytes: u64,
@@ -41,7 +41,7 @@ impl SegmentRecoveryFindings {
 /// The result of inspecting a log's directory, which lists the repairs that recovery has to make.
 #[derive(Debug)]
 pub(super) struct LogRecoveryPlan {
-    pub checkpoint: Option<Checkpoint>,
+    pub checkpoint: Option<LogRecoveryCheckpoint>,
     pub log_start: Offset,
     pub previous_term: Term,
     /// The segments in order, of which the last is active. The list is empty only for a new log or an interrupted
@@ -77,7 +77,7 @@ impl LogDirectoryInspector<'_> {
     /// [`LogError::Corrupt`], [`LogError::UnknownVersion`], [`LogError::FileDamaged`] (the
     /// checkpoint), [`LogError::ReadFailed`].
     pub fn survey(mut self) -> Result<LogRecoveryPlan, LogError> {
-        let checkpoint = Checkpoint::read(self.disk, self.directory)?;
+        let checkpoint = LogRecoveryCheckpoint::read(self.disk, self.directory)?;
         self.identity = checkpoint.as_ref().map(|found| found.identity);
         let (bases, leftovers) = self.list(checkpoint.as_ref())?;
         let previous_term = checkpoint.as_ref().map_or(Term(0), |found| found.previous_term);
@@ -125,7 +125,7 @@ impl LogDirectoryInspector<'_> {
     /// leftover files that recovery should remove.
     fn list(
         &self,
-        checkpoint: Option<&Checkpoint>,
+        checkpoint: Option<&LogRecoveryCheckpoint>,
     ) -> Result<(Vec<Offset>, Vec<PathBuf>), LogError> {
         let names = self.disk.list(self.directory).map_err(|source| LogError::ReadFailed {
             file: self.directory.display().to_string(),
@@ -160,7 +160,7 @@ impl LogDirectoryInspector<'_> {
     fn check_presence(
         &self,
         bases: &[Offset],
-        checkpoint: Option<&Checkpoint>,
+        checkpoint: Option<&LogRecoveryCheckpoint>,
         log_start: Offset,
     ) -> Result<(), LogError> {
         let Some(checkpoint) = checkpoint else { return Ok(()) };
@@ -191,7 +191,8 @@ impl LogDirectoryInspector<'_> {
             && self.identity.is_none_or(|identity| identity == end.identity)
         {
             self.identity = Some(end.identity);
-            let extent = SegmentExtent { entries, bytes: store_bytes, next: end.next_offset() };
+            let extent =
+                SegmentEndPosition { entries, bytes: store_bytes, next: end.next_offset() };
             let rebuilt = None;
             let times = None;
             return Ok(SegmentRecoveryFindings {
@@ -305,7 +306,7 @@ impl LogDirectoryInspector<'_> {
         base: Offset,
         store: &StoreFile,
         mark: DurableLogPosition,
-        checkpoint: &Option<Checkpoint>,
+        checkpoint: &Option<LogRecoveryCheckpoint>,
     ) -> Option<CheckpointedSegmentPrefix> {
         let checkpoint = checkpoint.as_ref()?;
         if mark.entries == 0 {
@@ -353,7 +354,7 @@ impl LogDirectoryInspector<'_> {
         let count = entries.len();
         let last = header(count - 1)?;
         let reaches_end = entries[count - 1].position_bytes + last.frame_bytes == end_bytes;
-        if !reaches_end && !is_injected(InjectedBug::TrustShortIndex) {
+        if !reaches_end && !is_injected(InjectedLogBug::TrustShortIndex) {
             return None;
         }
         // A checkpoint whose durable position is not at the end of a frame cannot be used.
@@ -441,7 +442,8 @@ impl LogDirectoryInspector<'_> {
                 times.note(*newest, relative, position_bytes + header.frame_bytes);
             }
         }
-        let extent = SegmentExtent { entries: entries.len() as u64, bytes: scan.end_bytes, next };
+        let extent =
+            SegmentEndPosition { entries: entries.len() as u64, bytes: scan.end_bytes, next };
         let rebuilt = Some(entries);
         let times = Some(times);
         SegmentRecoveryFindings {

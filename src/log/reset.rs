@@ -9,9 +9,9 @@
 //! Step 1 is the commit point. If the node crashes before that step, recovery finds the old log unchanged. If it
 //! crashes after that step, recovery finishes the reset.
 
-use super::checkpoint::{Checkpoint, DurableLogPosition};
+use super::checkpoint::{DurableLogPosition, LogRecoveryCheckpoint};
 use super::commit_log::{Log, sync_failed, write_failed};
-use super::control::{InjectedBug, is_injected};
+use super::control::{InjectedLogBug, is_injected};
 use super::entry::ResetTo;
 use super::error::LogError;
 use super::producers;
@@ -34,7 +34,7 @@ impl Log {
         self.record_truncation()?;
         let ResetTo { index, term, offset } = start;
         let since = self.clock.wall();
-        let checkpoint = Checkpoint {
+        let checkpoint = LogRecoveryCheckpoint {
             mark: DurableLogPosition {
                 base: offset,
                 position_bytes: 0,
@@ -52,7 +52,7 @@ impl Log {
             time_index: Vec::new(),
         };
         let obsolete = self.view.segments.load_full();
-        if is_injected(InjectedBug::DropBeforeCheckpoint) {
+        if is_injected(InjectedLogBug::DropBeforeCheckpoint) {
             self.remove_segments(&obsolete)?;
         }
         let outcome = self.persist_before_removal(checkpoint, &obsolete);
@@ -92,7 +92,7 @@ impl Log {
                 let path = SegmentFileKind::Store.path(&self.directory, begin.base);
                 self.io_error("creation", &path, source)
             })?;
-        let checkpoint = Checkpoint { is_resetting: false, ..self.persisted.clone() };
+        let checkpoint = LogRecoveryCheckpoint { is_resetting: false, ..self.persisted.clone() };
         checkpoint.write(self.disk.as_ref(), &self.directory)?;
         self.persisted = checkpoint;
         self.last_term = start.term;

@@ -10,7 +10,7 @@ use super::error::{LogError, is_full};
 use super::index::SegmentIndex;
 use super::options::{INDEX_ENTRY_BYTES, LogOptions};
 use super::segment::{
-    Segment, SegmentExtent, SegmentFileKind, StoreFile, TIME_MAGIC, TIME_VERSION,
+    Segment, SegmentEndPosition, SegmentFileKind, StoreFile, TIME_MAGIC, TIME_VERSION,
 };
 use super::spare::SpareSegmentFile;
 use super::stable;
@@ -136,7 +136,7 @@ pub(super) fn create(
     index_file.set_len(u64::from(options.index_entries_step) * INDEX_ENTRY_BYTES as u64)?;
     let index = SegmentIndex::open(index_path, index_file)?;
     disk.sync_dir(directory)?;
-    let extent = SegmentExtent { entries: 0, bytes: 0, next: start.base };
+    let extent = SegmentEndPosition { entries: 0, bytes: 0, next: start.base };
     let times = TimeIndex::new(options.segment_bytes_max);
     let store: StoreFile = (path, file);
     let segment = Segment::new(start.base, start.first_index, store, index, Some(times), extent);

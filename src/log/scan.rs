@@ -7,7 +7,7 @@
 //! frames with an index below `i` are stale, and are ignored.
 
 use super::chunk::newest_timestamp_and_batch_count;
-use super::control::{InjectedBug, is_injected};
+use super::control::{InjectedLogBug, is_injected};
 use super::disk::DiskFile;
 use super::frame::{self, FrameFault, FrameHeader, FrameKind, HEADER_BYTES};
 use duramen_model::{Offset, RaftIndex, Term, Timestamp};
@@ -73,7 +73,7 @@ pub(super) fn scan(
     from: FrameScanStart,
     progress: &mut dyn FnMut(u64),
 ) -> io::Result<FrameScanResult> {
-    let mut window = FileScanWindow::new(file, len_bytes);
+    let mut window = SlidingReadBuffer::new(file, len_bytes);
     let mut scan = FrameScanResult {
         frames: Vec::new(),
         end_bytes: from.position_bytes,
@@ -97,7 +97,7 @@ pub(super) fn scan(
         let follows = expected.is_none_or(|index| header.index == index)
             && identity.is_none_or(|identity| header.identity == identity);
         let is_next = follows && header.base == next && header.term >= term;
-        if !is_next && !is_injected(InjectedBug::TakeStaleFrames) {
+        if !is_next && !is_injected(InjectedLogBug::TakeStaleFrames) {
             break FrameFault::Sum;
         }
         expected = Some(header.index.next());
@@ -108,7 +108,7 @@ pub(super) fn scan(
         scan.end_bytes += header.frame_bytes;
         scan.frames.push(found);
     };
-    if is_injected(InjectedBug::DropWholeFrame)
+    if is_injected(InjectedLogBug::DropWholeFrame)
         && let Some(dropped) = scan.frames.pop()
     {
         scan.end_bytes = dropped.position_bytes;
@@ -128,7 +128,7 @@ struct ExpectedFrameHeader {
 
 /// Decides whether the bytes after the last intact frame are a clean end, a torn write, corruption or a newer format.
 fn classify_tail(
-    window: &mut FileScanWindow<'_>,
+    window: &mut SlidingReadBuffer<'_>,
     place: u64,
     wanted: ExpectedFrameHeader,
     fault: FrameFault,
@@ -143,12 +143,12 @@ fn classify_tail(
     if window.is_zero_from(place)? {
         return Ok(Tail::End);
     }
-    if is_injected(InjectedBug::StopAtDamage) {
+    if is_injected(InjectedLogBug::StopAtDamage) {
         return Ok(Tail::Torn { reason: fault.to_string() });
     }
     let later = |header: &FrameHeader| {
         let is_ours = wanted.identity.is_none_or(|identity| header.identity == identity);
-        (is_ours || is_injected(InjectedBug::IgnoreIdentity))
+        (is_ours || is_injected(InjectedLogBug::IgnoreIdentity))
             && wanted.index.is_none_or(|index| {
                 header.index >= index && header.base >= wanted.next && header.durable >= index
             })
@@ -167,14 +167,14 @@ fn classify_tail(
 }
 
 /// A read buffer that slides over a file, so that a scan needs only a few large reads.
-struct FileScanWindow<'f> {
+struct SlidingReadBuffer<'f> {
     file: &'f dyn DiskFile,
     len_bytes: u64,
     start: u64,
     bytes: Vec<u8>,
 }
 
-impl<'f> FileScanWindow<'f> {
+impl<'f> SlidingReadBuffer<'f> {
     fn new(file: &'f dyn DiskFile, len_bytes: u64) -> Self {
         Self { file, len_bytes, start: 0, bytes: Vec::new() }
     }

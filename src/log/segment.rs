@@ -78,37 +78,37 @@ pub(super) struct Segment {
     /// Whether the time index was rebuilt in memory and has not been saved to its file yet.
     pub has_unsaved_time_index: AtomicBool,
     pub read_ends: ReadPositionCache,
-    published: AtomicSegmentExtent,
+    published: AtomicSegmentEndPosition,
 }
 
-/// A `SegmentExtent` that one writer updates and readers load atomically, without a lock. It is double-buffered: the
+/// A `SegmentEndPosition` that one writer updates and readers load atomically, without a lock. It is double-buffered: the
 /// writer fills the unused element of `halves` and then increments `sequence`. A reader retries if `sequence` has changed.
 #[derive(Debug)]
-struct AtomicSegmentExtent {
+struct AtomicSegmentEndPosition {
     sequence: AtomicU64,
     halves: [[AtomicU64; 3]; 2],
 }
 
-impl AtomicSegmentExtent {
-    fn new(extent: SegmentExtent) -> Self {
+impl AtomicSegmentEndPosition {
+    fn new(extent: SegmentEndPosition) -> Self {
         let published = Self { sequence: AtomicU64::new(0), halves: Default::default() };
         published.store(extent);
         published
     }
 
-    fn load(&self) -> SegmentExtent {
+    fn load(&self) -> SegmentEndPosition {
         loop {
             let sequence = self.sequence.load(Ordering::Acquire);
             // Acquire keeps the second load of `sequence` after these loads.
             let half = &self.halves[(sequence % 2) as usize];
             let [entries, bytes, next] = half.each_ref().map(|word| word.load(Ordering::Acquire));
             if self.sequence.load(Ordering::Acquire) == sequence {
-                return SegmentExtent { entries, bytes, next: Offset(next) };
+                return SegmentEndPosition { entries, bytes, next: Offset(next) };
             }
         }
     }
 
-    fn store(&self, extent: SegmentExtent) {
+    fn store(&self, extent: SegmentEndPosition) {
         let sequence = self.sequence.load(Ordering::Relaxed) + 1;
         let words = [extent.entries, extent.bytes, extent.next.0];
         for (word, value) in self.halves[(sequence % 2) as usize].iter().zip(words) {
@@ -120,7 +120,7 @@ impl AtomicSegmentExtent {
 
 /// The amount that has been written to a segment: its entry count, its size in bytes and its next offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct SegmentExtent {
+pub(super) struct SegmentEndPosition {
     pub entries: u64,
     pub bytes: u64,
     pub next: Offset,
@@ -133,7 +133,7 @@ impl Segment {
         store: StoreFile,
         index: SegmentIndex,
         times: Option<TimeIndex>,
-        extent: SegmentExtent,
+        extent: SegmentEndPosition,
     ) -> Self {
         let cell = OnceLock::new();
         if let Some(times) = times {
@@ -149,17 +149,17 @@ impl Segment {
             is_index_suspect: AtomicBool::new(false),
             has_unsaved_time_index: AtomicBool::new(false),
             read_ends: ReadPositionCache::default(),
-            published: AtomicSegmentExtent::new(extent),
+            published: AtomicSegmentEndPosition::new(extent),
         }
     }
 
     /// Returns how much of the segment is visible to readers: its entry count, size in bytes and next offset.
-    pub fn extent(&self) -> SegmentExtent {
+    pub fn extent(&self) -> SegmentEndPosition {
         self.published.load()
     }
 
     /// Makes newly appended entries visible to readers. Only the log's writer may call this.
-    pub fn publish(&self, extent: SegmentExtent) {
+    pub fn publish(&self, extent: SegmentEndPosition) {
         self.published.store(extent);
     }
 

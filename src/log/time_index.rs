@@ -20,14 +20,14 @@ const STEP_BYTES_MIN: u64 = 64 << 10;
 const SLOT_BYTES: usize = 12;
 
 #[derive(Debug, Default)]
-struct TimeIndexSlot {
+struct AtomicTimeIndexEntry {
     max: AtomicI64,
     relative: AtomicU32,
 }
 
 #[derive(Debug)]
 pub(super) struct TimeIndex {
-    chunks: [OnceLock<Box<[TimeIndexSlot]>>; CHUNKS],
+    chunks: [OnceLock<Box<[AtomicTimeIndexEntry]>>; CHUNKS],
     count: AtomicUsize,
     max: AtomicI64,
     step_bytes: u64,
@@ -55,15 +55,15 @@ impl TimeIndex {
         index
     }
 
-    fn slot(&self, number: usize) -> Option<&TimeIndexSlot> {
+    fn slot(&self, number: usize) -> Option<&AtomicTimeIndexEntry> {
         self.chunks.get(number / CHUNK_SLOTS)?.get()?.get(number % CHUNK_SLOTS)
     }
 
     /// Like [`TimeIndex::slot`], but allocates the slot if necessary. Returns `None` if the index is full.
-    fn allocate_slot(&self, number: usize) -> Option<&TimeIndexSlot> {
+    fn allocate_slot(&self, number: usize) -> Option<&AtomicTimeIndexEntry> {
         let chunk = self.chunks.get(number / CHUNK_SLOTS)?;
-        let chunk =
-            chunk.get_or_init(|| (0..CHUNK_SLOTS).map(|_| TimeIndexSlot::default()).collect());
+        let chunk = chunk
+            .get_or_init(|| (0..CHUNK_SLOTS).map(|_| AtomicTimeIndexEntry::default()).collect());
         chunk.get(number % CHUNK_SLOTS)
     }
 

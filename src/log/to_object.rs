@@ -1,6 +1,6 @@
 //! Builds objects for tiered storage from the records in a replica's cold files and closed segments.
 
-use crate::log::cold::{ColdEncoder, ColdFile};
+use crate::log::cold::{ColdFile, ColdFileEncoder};
 use crate::log::producers::Aborted;
 use crate::log::{Local, LogError};
 use duramen_model::{Offset, Timestamp};
@@ -26,7 +26,7 @@ impl Local {
         now: Timestamp,
     ) -> Result<Option<(ColdFile, Vec<u8>)>, LogError> {
         let capacity = self.bytes_from(offsets.start).min(bytes_max) as usize + STEP_BYTES;
-        let mut encoder = None::<ColdEncoder>;
+        let mut encoder = None::<ColdFileEncoder>;
         let mut from = offsets.start;
         'reading: while from < offsets.end && !(encoder.is_some() && self.begins_segment(from)) {
             let Some(batches) = self.reader().read(from, STEP_BYTES)? else { break };
@@ -40,7 +40,9 @@ impl Local {
                 if !aborted.holds(&header) {
                     // The first batch begins before `offsets.start` if a client deleted records up to its middle.
                     let base = offsets.start.min(header.base_offset);
-                    encoder.get_or_insert_with(|| ColdEncoder::new(base, capacity)).push(&batch)?;
+                    encoder
+                        .get_or_insert_with(|| ColdFileEncoder::new(base, capacity))
+                        .push(&batch)?;
                 }
                 from = header.next_offset();
             }

@@ -6,14 +6,14 @@
 //! The checkpoint is updated before anything is removed. After a crash, recovery therefore does not report the removed
 //! records as lost, and the log's start offset never moves backwards.
 
-use super::checkpoint::{Checkpoint, DurableLogPosition};
+use super::checkpoint::{DurableLogPosition, LogRecoveryCheckpoint};
 use super::commit_log::{ActiveSegment, Log, sync_failed, write_failed};
 use super::entry::Removed;
 use super::error::LogError;
 use super::frame::FrameHeader;
 use super::index::IndexEntry;
 use super::seek::{legacy_newest_timestamp, times_of};
-use super::segment::{Segment, SegmentExtent, SegmentFileKind};
+use super::segment::{Segment, SegmentEndPosition, SegmentFileKind};
 use super::space::Priority;
 use super::time_index::TimeIndex;
 use duramen_model::{Offset, RaftIndex, Timestamp};
@@ -282,7 +282,7 @@ impl Log {
     /// the rebuildable time indexes of `obsolete`, and then retries, shrinking the ballast file if necessary.
     pub(super) fn persist_before_removal(
         &mut self,
-        checkpoint: Checkpoint,
+        checkpoint: LogRecoveryCheckpoint,
         obsolete: &[Arc<Segment>],
     ) -> Result<(), LogError> {
         let mut outcome = checkpoint.write(self.disk.as_ref(), &self.directory);
@@ -378,21 +378,25 @@ impl Log {
     }
 
     /// Returns the extent that `segment` will have once the entries after `index` are removed.
-    fn extent_up_to(&self, segment: &Segment, index: RaftIndex) -> Result<SegmentExtent, LogError> {
+    fn extent_up_to(
+        &self,
+        segment: &Segment,
+        index: RaftIndex,
+    ) -> Result<SegmentEndPosition, LogError> {
         let entries = index.0 + 1 - segment.first_index.0;
         let extent = segment.extent();
         if entries == extent.entries {
             return Ok(extent);
         }
         let (bytes, header) = locate(segment, index.next())?;
-        Ok(SegmentExtent { entries, bytes, next: header.base })
+        Ok(SegmentEndPosition { entries, bytes, next: header.base })
     }
 
     /// Returns a new, writable `Segment` that shares the files of `segment` but ends at `extent`.
     fn reopen_truncated(
         &self,
         segment: &Segment,
-        extent: SegmentExtent,
+        extent: SegmentEndPosition,
         times: &[u8],
     ) -> Result<Arc<Segment>, LogError> {
         let index = segment
@@ -441,7 +445,7 @@ impl Log {
 ///
 /// A crash during a step may damage any of the frames that the step removes. If one of them recorded another as synced,
 /// recovery could report that damage as corruption, so such frames are removed in separate steps.
-fn truncation_steps(segment: &Segment, extent: SegmentExtent) -> Vec<u64> {
+fn truncation_steps(segment: &Segment, extent: SegmentEndPosition) -> Vec<u64> {
     let mut steps = Vec::new();
     let mut claimed = RaftIndex(0);
     let mut end_bytes = 0;

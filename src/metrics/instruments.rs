@@ -4,7 +4,7 @@ use duramen_model::Clock;
 use duramen_observe::{Instruments, Tracer};
 use duramen_ops::data_dir::DataDir;
 use duramen_ops::settings::Settings;
-use duramen_ops::telemetry::{Telemetry, TelemetryError, TelemetryOptions};
+use duramen_ops::telemetry::{TelemetryError, TelemetryExporterHandle, TelemetryOptions};
 use slog::{Logger, o};
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ pub(crate) fn make(
     data_dir: &DataDir,
     clock: &Arc<dyn Clock>,
     logger: &Logger,
-) -> Result<(Instruments, Option<Telemetry>), TelemetryError> {
+) -> Result<(Instruments, Option<TelemetryExporterHandle>), TelemetryError> {
     let wanted = &settings.telemetry;
     let options = TelemetryOptions {
         otlp_endpoint: wanted.otlp_endpoint.as_ref().map(|url| url.as_str().to_owned()),
@@ -28,8 +28,12 @@ pub(crate) fn make(
         return Ok((Instruments { metrics, tracer: Arc::new(Tracer::off(clock)) }, None));
     }
     let exporter_logger = logger.new(o!("actor" => "node/telemetry"));
-    let telemetry =
-        Telemetry::start(&options, Arc::clone(&metrics), Arc::clone(&clock), exporter_logger)?;
+    let telemetry = TelemetryExporterHandle::start(
+        &options,
+        Arc::clone(&metrics),
+        Arc::clone(&clock),
+        exporter_logger,
+    )?;
     let seed = uuid::Uuid::new_v4().as_u64_pair().0;
     let tracer = Tracer::new(telemetry.sink(), wanted.traces_ratio, seed, clock);
     Ok((Instruments { metrics, tracer: Arc::new(tracer) }, Some(telemetry)))

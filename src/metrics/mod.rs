@@ -19,7 +19,7 @@ use crate::hosting::groups::metrics::GroupMetrics;
 use crate::hosting::queues::metrics::QueueMetrics;
 use crate::mirror::MirrorProgressTracker;
 use crate::ports::limits::NodeWideRequestLimits;
-use crate::ports::{Ports, RunningFrontendPort};
+use crate::ports::{RunningFrontendPort, RunningFrontendPorts};
 use crate::replicas::shards::ShardThreadsView;
 use crate::replicas::topics::status_of;
 use crate::replicas::{LocalReplica, LocalReplicaRegistry};
@@ -63,7 +63,7 @@ pub(crate) struct NodeMetrics {
     pub instruments: Instruments,
     pub hub: Arc<Hub>,
     pub log_control: Option<LogControl>,
-    pub ports: Ports,
+    pub ports: RunningFrontendPorts,
     pub shards: ShardThreadsView,
     pub limits: NodeWideRequestLimits,
     pub started_at: Timestamp,

@@ -1,6 +1,6 @@
 //! The process's open files: the count, the limit, and whether the settings fit the limit.
 
-use crate::ports::Ports;
+use crate::ports::RunningFrontendPorts;
 use duramen_guards::Usage;
 use duramen_ops::settings::Settings;
 use rustix::process::{Resource, getrlimit};
@@ -25,7 +25,12 @@ pub(crate) fn usage() -> Option<Usage> {
 }
 
 /// Logs a warning if the settings may need more open files than the process is allowed.
-pub(crate) fn check(settings: &Settings, ports: &Ports, logs: usize, logger: &Logger) {
+pub(crate) fn check(
+    settings: &Settings,
+    ports: &RunningFrontendPorts,
+    logs: usize,
+    logger: &Logger,
+) {
     let Some(Usage { limit, .. }) = usage() else { return };
     let limits = ports.listening().filter_map(|(port, _)| (port.connections_max)(settings));
     let connections = limits.sum::<u32>() as usize;

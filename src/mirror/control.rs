@@ -17,19 +17,19 @@ use tokio::sync::watch;
 
 /// A mirror's read-only catalogue. It must not hold a reference to the shard thread, because the front ends on that
 /// thread hold a reference to this value, which would form a cycle.
-pub struct MirrorControl {
+pub struct ReadOnlyMirrorCatalogue {
     me: Node,
     read_only: Arc<str>,
     catalogue: watch::Sender<Arc<Catalogue>>,
 }
 
-impl std::fmt::Debug for MirrorControl {
+impl std::fmt::Debug for ReadOnlyMirrorCatalogue {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "MirrorControl({})", self.read_only)
+        write!(f, "ReadOnlyMirrorCatalogue({})", self.read_only)
     }
 }
 
-impl MirrorControl {
+impl ReadOnlyMirrorCatalogue {
     /// Creates an empty catalogue for a node that has not contacted its source yet.
     pub fn new(plan: &MirrorPlan, uuid: &str, name: String, rpc_addr: String) -> Self {
         let me = Node {
@@ -87,7 +87,7 @@ impl MirrorControl {
     }
 }
 
-impl ControlApi for MirrorControl {
+impl ControlApi for ReadOnlyMirrorCatalogue {
     fn catalogue(&self) -> Arc<Catalogue> {
         self.catalogue.borrow().clone()
     }

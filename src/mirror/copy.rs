@@ -5,7 +5,7 @@
 //! instead (`holes.rs`).
 
 use super::holes::fill_gaps;
-use super::{Mirror, MirrorError, blocking};
+use super::{MirrorError, TopicMirrorTask, blocking};
 use crate::log::batch;
 use crate::partition::handle::PartitionHandle;
 use bytes::Bytes;
@@ -45,7 +45,11 @@ const RETRY_POLICY: RetryPolicy = RetryPolicy {
 };
 
 /// Copies one partition until an error requires an operator's action, and returns the reason.
-pub(super) async fn run(mirror: Arc<Mirror>, client: ClusterClient, partition: u32) -> String {
+pub(super) async fn run(
+    mirror: Arc<TopicMirrorTask>,
+    client: ClusterClient,
+    partition: u32,
+) -> String {
     let topic = mirror.plan.topic.to_string();
     let target = Target { topic, partition };
     let mut copy = PartitionCopier {
@@ -128,7 +132,7 @@ impl BatchesBeforeOffsetGap {
 }
 
 struct PartitionCopier {
-    mirror: Arc<Mirror>,
+    mirror: Arc<TopicMirrorTask>,
     client: ClusterClient,
     target: Target,
     /// The restart count that the local partition must reach before copying resumes. After a write with an unknown

@@ -1,5 +1,5 @@
 //! The mirror role: a node outside every quorum that copies one topic of another cluster and serves it read-only, with
-//! the same offsets and batches. Start with `Mirror`; `copy.rs` copies a single partition.
+//! the same offsets and batches. Start with `TopicMirrorTask`; `copy.rs` copies a single partition.
 //!
 //! A mirror reads its catalogue from the source instead of agreeing on it with other nodes. The catalogue
 //! holds the topic, its partitions, and this node as the only one with replicas. Starting replicas and
@@ -9,11 +9,11 @@ mod control;
 mod copy;
 mod holes;
 
-pub(crate) use control::MirrorControl;
+pub(crate) use control::ReadOnlyMirrorCatalogue;
 
-use crate::actors::task::{self as task_actor, TaskActor, TaskFactory};
+use crate::actors::task::{self as task_actor, TaskActor, TaskFutureFactory};
 use crate::log::{Log, ResetTo};
-use crate::replicas::files::{self, ReplicaDirectoryMarker};
+use crate::replicas::files::{self, ReplicaIdentityFile};
 use crate::replicas::partition::{ReplicaStartSpec, SharedReplicaDeps, log_options};
 use crate::replicas::{LocalReplicaRegistry, plan_from};
 use crate::tree::task::{blocking, until_stopped};
@@ -166,23 +166,23 @@ impl MirrorProgressTracker {
 
 /// The task that copies the mirrored topic. It runs on the control thread.
 #[derive(Debug)]
-pub(crate) struct Mirror {
+pub(crate) struct TopicMirrorTask {
     pub plan: MirrorPlan,
     pub context: SharedReplicaDeps,
     pub data_dir: Arc<DataDir>,
     pub registry: LocalReplicaRegistry,
-    pub control: Arc<MirrorControl>,
+    pub control: Arc<ReadOnlyMirrorCatalogue>,
     pub progress: Arc<MirrorProgressTracker>,
     pub logger: Logger,
 }
 
-impl Mirror {
+impl TopicMirrorTask {
     pub fn new(
         plan: MirrorPlan,
         context: SharedReplicaDeps,
         data_dir: Arc<DataDir>,
         registry: LocalReplicaRegistry,
-        control: Arc<MirrorControl>,
+        control: Arc<ReadOnlyMirrorCatalogue>,
     ) -> Self {
         let copies = Arc::new(MirrorProgressTracker {
             topic: plan.topic.clone(),
@@ -199,7 +199,7 @@ impl Mirror {
         let settings = Arc::clone(&self.context.settings);
         let name = self.plan.topic.to_string();
         let mirror = Arc::new(self);
-        let serve = TaskFactory::or_out_of_service(move |draining| {
+        let serve = TaskFutureFactory::or_out_of_service(move |draining| {
             let run = Arc::clone(&mirror).run();
             until_stopped(draining, async { Err(run.await) })
         });
@@ -502,7 +502,7 @@ fn begin_at(
         log.close()
     };
     begun().map_err(|error| failed(&error))?;
-    ReplicaDirectoryMarker::new(plan.group, plan.replica_id)
+    ReplicaIdentityFile::new(plan.group, plan.replica_id)
         .write(disk, &directory)
         .map_err(|error| failed(&error))
 }

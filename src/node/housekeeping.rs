@@ -1,7 +1,7 @@
 //! Starts the housekeeping actor, and provides it with the list of logs to maintain.
 
 use crate::actors::housekeeping::{self, HousekeepingActor, HousekeepingTarget};
-use crate::clustering::LocalClusterMemberSetup;
+use crate::clustering::ClusterComponentStarter;
 use crate::log::SpaceAccount;
 use crate::replicas::LocalReplicaRegistry;
 use duramen_supervision::{ActorThread, Supervisor};
@@ -15,7 +15,7 @@ const INTERVAL: Duration = Duration::from_secs(5);
 pub(crate) fn spawn(
     root: &Supervisor,
     partitions: LocalReplicaRegistry,
-    home: Option<Arc<LocalClusterMemberSetup>>,
+    home: Option<Arc<ClusterComponentStarter>>,
     space: Arc<SpaceAccount>,
 ) {
     let watched: housekeeping::ListPartitions = Arc::new(move || {

@@ -23,7 +23,7 @@ pub use duramen_frontends::cluster::ClusterView;
 pub use start::offline;
 
 use crate::actors::replicator::Peers;
-use crate::clustering::LocalClusterMemberSetup;
+use crate::clustering::ClusterComponentStarter;
 use crate::clustering::handover::ShutdownLeadershipTransfer;
 use crate::log::disk::{Disk, PatientDisk, RealDisk};
 use crate::security::certificates::NodeCertificates;
@@ -36,7 +36,7 @@ use duramen_ops::crash::CrashStore;
 use duramen_ops::data_dir::DataDir;
 use duramen_ops::logger::LogControl;
 use duramen_ops::settings::{Loaded, Settings};
-use duramen_ops::telemetry::Telemetry;
+use duramen_ops::telemetry::TelemetryExporterHandle;
 use duramen_supervision::{ShardThreads, TreeHandle};
 use slog::Logger;
 use std::net::SocketAddr;
@@ -81,14 +81,14 @@ pub struct Node {
     pub(crate) data_dir: Arc<DataDir>,
     pub(crate) rpc_addr: SocketAddr,
     http_addr: SocketAddr,
-    pub(crate) ports: ports::Ports,
+    pub(crate) ports: ports::RunningFrontendPorts,
     pub(crate) kafka_advertised: Arc<ArcSwapOption<String>>,
     pub(crate) loaded_settings: Arc<ArcSwapOption<Loaded>>,
     pub(crate) logger: Logger,
-    pub(crate) telemetry: Option<Telemetry>,
+    pub(crate) telemetry: Option<TelemetryExporterHandle>,
     pub(crate) view: ClusterView,
     pub(crate) peers: Arc<Peers>,
-    formation_host: Option<Arc<LocalClusterMemberSetup>>,
+    formation_host: Option<Arc<ClusterComponentStarter>>,
     pub(crate) certificates: Option<Arc<NodeCertificates>>,
     hand_over: ShutdownLeadershipTransfer,
     pub(crate) audit: AuditLog,

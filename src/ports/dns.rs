@@ -1,6 +1,6 @@
 //! The DNS port and its file of DNS records. The file is read at startup, and again whenever it changes.
 
-use super::{FrontendDeps, NodeBackend, NodeError, Port, Socket};
+use super::{BoundFrontendPort, FrontendDeps, FrontendPortDefinition, NodeBackend, NodeError};
 use crate::tree::task;
 use arc_swap::ArcSwap;
 use duramen_frontends::dns::{DnsFrontend, DnsLimits, DnsRecordFile, PROTOCOL};
@@ -22,7 +22,7 @@ const WARNINGS_MAX: usize = 10;
 /// The maximum number of attempts to find a port that is free for both UDP and TCP.
 const PORT_TRIES: u32 = 16;
 
-pub(super) static PORT: Port = Port {
+pub(super) static PORT: FrontendPortDefinition = FrontendPortDefinition {
     section: "dns",
     title: "DNS",
     protocol: &PROTOCOL,
@@ -31,7 +31,7 @@ pub(super) static PORT: Port = Port {
     open,
 };
 
-fn open(settings: &Settings) -> Result<Option<Socket>, NodeError> {
+fn open(settings: &Settings) -> Result<Option<BoundFrontendPort>, NodeError> {
     let Some(addr) = settings.dns.addr else { return Ok(None) };
     let file = settings.dns.records.clone().map(|path| (FileStamp::of(&path), path));
     let records = Arc::new(ArcSwap::from_pointee(load_records(&settings.dns)?));
@@ -47,7 +47,7 @@ fn open(settings: &Settings) -> Result<Option<Socket>, NodeError> {
         }
         (frontend(context, backend, records), Arc::new(udp))
     };
-    Ok(Some(Socket::new(tcp, build, |(frontend, udp), tcp, drain| async move {
+    Ok(Some(BoundFrontendPort::new(tcp, build, |(frontend, udp), tcp, drain| async move {
         frontend.serve(tcp, udp.try_clone()?, drain).await
     })))
 }

@@ -1,12 +1,14 @@
 //! The node's gRPC port, which serves both clients and the other nodes of the cluster.
 
-use super::{FrontendDeps, NodeBackend, NodeError, Port, Socket, port_limits};
+use super::{
+    BoundFrontendPort, FrontendDeps, FrontendPortDefinition, NodeBackend, NodeError, port_limits,
+};
 use duramen_admin::grpc::GrpcServices;
 use duramen_frontends::grpc::{GrpcClusterDeps, GrpcFrontend, PROTOCOL, RpcLimits};
 use duramen_ops::settings::Settings;
 use std::sync::Arc;
 
-pub(super) static PORT: Port = Port {
+pub(super) static PORT: FrontendPortDefinition = FrontendPortDefinition {
     section: "rpc",
     title: "gRPC",
     protocol: &PROTOCOL,
@@ -15,8 +17,8 @@ pub(super) static PORT: Port = Port {
     open,
 };
 
-fn open(settings: &Settings) -> Result<Option<Socket>, NodeError> {
-    Ok(Some(Socket::new(PORT.listen(settings.rpc.addr)?, frontend, GrpcFrontend::serve)))
+fn open(settings: &Settings) -> Result<Option<BoundFrontendPort>, NodeError> {
+    Ok(Some(BoundFrontendPort::new(PORT.listen(settings.rpc.addr)?, frontend, GrpcFrontend::serve)))
 }
 
 pub(super) fn frontend(context: &FrontendDeps, backend: NodeBackend) -> GrpcFrontend {

@@ -1,14 +1,17 @@
 //! The HTTP port, for clients, probes and the console.
 
 use super::reports::NodeJsonReportSource;
-use super::{FrontendDeps, NodeBackend, NodeError, Port, Socket, grpc, port_limits};
+use super::{
+    BoundFrontendPort, FrontendDeps, FrontendPortDefinition, NodeBackend, NodeError, grpc,
+    port_limits,
+};
 use duramen_admin::http::AdminRouteDependencies;
 use duramen_frontends::http::{AllowedHostNames, HttpFrontend, HttpLimits, PROTOCOL};
 use duramen_observe::metrics::MetricsSource;
 use duramen_ops::settings::Settings;
 use std::sync::Arc;
 
-pub(super) static PORT: Port = Port {
+pub(super) static PORT: FrontendPortDefinition = FrontendPortDefinition {
     section: "http",
     title: "HTTP",
     protocol: &PROTOCOL,
@@ -17,8 +20,12 @@ pub(super) static PORT: Port = Port {
     open,
 };
 
-fn open(settings: &Settings) -> Result<Option<Socket>, NodeError> {
-    Ok(Some(Socket::new(PORT.listen(settings.http.addr)?, frontend, HttpFrontend::serve)))
+fn open(settings: &Settings) -> Result<Option<BoundFrontendPort>, NodeError> {
+    Ok(Some(BoundFrontendPort::new(
+        PORT.listen(settings.http.addr)?,
+        frontend,
+        HttpFrontend::serve,
+    )))
 }
 
 fn frontend(context: &FrontendDeps, backend: NodeBackend) -> HttpFrontend {

@@ -1,6 +1,8 @@
 //! The port for Kafka's clients.
 
-use super::{FrontendDeps, NodeBackend, NodeError, Port, Socket, port_limits};
+use super::{
+    BoundFrontendPort, FrontendDeps, FrontendPortDefinition, NodeBackend, NodeError, port_limits,
+};
 use duramen_frontends::kafka::{
     KafkaFrontend, KafkaLimits, NamedListener, PROTOCOL, listener_label,
 };
@@ -9,7 +11,7 @@ use duramen_ops::settings::{KafkaAddr, KafkaListener, Settings};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-pub(super) static PORT: Port = Port {
+pub(super) static PORT: FrontendPortDefinition = FrontendPortDefinition {
     section: "kafka",
     title: "Kafka",
     protocol: &PROTOCOL,
@@ -18,7 +20,7 @@ pub(super) static PORT: Port = Port {
     open,
 };
 
-fn open(settings: &Settings) -> Result<Option<Socket>, NodeError> {
+fn open(settings: &Settings) -> Result<Option<BoundFrontendPort>, NodeError> {
     // Bind the named listeners first, so that `auto` picks another port if one of them uses 9092.
     let listeners: Vec<_> =
         settings.kafka.listeners.iter().map(listen).collect::<Result<_, _>>()?;
@@ -33,7 +35,7 @@ fn open(settings: &Settings) -> Result<Option<Socket>, NodeError> {
     let addresses = listeners.iter().map(|named| (named.label.clone(), named.addr)).collect();
     let bound: Vec<_> = listeners.iter().map(|named| Arc::downgrade(&named.socket)).collect();
     let build = |context: &FrontendDeps, backend| frontend(context, backend, listeners);
-    let mut socket = Socket::new(socket, build, KafkaFrontend::serve);
+    let mut socket = BoundFrontendPort::new(socket, build, KafkaFrontend::serve);
     socket.listeners = addresses;
     socket.bound.extend(bound);
     Ok(Some(socket))

@@ -1,7 +1,7 @@
 //! The limits that all ports of a node share. Front ends enforce them, and metrics and alerts read them.
 
 use duramen_frontends::net::call_limit::ConcurrentCallLimiter;
-use duramen_frontends::net::quota::{QuotaLimits, Quotas};
+use duramen_frontends::net::quota::{ClientQuotaEnforcer, QuotaLimits};
 use duramen_frontends::net::request_body::BodyMemoryBudget;
 use duramen_model::Clock;
 use duramen_ops::settings::Settings;
@@ -13,7 +13,7 @@ pub(crate) struct NodeWideRequestLimits {
     /// The memory budget for partially received requests.
     pub request_budget: BodyMemoryBudget,
     /// The per-client quotas for appending and reading.
-    pub quotas: Quotas,
+    pub quotas: ClientQuotaEnforcer,
     /// The limit on concurrent gRPC calls.
     pub calls: ConcurrentCallLimiter,
 }
@@ -24,7 +24,7 @@ impl NodeWideRequestLimits {
         let quota = QuotaLimits { requests: quota.requests_per_second, bytes };
         Self {
             request_budget: BodyMemoryBudget::new(admission.incoming_bytes_max.len()),
-            quotas: Quotas::new(quota, Arc::clone(clock)),
+            quotas: ClientQuotaEnforcer::new(quota, Arc::clone(clock)),
             calls: ConcurrentCallLimiter::new(rpc.calls_max as usize),
         }
     }

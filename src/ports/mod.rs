@@ -1,4 +1,4 @@
-//! Opens and serves the client ports. Start with `PORTS`, which has one `Port` for each protocol. From a `Port`, the
+//! Opens and serves the client ports. Start with `PORTS`, which has one `FrontendPortDefinition` for each protocol. From a `FrontendPortDefinition`, the
 //! node derives the socket, the actor and the connection metrics. It also lists the port in `ports.json`, in its log
 //! and in its startup message. Gossip opens its own port.
 
@@ -16,7 +16,7 @@ mod reports;
 pub use context::FrontendDeps;
 pub(crate) use context::InjectedFrontendFaults;
 
-use crate::actors::task::{self as task_actor, TaskActor, TaskFactory};
+use crate::actors::task::{self as task_actor, TaskActor, TaskFutureFactory};
 use crate::replicas::shards::NodeShardThreads;
 use crate::tree::{CLOSE_GRACE, NodeError};
 use duramen_frontends::backend::FrontendDependencies;
@@ -33,11 +33,12 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::{Arc, Weak};
 
 /// The protocols that every node supports.
-pub(crate) static PORTS: &[&Port] = &[&grpc::PORT, &http::PORT, &kafka::PORT, &dns::PORT];
+pub(crate) static PORTS: &[&FrontendPortDefinition] =
+    &[&grpc::PORT, &http::PORT, &kafka::PORT, &dns::PORT];
 
 /// A description of how a node serves one protocol.
 #[derive(Debug)]
-pub struct Port {
+pub struct FrontendPortDefinition {
     /// The port's section in the settings, and its key in `ports.json`.
     pub section: &'static str,
     /// The port's human-readable name, for messages to the user.
@@ -51,10 +52,10 @@ pub struct Port {
     pub connections_max: fn(&Settings) -> Option<u32>,
     /// Opens the socket, or returns `None` if the settings disable the port. This runs before any other component of
     /// the node exists.
-    pub open: fn(&Settings) -> Result<Option<Socket>, NodeError>,
+    pub open: fn(&Settings) -> Result<Option<BoundFrontendPort>, NodeError>,
 }
 
-impl Port {
+impl FrontendPortDefinition {
     /// Listens on `addr`.
     ///
     /// # Errors
@@ -72,7 +73,7 @@ impl Port {
 pub type NodeBackend = FrontendDependencies;
 
 /// A port's listening socket, before its front end has been started.
-pub struct Socket {
+pub struct BoundFrontendPort {
     addr: Option<SocketAddr>,
     /// The port's additional listeners, by their keys in `ports.json`.
     listeners: Vec<(String, SocketAddr)>,
@@ -81,9 +82,9 @@ pub struct Socket {
     build: Box<BuildFrontendFn>,
 }
 
-type BuildFrontendFn = dyn FnOnce(&FrontendDeps, NodeBackend) -> TaskFactory;
+type BuildFrontendFn = dyn FnOnce(&FrontendDeps, NodeBackend) -> TaskFutureFactory;
 
-impl Socket {
+impl BoundFrontendPort {
     /// Wraps a listener. `build` is called once to create the front end. Each time the port's actor starts, it calls
     /// `serve` with a clone of that front end.
     pub fn new<F, S>(
@@ -100,7 +101,7 @@ impl Socket {
         let bound = vec![Arc::downgrade(&socket)];
         let build = move |context: &FrontendDeps, backend| {
             let frontend = build(context, backend);
-            TaskFactory::new(move |draining| {
+            TaskFutureFactory::new(move |draining| {
                 let frontend = frontend.clone();
                 let serve = move |socket, drain| serve(frontend, socket, drain);
                 serve_until(draining, Arc::clone(&socket), serve)
@@ -113,7 +114,7 @@ impl Socket {
 /// A port of a running node.
 #[derive(Debug, Clone)]
 pub(crate) struct RunningFrontendPort {
-    pub port: &'static Port,
+    pub port: &'static FrontendPortDefinition,
     /// The bound address, or `None` if the port is disabled. A disabled port still has metrics.
     pub addr: Option<SocketAddr>,
     listeners: Vec<(String, SocketAddr)>,
@@ -123,19 +124,19 @@ pub(crate) struct RunningFrontendPort {
 
 /// The ports of a running node.
 #[derive(Debug, Clone)]
-pub struct Ports(pub(super) Vec<RunningFrontendPort>);
+pub struct RunningFrontendPorts(pub(super) Vec<RunningFrontendPort>);
 
-/// The socket of each port, in the order of [`Ports`]. A disabled port has `None`.
-pub(crate) struct BoundListenerSockets(Vec<Option<Socket>>);
+/// The socket of each port, in the order of [`RunningFrontendPorts`]. A disabled port has `None`.
+pub(crate) struct BoundListenerSockets(Vec<Option<BoundFrontendPort>>);
 
-impl Ports {
+impl RunningFrontendPorts {
     /// Opens the sockets of [`PORTS`], then those of `more`.
     pub(crate) fn open(
         settings: &Settings,
-        more: &[&'static Port],
+        more: &[&'static FrontendPortDefinition],
         files: &Arc<OpenFiles>,
     ) -> Result<(Self, BoundListenerSockets), NodeError> {
-        let open = |&port: &&'static Port| {
+        let open = |&port: &&'static FrontendPortDefinition| {
             let socket = (port.open)(settings)?;
             let addr = socket.as_ref().and_then(|socket| socket.addr);
             let counters =
@@ -149,7 +150,7 @@ impl Ports {
     }
 
     /// Iterates over the enabled ports and their addresses.
-    pub fn listening(&self) -> impl Iterator<Item = (&'static Port, SocketAddr)> {
+    pub fn listening(&self) -> impl Iterator<Item = (&'static FrontendPortDefinition, SocketAddr)> {
         self.0.iter().filter_map(|state| Some((state.port, state.addr?)))
     }
 
@@ -192,7 +193,7 @@ impl Ports {
         shards: &NodeShardThreads,
     ) {
         for (RunningFrontendPort { port, counters, .. }, socket) in self.0.iter().zip(sockets) {
-            let Some(Socket { build, .. }) = socket else { continue };
+            let Some(BoundFrontendPort { build, .. }) = socket else { continue };
             let serve = build(context, context.backend(port.protocol.name, counters));
             let place = if port.serves_probes { ActorThread::Control } else { shards.thread(0) };
             if [grpc::PORT.section, kafka::PORT.section].contains(&port.section) {
@@ -208,7 +209,7 @@ impl Ports {
     }
 }
 
-impl slog::KV for Ports {
+impl slog::KV for RunningFrontendPorts {
     fn serialize(&self, record: &slog::Record<'_>, to: &mut dyn slog::Serializer) -> slog::Result {
         // Iterate in reverse, because slog serializes the key-value pairs of a log line in reverse order.
         let mut ports = self.0.iter().rev();

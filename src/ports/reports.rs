@@ -2,7 +2,7 @@
 
 use arc_swap::ArcSwapOption;
 use duramen_admin::http::{NodeReportKind, NodeReportSource};
-use duramen_api::directory::{DirectoryApi, Registration};
+use duramen_api::directory::{DirectoryApi, RegisteredServiceAddress};
 use duramen_model::with_causes;
 use duramen_ops::crash::{self, CrashFileError};
 use duramen_ops::settings::fields::FIELDS;
@@ -37,7 +37,7 @@ impl NodeJsonReportSource {
 
     fn services(&self) -> Value {
         let all = self.directory.iter().flat_map(|directory| directory.list());
-        let shown = all.map(|Registration { service, address, left }| {
+        let shown = all.map(|RegisteredServiceAddress { service, address, left }| {
             json!({"name": service, "address": address, "ends_in_ms": left.as_millis() as u64})
         });
         shown.collect()

@@ -3,7 +3,7 @@
 use super::hard_state::HardState;
 use super::membership::{ChangeError, Membership};
 use super::messages::InvalidPeerMessage;
-use super::term_runs::RunLengthTerms;
+use super::term_runs::RunLengthEncodedRaftTerms;
 use bytes::Bytes;
 use duramen_model::{Disposition, GroupId, PeerMessage, RaftIndex, ReplicaId, Term};
 
@@ -39,19 +39,19 @@ pub struct RecoveredRaftState {
     /// The contents of the vote file, or `None` if the replica is new.
     pub hard_state: Option<HardState>,
     /// The terms of the entries in the log.
-    pub terms: RunLengthTerms,
+    pub terms: RunLengthEncodedRaftTerms,
 }
 
 /// Stands in for an entry's payload inside the Raft library, which never holds the records themselves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct PayloadPlaceholder {
+pub struct EntryPayloadPlaceholder {
     /// The number of records in the entry. It is 0 for an entry that came from a peer and was not parsed.
     pub records: u64,
     /// Bytes of the entry's payload.
     pub bytes: u64,
 }
 
-impl PayloadPlaceholder {
+impl EntryPayloadPlaceholder {
     pub(super) fn encode(self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(16);
         bytes.extend_from_slice(&self.records.to_be_bytes());
@@ -70,7 +70,7 @@ impl PayloadPlaceholder {
 pub enum RaftEntryContent {
     /// A placeholder for records whose bytes the caller holds. On a leader, the caller matches placeholders to payloads
     /// in the order of its proposals. On a follower, it matches them by index and term.
-    Data(PayloadPlaceholder),
+    Data(EntryPayloadPlaceholder),
     /// Bytes that the raft module encoded itself, which are empty for the no-op of an election. They are written and
     /// replicated unchanged.
     Internal(Bytes),

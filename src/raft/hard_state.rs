@@ -2,7 +2,7 @@
 //! encodes the state. The caller adds the magic bytes, version and checksum, and replaces the file atomically.
 
 use super::membership::{Membership, MembershipChange, RaftMembership, get_count, put_count};
-use super::term_runs::RunLengthTerms;
+use super::term_runs::RunLengthEncodedRaftTerms;
 use bytes::{Buf, BufMut, Bytes};
 use duramen_model::{Disposition, RaftIndex, ReplicaId, Term};
 
@@ -87,7 +87,7 @@ impl HardState {
     /// Brings the pending membership changes in line with the recovered log. Drops the changes that the log has lost,
     /// and applies those that precede its first entry. Returns whether `pending` has changed, in which case the vote
     /// file is out of date.
-    pub(super) fn settle_pending(&mut self, log: &RunLengthTerms) -> bool {
+    pub(super) fn settle_pending(&mut self, log: &RunLengthEncodedRaftTerms) -> bool {
         let before = log.first().0 - 1;
         let count_before = self.pending.len();
         self.pending.retain(|pending| {
@@ -108,7 +108,7 @@ impl HardState {
     }
 
     /// Raises the stored commit index and term if the recovered log shows that they must be higher.
-    pub(super) fn raise_to(&mut self, log: &RunLengthTerms, me: ReplicaId) {
+    pub(super) fn raise_to(&mut self, log: &RunLengthEncodedRaftTerms, me: ReplicaId) {
         let last = log.last();
         // The second-to-last pending change is committed, because a leader proposes a change only after it has applied
         // the previous one.

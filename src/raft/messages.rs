@@ -1,7 +1,7 @@
 //! Converts messages between replicas to and from the Raft library's types. The library trusts its input, and panics on
 //! some invalid messages. Every incoming message is therefore validated here, so that no peer can crash a replica.
 
-use super::effects::{PayloadPlaceholder, RaftEntryContent};
+use super::effects::{EntryPayloadPlaceholder, RaftEntryContent};
 use super::membership::RaftMembership;
 use super::membership::{Membership, MembershipChange, decode_with_index, encode_with_index};
 use bytes::Bytes;
@@ -45,7 +45,7 @@ pub enum InvalidPeerMessage {
 }
 
 /// The Raft state of the receiving replica, against which a peer's message is validated.
-pub(super) struct MessageRecipientRaftState<'v> {
+pub(super) struct ReceivingReplicaState<'v> {
     pub group: GroupId,
     pub me: ReplicaId,
     pub term: u64,
@@ -82,7 +82,7 @@ fn has_no_term(kind: PeerKind) -> bool {
 /// Validates a peer's message, and converts it to the Raft library's type.
 pub(super) fn to_engine_message(
     message: &PeerMessage,
-    view: &MessageRecipientRaftState<'_>,
+    view: &ReceivingReplicaState<'_>,
 ) -> Result<Message, InvalidPeerMessage> {
     if message.group != view.group || message.to != view.me || message.from == view.me {
         return Err(InvalidPeerMessage::WrongRecipient);
@@ -173,7 +173,8 @@ fn entries(message: &PeerMessage) -> Result<Vec<Entry>, InvalidPeerMessage> {
         let mut raft_entry = Entry { index: index.0, term: term.0, ..Entry::default() };
         match &entry.payload {
             PeerPayload::Data(_) => {
-                let handle = PayloadPlaceholder { records: 0, bytes: entry.payload.len_bytes() };
+                let handle =
+                    EntryPayloadPlaceholder { records: 0, bytes: entry.payload.len_bytes() };
                 raft_entry.data = handle.encode().into();
             }
             PeerPayload::Internal(bytes) if bytes.is_empty() => {}
@@ -196,7 +197,7 @@ fn entries(message: &PeerMessage) -> Result<Vec<Entry>, InvalidPeerMessage> {
 fn to_engine_snapshot(
     snapshot: &PeerSnapshot,
     term: Term,
-    view: &MessageRecipientRaftState<'_>,
+    view: &ReceivingReplicaState<'_>,
 ) -> Result<Snapshot, InvalidPeerMessage> {
     let bounded = snapshot.index.0 <= NUMBER_MAX && snapshot.term <= term;
     if !bounded || snapshot.index == RaftIndex(0) || snapshot.term == Term(0) {
@@ -235,7 +236,7 @@ pub(super) fn decode_snapshot_data(snapshot: &Snapshot) -> Option<(Membership, R
 /// Rejects a message that would cause the Raft library either to panic or to count nonexistent log entries.
 fn check_against_log(
     message: &PeerMessage,
-    view: &MessageRecipientRaftState<'_>,
+    view: &ReceivingReplicaState<'_>,
 ) -> Result<(), InvalidPeerMessage> {
     let fits = match message.kind {
         PeerKind::Heartbeat => message.commit.0 <= view.last_index,
@@ -303,7 +304,7 @@ fn change_of(entry: &Entry) -> Option<MembershipChange> {
 /// Converts an entry's content from the Raft library's type.
 pub(super) fn content_of(entry: &Entry) -> RaftEntryContent {
     match entry.get_entry_type() {
-        EntryType::EntryNormal => PayloadPlaceholder::decode(&entry.data)
+        EntryType::EntryNormal => EntryPayloadPlaceholder::decode(&entry.data)
             .map_or(RaftEntryContent::Internal(Bytes::new()), RaftEntryContent::Data),
         EntryType::EntryConfChange | EntryType::EntryConfChangeV2 => {
             let change = change_of(entry).expect("made by the engine in this process");

@@ -23,9 +23,9 @@ mod term_runs;
 mod tests;
 
 pub use effects::{
-    LogStartAfterSnapshot, PayloadPlaceholder, RaftConfig, RaftEntryContent, RaftEntrySizeLookup,
-    RaftEntryToAppend, RaftError, RaftStepEffects, ReadIndexResult, RecoveredRaftState,
-    ReplicaProgress, Role,
+    EntryPayloadPlaceholder, LogStartAfterSnapshot, RaftConfig, RaftEntryContent,
+    RaftEntrySizeLookup, RaftEntryToAppend, RaftError, RaftStepEffects, ReadIndexResult,
+    RecoveredRaftState, ReplicaProgress, Role,
 };
 pub use hard_state::{
     HARD_STATE_FILE, HARD_STATE_MAGIC, HARD_STATE_VERSION, HardState, HardStateError, PendingChange,
@@ -34,4 +34,4 @@ pub use membership::{ChangeError, MemberStep, Membership, MembershipChange};
 pub use messages::InvalidPeerMessage;
 pub use partition::PartitionRaft;
 pub use reconcile::{MembershipReconcileAction, reconcile};
-pub use term_runs::RunLengthTerms;
+pub use term_runs::RunLengthEncodedRaftTerms;

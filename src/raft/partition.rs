@@ -13,13 +13,13 @@
 //! - A membership change is written to the hard state before its entry is written to the log.
 
 use super::effects::{
-    PayloadPlaceholder, RaftConfig, RaftEntrySizeLookup, RaftError, RecoveredRaftState, Role,
+    EntryPayloadPlaceholder, RaftConfig, RaftEntrySizeLookup, RaftError, RecoveredRaftState, Role,
 };
 use super::followers::FollowerSendTracker;
 use super::hard_state::HardState;
 use super::membership::RaftMembership;
 use super::membership::{ChangeError, MemberStep, Membership, MembershipChange};
-use super::messages::{self, InvalidPeerMessage, MessageRecipientRaftState};
+use super::messages::{self, InvalidPeerMessage, ReceivingReplicaState};
 use super::outbox::RaftMessageOutbox;
 use super::storage::{RaftStorageState, SharedRaftStorage};
 use super::suspicion::LeaderFailureSuspicion;
@@ -220,7 +220,7 @@ impl PartitionRaft {
         let term_of = |index| raft.raft_log.term(index).ok().filter(|term| *term > 0);
         messages::to_engine_message(
             message,
-            &MessageRecipientRaftState {
+            &ReceivingReplicaState {
                 group: self.config.group,
                 me: self.config.me,
                 term: raft.term,
@@ -253,7 +253,10 @@ impl PartitionRaft {
     ///
     /// # Errors
     /// [`RaftError::NotLeader`] and [`RaftError::HandingOver`].
-    pub fn propose(&mut self, placeholder: PayloadPlaceholder) -> Result<RaftIndex, RaftError> {
+    pub fn propose(
+        &mut self,
+        placeholder: EntryPayloadPlaceholder,
+    ) -> Result<RaftIndex, RaftError> {
         self.check_leads()?;
         self.engine.propose(Vec::new(), placeholder.encode())?;
         Ok(self.last())

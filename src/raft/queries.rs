@@ -3,14 +3,14 @@
 use super::effects::{ReplicaProgress, Role};
 use super::membership::Membership;
 use super::partition::PartitionRaft;
-use super::term_runs::RunLengthTerms;
+use super::term_runs::RunLengthEncodedRaftTerms;
 use duramen_model::{RaftIndex, ReplicaId, Term};
 use raft::{ProgressState, StateRole};
 use std::cell::Ref;
 
 impl PartitionRaft {
     /// Returns the terms of all entries, from which a new state machine can be started on the same log.
-    pub fn terms(&self) -> RunLengthTerms {
+    pub fn terms(&self) -> RunLengthEncodedRaftTerms {
         self.storage.0.borrow().terms.clone()
     }
 

@@ -10,7 +10,7 @@ use super::membership::RaftMembership;
 use super::membership::{Membership, MembershipChange};
 use super::messages;
 use super::partition::PartitionRaft;
-use super::term_runs::RunLengthTerms;
+use super::term_runs::RunLengthEncodedRaftTerms;
 use duramen_model::{RaftIndex, ReplicaId, Term};
 use raft::Ready;
 use raft::prelude::{Entry, EntryType, Message};
@@ -93,7 +93,7 @@ impl PartitionRaft {
         let (membership, at, log) =
             messages::decode_snapshot_data(ready.snapshot()).expect("checked on arrival");
         let mut state = self.storage.0.borrow_mut();
-        state.terms = RunLengthTerms::empty(index.next(), term);
+        state.terms = RunLengthEncodedRaftTerms::empty(index.next(), term);
         state.hard_state.membership.clone_from(&membership);
         state.hard_state.membership_index = at;
         state.hard_state.pending.clear();

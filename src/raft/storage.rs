@@ -6,7 +6,7 @@ use super::effects::RaftEntrySizeLookup;
 use super::hard_state::HardState;
 use super::membership::RaftMembership;
 use super::membership::encode_with_index;
-use super::term_runs::RunLengthTerms;
+use super::term_runs::RunLengthEncodedRaftTerms;
 use duramen_model::{RaftIndex, ReplicaId, Term};
 use raft::prelude::{Entry, EntryType, HardState as EngineHardState, Snapshot};
 use raft::{Error, GetEntriesContext, RaftState, StorageError};
@@ -17,7 +17,7 @@ use std::rc::Rc;
 const COMMITTED_PER_STEP_MAX: u64 = 4096;
 
 pub(super) struct RaftStorageState {
-    pub terms: RunLengthTerms,
+    pub terms: RunLengthEncodedRaftTerms,
     pub hard_state: HardState,
     pub sizes: Rc<dyn RaftEntrySizeLookup>,
 }

@@ -8,7 +8,7 @@ use duramen_model::{RaftIndex, Term};
 /// Invariants: runs are in increasing order of index and never decreasing in term; the first run
 /// begins at `first`, unless the log is empty; `last >= first - 1`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RunLengthTerms {
+pub struct RunLengthEncodedRaftTerms {
     first: RaftIndex,
     last: RaftIndex,
     /// The term of the entry just before `first`, or 0 if the log has never had such an entry.
@@ -16,13 +16,13 @@ pub struct RunLengthTerms {
     runs: Vec<(RaftIndex, Term)>,
 }
 
-impl Default for RunLengthTerms {
+impl Default for RunLengthEncodedRaftTerms {
     fn default() -> Self {
         Self::empty(RaftIndex(1), Term(0))
     }
 }
 
-impl RunLengthTerms {
+impl RunLengthEncodedRaftTerms {
     /// Creates the terms of an empty log whose next entry will have the index `first`. `before` is the term of the
     /// preceding entry, or 0 if there never was one.
     pub fn empty(first: RaftIndex, before: Term) -> Self {
@@ -116,24 +116,24 @@ mod tests {
 
     #[test]
     fn an_empty_log_knows_only_the_term_before_it() {
-        let runs = RunLengthTerms::default();
+        let runs = RunLengthEncodedRaftTerms::default();
         assert_eq!((runs.first(), runs.last()), (RaftIndex(1), RaftIndex(0)));
         assert_eq!(runs.term(RaftIndex(0)), Some(Term(0)));
         assert_eq!(runs.term(RaftIndex(1)), None);
     }
 
     #[derive(Debug, Clone)]
-    enum RunLengthTermsTestAction {
+    enum RandomTermListEdit {
         Push { grow: u64 },
         Truncate { keep: u64 },
         Drop { upto: u64 },
     }
 
-    fn steps() -> impl Strategy<Value = Vec<RunLengthTermsTestAction>> {
+    fn steps() -> impl Strategy<Value = Vec<RandomTermListEdit>> {
         let step = prop_oneof![
-            6 => (0..3u64).prop_map(|grow| RunLengthTermsTestAction::Push { grow: grow / 2 }),
-            1 => (0..8u64).prop_map(|keep| RunLengthTermsTestAction::Truncate { keep }),
-            1 => (0..8u64).prop_map(|upto| RunLengthTermsTestAction::Drop { upto }),
+            6 => (0..3u64).prop_map(|grow| RandomTermListEdit::Push { grow: grow / 2 }),
+            1 => (0..8u64).prop_map(|keep| RandomTermListEdit::Truncate { keep }),
+            1 => (0..8u64).prop_map(|upto| RandomTermListEdit::Drop { upto }),
         ];
         proptest::collection::vec(step, 0..120)
     }
@@ -141,24 +141,24 @@ mod tests {
     proptest! {
         #[test]
         fn runs_answer_as_a_plain_list_of_terms_does(steps in steps()) {
-            let mut runs = RunLengthTerms::default();
+            let mut runs = RunLengthEncodedRaftTerms::default();
             let mut list: Vec<(u64, u64)> = vec![(0, 0)]; // (index, term), the one before first included
             let mut term = 0;
             for step in steps {
                 let first = list[0].0 + 1;
                 let last = list[list.len() - 1].0;
                 match step {
-                    RunLengthTermsTestAction::Push { grow } => {
+                    RandomTermListEdit::Push { grow } => {
                         term += grow;
                         list.push((last + 1, term));
                         runs.push(RaftIndex(last + 1), Term(term));
                     }
-                    RunLengthTermsTestAction::Truncate { keep } => {
+                    RandomTermListEdit::Truncate { keep } => {
                         let to = (first - 1 + keep).min(last);
                         list.retain(|(index, _)| *index <= to);
                         runs.truncate_after(RaftIndex(to));
                     }
-                    RunLengthTermsTestAction::Drop { upto } => {
+                    RandomTermListEdit::Drop { upto } => {
                         let to = (first + upto).min(last + 1);
                         list.retain(|(index, _)| index + 1 >= to);
                         runs.drop_before(RaftIndex(to));

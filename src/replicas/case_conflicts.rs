@@ -3,7 +3,7 @@
 //! the other replica neither starts in it nor deletes it.
 
 use super::LocalReplicaRegistry;
-use super::files::ReplicaDirectoryMarker;
+use super::files::ReplicaIdentityFile;
 use super::partition::{ReplicaStartSpec, SharedReplicaDeps};
 use duramen_model::TopicName;
 
@@ -27,10 +27,10 @@ pub(super) fn with_own_directory(
         let twins = names.iter().filter(|name| differ_only_in_case(own, name));
         twins.filter_map(|name| registry.local(name.as_str(), *partition)).any(|twin| {
             let mark =
-                ReplicaDirectoryMarker::read(&*context.disk, &plan.directory(&context.settings));
+                ReplicaIdentityFile::read(&*context.disk, &plan.directory(&context.settings));
             // Keep away from a directory whose marker file cannot be read, because it may belong to the other topic.
             mark.map_or(true, |mark| {
-                mark == Some(ReplicaDirectoryMarker::new(twin.plan.group, twin.plan.replica_id))
+                mark == Some(ReplicaIdentityFile::new(twin.plan.group, twin.plan.replica_id))
             })
         })
     };

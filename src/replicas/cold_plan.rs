@@ -4,7 +4,7 @@
 use super::partition::{ReplicaStartSpec, SharedReplicaDeps, frame_bytes_max, log_options};
 use crate::actors::log::LogConfig;
 use crate::history::TopicCompactionPolicy;
-use crate::log::compact::{Mode, Rules};
+use crate::log::compact::{CompactionMode, TopicCompactionRules};
 use crate::log::{FILES_PER_RETENTION, LogOptions, segment_bytes_for};
 use crate::tiering::{ReplicaTieringDeps, TieredRetentionLimits};
 use duramen_metadata::cluster::{LOCAL_RETENTION, LOCAL_RETENTION_BYTES, TopicSettings};
@@ -33,7 +33,7 @@ pub(super) fn log_config(
     let early_roll_bytes = early_roll_bytes(&plan.settings, &options);
     let tier = tier(plan, &mut options, context);
     let rules = rules(&plan.settings, &options, early_roll_bytes);
-    let has_passes = rules.mode != Mode::DropAborted;
+    let has_passes = rules.mode != CompactionMode::DropAborted;
     if has_passes {
         let by_retention = options.retention_age_max.map_or(SEGMENT_AGE, |age| age / 2);
         options.segment_age_max.get_or_insert(by_retention.min(SEGMENT_AGE));
@@ -44,7 +44,8 @@ pub(super) fn log_config(
         [lag_min, rules.lag_max, tombstones, options.segment_age_max, rules.retention_age_max];
     let policy = TopicCompactionPolicy {
         is_compaction_enabled: has_passes,
-        tombstone_retention: (rules.mode == Mode::ByKey).then_some(rules.tombstone_retention),
+        tombstone_retention: (rules.mode == CompactionMode::ByKey)
+            .then_some(rules.tombstone_retention),
         has_short_deadlines: has_passes
             && times.into_iter().flatten().any(|time| time < SHORT_PERIOD_THRESHOLD),
     };
@@ -91,11 +92,15 @@ fn tier(
     }))
 }
 
-fn rules(topic: &TopicSettings, options: &LogOptions, early_roll_bytes: Option<u64>) -> Rules {
+fn rules(
+    topic: &TopicSettings,
+    options: &LogOptions,
+    early_roll_bytes: Option<u64>,
+) -> TopicCompactionRules {
     let mut rules = match (topic.compaction(), topic.record_bytes()) {
         (Some(own), _) => {
-            let kafka = Rules::new(Mode::ByKey);
-            Rules {
+            let kafka = TopicCompactionRules::new(CompactionMode::ByKey);
+            TopicCompactionRules {
                 dirty_ratio_min: own.dirty_ratio_min.unwrap_or(kafka.dirty_ratio_min),
                 lag_min: own.lag_min.unwrap_or(kafka.lag_min),
                 lag_max: own.lag_max,
@@ -103,8 +108,10 @@ fn rules(topic: &TopicSettings, options: &LogOptions, early_roll_bytes: Option<u
                 ..kafka
             }
         }
-        (None, Some(record_bytes)) => Rules::new(Mode::Rows { record_bytes }),
-        (None, None) => Rules::new(Mode::DropAborted),
+        (None, Some(record_bytes)) => {
+            TopicCompactionRules::new(CompactionMode::Rows { record_bytes })
+        }
+        (None, None) => TopicCompactionRules::new(CompactionMode::DropAborted),
     };
     rules.retention_age_max = options.retention_age_max;
     rules.reserve_free_bytes = options.reserve_free_bytes.saturating_add(SPARE_BYTES);

@@ -21,13 +21,13 @@ const MARKER_BYTES_MAX: u64 = 4096;
 
 /// The content of a marker file, which names the replica that a directory belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ReplicaDirectoryMarker {
+pub(crate) struct ReplicaIdentityFile {
     /// The Raft group's id, as returned by [`GroupId::raw`].
     group: u64,
     replica: ReplicaId,
 }
 
-impl ReplicaDirectoryMarker {
+impl ReplicaIdentityFile {
     pub fn new(group: GroupId, replica: ReplicaId) -> Self {
         Self { group: group.raw(), replica }
     }
@@ -145,15 +145,15 @@ mod tests {
     fn a_mark_is_read_back_until_the_directory_is_wiped() {
         let disk = SimDisk::new();
         let directory = Path::new("/d/partitions/orders/0");
-        assert_eq!(ReplicaDirectoryMarker::read(&disk, directory).unwrap(), None);
-        let mark = ReplicaDirectoryMarker::new(GroupId::LOG, ReplicaId::new(NodeId(3), 9));
+        assert_eq!(ReplicaIdentityFile::read(&disk, directory).unwrap(), None);
+        let mark = ReplicaIdentityFile::new(GroupId::LOG, ReplicaId::new(NodeId(3), 9));
         for _ in 0..2 {
             mark.write(&disk, directory).unwrap();
-            assert_eq!(ReplicaDirectoryMarker::read(&disk, directory).unwrap(), Some(mark));
+            assert_eq!(ReplicaIdentityFile::read(&disk, directory).unwrap(), Some(mark));
         }
         disk.create_new(&directory.join("a.store")).unwrap();
         wipe(&disk, directory).unwrap();
-        assert_eq!(ReplicaDirectoryMarker::read(&disk, directory).unwrap(), None);
+        assert_eq!(ReplicaIdentityFile::read(&disk, directory).unwrap(), None);
         assert_eq!(names(&disk, directory).unwrap(), Vec::<String>::new());
         wipe(&disk, directory).unwrap();
     }

@@ -40,7 +40,7 @@ use duramen_ops::data_dir::{DataDir, DataDirError, FORMAT_VERSION, ReplicaRecord
 use duramen_supervision::{
     Exhausted, Order, Strategy, Supervisor, SupervisorSpec, TreeError, TreeHandle,
 };
-use files::ReplicaDirectoryMarker;
+use files::ReplicaIdentityFile;
 use futures_util::future::join_all;
 use partition::{ReplicaStartSpec, SharedReplicaDeps};
 pub(crate) use plans::plan_from;
@@ -102,10 +102,10 @@ impl ReconcileError {
 
 /// The partition replicas that this node hosts. Cheap to clone, and usable from any thread.
 #[derive(Debug, Clone)]
-pub struct Partitions(Arc<PartitionsInner>);
+pub struct Partitions(Arc<SharedLocalReplicasState>);
 
 #[derive(Debug)]
-struct PartitionsInner {
+struct SharedLocalReplicasState {
     context: SharedReplicaDeps,
     data_dir: Arc<DataDir>,
     parent: Supervisor,
@@ -153,7 +153,7 @@ impl Partitions {
         }
         let registry = LocalReplicaRegistry::new(&recovered);
         let seen_incarnation = tokio::sync::Mutex::new(record.seen_incarnation);
-        Ok(Self(Arc::new(PartitionsInner {
+        Ok(Self(Arc::new(SharedLocalReplicasState {
             context,
             data_dir,
             parent,
@@ -181,12 +181,12 @@ impl Partitions {
             founders: vec![ReplicaId::FIRST],
             settings: BTreeMap::new(),
         };
-        let PartitionsInner { context, parent, .. } = &*self.0;
+        let SharedLocalReplicasState { context, parent, .. } = &*self.0;
         let plan = plan_of(&first);
         let directory = plan.directory(&context.settings);
         files::reject_symlinks(&context.settings.data_dir, &directory)
             .and_then(|()| {
-                ReplicaDirectoryMarker::new(first.group, first.replica)
+                ReplicaIdentityFile::new(first.group, first.replica)
                     .write(&*context.disk, &directory)
             })
             .map_err(|source| DataDirError::at(directory.clone(), source))?;
@@ -447,7 +447,7 @@ impl Partitions {
         &self,
         (topic, partition, local): &RegistryEntry,
     ) -> Result<(), ReconcileError> {
-        let PartitionsInner { context, parent, .. } = &*self.0;
+        let SharedLocalReplicasState { context, parent, .. } = &*self.0;
         let (path, plan) = match &local.slot {
             RunningOrAbsentReplica::Started(started) => (&started.path, Some(&started.plan)),
             RunningOrAbsentReplica::Absent(path, _) => (path, None),

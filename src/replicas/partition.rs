@@ -2,7 +2,7 @@
 //! same code runs the replicas of partitions and of the controller, which differ only in name and settings.
 
 use super::cold_plan::log_config;
-use super::files::{self, ReplicaDirectoryMarker};
+use super::files::{self, ReplicaIdentityFile};
 use super::topic_settings::overridden;
 use super::{plugins, tables};
 use crate::actors::log::{
@@ -15,7 +15,7 @@ use crate::actors::raft::{
 use crate::actors::tiering::SharedObjectStoreHandle;
 use crate::backup::restore::uploads::RestoreStagingArea;
 use crate::history::RecordLifecycleStateMachine;
-use crate::history::runner::RecordLifecycleContext;
+use crate::history::runner::NodeWideRecordLifecycleState;
 use crate::log::batch::BatchLimits;
 use crate::log::disk::Disk;
 use crate::log::journal::LogKey;
@@ -73,7 +73,7 @@ pub(crate) struct SharedReplicaDeps {
     pub shard: ActorThread,
     pub shards: Arc<NodeShardThreads>,
     pub io_pool: Arc<IoPool>,
-    pub history: Arc<RecordLifecycleContext>,
+    pub history: Arc<NodeWideRecordLifecycleState>,
     pub index_memory: Arc<IndexMemory>,
     /// The node's access to the object store, or `None` if it has no store.
     pub store: Option<Arc<SharedObjectStoreHandle>>,
@@ -164,8 +164,8 @@ impl ReplicaStartSpec {
         if self.starts_from_uploaded_files() {
             return context.uploads.lock_partition(self.group).adopt(self.replica_id, &directory);
         }
-        let mark = ReplicaDirectoryMarker::new(self.group, self.replica_id);
-        if ReplicaDirectoryMarker::read(disk, &directory)? != Some(mark) {
+        let mark = ReplicaIdentityFile::new(self.group, self.replica_id);
+        if ReplicaIdentityFile::read(disk, &directory)? != Some(mark) {
             files::wipe(disk, &directory)?;
             mark.write(disk, &directory)?;
         }
@@ -194,8 +194,7 @@ impl ReplicaStartSpec {
     /// Returns whether [`ReplicaStartSpec::drop_files`] was begun before the node's last restart. Blocks on disk I/O.
     pub fn is_dropped(&self, context: &SharedReplicaDeps) -> bool {
         let directory = self.directory(&context.settings);
-        ReplicaDirectoryMarker::new(self.group, self.replica_id)
-            .is_dropped(&*context.disk, &directory)
+        ReplicaIdentityFile::new(self.group, self.replica_id).is_dropped(&*context.disk, &directory)
     }
 }
 

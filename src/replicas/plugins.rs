@@ -3,7 +3,7 @@
 
 use super::partition::{ReplicaStartSpec, SharedReplicaDeps, admission, batch_limits};
 use crate::actors::plugins::{Chain, PluginProgram, PluginQueue, Plugins};
-use crate::actors::task::{self as task_actor, TaskActor, TaskFactory};
+use crate::actors::task::{self as task_actor, TaskActor, TaskFutureFactory};
 use crate::partition::handle::PartitionHandle;
 use crate::tree::task::until_stopped;
 use crate::tree::{CLOSE_GRACE, supervisor};
@@ -29,7 +29,7 @@ pub(crate) fn spawn(root: &Supervisor, settings: &Settings, logger: &Logger) -> 
     spec.order = Order::Together;
     spec.intensity.restarts_max = wanted.restarts_max;
     let parent = root.supervisor(spec);
-    let add = |name: &str, serve: TaskFactory| {
+    let add = |name: &str, serve: TaskFutureFactory| {
         let _ = parent.child(PluginProgram::spec(name), ActorThread::Control, move |_, env| {
             TaskActor::new(env, serve.clone())
         });
@@ -41,7 +41,7 @@ pub(crate) fn spawn(root: &Supervisor, settings: &Settings, logger: &Logger) -> 
             start_timeout: wanted.start_timeout,
             logger: logger.new(o!("actor" => parent.path().child(name))),
         };
-        add(name, TaskFactory::new(move |draining| Box::pin(program.clone().run(draining))));
+        add(name, TaskFutureFactory::new(move |draining| Box::pin(program.clone().run(draining))));
     }
     for (name, address) in &wanted.servers.0 {
         let plugin = plugins.add(name, bytes_max);
@@ -50,7 +50,10 @@ pub(crate) fn spawn(root: &Supervisor, settings: &Settings, logger: &Logger) -> 
             let _attachment = plugin.attach(address, None)?;
             std::future::pending().await
         };
-        add(name, TaskFactory::new(move |draining| until_stopped(draining, attach.clone()())));
+        add(
+            name,
+            TaskFutureFactory::new(move |draining| until_stopped(draining, attach.clone()())),
+        );
     }
     Arc::new(plugins)
 }
@@ -88,7 +91,7 @@ pub(crate) fn attach_plugins(
     }
     partition.pass_through(Arc::clone(&queue));
     let partition = partition.clone();
-    let serve = TaskFactory::new(move |draining| {
+    let serve = TaskFutureFactory::new(move |draining| {
         until_stopped(draining, Arc::clone(&queue).serve(partition.clone()).map(Ok))
     });
     let spec = task_actor::spec("transform", CLOSE_GRACE);

@@ -3,11 +3,11 @@
 
 use super::LocalReplicaRegistry;
 use super::partition::ReplicaStartSpec;
-use crate::actors::task::{self as task_actor, TaskActor, TaskFactory};
+use crate::actors::task::{self as task_actor, TaskActor, TaskFutureFactory};
 use crate::tree::task::until_stopped;
 use crate::tree::{CLOSE_GRACE, supervisor};
 use duramen_api::observe::ShardReport;
-use duramen_frontends::net::shards::{ShardPool, ShardThreadConnectionStats};
+use duramen_frontends::net::shards::{ShardThreadConnectionStats, ShardThreadPool};
 use duramen_metadata::access::AUDIT_TOPIC;
 use duramen_metadata::cluster::INTERNAL;
 use duramen_ops::settings::Settings;
@@ -38,7 +38,7 @@ pub(crate) struct NodeShardThreads {
 /// A read-only view of the node's shard threads. Holding the view does not keep the threads alive.
 #[derive(Debug, Clone)]
 pub(crate) struct ShardThreadsView {
-    pub pool: Arc<ShardPool>,
+    pub pool: Arc<ShardThreadPool>,
     pub threads: ShardThreads,
 }
 
@@ -57,7 +57,7 @@ impl NodeShardThreads {
             let this = this.clone();
             let start = move |number| drop(this.upgrade().map(|shards| shards.thread(number)));
             let view = ShardThreadsView {
-                pool: Arc::new(ShardPool::new(count, Box::new(start))),
+                pool: Arc::new(ShardThreadPool::new(count, Box::new(start))),
                 threads,
             };
             Self { all, parent, hang_after: settings.supervision.hang_after, view }
@@ -86,7 +86,7 @@ impl NodeShardThreads {
     fn add_actor(&self, parent: &Supervisor, number: usize, thread: ActorThread) {
         let pool = Arc::clone(&self.view.pool);
         let hang_after = self.hang_after;
-        let serve = TaskFactory::new(move |draining| {
+        let serve = TaskFutureFactory::new(move |draining| {
             let runtime_lease = pool.register_runtime(number);
             until_stopped(draining, async move {
                 let _runtime_lease = runtime_lease;

@@ -1,6 +1,6 @@
 //! Starts a replica, or a placeholder actor that reports why the replica was not started.
 
-use super::files::{self, ReplicaDirectoryMarker};
+use super::files::{self, ReplicaIdentityFile};
 use super::partition::{ReplicaStartSpec, RunningReplica, SharedReplicaDeps};
 use super::{LocalReplica, RunningOrAbsentReplica};
 use crate::actors::placeholder::{self, ReplicaPlaceholderActor};
@@ -19,10 +19,9 @@ pub(super) fn recover(
     plan: ReplicaStartSpec,
 ) -> Arc<LocalReplica> {
     let directory = plan.directory(&context.settings);
-    let wanted = ReplicaDirectoryMarker::new(plan.group, plan.replica_id);
+    let wanted = ReplicaIdentityFile::new(plan.group, plan.replica_id);
     let links = files::reject_symlinks(&context.settings.data_dir, &directory);
-    let reason = match links.and_then(|()| ReplicaDirectoryMarker::read(&*context.disk, &directory))
-    {
+    let reason = match links.and_then(|()| ReplicaIdentityFile::read(&*context.disk, &directory)) {
         Ok(Some(mark)) if mark == wanted => return start(parent, context, plan),
         Ok(Some(_)) => format!(
             "{} holds the files of another replica (if the file system ignores case, and another \

@@ -12,8 +12,8 @@ use duramen_api::partition::{
 };
 use duramen_api::presence::Seen;
 use duramen_api::topics::{
-    ClusterTopology, LocalOrRemotePartition, NodeEndpoint, PartitionView, RemotePartitionLocation,
-    TopicError, TopicView, TopicsApi,
+    ClusterTopology, LocalOrRemotePartition, NodeEndpoint, PartitionLeaderAndReplicas,
+    RemotePartitionLocation, TopicError, TopicView, TopicsApi,
 };
 use duramen_frontends::peers::RemoteNodeClient;
 use duramen_frontends::peers::connection_pool::PeerConnectionPool;
@@ -119,7 +119,7 @@ impl NodeTopicService {
     fn view_of(&self, name: &TopicName, topic: &Topic) -> TopicView {
         let partitions = (0u32..).zip(&topic.partitions).map(|(partition, placement)| {
             let known = self.known_leader(GroupId::partition_of(topic.id, partition));
-            PartitionView {
+            PartitionLeaderAndReplicas {
                 partition,
                 leader: known.map(|(node, _)| node),
                 term: known.map_or(Term(0), |(_, term)| term),

@@ -21,7 +21,7 @@ use crate::clustering::peer_proof;
 use crate::tree::task;
 use duramen_api::control::ControlApi;
 use duramen_frontends::net::authenticator::{Authenticator, START_HOLD_MAX, SharedTokenKeys};
-use duramen_frontends::net::quota::Quotas;
+use duramen_frontends::net::quota::ClientQuotaEnforcer;
 use duramen_guards::tls::FileStamp;
 use duramen_metadata::access::{
     AuditSink, Evaluator, Gate, Policies, Policy, PolicyState, RequiredTokenClaims, TokenKeys,
@@ -140,7 +140,12 @@ impl AccessControlManager {
     }
 
     /// Spawns the task that keeps the access policy up to date, as a child of `root`.
-    pub fn spawn(self, root: &Supervisor, control: Arc<dyn ControlApi>, quotas: Quotas) {
+    pub fn spawn(
+        self,
+        root: &Supervisor,
+        control: Arc<dyn ControlApi>,
+        quotas: ClientQuotaEnforcer,
+    ) {
         // Mark the task as vital, so that the node exits if it keeps crashing. Without the task, the node would keep
         // granting permissions that have been revoked.
         task::spawn(&root.vital(), "access", move || {
@@ -196,7 +201,7 @@ impl AccessControlManager {
     async fn follow(
         self,
         control: Arc<dyn ControlApi>,
-        quotas: Quotas,
+        quotas: ClientQuotaEnforcer,
         mut doubts: watch::Receiver<bool>,
     ) {
         let mut catalogues = control.watch();

@@ -47,7 +47,7 @@ impl PowerSwitchedDisk {
     }
 
     fn file(&self, file: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
-        Arc::new(PowerSwitchedFile { file, switch: self.switch.clone() })
+        Arc::new(FileWithSimulatedPowerLoss { file, switch: self.switch.clone() })
     }
 }
 
@@ -99,12 +99,12 @@ impl Disk for PowerSwitchedDisk {
 }
 
 #[derive(Debug)]
-struct PowerSwitchedFile {
+struct FileWithSimulatedPowerLoss {
     file: Arc<dyn DiskFile>,
     switch: DiskPowerSwitch,
 }
 
-impl DiskFile for PowerSwitchedFile {
+impl DiskFile for FileWithSimulatedPowerLoss {
     fn len(&self) -> io::Result<u64> {
         self.switch.check()?;
         self.file.len()
@@ -148,17 +148,17 @@ impl DiskFile for PowerSwitchedFile {
     fn map(&self, len_bytes: usize) -> io::Result<Box<dyn Map>> {
         self.switch.check()?;
         let map = self.file.map(len_bytes)?;
-        Ok(Box::new(PowerSwitchedMemoryMap { map, switch: self.switch.clone() }))
+        Ok(Box::new(MemoryMapWithPowerSwitch { map, switch: self.switch.clone() }))
     }
 }
 
 #[derive(Debug)]
-struct PowerSwitchedMemoryMap {
+struct MemoryMapWithPowerSwitch {
     map: Box<dyn Map>,
     switch: DiskPowerSwitch,
 }
 
-impl Map for PowerSwitchedMemoryMap {
+impl Map for MemoryMapWithPowerSwitch {
     fn len(&self) -> usize {
         self.map.len()
     }

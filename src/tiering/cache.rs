@@ -1,7 +1,7 @@
 //! The node-wide cache of byte ranges (parts) of tiered objects, and the queue of the parts that readers are waiting
 //! for.
 
-use crate::log::cold::{ColdBlockRange, ColdIndex, ColdReader};
+use crate::log::cold::{ColdFileBlockIndex, ColdFileBlockRange, ColdFileReader};
 use crate::partition::published::Published;
 use crate::tiering::TieredObject;
 use duramen_api::partition::ReadError;
@@ -32,9 +32,9 @@ const UNUSED_MAX: Duration = Duration::from_secs(60);
 /// A range of a tiered object, held in memory.
 #[derive(Debug)]
 pub(crate) struct CachedObjectRange {
-    pub index: Arc<ColdIndex>,
-    pub part: ColdBlockRange,
-    pub reader: ColdReader,
+    pub index: Arc<ColdFileBlockIndex>,
+    pub part: ColdFileBlockRange,
+    pub reader: ColdFileReader,
 }
 
 /// A reader's request to load a range of a tiered object.
@@ -51,7 +51,7 @@ pub(crate) struct ObjectRangeRequest {
 
 impl ObjectRangeRequest {
     /// Returns the offset at which to start reading. This is `from`, unless a search by time can skip older blocks.
-    pub fn offset(&self, index: &ColdIndex) -> Offset {
+    pub fn offset(&self, index: &ColdFileBlockIndex) -> Offset {
         self.at.map_or(self.from, |at| index.skip_older(at, self.from))
     }
 
@@ -146,7 +146,7 @@ impl TieredObjectCache {
 
     /// Starts the next queued load if the cache has room for it. Returns the load, and its object's block index if that
     /// is already cached.
-    pub fn begin(&self) -> Option<(ObjectRangeRequest, Option<Arc<ColdIndex>>)> {
+    pub fn begin(&self) -> Option<(ObjectRangeRequest, Option<Arc<ColdFileBlockIndex>>)> {
         let mut content = self.content.lock();
         let now = Instant::now();
         content.entries.retain(|entry| now - entry.used_at < UNUSED_MAX);

@@ -1,7 +1,7 @@
 //! Explains why the old records of a tiered partition cannot be read, or are not being moved to the object store.
 
 use crate::diagnosis::explain::wording::blank_explanation;
-use crate::diagnosis::explain::{Explanation, NodeObservations, PartitionFacts, Reason};
+use crate::diagnosis::explain::{Explanation, NodeDiagnosticSnapshot, PartitionFacts, Reason};
 use duramen_api::tiering::TieringState as State;
 use duramen_supervision::State as ActorState;
 
@@ -12,7 +12,7 @@ const OUTAGE_IMPACT: &str = "appends and reads of local records continue, and no
 /// replica with no tiering work of its own, because reads of old records also need that actor.
 pub(crate) fn explain_quarantined(
     known: &PartitionFacts,
-    facts: &NodeObservations,
+    facts: &NodeDiagnosticSnapshot,
 ) -> Option<Explanation> {
     known.tiering.as_ref()?;
     let path = facts.tree.path.child("tiering");

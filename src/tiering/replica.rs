@@ -1,7 +1,7 @@
 //! The state of a tiered replica that is shared with its readers and with the tiering actor.
 
 use crate::actors::tiering::SharedObjectStoreHandle;
-use crate::history::{Event, LocalLogExtent};
+use crate::history::{Event, LocalLogOffsetsAndSize};
 use crate::partition::published::Published;
 use crate::tiering::{TieredObject, TieredRetentionLimits};
 use arc_swap::ArcSwap;
@@ -94,7 +94,7 @@ impl Published {
         let local = self.local();
         let local = local.as_ref();
         let now = tokio::time::Instant::now().into_std();
-        let local = local.map(|local| local as &dyn LocalLogExtent);
+        let local = local.map(|local| local as &dyn LocalLogOffsetsAndSize);
         let mut status = state.tier()?.status(local, self.deleted_before(), now);
         status.uploaded_bytes = tier.uploaded_bytes.load(Ordering::Relaxed);
         status.downloaded_bytes = tier.downloaded_bytes.load(Ordering::Relaxed);

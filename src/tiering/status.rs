@@ -2,7 +2,7 @@
 //! commands use it.
 
 use super::ReplicaTieringState;
-use crate::history::{Event, LocalLogExtent};
+use crate::history::{Event, LocalLogOffsetsAndSize};
 use crate::tiering::TieredObject;
 use duramen_api::tiering::{TieringState as State, TieringStatus};
 use duramen_model::Offset;
@@ -78,7 +78,7 @@ impl ReplicaTieringState {
     /// Returns the tiering status, without the counters of uploaded and downloaded bytes.
     pub fn status(
         &self,
-        local: Option<&dyn LocalLogExtent>,
+        local: Option<&dyn LocalLogOffsetsAndSize>,
         deleted: Offset,
         now: Instant,
     ) -> TieringStatus {

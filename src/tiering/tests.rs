@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::log::batch::BatchBuilder;
-use crate::log::cold::{ColdEncoder, ColdIndex, ColdReader};
+use crate::log::cold::{ColdFileBlockIndex, ColdFileEncoder, ColdFileReader};
 use crate::log::{ReadMode, ReadOutcome};
 use bytes::Bytes;
 use duramen_model::{Chance, Offset, Record, Timestamp};
@@ -84,7 +84,7 @@ fn a_changed_name_is_ignored_or_read_back_as_it_is() {
 
 /// Returns a cold file that covers the offsets 7 to 70, with a one-record batch at each even offset from 10 to 58.
 fn encoded() -> Bytes {
-    let mut encoder = ColdEncoder::new(Offset(7), 0);
+    let mut encoder = ColdFileEncoder::new(Offset(7), 0);
     for offset in (10..60).step_by(2) {
         let mut builder = BatchBuilder::new();
         builder.push(&Record::of_value(vec![7; 30_000], Timestamp(offset))).unwrap();
@@ -98,8 +98,8 @@ fn encoded() -> Bytes {
 #[test]
 fn every_offset_of_an_object_is_read_from_the_part_that_its_index_names() {
     let bytes = encoded();
-    let (file, table) = ColdIndex::header("o", &bytes, bytes.len() as u64).unwrap();
-    let index = ColdIndex::new("o", file, &bytes[table.start as usize..]).unwrap();
+    let (file, table) = ColdFileBlockIndex::header("o", &bytes, bytes.len() as u64).unwrap();
+    let index = ColdFileBlockIndex::new("o", file, &bytes[table.start as usize..]).unwrap();
     assert_eq!(TieredObject::of(&file).unwrap().name(), file.name());
     for offset in (7..70).map(Offset) {
         let part = index.part(offset, 200_000);
@@ -117,7 +117,8 @@ fn every_offset_of_an_object_is_read_from_the_part_that_its_index_names() {
 #[test]
 fn no_damaged_object_passes_for_whole() {
     let whole = encoded();
-    let check = |bytes: Bytes| ColdReader::of_bytes("o", bytes).and_then(|reader| reader.verify());
+    let check =
+        |bytes: Bytes| ColdFileReader::of_bytes("o", bytes).and_then(|reader| reader.verify());
     check(whole.clone()).unwrap();
     for seed in 0..60 {
         let mut chance = Chance::new(seed);

@@ -10,9 +10,10 @@ use duramen_api::groups::GroupsApi;
 use duramen_api::leadership::ELECTION_WAIT_MAX;
 use duramen_api::topics::TopicsApi;
 use duramen_api::transactions::{
-    AddTxnParticipantsRequest, CoordinatorQueryScope, TransactionCaller, TransactionDescription,
-    TransactionError, TransactionFilter, TransactionFuture, TransactionParticipant,
-    TransactionRequest, TransactionsApi, TxnCoordinatorResponse, WriteMarkersFuture,
+    AddTxnParticipantsRequest, CoordinatorQueryScope, TransactionClientIdentity,
+    TransactionDescription, TransactionError, TransactionFilter, TransactionFuture,
+    TransactionParticipant, TransactionRequest, TransactionsApi, TxnCoordinatorResponse,
+    WriteMarkersFuture,
 };
 use duramen_frontends::peers::RemoteNodeClient;
 use duramen_frontends::peers::connection_pool::PeerConnectionPool;
@@ -186,7 +187,7 @@ impl LocalTransactionCoordinators {
         &self,
         id: &str,
         request: TransactionRequest,
-        by: TransactionCaller,
+        by: TransactionClientIdentity,
     ) -> Result<TxnCoordinatorResponse, TransactionError> {
         let shard = self.coordinator_partition_of(id)?;
         // Try the request up to twice, because the first attempt may only finish this id's previous transaction.
@@ -221,7 +222,7 @@ impl LocalTransactionCoordinators {
         &self,
         id: &str,
         enlist: AddTxnParticipantsRequest,
-        by: TransactionCaller,
+        by: TransactionClientIdentity,
     ) -> Result<u32, TransactionError> {
         match self.remote_leader(self.coordinator_partition_of(id)?)? {
             Some(node) => self.client_for_node(node).enlist(id.into(), enlist, by).await,
@@ -314,7 +315,7 @@ impl TransactionsApi for LocalTransactionCoordinators {
         &self,
         id: &str,
         request: TransactionRequest,
-        by: TransactionCaller,
+        by: TransactionClientIdentity,
     ) -> TransactionFuture<TxnCoordinatorResponse> {
         let this = self.clone();
         let id = id.to_owned();
@@ -333,7 +334,7 @@ impl TransactionsApi for LocalTransactionCoordinators {
         &self,
         id: &str,
         enlist: AddTxnParticipantsRequest,
-        by: TransactionCaller,
+        by: TransactionClientIdentity,
     ) -> TransactionFuture<u32> {
         let this = self.clone();
         let id = id.to_owned();
@@ -387,7 +388,10 @@ impl TransactionsApi for LocalTransactionCoordinators {
                 Some(node) if scope == CoordinatorQueryScope::Cluster => {
                     this.client_for_node(node).abort(id, number).await
                 }
-                _ => this.send_request(&id, request, TransactionCaller::default()).await.map(drop),
+                _ => this
+                    .send_request(&id, request, TransactionClientIdentity::default())
+                    .await
+                    .map(drop),
             }
         })
     }

@@ -3,7 +3,7 @@
 use crate::diagnosis::explain::rules::LISTED_PER_KIND_MAX;
 use crate::diagnosis::explain::wording::{blank_explanation, format_duration, plural};
 use crate::diagnosis::explain::{
-    Explanation, NodeObservations, PartitionFacts, Reason, StuckTransactionMarker,
+    Explanation, NodeDiagnosticSnapshot, PartitionFacts, Reason, StuckTransactionMarker,
 };
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ const LONG_OPEN_THRESHOLD: Duration = Duration::from_secs(60);
 /// Returns a description of the oldest open transaction, and its age.
 fn oldest(
     partition_facts: &PartitionFacts,
-    facts: &NodeObservations,
+    facts: &NodeDiagnosticSnapshot,
 ) -> Option<(String, Duration)> {
     let open = partition_facts.oldest_transaction?;
     let age = Duration::from_millis(facts.wall.0.saturating_sub(open.since.0).max(0) as u64);
@@ -36,7 +36,7 @@ fn oldest(
 /// Returns the explanation for the oldest open transaction. A young transaction is not reported as a problem.
 pub(crate) fn explain_open_transaction(
     partition_facts: &PartitionFacts,
-    facts: &NodeObservations,
+    facts: &NodeDiagnosticSnapshot,
 ) -> Option<Explanation> {
     let (sentence, age) = oldest(partition_facts, facts)?;
     let reason = if age >= LONG_OPEN_THRESHOLD { Reason::BadClient } else { Reason::Serving };
@@ -51,7 +51,7 @@ pub(crate) fn explain_open_transaction(
 
 /// Returns explanations for the first few transactions whose markers this node cannot deliver.
 pub(crate) fn explain_undelivered_markers(
-    facts: &NodeObservations,
+    facts: &NodeDiagnosticSnapshot,
 ) -> impl Iterator<Item = Explanation> {
     facts.cluster.stuck_markers.iter().take(LISTED_PER_KIND_MAX).map(|StuckTransactionMarker { id, participant, error, failing_for: lasts }| {
         let advice = if participant.starts_with("partition ") {

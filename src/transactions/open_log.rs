@@ -1,11 +1,11 @@
-//! The parts of `OpenLog` that handle partitions with transactions.
+//! The parts of `OpenLogWithJobState` that handle partitions with transactions.
 
-use crate::actors::log::open_log::OpenLog;
+use crate::actors::log::open_log::OpenLogWithJobState;
 use crate::log::producers::{self, ProducerTable};
 use crate::log::{Entry, EntryPayload, LogError};
 use duramen_model::{Durability, Offset, RaftIndex};
 
-impl OpenLog {
+impl OpenLogWithJobState {
     /// Returns the durability that these entries require. Transactional entries are always fsynced, because a power cut
     /// must not lose a transaction marker, or a record of a transaction that later commits.
     pub fn durability_of(&self, entries: &[Entry]) -> Durability {

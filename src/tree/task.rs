@@ -2,7 +2,9 @@
 //! task that keeps crashing is quarantined. If it was added through [`Supervisor::vital`], the node exits instead.
 
 use super::CLOSE_GRACE;
-use crate::actors::task::{self as task_actor, DrainSignal, ServeFuture, TaskActor, TaskFactory};
+use crate::actors::task::{
+    self as task_actor, DrainSignal, ServeFuture, TaskActor, TaskFutureFactory,
+};
 use duramen_supervision::{ActorThread, Supervisor, TreeError};
 use futures_util::FutureExt;
 use std::future::Future;
@@ -46,7 +48,7 @@ fn try_spawn_boxed(
     place: ActorThread,
     work: Box<dyn Fn() -> ServeFuture + Send + Sync>,
 ) -> Result<(), TreeError> {
-    let serve = TaskFactory::new(move |draining| until_stopped(draining, work()));
+    let serve = TaskFutureFactory::new(move |draining| until_stopped(draining, work()));
     let spec = task_actor::spec("", CLOSE_GRACE).named(name);
     parent.try_child(spec, place, move |_, env| TaskActor::new(env, serve.clone())).map(drop)
 }

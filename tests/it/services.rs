@@ -8,7 +8,8 @@ use duramen::model::{Record, SystemClock, Timestamp};
 use duramen::ops::settings::ByteSize;
 use duramen::services::host::{self, ServiceHandle, ServiceUnavailable};
 use duramen::services::state_machine::{
-    KeyValueUpdate, MonotonicAndWallTime, PendingRequestId, Service, StateChangesAndResponses,
+    KeyValueUpdate, MonotonicAndWallTime, PendingRequestId, ServiceStateMachine,
+    StateChangesAndResponses,
 };
 use duramen::testing::{Cluster, TestNode, block_on, until_async, until_ok};
 use std::collections::BTreeMap;
@@ -24,7 +25,7 @@ pub struct Add {
     pub by: u64,
 }
 
-impl Service for Counters {
+impl ServiceStateMachine for Counters {
     type Request = Add;
     type Response = u64;
     type Key = Box<[u8]>;

@@ -1,6 +1,8 @@
 //! Registers, lists and deregisters user services, for both gRPC and HTTP. The callers check permissions.
 
-use duramen_api::directory::{DirectoryApi, DirectoryError, DirectoryRequest, Registration};
+use duramen_api::directory::{
+    DirectoryApi, RegisteredServiceAddress, ServiceDirectoryError, ServiceDiscoveryRequest,
+};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::refusal::Refusal;
 use std::net::SocketAddr;
@@ -29,7 +31,7 @@ pub async fn register(
     }
     send_directory_request(
         directory,
-        DirectoryRequest::Register { service: name.clone(), address, ttl },
+        ServiceDiscoveryRequest::Register { service: name.clone(), address, ttl },
     )
     .await?;
     Ok(pb::RegisterServiceResponse { dns_name: format!("{name}.service.duramen.") })
@@ -42,7 +44,8 @@ pub async fn deregister(
 ) -> Result<pb::ServiceRegistrations, Refusal> {
     let service = parse_service_name(&request.name)?;
     let address = request.address.as_deref().map(parse_service_address).transpose()?;
-    send_directory_request(directory, DirectoryRequest::Deregister { service, address }).await
+    send_directory_request(directory, ServiceDiscoveryRequest::Deregister { service, address })
+        .await
 }
 
 /// Returns the registrations of one service, or of all services if the name is empty.
@@ -52,17 +55,17 @@ pub async fn list(
 ) -> Result<pb::ServiceRegistrations, Refusal> {
     let service =
         (!request.name.is_empty()).then(|| parse_service_name(&request.name)).transpose()?;
-    send_directory_request(directory, DirectoryRequest::List { service }).await
+    send_directory_request(directory, ServiceDiscoveryRequest::List { service }).await
 }
 
 async fn send_directory_request(
     directory: Option<&dyn DirectoryApi>,
-    request: DirectoryRequest,
+    request: ServiceDiscoveryRequest,
 ) -> Result<pb::ServiceRegistrations, Refusal> {
     let none =
         || Refusal::failed_precondition("this node is a mirror, which registers no services");
     let found = directory.ok_or_else(none)?.send_request(request).await.map_err(to_rejection)?;
-    let to_pb = |Registration { service, address, left }| pb::ServiceRegistration {
+    let to_pb = |RegisteredServiceAddress { service, address, left }| pb::ServiceRegistration {
         name: service,
         address,
         ends_in_ms: left.as_millis() as u64,
@@ -88,13 +91,13 @@ fn parse_service_address(text: &str) -> Result<SocketAddr, Refusal> {
     })
 }
 
-fn to_rejection(error: DirectoryError) -> Refusal {
+fn to_rejection(error: ServiceDirectoryError) -> Refusal {
     match error {
-        DirectoryError::Elsewhere(ref leader, _) => {
+        ServiceDirectoryError::Elsewhere(ref leader, _) => {
             Refusal::redirect(leader.clone(), error.to_string())
         }
-        DirectoryError::Busy => Refusal::unavailable(error.to_string()),
-        DirectoryError::NotNow(_) | DirectoryError::Full => {
+        ServiceDirectoryError::Busy => Refusal::unavailable(error.to_string()),
+        ServiceDirectoryError::NotNow(_) | ServiceDirectoryError::Full => {
             Refusal::failed_precondition(error.to_string())
         }
     }

@@ -19,7 +19,7 @@ pub struct FreshlyResolvedTopic(KeyValueTopicMetadata);
 
 /// The topic in which a key is to be read. The variant says whether the result may be stale.
 #[derive(Debug, Clone, Copy)]
-pub enum TopicWithReadConsistency {
+pub enum FreshOrStaleTopicMetadata {
     /// The read sees every write that was acknowledged before it.
     Current(FreshlyResolvedTopic),
     /// The client accepts old values, including those of a topic that has since been deleted.
@@ -108,7 +108,7 @@ impl FreshlyResolvedTopic {
     }
 }
 
-impl TopicWithReadConsistency {
+impl FreshOrStaleTopicMetadata {
     /// Looks the name up in this node's catalogue, which may be arbitrarily stale.
     ///
     /// # Errors

@@ -13,7 +13,7 @@ pub const ADDRESSES_MAX: usize = 10_000;
 
 /// A request to register, deregister or list service addresses. It goes to the node that accepts registrations.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum DirectoryRequest {
+pub enum ServiceDiscoveryRequest {
     /// Registers an address of a service, or extends its registration.
     Register {
         /// The name of the service.
@@ -38,7 +38,7 @@ pub enum DirectoryRequest {
 
 /// One registered address of a service, with its remaining lifetime.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Registration {
+pub struct RegisteredServiceAddress {
     /// The name of the service.
     pub service: String,
     /// The address.
@@ -47,27 +47,27 @@ pub struct Registration {
     pub left: Duration,
 }
 
-/// The response to a [`DirectoryRequest`].
-pub type DirectoryResult = Result<Vec<Registration>, DirectoryError>;
+/// The response to a [`ServiceDiscoveryRequest`].
+pub type DirectoryResult = Result<Vec<RegisteredServiceAddress>, ServiceDirectoryError>;
 
 /// Registers and finds services. Callable from any thread.
 pub trait DirectoryApi: fmt::Debug + Send + Sync {
     /// Executes a directory request. The future resolves once any changes that the request makes are stored.
     fn send_request(
         &self,
-        request: DirectoryRequest,
+        request: ServiceDiscoveryRequest,
     ) -> Pin<Box<dyn Future<Output = DirectoryResult> + Send>>;
 
     /// Returns the addresses of a service, or `None` if this node has no copy of the registrations.
     fn find(&self, service: &str) -> Option<Vec<SocketAddr>>;
 
     /// All registrations that this node knows.
-    fn list(&self) -> Vec<Registration>;
+    fn list(&self) -> Vec<RegisteredServiceAddress>;
 }
 
 /// The reason why a directory request failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum DirectoryError {
+pub enum ServiceDirectoryError {
     /// The request must go to another node, which accepts the registrations. The string is that node's display name.
     #[error("{1} accepts registrations: send the request there")]
     Elsewhere(LeaderHint, String),

@@ -4,7 +4,7 @@
 //! them.
 
 use super::append::{AppendError, AppendRequest};
-use super::current_topic::{FreshlyResolvedTopic, TopicWithReadConsistency};
+use super::current_topic::{FreshOrStaleTopicMetadata, FreshlyResolvedTopic};
 use super::keys::{KeyValueRequestError, KeyWriteOutcome, KeyWriteRequest};
 pub use super::partition_errors::{ProduceError, ReadError, SequenceFault};
 pub use super::partition_object::Partition;
@@ -218,12 +218,12 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
     }
 
     /// Returns the newest committed record of each key, which may be a tombstone. The read sees every write
-    /// acknowledged before this call, unless the topic is [`TopicWithReadConsistency::Stale`].
+    /// acknowledged before this call, unless the topic is [`FreshOrStaleTopicMetadata::Stale`].
     #[doc(hidden)]
     fn read_keys(
         &self,
         _keys: &[Bytes],
-        _topic: TopicWithReadConsistency,
+        _topic: FreshOrStaleTopicMetadata,
     ) -> impl Future<Output = Result<Vec<Option<(Offset, Record)>>, KeyValueRequestError>> + Send
     {
         std::future::ready(Err(KeyValueRequestError::unsupported()))

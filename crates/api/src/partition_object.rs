@@ -1,7 +1,7 @@
 //! [`Partition`], a type-erased wrapper around any implementation of [`PartitionApi`].
 
 use super::append::{AppendError, AppendRequest};
-use super::current_topic::{FreshlyResolvedTopic, TopicWithReadConsistency};
+use super::current_topic::{FreshOrStaleTopicMetadata, FreshlyResolvedTopic};
 use super::keys::{KeyValueRequestError, KeyWriteOutcome, KeyWriteRequest};
 use super::partition::{
     Chunk, Isolation, Page, PartitionApi, PartitionStatus, PendingAck, ProduceError, ReadError,
@@ -57,7 +57,7 @@ macro_rules! forward_methods {
             fn read_keys<'a>(
                 &'a self,
                 keys: &'a [Bytes],
-                topic: TopicWithReadConsistency,
+                topic: FreshOrStaleTopicMetadata,
             ) -> BoxFuture<'a, KeysResult>;
         }
 
@@ -73,7 +73,7 @@ macro_rules! forward_methods {
             fn read_keys<'a>(
                 &'a self,
                 keys: &'a [Bytes],
-                topic: TopicWithReadConsistency,
+                topic: FreshOrStaleTopicMetadata,
             ) -> BoxFuture<'a, KeysResult> {
                 Box::pin(PartitionApi::read_keys(self, keys, topic))
             }
@@ -89,7 +89,7 @@ macro_rules! forward_methods {
                 DynPartition::$async_name(&*self.0 $(, $async_arg)*).await
             })*
 
-            async fn read_keys(&self, keys: &[Bytes], topic: TopicWithReadConsistency) -> KeysResult {
+            async fn read_keys(&self, keys: &[Bytes], topic: FreshOrStaleTopicMetadata) -> KeysResult {
                 DynPartition::read_keys(&*self.0, keys, topic).await
             }
         }

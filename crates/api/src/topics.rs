@@ -224,12 +224,12 @@ pub struct TopicView {
     /// The topic's id.
     pub id: u32,
     /// The partitions, ordered by index from 0.
-    pub partitions: Vec<PartitionView>,
+    pub partitions: Vec<PartitionLeaderAndReplicas>,
 }
 
 /// The leader and the replicas of a partition, as this node knows them.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PartitionView {
+pub struct PartitionLeaderAndReplicas {
     /// The partition index.
     pub partition: u32,
     /// The node that leads the partition, or `None` if no leader is known.

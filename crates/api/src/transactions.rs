@@ -40,7 +40,7 @@ pub trait TransactionsApi: Send + Sync + fmt::Debug {
         &self,
         id: &str,
         request: TransactionRequest,
-        by: TransactionCaller,
+        by: TransactionClientIdentity,
     ) -> TransactionFuture<TxnCoordinatorResponse>;
 
     /// Adds partitions or consumer groups to a transaction, whichever node coordinates it. Returns the transaction's
@@ -49,7 +49,7 @@ pub trait TransactionsApi: Send + Sync + fmt::Debug {
         &self,
         id: &str,
         enlist: AddTxnParticipantsRequest,
-        by: TransactionCaller,
+        by: TransactionClientIdentity,
     ) -> TransactionFuture<u32>;
 
     /// Writes a transaction marker to the participants that this node leads.
@@ -103,7 +103,7 @@ pub enum TransactionParticipant {
 
 /// The identity of the client that sends a request to a transaction coordinator.
 #[derive(Debug, Clone, Default)]
-pub struct TransactionCaller {
+pub struct TransactionClientIdentity {
     /// The client's authenticated name. Empty while access control is off.
     pub subject: String,
     /// Whether an ACL grants the transactional id to the client. If so, the client may use the id even if another

@@ -10,7 +10,7 @@ use tonic::{Status, Streaming};
 /// An open `Admin.Hold` call, which makes a node retain its records during a backup. Dropping this value closes the
 /// call, and the node may delete records again.
 #[derive(Debug)]
-pub struct BackupHoldCall {
+pub struct RetentionHoldStream {
     address: String,
     requests: mpsc::Sender<pb::HoldRequest>,
     responses: Streaming<pb::HoldResponse>,
@@ -24,12 +24,12 @@ impl Admin {
     /// # Errors
     /// Fails if the node refused the request, or cannot be reached.
     #[doc(hidden)]
-    pub async fn hold(&mut self) -> Result<BackupHoldCall, ClientError> {
+    pub async fn hold(&mut self) -> Result<RetentionHoldStream, ClientError> {
         let (requests, sent) = mpsc::channel(1);
         let result = self.grpc.hold(self.client.request(ReceiverStream::new(sent))).await;
         let responses = self.client.unwrap_response(result)?;
         let address = self.address().to_owned();
-        Ok(BackupHoldCall { address, requests, responses, pending_responses: 0 })
+        Ok(RetentionHoldStream { address, requests, responses, pending_responses: 0 })
     }
 
     /// Reads a partition up to the backup's cut, which is the end offset that the backup has recorded for the
@@ -45,7 +45,7 @@ impl Admin {
     }
 }
 
-impl BackupHoldCall {
+impl RetentionHoldStream {
     /// Sends one backup step on the open `Hold` stream, and returns the node's response. If the future is dropped
     /// before the response arrives, the next call to `step` discards that response.
     ///

@@ -29,7 +29,7 @@ mod tests;
 
 pub use admin::Admin;
 #[doc(hidden)]
-pub use backup::BackupHoldCall;
+pub use backup::RetentionHoldStream;
 pub use bearer::Bearer;
 pub use cluster::{
     BreakerListener, ClusterChunks, ClusterClient, ClusterOptions, ClusterProducer, Condition,

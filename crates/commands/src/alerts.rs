@@ -1,6 +1,8 @@
 //! `duramen alerts`: lists the alerts of all nodes of a cluster.
 
-use crate::support::members::{ClusterMembersClient, Member, MemberReply};
+use crate::support::members::{
+    ClusterMemberEndpoint, ClusterMemberQueryResult, ClusterMembersClient,
+};
 use crate::support::observer::{NodeCommonArgs, await_response};
 use crate::{Failure, NodeAddress, block_on};
 use clap::Args;
@@ -108,12 +110,16 @@ async fn gather_at(node: &NodeAddress, options: &ClientOptions) -> Result<Cluste
 impl ClusterAlerts {
     /// Adds the alerts that the cluster members have returned. `entry` is the id of the node that the command connected
     /// to. That node's reply is skipped, because its alerts are already in `self.alerts`.
-    fn add(&mut self, entry: Option<u32>, replies: Vec<(Member, MemberReply<AlertsResponse>)>) {
-        for (Member { id, name, rpc_addr }, reply) in replies {
+    fn add(
+        &mut self,
+        entry: Option<u32>,
+        replies: Vec<(ClusterMemberEndpoint, ClusterMemberQueryResult<AlertsResponse>)>,
+    ) {
+        for (ClusterMemberEndpoint { id, name, rpc_addr }, reply) in replies {
             let node = NodeNameAndAddress { id, name, rpc_addr };
             match reply {
                 _ if entry == Some(id) => self.node = Some(node),
-                MemberReply::Response(AlertsResponse { alerts }) => {
+                ClusterMemberQueryResult::Response(AlertsResponse { alerts }) => {
                     // If the connected node runs an earlier release, it does not report its id. In that
                     // case, recognise its reply by comparing the alerts with those that it has already returned.
                     let is_entry = entry.is_none()
@@ -126,7 +132,8 @@ impl ClusterAlerts {
                         self.other_nodes.push(NodeAlerts { node, alerts });
                     }
                 }
-                MemberReply::Failed(error) | MemberReply::NotQueried(error) => {
+                ClusterMemberQueryResult::Failed(error)
+                | ClusterMemberQueryResult::NotQueried(error) => {
                     self.unreachable.push(UnreachableNode { node, error });
                 }
             }
@@ -206,14 +213,15 @@ mod tests {
     /// Builds the alerts of a three-node cluster. Node 1, to which the command is connected, has a warning. Node 2 has
     /// an alert of severity `page`, and node 3 is down.
     fn cluster(entry: Option<u32>) -> ClusterAlerts {
-        let member = |id| Member { id, name: format!("m{id}"), rpc_addr: format!("h:{id}") };
-        let response = |alerts| MemberReply::Response(AlertsResponse { alerts });
+        let member =
+            |id| ClusterMemberEndpoint { id, name: format!("m{id}"), rpc_addr: format!("h:{id}") };
+        let response = |alerts| ClusterMemberQueryResult::Response(AlertsResponse { alerts });
         let own = vec![alert("node_lost", "warning")];
         let mut cluster = ClusterAlerts { alerts: own.clone(), ..ClusterAlerts::default() };
         let replies = vec![
             (member(1), response(own)),
             (member(2), response(vec![alert("disk_full", "page")])),
-            (member(3), MemberReply::Failed("refused".into())),
+            (member(3), ClusterMemberQueryResult::Failed("refused".into())),
         ];
         cluster.add(entry, replies);
         cluster

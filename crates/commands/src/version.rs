@@ -16,7 +16,7 @@ pub struct VersionArgs {
 }
 
 #[derive(Debug, Serialize)]
-struct Version {
+struct BuildVersionReport {
     version: &'static str,
     commit: &'static str,
     target: &'static str,
@@ -26,7 +26,7 @@ struct Version {
 
 /// Prints the version.
 pub fn run(args: &VersionArgs) -> Result<(), Failure> {
-    let version = Version {
+    let version = BuildVersionReport {
         version: VERSION,
         commit: COMMIT,
         target: TARGET,

@@ -3,7 +3,7 @@
 use super::EdgeCache;
 use super::forwarded::{X_FORWARDED_FOR, add_forwarding_headers};
 use super::headers::{HttpPreconditions, normalise, remove_hop_by_hop};
-use super::stored::{CacheRequest, CacheReuseReason};
+use super::stored::{CacheReuseReason, CacheableHttpRequest};
 use bytes::Bytes;
 use duramen_frontends::net::browser::uses_foreign_name;
 use duramen_http_client::Body;
@@ -101,11 +101,11 @@ impl EdgeCache {
             && body.is_end_stream();
         if !is_for_the_cache {
             return CacheStatus::Bypass
-                .add_header(self.pass_through(&CacheRequest::new(head), body).await);
+                .add_header(self.pass_through(&CacheableHttpRequest::new(head), body).await);
         }
         let conditions = HttpPreconditions::take(&mut head.headers);
         let is_head = std::mem::replace(&mut head.method, Method::GET) == Method::HEAD;
-        let mut response = self.get(CacheRequest::new(head)).await;
+        let mut response = self.get(CacheableHttpRequest::new(head)).await;
         let is_known =
             response.status() == StatusCode::OK && conditions.is_not_modified(response.headers());
         if is_known {
@@ -117,7 +117,11 @@ impl EdgeCache {
 
     /// Passes a request through to the origin. A successful request with an unsafe method invalidates the cached
     /// responses for its URL.
-    async fn pass_through(&self, cache_request: &CacheRequest, body: Incoming) -> Response<Body> {
+    async fn pass_through(
+        &self,
+        cache_request: &CacheableHttpRequest,
+        body: Incoming,
+    ) -> Response<Body> {
         let response_timeout = if body.is_end_stream() { RESPONSE_TIMEOUT } else { UPLOAD_TIMEOUT };
         let request = Request::from_parts(cache_request.head.clone(), body.boxed_unsync());
         let (head, body) = match self.send_to_origin(cache_request, request, response_timeout).await
@@ -133,7 +137,7 @@ impl EdgeCache {
     }
 
     #[allow(clippy::disallowed_methods, reason = "one request to the origin")]
-    async fn get(self: &Arc<Self>, cache_request: CacheRequest) -> Response<Body> {
+    async fn get(self: &Arc<Self>, cache_request: CacheableHttpRequest) -> Response<Body> {
         let Some(stored) = self.find(&cache_request).await else {
             return self.fetch_coalesced(&cache_request).await;
         };

@@ -4,7 +4,7 @@ use super::EdgeCache;
 use super::forwarded::rewrite_location;
 use super::handler::{CacheStatus, RESPONSE_TIMEOUT, full, origin_response, plain_text_response};
 use super::headers::remove_hop_by_hop;
-use super::stored::{CacheRequest, CacheReuseReason, CachedResponse};
+use super::stored::{CacheReuseReason, CacheableHttpRequest, CachedResponse};
 use bytes::Bytes;
 use duramen_http_client::{Body, HttpTransportError};
 use duramen_model::with_causes;
@@ -26,13 +26,19 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 impl EdgeCache {
     /// Returns the cached response that matches a request, whether or not it is fresh.
-    pub(super) async fn find(&self, cache_request: &CacheRequest) -> Option<Arc<CachedResponse>> {
+    pub(super) async fn find(
+        &self,
+        cache_request: &CacheableHttpRequest,
+    ) -> Option<Arc<CachedResponse>> {
         self.responses.get(&cache_request.url).await?.find(cache_request).cloned()
     }
 
     /// Fetches from the origin, or waits for a concurrent fetch of the same URL with the same client-facing host and
     /// protocol.
-    pub(super) async fn fetch_coalesced(&self, cache_request: &CacheRequest) -> Response<Body> {
+    pub(super) async fn fetch_coalesced(
+        &self,
+        cache_request: &CacheableHttpRequest,
+    ) -> Response<Body> {
         let key = format!("{} {:x}", cache_request.url, self.hasher.hash_one(&cache_request.name));
         let mut own = None;
         let fetch = async {
@@ -67,7 +73,7 @@ impl EdgeCache {
     /// Sends a request to the origin. All requests go through this function, including those that bypass the cache.
     pub(super) async fn send_to_origin(
         &self,
-        cache_request: &CacheRequest,
+        cache_request: &CacheableHttpRequest,
         request: Request<Body>,
         response_timeout: Duration,
     ) -> Result<(response::Parts, Incoming), HttpTransportError> {
@@ -86,7 +92,7 @@ impl EdgeCache {
 
     async fn serve_cached(
         &self,
-        cache_request: &CacheRequest,
+        cache_request: &CacheableHttpRequest,
         reuse: CacheReuseReason,
     ) -> Option<Response<Body>> {
         self.find(cache_request).await?.serve(cache_request, reuse, self.now())
@@ -99,7 +105,7 @@ impl EdgeCache {
     /// the new response uncacheable, because any client could otherwise evict it.
     async fn fetch_from_origin(
         &self,
-        cache_request: &CacheRequest,
+        cache_request: &CacheableHttpRequest,
     ) -> Result<(Response<Body>, bool), HttpTransportError> {
         let purges = self.purge_counter(&cache_request.url).load(Ordering::SeqCst);
         let sent = self.now();
@@ -168,7 +174,7 @@ impl EdgeCache {
     }
 
     /// Removes the cached responses that match a request.
-    async fn remove(&self, cache_request: &CacheRequest) {
+    async fn remove(&self, cache_request: &CacheableHttpRequest) {
         if self.find(cache_request).await.is_some() {
             self.replace(
                 cache_request,
@@ -183,7 +189,7 @@ impl EdgeCache {
     /// counter had before the fetch began. If the counter has changed since then, `new` is discarded.
     async fn replace(
         &self,
-        cache_request: &CacheRequest,
+        cache_request: &CacheableHttpRequest,
         new: Option<CachedResponse>,
         purges: u64,
     ) {

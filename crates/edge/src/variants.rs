@@ -2,7 +2,7 @@
 //! (`PublicSiteAddress`) and the request headers listed in `Vary`. Together they form one cache entry, so a purge
 //! removes all of them.
 
-use super::stored::{CacheRequest, CachedResponse};
+use super::stored::{CacheableHttpRequest, CachedResponse};
 use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -21,12 +21,16 @@ pub struct CachedResponseVariants(Vec<Arc<CachedResponse>>);
 
 impl CachedResponseVariants {
     /// Returns the newest response that matches a request, whether or not it is fresh.
-    pub fn find(&self, request: &CacheRequest) -> Option<&Arc<CachedResponse>> {
+    pub fn find(&self, request: &CacheableHttpRequest) -> Option<&Arc<CachedResponse>> {
         self.0.iter().find(|stored| stored.matches(request))
     }
 
     /// Returns a copy in which `new` replaces all responses that match the request.
-    pub fn with_replacement(&self, request: &CacheRequest, new: Option<CachedResponse>) -> Self {
+    pub fn with_replacement(
+        &self,
+        request: &CacheableHttpRequest,
+        new: Option<CachedResponse>,
+    ) -> Self {
         let others = self.0.iter().filter(|old| !old.matches(request)).cloned();
         let mut of_the_name = 0;
         let all = new.map(Arc::new).into_iter().chain(others).filter(|stored| {

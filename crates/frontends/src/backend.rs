@@ -8,7 +8,7 @@ use crate::net::authenticator::Authenticator;
 use crate::net::drain::GracefulShutdownSignal;
 use crate::net::handshake::PortTlsConfig;
 use crate::net::listener::{ConnectionCounters, Listener};
-use crate::net::quota::Quotas;
+use crate::net::quota::ClientQuotaEnforcer;
 use crate::peers::connection_pool::PeerConnectionPool;
 use crate::peers::forward::ProduceForwarder;
 use duramen_api::observe::ObserveApi;
@@ -43,7 +43,7 @@ pub struct FrontendDependencies {
     /// Authenticates and authorizes requests.
     pub authenticator: Arc<Authenticator>,
     /// Enforces the quotas on how much each client appends and reads.
-    pub quotas: Quotas,
+    pub quotas: ClientQuotaEnforcer,
     /// Counts requests and traces them.
     pub instruments: Instruments,
     /// The TLS certificates. If `None`, traffic is unencrypted and clients present no certificate.

@@ -8,7 +8,7 @@ use crate::refusal::Refusal;
 use crate::route::PartitionRouter;
 use bytes::Bytes;
 use duramen_api::current_topic::{
-    FreshlyResolvedTopic, ResolveTopicError, TopicWithReadConsistency, partition_by_id,
+    FreshOrStaleTopicMetadata, FreshlyResolvedTopic, ResolveTopicError, partition_by_id,
 };
 use duramen_api::keys::{
     ANSWER_BYTES_MAX, Condition, KeyValueRequestError, KeyValueTopicMetadata, KeyWriteOutcome,
@@ -35,7 +35,7 @@ use tonic::Code;
 const PARTITIONS_AT_ONCE: usize = 8;
 
 /// The caller, timeout and forwarding details of a request that reads or writes keys.
-pub struct KeyValueRequestContext<'a> {
+pub struct KeyValueCallerAndOptions<'a> {
     pub auth: &'a CallerAuthorizer,
     /// How long the request may take.
     pub timeout: Duration,
@@ -45,7 +45,7 @@ pub struct KeyValueRequestContext<'a> {
     pub topic_id: Option<u32>,
 }
 
-impl KeyValueRequestContext<'_> {
+impl KeyValueCallerAndOptions<'_> {
     /// Returns the client whose quota to charge, or `None` if the forwarding node has already charged it.
     fn client_to_charge(&self) -> Option<&CallerAuthorizer> {
         (!self.auth.is_relayed()).then_some(self.auth)
@@ -63,7 +63,7 @@ impl KeyValueRequestHandler {
     /// Looks up the requested keys in a topic, and returns the current state of each.
     pub async fn get(
         &self,
-        by: &KeyValueRequestContext<'_>,
+        by: &KeyValueCallerAndOptions<'_>,
         request: pb::GetKeysRequest,
     ) -> Result<Vec<pb::KeyState>, Refusal> {
         by.auth.check(Action::Consume, &request.topic)?;
@@ -83,14 +83,14 @@ impl KeyValueRequestHandler {
 
     async fn find(
         &self,
-        by: &KeyValueRequestContext<'_>,
+        by: &KeyValueCallerAndOptions<'_>,
         request: &pb::GetKeysRequest,
     ) -> Result<Vec<pb::KeyState>, Refusal> {
         let to_read = if request.stale {
             let partition = request.partition.unwrap_or(0);
-            TopicWithReadConsistency::stale(&self.route.topics, &request.topic, partition).await?
+            FreshOrStaleTopicMetadata::stale(&self.route.topics, &request.topic, partition).await?
         } else {
-            TopicWithReadConsistency::Current(self.current_topic(by, &request.topic).await?)
+            FreshOrStaleTopicMetadata::Current(self.current_topic(by, &request.topic).await?)
         };
         let topic = to_read.layout();
         let all = || (0..request.keys.len()).collect::<Vec<_>>();
@@ -134,9 +134,9 @@ impl KeyValueRequestHandler {
     /// other replicas.
     async fn find_in(
         &self,
-        by: &KeyValueRequestContext<'_>,
+        by: &KeyValueCallerAndOptions<'_>,
         args: &pb::GetKeysRequest,
-        to_read: TopicWithReadConsistency,
+        to_read: FreshOrStaleTopicMetadata,
         partition: u32,
         keys: Vec<Bytes>,
     ) -> Result<Vec<pb::KeyState>, Refusal> {
@@ -207,7 +207,7 @@ impl KeyValueRequestHandler {
 
     pub async fn put(
         &self,
-        by: &KeyValueRequestContext<'_>,
+        by: &KeyValueCallerAndOptions<'_>,
         request: pb::PutKeyRequest,
     ) -> Result<pb::PutKeyResponse, Refusal> {
         let name = &request.topic;
@@ -273,7 +273,7 @@ impl KeyValueRequestHandler {
 
     async fn forward(
         &self,
-        by: &KeyValueRequestContext<'_>,
+        by: &KeyValueCallerAndOptions<'_>,
         args: pb::PutKeyRequest,
         topic: FreshlyResolvedTopic,
         partition: u32,
@@ -302,7 +302,7 @@ impl KeyValueRequestHandler {
 
     async fn current_topic(
         &self,
-        by: &KeyValueRequestContext<'_>,
+        by: &KeyValueCallerAndOptions<'_>,
         name: &str,
     ) -> Result<FreshlyResolvedTopic, Refusal> {
         let topics = &self.route.topics;

@@ -2,7 +2,7 @@
 //! Start reading at `PartitionRouter::append` and `PartitionRouter::readable`.
 
 use crate::net::authenticator::CallerAuthorizer;
-use crate::net::quota::{OverQuota, Quotas};
+use crate::net::quota::{ClientQuotaEnforcer, QuotaViolation};
 use crate::peers::forward::ProduceForwarder;
 use crate::refusal::Refusal;
 use bytes::Bytes;
@@ -28,7 +28,7 @@ pub struct PartitionRouter {
     /// Forwards appends to leaders on other nodes; `None` if that is turned off.
     pub forwarder: Option<ProduceForwarder>,
     /// Limits what each client appends and reads.
-    pub quotas: Quotas,
+    pub quotas: ClientQuotaEnforcer,
 }
 
 /// The data that a request appends.
@@ -54,7 +54,7 @@ impl AppendPayload {
 pub enum RoutedAppendError {
     /// The client is over its quota.
     #[error(transparent)]
-    Quota(#[from] OverQuota),
+    Quota(#[from] QuotaViolation),
     /// There is no such topic or partition.
     #[error(transparent)]
     Topic(#[from] TopicError),
@@ -74,7 +74,7 @@ impl From<ProduceError> for RoutedAppendError {
 pub enum RoutedReadError {
     /// The client is over its quota.
     #[error(transparent)]
-    Quota(#[from] OverQuota),
+    Quota(#[from] QuotaViolation),
     /// There is no such topic or partition.
     #[error(transparent)]
     Topic(#[from] TopicError),
@@ -165,7 +165,7 @@ impl PartitionRouter {
     }
 
     /// Returns this node's replica of a partition, and charges the request to the client's quota. The caller then
-    /// counts the bytes that were read, with [`Quotas::count_read`].
+    /// counts the bytes that were read, with [`ClientQuotaEnforcer::count_read`].
     ///
     /// # Errors
     /// Returns [`RoutedReadError`] if this node has no replica, or the client is over its quota.

@@ -176,9 +176,9 @@ type StateChangeCallback = Box<dyn Fn(BreakerState, BreakerState) + Send + Sync>
 
 /// A thread-safe circuit breaker that reads the time from a clock. Clones share the same state.
 #[derive(Clone)]
-pub struct Breaker(Arc<BreakerInner>);
+pub struct Breaker(Arc<CircuitBreakerInner>);
 
-struct BreakerInner {
+struct CircuitBreakerInner {
     breaker: Mutex<CircuitBreaker>,
     clock: Arc<dyn Clock>,
     on_change: Option<StateChangeCallback>,
@@ -212,7 +212,7 @@ impl Breaker {
         on_change: Option<StateChangeCallback>,
     ) -> Self {
         let breaker = Mutex::new(CircuitBreaker::new(options));
-        Self(Arc::new(BreakerInner { breaker, clock, on_change }))
+        Self(Arc::new(CircuitBreakerInner { breaker, clock, on_change }))
     }
 
     /// The current state.

@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 /// A rate limiter: a token bucket that reads the time from a clock. Clones share the same bucket.
 #[derive(Debug, Clone)]
-pub struct Limiter(Arc<LimiterInner>);
+pub struct Limiter(Arc<SharedRateLimiterState>);
 
 #[derive(Debug)]
-struct LimiterInner {
+struct SharedRateLimiterState {
     bucket: Mutex<TokenBucket>,
     clock: Arc<dyn Clock>,
     /// The lock that a caller holds while it waits for a token, so that callers get their tokens in order of arrival.
@@ -24,7 +24,11 @@ impl Limiter {
     /// Panics like [`TokenBucket::new`].
     pub fn new(options: TokenBucketOptions, clock: Arc<dyn Clock>) -> Self {
         let bucket = Mutex::new(TokenBucket::new(options, clock.monotonic()));
-        Self(Arc::new(LimiterInner { bucket, clock, waiter_queue: tokio::sync::Mutex::new(()) }))
+        Self(Arc::new(SharedRateLimiterState {
+            bucket,
+            clock,
+            waiter_queue: tokio::sync::Mutex::new(()),
+        }))
     }
 
     /// Takes a token if one is available, without waiting. Returns whether it did.

@@ -196,12 +196,12 @@ impl Term {
 mod tests {
     #[derive(Debug, thiserror::Error)]
     #[error("{0}")]
-    struct Wrapper(&'static str, #[source] std::io::Error);
+    struct TestErrorWithSource(&'static str, #[source] std::io::Error);
 
     #[test]
     fn a_cause_is_printed_once() {
         for outer in ["cannot connect", "cannot connect: refused"] {
-            let error = Wrapper(outer, std::io::Error::other("refused"));
+            let error = TestErrorWithSource(outer, std::io::Error::other("refused"));
             assert_eq!(super::with_causes(&error), "cannot connect: refused");
         }
     }

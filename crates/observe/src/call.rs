@@ -41,20 +41,20 @@ impl fmt::Display for TraceContext {
 /// An invalid `traceparent`. As W3C Trace Context requires, it is ignored and the request is not rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("not a traceparent")]
-pub struct NotATraceParent;
+pub struct InvalidTraceParent;
 
 impl FromStr for TraceContext {
-    type Err = NotATraceParent;
+    type Err = InvalidTraceParent;
 
-    fn from_str(text: &str) -> Result<Self, NotATraceParent> {
+    fn from_str(text: &str) -> Result<Self, InvalidTraceParent> {
         let mut parts = text.split('-');
         let mut hex = |digits: usize| {
-            let part = parts.next().ok_or(NotATraceParent)?;
+            let part = parts.next().ok_or(InvalidTraceParent)?;
             let is_hex = part.bytes().all(|c| matches!(c, b'0'..=b'9' | b'a'..=b'f'));
             if part.len() != digits || !is_hex {
-                return Err(NotATraceParent);
+                return Err(InvalidTraceParent);
             }
-            u128::from_str_radix(part, 16).map_err(|_| NotATraceParent)
+            u128::from_str_radix(part, 16).map_err(|_| InvalidTraceParent)
         };
         let version = hex(2)?;
         let trace_id = hex(32)?;
@@ -63,7 +63,7 @@ impl FromStr for TraceContext {
         let is_over = parts.next().is_none();
         // Version 0 of `traceparent` has exactly four fields, but later versions may append more.
         if version == 0xff || trace_id == 0 || span_id == 0 || (version == 0 && !is_over) {
-            return Err(NotATraceParent);
+            return Err(InvalidTraceParent);
         }
         Ok(Self { trace_id, span_id, sampled: flags & 1 == 1 })
     }
@@ -96,7 +96,7 @@ mod tests {
         let upper = EXAMPLE.to_uppercase();
         let ff = format!("ff{}", &EXAMPLE[2..]);
         for text in ["", "00", "00-1-2-3", "é", &zero_trace, &zero_span, &upper, &ff] {
-            assert_eq!(text.parse::<TraceContext>(), Err(NotATraceParent), "{text}");
+            assert_eq!(text.parse::<TraceContext>(), Err(InvalidTraceParent), "{text}");
         }
     }
 }

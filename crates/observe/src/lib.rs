@@ -29,7 +29,7 @@ pub use crash::{
     REPORT_MESSAGES_MAX, REPORT_RECORDERS_MAX, RecorderDump,
 };
 pub use invalid_requests::{ClientInvalidRequestStats, InvalidRequestLog};
-pub use mailbox::{Mailbox, QueuedMessageGuard};
+pub use mailbox::{MailboxDepthGuard, MailboxLengthCounter};
 pub use message::{Mail, MailLoad, MessageId, Stamp};
 pub use path::PathId;
 pub use pattern::Pattern;

@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 /// Counts the messages in an actor's mailbox. Every sender holds a reference, and a restarted actor gets a new counter.
-pub struct Mailbox {
+pub struct MailboxLengthCounter {
     recorder: Arc<Recorder>,
     waiting: Arc<AtomicI64>,
 }
 
-impl Mailbox {
+impl MailboxLengthCounter {
     /// Creates the counter for an actor that is starting or restarting. From now on, `recorder` reports this counter.
     pub fn for_new_incarnation(recorder: &Arc<Recorder>) -> Arc<Self> {
         let waiting = Arc::<AtomicI64>::default();
@@ -28,9 +28,9 @@ impl Mailbox {
     }
 
     /// Counts a new message as waiting in the mailbox, until the returned guard is dropped.
-    pub fn post(self: &Arc<Self>) -> QueuedMessageGuard {
+    pub fn post(self: &Arc<Self>) -> MailboxDepthGuard {
         self.waiting.fetch_add(1, Ordering::Relaxed);
-        QueuedMessageGuard(Some(Arc::clone(self)))
+        MailboxDepthGuard(Some(Arc::clone(self)))
     }
 }
 
@@ -38,29 +38,29 @@ impl Mailbox {
 /// correct whether the message is handled, rejected or lost.
 #[derive(Debug)]
 #[must_use = "the message counts as waiting until this is dropped"]
-pub struct QueuedMessageGuard(Option<Arc<Mailbox>>);
+pub struct MailboxDepthGuard(Option<Arc<MailboxLengthCounter>>);
 
-impl QueuedMessageGuard {
+impl MailboxDepthGuard {
     /// Stops counting a message that was dequeued, and returns its mailbox.
-    pub fn dequeue(mut self) -> Arc<Mailbox> {
+    pub fn dequeue(mut self) -> Arc<MailboxLengthCounter> {
         self.end().expect("only this method and the drop end the wait")
     }
 
-    fn end(&mut self) -> Option<Arc<Mailbox>> {
+    fn end(&mut self) -> Option<Arc<MailboxLengthCounter>> {
         self.0.take().inspect(|mailbox| {
             mailbox.waiting.fetch_sub(1, Ordering::Relaxed);
         })
     }
 }
 
-impl Drop for QueuedMessageGuard {
+impl Drop for MailboxDepthGuard {
     fn drop(&mut self) {
         self.end();
     }
 }
 
-impl fmt::Debug for Mailbox {
+impl fmt::Debug for MailboxLengthCounter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Mailbox({})", self.recorder.path_text())
+        write!(f, "MailboxLengthCounter({})", self.recorder.path_text())
     }
 }

@@ -6,15 +6,15 @@ use slog::{Discard, Drain, Level, Logger, o};
 use std::sync::Arc;
 use std::time::Duration;
 
-struct Fixture {
+struct FlightRecorderFixture {
     manual: Arc<ManualClock>,
     clock: Arc<dyn Clock>,
     hub: Arc<Hub>,
     raft: Arc<Recorder>,
-    mailbox: Arc<Mailbox>,
+    mailbox: Arc<MailboxLengthCounter>,
 }
 
-fn fixture(entries_max: usize) -> Fixture {
+fn fixture(entries_max: usize) -> FlightRecorderFixture {
     let manual = Arc::new(ManualClock::at(Timestamp(0)));
     let clock: Arc<dyn Clock> = Arc::clone(&manual) as _;
     let hub = Hub::new(
@@ -23,11 +23,11 @@ fn fixture(entries_max: usize) -> Fixture {
         HubLimits { entries_max, ..HubLimits::default() },
     );
     let raft = hub.recorder("node/partitions/log/0/raft", &clock);
-    let mailbox = Mailbox::for_new_incarnation(&raft);
-    Fixture { manual, clock, hub, raft, mailbox }
+    let mailbox = MailboxLengthCounter::for_new_incarnation(&raft);
+    FlightRecorderFixture { manual, clock, hub, raft, mailbox }
 }
 
-impl Fixture {
+impl FlightRecorderFixture {
     /// Simulates a message whose handler takes `took_ms`. `within` runs inside the handler, and may send more messages.
     fn pass(&self, name: &'static str, took_ms: u64, within: impl FnOnce()) -> Stamp {
         let stamp = Stamp::now(&*self.clock);

@@ -41,7 +41,7 @@ impl fmt::Display for StopSignal {
     }
 }
 
-/// Resolves when this process receives a stop signal. Commands use this; a node uses [`Signals`].
+/// Resolves when this process receives a stop signal. Commands use this; a node uses [`UnixSignalListener`].
 ///
 /// The process exits at most ten seconds after the signal, even if the caller's thread is blocked in a write that
 /// nobody reads.
@@ -90,7 +90,7 @@ pub enum SignalAction {
 
 /// A node's signal listener. It receives the signals that arrive after it was created.
 #[derive(Debug)]
-pub struct Signals {
+pub struct UnixSignalListener {
     interrupt: Signal,
     terminate: Signal,
     hangup: Signal,
@@ -99,7 +99,7 @@ pub struct Signals {
     draining: bool,
 }
 
-impl Signals {
+impl UnixSignalListener {
     /// Replaces the default handling of the signals. Must be called within a tokio runtime.
     ///
     /// # Errors
@@ -146,7 +146,7 @@ mod tests {
     fn the_first_stop_drains_the_second_leaves_and_the_others_do_what_they_say() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
-            let mut signals = Signals::listen().unwrap();
+            let mut signals = UnixSignalListener::listen().unwrap();
             for (number, asked) in [
                 (Number::HUP, SignalAction::Reload),
                 (Number::QUIT, SignalAction::DumpTree),

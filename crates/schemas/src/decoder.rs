@@ -27,12 +27,12 @@ pub struct DecodedPayload {
 }
 
 #[derive(Debug, Default)]
-pub struct Decoder {
+pub struct SchemaRecordDecoder {
     schemas: BTreeMap<u32, Result<Schema, Error>>,
     bytes: usize,
 }
 
-impl Decoder {
+impl SchemaRecordDecoder {
     /// Decodes a record's key or value, or returns `None` if it is not in Confluent's wire format. `fetch` loads a
     /// schema by id. Its result is cached, even if it is an error.
     pub fn decode(

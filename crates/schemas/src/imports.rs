@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 /// A referenced schema's text, with the name under which the referring schema uses it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Import {
+pub struct ImportedSchemaText {
     pub name: String,
     pub text: String,
 }
@@ -19,7 +19,7 @@ pub struct Import {
 pub fn imports<E: From<Error>>(
     definition: &Definition,
     fetch: &mut dyn FnMut(&Reference) -> Result<Definition, E>,
-) -> Result<Vec<Import>, E> {
+) -> Result<Vec<ImportedSchemaText>, E> {
     let mut found = Vec::new();
     let mut names = BTreeSet::new();
     let mut bytes = 0;
@@ -44,7 +44,10 @@ pub fn imports<E: From<Error>>(
             let other = Error::new(format!("it is {format}, not {}", definition.format));
             return Err(other.of_reference(&reference.name).into());
         }
-        open.push((Some(Import { name: reference.name, text }), references.into_iter()));
+        open.push((
+            Some(ImportedSchemaText { name: reference.name, text }),
+            references.into_iter(),
+        ));
     }
     Ok(found)
 }

@@ -18,10 +18,10 @@ mod text;
 mod tests;
 
 pub use avro::without_comments;
-pub use decoder::{DecodedPayload, Decoder, schema_id};
+pub use decoder::{DecodedPayload, SchemaRecordDecoder, schema_id};
 pub use duramen_model::schema::{CompatibilityLevel, Definition, Format, Reference};
 pub use error::Error;
-pub use imports::{Import, imports};
+pub use imports::{ImportedSchemaText, imports};
 pub use input::AllowedRootJsonTypes;
 pub use limits::SchemaWorkBudget;
 
@@ -56,7 +56,11 @@ impl Schema {
     ///
     /// # Errors
     /// Fails if the schema is invalid or exceeds a limit.
-    pub fn parse(format: Format, text: &str, imports: &[Import]) -> Result<Self, Error> {
+    pub fn parse(
+        format: Format,
+        text: &str,
+        imports: &[ImportedSchemaText],
+    ) -> Result<Self, Error> {
         if text.len() > SCHEMA_BYTES_MAX {
             return Err(Error::limit(format!("a schema has at most {SCHEMA_BYTES_MAX} bytes")));
         }

@@ -8,7 +8,7 @@
 //! service, so that `duramen tap` shows them.
 
 use super::state_machine::{
-    KeyValueUpdate, LatestOffsetByKey, MonotonicAndWallTime, PendingRequestId, Service,
+    KeyValueUpdate, LatestOffsetByKey, MonotonicAndWallTime, PendingRequestId, ServiceStateMachine,
     StateChangesAndResponses,
 };
 use bytes::Bytes;
@@ -53,7 +53,7 @@ pub enum ServiceUnavailable {
     Busy,
 }
 
-enum ServiceReplicaRequest<S: Service> {
+enum ServiceReplicaRequest<S: ServiceStateMachine> {
     /// A request for the service.
     Call(S::Request, Stamp, oneshot::Sender<S::Response>),
     /// A request for the service, whose response needs no leadership confirmation.
@@ -63,24 +63,24 @@ enum ServiceReplicaRequest<S: Service> {
 }
 
 /// Sends requests to a service on this node. Callable from any thread.
-pub struct ServiceHandle<S: Service>(
+pub struct ServiceHandle<S: ServiceStateMachine>(
     mpsc::Sender<ServiceReplicaRequest<S>>,
-    ServiceMessageRecorder,
+    ServiceFlightRecorder,
 );
 
-impl<S: Service> Clone for ServiceHandle<S> {
+impl<S: ServiceStateMachine> Clone for ServiceHandle<S> {
     fn clone(&self) -> Self {
         Self(self.0.clone(), self.1.clone())
     }
 }
 
-impl<S: Service> PartialEq for ServiceHandle<S> {
+impl<S: ServiceStateMachine> PartialEq for ServiceHandle<S> {
     fn eq(&self, other: &Self) -> bool {
         self.0.same_channel(&other.0)
     }
 }
 
-impl<S: Service> ServiceHandle<S> {
+impl<S: ServiceStateMachine> ServiceHandle<S> {
     /// Sends a request to the service, and waits for the response.
     ///
     /// # Errors
@@ -129,24 +129,24 @@ impl<S: Service> ServiceHandle<S> {
 }
 
 /// The receiving end of a [`ServiceHandle`].
-pub struct ServiceRequestReceiver<S: Service>(
+pub struct ServiceRequestReceiver<S: ServiceStateMachine>(
     mpsc::Receiver<ServiceReplicaRequest<S>>,
-    ServiceMessageRecorder,
+    ServiceFlightRecorder,
 );
 
 /// Creates the channel that connects front ends with a service.
 #[must_use]
-pub fn channel<S: Service>(
+pub fn channel<S: ServiceStateMachine>(
     recorder: Option<Arc<Recorder>>,
 ) -> (ServiceHandle<S>, ServiceRequestReceiver<S>) {
     let (sender, receiver) = mpsc::channel(QUEUED_REQUESTS_MAX);
-    let recording = ServiceMessageRecorder(recorder);
+    let recording = ServiceFlightRecorder(recorder);
     (ServiceHandle(sender, recording.clone()), ServiceRequestReceiver(receiver, recording))
 }
 
 /// Runs a service until its partition leaves this node or all handles are dropped. `create` makes an empty service,
 /// both at the start and whenever the state must be rebuilt from the log.
-pub async fn run<S: Service>(
+pub async fn run<S: ServiceStateMachine>(
     partition: Partition,
     create: impl Fn() -> S,
     mut requests: ServiceRequestReceiver<S>,
@@ -154,7 +154,7 @@ pub async fn run<S: Service>(
 ) {
     let mut first = None;
     loop {
-        let mut replica = ServiceReplica {
+        let mut replica = ServiceStateMachineRunner {
             service: create(),
             live: LatestOffsetByKey::from(partition.start_offset()),
             reader: partition.reader(None, partition.start_offset()),
@@ -178,7 +178,7 @@ pub async fn run<S: Service>(
 }
 
 /// The reason why a replica stopped following the log.
-enum FollowerLoopExitReason<S: Service> {
+enum FollowerLoopExitReason<S: ServiceStateMachine> {
     /// A request arrived, and this replica is the leader.
     ToLead(Term, ServiceReplicaRequest<S>),
     /// The next record is no longer in the log, so the state must be rebuilt.
@@ -198,7 +198,7 @@ enum LogApplyOutcome {
     Failed(Duration),
 }
 
-struct ServiceReplica<S: Service> {
+struct ServiceStateMachineRunner<S: ServiceStateMachine> {
     partition: Partition,
     service: S,
     live: LatestOffsetByKey<S::Key>,
@@ -206,13 +206,13 @@ struct ServiceReplica<S: Service> {
     reader: Option<Reader>,
     committed: watch::Receiver<Offset>,
     clock: Arc<dyn Clock>,
-    recorder: ServiceMessageRecorder,
+    recorder: ServiceFlightRecorder,
     /// Identifies the current round in the flight recorder, so that its completion can be recorded. It is set only if
     /// the round stored changes and its responses have not been sent yet.
     round: Option<Receipt>,
 }
 
-impl<S: Service> ServiceReplica<S> {
+impl<S: ServiceStateMachine> ServiceStateMachineRunner<S> {
     /// Applies the log as it grows, until a request arrives that this replica can serve.
     async fn follow(
         &mut self,
@@ -536,9 +536,9 @@ impl KeyValueUpdate {
 
 /// An optional flight recorder, which records the messages that a service handles so that `duramen tap` shows them.
 #[derive(Clone)]
-struct ServiceMessageRecorder(Option<Arc<Recorder>>);
+struct ServiceFlightRecorder(Option<Arc<Recorder>>);
 
-impl ServiceMessageRecorder {
+impl ServiceFlightRecorder {
     fn stamp(&self) -> Stamp {
         self.0.as_ref().map(|recorder| Stamp::now(&**recorder.clock())).unwrap_or_default()
     }
@@ -569,7 +569,7 @@ impl ServiceMessageRecorder {
 struct PendingServiceResponses<A> {
     next: u64,
     senders: HashMap<PendingRequestId, (oneshot::Sender<A>, Option<Receipt>)>,
-    recorder: ServiceMessageRecorder,
+    recorder: ServiceFlightRecorder,
 }
 
 impl<A> PendingServiceResponses<A> {

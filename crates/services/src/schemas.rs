@@ -2,7 +2,8 @@
 //! `SchemaStoreService` stores it in the format of `docs/formats/schemas.md`.
 
 use super::state_machine::{
-    KeyValueUpdate, MonotonicAndWallTime, PendingRequestId, Service, StateChangesAndResponses,
+    KeyValueUpdate, MonotonicAndWallTime, PendingRequestId, ServiceStateMachine,
+    StateChangesAndResponses,
 };
 use bytes::Bytes;
 use duramen_api::schemas::{RegistryEdit, RegistryState};
@@ -30,7 +31,7 @@ pub enum SchemaStoreResponse {
 #[derive(Debug, Default)]
 pub struct SchemaStoreService(Arc<RegistryState>);
 
-impl Service for SchemaStoreService {
+impl ServiceStateMachine for SchemaStoreService {
     type Request = SchemaStoreRequest;
     type Response = SchemaStoreResponse;
     type Key = Box<[u8]>;

@@ -1,4 +1,4 @@
-//! The `Service` trait: a service's state is a function of its partition's committed records. Each record holds the
+//! The `ServiceStateMachine` trait: a service's state is a function of its partition's committed records. Each record holds the
 //! whole state of one key, so only the newest record of each key has to be kept.
 
 use bytes::Bytes;
@@ -50,7 +50,7 @@ impl<A> Default for StateChangesAndResponses<A> {
 
 /// A replicated state machine on one partition, which does no I/O. Every replica applies the log; the leader also
 /// handles requests.
-pub trait Service: Send + Sync + 'static {
+pub trait ServiceStateMachine: Send + Sync + 'static {
     type Request: Send + 'static;
     type Response: Send + 'static;
     /// The key of a record, as it is kept in memory.
@@ -76,7 +76,7 @@ pub trait Service: Send + Sync + 'static {
         now: MonotonicAndWallTime,
     ) -> StateChangesAndResponses<Self::Response>;
 
-    /// Returns the monotonic time at which [`Service::tick`] is next needed, or `None` if it is not needed before the
+    /// Returns the monotonic time at which [`ServiceStateMachine::tick`] is next needed, or `None` if it is not needed before the
     /// next request.
     fn next_tick(&self) -> Option<Duration>;
 

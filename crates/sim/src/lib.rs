@@ -28,7 +28,7 @@ mod machine;
 pub use {
     boundary::unobserved,
     kernel::files::{PowerCutDataLoss, SimulatedDiskFault},
-    kernel::net::{InjectedTcpDelayGuard, RequestOrResponse},
+    kernel::net::{DelayedTrafficDirection, InjectedTcpDelayGuard},
     kernel::{LatencyAndFaultConfig, elapsed, set_timing},
     launch::{
         SEEDS_VARIABLE, SimulationLauncher, SimulationRunResult, TRACE_FILE, enter, launched_seed,

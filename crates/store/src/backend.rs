@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 #[async_trait]
-pub(crate) trait Backend: Send + Sync {
+pub(crate) trait ObjectStoreBackend: Send + Sync {
     /// Creates the underlying storage, such as a directory. The default implementation does nothing, which suits
     /// storage that the user must create, such as a bucket.
     async fn create(&self) -> Result<(), BackendError> {
@@ -26,7 +26,7 @@ pub(crate) trait Backend: Send + Sync {
     }
 
     /// Returns a writer for a new object. Sends no request.
-    fn writer(self: Arc<Self>, key: String) -> Box<dyn Writer>;
+    fn writer(self: Arc<Self>, key: String) -> Box<dyn BackendObjectWriter>;
 
     /// Reads a byte range of an object, or the whole object if `range` is `None`. Callers never pass an empty range.
     /// The result may be shorter than the requested range.
@@ -53,7 +53,7 @@ pub(crate) trait Backend: Send + Sync {
 
 /// An object that is being written. Dropping it discards what was written.
 #[async_trait]
-pub(crate) trait Writer: Send + Sync {
+pub(crate) trait BackendObjectWriter: Send + Sync {
     /// Returns the size of the parts in which the object must be written, in bytes. Only the last part may be smaller.
     fn part_bytes(&self) -> usize;
 

@@ -7,7 +7,7 @@
 //! Only the owner may read the files, because a backup holds all records and the users' credentials.
 #![expect(clippy::disallowed_methods, reason = "these files are not part of a log")]
 
-use crate::backend::{Backend, Writer};
+use crate::backend::{BackendObjectWriter, ObjectStoreBackend};
 use crate::error::{BackendError, StoreErrorKind};
 use crate::{LISTED_OBJECTS_MAX, Object, READ_BYTES_MAX};
 use async_trait::async_trait;
@@ -63,14 +63,14 @@ impl DirectoryBackend {
 }
 
 #[async_trait]
-impl Backend for DirectoryBackend {
+impl ObjectStoreBackend for DirectoryBackend {
     async fn create(&self) -> Result<(), BackendError> {
         // A missing parent directory must not be reported as a missing object.
         let named = |error| if is_absent(&error) { io::Error::other(error) } else { error };
         self.run(move |root| create_root(root).map_err(named)).await
     }
 
-    fn writer(self: Arc<Self>, key: String) -> Box<dyn Writer> {
+    fn writer(self: Arc<Self>, key: String) -> Box<dyn BackendObjectWriter> {
         Box::new(FileWriter { directory: self, key, file: None })
     }
 
@@ -139,7 +139,7 @@ struct FileWriter {
 }
 
 #[async_trait]
-impl Writer for FileWriter {
+impl BackendObjectWriter for FileWriter {
     fn part_bytes(&self) -> usize {
         PART_BYTES
     }

@@ -2,7 +2,7 @@
 
 use crate::error::{BackendError, StoreErrorKind};
 use crate::rejection::{header, rejection, unexpected_response};
-use crate::transport::Transport;
+use crate::transport::ObjectStoreHttpClient;
 use crate::{is_endpoint, xml};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -17,7 +17,7 @@ const REDIRECTS_MAX: usize = 3;
 
 #[derive(Debug)]
 pub(crate) struct BucketHttpClient {
-    pub transport: Transport,
+    pub transport: ObjectStoreHttpClient,
     pub keys: AwsCredentialProvider,
     pub region: String,
     /// Whether the bucket is known to be versioned. It is set once a response to a deletion reports a delete marker.

@@ -5,7 +5,7 @@
 
 use crate::error::{BackendError, StoreErrorKind, sources};
 use crate::rejection::{rejection, unexpected_response};
-use crate::transport::{Connector, Transport};
+use crate::transport::{ObjectStoreHttpClient, ObjectStoreHttpConnector};
 use crate::{Secret, StoreOptions, is_endpoint};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -33,7 +33,7 @@ pub(crate) fn credential_provider(
     options: &StoreOptions,
     variables: EnvLookup<'_>,
     builder: AmazonS3Builder,
-    transport: &Transport,
+    transport: &ObjectStoreHttpClient,
 ) -> Result<AwsCredentialProvider, BackendError> {
     match (&options.access_key_id, &options.secret_access_key) {
         (Some(id), Some(secret)) => {
@@ -50,7 +50,7 @@ pub(crate) fn credential_provider(
             let (builder, source, token) = choose_role_source(variables, builder)?;
             let client =
                 HttpClient::new(CredentialHttpClient { transport: transport.clone(), token });
-            let client = builder.with_http_connector(Connector(client)).build()?;
+            let client = builder.with_http_connector(ObjectStoreHttpConnector(client)).build()?;
             Ok(Arc::new(RoleCredentialProvider { keys: Arc::clone(client.credentials()), source }))
         }
         (None, None) => Err(BackendError::invalid(
@@ -158,7 +158,7 @@ impl ContainerAuthToken {
 /// The HTTP client that fetches temporary credentials for an IAM role.
 #[derive(Debug)]
 struct CredentialHttpClient {
-    transport: Transport,
+    transport: ObjectStoreHttpClient,
     token: Option<ContainerAuthToken>,
 }
 

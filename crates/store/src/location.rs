@@ -11,10 +11,10 @@ const BUCKET_BYTES_MAX: usize = 255;
 
 /// The location of a store: a directory, or a prefix in a bucket. A location never contains a password.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Location(pub(crate) LocationKind);
+pub struct Location(pub(crate) ObjectStoreLocationKind);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum LocationKind {
+pub(crate) enum ObjectStoreLocationKind {
     Directory(String),
     S3 { bucket: String, prefix: String },
     Memory(String),
@@ -33,7 +33,7 @@ impl Location {
 
     /// Returns whether the location is in this machine's file system.
     pub fn is_directory(&self) -> bool {
-        matches!(self.0, LocationKind::Directory(_))
+        matches!(self.0, ObjectStoreLocationKind::Directory(_))
     }
 }
 
@@ -48,15 +48,17 @@ impl FromStr for Location {
 impl fmt::Display for Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0 {
-            LocationKind::Directory(path) => f.write_str(path),
-            LocationKind::S3 { bucket, prefix } if prefix.is_empty() => write!(f, "s3://{bucket}"),
-            LocationKind::S3 { bucket, prefix } => write!(f, "s3://{bucket}/{prefix}"),
-            LocationKind::Memory(name) => write!(f, "memory://{name}"),
+            ObjectStoreLocationKind::Directory(path) => f.write_str(path),
+            ObjectStoreLocationKind::S3 { bucket, prefix } if prefix.is_empty() => {
+                write!(f, "s3://{bucket}")
+            }
+            ObjectStoreLocationKind::S3 { bucket, prefix } => write!(f, "s3://{bucket}/{prefix}"),
+            ObjectStoreLocationKind::Memory(name) => write!(f, "memory://{name}"),
         }
     }
 }
 
-fn parse_location_kind(text: &str) -> Result<LocationKind, &'static str> {
+fn parse_location_kind(text: &str) -> Result<ObjectStoreLocationKind, &'static str> {
     const FORMS: &str = "expected a directory or s3://BUCKET/PREFIX; \
         the address of a server that speaks S3 is given as the endpoint";
     if text.is_empty() || text.contains(char::is_control) {
@@ -67,20 +69,20 @@ fn parse_location_kind(text: &str) -> Result<LocationKind, &'static str> {
         None if text.to_ascii_lowercase().starts_with("s3:") || text.starts_with("file:") => {
             Err(FORMS)
         }
-        None => Ok(LocationKind::Directory(text.to_owned())),
+        None => Ok(ObjectStoreLocationKind::Directory(text.to_owned())),
         Some(("file", path)) if path.starts_with('/') && !path.contains("://") => {
-            Ok(LocationKind::Directory(path.to_owned()))
+            Ok(ObjectStoreLocationKind::Directory(path.to_owned()))
         }
         Some(("file", _)) => Err("file:// needs an absolute path, as in file:///var/backups"),
         Some(("s3", rest)) => parse_bucket(rest),
         Some(("memory", name)) if memory::find(name).is_some() => {
-            Ok(LocationKind::Memory(name.into()))
+            Ok(ObjectStoreLocationKind::Memory(name.into()))
         }
         Some(_) => Err(FORMS),
     }
 }
 
-fn parse_bucket(text: &str) -> Result<LocationKind, &'static str> {
+fn parse_bucket(text: &str) -> Result<ObjectStoreLocationKind, &'static str> {
     // Search the whole text for credentials, not only the bucket's name, because a secret key may contain slashes.
     if text.contains(['@', '?', '#']) {
         return Err("it cannot contain keys or options (@, ? or #); \
@@ -99,7 +101,7 @@ fn parse_bucket(text: &str) -> Result<LocationKind, &'static str> {
     if !prefix.is_empty() {
         check_key(prefix)?;
     }
-    Ok(LocationKind::S3 { bucket: bucket.to_owned(), prefix: prefix.to_owned() })
+    Ok(ObjectStoreLocationKind::S3 { bucket: bucket.to_owned(), prefix: prefix.to_owned() })
 }
 
 /// Validates an object key. Keys can come from backup manifests, so this check keeps a crafted key from reaching files

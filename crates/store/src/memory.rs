@@ -1,7 +1,7 @@
 //! An in-memory store for tests, with fault injection and counters.
 
 use crate::Object;
-use crate::backend::{Backend, Writer};
+use crate::backend::{BackendObjectWriter, ObjectStoreBackend};
 use crate::error::{BackendError, StoreErrorKind};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -14,9 +14,9 @@ use std::{fmt, mem};
 use tokio::sync::watch;
 
 /// The in-memory stores that tests have created in this process. The URL `memory://N` refers to the store at index N.
-static STORES: Mutex<Vec<Weak<dyn Backend>>> = Mutex::new(Vec::new());
+static STORES: Mutex<Vec<Weak<dyn ObjectStoreBackend>>> = Mutex::new(Vec::new());
 
-pub(crate) fn find(name: &str) -> Option<Arc<dyn Backend>> {
+pub(crate) fn find(name: &str) -> Option<Arc<dyn ObjectStoreBackend>> {
     STORES.lock().get(name.parse::<usize>().ok()?)?.upgrade()
 }
 
@@ -36,7 +36,7 @@ impl Faults {
         Self { memory, name: stores.len() - 1 }
     }
 
-    pub(crate) fn backend(&self) -> Arc<dyn Backend> {
+    pub(crate) fn backend(&self) -> Arc<dyn ObjectStoreBackend> {
         self.memory.clone()
     }
 
@@ -137,8 +137,8 @@ impl MemoryBackend {
 }
 
 #[async_trait]
-impl Backend for MemoryBackend {
-    fn writer(self: Arc<Self>, key: String) -> Box<dyn Writer> {
+impl ObjectStoreBackend for MemoryBackend {
+    fn writer(self: Arc<Self>, key: String) -> Box<dyn BackendObjectWriter> {
         Box::new(MemoryWriter { memory: self, key, pieces: Vec::new() })
     }
 
@@ -195,7 +195,7 @@ struct MemoryWriter {
 }
 
 #[async_trait]
-impl Writer for MemoryWriter {
+impl BackendObjectWriter for MemoryWriter {
     fn part_bytes(&self) -> usize {
         1 << 20
     }

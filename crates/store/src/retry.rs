@@ -48,13 +48,13 @@ pub struct Patience {
     /// The time to keep retrying, counted from a request's first failure.
     retry_duration: Duration,
     idle_timeout: Duration,
-    fail_fast: FailFastPolicy,
+    fail_fast: FailFastTimeoutScope,
     on_retry: Option<RetryCallback>,
 }
 
 /// Selects the requests that must complete within [`FAIL_FAST_TIMEOUT`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum FailFastPolicy {
+enum FailFastTimeoutScope {
     None,
     UntilFirstResponse,
     All,
@@ -65,7 +65,7 @@ impl Default for Patience {
         Self {
             retry_duration: NODE_RETRY_DURATION,
             idle_timeout: IDLE_TIMEOUT,
-            fail_fast: FailFastPolicy::None,
+            fail_fast: FailFastTimeoutScope::None,
             on_retry: None,
         }
     }
@@ -77,7 +77,7 @@ impl Patience {
     ///
     /// `on_retry` receives a human-readable message at the first retry, and periodically afterwards.
     pub fn long(on_retry: impl Fn(&str) + Send + Sync + 'static) -> Self {
-        let prompt = FailFastPolicy::UntilFirstResponse;
+        let prompt = FailFastTimeoutScope::UntilFirstResponse;
         let on_retry = Some(Arc::new(on_retry) as RetryCallback);
         Self {
             retry_duration: COMMAND_RETRY_DURATION,
@@ -89,7 +89,7 @@ impl Patience {
 
     /// Returns a retry budget with which each request succeeds or fails in less than 30 seconds.
     pub fn short(on_retry: impl Fn(&str) + Send + Sync + 'static) -> Self {
-        Self { fail_fast: FailFastPolicy::All, ..Self::long(on_retry) }
+        Self { fail_fast: FailFastTimeoutScope::All, ..Self::long(on_retry) }
     }
 
     /// Overrides the time to keep retrying (`retry_duration`) and the idle timeout (`idle_timeout`).
@@ -166,8 +166,8 @@ struct RetrySchedule {
 impl RetrySchedule {
     fn new(budget: Patience, has_responded: &AtomicBool) -> Self {
         let is_prompt = match budget.fail_fast {
-            FailFastPolicy::UntilFirstResponse => !has_responded.load(Relaxed),
-            prompt => prompt == FailFastPolicy::All,
+            FailFastTimeoutScope::UntilFirstResponse => !has_responded.load(Relaxed),
+            prompt => prompt == FailFastTimeoutScope::All,
         };
         let started_at = Instant::now();
         Self {

@@ -1,13 +1,13 @@
 //! A store in an S3 bucket. `object_store` signs requests and parses responses, the `retry` module retries them, and
 //! the `exchange` module sends them.
 
-use crate::backend::{Backend, Writer};
+use crate::backend::{BackendObjectWriter, ObjectStoreBackend};
 use crate::error::{BackendError, StoreErrorKind};
 use crate::exchange::BucketHttpClient;
 use crate::keys::{EnvLookup, credential_provider};
 use crate::rejection::is_region;
 use crate::retry::BucketRetryState;
-use crate::transport::{Connector, Transport};
+use crate::transport::{ObjectStoreHttpClient, ObjectStoreHttpConnector};
 use crate::{LISTED_OBJECTS_MAX, Object, Patience, StoreOptions};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -26,7 +26,7 @@ const OBJECT_BYTES_MAX: usize = if usize::BITS > 32 { (5u64 << 30) as usize } el
 /// The maximum number of pages in a listing. It also protects against a server that sends empty pages forever.
 const PAGES_MAX: usize = 100_000;
 
-pub(crate) struct BucketBackend {
+pub(crate) struct S3BucketBackend {
     plain: AmazonS3,
     /// Like `plain`, but sends a checksum header in uploads. Object Lock requires the header, while some servers reject
     /// it.
@@ -36,7 +36,7 @@ pub(crate) struct BucketBackend {
     retries: BucketRetryState,
 }
 
-impl BucketBackend {
+impl S3BucketBackend {
     pub fn new(
         bucket: &str,
         options: &StoreOptions,
@@ -53,11 +53,12 @@ impl BucketBackend {
         let endpoint = endpoint(server, options.virtual_hosted.then_some(bucket))?;
         let has_keys = options.access_key_id.is_some() && options.secret_access_key.is_some();
         let needs_tls = endpoint.starts_with("https:") && has_keys || options.cloud_role;
-        let transport = Transport::new(options.ca_file.as_deref(), needs_tls).map_err(|error| {
-            BackendError::invalid(format!(
-                "cannot load CAs: {error}; AWS_CA_BUNDLE can name a file of them"
-            ))
-        })?;
+        let transport =
+            ObjectStoreHttpClient::new(options.ca_file.as_deref(), needs_tls).map_err(|error| {
+                BackendError::invalid(format!(
+                    "cannot load CAs: {error}; AWS_CA_BUNDLE can name a file of them"
+                ))
+            })?;
         let builder = AmazonS3Builder::new()
             .with_bucket_name(bucket)
             .with_region(region)
@@ -76,7 +77,8 @@ impl BucketBackend {
             region: region.into(),
             keeps_versions: Arc::clone(&keeps_versions),
         });
-        let builder = builder.with_credentials(keys).with_http_connector(Connector(client));
+        let builder =
+            builder.with_credentials(keys).with_http_connector(ObjectStoreHttpConnector(client));
         let checksums = variables("AWS_REQUEST_CHECKSUM_CALCULATION").unwrap_or_default();
         Ok(Self {
             plain: builder.clone().build()?,
@@ -143,7 +145,7 @@ impl BucketBackend {
 }
 
 #[async_trait]
-impl Backend for BucketBackend {
+impl ObjectStoreBackend for S3BucketBackend {
     fn set_retry_budget(&self, budget: Patience) {
         *self.retries.budget.lock() = budget;
     }
@@ -152,7 +154,7 @@ impl Backend for BucketBackend {
         self.keeps_versions.load(Relaxed)
     }
 
-    fn writer(self: Arc<Self>, key: String) -> Box<dyn Writer> {
+    fn writer(self: Arc<Self>, key: String) -> Box<dyn BackendObjectWriter> {
         Box::new(ObjectWriter { bucket: self, key })
     }
 
@@ -205,12 +207,12 @@ impl Backend for BucketBackend {
 /// Uploads an object with a single PUT. Multipart uploads are not used, because their last request cannot be retried
 /// after a lost response.
 struct ObjectWriter {
-    bucket: Arc<BucketBackend>,
+    bucket: Arc<S3BucketBackend>,
     key: String,
 }
 
 #[async_trait]
-impl Writer for ObjectWriter {
+impl BackendObjectWriter for ObjectWriter {
     fn part_bytes(&self) -> usize {
         OBJECT_BYTES_MAX
     }

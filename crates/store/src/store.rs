@@ -1,12 +1,12 @@
 //! The operations that all object store backends share. Each one validates its key, prepends the store's key prefix,
 //! and includes the object's name in errors.
 
-use crate::backend::Backend;
+use crate::backend::ObjectStoreBackend;
 use crate::directory::DirectoryBackend;
 use crate::error::{BackendError, StoreErrorKind};
-use crate::location::{LocationKind, check_key};
+use crate::location::{ObjectStoreLocationKind, check_key};
 use crate::options::variable;
-use crate::s3::BucketBackend;
+use crate::s3::S3BucketBackend;
 use crate::{Faults, Location, Patience, READ_BYTES_MAX, StoreError, StoreOptions, Upload, memory};
 use bytes::Bytes;
 use std::fmt;
@@ -27,7 +27,7 @@ pub struct Object {
 /// A handle to an object store. Clones share connections. All calls need a tokio runtime.
 #[derive(Clone)]
 pub struct Store {
-    backend: Arc<dyn Backend>,
+    backend: Arc<dyn ObjectStoreBackend>,
     /// The URL of the backend, without a final slash.
     root: Arc<str>,
     /// The prefix of all keys. It is empty or ends with a slash.
@@ -42,13 +42,15 @@ impl Store {
     pub fn open(location: &Location, options: &StoreOptions) -> Result<Self, StoreError> {
         let failed = |cause: BackendError| cause.into_store_error(location.to_string());
         Ok(match &location.0 {
-            LocationKind::Directory(path) => Self::new(Arc::new(DirectoryBackend::new(path)), path),
-            LocationKind::S3 { bucket, prefix } => {
+            ObjectStoreLocationKind::Directory(path) => {
+                Self::new(Arc::new(DirectoryBackend::new(path)), path)
+            }
+            ObjectStoreLocationKind::S3 { bucket, prefix } => {
                 let backend =
-                    Arc::new(BucketBackend::new(bucket, options, &variable).map_err(failed)?);
+                    Arc::new(S3BucketBackend::new(bucket, options, &variable).map_err(failed)?);
                 Self::new(backend, &format!("s3://{bucket}")).child(prefix)
             }
-            LocationKind::Memory(name) => {
+            ObjectStoreLocationKind::Memory(name) => {
                 let gone =
                     || failed(BackendError::new(StoreErrorKind::MissingStore, "it was dropped"));
                 Self::new(memory::find(name).ok_or_else(gone)?, &location.to_string())
@@ -62,7 +64,7 @@ impl Store {
         (Self::new(faults.backend(), &faults.url()), faults)
     }
 
-    fn new(backend: Arc<dyn Backend>, root: &str) -> Self {
+    fn new(backend: Arc<dyn ObjectStoreBackend>, root: &str) -> Self {
         Self { backend, root: root.trim_end_matches('/').into(), prefix: "".into() }
     }
 

@@ -36,9 +36,11 @@ const IDLE_MAX: Duration = Duration::from_secs(15);
 const IDLE_CONNECTIONS_MAX: usize = 16;
 
 #[derive(Clone)]
-pub(crate) struct Transport(Client<HttpsConnector<connect::HttpConnector>, ProgressTrackingBody>);
+pub(crate) struct ObjectStoreHttpClient(
+    Client<HttpsConnector<connect::HttpConnector>, ProgressTrackingBody>,
+);
 
-impl Transport {
+impl ObjectStoreHttpClient {
     /// Creates an HTTP client. If `needs_tls` is false, this succeeds even on a machine without trusted CAs.
     pub fn new(ca_file: Option<&Path>, needs_tls: bool) -> io::Result<Self> {
         let builder = tls::connector(ca_file, needs_tls)?;
@@ -79,17 +81,17 @@ impl Transport {
     }
 }
 
-impl fmt::Debug for Transport {
+impl fmt::Debug for ObjectStoreHttpClient {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Transport")
+        f.write_str("ObjectStoreHttpClient")
     }
 }
 
 /// Makes `object_store` use the given HTTP client instead of its own.
 #[derive(Debug)]
-pub(crate) struct Connector(pub HttpClient);
+pub(crate) struct ObjectStoreHttpConnector(pub HttpClient);
 
-impl HttpConnector for Connector {
+impl HttpConnector for ObjectStoreHttpConnector {
     fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
         Ok(self.0.clone())
     }

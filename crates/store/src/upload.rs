@@ -1,14 +1,14 @@
 //! Streaming uploads, which buffer one part of the object in memory. For a bucket, the whole object is a single part.
 
 use crate::StoreError;
-use crate::backend::Writer;
+use crate::backend::BackendObjectWriter;
 use crate::error::{BackendError, StoreErrorKind};
 use bytes::Bytes;
 use std::{fmt, mem};
 
 /// An upload in progress. The object is not visible before [`Upload::finish`]. Dropping the upload aborts it.
 pub struct Upload {
-    writer: Box<dyn Writer>,
+    writer: Box<dyn BackendObjectWriter>,
     name: String,
     part: Vec<Bytes>,
     buffered_bytes: usize,
@@ -17,7 +17,7 @@ pub struct Upload {
 }
 
 impl Upload {
-    pub(crate) fn new(writer: Box<dyn Writer>, name: String) -> Self {
+    pub(crate) fn new(writer: Box<dyn BackendObjectWriter>, name: String) -> Self {
         Self { writer, name, part: Vec::new(), buffered_bytes: 0, is_broken: false }
     }
 

@@ -4,7 +4,7 @@ use super::instance::SharedActorInstanceState;
 use super::{ActorPath, ActorRef, Envelope, ExitReason, InstanceAddr, Receives};
 use actix::{Actor, AsyncContext, Context};
 use duramen_model::{Clock, Disposition};
-use duramen_observe::{Mail, Mailbox, Recorder};
+use duramen_observe::{Mail, MailboxLengthCounter, Recorder};
 use slog::Logger;
 use std::fmt;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ pub struct ActorEnv<A: Child> {
     pub(super) me: ActorRef<A>,
     pub(super) generation: u64,
     pub(super) state: Arc<SharedActorInstanceState>,
-    pub(super) mailbox: Arc<Mailbox>,
+    pub(super) mailbox: Arc<MailboxLengthCounter>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) logger: Logger,
 }

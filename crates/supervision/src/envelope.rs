@@ -3,7 +3,7 @@
 
 use super::env::Child;
 use actix::Handler;
-use duramen_observe::{Mail, Mailbox, MessageFault, QueuedMessageGuard, Stamp};
+use duramen_observe::{Mail, MailboxDepthGuard, MailboxLengthCounter, MessageFault, Stamp};
 use std::fmt;
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use std::sync::Arc;
 pub struct Envelope<M> {
     stamp: Stamp,
     /// Counts the message as queued in its mailbox.
-    queued_guard: QueuedMessageGuard,
+    queued_guard: MailboxDepthGuard,
     message: M,
 }
 
@@ -23,7 +23,7 @@ impl<M: Mail> actix::Message for Envelope<M> {
 
 impl<M: Mail> Envelope<M> {
     /// Wraps a message and stamps it as sent now by the calling thread.
-    pub(super) fn seal(message: M, mailbox: &Arc<Mailbox>) -> Self {
+    pub(super) fn seal(message: M, mailbox: &Arc<MailboxLengthCounter>) -> Self {
         let stamp = Stamp::now(&**mailbox.recorder().clock());
         Self { stamp, queued_guard: mailbox.post(), message }
     }

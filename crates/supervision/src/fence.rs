@@ -12,12 +12,12 @@ use std::time::{Duration, Instant};
 /// Allows only the newest generation of a partition's writer to modify the disk. It is kept across restarts.
 #[derive(Debug, Default)]
 pub struct Fence {
-    state: Mutex<FenceState>,
+    state: Mutex<GenerationFenceState>,
     released: Condvar,
 }
 
 #[derive(Debug, Default)]
-struct FenceState {
+struct GenerationFenceState {
     /// The newest generation that has advanced the fence. Older generations are rejected.
     current: u64,
     /// The generation that holds the outstanding guards. Two generations never hold guards at the same time.

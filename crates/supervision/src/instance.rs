@@ -1,19 +1,19 @@
 //! One instance of an actor, from the factory call to the report of its exit.
 //!
 //! The actor's context is driven by our own future instead of actix's `start`. This lets us catch a panic with its
-//! reason, and abort an actor. The future owns an `ExitGuard`, whose destructor reports the exit to the supervision
+//! reason, and abort an actor. The future owns an `ReportActorExitOnDrop`, whose destructor reports the exit to the supervision
 //! tree, so no exit goes unreported.
 
 use super::env::{ActorEnv, Child};
 use super::exit::contain;
-use super::run::{TreeInbox, TreeInboxMessage};
+use super::run::{SupervisionTreeMessage, TreeInboxSender};
 use super::shard::{ActorThread, Shard};
-use super::slot::{ActorSlot, InFlightRequests, LiveInstance, run_as};
+use super::slot::{ActorSlot, InFlightRequests, RunningActorHandles, run_as};
 use super::{ActorRef, Admission, ExitReason, Load};
 use actix::dev::ContextFut;
 use actix::fut::{ActorStreamExt, wrap_stream};
 use actix::{ActorContext, AsyncContext, Context};
-use duramen_observe::{CurrentActorMessage, Mailbox, Reading, Recorder};
+use duramen_observe::{CurrentActorMessage, MailboxLengthCounter, Reading, Recorder};
 use futures_channel::mpsc;
 use parking_lot::Mutex;
 use slog::{Logger, o};
@@ -46,7 +46,7 @@ pub enum Fault {
 
 /// A control message from the supervision tree to an actor instance. The channel needs no capacity limit, because it
 /// holds at most one stop, one ping, and the faults that tests inject.
-pub(super) enum InstanceControlMessage {
+pub(super) enum SupervisorToActorCommand {
     Stop,
     Ping(u64),
     Inject(Fault),
@@ -122,7 +122,7 @@ impl Drop for PollInProgressGuard<'_> {
 /// The handle through which the supervision tree controls a running actor instance.
 pub(super) struct ActorInstanceHandle {
     pub(super) generation: u64,
-    pub(super) control: mpsc::UnboundedSender<InstanceControlMessage>,
+    pub(super) control: mpsc::UnboundedSender<SupervisorToActorCommand>,
     pub(super) kill: Option<oneshot::Sender<()>>,
     pub(super) state: Arc<SharedActorInstanceState>,
     pub(super) progress: Arc<ActorLivenessCounters>,
@@ -131,13 +131,13 @@ pub(super) struct ActorInstanceHandle {
 }
 
 /// A type-erased child that the tree can start.
-pub(super) trait ChildRunner: Send {
+pub(super) trait StartableChildActor: Send {
     /// Starts an instance of the child. The instance's exit is reported to `inbox`.
     fn start(
         &self,
         id: u64,
         generation: u64,
-        inbox: &TreeInbox,
+        inbox: &TreeInboxSender,
         logger: &Logger,
     ) -> ActorInstanceHandle;
     /// Stops routing messages from the actor's references to the instance with this generation.
@@ -146,21 +146,21 @@ pub(super) trait ChildRunner: Send {
 
 type Factory<A> = dyn Fn(&mut Context<A>, ActorEnv<A>) -> A + Send + Sync;
 
-/// The `ChildRunner` for actors of type `A`.
-pub(super) struct TypedChildRunner<A: Child> {
+/// The `StartableChildActor` for actors of type `A`.
+pub(super) struct ChildActorRunner<A: Child> {
     pub(super) slot: Arc<ActorSlot<A>>,
     pub(super) mailbox_len_max: usize,
     pub(super) thread: ActorThread,
     pub(super) factory: Arc<Factory<A>>,
 }
 
-impl<A: Child> ChildRunner for TypedChildRunner<A> {
+impl<A: Child> StartableChildActor for ChildActorRunner<A> {
     #[allow(clippy::disallowed_methods, reason = "an actor, whose exit the tree is told")]
     fn start(
         &self,
         id: u64,
         generation: u64,
-        inbox: &TreeInbox,
+        inbox: &TreeInboxSender,
         logger: &Logger,
     ) -> ActorInstanceHandle {
         let host = match &self.thread {
@@ -184,14 +184,14 @@ impl<A: Child> ChildRunner for TypedChildRunner<A> {
         let (control, received) = mpsc::unbounded();
         let (kill, killed) = oneshot::channel();
         let init = Box::new(ActorInstanceStartArgs {
-            exit_guard: ExitGuard {
+            exit_guard: ReportActorExitOnDrop {
                 id,
                 generation,
                 slot: Arc::clone(&self.slot),
                 state: Arc::clone(&state),
                 inbox: inbox.clone(),
             },
-            mailbox: Mailbox::for_new_incarnation(self.slot.state.recorder()),
+            mailbox: MailboxLengthCounter::for_new_incarnation(self.slot.state.recorder()),
             control: received,
             killed,
             progress: Arc::clone(&progress),
@@ -222,19 +222,19 @@ impl<A: Child> ChildRunner for TypedChildRunner<A> {
 }
 
 /// Reports the instance's exit to the tree when dropped.
-struct ExitGuard<A: Child> {
+struct ReportActorExitOnDrop<A: Child> {
     id: u64,
     generation: u64,
     slot: Arc<ActorSlot<A>>,
     state: Arc<SharedActorInstanceState>,
-    inbox: TreeInbox,
+    inbox: TreeInboxSender,
 }
 
-impl<A: Child> Drop for ExitGuard<A> {
+impl<A: Child> Drop for ReportActorExitOnDrop<A> {
     fn drop(&mut self) {
         self.slot.retract(self.generation);
         self.state.account.close();
-        self.inbox.send(TreeInboxMessage::Exited {
+        self.inbox.send(SupervisionTreeMessage::Exited {
             id: self.id,
             generation: self.generation,
             reason: self.state.reason(),
@@ -244,9 +244,9 @@ impl<A: Child> Drop for ExitGuard<A> {
 
 /// Everything that an instance needs to start. It is sent to the instance's thread.
 struct ActorInstanceStartArgs<A: Child> {
-    exit_guard: ExitGuard<A>,
-    mailbox: Arc<Mailbox>,
-    control: mpsc::UnboundedReceiver<InstanceControlMessage>,
+    exit_guard: ReportActorExitOnDrop<A>,
+    mailbox: Arc<MailboxLengthCounter>,
+    control: mpsc::UnboundedReceiver<SupervisorToActorCommand>,
     killed: oneshot::Receiver<()>,
     progress: Arc<ActorLivenessCounters>,
     factory: Arc<Factory<A>>,
@@ -318,7 +318,7 @@ impl<A: Child> ActorInstanceStartArgs<A> {
             Ok((addr, actor)) => {
                 let generation = exit_guard.generation;
                 let account = Arc::clone(&state.account);
-                exit_guard.slot.publish(LiveInstance { generation, addr, account, mailbox });
+                exit_guard.slot.publish(RunningActorHandles { generation, addr, account, mailbox });
                 let actor = Some(actor);
                 let killed = Some(killed);
                 Some(ActorInstanceFuture {
@@ -360,19 +360,21 @@ impl ActorAdmissionLimits {
 }
 
 fn apply<A: Child>(
-    control: InstanceControlMessage,
+    control: SupervisorToActorCommand,
     ctx: &mut Context<A>,
     progress: &ActorLivenessCounters,
     bounds: &ActorAdmissionLimits,
 ) {
     match control {
-        InstanceControlMessage::Stop | InstanceControlMessage::Inject(Fault::Exit) => ctx.stop(),
-        InstanceControlMessage::Ping(number) => {
+        SupervisorToActorCommand::Stop | SupervisorToActorCommand::Inject(Fault::Exit) => {
+            ctx.stop()
+        }
+        SupervisorToActorCommand::Ping(number) => {
             progress.last_acked_ping.store(number, Ordering::Release)
         }
-        InstanceControlMessage::Inject(Fault::Panic(text)) => panic!("{text}"),
-        InstanceControlMessage::Inject(Fault::Hang(time)) => std::thread::sleep(time),
-        InstanceControlMessage::Inject(Fault::Fill { what, time }) => {
+        SupervisorToActorCommand::Inject(Fault::Panic(text)) => panic!("{text}"),
+        SupervisorToActorCommand::Inject(Fault::Hang(time)) => std::thread::sleep(time),
+        SupervisorToActorCommand::Inject(Fault::Fill { what, time }) => {
             bounds.inject_overload(what, time, ctx)
         }
     }
@@ -387,7 +389,7 @@ struct ActorInstanceFuture<A: Child> {
     progress: Arc<ActorLivenessCounters>,
     has_started: bool,
     /// The guard that reports the exit. It must be the last field, so that it is dropped after the actor.
-    exit_guard: ExitGuard<A>,
+    exit_guard: ReportActorExitOnDrop<A>,
 }
 
 impl<A: Child> ActorInstanceFuture<A> {
@@ -450,7 +452,7 @@ impl<A: Child> Future for ActorInstanceFuture<A> {
                     this.has_started = true;
                     let id = this.exit_guard.id;
                     let generation = this.exit_guard.generation;
-                    this.exit_guard.inbox.send(TreeInboxMessage::Started { id, generation });
+                    this.exit_guard.inbox.send(SupervisionTreeMessage::Started { id, generation });
                 }
                 Poll::Pending
             }

@@ -3,7 +3,7 @@
 use super::env::Child;
 use super::{Envelope, Receives};
 use actix::Addr;
-use duramen_observe::{Mail, Mailbox};
+use duramen_observe::{Mail, MailboxLengthCounter};
 use std::fmt;
 use std::sync::Arc;
 
@@ -14,11 +14,11 @@ use std::sync::Arc;
 /// cheap to clone and can be used from any thread.
 pub struct InstanceAddr<A: Child> {
     addr: Addr<A>,
-    mailbox: Arc<Mailbox>,
+    mailbox: Arc<MailboxLengthCounter>,
 }
 
 impl<A: Child> InstanceAddr<A> {
-    pub(super) fn new(addr: Addr<A>, mailbox: Arc<Mailbox>) -> Self {
+    pub(super) fn new(addr: Addr<A>, mailbox: Arc<MailboxLengthCounter>) -> Self {
         Self { addr, mailbox }
     }
 

@@ -3,7 +3,7 @@
 
 use super::env::Child;
 use super::reply::{Pending, Reply};
-use super::slot::{ActorSlot, LiveInstance, Permit};
+use super::slot::{ActorSlot, Permit, RunningActorHandles};
 use super::status::State;
 use super::{ActorPath, Admission, AskError, Envelope, Load, Receives, Refused};
 use actix::prelude::SendError;
@@ -128,7 +128,8 @@ impl<A: Child> ActorRef<A> {
     /// Returns whether this actor's messages of type `M` are being tapped or logged. If so, callers must not use a fast
     /// path that bypasses the mailbox, or the observer would miss messages. See `Recorder::is_watched`.
     pub fn is_watched<M: Mail>(&self) -> bool {
-        let watched = |live: &LiveInstance<A>| Ok(live.mailbox.recorder().is_watched(M::NAME));
+        let watched =
+            |live: &RunningActorHandles<A>| Ok(live.mailbox.recorder().is_watched(M::NAME));
         self.slot.with_instance(false, watched).unwrap_or(true)
     }
 

@@ -11,7 +11,7 @@ use super::{ActorPath, Admission, ExitReason, Load, Refused};
 use actix::Addr;
 use arc_swap::ArcSwapOption;
 use duramen_model::Clock;
-use duramen_observe::{Hub, Mailbox, Recorder};
+use duramen_observe::{Hub, MailboxLengthCounter, Recorder};
 use parking_lot::{Mutex, MutexGuard};
 use std::cell::Cell;
 use std::fmt;
@@ -90,10 +90,10 @@ impl InFlightRequests {
         self: &Arc<Self>,
         messages: usize,
         bytes: usize,
-    ) -> InjectedLoadGuard {
+    ) -> SimulatedMailboxLoadGuard {
         self.messages.fetch_add(messages, Ordering::AcqRel);
         self.bytes.fetch_add(bytes, Ordering::AcqRel);
-        InjectedLoadGuard { account: Arc::clone(self), messages, bytes }
+        SimulatedMailboxLoadGuard { account: Arc::clone(self), messages, bytes }
     }
 
     pub(super) fn in_flight(&self) -> usize {
@@ -140,13 +140,13 @@ impl InFlightRequests {
 }
 
 /// A guard that removes simulated load when it is dropped; see [`InFlightRequests::inject_load`].
-pub(super) struct InjectedLoadGuard {
+pub(super) struct SimulatedMailboxLoadGuard {
     account: Arc<InFlightRequests>,
     messages: usize,
     bytes: usize,
 }
 
-impl Drop for InjectedLoadGuard {
+impl Drop for SimulatedMailboxLoadGuard {
     fn drop(&mut self) {
         self.account.messages.fetch_sub(self.messages, Ordering::AcqRel);
         self.account.bytes.fetch_sub(self.bytes, Ordering::AcqRel);
@@ -314,18 +314,18 @@ impl UntypedActorSlot {
 }
 
 /// The handles through which callers send messages to the running instance of an actor.
-pub(super) struct LiveInstance<A: Child> {
+pub(super) struct RunningActorHandles<A: Child> {
     pub(super) generation: u64,
     pub(super) addr: Addr<A>,
     pub(super) account: Arc<InFlightRequests>,
-    pub(super) mailbox: Arc<Mailbox>,
+    pub(super) mailbox: Arc<MailboxLengthCounter>,
 }
 
 /// The state that all references to an actor share.
 pub(super) struct ActorSlot<A: Child> {
     pub(super) state: Arc<UntypedActorSlot>,
     pub(super) admission: Admission,
-    live: ArcSwapOption<LiveInstance<A>>,
+    live: ArcSwapOption<RunningActorHandles<A>>,
 }
 
 impl<A: Child> ActorSlot<A> {
@@ -334,7 +334,7 @@ impl<A: Child> ActorSlot<A> {
     }
 
     /// Makes `live` the actor instance that receives callers' messages, unless it has been superseded or abandoned.
-    pub(super) fn publish(&self, live: LiveInstance<A>) {
+    pub(super) fn publish(&self, live: RunningActorHandles<A>) {
         let generation = live.generation;
         let account = Arc::clone(&live.account);
         let live = Arc::new(live);
@@ -361,7 +361,7 @@ impl<A: Child> ActorSlot<A> {
     pub(super) fn with_instance<T>(
         &self,
         completing: bool,
-        with: impl FnOnce(&LiveInstance<A>) -> Result<T, Refused>,
+        with: impl FnOnce(&RunningActorHandles<A>) -> Result<T, Refused>,
     ) -> Result<T, Refused> {
         // A thread that was abandoned because it hung may resume later. Its messages must not be delivered.
         if thread_is_abandoned() {

@@ -1,10 +1,10 @@
 //! Builds the supervision tree from supervisors and their children.
 
 use super::exit::install_hook;
-use super::instance::TypedChildRunner;
-use super::run::{SupervisionTree, TreeCommand, TreeInboxMessage};
+use super::instance::ChildActorRunner;
+use super::run::{SupervisionTree, SupervisionTreeCommand, SupervisionTreeMessage};
 use super::slot::ActorSlot;
-use super::tree::SharedTreeState;
+use super::tree::SharedSupervisionTreeState;
 use super::{
     ActorEnv, ActorPath, ActorRef, ActorThread, Child, ChildSpec, Kind, SupervisorSpec, TreeError,
     TreeHandle,
@@ -43,7 +43,7 @@ impl Default for Environment {
 /// if its supervisor is running. The handle is cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Supervisor {
-    pub(super) shared: Arc<SharedTreeState>,
+    pub(super) shared: Arc<SharedSupervisionTreeState>,
     pub(super) id: u64,
     pub(super) path: ActorPath,
     /// Whether children added through this handle are vital: the supervisor escalates instead of quarantining them.
@@ -53,7 +53,7 @@ pub struct Supervisor {
 impl Supervisor {
     /// Creates the root of a new tree, without starting it.
     pub fn new(spec: SupervisorSpec, environment: Environment) -> Self {
-        let shared = SharedTreeState::new(environment);
+        let shared = SharedSupervisionTreeState::new(environment);
         let path = ActorPath::root(&spec.name);
         let (id, slot_state) = shared
             .register(&path, None, Kind::Supervisor, spec.is_one_domain())
@@ -61,8 +61,9 @@ impl Supervisor {
         let parent = None;
         let spec = Box::new(spec);
         let is_vital = false;
-        let command = TreeCommand::AddSupervisor { id, parent, spec, slot_state, is_vital };
-        shared.inbox.send(TreeInboxMessage::Command(command));
+        let command =
+            SupervisionTreeCommand::AddSupervisor { id, parent, spec, slot_state, is_vital };
+        shared.inbox.send(SupervisionTreeMessage::Command(command));
         Self { shared, id, path, adds_vital: false }
     }
 
@@ -91,13 +92,15 @@ impl Supervisor {
         let (id, slot_state) =
             self.shared.register(&path, parent, Kind::Supervisor, spec.is_one_domain())?;
         let spec = Box::new(spec);
-        self.shared.inbox.send(TreeInboxMessage::Command(TreeCommand::AddSupervisor {
-            id,
-            parent,
-            spec,
-            slot_state,
-            is_vital: self.adds_vital,
-        }));
+        self.shared.inbox.send(SupervisionTreeMessage::Command(
+            SupervisionTreeCommand::AddSupervisor {
+                id,
+                parent,
+                spec,
+                slot_state,
+                is_vital: self.adds_vital,
+            },
+        ));
         Ok(Self { shared: Arc::clone(&self.shared), id, path, adds_vital: false })
     }
 
@@ -135,12 +138,13 @@ impl Supervisor {
         let actor = ActorRef::new(Arc::clone(&slot));
         let mailbox_len_max = spec.mailbox_len_max;
         let factory = Arc::new(factory);
-        let runner = TypedChildRunner { slot, mailbox_len_max, thread, factory };
+        let runner = ChildActorRunner { slot, mailbox_len_max, thread, factory };
         let spec = Box::new(spec);
         let runner = Box::new(runner);
         let is_vital = self.adds_vital;
-        let command = TreeCommand::AddActor { id, parent, spec, slot_state, runner, is_vital };
-        self.shared.inbox.send(TreeInboxMessage::Command(command));
+        let command =
+            SupervisionTreeCommand::AddActor { id, parent, spec, slot_state, runner, is_vital };
+        self.shared.inbox.send(SupervisionTreeMessage::Command(command));
         Ok(actor)
     }
 

@@ -1,6 +1,6 @@
 //! The handle that inspects and controls a running tree, and waits for it to stop.
 
-use super::run::{TreeCommand, TreeInbox, TreeInboxMessage};
+use super::run::{SupervisionTreeCommand, SupervisionTreeMessage, TreeInboxSender};
 use super::slot::UntypedActorSlot;
 use super::{
     ActorPath, Environment, Escalation, Event, EventKind, Fault, Kind, State, Supervisor, Tally,
@@ -26,11 +26,11 @@ pub(super) enum TreePhase {
 }
 
 /// The state that handles, references and the running tree share.
-pub(super) struct SharedTreeState {
+pub(super) struct SharedSupervisionTreeState {
     pub(super) environment: Environment,
-    pub(super) inbox: TreeInbox,
+    pub(super) inbox: TreeInboxSender,
     /// The receiving end of the tree's input channel, until the tree takes it at its start.
-    pub(super) inbox_receiver: Mutex<Option<mpsc::UnboundedReceiver<TreeInboxMessage>>>,
+    pub(super) inbox_receiver: Mutex<Option<mpsc::UnboundedReceiver<SupervisionTreeMessage>>>,
     pub(super) registry: Mutex<TreeMemberRegistry>,
     pub(super) events: broadcast::Sender<Event>,
     pub(super) tally: Mutex<Tally>,
@@ -67,14 +67,14 @@ impl TreeMemberRegistry {
     }
 }
 
-impl SharedTreeState {
+impl SharedSupervisionTreeState {
     pub(super) fn new(environment: Environment) -> Arc<Self> {
         // The channel is unbounded, but its traffic is limited to one start and one exit per instance, plus operators'
         // commands.
         let (sender, inbox_receiver) = mpsc::unbounded_channel();
         Arc::new(Self {
             environment,
-            inbox: TreeInbox::new(sender),
+            inbox: TreeInboxSender::new(sender),
             inbox_receiver: Mutex::new(Some(inbox_receiver)),
             registry: Mutex::default(),
             events: broadcast::channel(EVENTS_MAX).0,
@@ -153,16 +153,16 @@ impl SharedTreeState {
     }
 }
 
-impl fmt::Debug for SharedTreeState {
+impl fmt::Debug for SharedSupervisionTreeState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("SharedTreeState")
+        f.write_str("SharedSupervisionTreeState")
     }
 }
 
 /// Inspects and controls a running tree, from any thread. Cheap to clone. Dropping it does not stop the tree.
 #[derive(Clone, Debug)]
 pub struct TreeHandle {
-    pub(super) shared: Arc<SharedTreeState>,
+    pub(super) shared: Arc<SharedSupervisionTreeState>,
 }
 
 impl TreeHandle {
@@ -236,7 +236,7 @@ impl TreeHandle {
     /// # Errors
     /// Fails if there is nothing at this path, or if the path is the root.
     pub async fn remove(&self, path: &ActorPath) -> Result<(), TreeError> {
-        self.command(path, |id, done| TreeCommand::Remove { id, done }).await
+        self.command(path, |id, done| SupervisionTreeCommand::Remove { id, done }).await
     }
 
     /// Injects a fault into an actor, within its own task.
@@ -244,7 +244,7 @@ impl TreeHandle {
     /// # Errors
     /// Fails if there is no live actor at this path.
     pub async fn inject(&self, path: &ActorPath, fault: Fault) -> Result<(), TreeError> {
-        self.command(path, |id, done| TreeCommand::Inject { id, fault, done }).await
+        self.command(path, |id, done| SupervisionTreeCommand::Inject { id, fault, done }).await
     }
 
     /// Restarts the actor or supervisor at `path`, together with its dependents. This does not count as a crash.
@@ -253,7 +253,7 @@ impl TreeHandle {
     /// # Errors
     /// Fails if there is nothing at this path, or if the actor or supervisor is quarantined or stopping.
     pub async fn restart(&self, path: &ActorPath) -> Result<(), TreeError> {
-        self.command(path, |id, done| TreeCommand::Restart { id, done }).await
+        self.command(path, |id, done| SupervisionTreeCommand::Restart { id, done }).await
     }
 
     /// Quarantines the fault domain of `path`, which stops it and rejects its callers from now on.
@@ -266,7 +266,7 @@ impl TreeHandle {
         reason: impl Into<String>,
     ) -> Result<(), TreeError> {
         let reason = reason.into();
-        self.command(path, |id, done| TreeCommand::Quarantine { id, reason, done }).await
+        self.command(path, |id, done| SupervisionTreeCommand::Quarantine { id, reason, done }).await
     }
 
     /// Releases the fault domain of this path from quarantine.
@@ -274,7 +274,7 @@ impl TreeHandle {
     /// # Errors
     /// Fails if there is nothing at this path, or if its fault domain is not quarantined.
     pub async fn release(&self, path: &ActorPath) -> Result<(), TreeError> {
-        self.command(path, |id, done| TreeCommand::Release { id, done }).await
+        self.command(path, |id, done| SupervisionTreeCommand::Release { id, done }).await
     }
 
     /// Returns named weak references to the tree's resources, for leak checks. Each resource must be freed once the
@@ -302,7 +302,7 @@ impl TreeHandle {
     /// # Errors
     /// Fails if the root supervisor has already given up.
     pub async fn shutdown(&self) -> Result<(), Escalation> {
-        self.shared.inbox.send(TreeInboxMessage::Command(TreeCommand::Shutdown));
+        self.shared.inbox.send(SupervisionTreeMessage::Command(SupervisionTreeCommand::Shutdown));
         self.outcome().await
     }
 
@@ -326,11 +326,11 @@ impl TreeHandle {
     async fn command(
         &self,
         path: &ActorPath,
-        make: impl FnOnce(u64, oneshot::Sender<Result<(), TreeError>>) -> TreeCommand,
+        make: impl FnOnce(u64, oneshot::Sender<Result<(), TreeError>>) -> SupervisionTreeCommand,
     ) -> Result<(), TreeError> {
         let (id, _) = self.shared.find(path)?;
         let (done, response) = oneshot::channel();
-        self.shared.inbox.send(TreeInboxMessage::Command(make(id, done)));
+        self.shared.inbox.send(SupervisionTreeMessage::Command(make(id, done)));
         tokio::select! {
             biased;
             response = response => response.unwrap_or(Err(TreeError::Ended)),

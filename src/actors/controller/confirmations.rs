@@ -14,10 +14,10 @@ type ConfirmationRound = Shared<Answering<()>>;
 ///
 /// A round is a shared future that its callers drive, so it is cancelled when its last caller stops waiting.
 #[derive(Clone, Default)]
-pub(super) struct CatalogueFreshnessChecker(Arc<Mutex<PendingFreshnessChecks>>);
+pub(super) struct CatalogueFreshnessChecker(Arc<Mutex<CatalogueFreshnessChecks>>);
 
 #[derive(Default)]
-struct PendingFreshnessChecks {
+struct CatalogueFreshnessChecks {
     running: Option<WeakShared<Answering<()>>>,
     /// The queued confirmation that new callers share. It begins when the `running` one has completed.
     next: Option<WeakShared<Answering<()>>>,

@@ -107,7 +107,7 @@ impl FormationOptions {
 
 /// An error that permanently prevents a node from becoming a member.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum FormationError {
+pub enum ClusterFormationError {
     /// The controller replica in this data directory belongs to a cluster that another node bootstrapped.
     #[error(
         "the directory holds the catalogue of cluster {cluster_id}, of which this node is not the \
@@ -116,7 +116,7 @@ pub enum FormationError {
     NotOurs { cluster_id: String },
 }
 
-impl FormationError {
+impl ClusterFormationError {
     /// Returns how the supervisor treats the error. It always quarantines the actor, because only an operator can help.
     pub fn disposition(&self) -> Disposition {
         Disposition::Quarantine
@@ -131,7 +131,7 @@ pub async fn form(
     options: FormationOptions,
     clock: Arc<dyn Clock>,
     logger: Logger,
-) -> FormationError {
+) -> ClusterFormationError {
     let mut form = ClusterFormationTask {
         control,
         host,
@@ -157,7 +157,7 @@ struct ClusterFormationTask {
 }
 
 impl ClusterFormationTask {
-    async fn become_member(&mut self) -> Result<(), FormationError> {
+    async fn become_member(&mut self) -> Result<(), ClusterFormationError> {
         let Some((_, node)) = self.host.cluster() else {
             return if self.options.joins {
                 self.join().await
@@ -170,7 +170,7 @@ impl ClusterFormationTask {
         Ok(())
     }
 
-    async fn bootstrap_cluster(&mut self) -> Result<(), FormationError> {
+    async fn bootstrap_cluster(&mut self) -> Result<(), ClusterFormationError> {
         let me = ReplicaId::FIRST;
         let handle = self.host.plant(me, Formation::Found);
         self.control.open(me.node(), handle);
@@ -192,7 +192,7 @@ impl ClusterFormationTask {
         let founder = catalogue.nodes.get(&me.node());
         if founder.is_none_or(|node| node.uuid != self.options.me.uuid) {
             let cluster_id = catalogue.cluster_id.clone();
-            return Err(FormationError::NotOurs { cluster_id });
+            return Err(ClusterFormationError::NotOurs { cluster_id });
         }
         for command in self.host.first_changes() {
             while let Err(error) = self.control.change(command.clone()).await {
@@ -208,7 +208,7 @@ impl ClusterFormationTask {
 
     /// Joins a cluster. The cluster id and node id are saved last, and until then the controller's replica receives no
     /// messages from peers. A node that is killed before saving them repeats its join request, and gets the same id.
-    async fn join(&mut self) -> Result<(), FormationError> {
+    async fn join(&mut self) -> Result<(), ClusterFormationError> {
         let Some(Joined { cluster_id, node, members }) = self.join_until_accepted().await else {
             return self.bootstrap_cluster().await;
         };
@@ -354,7 +354,7 @@ impl ClusterFormationTask {
         Err("the controller's leader is changing".into())
     }
 
-    async fn keep_registered(&mut self) -> FormationError {
+    async fn keep_registered(&mut self) -> ClusterFormationError {
         let mut catalogue = self.control.watch();
         let mut backoff = self.options.backoff();
         loop {

@@ -6,8 +6,8 @@ use crate::raft::Membership;
 use duramen_api::control::{ControlApi, ControlError};
 use duramen_api::presence::Seen;
 use duramen_metadata::cluster::{
-    BalanceParameters, BalanceScope, Balancer, Catalogue, Command, GroupReport, NodeLiveness,
-    Placement, Replica, ReplicaState, controller_group, plan_with,
+    BalanceParameters, Balancer, Catalogue, ClusterBalancingMode, Command, GroupReport,
+    NodeLiveness, Placement, Replica, ReplicaState, controller_group, plan_with,
 };
 use duramen_model::{Clock, GroupId, NodeId, ReplicaId, Term};
 use slog::{Logger, debug, info, warn};
@@ -68,7 +68,7 @@ pub(super) async fn run(
     let mut presence = control.parts().presence.watch();
     let mut catalogue = control.watch_with_restoring();
     let unseen_since = BTreeMap::new();
-    let upgrade = ProtocolUpgradeTimer::default();
+    let upgrade = PendingProtocolUpgrade::default();
     let mut maintenance = ClusterMaintenanceTask {
         control,
         logger,
@@ -100,7 +100,7 @@ struct ClusterMaintenanceTask {
     logger: Logger,
     /// The members that are not alive according to gossip, each with the monotonic time at which this was first seen.
     unseen_since: BTreeMap<NodeId, Duration>,
-    upgrade: ProtocolUpgradeTimer,
+    upgrade: PendingProtocolUpgrade,
     /// The desired members that were last set for the controller's Raft group, with the group's term at that time.
     desired_members: Option<(Term, Vec<ReplicaId>)>,
     /// The catalogue and node liveness for which replica placement last needed no changes. Planning is skipped until
@@ -121,7 +121,7 @@ impl ClusterMaintenanceTask {
         self.report(&catalogue).await;
         if !self.control.leads() {
             self.unseen_since.clear();
-            self.upgrade = ProtocolUpgradeTimer::default();
+            self.upgrade = PendingProtocolUpgrade::default();
             self.desired_members = None;
             self.last_empty_plan_inputs = None;
             self.balancer = Balancer::default();
@@ -189,8 +189,9 @@ impl ClusterMaintenanceTask {
         liveness: &NodeLiveness,
         now: Duration,
     ) -> Vec<Command> {
-        let repairs = plan_with(catalogue, liveness, &BalanceScope::Nothing.into(), STEPS_MAX);
-        if !repairs.is_empty() || self.balance.scope == BalanceScope::Nothing {
+        let repairs =
+            plan_with(catalogue, liveness, &ClusterBalancingMode::Nothing.into(), STEPS_MAX);
+        if !repairs.is_empty() || self.balance.scope == ClusterBalancingMode::Nothing {
             return repairs;
         }
         let moves = plan_with(catalogue, liveness, &self.balance, STEPS_MAX);
@@ -297,9 +298,9 @@ impl ClusterMaintenanceTask {
 /// Tracks a pending protocol upgrade: the newer version that all members support, and the time at which this leader
 /// first saw that they do.
 #[derive(Debug, Default)]
-struct ProtocolUpgradeTimer(Option<(u32, Duration)>);
+struct PendingProtocolUpgrade(Option<(u32, Duration)>);
 
-impl ProtocolUpgradeTimer {
+impl PendingProtocolUpgrade {
     /// Returns the protocol version to upgrade to, once the upgrade has been possible for at least `after`.
     fn due(&mut self, possible: Option<u32>, now: Duration, after: Duration) -> Option<u32> {
         let protocol = possible?;
@@ -379,7 +380,7 @@ mod tests {
         let after = MaintenanceOptions::default().finish_upgrade_after;
         let begun = Duration::from_secs(7);
         let second = Duration::from_secs(1);
-        let mut wait = ProtocolUpgradeTimer::default();
+        let mut wait = PendingProtocolUpgrade::default();
         assert_eq!(wait.due(None, begun, after), None, "nothing newer is spoken by all");
         assert_eq!(wait.due(Some(4), begun, after), None);
         assert_eq!(wait.due(Some(4), begun + after - second, after), None);

@@ -14,7 +14,7 @@ mod route;
 
 pub use calls::{PeerCalls, ReplicaControl};
 pub use change::{Control, ControlParts};
-pub use formation::{Formation, FormationError, FormationHost, FormationOptions, form};
+pub use formation::{ClusterFormationError, Formation, FormationHost, FormationOptions, form};
 pub use maintenance::MaintenanceOptions;
 
 // These aliases keep the names under which the released API of `node::controller` exposed the types.

@@ -3,8 +3,8 @@
 
 use super::background::Work;
 use super::flush_metrics::FlushMeasurement;
-use super::open_log::OpenLog;
-use super::plan::LogActivityGuard;
+use super::open_log::OpenLogWithJobState;
+use super::plan::CounterIncrementGuard;
 use super::pool::PoolThreadHandle;
 use super::rounds::JOURNAL_BYTES_MAX;
 use super::worker::LogWorkerFailure;
@@ -23,25 +23,25 @@ use std::time::Duration;
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An append whose result has not been reported to the raft actor yet.
-pub(super) struct UnreportedAppend {
+pub(super) struct AppendNotYetReportedToRaft {
     number: u64,
     measurement: FlushMeasurement,
     /// A guard that includes this append in the node's count of pending appends that could use the journal. That count
     /// decides whether the journal is worth using.
-    pending_guard: Option<LogActivityGuard>,
+    pending_guard: Option<CounterIncrementGuard>,
 }
 
 /// An append whose entries are written, but are not durable until the journal's next group commit (sync round).
-pub(super) struct AppendAwaitingJournalSync(UnreportedAppend, Appended);
+pub(super) struct AppendAwaitingJournalSync(AppendNotYetReportedToRaft, Appended);
 
-impl OpenLog {
+impl OpenLogWithJobState {
     /// Executes an append, and reports the result to the raft actor. If `pending_guard` is set, the append may use the
     /// journal. It then waits in `self.staged` for the journal's next sync round, and `finish_staged` reports it.
     pub(super) fn append(
         &mut self,
         job: Append,
         queued_at: Duration,
-        pending_guard: Option<LogActivityGuard>,
+        pending_guard: Option<CounterIncrementGuard>,
         slot: &mut PoolThreadHandle<'_>,
     ) -> Result<(), LogWorkerFailure> {
         let Append { number, hard_state, install, entries, traces } = job;
@@ -56,7 +56,7 @@ impl OpenLog {
         let fence = self.fence.clone();
         let _fenced = fence.enter()?;
         let measurement = FlushMeasurement::begin(&self.plan, &entries, traces, queued_at);
-        let append = UnreportedAppend { number, measurement, pending_guard };
+        let append = AppendNotYetReportedToRaft { number, measurement, pending_guard };
         let reset_to = install.as_ref().map(|install| install.start.index);
         let appended = match self.write(hard_state.as_ref(), install, &entries) {
             Ok(Some(appended)) => appended,
@@ -76,11 +76,11 @@ impl OpenLog {
             self.mark_used();
         }
         if durability < Durability::Fsync {
-            let receipt = DurabilityProof::weaker(self.log.written(), durability);
+            let receipt = ConfirmedAppendDurability::weaker(self.log.written(), durability);
             return self.finish(append, appended, Ok(receipt));
         }
         if is_injected(InjectedBug::FollowerNotSynced) && self.plan.published.leads().is_none() {
-            return self.finish(append, appended, Ok(DurabilityProof { durability }));
+            return self.finish(append, appended, Ok(ConfirmedAppendDurability { durability }));
         }
         self.set_wait_reason(Wait::Sync);
         if is_staged {
@@ -88,7 +88,7 @@ impl OpenLog {
             return Ok(());
         }
         slot.may_block();
-        let receipt = self.log.sync().map(DurabilityProof::from);
+        let receipt = self.log.sync().map(ConfirmedAppendDurability::from);
         self.finish(append, appended, receipt)
     }
 
@@ -100,7 +100,7 @@ impl OpenLog {
         };
         let fence = self.fence.clone();
         let _fenced = fence.enter()?;
-        let receipt = self.log.sync_staged().map(DurabilityProof::from);
+        let receipt = self.log.sync_staged().map(ConfirmedAppendDurability::from);
         self.finish(append, appended, receipt)
     }
 
@@ -143,11 +143,11 @@ impl OpenLog {
 
     fn finish(
         &mut self,
-        append: UnreportedAppend,
+        append: AppendNotYetReportedToRaft,
         appended: Appended,
-        receipt: Result<DurabilityProof, LogError>,
+        receipt: Result<ConfirmedAppendDurability, LogError>,
     ) -> Result<(), LogWorkerFailure> {
-        let outcome = receipt.map(|DurabilityProof { durability }| {
+        let outcome = receipt.map(|ConfirmedAppendDurability { durability }| {
             if durability == Durability::Interval {
                 self.dirty_since.get_or_insert_with(|| self.plan.clock.monotonic());
             }
@@ -161,7 +161,7 @@ impl OpenLog {
     /// Reports the outcome of an append to the raft actor. The caller must have entered the log's write fence.
     fn report(
         &self,
-        UnreportedAppend { number, measurement, pending_guard }: UnreportedAppend,
+        AppendNotYetReportedToRaft { number, measurement, pending_guard }: AppendNotYetReportedToRaft,
         outcome: Result<AppendResult, LogError>,
     ) -> Result<(), LogWorkerFailure> {
         // Stop counting this append as pending before reporting it. Otherwise it could overlap with this log's next
@@ -201,17 +201,17 @@ fn to_append_rejection(error: &LogError) -> AppendRejection {
 
 /// Proof of the durability level that the log has reached for an append. An [`AppendResult`] with entries can be built
 /// only from a receipt, so that it cannot claim more durability than the log has confirmed.
-struct DurabilityProof {
+struct ConfirmedAppendDurability {
     durability: Durability,
 }
 
-impl From<Synced> for DurabilityProof {
+impl From<Synced> for ConfirmedAppendDurability {
     fn from(_: Synced) -> Self {
         Self { durability: Durability::Fsync }
     }
 }
 
-impl DurabilityProof {
+impl ConfirmedAppendDurability {
     fn weaker(_: Written, durability: Durability) -> Self {
         assert!(durability < Durability::Fsync, "fsync durability requires a synced log");
         Self { durability }

@@ -5,12 +5,12 @@
 //! was in effect when the actor scheduled it.
 
 use super::jobs::LogJob;
-use super::open_log::OpenLog;
+use super::open_log::OpenLogWithJobState;
 use super::worker::LogWorkerFailure;
 use super::{LogActor, LogPlan};
 use crate::history::{Event, TopicCompactionPolicy};
 use crate::log::LogOptions;
-use crate::log::compact::{Mode, Rules};
+use crate::log::compact::{CompactionMode, TopicCompactionRules};
 use crate::tiering::{ReplicaTieringDeps, TopicTieringSettings};
 use actix::Context;
 use arc_swap::ArcSwap;
@@ -29,9 +29,9 @@ pub(crate) struct LogConfig {
     pub durability: Durability,
     /// The size at which new segments are rolled early in order to enforce `retention_bytes`.
     pub early_roll_bytes: Option<u64>,
-    /// The compaction rules. An ordinary topic uses [`Mode::DropAborted`], and is compacted only if it has too many
+    /// The compaction rules. An ordinary topic uses [`CompactionMode::DropAborted`], and is compacted only if it has too many
     /// aborted transactions.
-    pub rules: Rules,
+    pub rules: TopicCompactionRules,
     pub policy: TopicCompactionPolicy,
     /// The tiering configuration, or `None` if the topic is not tiered.
     pub tier: Option<Arc<ReplicaTieringDeps>>,
@@ -45,7 +45,7 @@ impl LogConfig {
             options,
             durability,
             early_roll_bytes: None,
-            rules: Rules::new(Mode::DropAborted),
+            rules: TopicCompactionRules::new(CompactionMode::DropAborted),
             policy: TopicCompactionPolicy::default(),
             tier: None,
         }
@@ -123,7 +123,7 @@ impl LogActor {
     }
 }
 
-impl OpenLog {
+impl OpenLogWithJobState {
     /// Switches the log to another version of its configuration. This also works on a full disk.
     pub(super) fn configure(&mut self, config: Arc<LogConfig>) -> Result<(), LogWorkerFailure> {
         if config.durability != self.config.durability {

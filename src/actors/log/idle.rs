@@ -2,7 +2,7 @@
 
 use super::background::Work;
 use super::jobs;
-use super::open_log::OpenLog;
+use super::open_log::OpenLogWithJobState;
 use super::worker::LogWorkerFailure;
 use crate::actors::raft::SpaceReturned;
 use duramen_model::Disposition;
@@ -31,7 +31,7 @@ pub(super) enum IdleLogAction {
     FreeBuffers,
 }
 
-impl OpenLog {
+impl OpenLogWithJobState {
     /// Returns how long the log may wait for a job before `run_idle_work` is due, or `None` if it has no idle work.
     pub fn idle_timeout(&self) -> Option<Duration> {
         let sync_in = self.sync_due_in();
@@ -44,7 +44,7 @@ impl OpenLog {
         }
     }
 
-    /// Does the work that is due once [`OpenLog::idle_timeout`] has elapsed. This may block on the disk.
+    /// Does the work that is due once [`OpenLogWithJobState::idle_timeout`] has elapsed. This may block on the disk.
     pub fn run_idle_work(&mut self) -> Result<(), LogWorkerFailure> {
         if let Some((enough, _)) = self.awaiting_space {
             self.poll_free_space(enough);

@@ -1,16 +1,20 @@
 //! The jobs that the log actor sends to its open log, and the reports that come back. Jobs are timestamped and recorded
 //! like messages between actors.
 
-use super::plan::LogActivityGuard;
+use super::plan::CounterIncrementGuard;
 use super::{Append, LogConfig, timers};
 use crate::actors::raft::LogReady;
-use crate::history::runner::{ColdFileCopyTask, ColdFileListChangeRequest, RecordLifecycleSession};
+use crate::history::runner::{
+    ColdFileCopyTask, ColdFileListChangeRequest, RecordLifecycleTaskDeps,
+};
 use crate::history::{LogHousekeepingOutcome, LogHousekeepingPlan};
 use crate::log::producers::ProducerTable;
 use crate::log::{Entry, EntryPayload};
 use actix::Message;
 use duramen_model::{Disposition, RaftIndex};
-use duramen_observe::{Handled, Mail, MailLoad, Mailbox, QueuedMessageGuard, Recorder, Stamp};
+use duramen_observe::{
+    Handled, Mail, MailLoad, MailboxDepthGuard, MailboxLengthCounter, Recorder, Stamp,
+};
 use duramen_supervision::mail;
 use std::fmt;
 use std::sync::Arc;
@@ -42,7 +46,7 @@ pub(crate) enum LogJob {
 #[rtype(result = "()")]
 pub(crate) enum Report {
     /// The log is open.
-    Recovered(Box<LogReady>, Arc<RecordLifecycleSession>),
+    Recovered(Box<LogReady>, Arc<RecordLifecycleTaskDeps>),
     /// Housekeeping is done.
     RetentionDone(RetentionDone, LogHousekeepingOutcome),
     /// A compaction run has written a file, and waits for the file to be added to the list of cold files.
@@ -110,22 +114,22 @@ impl LogJob {
 
 /// A queued job.
 #[derive(Debug)]
-pub(super) struct QueuedJob {
+pub(super) struct QueuedLogJob {
     stamp: Stamp,
     job: LogJob,
     /// A guard that counts the job as queued in the mailbox statistics.
-    mailbox_guard: QueuedMessageGuard,
+    mailbox_guard: MailboxDepthGuard,
     /// For a `Wait` job, the time at which the wait ends, unless another job is queued sooner.
     pub not_before: Option<Instant>,
     /// A guard that includes an append in the node's count of pending appends that could use the journal.
-    pub pending_guard: Option<LogActivityGuard>,
+    pub pending_guard: Option<CounterIncrementGuard>,
 }
 
-impl QueuedJob {
+impl QueuedLogJob {
     pub fn new(
         job: LogJob,
-        mailbox: &Arc<Mailbox>,
-        pending_guard: Option<LogActivityGuard>,
+        mailbox: &Arc<MailboxLengthCounter>,
+        pending_guard: Option<CounterIncrementGuard>,
     ) -> Self {
         let not_before =
             if let LogJob::Wait(wait) = job { Some(timers::now() + wait) } else { None };

@@ -30,7 +30,7 @@ pub use excess::OversizedReplicaReport;
 pub use jobs::RetentionDone;
 pub use plan::{LogPlan, SharedLogState};
 pub use pool::IoPool;
-pub(crate) use rounds::JournalActorLink;
+pub(crate) use rounds::JournalActorAddrAndRecorder;
 
 // These aliases keep the names under which the released API of `node::controller` exposed the types.
 #[doc(hidden)]

@@ -9,18 +9,18 @@
 use super::append::AppendAwaitingJournalSync;
 use super::config::LogConfig;
 use super::idle::IdleLogAction;
-use super::jobs::{LogJob, QueuedJob, Report};
-use super::plan::{LogActivityGuard, LogPlan};
+use super::jobs::{LogJob, QueuedLogJob, Report};
+use super::plan::{CounterIncrementGuard, LogPlan};
 use super::pool::PoolThreadHandle;
 use super::queue::{JobQueuePollResult, LogJobQueue};
 use super::rounds::LogAwaitingJournalSync;
 use super::saved_state::{read_hard_state, recover_producers};
 use super::worker::{LogWorker, LogWorkerFailure};
 use crate::actors::raft::{LogReady, WaitOver};
-use crate::history::runner::RecordLifecycleSession;
+use crate::history::runner::RecordLifecycleTaskDeps;
 use crate::log::{FreeSpaceWaiter, Log, Priority, RESUME_BYTES, Recovered};
 use crate::partition::published::Phase;
-use crate::raft::RunLengthTerms;
+use crate::raft::RunLengthEncodedRaftTerms;
 use duramen_model::LogThrottle;
 use duramen_observe::Wait;
 use duramen_supervision::FenceToken;
@@ -35,14 +35,14 @@ const FENCE_WAIT: Duration = Duration::from_secs(5);
 const RESERVE_RESUME_BYTES: u64 = 64 << 10;
 
 /// A replica's open log, together with the state that is needed to run I/O jobs on it.
-pub(crate) struct OpenLog {
+pub(crate) struct OpenLogWithJobState {
     pub worker: Arc<LogWorker>,
     pub plan: Arc<LogPlan>,
     /// The version of the configuration under which the actor scheduled the current job.
     pub config: Arc<LogConfig>,
     pub fence: FenceToken,
     pub log: Log,
-    pub cold: Arc<RecordLifecycleSession>,
+    pub cold: Arc<RecordLifecycleTaskDeps>,
     /// The append that is waiting for the journal's next sync round. No other job begins until its result is reported.
     pub(super) staged: Option<AppendAwaitingJournalSync>,
     /// The time of the oldest unsynced write, if the durability is `interval`.
@@ -51,13 +51,13 @@ pub(crate) struct OpenLog {
     pub awaiting_space: Option<(u64, Duration)>,
     /// The work to do when the log next becomes idle, and a guard that counts the log as recently written. An append of
     /// records sets this field, and it is cleared once the log has been idle for a while.
-    pub(super) in_use: Option<(IdleLogAction, LogActivityGuard)>,
+    pub(super) in_use: Option<(IdleLogAction, CounterIncrementGuard)>,
     /// Throttles log messages about slow flushes.
     pub last_slow_logged: LogThrottle,
-    _open: LogActivityGuard,
+    _open: CounterIncrementGuard,
 }
 
-impl OpenLog {
+impl OpenLogWithJobState {
     /// Resumes work on a parked log, on the calling pool thread. `is_idle` means that the log was woken by its idle
     /// timeout rather than by a job.
     pub(super) fn resume(
@@ -190,7 +190,7 @@ impl OpenLog {
             None => 0,
         };
         log.reconfigure(&config.running_options(), config.early_roll_bytes)?;
-        let cold = RecordLifecycleSession::open(&worker, &fence, &log)?;
+        let cold = RecordLifecycleTaskDeps::open(&worker, &fence, &log)?;
         let hard_state = read_hard_state(&plan)?;
         let producers = recover_producers(&plan, &log.view(), &recovered)?;
         drop(fenced);
@@ -202,7 +202,8 @@ impl OpenLog {
         let Recovered { terms, last_index, previous_term, next_offset, .. } = recovered;
         let ready = Box::new(LogReady {
             hard_state,
-            terms: RunLengthTerms::recovered(terms, last_index).with_previous_term(previous_term),
+            terms: RunLengthEncodedRaftTerms::recovered(terms, last_index)
+                .with_previous_term(previous_term),
             next_offset,
             producers,
             view: log.view(),
@@ -232,7 +233,7 @@ impl OpenLog {
     /// more proposals, so a `Wait` job needs no reply.
     fn execute_job(
         &mut self,
-        mut queued: QueuedJob,
+        mut queued: QueuedLogJob,
         is_overtaken: bool,
         slot: &mut PoolThreadHandle<'_>,
     ) -> Result<(), LogWorkerFailure> {

@@ -1,7 +1,7 @@
 //! Opens a log for one incarnation of its actor, as soon as file descriptors and disk space allow it.
 
-use super::open_log::OpenLog;
-use super::plan::{LogActivityGuard, LogPlan};
+use super::open_log::OpenLogWithJobState;
+use super::plan::{CounterIncrementGuard, LogPlan};
 use super::pool::{IoTask, PoolThreadHandle};
 use super::queue::{self, LogJobQueue, LogJobSender};
 use super::worker::{LogWorker, LogWorkerReplyAddrs, ResourceShortage};
@@ -43,7 +43,7 @@ pub(super) fn start(
 
 /// A task that opens a log on a thread of the log I/O pool.
 pub(super) struct LogOpeningTask {
-    thread_guard: LogActivityGuard,
+    thread_guard: CounterIncrementGuard,
     worker: LogWorker,
     jobs: Arc<LogJobQueue>,
     /// The fence token from an earlier attempt to open the log. It is kept because each instance of the log actor can
@@ -82,7 +82,7 @@ impl LogOpeningTask {
         let mut shortage = admitted.is_none().then_some(ResourceShortage::Files);
         let mut reason = String::new();
         if shortage.is_none() {
-            worker.run(|| match OpenLog::begin(worker.clone(), &mut fence) {
+            worker.run(|| match OpenLogWithJobState::begin(worker.clone(), &mut fence) {
                 Ok(log) => {
                     drop(admitted);
                     Box::new(log).run(&jobs, slot)

@@ -3,7 +3,7 @@
 use super::background::{Running, Work};
 use super::config::LogConfig;
 use super::pool::IoPool;
-use crate::history::runner::RecordLifecycleContext;
+use crate::history::runner::NodeWideRecordLifecycleState;
 use crate::log::disk::Disk;
 use crate::log::journal::LogKey;
 use crate::log::{LogOptions, Priority, SpaceAccount};
@@ -65,13 +65,16 @@ pub struct SharedLogState {
     /// The log's key in the journal, or `None` if it never uses the journal.
     pub(super) journal_key: Option<LogKey>,
     /// The resources for handling old records, which all replicas on the node share.
-    pub(crate) history: Arc<RecordLifecycleContext>,
+    pub(crate) history: Arc<NodeWideRecordLifecycleState>,
     /// The newest version of the log's configuration. See [`LogPlan::config`].
     pub(crate) config: OnceLock<ArcSwap<LogConfig>>,
 }
 
 impl SharedLogState {
-    pub(crate) fn new(history: Arc<RecordLifecycleContext>, journal_key: Option<LogKey>) -> Self {
+    pub(crate) fn new(
+        history: Arc<NodeWideRecordLifecycleState>,
+        journal_key: Option<LogKey>,
+    ) -> Self {
         Self { history, journal_key, ..Self::default() }
     }
 
@@ -85,16 +88,16 @@ impl SharedLogState {
 
 /// A guard that increments a shared counter, and decrements it again when dropped.
 #[derive(Debug)]
-pub(crate) struct LogActivityGuard(Arc<AtomicUsize>);
+pub(crate) struct CounterIncrementGuard(Arc<AtomicUsize>);
 
-impl LogActivityGuard {
+impl CounterIncrementGuard {
     pub fn increment(count: &Arc<AtomicUsize>) -> Self {
         count.fetch_add(1, Ordering::AcqRel);
         Self(Arc::clone(count))
     }
 }
 
-impl Drop for LogActivityGuard {
+impl Drop for CounterIncrementGuard {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::AcqRel);
     }
@@ -109,8 +112,8 @@ impl LogPlan {
 
     /// Counts a thread as working on the log until the returned guard is dropped. Drop the guard only after the thread
     /// has released the log's resources, because `is_closed` relies on this count.
-    pub(super) fn count_thread(&self) -> LogActivityGuard {
-        LogActivityGuard::increment(&self.shared.threads)
+    pub(super) fn count_thread(&self) -> CounterIncrementGuard {
+        CounterIncrementGuard::increment(&self.shared.threads)
     }
 
     /// Counts background work as running until the returned value is dropped.
@@ -119,13 +122,13 @@ impl LogPlan {
     }
 
     /// Counts the log as open until the returned value is dropped.
-    pub(crate) fn count_open(&self) -> LogActivityGuard {
-        LogActivityGuard::increment(&self.shared.open_count)
+    pub(crate) fn count_open(&self) -> CounterIncrementGuard {
+        CounterIncrementGuard::increment(&self.shared.open_count)
     }
 
     /// Counts the log as recently written until the returned value is dropped.
-    pub(super) fn count_in_use(&self) -> LogActivityGuard {
-        LogActivityGuard::increment(&self.shared.in_use_count)
+    pub(super) fn count_in_use(&self) -> CounterIncrementGuard {
+        CounterIncrementGuard::increment(&self.shared.in_use_count)
     }
 
     /// Returns whether the log is open but idle: it was not written recently, and no thread is working on it.

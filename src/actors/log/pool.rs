@@ -6,12 +6,12 @@
 use super::background::Background;
 use super::opening::LogOpeningTask;
 use super::queue::LogJobQueue;
-use super::rounds::{JournalActorLink, JournalGroupCommitter, LogAwaitingJournalSync};
+use super::rounds::{JournalActorAddrAndRecorder, JournalGroupCommitter, LogAwaitingJournalSync};
 use super::scheduler::{
-    IoPoolScheduler, IoTaskOrJournalSync, IoTaskPriority, LINGER, RunningThreadToken,
-    SchedulerAction, WokenThreadAction,
+    IoPoolScheduler, IoTaskOrJournalSync, IoTaskPriority, LINGER, PoolThreadActionAfterWakeup,
+    RunningThreadToken, WorkerWakeupAction,
 };
-use super::timers::{self, TimerRecipient, Timers};
+use super::timers::{self, SharedLogTimer, TimerRecipient};
 use crate::log::journal::Journal;
 use duramen_guards::OpenFiles;
 use parking_lot::{Mutex, MutexGuard};
@@ -28,7 +28,7 @@ pub struct IoPool {
     state: Mutex<PoolState>,
     files: Arc<OpenFiles>,
     background: Arc<Background>,
-    pub(super) timers: Arc<Timers>,
+    pub(super) timers: Arc<SharedLogTimer>,
     pub(super) rounds: JournalGroupCommitter,
 }
 
@@ -108,12 +108,12 @@ impl IoPool {
 
     /// Connects the journal actor to the pool, which records the journal's sync rounds and reports to the actor through
     /// `host`. The actor disconnects itself when it stops.
-    pub(crate) fn set_journal_host(&self, host: &Arc<JournalActorLink>) {
+    pub(crate) fn set_journal_host(&self, host: &Arc<JournalActorAddrAndRecorder>) {
         self.rounds.host.store(Some(Arc::clone(host)));
         self.rounds.resume();
     }
 
-    pub(crate) fn remove_journal_host(&self, host: &Arc<JournalActorLink>) {
+    pub(crate) fn remove_journal_host(&self, host: &Arc<JournalActorAddrAndRecorder>) {
         drop(self.rounds.host.compare_and_swap(&Some(Arc::clone(host)), None));
     }
 
@@ -145,7 +145,7 @@ impl IoPool {
         self.state.lock().join_round(log, timers::now);
     }
 
-    /// Runs the pool's scheduler when the timer that it requested with [`SchedulerAction::Alarm`] fires.
+    /// Runs the pool's scheduler when the timer that it requested with [`WorkerWakeupAction::Alarm`] fires.
     pub(super) fn alarm(self: &Arc<Self>) {
         let mut state = self.state.lock();
         let action = state.alarm(timers::now());
@@ -157,19 +157,19 @@ impl IoPool {
     fn act(
         self: &Arc<Self>,
         mut state: MutexGuard<'_, PoolState>,
-        action: SchedulerAction<Thread>,
+        action: WorkerWakeupAction<Thread>,
     ) -> io::Result<()> {
         match action {
-            SchedulerAction::Nothing => {}
-            SchedulerAction::Wake(thread) => {
+            WorkerWakeupAction::Nothing => {}
+            WorkerWakeupAction::Wake(thread) => {
                 drop(state);
                 thread.unpark();
             }
-            SchedulerAction::Alarm(at) => {
+            WorkerWakeupAction::Alarm(at) => {
                 drop(state);
                 self.timers.set(at, TimerRecipient::Pool(Arc::downgrade(self)));
             }
-            SchedulerAction::Start(epoch) => {
+            WorkerWakeupAction::Start(epoch) => {
                 let pool = Arc::clone(self);
                 let thread = std::thread::Builder::new();
                 if let Err(error) = thread.name("duramen-logs".into()).spawn(|| pool.work(epoch)) {
@@ -228,9 +228,9 @@ impl IoPool {
                 MutexGuard::unlocked(&mut state, || std::thread::park_timeout(until - now));
                 now = timers::now();
                 match state.on_wakeup(epoch, |idle| idle.id() == me, until <= now) {
-                    WokenThreadAction::Sleep => {}
-                    WokenThreadAction::Work => break,
-                    WokenThreadAction::Exit => return None,
+                    PoolThreadActionAfterWakeup::Sleep => {}
+                    PoolThreadActionAfterWakeup::Work => break,
+                    PoolThreadActionAfterWakeup::Exit => return None,
                 }
             }
         }

@@ -1,14 +1,14 @@
 //! The job queue between a log actor and the I/O pool. While no thread works on the open log, the log is stored, or
 //! *parked*, in this queue.
 
-use super::jobs::{LogJob, QueuedJob};
-use super::open_log::OpenLog;
+use super::jobs::{LogJob, QueuedLogJob};
+use super::open_log::OpenLogWithJobState;
 use super::plan::LogPlan;
 use super::pool::{IoPool, IoTask, PoolThreadHandle};
 use super::scheduler::IoTaskPriority;
 use super::timers::{self, TimerRecipient};
 use duramen_model::Durability;
-use duramen_observe::{Mailbox, Recorder};
+use duramen_observe::{MailboxLengthCounter, Recorder};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::VecDeque;
 use std::fmt;
@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 #[derive(Debug)]
 pub(super) struct LogJobSender {
     queue: Arc<LogJobQueue>,
-    mailbox: Arc<Mailbox>,
+    mailbox: Arc<MailboxLengthCounter>,
     /// Whether the log's appends are eligible for the node's journal, in which several logs share one disk sync.
     may_share_syncs: bool,
 }
@@ -34,11 +34,11 @@ pub(super) struct LogJobQueue {
 
 #[derive(Default)]
 struct LogJobQueueState {
-    jobs: VecDeque<QueuedJob>,
+    jobs: VecDeque<QueuedLogJob>,
     /// Whether the log actor has stopped.
     is_closed: bool,
     /// The open log, while no thread is working on it and it is not waiting for a journal sync.
-    parked: Option<Box<OpenLog>>,
+    parked: Option<Box<OpenLogWithJobState>>,
     /// Whether a pool task for this log is already queued. The first element is for [`IoTaskPriority::Awaited`], and
     /// the second for [`IoTaskPriority::Other`].
     is_scheduled: [bool; 2],
@@ -56,7 +56,7 @@ struct LogJobQueueState {
 )]
 pub(super) enum JobQueuePollResult {
     /// Execute this job. The flag says whether an append is queued next, which makes a reply to a `Wait` job needless.
-    Job(QueuedJob, bool),
+    Job(QueuedLogJob, bool),
     Nothing,
     /// The log should be closed, because the log actor has stopped and all its jobs are done.
     Close,
@@ -78,7 +78,7 @@ pub(super) fn channel(
     let io_pool = Arc::clone(&plan.io_pool);
     let is_urgent = plan.is_urgent;
     let queue = Arc::new(LogJobQueue { state: Mutex::default(), io_pool, is_urgent });
-    let mailbox = Mailbox::for_new_incarnation(recorder);
+    let mailbox = MailboxLengthCounter::for_new_incarnation(recorder);
     let mut jobs = LogJobSender { queue: Arc::clone(&queue), mailbox, may_share_syncs: false };
     jobs.set_durability(plan, durability);
     (jobs, queue)
@@ -104,9 +104,10 @@ impl LogJobQueue {
         let mut state = self.state.lock();
         let job = if state.has_job() { state.jobs.pop_front() } else { None };
         match job {
-            Some(job) => {
-                JobQueuePollResult::Job(job, state.jobs.front().is_some_and(QueuedJob::is_append))
-            }
+            Some(job) => JobQueuePollResult::Job(
+                job,
+                state.jobs.front().is_some_and(QueuedLogJob::is_append),
+            ),
             None if state.is_closed => JobQueuePollResult::Close,
             None => JobQueuePollResult::Nothing,
         }
@@ -136,7 +137,7 @@ impl LogJobQueue {
 
     /// Stores the log in the queue, which frees the calling thread. The log is resumed when its next job arrives, or
     /// when the timeout `idle` expires.
-    pub fn park(self: &Arc<Self>, log: Box<OpenLog>, idle: Option<Duration>) {
+    pub fn park(self: &Arc<Self>, log: Box<OpenLogWithJobState>, idle: Option<Duration>) {
         let mut state = self.state.lock();
         if idle.is_none() && state.jobs.is_empty() {
             state.jobs = VecDeque::new();
@@ -165,7 +166,8 @@ impl LogJobQueue {
         let Some(log) = &state.parked else { return Ok(()) };
         let waits_until = state.waits_until();
         if is_due || state.is_closed || !state.jobs.is_empty() && waits_until.is_none() {
-            let is_awaited = log.staged.is_some() || state.jobs.iter().any(QueuedJob::is_awaited);
+            let is_awaited =
+                log.staged.is_some() || state.jobs.iter().any(QueuedLogJob::is_awaited);
             let priority = if is_awaited { IoTaskPriority::Awaited } else { IoTaskPriority::Other };
             if std::mem::replace(
                 &mut state.is_scheduled[usize::from(priority == IoTaskPriority::Other)],
@@ -209,7 +211,7 @@ impl LogJobSender {
     pub fn send(&self, job: LogJob) {
         let is_counted = self.may_share_syncs && job.has_records();
         let pending_guard = is_counted.then(|| self.queue.io_pool.rounds.count_append());
-        let queued = QueuedJob::new(job, &self.mailbox, pending_guard);
+        let queued = QueuedLogJob::new(job, &self.mailbox, pending_guard);
         let mut state = self.queue.state.lock();
         // A failed log never executes this job. That is harmless, because the failure also stops the log actor.
         state.jobs.push_back(queued);

@@ -3,7 +3,7 @@
 //! Elections must keep working even while a full disk rejects client records. Retention removes only committed records,
 //! and after a restart a Raft group learns what is committed only by electing a leader.
 
-use super::open_log::OpenLog;
+use super::open_log::OpenLogWithJobState;
 use crate::log::producers::ProducerTable;
 use crate::log::{Appended, Entry, EntryPayload, LogError, Priority, stable};
 use crate::partition::published::Phase;
@@ -11,7 +11,7 @@ use crate::raft::{HARD_STATE_FILE, HARD_STATE_MAGIC, HARD_STATE_VERSION, HardSta
 use duramen_model::RaftIndex;
 use std::sync::Arc;
 
-impl OpenLog {
+impl OpenLogWithJobState {
     /// Appends entries. If the disk is full, retries with the disk reserve for entries that are needed to commit or to
     /// free space.
     pub fn append_entries(&mut self, entries: &[Entry]) -> Result<Appended, LogError> {

@@ -2,7 +2,7 @@
 
 use super::background::Work;
 use super::jobs::{Report, RetentionDone};
-use super::open_log::OpenLog;
+use super::open_log::OpenLogWithJobState;
 use super::worker::LogWorkerFailure;
 use crate::history::{LogHousekeepingOutcome, LogHousekeepingPlan, RecordRemovalConstraints};
 use crate::log::cold::ColdList;
@@ -16,7 +16,7 @@ use slog::{info, warn};
 /// open segment. Otherwise the node would read those records again at each startup.
 const UNNEEDED_RECORDS_MIN: u64 = 1_000;
 
-impl OpenLog {
+impl OpenLogWithJobState {
     pub fn run_retention(
         &mut self,
         producers: Option<(RaftIndex, ProducerTable)>,

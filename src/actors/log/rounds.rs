@@ -2,8 +2,8 @@
 //! its next round. A *round* is a group commit: one write and one sync for the appends of several logs.
 
 use super::background::{Background, Work};
-use super::open_log::OpenLog;
-use super::plan::LogActivityGuard;
+use super::open_log::OpenLogWithJobState;
+use super::plan::CounterIncrementGuard;
 use super::queue::LogJobQueue;
 use super::timers;
 use crate::actors::journal::{JournalActor, RoundPanicked, SyncsDue};
@@ -25,7 +25,7 @@ const STICKY_APPENDS: u32 = 32;
 
 /// The pool's link to the journal actor: the actor's address, and the flight recorder for the journal's sync rounds.
 #[derive(Debug)]
-pub(crate) struct JournalActorLink {
+pub(crate) struct JournalActorAddrAndRecorder {
     pub actor: InstanceAddr<JournalActor>,
     pub recorder: Arc<Recorder>,
 }
@@ -33,7 +33,7 @@ pub(crate) struct JournalActorLink {
 #[derive(Debug, Default)]
 pub(super) struct JournalGroupCommitter {
     pub journal: Option<Arc<Journal>>,
-    pub host: ArcSwapOption<JournalActorLink>,
+    pub host: ArcSwapOption<JournalActorAddrAndRecorder>,
     /// The number of queued or running appends, across all logs, that could use the journal.
     appends: Arc<AtomicUsize>,
     sticky_appends_left: AtomicU32,
@@ -52,8 +52,8 @@ impl JournalGroupCommitter {
     }
 
     /// Counts a pending append that could use the journal, until the returned guard is dropped.
-    pub fn count_append(&self) -> LogActivityGuard {
-        LogActivityGuard::increment(&self.appends)
+    pub fn count_append(&self) -> CounterIncrementGuard {
+        CounterIncrementGuard::increment(&self.appends)
     }
 
     /// Returns whether an append should use the journal. Sharing a sync pays off only while several logs are busy, so
@@ -113,10 +113,10 @@ impl JournalGroupCommitter {
 
 /// A log whose append is waiting for the journal's next round, which syncs the appends of several logs together.
 pub(super) struct LogAwaitingJournalSync {
-    pub log: Box<OpenLog>,
+    pub log: Box<OpenLogWithJobState>,
     pub queue: Arc<LogJobQueue>,
     /// A guard that counts a thread as working on the log. It must be dropped after `log`.
-    pub thread_guard: LogActivityGuard,
+    pub thread_guard: CounterIncrementGuard,
 }
 
 impl LogAwaitingJournalSync {

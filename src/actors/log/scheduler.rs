@@ -67,7 +67,7 @@ pub(super) enum IoTaskOrJournalSync<T, L> {
 
 /// The action that the caller must take so that a thread picks up the waiting work.
 #[must_use]
-pub(super) enum SchedulerAction<W> {
+pub(super) enum WorkerWakeupAction<W> {
     Nothing,
     Wake(W),
     /// Start a new thread. If that fails, call [`IoPoolScheduler::on_spawn_failed`].
@@ -78,7 +78,7 @@ pub(super) enum SchedulerAction<W> {
 
 /// The next step of a thread that has woken up.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum WokenThreadAction {
+pub(super) enum PoolThreadActionAfterWakeup {
     Sleep,
     Work,
     Exit,
@@ -126,7 +126,7 @@ impl<T, L, W> IoPoolScheduler<T, L, W> {
         priority: IoTaskPriority,
         task: T,
         now: Instant,
-    ) -> SchedulerAction<W> {
+    ) -> WorkerWakeupAction<W> {
         self.tasks[priority as usize].push_back((now, task));
         self.dispatch(now)
     }
@@ -155,13 +155,13 @@ impl<T, L, W> IoPoolScheduler<T, L, W> {
         &mut self,
         thread: &mut RunningThreadToken,
         now: Instant,
-    ) -> SchedulerAction<W> {
+    ) -> WorkerWakeupAction<W> {
         self.leave(thread);
         self.dispatch(now)
     }
 
     /// Handles the pool's timer. Requests another thread if queued work has waited for at least `WAIT_MAX`.
-    pub fn alarm(&mut self, now: Instant) -> SchedulerAction<W> {
+    pub fn alarm(&mut self, now: Instant) -> WorkerWakeupAction<W> {
         self.has_alarm = false;
         if self.waiting_since().is_some_and(|since| since + WAIT_MAX <= now) {
             self.running = 0;
@@ -170,9 +170,9 @@ impl<T, L, W> IoPoolScheduler<T, L, W> {
         self.dispatch(now)
     }
 
-    /// Records that the thread requested by [`SchedulerAction::Start`] could not be spawned. No other scheduler method
+    /// Records that the thread requested by [`WorkerWakeupAction::Start`] could not be spawned. No other scheduler method
     /// may be called between that action and this call.
-    pub fn on_spawn_failed(&mut self, now: Instant) -> SchedulerAction<W> {
+    pub fn on_spawn_failed(&mut self, now: Instant) -> WorkerWakeupAction<W> {
         self.threads -= 1;
         self.running = 0;
         let action = self.set_alarm(now);
@@ -186,7 +186,7 @@ impl<T, L, W> IoPoolScheduler<T, L, W> {
         thread: &mut RunningThreadToken,
         waker: impl FnOnce() -> W,
         now: Instant,
-    ) -> Option<(IoTaskOrJournalSync<T, L>, SchedulerAction<W>)> {
+    ) -> Option<(IoTaskOrJournalSync<T, L>, WorkerWakeupAction<W>)> {
         if thread.0.replace(self.epoch) != Some(self.epoch) {
             self.running += 1;
         }
@@ -209,19 +209,23 @@ impl<T, L, W> IoPoolScheduler<T, L, W> {
         thread: &mut RunningThreadToken,
         is_mine: impl FnMut(&W) -> bool,
         has_lingered: bool,
-    ) -> WokenThreadAction {
+    ) -> PoolThreadActionAfterWakeup {
         let next = match self.idle.iter().rposition(is_mine) {
             None => {
                 // Waking the thread has already removed it from `idle` and counted it in `running`.
                 thread.0 = (self.running > 0).then_some(self.epoch);
-                WokenThreadAction::Work
+                PoolThreadActionAfterWakeup::Work
             }
-            Some(_) if !has_lingered => WokenThreadAction::Sleep,
+            Some(_) if !has_lingered => PoolThreadActionAfterWakeup::Sleep,
             Some(place) => {
                 self.idle.remove(place);
                 let is_spare = self.deferred.is_empty() && self.waiting_since().is_none();
                 self.threads -= usize::from(is_spare);
-                if is_spare { WokenThreadAction::Exit } else { WokenThreadAction::Work }
+                if is_spare {
+                    PoolThreadActionAfterWakeup::Exit
+                } else {
+                    PoolThreadActionAfterWakeup::Work
+                }
             }
         };
         self.check();
@@ -263,33 +267,33 @@ impl<T, L, W> IoPoolScheduler<T, L, W> {
             .map(|(_, task)| IoTaskOrJournalSync::Task(task))
     }
 
-    fn dispatch(&mut self, now: Instant) -> SchedulerAction<W> {
+    fn dispatch(&mut self, now: Instant) -> WorkerWakeupAction<W> {
         let action = if self.waiting_since().is_none() {
-            SchedulerAction::Nothing
+            WorkerWakeupAction::Nothing
         } else if self.running > 0 {
             self.set_alarm(now)
         } else if let Some(thread) = self.idle.pop() {
             self.running = 1;
-            SchedulerAction::Wake(thread)
+            WorkerWakeupAction::Wake(thread)
         } else if self.threads < THREADS_MAX {
             self.threads += 1;
             self.running = 1;
-            SchedulerAction::Start(RunningThreadToken(Some(self.epoch)))
+            WorkerWakeupAction::Start(RunningThreadToken(Some(self.epoch)))
         } else {
-            SchedulerAction::Nothing
+            WorkerWakeupAction::Nothing
         };
         self.check();
         action
     }
 
-    fn set_alarm(&mut self, now: Instant) -> SchedulerAction<W> {
+    fn set_alarm(&mut self, now: Instant) -> WorkerWakeupAction<W> {
         if let Some(since) = self.waiting_since()
             && !self.has_alarm
         {
             self.has_alarm = true;
-            SchedulerAction::Alarm((since + WAIT_MAX).max(now + WAIT_MAX / 2))
+            WorkerWakeupAction::Alarm((since + WAIT_MAX).max(now + WAIT_MAX / 2))
         } else {
-            SchedulerAction::Nothing
+            WorkerWakeupAction::Nothing
         }
     }
 

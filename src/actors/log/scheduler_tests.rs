@@ -5,7 +5,7 @@ use duramen_model::Chance;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-enum ThreadActivity {
+enum SimulatedPoolThreadState {
     RequestingWork,
     Task(u32),
     Round(Vec<u32>),
@@ -16,7 +16,7 @@ enum ThreadActivity {
 
 struct SimulatedIoPool {
     pool: IoPoolScheduler<u32, u32, usize>,
-    threads: BTreeMap<usize, (RunningThreadToken, ThreadActivity)>,
+    threads: BTreeMap<usize, (RunningThreadToken, SimulatedPoolThreadState)>,
     started: usize,
     alarm: Option<Instant>,
     unfinished: BTreeSet<u32>,
@@ -45,19 +45,20 @@ impl SimulatedIoPool {
         self.has_faults && self.rng.below(one_in) == 0
     }
 
-    fn act(&mut self, action: SchedulerAction<usize>) {
+    fn act(&mut self, action: WorkerWakeupAction<usize>) {
         match action {
             // A sleeping thread notices its wakeup in its own next step, so the model has nothing to do here.
-            SchedulerAction::Nothing | SchedulerAction::Wake(_) => {}
-            SchedulerAction::Start(_) if self.fault(5) => {
+            WorkerWakeupAction::Nothing | WorkerWakeupAction::Wake(_) => {}
+            WorkerWakeupAction::Start(_) if self.fault(5) => {
                 let next = self.pool.on_spawn_failed(self.now);
                 self.act(next);
             }
-            SchedulerAction::Start(epoch) => {
+            WorkerWakeupAction::Start(epoch) => {
                 self.started += 1;
-                self.threads.insert(self.started, (epoch, ThreadActivity::RequestingWork));
+                self.threads
+                    .insert(self.started, (epoch, SimulatedPoolThreadState::RequestingWork));
             }
-            SchedulerAction::Alarm(at) => {
+            WorkerWakeupAction::Alarm(at) => {
                 assert_eq!(self.alarm.replace(at), None, "one alarm at a time")
             }
         }
@@ -89,47 +90,50 @@ impl SimulatedIoPool {
         &mut self,
         id: usize,
         epoch: &mut RunningThreadToken,
-        activity: ThreadActivity,
-    ) -> Option<ThreadActivity> {
+        activity: SimulatedPoolThreadState,
+    ) -> Option<SimulatedPoolThreadState> {
         Some(match activity {
-            ThreadActivity::RequestingWork => {
+            SimulatedPoolThreadState::RequestingWork => {
                 let Some((work, action)) = self.pool.next(epoch, || id, self.now) else {
-                    return Some(ThreadActivity::Asleep(self.now + LINGER));
+                    return Some(SimulatedPoolThreadState::Asleep(self.now + LINGER));
                 };
                 self.act(action);
                 match work {
-                    IoTaskOrJournalSync::Task(task) => ThreadActivity::Task(task),
-                    IoTaskOrJournalSync::Round(logs) => ThreadActivity::Round(logs),
+                    IoTaskOrJournalSync::Task(task) => SimulatedPoolThreadState::Task(task),
+                    IoTaskOrJournalSync::Round(logs) => SimulatedPoolThreadState::Round(logs),
                 }
             }
-            ThreadActivity::Task(task) => self.work_on(task, epoch),
-            ThreadActivity::Round(logs) => {
+            SimulatedPoolThreadState::Task(task) => self.work_on(task, epoch),
+            SimulatedPoolThreadState::Round(logs) => {
                 assert!(
-                    !self.threads.values().any(|(_, it)| matches!(it, ThreadActivity::Round(_)))
+                    !self
+                        .threads
+                        .values()
+                        .any(|(_, it)| matches!(it, SimulatedPoolThreadState::Round(_)))
                 );
                 assert!(
                     logs.iter().all(|log| self.unfinished.remove(log)),
                     "no log is in two rounds"
                 );
                 self.pool.round_ended();
-                ThreadActivity::RequestingWork
+                SimulatedPoolThreadState::RequestingWork
             }
-            ThreadActivity::Asleep(until) => {
+            SimulatedPoolThreadState::Asleep(until) => {
                 match self.pool.on_wakeup(epoch, |it| *it == id, until <= self.now) {
-                    WokenThreadAction::Sleep => ThreadActivity::Asleep(until),
-                    WokenThreadAction::Work => ThreadActivity::RequestingWork,
-                    WokenThreadAction::Exit => return None,
+                    PoolThreadActionAfterWakeup::Sleep => SimulatedPoolThreadState::Asleep(until),
+                    PoolThreadActionAfterWakeup::Work => SimulatedPoolThreadState::RequestingWork,
+                    PoolThreadActionAfterWakeup::Exit => return None,
                 }
             }
-            ThreadActivity::Hung => ThreadActivity::Hung,
+            SimulatedPoolThreadState::Hung => SimulatedPoolThreadState::Hung,
         })
     }
 
-    fn work_on(&mut self, task: u32, epoch: &mut RunningThreadToken) -> ThreadActivity {
+    fn work_on(&mut self, task: u32, epoch: &mut RunningThreadToken) -> SimulatedPoolThreadState {
         if self.rng.below(4) == 0 {
             let action = self.pool.may_block(epoch, self.now);
             self.act(action);
-            return ThreadActivity::Task(task);
+            return SimulatedPoolThreadState::Task(task);
         }
         if self.fault(20) {
             self.pool.defer(IoTaskPriority::Other, task, self.now);
@@ -139,10 +143,10 @@ impl SimulatedIoPool {
             assert!(self.unfinished.remove(&task), "no task is done twice");
             if self.hung < THREADS_MAX / 4 && self.fault(30) {
                 self.hung += 1;
-                return ThreadActivity::Hung;
+                return SimulatedPoolThreadState::Hung;
             }
         }
-        ThreadActivity::RequestingWork
+        SimulatedPoolThreadState::RequestingWork
     }
 }
 
@@ -182,7 +186,8 @@ fn no_task_is_left_without_a_thread_and_no_idle_thread_stays() {
 fn votes_of_partitions_do_not_overtake_the_controllers_log() {
     let mut pool = IoPoolScheduler::<_, (), ()>::default();
     let now = super::timers::now();
-    let SchedulerAction::Start(mut thread) = pool.submit(IoTaskPriority::Other, "open", now) else {
+    let WorkerWakeupAction::Start(mut thread) = pool.submit(IoTaskPriority::Other, "open", now)
+    else {
         panic!()
     };
     let _ = pool.submit(IoTaskPriority::Awaited, "first vote", now);

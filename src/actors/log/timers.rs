@@ -26,7 +26,7 @@ pub(super) enum TimerRecipient {
 
 /// The timer that all logs share. Its thread runs only while alarms are pending.
 #[derive(Default)]
-pub(super) struct Timers {
+pub(super) struct SharedLogTimer {
     state: Mutex<LogTimerState>,
     changed: Condvar,
 }
@@ -42,7 +42,7 @@ struct LogTimerState {
     is_stopped: bool,
 }
 
-impl Timers {
+impl SharedLogTimer {
     /// Sets an alarm. If the timer thread cannot be started, the next call retries.
     pub fn set(self: &Arc<Self>, at: Instant, alarm: TimerRecipient) {
         let mut state = self.state.lock();

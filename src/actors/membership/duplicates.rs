@@ -3,7 +3,7 @@
 //! Gossip then reports the node at two addresses, which is called a *conflict*. A restart at a new address also causes
 //! a conflict, so a node counts as a duplicate only once it responds to probes at both addresses.
 
-use super::gossip::Gossip;
+use super::gossip::RunningGossipInstance;
 use duramen_api::presence::{Duplicate, PresenceBoard};
 use futures_util::future::{join, join_all};
 use slog::{Logger, error, info};
@@ -36,7 +36,12 @@ struct AddressConflictProbeCounts {
 
 /// Probes the nodes that gossip reports at two addresses, with `pause` between rounds. A node that responds at both is
 /// logged, and published on `board`, as a duplicate.
-pub async fn watch(gossip: Arc<Gossip>, board: PresenceBoard, pause: Duration, logger: Logger) {
+pub async fn watch(
+    gossip: Arc<RunningGossipInstance>,
+    board: PresenceBoard,
+    pause: Duration,
+    logger: Logger,
+) {
     let mut conflicts: BTreeMap<AddressConflict, AddressConflictProbeCounts> = BTreeMap::new();
     let duplicate = |AddressConflict { uuid, gossip_addrs }: &AddressConflict| {
         let name = board.now().get(uuid).map(|present| present.name.clone());
@@ -78,7 +83,7 @@ pub async fn watch(gossip: Arc<Gossip>, board: PresenceBoard, pause: Duration, l
 }
 
 async fn both_respond(
-    gossip: &Gossip,
+    gossip: &RunningGossipInstance,
     AddressConflict { uuid, gossip_addrs: [first, second] }: &AddressConflict,
 ) -> bool {
     join(gossip.responds_to_probe(uuid, *first), gossip.responds_to_probe(uuid, *second)).await
@@ -87,7 +92,7 @@ async fn both_respond(
 
 /// If this process is one of two that run as the same node, tells the other process about the conflict. It would not
 /// find out otherwise, because the other nodes do not gossip a node's second address.
-async fn notify_duplicate(gossip: &Gossip, conflict: &AddressConflict) {
+async fn notify_duplicate(gossip: &RunningGossipInstance, conflict: &AddressConflict) {
     let me = gossip.addr();
     let duplicate = match conflict.gossip_addrs {
         [one, other] if one == me => other,

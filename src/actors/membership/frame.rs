@@ -15,7 +15,7 @@ const ENCRYPTED_HEADER: usize = 6;
 
 /// The reason why a gossip message on a TCP connection is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum FrameError {
+pub enum GossipFrameError {
     /// The message does not begin like a duramen gossip message.
     Foreign,
     /// The message exceeds the size limit.
@@ -27,10 +27,10 @@ pub enum FrameError {
 ///
 /// # Errors
 /// Fails if the message is not a duramen gossip message, or is too long.
-pub fn len(bytes: &[u8], len_max: usize) -> Result<Option<usize>, FrameError> {
+pub fn len(bytes: &[u8], len_max: usize) -> Result<Option<usize>, GossipFrameError> {
     let Some(&tag) = bytes.first() else { return Ok(None) };
     if tag != LABELED {
-        return Err(FrameError::Foreign);
+        return Err(GossipFrameError::Foreign);
     }
     let Some(&label) = bytes.get(1) else { return Ok(None) };
     let start = 2 + usize::from(label);
@@ -38,38 +38,38 @@ pub fn len(bytes: &[u8], len_max: usize) -> Result<Option<usize>, FrameError> {
     let inner = match rest[0] {
         ENCRYPTED => encrypted_len(rest)?,
         tag if PLAIN.contains(&tag) => plain_len(rest)?,
-        _ => return Err(FrameError::Foreign),
+        _ => return Err(GossipFrameError::Foreign),
     };
     let whole = inner.map(|inner| start + inner);
     if whole.is_some_and(|whole| whole > len_max) {
-        return Err(FrameError::TooLong);
+        return Err(GossipFrameError::TooLong);
     }
     Ok(whole)
 }
 
-fn encrypted_len(rest: &[u8]) -> Result<Option<usize>, FrameError> {
+fn encrypted_len(rest: &[u8]) -> Result<Option<usize>, GossipFrameError> {
     let Some(&[_, algorithm, a, b, c, d]) = rest.first_chunk::<ENCRYPTED_HEADER>() else {
         return Ok(None);
     };
     let algorithm = EncryptionAlgorithm::from(algorithm);
     if algorithm.is_unknown() {
-        return Err(FrameError::Foreign);
+        return Err(GossipFrameError::Foreign);
     }
     let payload = u32::from_be_bytes([a, b, c, d]) as usize;
     let around = algorithm.nonce_size() + algorithm.encrypted_suffix_len(payload);
     Ok(Some(ENCRYPTED_HEADER + around + payload))
 }
 
-fn plain_len(rest: &[u8]) -> Result<Option<usize>, FrameError> {
+fn plain_len(rest: &[u8]) -> Result<Option<usize>, GossipFrameError> {
     let mut payload = 0_u64;
     for (at, byte) in rest[1..].iter().take(5).enumerate() {
         payload |= u64::from(byte & 0x7f) << (7 * at);
         if byte & 0x80 == 0 {
-            let payload = usize::try_from(payload).map_err(|_| FrameError::TooLong)?;
+            let payload = usize::try_from(payload).map_err(|_| GossipFrameError::TooLong)?;
             return Ok(Some(2 + at + payload));
         }
     }
-    if rest.len() > 5 { Err(FrameError::Foreign) } else { Ok(None) }
+    if rest.len() > 5 { Err(GossipFrameError::Foreign) } else { Ok(None) }
 }
 
 #[cfg(test)]
@@ -95,19 +95,25 @@ mod tests {
     fn four_gigabytes_are_refused_before_there_is_room_for_them() {
         assert_eq!(
             len(&labeled(&[ENCRYPTED, 1, 255, 255, 255, 255]), MAX),
-            Err(FrameError::TooLong)
+            Err(GossipFrameError::TooLong)
         );
-        assert_eq!(len(&labeled(&[8, 255, 255, 255, 255, 15]), MAX), Err(FrameError::TooLong));
-        assert_eq!(len(&labeled(&[8, 255, 255, 255, 255, 255, 1]), MAX), Err(FrameError::Foreign));
+        assert_eq!(
+            len(&labeled(&[8, 255, 255, 255, 255, 15]), MAX),
+            Err(GossipFrameError::TooLong)
+        );
+        assert_eq!(
+            len(&labeled(&[8, 255, 255, 255, 255, 255, 1]), MAX),
+            Err(GossipFrameError::Foreign)
+        );
     }
 
     #[test]
     fn what_none_of_ours_sends_is_foreign_by_its_first_bytes() {
         for rest in [[1, 0], [13, 1], [14, 0], [12, 0], [0, 0], [99, 0], [ENCRYPTED, 77]] {
             let long = [rest.as_slice(), &[0; 16]].concat();
-            assert_eq!(len(&labeled(&long), MAX), Err(FrameError::Foreign), "{rest:?}");
+            assert_eq!(len(&labeled(&long), MAX), Err(GossipFrameError::Foreign), "{rest:?}");
         }
-        assert_eq!(len(b"GET / HTTP/1.1", MAX), Err(FrameError::Foreign));
+        assert_eq!(len(b"GET / HTTP/1.1", MAX), Err(GossipFrameError::Foreign));
     }
 
     proptest! {

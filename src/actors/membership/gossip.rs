@@ -9,7 +9,7 @@
 
 use super::MembershipOptions;
 use super::duplicates::{AddressConflict, CONFLICTS_MAX};
-use super::gate::{GossipFilter, GossipNodeId, TooManyNodes, label};
+use super::gate::{GossipFilter, GossipNodeId, GossipNodeLimitError, label};
 use super::meta::GossipMetadata;
 use super::transport::{FilteredGossipTransport, GossipTransportOptions};
 use futures_util::FutureExt;
@@ -91,11 +91,11 @@ struct SharedGossipState {
 }
 
 impl AliveDelegate for MemberlistCallbacks {
-    type Error = TooManyNodes;
+    type Error = GossipNodeLimitError;
     type Id = GossipNodeId;
     type Address = SocketAddr;
 
-    async fn notify_alive(&self, peer: Arc<GossipNodeState>) -> Result<(), TooManyNodes> {
+    async fn notify_alive(&self, peer: Arc<GossipNodeState>) -> Result<(), GossipNodeLimitError> {
         self.0.filter.admit(peer.id(), *peer.address())
     }
 }
@@ -168,12 +168,12 @@ pub struct GossipMember {
 }
 
 /// A running gossip instance. It shuts down when dropped.
-pub struct Gossip {
+pub struct RunningGossipInstance {
     list: GossipMemberlist,
     shared: Arc<SharedGossipState>,
 }
 
-impl Gossip {
+impl RunningGossipInstance {
     /// Opens the gossip ports and starts memberlist. `on_change` is called whenever the gossip state changes.
     pub async fn start(
         options: &MembershipOptions,
@@ -277,9 +277,9 @@ impl Gossip {
     }
 }
 
-impl fmt::Debug for Gossip {
+impl fmt::Debug for RunningGossipInstance {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Gossip({})", self.addr())
+        write!(f, "RunningGossipInstance({})", self.addr())
     }
 }
 
@@ -288,7 +288,7 @@ impl fmt::Debug for Gossip {
 ///
 /// The shutdown future is polled only once, which is enough to request the shutdown. It cannot be awaited, because the
 /// runtime may be shutting down too.
-impl Drop for Gossip {
+impl Drop for RunningGossipInstance {
     fn drop(&mut self) {
         // During a drop there is nobody to report a failure to.
         drop(self.list.shutdown().now_or_never());

@@ -27,8 +27,8 @@ use duramen_api::presence::{PresenceBoard, Seen};
 use duramen_metadata::cluster::{Catalogue, NodeState};
 use duramen_supervision::{ActorEnv, Backoff, ChildSpec, Restart, mail, receives};
 use gate::GossipFilter;
-use gossip::Gossip;
 pub use gossip::GossipIntervals;
+use gossip::RunningGossipInstance;
 use meta::GossipMetadata;
 pub use options::{LocalNodeInfo, MembershipOptions};
 pub use panics::count as panics_counted;
@@ -78,7 +78,7 @@ pub struct MembershipActor {
     me: LocalNodeInfo,
     board: PresenceBoard,
     catalogue: watch::Receiver<Arc<Catalogue>>,
-    gossip: Option<Arc<Gossip>>,
+    gossip: Option<Arc<RunningGossipInstance>>,
     /// The latest gossip metadata of this node.
     own_meta: GossipMetadata,
     is_change_pending: Arc<AtomicBool>,
@@ -89,7 +89,7 @@ pub struct MembershipActor {
     /// The nodes whose gossip metadata is ignored, and about which a message has already been logged.
     ignored: BTreeSet<String>,
     panics_before: u64,
-    leave_phase: LeavePhase,
+    leave_phase: GossipLeavePhase,
 }
 
 /// The backoff state for retrying attempts to start gossip or to contact other nodes.
@@ -105,7 +105,7 @@ struct GossipJoinRetryState {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum LeavePhase {
+enum GossipLeavePhase {
     Active,
     Leaving,
     Gone,
@@ -144,7 +144,7 @@ impl MembershipActor {
             ignored: BTreeSet::new(),
             panics_before: (options.panics)(),
             options,
-            leave_phase: LeavePhase::Active,
+            leave_phase: GossipLeavePhase::Active,
         }
     }
 
@@ -204,7 +204,9 @@ impl MembershipActor {
         let clock = Arc::clone(self.env.clock());
         let logger = self.env.logger().clone();
         let filter = GossipFilter::new(&options, self.catalogue.clone(), clock, logger);
-        let starting = async move { Gossip::start(&options, uuid, filter, meta, on_change).await };
+        let starting = async move {
+            RunningGossipInstance::start(&options, uuid, filter, meta, on_change).await
+        };
         context.spawn(starting.into_actor(self).map(|started, actor, context| match started {
             Ok(gossip) => actor.on_gossip_started(gossip, context),
             Err(error) => {
@@ -221,7 +223,7 @@ impl MembershipActor {
         }));
     }
 
-    fn on_gossip_started(&mut self, gossip: Gossip, context: &mut Context<Self>) {
+    fn on_gossip_started(&mut self, gossip: RunningGossipInstance, context: &mut Context<Self>) {
         info!(self.env.logger(), "gossips"; "addr" => %gossip.addr(),
             "encrypted" => self.options.key.is_some());
         let gossip = Arc::new(gossip);
@@ -241,7 +243,7 @@ impl MembershipActor {
     /// Broadcasts this node's gossip metadata if it has changed, and reads the metadata of the other nodes.
     fn refresh(&mut self, context: &mut Context<Self>) {
         self.is_change_pending.store(false, Ordering::Release);
-        let is_here = self.gossip.is_some() && self.leave_phase == LeavePhase::Active;
+        let is_here = self.gossip.is_some() && self.leave_phase == GossipLeavePhase::Active;
         let is_news = is_here && self.update_own_metadata();
         if is_news && let Some(gossip) = self.gossip.clone() {
             let meta = self.own_meta.encode_bounded();
@@ -257,8 +259,8 @@ impl MembershipActor {
         self.poll_members(context);
     }
 
-    fn leave(&mut self, gossip: Arc<Gossip>, context: &mut Context<Self>) {
-        self.leave_phase = LeavePhase::Leaving;
+    fn leave(&mut self, gossip: Arc<RunningGossipInstance>, context: &mut Context<Self>) {
+        self.leave_phase = GossipLeavePhase::Leaving;
         self.own_meta.leaves = true;
         self.own_meta.version += 1;
         let last = self.own_meta.encode_bounded();
@@ -270,7 +272,7 @@ impl MembershipActor {
             if let Err(error) = left {
                 debug!(actor.env.logger(), "could not announce leaving"; "error" => error);
             }
-            actor.leave_phase = LeavePhase::Gone;
+            actor.leave_phase = GossipLeavePhase::Gone;
             actor.gossip = None;
             context.stop();
         }));
@@ -298,9 +300,9 @@ impl Actor for MembershipActor {
     /// Tells the other nodes that this node is leaving gossip, and keeps the actor running until that is done.
     fn stopping(&mut self, context: &mut Self::Context) -> Running {
         match (self.leave_phase, self.gossip.clone()) {
-            (LeavePhase::Active, Some(gossip)) => self.leave(gossip, context),
-            (LeavePhase::Leaving, _) => {}
-            (LeavePhase::Active, None) | (LeavePhase::Gone, _) => return Running::Stop,
+            (GossipLeavePhase::Active, Some(gossip)) => self.leave(gossip, context),
+            (GossipLeavePhase::Leaving, _) => {}
+            (GossipLeavePhase::Active, None) | (GossipLeavePhase::Gone, _) => return Running::Stop,
         }
         Running::Continue
     }

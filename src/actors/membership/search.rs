@@ -1,7 +1,7 @@
 //! Tries to contact the nodes that gossip does not report as alive, with a backoff between attempts.
 
 use super::discovery::DiscoveredNode;
-use super::{Announced, GossipJoinRetryState, LeavePhase, MembershipActor, discovery};
+use super::{Announced, GossipJoinRetryState, GossipLeavePhase, MembershipActor, discovery};
 use actix::prelude::*;
 use duramen_api::presence::Seen;
 use duramen_guards::RetryPolicy;
@@ -103,11 +103,11 @@ impl MembershipActor {
         if (self.options.panics)() != self.panics_before {
             // Restart the actor without announcing a departure, because memberlist may be inconsistent after a panic.
             self.env.fail("gossip has panicked within its library", Disposition::RebuildActor);
-            self.leave_phase = LeavePhase::Gone;
+            self.leave_phase = GossipLeavePhase::Gone;
             return context.stop();
         }
         let is_too_soon = self.attempt.is_in_progress || self.now() < self.attempt.not_before;
-        if is_too_soon || self.leave_phase != LeavePhase::Active {
+        if is_too_soon || self.leave_phase != GossipLeavePhase::Active {
             return;
         }
         let Some(gossip) = self.gossip.clone() else { return self.start_gossip(context) };

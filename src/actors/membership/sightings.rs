@@ -2,7 +2,7 @@
 
 use super::gossip::GossipMember;
 use super::meta::GossipMetadata;
-use super::{LeavePhase, MembershipActor};
+use super::{GossipLeavePhase, MembershipActor};
 use actix::prelude::*;
 use duramen_api::presence::{Presence, Present, ReportVersion, Seen, presence_checksum};
 use duramen_model::NodeId;
@@ -17,7 +17,7 @@ impl MembershipActor {
     /// Reads the known nodes and their metadata from gossip, and publishes them.
     pub(super) fn poll_members(&mut self, context: &mut Context<Self>) {
         // Ignore gossip's view while this node is leaving, because the other nodes then appear to be leaving too.
-        if self.leave_phase != LeavePhase::Active {
+        if self.leave_phase != GossipLeavePhase::Active {
             return;
         }
         let Some(gossip) = self.gossip.clone() else { return };

@@ -3,7 +3,7 @@
 
 use super::messages::Pump;
 use super::replica::LastPublishedRaftRole;
-use super::tail::TailCache;
+use super::tail::RecentRaftEntryCache;
 use super::{
     Committed, FromPeer, ListProducers, LogReady, PeerFound, PeerLost, Persisted, Propose,
     RaftActor, ReadIndex, RetentionDue, SpaceReturned, TargetMembersChanged, Transfer, WaitOver,
@@ -125,7 +125,7 @@ impl actix::Handler<LogReady> for RaftActor {
         self.last_persisted = terms.last();
         self.hard_state.clone_from(&hard_state);
         *self.tail.borrow_mut() =
-            TailCache::new(self.plan.options.tail_bytes_max, self.last_persisted);
+            RecentRaftEntryCache::new(self.plan.options.tail_bytes_max, self.last_persisted);
         self.view = Some(view);
         let result = self.start_raft(RecoveredRaftState { hard_state, terms });
         if let Some(raft) = &self.raft {

@@ -3,7 +3,7 @@
 use crate::log::batch::ValidBatches;
 use crate::log::{LogView, Placed};
 use crate::partition::table::{KeyHash, KeyLookupResult};
-use crate::raft::{HardState, RunLengthTerms};
+use crate::raft::{HardState, RunLengthEncodedRaftTerms};
 use crate::transactions::sequences::{BatchTransactionInfo, RecoveredProducerState};
 use actix::Message;
 use duramen_api::keys::Condition;
@@ -54,10 +54,10 @@ pub struct Propose {
 #[rtype(result = "()")]
 pub(crate) struct ProposeIf {
     pub propose: Propose,
-    pub precondition: Precondition,
+    pub precondition: KeyWritePrecondition,
 }
 
-pub(crate) struct Precondition {
+pub(crate) struct KeyWritePrecondition {
     pub key: KeyHash,
     pub condition: Condition,
     /// The channel that is notified if the condition is not met. It is dropped if the response goes through the
@@ -145,7 +145,7 @@ pub struct LogReady {
     /// The Raft hard state that was read from the vote file, if there is one.
     pub hard_state: Option<HardState>,
     /// Terms of the entries in the log.
-    pub terms: RunLengthTerms,
+    pub terms: RunLengthEncodedRaftTerms,
     /// The offset of the next record.
     pub next_offset: Offset,
     /// The state of idempotent producers.
@@ -227,7 +227,7 @@ impl Mail for ProposeIf {
     }
 }
 
-impl fmt::Debug for Precondition {
+impl fmt::Debug for KeyWritePrecondition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.condition.fmt(f)
     }

@@ -35,7 +35,7 @@ pub use messages::{
     TargetMembersChanged, Transfer, WaitOver,
 };
 pub(crate) use messages::{
-    Committed, ConditionsChanged, IndexChanged, Precondition, ProposeIf, UnmetPrecondition,
+    Committed, ConditionsChanged, IndexChanged, KeyWritePrecondition, ProposeIf, UnmetPrecondition,
 };
 pub(crate) use plan::TopicAppendSettings;
 pub use plan::{RaftOptions, RaftPlan};
@@ -64,9 +64,9 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
-use tail::TailCache;
+use tail::RecentRaftEntryCache;
 use tokio::time::Instant;
-use writes::BufferedWrites;
+use writes::BufferedRaftStorageWrites;
 
 /// Returns the raft actor's restart policy. The actor always restarts together with its log actor (the partition's
 /// supervisor is one-for-all), because the Raft state machine must only run on storage that was recovered with it.
@@ -76,7 +76,7 @@ pub fn spec() -> ChildSpec {
 
 /// An entry that is persisted and waits to be committed.
 #[derive(Debug)]
-struct PersistedEntry {
+struct PersistedUncommittedEntry {
     placed: Placed,
     durability: Durability,
 }
@@ -97,18 +97,18 @@ pub struct RaftActor {
     pub(crate) plan: Arc<RaftPlan>,
     pub(crate) raft: Option<PartitionRaft>,
     pub(crate) view: Option<Arc<LogView>>,
-    tail: Rc<RefCell<TailCache>>,
+    tail: Rc<RefCell<RecentRaftEntryCache>>,
     /// The payloads of entries that were passed to the Raft state machine, which handles only placeholders. Each
     /// payload is rejoined with its entry when the state machine asks for that entry to be persisted.
     staged_payloads: BTreeMap<(RaftIndex, Term), EntryPayload>,
     pub(crate) proposals: ProposalQueue,
-    persisted_entries: VecDeque<PersistedEntry>,
+    persisted_entries: VecDeque<PersistedUncommittedEntry>,
     /// The state of idempotent producers.
     pub(crate) sequences: ProducerSequenceTracker,
     /// The index of the newest entry that is both committed and written to this replica's log.
     applied: RaftIndex,
     reads: PendingReadQueue,
-    pub(crate) writes: BufferedWrites,
+    pub(crate) writes: BufferedRaftStorageWrites,
     pub(crate) in_flight_append: Option<InFlightAppend>,
     resets: resets::PendingLogResets,
     /// The newest hard state known to be on disk.
@@ -152,7 +152,7 @@ impl RaftActor {
         published.set_phase(Phase::Recovering { done_bytes: 0, total_bytes: 0 });
         published.raft_wait().set(Wait::Recovery, &**env.clock());
         env.recorder().waits_by(published.raft_wait());
-        let tail = TailCache::new(plan.options.tail_bytes_max, RaftIndex(0));
+        let tail = RecentRaftEntryCache::new(plan.options.tail_bytes_max, RaftIndex(0));
         Self {
             proposals: ProposalQueue::new(&plan),
             env,
@@ -167,7 +167,7 @@ impl RaftActor {
             sequences: ProducerSequenceTracker::default(),
             applied: RaftIndex(0),
             reads: PendingReadQueue::default(),
-            writes: BufferedWrites::default(),
+            writes: BufferedRaftStorageWrites::default(),
             in_flight_append: None,
             hard_state: None,
             last_persisted: RaftIndex(0),
@@ -354,7 +354,7 @@ impl RaftActor {
         if self.in_flight_append.is_some() || self.writes.is_empty() {
             return;
         }
-        let BufferedWrites { step_number: number, hard_state, install, entries, .. } =
+        let BufferedRaftStorageWrites { step_number: number, hard_state, install, entries, .. } =
             std::mem::take(&mut self.writes);
         if let Some(first) = entries.first() {
             // The append first truncates the log at this index, so the entries from there on are lost even if it fails.
@@ -378,7 +378,8 @@ impl RaftActor {
         self.apply_producers(index);
         let mut reached = None;
         while self.persisted_entries.front().is_some_and(|entry| entry.placed.index <= index) {
-            let Some(PersistedEntry { placed, durability }) = self.persisted_entries.pop_front()
+            let Some(PersistedUncommittedEntry { placed, durability }) =
+                self.persisted_entries.pop_front()
             else {
                 break;
             };
@@ -421,7 +422,8 @@ impl RaftActor {
         self.resets.persisted(snapshot_index, &entries);
         let staying = entries.into_iter().filter(|placed| placed.index < replaced);
         let staying = staying.inspect(|placed| self.sequences.record_base_offset(placed));
-        self.persisted_entries.extend(staying.map(|placed| PersistedEntry { placed, durability }));
+        self.persisted_entries
+            .extend(staying.map(|placed| PersistedUncommittedEntry { placed, durability }));
         self.hard_state = hard_state.map(|state| *state).or(self.hard_state.take());
         let Some(raft) = &mut self.raft else { return };
         // Later steps that had nothing to write are as durable as this one.

@@ -4,7 +4,7 @@
 //! rejected because the disk is full, the replica has to continue with its old log.
 
 use crate::log::Placed;
-use crate::raft::RunLengthTerms;
+use crate::raft::RunLengthEncodedRaftTerms;
 use crate::transactions::sequences::ProducerSequenceTracker;
 use duramen_model::RaftIndex;
 use std::collections::VecDeque;
@@ -12,26 +12,26 @@ use std::collections::VecDeque;
 #[derive(Debug, Default)]
 pub(super) struct PendingLogResets {
     /// The Raft terms of the log's entries, as they were before the newest snapshot was received.
-    terms_before_snapshot: RunLengthTerms,
+    terms_before_snapshot: RunLengthEncodedRaftTerms,
     /// The log resets that snapshots have caused and that are not on disk yet, oldest first. There is more than one
     /// only if snapshots arrive during an append.
     unpersisted: VecDeque<UnpersistedLogReset>,
     /// The terms of the old log, which remains in use because the append that would have reset it was rejected.
-    restored_terms: Option<RunLengthTerms>,
+    restored_terms: Option<RunLengthEncodedRaftTerms>,
 }
 
 #[derive(Debug)]
 struct UnpersistedLogReset {
     /// The index of the snapshot's last Raft entry. After the reset, the log starts with the next entry.
     index: RaftIndex,
-    old_terms: RunLengthTerms,
+    old_terms: RunLengthEncodedRaftTerms,
     old_sequences: ProducerSequenceTracker,
 }
 
 impl PendingLogResets {
     /// Saves the terms of the log's entries, so that they can be restored if the log cannot be reset. Call this before
     /// passing a snapshot to the Raft state machine.
-    pub fn offer(&mut self, terms: RunLengthTerms) {
+    pub fn offer(&mut self, terms: RunLengthEncodedRaftTerms) {
         self.terms_before_snapshot = terms;
     }
 
@@ -59,7 +59,7 @@ impl PendingLogResets {
     }
 
     /// Takes the terms of the old log, if [`PendingLogResets::undo`] has restored them since the last call.
-    pub fn take_restored(&mut self) -> Option<RunLengthTerms> {
+    pub fn take_restored(&mut self) -> Option<RunLengthEncodedRaftTerms> {
         self.restored_terms.take()
     }
 }

@@ -1,7 +1,7 @@
 //! Builds the Raft state machine from the state on disk, at startup and after the log has rejected an append.
 
-use super::tail::{EntrySizeLookup, TailCache};
-use super::writes::BufferedWrites;
+use super::tail::{CacheOrLogEntrySizeLookup, RecentRaftEntryCache};
+use super::writes::BufferedRaftStorageWrites;
 use super::{RaftActor, RaftPlan};
 use crate::raft::{PartitionRaft, RaftConfig, RaftError, RecoveredRaftState, Role};
 use duramen_api::conditions::NodeImpairment;
@@ -16,10 +16,10 @@ impl RaftActor {
         let mut terms = self.resets.take_restored().or(terms).unwrap_or_default();
         terms.truncate_after(self.last_persisted);
         self.needs_rebuild = false;
-        self.writes = BufferedWrites::default();
+        self.writes = BufferedRaftStorageWrites::default();
         self.staged_payloads.clear();
         *self.tail.borrow_mut() =
-            TailCache::new(self.plan.options.tail_bytes_max, self.last_persisted);
+            RecentRaftEntryCache::new(self.plan.options.tail_bytes_max, self.last_persisted);
         // Raise the saved commit index, which is only a lower bound, to the applied index. Retention may have removed
         // applied entries. If Raft considered those uncommitted, it could send neither them nor a snapshot to a peer.
         let mut hard_state = self.hard_state.clone();
@@ -41,7 +41,7 @@ impl RaftActor {
             inflight_max: options.inflight_max,
             seed: options.seed ^ group.raw() ^ me.raw().rotate_left(17) ^ self.env.generation(),
         };
-        let sizes = Rc::new(EntrySizeLookup::new(Rc::clone(&self.tail), view));
+        let sizes = Rc::new(CacheOrLogEntrySizeLookup::new(Rc::clone(&self.tail), view));
         let logger = raft_logger(self.env.logger());
         // The first of a new group's initial voters stands for election at once. Otherwise each new group would have no
         // leader for a whole election timeout.

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 /// A cache of the newest contiguous Raft entries. No entry is evicted before it has been written to the log.
 #[derive(Debug)]
-pub struct TailCache {
+pub struct RecentRaftEntryCache {
     entries: VecDeque<CachedRaftEntry>,
     bytes: u64,
     /// The cache size above which entries are evicted, provided that they have been written to the log.
@@ -30,7 +30,7 @@ struct CachedRaftEntry {
     bytes: u64,
 }
 
-impl TailCache {
+impl RecentRaftEntryCache {
     /// Creates an empty cache. `persisted` is the index of the newest Raft entry that has been written to the log.
     pub fn new(bytes_max: u64, persisted: RaftIndex) -> Self {
         Self { entries: VecDeque::new(), bytes: 0, bytes_max, persisted }
@@ -127,24 +127,24 @@ fn to_peer(payload: &EntryPayload) -> PeerPayload {
 }
 
 /// Provides the sizes of entries, from memory if possible, and otherwise from the log's index.
-pub struct EntrySizeLookup {
-    tail: Rc<RefCell<TailCache>>,
+pub struct CacheOrLogEntrySizeLookup {
+    tail: Rc<RefCell<RecentRaftEntryCache>>,
     log: Arc<LogView>,
 }
 
-impl EntrySizeLookup {
-    pub fn new(tail: Rc<RefCell<TailCache>>, log: Arc<LogView>) -> Self {
+impl CacheOrLogEntrySizeLookup {
+    pub fn new(tail: Rc<RefCell<RecentRaftEntryCache>>, log: Arc<LogView>) -> Self {
         Self { tail, log }
     }
 }
 
-impl fmt::Debug for EntrySizeLookup {
+impl fmt::Debug for CacheOrLogEntrySizeLookup {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("EntrySizeLookup")
+        f.write_str("CacheOrLogEntrySizeLookup")
     }
 }
 
-impl RaftEntrySizeLookup for EntrySizeLookup {
+impl RaftEntrySizeLookup for CacheOrLogEntrySizeLookup {
     fn count_fitting(&self, low: RaftIndex, high: RaftIndex, bytes_max: u64) -> u64 {
         let tail = self.tail.borrow();
         tail.fit(low, high, bytes_max).unwrap_or_else(|| {
@@ -162,7 +162,7 @@ mod tests {
         EntryPayload::Internal(Bytes::from(vec![1; bytes]))
     }
 
-    fn filled(tail: &TailCache, index: u64, term: u64) -> Option<u64> {
+    fn filled(tail: &RecentRaftEntryCache, index: u64, term: u64) -> Option<u64> {
         let payload = PeerPayload::Stored;
         let mut entry = PeerEntry { term: Term(term), index: RaftIndex(index), payload };
         tail.attach_payload(&mut entry).then(|| entry.payload.len_bytes())
@@ -170,7 +170,7 @@ mod tests {
 
     #[test]
     fn what_is_not_in_the_log_stays_however_large() {
-        let mut tail = TailCache::new(10, RaftIndex(4));
+        let mut tail = RecentRaftEntryCache::new(10, RaftIndex(4));
         for index in 5..9 {
             tail.push(RaftIndex(index), Term(1), internal(8));
         }
@@ -183,7 +183,7 @@ mod tests {
 
     #[test]
     fn an_entry_that_was_replaced_is_not_sent_in_its_place() {
-        let mut tail = TailCache::new(1000, RaftIndex(0));
+        let mut tail = RecentRaftEntryCache::new(1000, RaftIndex(0));
         for index in 1..4 {
             tail.push(RaftIndex(index), Term(1), internal(2));
         }
@@ -196,7 +196,7 @@ mod tests {
 
     #[test]
     fn messages_keep_to_their_bytes_and_carry_at_least_one_entry() {
-        let mut tail = TailCache::new(1000, RaftIndex(0));
+        let mut tail = RecentRaftEntryCache::new(1000, RaftIndex(0));
         for index in 1..6 {
             tail.push(RaftIndex(index), Term(1), internal(10));
         }

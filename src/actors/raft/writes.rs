@@ -6,7 +6,7 @@ use crate::raft::HardState;
 use duramen_model::RaftIndex;
 
 #[derive(Debug, Default)]
-pub struct BufferedWrites {
+pub struct BufferedRaftStorageWrites {
     /// The number of the newest state machine step whose writes are buffered.
     pub step_number: u64,
     /// The newest hard state, which is written before the entries. It is boxed because it is rarely set.
@@ -20,7 +20,7 @@ pub struct BufferedWrites {
     commit_max: Option<RaftIndex>,
 }
 
-impl BufferedWrites {
+impl BufferedRaftStorageWrites {
     /// Buffers the writes that one step of the Raft state machine has produced.
     pub fn add(
         &mut self,
@@ -76,7 +76,7 @@ mod tests {
             .collect()
     }
 
-    fn shown(writes: &BufferedWrites) -> Vec<(u64, u64)> {
+    fn shown(writes: &BufferedRaftStorageWrites) -> Vec<(u64, u64)> {
         writes.entries.iter().map(|entry| (entry.index.0, entry.term.0)).collect()
     }
 
@@ -85,22 +85,22 @@ mod tests {
         Some(HardState { term: Term(term), commit: RaftIndex(commit), ..state })
     }
 
-    fn stored_commit(writes: &BufferedWrites) -> u64 {
+    fn stored_commit(writes: &BufferedRaftStorageWrites) -> u64 {
         writes.hard_state.as_ref().expect("a vote").commit.0
     }
 
     #[test]
     fn a_vote_does_not_count_entries_as_committed_that_are_replaced_after_it_is_written() {
-        let mut together = BufferedWrites::default();
+        let mut together = BufferedRaftStorageWrites::default();
         together.add(1, vote(3, 7), None, entries(3, 5..8));
         assert_eq!(stored_commit(&together), 4);
 
-        let mut later = BufferedWrites::default();
+        let mut later = BufferedRaftStorageWrites::default();
         later.add(1, None, None, entries(3, 5..8));
         later.add(2, vote(4, 7), None, Vec::new());
         assert_eq!(stored_commit(&later), 4);
 
-        let mut alone = BufferedWrites::default();
+        let mut alone = BufferedRaftStorageWrites::default();
         alone.add(1, vote(4, 7), None, Vec::new());
         assert_eq!(stored_commit(&alone), 7);
     }
@@ -112,7 +112,7 @@ mod tests {
             term: Term(3),
             offset: duramen_model::Offset(80),
         };
-        let mut writes = BufferedWrites::default();
+        let mut writes = BufferedRaftStorageWrites::default();
         let install = SnapshotToInstall {
             start,
             producers: Default::default(),
@@ -126,7 +126,7 @@ mod tests {
 
     #[test]
     fn a_later_step_replaces_what_it_conflicts_with() {
-        let mut writes = BufferedWrites::default();
+        let mut writes = BufferedRaftStorageWrites::default();
         writes.add(1, None, None, entries(1, 5..8));
         writes.add(2, None, None, entries(2, 6..7));
         assert_eq!(shown(&writes), [(5, 1), (6, 2)]);

@@ -3,7 +3,7 @@
 //! All queued messages are batched into the next frame, so one frame can carry the heartbeats of many Raft groups.
 
 use super::outbox::Outbox;
-use super::payload_loader::{DequeuedRaftMessage, PayloadLoader, UnreadableMessage};
+use super::payload_loader::{DequeuedRaftMessage, RaftPayloadDiskReadQueue, UnreadableRaftMessage};
 use super::{Connected, ConnectionLost, PeersParts, ReplicatorActor};
 use duramen_api::addresses::NodeLocation;
 use duramen_api::conditions::NodeSelfReportedHealth;
@@ -69,7 +69,7 @@ impl From<ClientError> for DisconnectReason {
 struct SendQueue {
     ready: VecDeque<DequeuedRaftMessage>,
     ready_bytes: u64,
-    reported_leaderships: LeadershipsSentToPeer,
+    reported_leaderships: LedRaftGroupsReportedToPeer,
     /// Whether this node's condition, or the set of Raft groups that it leads, may have changed since the last report.
     is_report_due: bool,
     /// This node's report on its own health, as last sent to the peer.
@@ -79,9 +79,9 @@ struct SendQueue {
 
 /// The Raft groups that this node leads, as last reported to the peer.
 #[derive(Default)]
-struct LeadershipsSentToPeer(BTreeMap<GroupId, (Term, ReplicaId)>);
+struct LedRaftGroupsReportedToPeer(BTreeMap<GroupId, (Term, ReplicaId)>);
 
-impl LeadershipsSentToPeer {
+impl LedRaftGroupsReportedToPeer {
     /// Returns the changes in which Raft groups this node leads since the peer was last informed.
     fn take_changes(&mut self, leadership: &Leadership) -> Vec<pb::Leads> {
         let here = leadership.led_here().into_iter();
@@ -133,7 +133,7 @@ impl PeerLink {
     /// Keeps a connection to the peer open, reconnecting after each loss. Runs until the future is dropped.
     pub async fn run(self) {
         let parts = Arc::clone(&self.parts);
-        let mut loader = PayloadLoader::default();
+        let mut loader = RaftPayloadDiskReadQueue::default();
         let seed = parts.seed ^ u64::from(self.peer.0) << 32;
         let mut waits = ReconnectBackoff { attempts: 0, rng: Chance::new(seed) };
         let mut changes = parts.addresses.changes();
@@ -185,7 +185,7 @@ impl PeerLink {
     async fn connect(
         &self,
         place: &NodeLocation,
-        loader: &mut PayloadLoader,
+        loader: &mut RaftPayloadDiskReadQueue,
         accepted_frames: &mut u64,
     ) -> Result<std::convert::Infallible, DisconnectReason> {
         let peer = self.peer;
@@ -223,7 +223,7 @@ impl PeerLink {
     async fn exchange(
         &self,
         place: &NodeLocation,
-        loader: &mut PayloadLoader,
+        loader: &mut RaftPayloadDiskReadQueue,
         frames: mpsc::Sender<pb::PeerFrame>,
         mut notices: FrameAckStream,
         accepted_frames: &mut u64,
@@ -292,7 +292,7 @@ impl PeerLink {
     }
 
     /// Takes all pending Raft messages and commit notices from the outbox, and queues them for sending to the peer.
-    fn drain_outbox(&self, queue: &mut SendQueue, loader: &mut PayloadLoader) {
+    fn drain_outbox(&self, queue: &mut SendQueue, loader: &mut RaftPayloadDiskReadQueue) {
         queue.commits.append(&mut self.outbox.take_commits());
         for outgoing in self.outbox.take() {
             let counted_bytes = wire_bytes(&outgoing.message);
@@ -364,7 +364,11 @@ impl PeerLink {
         Some(frame)
     }
 
-    fn drop_unreadable(&self, unreadable: UnreadableMessage, drop_log: &mut DroppedMessageLogger) {
+    fn drop_unreadable(
+        &self,
+        unreadable: UnreadableRaftMessage,
+        drop_log: &mut DroppedMessageLogger,
+    ) {
         self.outbox.gone(1, unreadable.counted_bytes);
         self.outbox.counters.dropped.one();
         drop_log.log(self, unreadable.group, &unreadable.reason);

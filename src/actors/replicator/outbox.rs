@@ -37,13 +37,13 @@ pub struct PeerCounters {
 #[derive(Debug)]
 pub struct Outbox {
     limits: OutboxLimits,
-    state: Mutex<OutboxState>,
+    state: Mutex<PeerOutboxState>,
     not_empty: Notify,
     pub counters: PeerCounters,
 }
 
 #[derive(Debug, Default)]
-struct OutboxState {
+struct PeerOutboxState {
     /// Whether a connection exists or is being established. While this is `false`, the outbox rejects messages, because
     /// they would be stale by the time they could be sent.
     open: bool,
@@ -112,20 +112,20 @@ impl Outbox {
         Arc::new(Self { limits, state, not_empty: filled, counters })
     }
 
-    fn lock_state(&self) -> MutexGuard<'_, OutboxState> {
+    fn lock_state(&self) -> MutexGuard<'_, PeerOutboxState> {
         self.state.lock()
     }
 
     /// Adds `wanted` to the outbox's usage, and returns `false` if it does not fit. To make room, the oldest queued
     /// heartbeats are dropped.
-    fn admit(&self, state: &mut OutboxState, wanted: OutboxUsage) -> bool {
+    fn admit(&self, state: &mut PeerOutboxState, wanted: OutboxUsage) -> bool {
         let OutboxLimits { messages_max, bytes_max } = self.limits;
         let fits = |load: OutboxUsage| {
             load.messages + wanted.messages <= messages_max
                 && (load.messages == 0 || load.bytes + wanted.bytes <= bytes_max)
         };
         if state.open && !fits(state.usage) {
-            let OutboxState { queue, usage: load, .. } = state;
+            let PeerOutboxState { queue, usage: load, .. } = state;
             queue.retain(|outgoing| {
                 let goes = is_heartbeat(outgoing) && !fits(*load);
                 if goes {
@@ -250,8 +250,10 @@ impl Outbox {
         let mut state = self.lock_state();
         let dropped = state.usage.messages as u64;
         let generation = state.generation + 1;
-        let before =
-            std::mem::replace(&mut *state, OutboxState { generation, ..OutboxState::default() });
+        let before = std::mem::replace(
+            &mut *state,
+            PeerOutboxState { generation, ..PeerOutboxState::default() },
+        );
         drop(state);
         self.counters.dropped.add(dropped);
         drop(before);

@@ -17,7 +17,7 @@ pub(super) struct DequeuedRaftMessage {
 
 /// A Raft message that is dropped, because its entries cannot be read from the log.
 #[derive(Debug)]
-pub(super) struct UnreadableMessage {
+pub(super) struct UnreadableRaftMessage {
     pub group: GroupId,
     pub counted_bytes: u64,
     pub reason: String,
@@ -26,15 +26,15 @@ pub(super) struct UnreadableMessage {
 /// Queues the messages whose payloads must be read from disk. Later appends of the same Raft group queue behind them to
 /// preserve their order. All other messages bypass this queue.
 #[derive(Debug, Default)]
-pub(super) struct PayloadLoader {
+pub(super) struct RaftPayloadDiskReadQueue {
     waiting: VecDeque<DequeuedRaftMessage>,
     /// For each Raft group, the number of append messages that are queued here or whose payload is being read.
     groups: BTreeMap<GroupId, usize>,
-    reading: Option<PayloadReadTask>,
+    reading: Option<RaftPayloadReadTask>,
 }
 
 #[derive(Debug)]
-struct PayloadReadTask {
+struct RaftPayloadReadTask {
     group: GroupId,
     counted_bytes: u64,
     /// Whether the connection that this read was started for has been lost. The next read still waits for this read, so
@@ -48,7 +48,7 @@ fn is_stored(dequeued: &DequeuedRaftMessage) -> bool {
     entries.any(|entry| entry.payload == PeerPayload::Stored)
 }
 
-impl PayloadLoader {
+impl RaftPayloadDiskReadQueue {
     /// Finds a queued append of which `new` is a duplicate. A leader resends an unacknowledged append after each
     /// heartbeat. If many Raft groups queued all their duplicates, the disk reads and the follower would never catch
     /// up.
@@ -81,7 +81,7 @@ impl PayloadLoader {
     }
 
     /// Waits until the payloads of the next queued message are loaded, and returns it. This method is cancel safe.
-    pub async fn next(&mut self) -> Result<DequeuedRaftMessage, UnreadableMessage> {
+    pub async fn next(&mut self) -> Result<DequeuedRaftMessage, UnreadableRaftMessage> {
         loop {
             let Some(reading) = &mut self.reading else {
                 let Some(dequeued) = self.waiting.pop_front() else {
@@ -95,7 +95,7 @@ impl PayloadLoader {
                 }
                 let task = tokio::task::spawn_blocking(move || load_payloads(dequeued));
                 self.reading =
-                    Some(PayloadReadTask { group, counted_bytes, is_stale: false, task });
+                    Some(RaftPayloadReadTask { group, counted_bytes, is_stale: false, task });
                 continue;
             };
             let outcome = (&mut reading.task).await;
@@ -108,7 +108,7 @@ impl PayloadLoader {
             }
             self.decrement_group(group);
             let read = outcome.unwrap_or_else(|error| Err(format!("the read was lost: {error}")));
-            return read.map_err(|reason| UnreadableMessage { group, counted_bytes, reason });
+            return read.map_err(|reason| UnreadableRaftMessage { group, counted_bytes, reason });
         }
     }
 
@@ -177,7 +177,7 @@ mod tests {
 
     #[test]
     fn only_an_append_at_the_same_place_repeats_one_that_waits() {
-        let mut filling = PayloadLoader::default();
+        let mut filling = RaftPayloadDiskReadQueue::default();
         assert!(filling.pass_or_enqueue(append_after(5)).is_none());
         assert!(filling.repeated_by(&append_after(5)).is_some());
         assert!(filling.repeated_by(&append_after(6)).is_none());

@@ -4,7 +4,7 @@ use super::context::{REQUEST_TIMEOUT, TieringActorDeps, request};
 use crate::actors::task::TracedTaskStep;
 use crate::history::Event;
 use crate::log::LogError;
-use crate::log::cold::ColdIndex;
+use crate::log::cold::ColdFileBlockIndex;
 use crate::partition::published::Published;
 use crate::tiering::{
     CachedObjectRange, ObjectRangeRequest, PART_BYTES, TieredObject, TieredReplica,
@@ -58,7 +58,12 @@ impl TieringActorDeps {
         }
     }
 
-    async fn load(&self, cluster: &str, load: ObjectRangeRequest, index: Option<Arc<ColdIndex>>) {
+    async fn load(
+        &self,
+        cluster: &str,
+        load: ObjectRangeRequest,
+        index: Option<Arc<ColdFileBlockIndex>>,
+    ) {
         let key = format!("{}/{}", partition_prefix(cluster, load.group), load.object.name());
         let description = format!("LoadObject({key}, from {})", load.from);
         let step = TracedTaskStep::begin("LoadObject", || description.clone());
@@ -81,7 +86,7 @@ impl TieringActorDeps {
         &self,
         key: &str,
         load: &ObjectRangeRequest,
-        index: Option<Arc<ColdIndex>>,
+        index: Option<Arc<ColdFileBlockIndex>>,
     ) -> Result<CachedObjectRange, ObjectLoadError> {
         let index = match index {
             Some(index) => index,
@@ -96,19 +101,19 @@ impl TieringActorDeps {
         &self,
         key: &str,
         object: TieredObject,
-    ) -> Result<ColdIndex, ObjectLoadError> {
-        let header = if object.bytes < ColdIndex::HEADER.end {
+    ) -> Result<ColdFileBlockIndex, ObjectLoadError> {
+        let header = if object.bytes < ColdFileBlockIndex::HEADER.end {
             Bytes::new()
         } else {
-            self.fetch_range(key, ColdIndex::HEADER).await?
+            self.fetch_range(key, ColdFileBlockIndex::HEADER).await?
         };
-        let (file, table) = ColdIndex::header(key, &header, object.bytes)?;
+        let (file, table) = ColdFileBlockIndex::header(key, &header, object.bytes)?;
         if TieredObject::of(&file) != Some(object) {
             return Err(ObjectLoadError::Damage(format!(
                 "the object {key} has the content of another"
             )));
         }
-        Ok(ColdIndex::new(key, file, &self.fetch_range(key, table).await?)?)
+        Ok(ColdFileBlockIndex::new(key, file, &self.fetch_range(key, table).await?)?)
     }
 
     async fn fetch_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectLoadError> {

@@ -20,7 +20,7 @@ use duramen_metadata::cluster::{Catalogue, Topic};
 use duramen_model::{Term, TopicName};
 use duramen_store::Store;
 use futures_util::{StreamExt, stream};
-use schemas::{BackupSchemas, SchemasToRestore};
+use schemas::{BackedUpSchemaRegistry, SchemasToRestore};
 use serde::Serialize;
 use std::cell::Cell;
 use std::time::Duration;
@@ -102,7 +102,7 @@ struct ClusterRestoreRun<'r> {
     ids: Vec<u32>,
     committed_offsets: OffsetsToRestore,
     /// The backup's schemas, or `None` if it has none or they were not requested.
-    schemas: Option<&'r BackupSchemas>,
+    schemas: Option<&'r BackedUpSchemaRegistry>,
     schema_selection: Option<SchemasToRestore>,
     restored_schemas: usize,
     /// The time of the last progress, that is, when a file, a partition or a group's offsets were last restored.
@@ -138,7 +138,7 @@ pub async fn restore_into_cluster(
         OffsetsToRestore::of(std::iter::empty(), &wanted)
     };
     let schemas = if target.restores_schemas {
-        BackupSchemas::read(store, manifest, &catalogue).await?
+        BackedUpSchemaRegistry::read(store, manifest, &catalogue).await?
     } else {
         None
     };

@@ -39,7 +39,7 @@ const SUBJECT_SUFFIXES: [&str; 2] = ["-key", "-value"];
 type VersionKey = (Arc<str>, i32);
 
 /// The contents of the schema registry, as saved in a backup.
-pub(super) struct BackupSchemas {
+pub(super) struct BackedUpSchemaRegistry {
     registry: RegistryState,
     cluster_id: String,
 }
@@ -53,7 +53,7 @@ pub(super) struct SchemasToRestore {
     required_ids: BTreeSet<u32>,
 }
 
-impl BackupSchemas {
+impl BackedUpSchemaRegistry {
     /// Reads the schema registry from a backup. Returns `None` if the backup has no schemas.
     pub async fn read(
         store: &Store,
@@ -145,7 +145,7 @@ impl ClusterRestoreRun<'_> {
 
     async fn select_schemas(
         &self,
-        backup: &BackupSchemas,
+        backup: &BackedUpSchemaRegistry,
     ) -> Result<SchemasToRestore, BackupError> {
         let is_same_cluster = cluster_id(self.nodes.current_node()?).await? == backup.cluster_id;
         let nothing =
@@ -202,7 +202,7 @@ impl ClusterRestoreRun<'_> {
     /// Returns the subset of `ids` that occurs in a key or value of the restored topics.
     async fn ids_in_records(
         &self,
-        backup: &BackupSchemas,
+        backup: &BackedUpSchemaRegistry,
         ids: &BTreeSet<u32>,
     ) -> Result<BTreeSet<u32>, BackupError> {
         let mut files = Vec::new();
@@ -249,7 +249,7 @@ impl ClusterRestoreRun<'_> {
     /// `None` if the registry's leader does not support restoring schemas.
     async fn send_schemas(
         &self,
-        backup: &BackupSchemas,
+        backup: &BackedUpSchemaRegistry,
         selection: &SchemasToRestore,
         is_dry_run: bool,
     ) -> Result<Option<RestoreResponse>, BackupError> {

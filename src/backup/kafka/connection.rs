@@ -32,12 +32,12 @@ const IO_TIMEOUT: Duration = Duration::from_secs(30);
 /// protocol, whose first bytes look like a huge length prefix.
 const HANDSHAKE_BYTES_MAX: usize = 64 << 10;
 
-trait Stream: AsyncRead + AsyncWrite + Unpin {}
-impl<S: AsyncRead + AsyncWrite + Unpin> Stream for S {}
+trait AsyncReadWrite: AsyncRead + AsyncWrite + Unpin {}
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncReadWrite for S {}
 
 pub(super) struct BrokerConnection {
     pub address: String,
-    stream: Box<dyn Stream>,
+    stream: Box<dyn AsyncReadWrite>,
     /// The versions that the broker supports, by API key.
     versions: BTreeMap<i16, RangeInclusive<i16>>,
     correlation_id: i32,
@@ -233,7 +233,7 @@ async fn with_timeout<T>(step: impl Future<Output = io::Result<T>>) -> io::Resul
 async fn dial(
     address: &str,
     security: &KafkaSecurityConfig,
-) -> Result<Box<dyn Stream>, KafkaError> {
+) -> Result<Box<dyn AsyncReadWrite>, KafkaError> {
     let host = address.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok());
     let name = host
         .and_then(|(host, _)| ServerName::try_from(host.trim_matches(['[', ']']).to_owned()).ok());

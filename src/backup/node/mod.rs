@@ -47,9 +47,9 @@ const ACTIVE_AFTER_READ: Duration = Duration::from_secs(1);
 
 /// Serves the backup requests of one node. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct NodeBackups(Arc<NodeBackupsInner>);
+pub(crate) struct BackupRequestHandler(Arc<BackupRequestHandlerInner>);
 
-struct NodeBackupsInner {
+struct BackupRequestHandlerInner {
     topics: NodeTopicService,
     transactions: LocalTransactionCoordinators,
     holds: RetentionHoldCounter,
@@ -64,13 +64,13 @@ struct NodeBackupsInner {
     logger: Logger,
 }
 
-impl fmt::Debug for NodeBackups {
+impl fmt::Debug for BackupRequestHandler {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("NodeBackups")
+        f.write_str("BackupRequestHandler")
     }
 }
 
-impl NodeBackups {
+impl BackupRequestHandler {
     pub fn new(
         SharedReplicaDeps { settings, disk, history, .. }: &SharedReplicaDeps,
         topics: NodeTopicService,
@@ -78,7 +78,7 @@ impl NodeBackups {
         last: Arc<LastBackupTimeFile>,
         logger: Logger,
     ) -> Self {
-        Self(Arc::new(NodeBackupsInner {
+        Self(Arc::new(BackupRequestHandlerInner {
             topics,
             transactions,
             holds: history.backup_holds.clone(),
@@ -235,7 +235,7 @@ async fn cut_of(
     })
 }
 
-impl BackupApi for NodeBackups {
+impl BackupApi for BackupRequestHandler {
     fn hold(&self) -> Box<dyn BackupRetentionGuard> {
         Box::new(NodeBackupSession {
             node: self.clone(),
@@ -257,7 +257,7 @@ impl BackupApi for NodeBackups {
 }
 
 struct NodeBackupSession {
-    node: NodeBackups,
+    node: BackupRequestHandler,
     _records: RetentionHoldGuard,
     pause: Option<CommitPauseGuard>,
 }

@@ -1,13 +1,13 @@
 //! Builds a new node's data directory from a backup.
 
 use super::catalogue::keeps_records;
-use super::node::{DataDirBuilder, OldClusterState};
+use super::node::{ClusterMetadataToRestore, DataDirBuilder};
 use super::parallel::in_parallel;
 use super::replica::RestoredReplicaBuilder;
 use super::{OnProgress, RestoreError, Restored, check_target};
 use crate::backup::kafka::KafkaBackupKind;
 use crate::backup::{self, BackupError, Manifest, StoredFile, VerifyDepth};
-use crate::log::cold::{ColdFile, ColdReader};
+use crate::log::cold::{ColdFile, ColdFileReader};
 use crate::log::disk::RealDisk;
 use duramen_metadata::access::AUDIT_TOPIC;
 use duramen_metadata::cluster::{Catalogue, CatalogueRecord};
@@ -82,7 +82,7 @@ pub(super) fn build(
     fix_tiered_starts(&mut catalogue, &manifest);
     let bytes = manifest.bytes();
     let settings_access = manifest.settings_access;
-    let origin = OldClusterState {
+    let origin = ClusterMetadataToRestore {
         catalogue: &catalogue,
         users: &users,
         selected_topics: chosen,
@@ -105,7 +105,7 @@ pub(super) fn build(
         if !standby.is_some_and(|root| link(replica, &root.join(&key), stored)) {
             let bytes = runtime.block_on(backup::load(store, partition, stored))?;
             let damaged = |reason| BackupError::Damaged { object: store.name(&key), reason };
-            let reader = ColdReader::of_bytes(&stored.name, bytes.clone())
+            let reader = ColdFileReader::of_bytes(&stored.name, bytes.clone())
                 .map_err(|error| damaged(with_causes(&error)))?;
             if !describes(stored, reader.file()) {
                 return Err(damaged("the manifest describes another file".into()).into());
@@ -125,7 +125,7 @@ fn describes(stored: &StoredFile, file: &ColdFile) -> bool {
 /// Hard-links a standby's cold file into the replica, and returns whether that succeeded. The file was already verified
 /// and synced when the standby downloaded it.
 fn link(replica: &RestoredReplicaBuilder, from: &Path, stored: &StoredFile) -> bool {
-    let file = ColdReader::open(&RealDisk, from, None).map(|reader| *reader.file());
+    let file = ColdFileReader::open(&RealDisk, from, None).map(|reader| *reader.file());
     let is_linked = |file: &ColdFile| {
         describes(stored, file) && std::fs::hard_link(from, replica.path_of(file)).is_ok()
     };

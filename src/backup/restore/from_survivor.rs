@@ -2,10 +2,10 @@
 //! survivor's files are never modified.
 
 use super::catalogue::keeps_records;
-use super::node::{DataDirBuilder, OldClusterState};
+use super::node::{ClusterMetadataToRestore, DataDirBuilder};
 use super::offset_corrections::{CommittedOffsetCorrections, TopicEndOffsets};
 use super::old_log::SurvivingReplicaLog;
-use super::overlay::OverlayDisk;
+use super::overlay::CopyOnWriteDisk;
 use super::parallel::{WAITING_THREADS, in_parallel};
 use super::replica::RestoredReplicaBuilder;
 use super::target::{LOCK, io_error_at};
@@ -13,9 +13,9 @@ use super::{LoweredPosition, OnProgress, RestoreError, Restored, RestoredAccess}
 use crate::backup::SettingsAccess;
 use crate::log::LogError;
 use crate::log::batch::{self, BatchLimits};
-use crate::log::cold::ColdEncoder;
+use crate::log::cold::ColdFileEncoder;
 use crate::log::journal::{JournalFiles, LogKey};
-use crate::replicas::files::{CONTROLLER, PARTITIONS, ReplicaDirectoryMarker};
+use crate::replicas::files::{CONTROLLER, PARTITIONS, ReplicaIdentityFile};
 use crate::security::ACCESS_MARKER_FILE;
 use crate::tiering;
 use duramen_metadata::cluster::{Catalogue, CatalogueLogReplayer, ReplicaState, Topic, Users};
@@ -108,7 +108,7 @@ impl<'s> Survivor<'s> {
         let cluster = data_dir::inspect(path)?;
         let node = cluster.ok_or_else(|| RestoreError::NoMember { path: path.to_owned() })?.node;
         let _lock = lock_against_start(path)?;
-        let journal = JournalFiles::read(&OverlayDisk::default(), path);
+        let journal = JournalFiles::read(&CopyOnWriteDisk::default(), path);
         let journal = journal.map_err(|source| unreadable("the journal", source))?;
         let (catalogue, users, term) = read_catalogue(path, &journal, node)?;
         let is_known = |name: &&String| {
@@ -126,9 +126,9 @@ impl<'s> Survivor<'s> {
                 continue;
             }
             let directory = path.join(PARTITIONS).join(name);
-            let mark = ReplicaDirectoryMarker::read(&OverlayDisk::default(), &directory)
+            let mark = ReplicaIdentityFile::read(&CopyOnWriteDisk::default(), &directory)
                 .map_err(io_error_at(&directory))?;
-            if mark == Some(ReplicaDirectoryMarker::new(known.group, known.replica)) {
+            if mark == Some(ReplicaIdentityFile::new(known.group, known.replica)) {
                 replicas.insert(known.group, known.replica);
             }
         }
@@ -201,7 +201,7 @@ impl<'s> Survivor<'s> {
         let term = *self.highest_term.lock();
         let bytes = found.iter().map(|it| it.bytes).sum();
         let settings_access = Some(self.settings_access()?);
-        let origin = OldClusterState {
+        let origin = ClusterMetadataToRestore {
             catalogue,
             users,
             selected_topics: &[],
@@ -349,11 +349,11 @@ fn copy_records(
         node.advance(file.bytes);
     }
     let mut from = log.after_cold();
-    let mut open = None::<ColdEncoder>;
+    let mut open = None::<ColdFileEncoder>;
     while let Some(batches) = log.next_batches(&mut from).map_err(|it| replica.unreadable(it))? {
         let mut bytes = 0;
         for (header, batch) in batches {
-            let encoder = open.get_or_insert_with(|| ColdEncoder::new(header.base_offset, 0));
+            let encoder = open.get_or_insert_with(|| ColdFileEncoder::new(header.base_offset, 0));
             encoder.push(&batch).map_err(|source| replica.unreadable(source))?;
             bytes += batch.len() as u64;
         }

@@ -28,7 +28,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 const CATALOGUE_START_OFFSET: Offset = Offset(1);
 
 /// The information that a backup or a surviving node provides about the old cluster.
-pub(super) struct OldClusterState<'o> {
+pub(super) struct ClusterMetadataToRestore<'o> {
     pub catalogue: &'o Catalogue,
     pub users: &'o Users,
     /// The topics to restore. An empty list selects all topics.
@@ -43,7 +43,7 @@ pub(super) struct OldClusterState<'o> {
 
 /// Builds a new node's data directory during a restore or a recovery.
 pub(super) struct DataDirBuilder<'n> {
-    origin: OldClusterState<'n>,
+    origin: ClusterMetadataToRestore<'n>,
     pub catalogue: Catalogue,
     term: Term,
     replicas: BTreeMap<GroupId, RestoredReplicaBuilder>,
@@ -59,7 +59,7 @@ impl<'n> DataDirBuilder<'n> {
     pub fn begin(
         path: &Path,
         is_standby: bool,
-        origin: OldClusterState<'n>,
+        origin: ClusterMetadataToRestore<'n>,
         on_progress: OnProgress<'n>,
     ) -> Result<Self, RestoreError> {
         let target =

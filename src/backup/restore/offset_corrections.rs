@@ -6,7 +6,7 @@ use crate::log::LogError;
 use crate::log::batch::{self, BatchLimits};
 use bytes::Bytes;
 use duramen_model::{Clock, Offset, Record, SystemClock, TopicId, TopicName};
-use duramen_services::groups::{RestoredRecordCorrection, correction};
+use duramen_services::groups::{CorrectedGroupRecord, correction};
 use duramen_services::state_machine::KeyValueUpdate;
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ pub(super) type TopicEndOffsets = BTreeMap<TopicName, (TopicId, Vec<Offset>)>;
 /// The corrections for one partition of the consumer groups' internal topic, by record key. Only the newest record of
 /// each key is considered.
 #[derive(Debug, Default)]
-pub(super) struct CommittedOffsetCorrections(BTreeMap<Bytes, RestoredRecordCorrection>);
+pub(super) struct CommittedOffsetCorrections(BTreeMap<Bytes, CorrectedGroupRecord>);
 
 impl CommittedOffsetCorrections {
     /// Scans the partition's next batches for records that need a correction.
@@ -50,7 +50,7 @@ impl CommittedOffsetCorrections {
         let now = SystemClock::new().wall();
         let mut records = Vec::new();
         let mut lowered = Vec::new();
-        for (key, RestoredRecordCorrection { value, lowered: position }) in self.0 {
+        for (key, CorrectedGroupRecord { value, lowered: position }) in self.0 {
             if let Some((group, at, from, Offset(to))) = position {
                 let topic = at.topic;
                 let partition = at.partition;

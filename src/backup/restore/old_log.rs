@@ -1,9 +1,9 @@
 //! Reads one log of a surviving node after running crash recovery on it in memory. All entries count as committed.
 
-use super::overlay::OverlayDisk;
+use super::overlay::CopyOnWriteDisk;
 use super::replica::{BatchCallback, STEP_BYTES};
 use crate::log::batch::{BatchHeader, producer_batches};
-use crate::log::cold::{ColdFile, ColdStore};
+use crate::log::cold::{ColdFile, ColdFileStore};
 use crate::log::journal::{JournalFiles, LogKey};
 use crate::log::producers::{self, PartitionTransactionsSnapshot};
 use crate::log::{Local, Log, LogError, LogOptions, LogView};
@@ -20,7 +20,7 @@ const ENTRIES_MAX: u64 = 4096;
 
 #[derive(Debug)]
 pub(super) struct SurvivingReplicaLog {
-    pub cold: ColdStore,
+    pub cold: ColdFileStore,
     /// The offset range of the records that are not deleted.
     pub offsets: Range<Offset>,
     pub last_term: Term,
@@ -36,7 +36,7 @@ impl SurvivingReplicaLog {
         key: LogKey,
         deleted: Offset,
     ) -> Result<Self, LogError> {
-        let disk = Arc::new(OverlayDisk::default());
+        let disk = Arc::new(CopyOnWriteDisk::default());
         let clock = Arc::new(SystemClock::new());
         let options = LogOptions {
             segment_bytes_max: FRAME_BYTES_MAX,
@@ -61,7 +61,7 @@ impl SurvivingReplicaLog {
                 }
             }
         }
-        let cold = ColdStore::open(disk, directory)?;
+        let cold = ColdFileStore::open(disk, directory)?;
         let start = cold.view().start_with(view.start()).max(deleted);
         let offsets = start..view.next_offset().max(cold.view().end()).max(start);
         let last_term = log.last_term();

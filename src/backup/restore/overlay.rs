@@ -14,12 +14,12 @@ use std::sync::{Arc, Weak};
 const PAGE_BYTES: u64 = 16 << 10;
 
 #[derive(Debug, Default)]
-pub(super) struct OverlayDisk {
-    names: Mutex<BTreeMap<PathBuf, OverlayEntry>>,
+pub(super) struct CopyOnWriteDisk {
+    names: Mutex<BTreeMap<PathBuf, CopyOnWriteFileState>>,
 }
 
 #[derive(Debug)]
-enum OverlayEntry {
+enum CopyOnWriteFileState {
     Removed,
     Present { changes: Arc<Mutex<OverlayFileChanges>>, real: Option<(PathBuf, Weak<File>)> },
 }
@@ -35,18 +35,18 @@ struct OverlayFileChanges {
 }
 
 /// An open file of the overlay disk, or a memory map of such a file. The real file stays open only as long as an
-/// `OverlayFile` refers to it.
+/// `CopyOnWriteFileHandle` refers to it.
 #[derive(Debug, Clone)]
-struct OverlayFile {
+struct CopyOnWriteFileHandle {
     real: Option<Arc<File>>,
     changes: Arc<Mutex<OverlayFileChanges>>,
     mapped_bytes: usize,
 }
 
-impl OverlayDisk {
+impl CopyOnWriteDisk {
     /// Registers a real file, unless its path is already known to the overlay.
     fn register_real_file(
-        names: &mut BTreeMap<PathBuf, OverlayEntry>,
+        names: &mut BTreeMap<PathBuf, CopyOnWriteFileState>,
         path: &Path,
     ) -> io::Result<()> {
         if let Entry::Vacant(vacant) = names.entry(path.to_owned()) {
@@ -54,21 +54,24 @@ impl OverlayDisk {
             let changes =
                 OverlayFileChanges { len_bytes, real_bytes: len_bytes, pages: BTreeMap::new() };
             let real = Some((path.to_owned(), Weak::new()));
-            vacant.insert(OverlayEntry::Present { changes: Arc::new(Mutex::new(changes)), real });
+            vacant.insert(CopyOnWriteFileState::Present {
+                changes: Arc::new(Mutex::new(changes)),
+                real,
+            });
         }
         Ok(())
     }
 
-    fn take(&self, path: &Path) -> io::Result<OverlayEntry> {
+    fn take(&self, path: &Path) -> io::Result<CopyOnWriteFileState> {
         let mut names = self.names.lock();
         Self::register_real_file(&mut names, path)?;
-        let old = names.insert(path.to_owned(), OverlayEntry::Removed);
-        old.filter(|old| !matches!(old, OverlayEntry::Removed))
+        let old = names.insert(path.to_owned(), CopyOnWriteFileState::Removed);
+        old.filter(|old| !matches!(old, CopyOnWriteFileState::Removed))
             .ok_or(io::ErrorKind::NotFound.into())
     }
 }
 
-impl Disk for OverlayDisk {
+impl Disk for CopyOnWriteDisk {
     fn create_dir_all(&self, _path: &Path) -> io::Result<()> {
         Ok(())
     }
@@ -81,8 +84,10 @@ impl Disk for OverlayDisk {
             }
             let Some(own) = path.file_name() else { continue };
             match name {
-                OverlayEntry::Removed => listed.remove(&*own.to_string_lossy()),
-                OverlayEntry::Present { .. } => listed.insert(own.to_string_lossy().into_owned()),
+                CopyOnWriteFileState::Removed => listed.remove(&*own.to_string_lossy()),
+                CopyOnWriteFileState::Present { .. } => {
+                    listed.insert(own.to_string_lossy().into_owned())
+                }
             };
         }
         Ok(listed.into_iter().collect())
@@ -92,7 +97,7 @@ impl Disk for OverlayDisk {
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         let mut names = self.names.lock();
         Self::register_real_file(&mut names, path)?;
-        let Some(OverlayEntry::Present { changes, real }) = names.get_mut(path) else {
+        let Some(CopyOnWriteFileState::Present { changes, real }) = names.get_mut(path) else {
             return Err(io::ErrorKind::NotFound.into());
         };
         let mut opened = None;
@@ -101,23 +106,28 @@ impl Disk for OverlayDisk {
             *shared = Arc::downgrade(&file);
             opened = Some(file);
         }
-        Ok(Arc::new(OverlayFile { real: opened, changes: Arc::clone(changes), mapped_bytes: 0 }))
+        Ok(Arc::new(CopyOnWriteFileHandle {
+            real: opened,
+            changes: Arc::clone(changes),
+            mapped_bytes: 0,
+        }))
     }
 
     fn create_new(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         if self.exists(path)? {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
-        let empty = OverlayEntry::Present { changes: Arc::default(), real: None };
+        let empty = CopyOnWriteFileState::Present { changes: Arc::default(), real: None };
         self.names.lock().insert(path.to_owned(), empty);
         self.open(path)
     }
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
         let names = self.names.lock();
-        names
-            .get(path)
-            .map_or_else(|| path.try_exists(), |it| Ok(!matches!(it, OverlayEntry::Removed)))
+        names.get(path).map_or_else(
+            || path.try_exists(),
+            |it| Ok(!matches!(it, CopyOnWriteFileState::Removed)),
+        )
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -139,7 +149,7 @@ impl Disk for OverlayDisk {
     }
 }
 
-impl OverlayFile {
+impl CopyOnWriteFileHandle {
     /// Fills `buffer` from `position`. Bytes beyond the end of the file read as zeros.
     fn fill(
         &self,
@@ -163,7 +173,7 @@ impl OverlayFile {
     }
 }
 
-impl DiskFile for OverlayFile {
+impl DiskFile for CopyOnWriteFileHandle {
     fn len(&self) -> io::Result<u64> {
         Ok(self.changes.lock().len_bytes)
     }
@@ -235,7 +245,7 @@ impl DiskFile for OverlayFile {
 
 /// I/O errors can be ignored here, because only index files are memory-mapped. An index is just a hint, and the log
 /// falls back to scanning its frames.
-impl Map for OverlayFile {
+impl Map for CopyOnWriteFileHandle {
     fn len(&self) -> usize {
         self.mapped_bytes
     }
@@ -269,7 +279,7 @@ mod tests {
         let original: Vec<u8> = (0..40_000).map(|at| (at % 251) as u8).collect();
         std::fs::write(&old, &original).unwrap();
         for seed in 0..20 {
-            let disk = OverlayDisk::default();
+            let disk = CopyOnWriteDisk::default();
             let mut chance = Chance::new(seed);
             let mut model = original.clone();
             disk.rename(&old, &new).unwrap();

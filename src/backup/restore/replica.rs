@@ -3,13 +3,13 @@
 use super::RestoreError;
 use super::target::io_error_at;
 use crate::log::batch::{BatchBuilder, Marker, ValidBatches};
-use crate::log::cold::{ColdEncoder, ColdFile, ColdList, ColdReader, ColdStore};
+use crate::log::cold::{ColdFile, ColdFileEncoder, ColdFileReader, ColdFileStore, ColdList};
 use crate::log::disk::Disk;
 use crate::log::{
     Entry, EntryPayload, Log, LogError, LogOptions, ReadMode, ReadOutcome, ResetTo, stable,
 };
 use crate::raft::{HARD_STATE_FILE, HARD_STATE_MAGIC, HARD_STATE_VERSION, HardState, Membership};
-use crate::replicas::files::ReplicaDirectoryMarker;
+use crate::replicas::files::ReplicaIdentityFile;
 use bytes::Bytes;
 use duramen_model::{Clock, Offset, RaftIndex, Record, ReplicaId, SystemClock, Term};
 use duramen_ops::data_dir::ReplicaRecord;
@@ -35,7 +35,7 @@ pub(super) struct RestoredReplicaBuilder {
     pub record: ReplicaRecord,
     disk: Arc<dyn Disk>,
     directory: PathBuf,
-    store: Arc<ColdStore>,
+    store: Arc<ColdFileStore>,
     list: Mutex<ColdList>,
 }
 
@@ -47,9 +47,9 @@ impl RestoredReplicaBuilder {
         record: ReplicaRecord,
         start: Offset,
     ) -> Result<Self, RestoreError> {
-        let mark = ReplicaDirectoryMarker::new(record.group, record.replica);
+        let mark = ReplicaIdentityFile::new(record.group, record.replica);
         mark.write(&*disk, &directory).map_err(io_error_at(&directory))?;
-        let store = Arc::new(ColdStore::open(Arc::clone(&disk), &directory)?);
+        let store = Arc::new(ColdFileStore::open(Arc::clone(&disk), &directory)?);
         let replica = Self { record, disk, directory, store, list: Mutex::default() };
         replica.extend_offsets(start..start);
         Ok(replica)
@@ -98,14 +98,14 @@ impl RestoredReplicaBuilder {
     }
 
     /// Writes the encoder's content as a cold file that ends with its last batch.
-    pub fn add(&self, encoder: ColdEncoder) -> Result<(), RestoreError> {
+    pub fn add(&self, encoder: ColdFileEncoder) -> Result<(), RestoreError> {
         let end = encoder.next();
         let encoded = encoder.finish(end, SystemClock::new().wall());
         encoded.map_or(Ok(()), |(file, bytes)| self.put(&file, &bytes))
     }
 
     /// Copies a cold file from another replica, and verifies all of it.
-    pub fn copy(&self, from: &ColdStore, file: &ColdFile) -> Result<(), RestoreError> {
+    pub fn copy(&self, from: &ColdFileStore, file: &ColdFile) -> Result<(), RestoreError> {
         let mut incoming = self.store.receive(file)?;
         while !incoming.is_complete() {
             let read = from.read_raw(&file.name(), incoming.position_bytes(), STEP_BYTES);
@@ -161,7 +161,7 @@ impl RestoredReplicaBuilder {
     fn fill_last_offset(&self, end: Offset) -> Result<(), RestoreError> {
         let last_offset = Offset(end.0 - 1);
         let last_file = self.list.lock().files.last().copied().filter(|file| file.end == end);
-        let mut encoder = ColdEncoder::new(last_file.map_or(last_offset, |file| file.base), 0);
+        let mut encoder = ColdFileEncoder::new(last_file.map_or(last_offset, |file| file.base), 0);
         if let Some(file) = last_file {
             if self.open(&file)?.read(last_offset, end, 0, ReadMode::Blocking)?.is_some() {
                 return Ok(());
@@ -179,8 +179,8 @@ impl RestoredReplicaBuilder {
         self.add(encoder)
     }
 
-    fn open(&self, file: &ColdFile) -> Result<ColdReader, LogError> {
-        ColdReader::open(&*self.disk, &self.path_of(file), Some(file))
+    fn open(&self, file: &ColdFile) -> Result<ColdFileReader, LogError> {
+        ColdFileReader::open(&*self.disk, &self.path_of(file), Some(file))
     }
 
     fn read_file(&self, file: &ColdFile, take: BatchCallback<'_>) -> Result<(), LogError> {

@@ -8,11 +8,11 @@
 use super::RestoreError;
 use super::replica::{RestoredReplicaBuilder, write_vote};
 use super::target::io_error_at;
-use crate::log::cold::{ColdFile, ColdReader};
+use crate::log::cold::{ColdFile, ColdFileReader};
 use crate::log::disk::Disk;
 use crate::log::{LogError, SpaceAccount, stable};
 use crate::raft::{HARD_STATE_FILE, HARD_STATE_MAGIC, HARD_STATE_VERSION, HardState};
-use crate::replicas::files::{self, ReplicaDirectoryMarker};
+use crate::replicas::files::{self, ReplicaIdentityFile};
 use duramen_metadata::cluster::Catalogue;
 use duramen_model::{GroupId, NodeId, Offset, ReplicaId, Term, TopicId, TopicName};
 use duramen_ops::data_dir::{ReplicaRecord, remove_empty};
@@ -182,7 +182,8 @@ impl LockedPartitionUploadDir<'_> {
     pub fn complete(&self, name: &str) -> Result<(), UploadError> {
         let disk = self.disk();
         let path = self.path(name, PART);
-        let checked = ColdReader::open(disk, &path, None).and_then(|it| it.verify().map(|()| it));
+        let checked =
+            ColdFileReader::open(disk, &path, None).and_then(|it| it.verify().map(|()| it));
         let reader = checked.map_err(|error| UploadError::ResendRequired(error.to_string()))?;
         if reader.file().name() != name {
             return Err(UploadError::Invalid("the name is that of another file"));
@@ -224,7 +225,7 @@ impl LockedPartitionUploadDir<'_> {
             return Ok(missing);
         }
         let described = |name: &String| {
-            let reader = ColdReader::open(self.disk(), &self.path(name, UPLOAD), None);
+            let reader = ColdFileReader::open(self.disk(), &self.path(name, UPLOAD), None);
             reader.map(|reader| *reader.file()).map_err(RestoreError::from)
         };
         let mut cold: Vec<ColdFile> = names.iter().map(described).collect::<Result<_, _>>()?;
@@ -291,9 +292,9 @@ impl LockedPartitionUploadDir<'_> {
     /// sealed directory, `target` is left without a marker file, like a replica that has lost its files.
     pub fn adopt(&self, me: ReplicaId, target: &Path) -> io::Result<()> {
         let disk = self.disk();
-        let mark = ReplicaDirectoryMarker::new(self.group, me);
+        let mark = ReplicaIdentityFile::new(self.group, me);
         let parent = target.parent().unwrap_or(target);
-        if ReplicaDirectoryMarker::read(disk, target)? != Some(mark) {
+        if ReplicaIdentityFile::read(disk, target)? != Some(mark) {
             files::wipe(disk, target)?;
             remove_empty(target);
             let Some(vote) = self.read_hard_state()? else { return Ok(()) };

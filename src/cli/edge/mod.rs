@@ -16,7 +16,7 @@ use duramen_http_client::{HttpTransportError, SingleHostHttpClient};
 use duramen_model::{SystemClock, with_causes};
 use duramen_ops::logger;
 use duramen_ops::settings::{ByteSize, LoggerSettings};
-use duramen_ops::signals::{SignalAction as Asked, Signals};
+use duramen_ops::signals::{SignalAction as Asked, UnixSignalListener};
 use http::{Request, Uri};
 use http_body_util::{BodyExt, Empty};
 use purges::{CachePurgeConsumer, CachePurgeTopicArgs, PurgeArgs};
@@ -106,8 +106,8 @@ pub fn run(args: EdgeArgs) -> Result<(), Failure> {
 #[allow(clippy::disallowed_methods, reason = "an edge has no supervision tree")]
 async fn serve_clients(args: EdgeArgs, logger: &Logger) -> Result<(), Failure> {
     let EdgeArgs { origin, origin_ca, listen: address, capacity, purges, .. } = args;
-    let mut signals =
-        Signals::listen().map_err(|error| Failure::io("cannot listen for signals", &error))?;
+    let mut signals = UnixSignalListener::listen()
+        .map_err(|error| Failure::io("cannot listen for signals", &error))?;
     let address_of_origin = origin.expect("clap requires --origin");
     let origin = SingleHostHttpClient::new(address_of_origin.clone(), origin_ca.as_deref())
         .map_err(|error| {

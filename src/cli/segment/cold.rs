@@ -2,7 +2,7 @@
 
 use super::{file_name, push_records_json, push_records_text, unreadable};
 use duramen::log::batch;
-use duramen::log::cold::{ColdFile, ColdList, ColdReader};
+use duramen::log::cold::{ColdFile, ColdFileReader, ColdList};
 use duramen::log::disk::RealDisk;
 use duramen::log::{LogError, ReadMode, ReadOutcome};
 use duramen_commands::Failure;
@@ -63,7 +63,7 @@ pub struct ColdFileReport {
 impl ColdFileReport {
     /// Verifies a whole file. This function blocks.
     fn of((path, listed): ListedColdFile) -> Self {
-        let reader = ColdReader::open(&RealDisk, &path, listed.as_ref());
+        let reader = ColdFileReader::open(&RealDisk, &path, listed.as_ref());
         let file = listed.or(reader.as_ref().ok().map(|reader| *reader.file()));
         Self { path, file, damage: reader.and_then(|reader| reader.verify()).err() }
     }
@@ -132,7 +132,7 @@ pub fn dump(
     print: &mut dyn FnMut(&mut Vec<u8>) -> Result<bool, Failure>,
 ) -> Result<bool, Failure> {
     let failed = |error| unreadable(&error);
-    let reader = ColdReader::open(&RealDisk, path, listed.as_ref()).map_err(failed)?;
+    let reader = ColdFileReader::open(&RealDisk, path, listed.as_ref()).map_err(failed)?;
     let ColdFile { base: mut from, end, .. } = *reader.file();
     let kind = if reader.file().record_bytes().is_some() { "rows" } else { "cold" };
     while let Some(ReadOutcome::Chunk(chunk)) =

@@ -22,7 +22,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use slog::{Logger, error, info, warn};
 use std::path::PathBuf;
 use std::sync::Arc;
-use temporary::{StdinWatcher, TemporaryNodeArgs, TemporaryNodeStartup};
+use temporary::{StdinWatcher, TemporaryNodeArgs, TemporaryNodeStartupPlan};
 
 /// Arguments of `duramen serve`. Most are also a setting: see `duramen config sample`.
 #[derive(Debug, Default, Args)]
@@ -151,7 +151,7 @@ pub fn run(args: ServeArgs) -> Result<(), Failure> {
 /// Runs a single node in this process, as a mirror if `mirror` is given. This function blocks.
 pub(super) fn run_as(args: ServeArgs, mirror: Option<MirrorPlan>) -> Result<(), Failure> {
     let mut sources = SettingSources::gather(args.flags()?, args.config.as_deref())?;
-    let startup = args.temporary.is_on.then(|| TemporaryNodeStartup::of(&args.temporary));
+    let startup = args.temporary.is_on.then(|| TemporaryNodeStartupPlan::of(&args.temporary));
     // The temporary directory is removed at the end of this function, after the node's threads have exited.
     let ((_directory, ignored), input) = if args.temporary.is_on {
         (temporary::isolate(&args, &mut sources)?, StdinWatcher::watch()?)

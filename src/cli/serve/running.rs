@@ -1,7 +1,7 @@
 //! Runs a node: starts it, announces that it is ready, handles signals, and stops it.
 
 use super::reload::ConfigReloader;
-use super::temporary::{StdinWatcher, TemporaryNodeStartup};
+use super::temporary::{StdinWatcher, TemporaryNodeStartupPlan};
 use super::{greeting, joining};
 use crate::cli::allocator;
 use duramen::node::{MirrorPlan, Node, Surroundings};
@@ -10,7 +10,7 @@ use duramen_commands::{Failure, FailureClass};
 use duramen_ops::logger::LoggerHandle;
 use duramen_ops::notify::ServiceManagerNotifier;
 use duramen_ops::settings::{Settings, show_duration};
-use duramen_ops::signals::{SignalAction, Signals, StopSignal};
+use duramen_ops::signals::{SignalAction, StopSignal, UnixSignalListener};
 use slog::{Logger, crit, info, warn};
 use std::pin::pin;
 use std::time::Duration;
@@ -22,15 +22,15 @@ const RECOVERY_NOTICE_INTERVAL: Duration = Duration::from_secs(3);
 pub(super) async fn serve(
     reloader: ConfigReloader,
     mirror: Option<MirrorPlan>,
-    startup: Option<TemporaryNodeStartup>,
+    startup: Option<TemporaryNodeStartupPlan>,
     mut input: StdinWatcher,
     logger: &Logger,
     handle: &LoggerHandle,
 ) -> Result<(), Failure> {
     // Install the handlers first, so that a signal during startup leads to a clean shutdown instead of killing the
     // process.
-    let mut signals =
-        Signals::listen().map_err(|error| Failure::io("cannot listen for signals", &error))?;
+    let mut signals = UnixSignalListener::listen()
+        .map_err(|error| Failure::io("cannot listen for signals", &error))?;
     let settings = reloader.settings().clone();
     let grace = settings.shutdown.grace;
     let notifier = ServiceManagerNotifier::new(logger.clone());
@@ -63,7 +63,7 @@ pub(super) async fn serve(
 }
 
 /// Waits for a second stop signal.
-async fn second_stop(signals: &mut Signals) -> StopSignal {
+async fn second_stop(signals: &mut UnixSignalListener) -> StopSignal {
     loop {
         if let SignalAction::Drain(signal) | SignalAction::LeaveNow(signal) = signals.next().await {
             return signal;
@@ -84,8 +84,8 @@ impl RunningNode<'_> {
     /// Handles signals while the node runs. Returns `Ok` when a stop is requested, or an error if the node fails.
     async fn handle_signals(
         &mut self,
-        signals: &mut Signals,
-        startup: Option<TemporaryNodeStartup>,
+        signals: &mut UnixSignalListener,
+        startup: Option<TemporaryNodeStartupPlan>,
     ) -> Result<(), Failure> {
         let node = self.node;
         let notifier = self.notifier.clone();

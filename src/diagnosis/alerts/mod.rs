@@ -1,6 +1,6 @@
 //! The actor that raises alerts.
 //!
-//! At every interval, the actor samples all replicas and passes the active alerts to each [`AlertReaction`]. Less
+//! At every interval, the actor samples all replicas and passes the active alerts to each [`AutomaticAlertAction`]. Less
 //! often, it also collects *symptoms*, the problems that `cluster health` and `explain node` report. It reads only
 //! state that partitions publish, so it keeps working while a shard thread or a disk hangs.
 
@@ -16,12 +16,12 @@ use duramen_model::{Clock, RaftIndex, ReplicaId};
 use duramen_observe::Wait;
 use duramen_observe::alerts::kinds::Kind;
 use duramen_observe::alerts::{
-    Alerts, AnnouncedNodeShutdowns, Cause, Condition, Finding, ReplicaCounterSample,
-    ReplicaMetricBaselines, ServiceAlert, SymptomTracker,
+    AlertSymptomTracker, Alerts, AnnouncedNodeShutdowns, Cause, Condition, Finding,
+    ReplicaCounterSample, ReplicaMetricBaselines, ServiceAlert,
 };
 use duramen_ops::settings::AlertSettings;
 use duramen_supervision::Supervisor;
-use reactions::{AlertReaction, AvoidLeadershipReaction, ThrottleClientReaction};
+use reactions::{AutomaticAlertAction, ThrottleClientReaction, UnhealthyNodeLabeler};
 use slog::{Logger, info, warn};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -50,11 +50,11 @@ impl AlertEvaluator {
     }
 
     /// Returns all automatic reactions to alerts. Add new reactions to this list.
-    fn reactions(&self) -> Vec<Box<dyn AlertReaction>> {
+    fn reactions(&self) -> Vec<Box<dyn AutomaticAlertAction>> {
         let quotas = self.metrics.limits.quotas.clone();
         let AlertSettings { hand_over_leadership, throttle_floods, .. } = self.settings;
         vec![
-            Box::new(AvoidLeadershipReaction::new(
+            Box::new(UnhealthyNodeLabeler::new(
                 hand_over_leadership,
                 Arc::clone(&self.control),
                 Arc::clone(&self.metrics.checker),
@@ -92,7 +92,7 @@ impl AlertEvaluator {
         }
     }
 
-    async fn poll_symptoms(&self, symptoms: &RefCell<SymptomTracker>) {
+    async fn poll_symptoms(&self, symptoms: &RefCell<AlertSymptomTracker>) {
         loop {
             self.until_next_check().await;
             // With thousands of partitions, collecting the symptoms takes too long to run on the actors' thread.
@@ -104,7 +104,7 @@ impl AlertEvaluator {
         }
     }
 
-    async fn evaluate_alerts(&self, symptoms: &RefCell<SymptomTracker>) {
+    async fn evaluate_alerts(&self, symptoms: &RefCell<AlertSymptomTracker>) {
         let mut watches = BTreeMap::new();
         let mut reactions = self.reactions();
         let mut stops = AnnouncedNodeShutdowns::default();

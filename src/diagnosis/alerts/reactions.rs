@@ -2,7 +2,7 @@
 
 use crate::integrity::IntegrityChecker;
 use duramen_api::control::ControlApi;
-use duramen_frontends::net::quota::Quotas;
+use duramen_frontends::net::quota::ClientQuotaEnforcer;
 use duramen_metadata::cluster::{
     Command, DAMAGED_LABEL, LABELS_MAX, NodeReport, NodeState, PROTOCOL_MIN, SLOW_DISK_LABEL,
 };
@@ -14,7 +14,7 @@ use std::sync::Arc;
 use tokio::task::JoinSet;
 
 /// An automatic action that a node takes for as long as an alert is active.
-pub(super) trait AlertReaction {
+pub(super) trait AutomaticAlertAction {
     /// Starts or stops this reaction to match the active alerts, and describes the result in [`Alert::reaction`].
     ///
     /// The alerter calls this method at every evaluation, even without alerts, so a failed step is retried and no
@@ -27,7 +27,7 @@ pub(super) trait AlertReaction {
 ///
 /// Leaders on a node with a slow disk do not wait for the label. They transfer leadership based on the node's in-memory
 /// health state, which needs no disk write.
-pub(super) struct AvoidLeadershipReaction {
+pub(super) struct UnhealthyNodeLabeler {
     /// Whether to label the node while its disk is slow. If `false`, a label left from before a restart is removed.
     is_enabled: bool,
     control: Arc<dyn ControlApi>,
@@ -35,7 +35,7 @@ pub(super) struct AvoidLeadershipReaction {
     label_updates: JoinSet<()>,
 }
 
-impl AvoidLeadershipReaction {
+impl UnhealthyNodeLabeler {
     pub fn new(
         is_enabled: bool,
         control: Arc<dyn ControlApi>,
@@ -45,7 +45,7 @@ impl AvoidLeadershipReaction {
     }
 }
 
-impl AlertReaction for AvoidLeadershipReaction {
+impl AutomaticAlertAction for UnhealthyNodeLabeler {
     fn react(&mut self, active: &mut BTreeMap<Cause, Alert>) {
         let catalogue = self.control.catalogue();
         let me = self.control.node().and_then(|me| catalogue.nodes.get(&me));
@@ -88,11 +88,11 @@ impl AlertReaction for AvoidLeadershipReaction {
 pub(super) struct ThrottleClientReaction {
     /// Whether to throttle. If not, the alert only names the client.
     pub is_enabled: bool,
-    pub quotas: Quotas,
+    pub quotas: ClientQuotaEnforcer,
     pub clock: Arc<dyn Clock>,
 }
 
-impl AlertReaction for ThrottleClientReaction {
+impl AutomaticAlertAction for ThrottleClientReaction {
     fn react(&mut self, active: &mut BTreeMap<Cause, Alert>) {
         let floods = self.quotas.floods();
         let mut lasting = Vec::new();

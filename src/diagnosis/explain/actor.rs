@@ -3,14 +3,14 @@
 use super::cluster::joining;
 use super::partition::{disk, partition};
 use super::wording::{blank_explanation, format_duration, format_waiting_count};
-use super::{Explanation, NodeObservations, PartitionFacts, Reason};
+use super::{Explanation, NodeDiagnosticSnapshot, PartitionFacts, Reason};
 use duramen_supervision::{ExitReason, Kind, State, TreeStatus};
 use std::time::Duration;
 
 /// The minimum run time at which a message handler is reported as hung.
 const HUNG_HANDLER_THRESHOLD: Duration = Duration::from_secs(1);
 
-pub(super) fn actor(path: &str, facts: &NodeObservations) -> Explanation {
+pub(super) fn actor(path: &str, facts: &NodeDiagnosticSnapshot) -> Explanation {
     let member = facts.tree.find(&path.into());
     if let Some(member) = member.filter(|member| member.kind == Kind::Supervisor) {
         return supervisor(member, facts);
@@ -59,7 +59,7 @@ pub(super) fn actor(path: &str, facts: &NodeObservations) -> Explanation {
     }
 }
 
-fn supervisor(member: &TreeStatus, facts: &NodeObservations) -> Explanation {
+fn supervisor(member: &TreeStatus, facts: &NodeDiagnosticSnapshot) -> Explanation {
     let path = member.path.as_str();
     if let Some(known) = facts.partitions.iter().find(|known| known.path() == path) {
         return partition(known, facts);
@@ -83,7 +83,10 @@ fn supervisor(member: &TreeStatus, facts: &NodeObservations) -> Explanation {
 }
 
 /// Explains why an actor or supervisor is not running. Returns `None` if it is running.
-pub(super) fn explain_state(member: &TreeStatus, facts: &NodeObservations) -> Option<Explanation> {
+pub(super) fn explain_state(
+    member: &TreeStatus,
+    facts: &NodeDiagnosticSnapshot,
+) -> Option<Explanation> {
     let path = member.path.as_str();
     let last = member.last_exit.as_ref().filter(|exit| exit.is_crash());
     let because = last.map(|exit| format!(": {exit}")).unwrap_or_default();
@@ -143,7 +146,7 @@ fn has_crashed(member: &TreeStatus) -> bool {
     crashed(member) || member.children.iter().any(crashed)
 }
 
-pub(super) fn long_handler(path: &str, facts: &NodeObservations) -> Option<Explanation> {
+pub(super) fn long_handler(path: &str, facts: &NodeDiagnosticSnapshot) -> Option<Explanation> {
     let (message, id, since_ns) = facts.reading(path)?.handling?;
     let since = facts.now.saturating_sub(Duration::from_nanos(since_ns));
     (since >= HUNG_HANDLER_THRESHOLD).then(|| Explanation {

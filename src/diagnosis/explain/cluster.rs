@@ -3,7 +3,7 @@
 
 use super::wording::blank_explanation;
 use super::{
-    Explanation, JobResultWriteFailure, NodeObservations, PortConnectionUsage, Reason,
+    Explanation, JobResultWriteFailure, NodeDiagnosticSnapshot, PortConnectionUsage, Reason,
     RemotePartitionInfo,
 };
 use duramen_api::control::Joining;
@@ -15,7 +15,7 @@ const FORMATION: &str = "/controller/formation";
 const RESULTS_NAMED_MAX: usize = 5;
 
 /// Returns all problems between this node and its cluster or its clients.
-pub(super) fn cluster_problems(facts: &NodeObservations) -> Vec<Explanation> {
+pub(super) fn cluster_problems(facts: &NodeDiagnosticSnapshot) -> Vec<Explanation> {
     let cluster = &facts.cluster;
     let mut found: Vec<Explanation> = joining(facts).into_iter().collect();
     let path = |below: &str| format!("{}{below}", facts.tree.path);
@@ -82,7 +82,7 @@ pub(super) fn cluster_problems(facts: &NodeObservations) -> Vec<Explanation> {
 }
 
 /// Explains a node that was removed from its cluster.
-pub(super) fn removed(facts: &NodeObservations) -> Explanation {
+pub(super) fn removed(facts: &NodeDiagnosticSnapshot) -> Explanation {
     Explanation {
         sentence: "this node was removed from its cluster, and the state that it shows is stale"
             .into(),
@@ -94,7 +94,7 @@ pub(super) fn removed(facts: &NodeObservations) -> Explanation {
 
 fn explain_result_failure(
     JobResultWriteFailure { partition, error, failing_for: lasts }: &JobResultWriteFailure,
-    facts: &NodeObservations,
+    facts: &NodeDiagnosticSnapshot,
 ) -> Explanation {
     Explanation {
         sentence: format!("results of the work queue cannot be appended to {partition}: {error}"),
@@ -108,7 +108,10 @@ fn explain_result_failure(
     }
 }
 
-fn explain_full_port(port: &PortConnectionUsage, facts: &NodeObservations) -> Option<Explanation> {
+fn explain_full_port(
+    port: &PortConnectionUsage,
+    facts: &NodeDiagnosticSnapshot,
+) -> Option<Explanation> {
     let PortConnectionUsage { name, connections, connections_max } = port;
     (connections >= connections_max).then(|| Explanation {
         sentence: format!("it has {connections} connections, which is its limit"),
@@ -128,7 +131,7 @@ fn explain_full_port(port: &PortConnectionUsage, facts: &NodeObservations) -> Op
 /// Explains a partition that this node has no replica of.
 pub(super) fn explain_remote_partition(
     there: &RemotePartitionInfo,
-    facts: &NodeObservations,
+    facts: &NodeDiagnosticSnapshot,
 ) -> Explanation {
     let cluster = &facts.cluster;
     let path = format!("{}/partitions/{}", facts.tree.path, there.name);
@@ -161,7 +164,7 @@ pub(super) fn explain_remote_partition(
 }
 
 /// Explains a node that has not joined a cluster yet.
-pub(super) fn joining(facts: &NodeObservations) -> Option<Explanation> {
+pub(super) fn joining(facts: &NodeDiagnosticSnapshot) -> Option<Explanation> {
     let Joining { asks, since, answer: response } = facts.joining.as_ref()?;
     let (attempts, advice) = match &asks[..] {
         [] => (

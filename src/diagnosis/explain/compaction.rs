@@ -1,14 +1,14 @@
 //! Explains why a compacted partition does not shrink.
 
 use super::wording::blank_explanation;
-use super::{Explanation, NodeObservations, PartitionFacts, Reason};
+use super::{Explanation, NodeDiagnosticSnapshot, PartitionFacts, Reason};
 use duramen_api::compaction::CompactionState as State;
 use duramen_supervision::State as ActorState;
 
 /// Explains what compaction is doing or waiting for. The result is marked as a problem only if an operator must act.
 pub(super) fn compaction(
     partition_facts: &PartitionFacts,
-    facts: &NodeObservations,
+    facts: &NodeDiagnosticSnapshot,
 ) -> Option<Explanation> {
     let status = partition_facts.compaction.as_ref()?;
     let topic = partition_facts.name().rsplit_once('/').map_or("TOPIC", |(topic, _)| topic);

@@ -1,12 +1,12 @@
 //! Explains a replica whose files are damaged.
 
 use super::wording::blank_explanation;
-use super::{DamagedReplicaInfo, Explanation, NodeObservations, Reason};
+use super::{DamagedReplicaInfo, Explanation, NodeDiagnosticSnapshot, Reason};
 
 /// Returns the known damage of the named partition, if any.
 pub(super) fn find_damage<'f>(
     name: &str,
-    facts: &'f NodeObservations,
+    facts: &'f NodeDiagnosticSnapshot,
 ) -> Option<&'f DamagedReplicaInfo> {
     facts.cluster.damage.iter().find(|damage| damage.partition == name)
 }

@@ -3,7 +3,7 @@
 
 use super::partition::FULL_DISK_ADVICE;
 use super::wording::{blank_explanation, format_duration, format_size};
-use super::{Explanation, NodeObservations, Reason};
+use super::{Explanation, NodeDiagnosticSnapshot, Reason};
 use duramen_model::Timestamp;
 use duramen_observe::alerts::kinds::{
     BACKUPS_STOPPED, CERTIFICATE_DUE, CERTIFICATE_EXPIRING, CERTIFICATE_REJECTED, DISK_FILLING,
@@ -24,7 +24,7 @@ const FULL_REPORT_DELAY: Duration = Duration::from_secs(20);
 
 /// The disk, certificate and backup state from which early warnings are derived.
 #[derive(Debug, Clone, Default)]
-pub struct EarlyWarningInputs {
+pub struct DiskTlsAndBackupStatus {
     /// The free disk space in bytes, including the space that the node keeps in reserve.
     pub free_bytes: u64,
     /// The time for which the disk has been too full for appends.
@@ -42,7 +42,7 @@ pub struct EarlyWarningInputs {
 
 /// Returns each early warning with its kind of alert. A warning does not mark the node as unhealthy as long as the node
 /// can still serve clients.
-pub(super) fn early_warnings(facts: &NodeObservations) -> Vec<(&'static Kind, Explanation)> {
+pub(super) fn early_warnings(facts: &NodeDiagnosticSnapshot) -> Vec<(&'static Kind, Explanation)> {
     [disk(facts), certificate(facts), tls_files(facts), backup(facts)]
         .into_iter()
         .flatten()
@@ -53,7 +53,7 @@ fn between(earlier: Timestamp, later: Timestamp) -> Duration {
     Duration::from_millis(later.0.saturating_sub(earlier.0).max(0) as u64)
 }
 
-fn disk(facts: &NodeObservations) -> Option<(&'static Kind, Explanation)> {
+fn disk(facts: &NodeDiagnosticSnapshot) -> Option<(&'static Kind, Explanation)> {
     let inputs = &facts.early_warning_inputs;
     let path = facts.tree.path.as_str();
     let free = format_size(inputs.free_bytes);
@@ -84,7 +84,7 @@ fn disk(facts: &NodeObservations) -> Option<(&'static Kind, Explanation)> {
     Some((&DISK_FILLING, filling))
 }
 
-fn certificate(facts: &NodeObservations) -> Option<(&'static Kind, Explanation)> {
+fn certificate(facts: &NodeDiagnosticSnapshot) -> Option<(&'static Kind, Explanation)> {
     let Range { start, end } = facts.early_warning_inputs.certificate.clone()?;
     let left = between(facts.wall, end);
     let is_urgent = left <= DAY.min(between(start, end) / LAST_SHARE_OF_VALIDITY);
@@ -103,7 +103,7 @@ fn certificate(facts: &NodeObservations) -> Option<(&'static Kind, Explanation)>
     (left < CERTIFICATE_WARNING_PERIOD).then_some((kind, explanation))
 }
 
-fn tls_files(facts: &NodeObservations) -> Option<(&'static Kind, Explanation)> {
+fn tls_files(facts: &NodeDiagnosticSnapshot) -> Option<(&'static Kind, Explanation)> {
     let problem = facts.early_warning_inputs.tls_problem.as_ref()?;
     let explanation = Explanation {
         sentence: format!("this node has not applied its changed TLS files: {problem}"),
@@ -114,7 +114,7 @@ fn tls_files(facts: &NodeObservations) -> Option<(&'static Kind, Explanation)> {
     Some((&CERTIFICATE_REJECTED, explanation))
 }
 
-fn backup(facts: &NodeObservations) -> Option<(&'static Kind, Explanation)> {
+fn backup(facts: &NodeDiagnosticSnapshot) -> Option<(&'static Kind, Explanation)> {
     let age = facts.early_warning_inputs.backup_age?;
     let explanation = Explanation {
         sentence: format!(

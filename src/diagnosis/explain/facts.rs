@@ -15,7 +15,7 @@ use std::time::Duration;
 
 /// A snapshot of everything that is known about the node.
 #[derive(Debug, Clone)]
-pub struct NodeObservations {
+pub struct NodeDiagnosticSnapshot {
     /// The time at which these observations were made, on the monotonic clock.
     pub now: Duration,
     /// The time at which these observations were made, on the wall clock.
@@ -28,14 +28,14 @@ pub struct NodeObservations {
     /// The node's ongoing attempt to join a cluster, if any.
     pub joining: Option<Joining>,
     /// The node's view of its cluster.
-    pub cluster: ClusterObservations,
+    pub cluster: ClusterStateSeenByNode,
     /// The ports, and how many connections each has.
     pub ports: Vec<PortConnectionUsage>,
     pub shards: ShardsReport,
     pub journal: JournalStatus,
     /// The slowest flush of the last minute, if any was slow.
     pub slowest_flush: Option<crate::actors::log::SlowFlush>,
-    pub early_warning_inputs: super::EarlyWarningInputs,
+    pub early_warning_inputs: super::DiskTlsAndBackupStatus,
     /// Clients that sent invalid requests.
     pub invalid_requests: Vec<ClientInvalidRequestStats>,
     /// The time without progress after which an actor is replaced.
@@ -44,7 +44,7 @@ pub struct NodeObservations {
 
 /// A node's view of its cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct ClusterObservations {
+pub struct ClusterStateSeenByNode {
     /// The human-readable name of each node, such as `b (node 2, 10.0.0.2:8400)`.
     pub nodes: BTreeMap<NodeId, String>,
     /// Whether this node's catalogue may be stale, because it has not been confirmed as current since the node started.
@@ -237,14 +237,14 @@ impl PartitionFacts {
     }
 }
 
-impl ClusterObservations {
+impl ClusterStateSeenByNode {
     /// Returns the human-readable name of a node.
     pub fn name_of(&self, node: NodeId) -> String {
         self.nodes.get(&node).cloned().unwrap_or_else(|| node.named(""))
     }
 }
 
-impl NodeObservations {
+impl NodeDiagnosticSnapshot {
     /// Returns the current activity of the actor or worker at `path`.
     pub fn reading(&self, path: &str) -> Option<&Reading> {
         self.actor_activity.get(path)

@@ -2,7 +2,7 @@
 
 use super::partition::SLOW_FLUSH;
 use super::wording::{blank_explanation, format_waiting_count, plural};
-use super::{Explanation, GroupFacts, NodeObservations, PartitionFacts, Reason};
+use super::{Explanation, GroupFacts, NodeDiagnosticSnapshot, PartitionFacts, Reason};
 use duramen_api::partition::{ReplicaProgress, ReplicaRole};
 use duramen_model::NodeId;
 use duramen_observe::Wait;
@@ -104,7 +104,7 @@ fn has_majority(voters: &BTreeMap<NodeId, bool>) -> bool {
 /// Reports a slow follower, if requests that are already on the leader's disk are waiting to be replicated.
 pub(super) fn slow_replica(
     partition_facts: &PartitionFacts,
-    facts: &NodeObservations,
+    facts: &NodeDiagnosticSnapshot,
 ) -> Option<Explanation> {
     let (wait, since) = partition_facts.flush;
     let waited = facts.now.saturating_sub(since);
@@ -138,7 +138,7 @@ pub(super) fn slow_replica(
 /// Explains the replicas that currently do not contribute to the majority: learners and unreachable voters.
 pub(super) fn spare_replicas(
     partition_facts: &PartitionFacts,
-    facts: &NodeObservations,
+    facts: &NodeDiagnosticSnapshot,
 ) -> Vec<Explanation> {
     let mut found = Vec::new();
     if partition_facts.status.role == ReplicaRole::Learner {
@@ -185,7 +185,7 @@ pub(super) fn spare_replicas(
 fn describe_replica_lag(
     replica: &ReplicaProgress,
     partition_facts: &PartitionFacts,
-    facts: &NodeObservations,
+    facts: &NodeDiagnosticSnapshot,
 ) -> String {
     let node = replica.replica.node();
     let name = facts.cluster.name_of(node);

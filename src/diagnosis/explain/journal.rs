@@ -3,16 +3,16 @@
 
 use super::rules::LISTED_PER_KIND_MAX;
 use super::wording::{blank_explanation, plural};
-use super::{Explanation, NodeObservations, Reason};
+use super::{Explanation, NodeDiagnosticSnapshot, Reason};
 use crate::log::journal::JournalTrouble;
 
 /// Returns the path of the journal's actor.
-pub(super) fn path(facts: &NodeObservations) -> String {
+pub(super) fn path(facts: &NodeDiagnosticSnapshot) -> String {
     format!("{}/journal", facts.tree.path)
 }
 
 /// Explains why the journal is not in use, if something prevents its use.
-pub(super) fn journal_problem(facts: &NodeObservations) -> Option<Explanation> {
+pub(super) fn journal_problem(facts: &NodeDiagnosticSnapshot) -> Option<Explanation> {
     let problem = facts.journal.trouble.as_ref()?;
     let (reason, next, advice) = match problem {
         JournalTrouble::Failed(_) => (
@@ -45,7 +45,7 @@ pub(super) fn journal_problem(facts: &NodeObservations) -> Option<Explanation> {
 }
 
 /// Adds the journal's state to the explanation of its actor.
-pub(super) fn with_journal(mut actor: Explanation, facts: &NodeObservations) -> Explanation {
+pub(super) fn with_journal(mut actor: Explanation, facts: &NodeDiagnosticSnapshot) -> Explanation {
     if actor.subject != path(facts) || !actor.reason.is_well() {
         return actor;
     }
@@ -62,7 +62,7 @@ pub(super) fn with_journal(mut actor: Explanation, facts: &NodeObservations) -> 
 /// Returns an explanation if this partition prevents an old journal file from being erased.
 pub(super) fn explain_retained_file(
     partition: &str,
-    facts: &NodeObservations,
+    facts: &NodeDiagnosticSnapshot,
 ) -> Option<Explanation> {
     facts.cluster.journal_holders.iter().any(|holder| holder == partition).then(|| Explanation {
         sentence: format!(
@@ -79,7 +79,7 @@ pub(super) fn explain_retained_file(
 
 /// Returns an explanation for each of the first few partitions that prevent a journal file from being erased.
 pub(super) fn explain_retained_files(
-    facts: &NodeObservations,
+    facts: &NodeDiagnosticSnapshot,
 ) -> impl Iterator<Item = Explanation> {
     let holders = facts.cluster.journal_holders.iter().take(LISTED_PER_KIND_MAX);
     holders.filter_map(|holder| explain_retained_file(holder, facts))

@@ -1,6 +1,6 @@
 //! Explains why a node, partition or actor makes no progress. Each explanation has one sentence and a `Reason` code.
 //!
-//! The rules are pure functions from [`NodeObservations`] to an [`Explanation`]. They never guess, because waiting code
+//! The rules are pure functions from [`NodeDiagnosticSnapshot`] to an [`Explanation`]. They never guess, because waiting code
 //! records what it is waiting for, in [`duramen_observe::Wait`], [`duramen_api::readers`] or the supervision tree.
 
 mod actor;
@@ -24,11 +24,11 @@ mod tests;
 pub(crate) mod wording;
 
 pub use duramen_api::observe::{Explanation, Reason, Subject};
-pub use early_warnings::{CERTIFICATE_WARNING_PERIOD, EarlyWarningInputs};
+pub use early_warnings::{CERTIFICATE_WARNING_PERIOD, DiskTlsAndBackupStatus};
 pub use facts::{
-    ClusterObservations, DamagedReplicaInfo, GroupFacts, JobResultWriteFailure, NodeObservations,
-    OverloadFacts, PartitionFacts, PortConnectionUsage, RemotePartitionInfo,
-    StuckTransactionMarker, TransactionNames,
+    ClusterStateSeenByNode, DamagedReplicaInfo, GroupFacts, JobResultWriteFailure,
+    NodeDiagnosticSnapshot, OverloadFacts, PartitionFacts, PortConnectionUsage,
+    RemotePartitionInfo, StuckTransactionMarker, TransactionNames,
 };
 pub use group::{RaftGroupProblem, group_problem};
 pub use partition::{CLIENT_STUCK, SLOW_FLUSH};

@@ -4,7 +4,7 @@ use super::actor::{explain_state, long_handler};
 use super::group::{RaftGroupProblem, group_problem, slow_replica, spare_replicas};
 use super::rules::LISTED_PER_KIND_MAX;
 use super::wording::{blank_explanation, format_duration, format_waiting_count, plural};
-use super::{Explanation, NodeObservations, PartitionFacts, Reason};
+use super::{Explanation, NodeDiagnosticSnapshot, PartitionFacts, Reason};
 use duramen_api::partition::{PartitionState, ReplicaRole};
 use duramen_api::readers::ReaderWait;
 use duramen_observe::Wait;
@@ -25,7 +25,10 @@ pub(super) const FULL_DISK_ADVICE: &str = "free some space, or lower log.reserve
 const FILES_ADVICE: &str = "raise the limit of open files (ulimit -n; with systemd LimitNOFILE=), close \
                             connections, or delete topics";
 
-pub(super) fn partition(partition_facts: &PartitionFacts, facts: &NodeObservations) -> Explanation {
+pub(super) fn partition(
+    partition_facts: &PartitionFacts,
+    facts: &NodeDiagnosticSnapshot,
+) -> Explanation {
     partition_at(partition_facts, facts.tree.find(&partition_facts.path().into()), facts)
 }
 
@@ -33,7 +36,7 @@ pub(super) fn partition(partition_facts: &PartitionFacts, facts: &NodeObservatio
 pub(super) fn partition_at(
     partition_facts: &PartitionFacts,
     supervisor_status: Option<&TreeStatus>,
-    facts: &NodeObservations,
+    facts: &NodeDiagnosticSnapshot,
 ) -> Explanation {
     let path = partition_facts.path();
     // List causes before their effects. For example, a crash can block a flush, which in turn causes an overload.
@@ -111,7 +114,7 @@ pub(super) fn partition_at(
 fn explain_group_problem(
     partition_facts: &PartitionFacts,
     problems: RaftGroupProblem,
-    facts: &NodeObservations,
+    facts: &NodeDiagnosticSnapshot,
 ) -> Explanation {
     let RaftGroupProblem { reason, sentence, since, next, advice } = problems;
     let next = if partition_facts.is_controller() {
@@ -133,19 +136,19 @@ fn explain_group_problem(
 /// Returns the most serious explanation among the partition's actors that are not running, if there are any.
 fn explain_children(
     supervisor_status: &TreeStatus,
-    facts: &NodeObservations,
+    facts: &NodeDiagnosticSnapshot,
 ) -> Option<Explanation> {
     let worst = supervisor_status.children.iter().filter_map(|child| explain_state(child, facts));
     worst.min_by_key(|explanation| explanation.reason)
 }
 
-fn handlers(supervisor_status: &TreeStatus, facts: &NodeObservations) -> Option<Explanation> {
+fn handlers(supervisor_status: &TreeStatus, facts: &NodeDiagnosticSnapshot) -> Option<Explanation> {
     supervisor_status.children.iter().find_map(|child| long_handler(child.path.as_str(), facts))
 }
 
 pub(super) fn disk(
     partition_facts: &PartitionFacts,
-    facts: &NodeObservations,
+    facts: &NodeDiagnosticSnapshot,
 ) -> Option<Explanation> {
     let path = partition_facts.path();
     let (wait, since) = partition_facts.flush;
@@ -261,7 +264,10 @@ pub(super) fn service(partition_facts: &PartitionFacts) -> Option<Explanation> {
     })
 }
 
-fn overload(partition_facts: &PartitionFacts, facts: &NodeObservations) -> Option<Explanation> {
+fn overload(
+    partition_facts: &PartitionFacts,
+    facts: &NodeDiagnosticSnapshot,
+) -> Option<Explanation> {
     let streak = partition_facts.overload.filter(|streak| streak.is_recent(facts.now))?;
     let PartitionFacts { in_flight, in_flight_max, .. } = partition_facts;
     let PartitionFacts { in_flight_bytes, in_flight_bytes_max, .. } = partition_facts;
@@ -292,7 +298,7 @@ fn overload(partition_facts: &PartitionFacts, facts: &NodeObservations) -> Optio
 /// Returns the partition's slowest recent disk job and its duration.
 pub(super) fn longest_job(
     partition_facts: &PartitionFacts,
-    facts: &NodeObservations,
+    facts: &NodeDiagnosticSnapshot,
 ) -> Option<(&'static str, Duration)> {
     let (message, took_ns) =
         facts.reading(&format!("{}/log/flush", partition_facts.path()))?.slowest?;
@@ -302,7 +308,7 @@ pub(super) fn longest_job(
 
 fn explain_recent_slowness(
     partition_facts: &PartitionFacts,
-    facts: &NodeObservations,
+    facts: &NodeDiagnosticSnapshot,
 ) -> Option<Explanation> {
     let (job, took) = longest_job(partition_facts, facts)?;
     let is_repeated = facts.slowest_flush.is_some_and(|flush| flush.is_repeated);
@@ -321,7 +327,10 @@ fn explain_recent_slowness(
     })
 }
 
-fn readers_stuck(partition_facts: &PartitionFacts, facts: &NodeObservations) -> Vec<Explanation> {
+fn readers_stuck(
+    partition_facts: &PartitionFacts,
+    facts: &NodeDiagnosticSnapshot,
+) -> Vec<Explanation> {
     let stuck = partition_facts.readers.iter().filter(|reader| reader.wait == ReaderWait::Client);
     let stuck = stuck.map(|reader| (reader, facts.now.saturating_sub(reader.since)));
     let stuck = stuck.filter(|(_, waited)| *waited >= CLIENT_STUCK).take(LISTED_PER_KIND_MAX);
@@ -353,7 +362,7 @@ fn readers_stuck(partition_facts: &PartitionFacts, facts: &NodeObservations) -> 
 /// Explains what a healthy partition is doing.
 pub(super) fn explain_healthy(
     partition_facts: &PartitionFacts,
-    facts: &NodeObservations,
+    facts: &NodeDiagnosticSnapshot,
 ) -> Explanation {
     let path = partition_facts.path();
     let since = |at: Duration| Some(facts.now.saturating_sub(at));

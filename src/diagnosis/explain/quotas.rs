@@ -3,7 +3,7 @@
 
 use super::rules::LISTED_PER_KIND_MAX;
 use super::wording::blank_explanation;
-use super::{Explanation, NodeObservations, Reason};
+use super::{Explanation, NodeDiagnosticSnapshot, Reason};
 use std::time::Duration;
 
 /// A client that is being throttled.
@@ -20,7 +20,7 @@ pub struct ThrottledClientInfo {
 /// Adds the throttled clients to the node's explanation.
 pub(super) fn with_throttled_clients(
     mut node: Explanation,
-    facts: &NodeObservations,
+    facts: &NodeDiagnosticSnapshot,
 ) -> Explanation {
     let throttled = &facts.cluster.throttled_clients;
     node.also.extend(
@@ -37,7 +37,7 @@ pub(super) fn with_throttled_clients(
 
 fn explain_throttling(
     ThrottledClientInfo { client, quota, throttled_for: lasts }: &ThrottledClientInfo,
-    facts: &NodeObservations,
+    facts: &NodeDiagnosticSnapshot,
 ) -> Explanation {
     Explanation {
         sentence: format!("{client} is throttled by its quota of {quota}"),

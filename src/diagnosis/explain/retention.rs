@@ -1,7 +1,7 @@
 //! Explains why a partition keeps older or more records than its retention settings allow.
 
 use super::wording::{blank_explanation, format_size};
-use super::{Explanation, NodeObservations, PartitionFacts, Reason};
+use super::{Explanation, NodeDiagnosticSnapshot, PartitionFacts, Reason};
 
 /// Reports a record with a future timestamp, which keeps its segment and all later ones from expiring.
 pub(super) fn explain_future_timestamp(partition_facts: &PartitionFacts) -> Option<Explanation> {
@@ -26,7 +26,7 @@ pub(super) fn explain_future_timestamp(partition_facts: &PartitionFacts) -> Opti
 /// Explains when a replica that exceeds its size limit will free space, and how to free it sooner.
 pub(super) fn too_large(
     partition_facts: &PartitionFacts,
-    facts: &NodeObservations,
+    facts: &NodeDiagnosticSnapshot,
 ) -> Option<Explanation> {
     let excess = facts.cluster.oversized_replicas.get(partition_facts.name())?;
     let topic = partition_facts.name().split('/').next().unwrap_or_default();

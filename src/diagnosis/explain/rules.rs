@@ -6,7 +6,9 @@ use super::cluster::{cluster_problems, explain_remote_partition, removed};
 use super::partition::{longest_job, partition, partition_at};
 use super::shards::{unresponsive_shards, with_shard};
 use super::wording::{blank_explanation, format_duration, plural};
-use super::{Explanation, NodeObservations, Reason, Subject, damage, early_warnings, journal};
+use super::{
+    Explanation, NodeDiagnosticSnapshot, Reason, Subject, damage, early_warnings, journal,
+};
 use crate::actors::log::{SlowFlush, Work};
 use duramen_observe::ClientInvalidRequestStats;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,7 +20,7 @@ const INVALID_REQUEST_REPORT_PERIOD: Duration = Duration::from_secs(60);
 pub(crate) const LISTED_PER_KIND_MAX: usize = 5;
 
 /// Explains the node, a partition or an actor. Returns `None` if the subject does not exist.
-pub fn explain(subject: &Subject, facts: &NodeObservations) -> Option<Explanation> {
+pub fn explain(subject: &Subject, facts: &NodeDiagnosticSnapshot) -> Option<Explanation> {
     let mut whole = explain_subject(subject, facts)?;
     with_background(&mut whole, facts);
     whole.also.iter_mut().for_each(|explanation| with_background(explanation, facts));
@@ -26,7 +28,7 @@ pub fn explain(subject: &Subject, facts: &NodeObservations) -> Option<Explanatio
 }
 
 /// Extends the explanation of a slow disk with the background work that was using the disk at the time.
-fn with_background(explanation: &mut Explanation, facts: &NodeObservations) {
+fn with_background(explanation: &mut Explanation, facts: &NodeDiagnosticSnapshot) {
     let is_slow =
         explanation.reason == Reason::SlowFlush && explanation.subject != journal::path(facts);
     if is_slow && let Some(SlowFlush { took, behind, .. }) = facts.slowest_flush {
@@ -38,7 +40,7 @@ fn with_background(explanation: &mut Explanation, facts: &NodeObservations) {
     }
 }
 
-fn explain_subject(subject: &Subject, facts: &NodeObservations) -> Option<Explanation> {
+fn explain_subject(subject: &Subject, facts: &NodeDiagnosticSnapshot) -> Option<Explanation> {
     match subject {
         Subject::Partition(name) if facts.cluster.is_removed && is_known(name, facts) => {
             Some(removed(facts))
@@ -66,13 +68,13 @@ fn explain_subject(subject: &Subject, facts: &NodeObservations) -> Option<Explan
     }
 }
 
-fn is_known(partition: &str, facts: &NodeObservations) -> bool {
+fn is_known(partition: &str, facts: &NodeDiagnosticSnapshot) -> bool {
     facts.partitions.iter().any(|known| known.name() == partition)
         || facts.cluster.remote_partitions.iter().any(|known| known.name == partition)
 }
 
 /// Returns the explanations of all the node's components, in no particular order.
-pub(super) fn diagnose_components(facts: &NodeObservations) -> Vec<Explanation> {
+pub(super) fn diagnose_components(facts: &NodeDiagnosticSnapshot) -> Vec<Explanation> {
     let mut places = BTreeMap::new();
     visit_tree(&facts.tree, &mut |place| {
         places.insert(place.path.as_str(), place);
@@ -120,7 +122,7 @@ fn path_and_ancestors(path: &str) -> impl Iterator<Item = &str> {
     std::iter::successors(Some(path), |path| Some(path.rsplit_once('/')?.0))
 }
 
-fn node(facts: &NodeObservations) -> Explanation {
+fn node(facts: &NodeDiagnosticSnapshot) -> Explanation {
     // On a removed node, report only the removal. That its replicas cannot reach their peers is just a consequence.
     if facts.cluster.is_removed {
         return removed(facts);
@@ -151,7 +153,7 @@ fn node(facts: &NodeObservations) -> Explanation {
 }
 
 /// Keeps only the worst explanation of a slow disk, because all partitions of a node share one disk.
-fn keep_worst_slow_disk(found: &mut Vec<Explanation>, facts: &NodeObservations) {
+fn keep_worst_slow_disk(found: &mut Vec<Explanation>, facts: &NodeDiagnosticSnapshot) {
     let journal = journal::path(facts);
     let is_slow = |one: &Explanation| one.reason == Reason::SlowFlush && one.subject != journal;
     let Some(place) = found.iter().position(is_slow) else { return };
@@ -198,7 +200,7 @@ fn limit_replication_problems(found: &mut Vec<Explanation>) {
 
 fn explain_invalid_requests(
     known: &ClientInvalidRequestStats,
-    facts: &NodeObservations,
+    facts: &NodeDiagnosticSnapshot,
 ) -> Option<Explanation> {
     let ClientInvalidRequestStats { peer, requests, since, last, reason } = known;
     (facts.now.saturating_sub(*last) < INVALID_REQUEST_REPORT_PERIOD).then(|| Explanation {

@@ -1,14 +1,14 @@
 //! Explains shard threads that do not respond.
 
 use super::wording::{blank_explanation, format_duration, plural};
-use super::{Explanation, NodeObservations, Reason};
+use super::{Explanation, NodeDiagnosticSnapshot, Reason};
 use std::time::Duration;
 
 /// The time after which an unresponsive shard thread is reported. Until then, the thread may just be busy.
 const UNRESPONSIVE_AFTER: Duration = Duration::from_secs(1);
 
 /// Returns an explanation for each shard thread that has been unresponsive for too long.
-pub(super) fn unresponsive_shards(facts: &NodeObservations) -> Vec<Explanation> {
+pub(super) fn unresponsive_shards(facts: &NodeDiagnosticSnapshot) -> Vec<Explanation> {
     let silent = facts.shards.each.iter().enumerate().filter_map(|(number, shard)| {
         let since = shard.silent_for.filter(|since| *since >= UNRESPONSIVE_AFTER)?;
         let path = format!("{}/shards/shard-{number}", facts.tree.path);
@@ -32,7 +32,7 @@ pub(super) fn unresponsive_shards(facts: &NodeObservations) -> Vec<Explanation> 
 }
 
 /// Adds the shard thread on which an actor runs to the actor's explanation, if the node has several such threads.
-pub(super) fn with_shard(mut found: Explanation, facts: &NodeObservations) -> Explanation {
+pub(super) fn with_shard(mut found: Explanation, facts: &NodeDiagnosticSnapshot) -> Explanation {
     let Some(number) = facts.shards.actors.get(&found.subject) else { return found };
     if facts.shards.each.len() > 1 {
         found.sentence += &format!(" (on shard {number})");

@@ -5,14 +5,14 @@
 
 use super::partition;
 use super::wording::blank_explanation;
-use super::{Explanation, NodeObservations, Reason};
+use super::{Explanation, NodeDiagnosticSnapshot, Reason};
 use std::time::Duration;
 
 /// The minimum wait at which a request counts as stalled. Clients with default timeouts give up soon after.
 pub(super) const STALL_MIN: Duration = Duration::from_secs(10);
 
 /// Returns an explanation if the node's disk has stalled, unless a partition already raises the `stalled` alert for it.
-pub(super) fn stalled_disk(facts: &NodeObservations) -> Option<Explanation> {
+pub(super) fn stalled_disk(facts: &NodeDiagnosticSnapshot) -> Option<Explanation> {
     if !facts.cluster.is_disk_stalled {
         return None;
     }

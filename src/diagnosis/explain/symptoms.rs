@@ -2,7 +2,9 @@
 
 use super::rules::diagnose_components;
 use super::stall::{STALL_MIN, stalled_disk};
-use super::{Explanation, NodeObservations, PartitionFacts, Reason, early_warnings, partition};
+use super::{
+    Explanation, NodeDiagnosticSnapshot, PartitionFacts, Reason, early_warnings, partition,
+};
 use crate::tiering;
 use crate::transactions;
 use duramen_observe::alerts::kinds::{self, Kind};
@@ -10,7 +12,7 @@ use duramen_observe::alerts::{Part, Symptom};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns the node's current problems.
-pub fn symptoms(facts: &NodeObservations) -> Vec<Symptom> {
+pub fn symptoms(facts: &NodeDiagnosticSnapshot) -> Vec<Symptom> {
     let partitions: BTreeMap<&str, &PartitionFacts> =
         facts.partitions.iter().map(|known| (known.path(), known)).collect();
     let mut found = early_warnings::early_warnings(facts);
@@ -69,7 +71,7 @@ fn partition_in(path: &str) -> Option<&str> {
 fn alert_kind_of(
     explanation: &Explanation,
     known: Option<&PartitionFacts>,
-    facts: &NodeObservations,
+    facts: &NodeDiagnosticSnapshot,
 ) -> Option<&'static Kind> {
     let is_from = |rule: &dyn Fn(&PartitionFacts) -> Option<Explanation>| {
         known.and_then(rule).is_some_and(|found| found.sentence == explanation.sentence)

@@ -29,7 +29,7 @@ const NAME_BYTES_MAX: usize = 4096;
 const PARTITIONS: &str = "partitions/";
 
 /// The node's implementation of [`ObserveApi`].
-pub struct NodeObserver {
+pub struct NodeObservabilityService {
     pub tree: TreeHandle,
     /// The actors' message recorders, and the taps that stream their messages to operators.
     pub hub: Arc<Hub>,
@@ -49,13 +49,13 @@ pub struct NodeObserver {
     pub logger: Logger,
 }
 
-impl fmt::Debug for NodeObserver {
+impl fmt::Debug for NodeObservabilityService {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("NodeObserver")
+        f.write_str("NodeObservabilityService")
     }
 }
 
-impl NodeObserver {
+impl NodeObservabilityService {
     fn component_reports(&self) -> Vec<PartReport> {
         let now = self.clock.monotonic();
         report(&self.tree.status(), &self.hub.recorders(), now)
@@ -103,7 +103,7 @@ fn tap_filter_warnings(filter: &TapFilter, hub: &Hub) -> Vec<String> {
         .collect()
 }
 
-impl ObserveApi for NodeObserver {
+impl ObserveApi for NodeObservabilityService {
     fn tree(&self, pattern: Option<&Pattern>) -> Result<TreeReport, ObserveError> {
         self.hub.tell_of_unlogged();
         let mut places = self.component_reports();

@@ -1,11 +1,11 @@
 //! Executes one compaction run of a replica, on a thread that the compactor starts.
 
-use super::RecordLifecycleSession;
+use super::RecordLifecycleTaskDeps;
 use crate::actors::log::Work;
 use crate::actors::log::jobs::Report;
 use crate::history::{CompactionFailure, CompactionRunOutcome, Event};
 use crate::log::cold::Change;
-use crate::log::compact::{CompactionRun, CompactionStepOutcome, Rules};
+use crate::log::compact::{CompactionRun, CompactionStepOutcome, TopicCompactionRules};
 use crate::log::producers::Aborted;
 use crate::log::{LogError, LogView};
 use duramen_model::Offset;
@@ -37,11 +37,11 @@ pub(crate) struct ColdFileListChangeRequest {
 pub(crate) struct CompactionRunTask {
     /// The partition's name, as `TOPIC/N`.
     pub partition: String,
-    pub session: Arc<RecordLifecycleSession>,
+    pub session: Arc<RecordLifecycleTaskDeps>,
     pub cancel: Arc<AtomicBool>,
     pub log: Arc<LogView>,
     /// The compaction rules. The run is cancelled if they change.
-    pub rules: Rules,
+    pub rules: TopicCompactionRules,
     /// The offset up to which the compaction run reads the log. No open transaction starts before this offset.
     pub until: Offset,
     /// The offset from which all tombstones are kept.

@@ -31,7 +31,7 @@ pub(crate) trait ColdFilePeerClient: Send + Sync {
 
 /// The state that all replicas of a node share for the retention and compaction of their records.
 #[derive(Default)]
-pub(crate) struct RecordLifecycleContext {
+pub(crate) struct NodeWideRecordLifecycleState {
     /// The node's compactor. It is `None` for a standalone log outside a node, which never requests compaction.
     pub compactor: Option<Compactor>,
     pub backup_holds: RetentionHoldCounter,
@@ -47,7 +47,7 @@ pub(crate) struct RecordLifecycleContext {
     pub expiry_limit_requested: Notify,
 }
 
-impl RecordLifecycleContext {
+impl NodeWideRecordLifecycleState {
     pub fn new(names: NodeNameLookup, compactor: Compactor) -> Self {
         Self {
             compactor: Some(compactor),
@@ -80,7 +80,7 @@ impl RecordLifecycleContext {
 
     /// Returns whether the topics' settings on this node are known to be current.
     ///
-    /// After the node has been disconnected, this returns `false` until [`RecordLifecycleContext::note_current_settings`] is
+    /// After the node has been disconnected, this returns `false` until [`NodeWideRecordLifecycleState::note_current_settings`] is
     /// called. Reconnecting is not enough, because the catalogue catches up only later.
     pub(super) fn has_current_settings(&self) -> bool {
         if self.peers.get().and_then(Weak::upgrade).is_some_and(|peers| peers.is_isolated()) {
@@ -97,9 +97,9 @@ impl RecordLifecycleContext {
     }
 }
 
-impl fmt::Debug for RecordLifecycleContext {
+impl fmt::Debug for NodeWideRecordLifecycleState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "RecordLifecycleContext({:?}, {:?})", self.compactor, self.backup_holds)
+        write!(f, "NodeWideRecordLifecycleState({:?}, {:?})", self.compactor, self.backup_holds)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Changes a replica's list of cold files. Every change runs as a job of the log, and holds the log's write fence.
 
 use super::ColdFileListChangeRequest;
-use crate::actors::log::open_log::OpenLog;
+use crate::actors::log::open_log::OpenLogWithJobState;
 use crate::actors::log::worker::LogWorkerFailure;
 use crate::history::{Event, RecordRemovalConstraints};
 use crate::log::cold::{Change, ColdList};
@@ -11,7 +11,7 @@ use duramen_observe::Wait;
 use slog::info;
 use std::sync::Arc;
 
-impl OpenLog {
+impl OpenLogWithJobState {
     /// Adds the file that a compaction run has written to the list of cold files, unless a backup has begun.
     pub(crate) fn switch_cold(
         &self,

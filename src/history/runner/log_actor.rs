@@ -2,14 +2,14 @@
 //! new state, and executes the resulting commands.
 
 use super::compaction_run::CompactionRunTask;
-use super::{ColdFileCopyTask, ColdFileListChangeRequest, RecordLifecycleSession, calls};
+use super::{ColdFileCopyTask, ColdFileListChangeRequest, RecordLifecycleTaskDeps, calls};
 use crate::actors::compactor::{CancelPass, CompactorActor};
 use crate::actors::log::jobs::LogJob;
 use crate::actors::log::{LogActor, LogConfig, LogPlan};
 use crate::actors::tiering::SharedObjectStoreHandle;
 use crate::history::{
     ColdFileCopyOutcome, ColdFileCopySource, CompactionRunOutcome, Event, FollowerProgressTracker,
-    LocalLogExtent, LogHousekeepingPlan, RecordLifecycleCommand, RecordLifecycleInputs,
+    LocalLogOffsetsAndSize, LogHousekeepingPlan, RecordLifecycleCommand, RecordLifecycleInputs,
     RecordLifecycleStateMachine,
 };
 use crate::log::cold::ColdList;
@@ -70,7 +70,7 @@ pub(crate) struct RecordLifecycleRunner {
     state: Arc<RecordLifecycleStateMachine>,
     me: Arc<ActorRef<LogActor>>,
     /// The context in which compaction runs and copies of cold files work. It is set once the log is open.
-    session: Option<Arc<RecordLifecycleSession>>,
+    session: Option<Arc<RecordLifecycleTaskDeps>>,
     /// The flag that cancels the current compaction run or copy of cold files. The two never run at the same time.
     cancel: Option<Arc<AtomicBool>>,
     /// The concurrency permits that this replica holds during its current series of object store requests.
@@ -109,7 +109,7 @@ impl LogActor {
 
     pub(crate) fn history_opened(
         &mut self,
-        session: Arc<RecordLifecycleSession>,
+        session: Arc<RecordLifecycleTaskDeps>,
         context: &mut Context<Self>,
     ) {
         let floor = self.history.session.insert(session).floor;
@@ -175,7 +175,7 @@ impl LogActor {
             compaction_requests: published.history().requests(),
             wants_purge: published.wants_purge(&bounds),
             cold: local.as_ref().map_or(&no_files, |local| local.cold.list()),
-            local: local.as_ref().map(|local| local as &dyn LocalLogExtent),
+            local: local.as_ref().map(|local| local as &dyn LocalLogOffsetsAndSize),
             stable: bounds.stable,
             compactable: published.compactable(),
             deleted_before: published.deleted_before(),
@@ -222,7 +222,7 @@ impl LogActor {
 
     /// Resets the published progress before a compaction run or a copy of cold files starts. Returns the session and a
     /// new cancel flag for that work, or `None` if the log is not open.
-    fn begin_work(&mut self) -> Option<(Arc<RecordLifecycleSession>, Arc<AtomicBool>)> {
+    fn begin_work(&mut self) -> Option<(Arc<RecordLifecycleTaskDeps>, Arc<AtomicBool>)> {
         self.plan.published.history().set_progress(CompactionRunProgress::default());
         let cancel = Arc::clone(self.history.cancel.insert(Arc::default()));
         Some((self.history.session.clone()?, cancel))

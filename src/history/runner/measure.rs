@@ -1,15 +1,15 @@
 //! The housekeeping step that prepares compaction. It closes the open segment if needed, and measures how much data is
 //! waiting to be compacted.
 
-use crate::actors::log::open_log::OpenLog;
+use crate::actors::log::open_log::OpenLogWithJobState;
 use crate::history::{
     CompactionBacklogQuery, LogHousekeepingOutcome, LogHousekeepingPlan, MeasuredCompactionBacklog,
 };
 use crate::log::LogError;
-use crate::log::compact::{Backlog, Verdict, Wait};
+use crate::log::compact::{CompactionBacklogSizes, Verdict, Wait};
 use duramen_model::Offset;
 
-impl OpenLog {
+impl OpenLogWithJobState {
     /// Closes the active segment and measures the compaction backlog, as far as `plan` asks for these steps.
     ///
     /// # Errors
@@ -65,10 +65,10 @@ impl OpenLog {
         let bound = stable.min(needed).max(log.start());
         let due = cold.list().oldest_due(config.rules.tombstone_retention, now);
         let measure = || {
-            let backlog = Backlog::measure(&log, &cold, &config.rules, bound, now)?;
+            let backlog = CompactionBacklogSizes::measure(&log, &cold, &config.rules, bound, now)?;
             let may_expire = due.is_some_and(|due| due <= keep_tombstones_from);
             let tombstones_since = if may_expire { backlog.tombstones_since } else { None };
-            Ok::<_, LogError>(Backlog { tombstones_since, ..backlog })
+            Ok::<_, LogError>(CompactionBacklogSizes { tombstones_since, ..backlog })
         };
         let mut backlog = measure()?;
         let verdict = backlog.verdict(&config.rules, now);

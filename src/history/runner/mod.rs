@@ -20,10 +20,10 @@ mod session;
 
 pub(crate) use compaction_run::ColdFileListChangeRequest;
 pub(crate) use context::{
-    ColdFilePeerClient, RecordLifecycleContext, RetentionHoldCounter, RetentionHoldGuard,
+    ColdFilePeerClient, NodeWideRecordLifecycleState, RetentionHoldCounter, RetentionHoldGuard,
 };
 pub(crate) use copy::ColdFileCopyTask;
 pub(crate) use log_actor::HistoryEvent;
 pub(crate) use log_actor::RecordLifecycleRunner;
 pub(crate) use published::PublishedRecordLifecycleState;
-pub(crate) use session::RecordLifecycleSession;
+pub(crate) use session::RecordLifecycleTaskDeps;

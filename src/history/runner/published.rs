@@ -4,7 +4,7 @@
 use super::HistoryEvent;
 use crate::actors::log::{LogActor, LogConfig};
 use crate::history::{Event, RecordLifecycleStateMachine};
-use crate::log::cold::{ColdStore, ColdView};
+use crate::log::cold::{ColdFileStore, ColdView};
 use crate::log::compact::CompactionRunProgress;
 use crate::log::{Local, LogAndColdFileReader, LogView};
 use crate::partition::published::Published;
@@ -18,7 +18,7 @@ use std::sync::{Arc, Weak};
 
 #[derive(Debug, Default)]
 pub(crate) struct PublishedRecordLifecycleState {
-    store: ArcSwapOption<ColdStore>,
+    store: ArcSwapOption<ColdFileStore>,
     is_compaction_enabled: AtomicBool,
     /// Whether the log is being reset, during which its start offset and the list of cold files may be inconsistent.
     is_installing: AtomicBool,
@@ -52,7 +52,7 @@ impl PublishedRecordLifecycleState {
     }
 
     /// Returns the replica's cold files, or `None` before the log's first recovery has finished.
-    pub fn store(&self) -> Option<Arc<ColdStore>> {
+    pub fn store(&self) -> Option<Arc<ColdFileStore>> {
         self.store.load_full()
     }
 
@@ -133,7 +133,7 @@ impl PublishedRecordLifecycleState {
     }
 
     /// Publishes the cold files after the log has been opened or reopened.
-    pub(super) fn publish_store(&self, store: Arc<ColdStore>) {
+    pub(super) fn publish_store(&self, store: Arc<ColdFileStore>) {
         self.store.store(Some(store));
         self.set_installing(false);
     }

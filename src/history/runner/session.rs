@@ -1,11 +1,11 @@
 //! The context that a task needs to write to a replica's directory, when it compacts records or copies cold files. The
 //! context is valid until the log actor stops.
 
-use super::{HistoryEvent, PublishedRecordLifecycleState, RecordLifecycleContext};
-use crate::actors::log::plan::{LogActivityGuard, LogPlan};
+use super::{HistoryEvent, NodeWideRecordLifecycleState, PublishedRecordLifecycleState};
+use crate::actors::log::plan::{CounterIncrementGuard, LogPlan};
 use crate::actors::log::worker::LogWorker;
 use crate::history::{CompactionFailure, Event};
-use crate::log::cold::ColdStore;
+use crate::log::cold::ColdFileStore;
 use crate::log::{Log, LogError};
 use crate::tiering::{read_floor, save_floor};
 use duramen_model::{Offset, with_causes};
@@ -14,21 +14,21 @@ use slog::warn;
 use std::fmt;
 use std::sync::Arc;
 
-pub(crate) struct RecordLifecycleSession {
+pub(crate) struct RecordLifecycleTaskDeps {
     pub(super) worker: LogWorker,
     fence: FenceToken,
-    pub store: Arc<ColdStore>,
+    pub store: Arc<ColdFileStore>,
     /// The replica's start offset at the time when tiering was enabled. See [`Event::Opened`].
     pub(super) floor: Option<Offset>,
 }
 
-impl fmt::Debug for RecordLifecycleSession {
+impl fmt::Debug for RecordLifecycleTaskDeps {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("RecordLifecycleSession")
+        f.write_str("RecordLifecycleTaskDeps")
     }
 }
 
-impl RecordLifecycleSession {
+impl RecordLifecycleTaskDeps {
     /// Opens the cold files and publishes them. This function blocks. The caller must hold the log's write fence, and
     /// must have opened the log.
     pub(crate) fn open(
@@ -37,7 +37,7 @@ impl RecordLifecycleSession {
         log: &Log,
     ) -> Result<Arc<Self>, LogError> {
         let plan = &worker.plan;
-        let store = ColdStore::open(Arc::clone(&plan.disk), &plan.directory)?;
+        let store = ColdFileStore::open(Arc::clone(&plan.disk), &plan.directory)?;
         let store = Arc::new(store.with_space(Arc::clone(log.space())));
         let floor = load_floor(plan, store.view().start_with(log.view().start()));
         plan.published.history().publish_store(Arc::clone(&store));
@@ -57,7 +57,7 @@ impl RecordLifecycleSession {
         self.report(Event::TieringBegan { floor });
     }
 
-    pub(super) fn node(&self) -> &RecordLifecycleContext {
+    pub(super) fn node(&self) -> &NodeWideRecordLifecycleState {
         &self.worker.plan.shared.history
     }
 
@@ -76,7 +76,7 @@ impl RecordLifecycleSession {
 
     /// Acquires the guards needed to write to the replica's directory, or returns `None` if the log actor has stopped.
     /// While they are held, the log counts as open, so the directory cannot be deleted or reused by another replica.
-    pub(super) fn enter(&self) -> Option<(FencedDiskWriteGuard<'_>, LogActivityGuard)> {
+    pub(super) fn enter(&self) -> Option<(FencedDiskWriteGuard<'_>, CounterIncrementGuard)> {
         // Mark the log as open before checking the actor. A log is closed only after its actor has stopped, so if the
         // actor is still running, the code that later closes the log is sure to see the mark.
         let open = self.worker.plan.count_open();

@@ -54,7 +54,7 @@ struct GroupMetricsSnapshot {
     alerts: BTreeMap<String, StuckGroupAlert>,
 }
 
-enum AnyGroupDescription {
+enum DescribedConsumerOrShareGroup {
     Consumer(DescribedGroup),
     Share(Box<ShareGroup>),
 }
@@ -131,12 +131,12 @@ impl GroupMetrics {
         let mut consumer_groups = Vec::new();
         for ((name, description), partitions) in described.into_iter().zip(partitions) {
             match description {
-                AnyGroupDescription::Share(group) => {
+                DescribedConsumerOrShareGroup::Share(group) => {
                     gathered.add_share_series(&name, &group, &partitions, wall_time);
                     let findings = lag::share::diagnose_share_group(&group, &partitions);
                     gathered.raise_stuck_alert(&before, &name, &group.group, findings, now);
                 }
-                AnyGroupDescription::Consumer(group) => {
+                DescribedConsumerOrShareGroup::Consumer(group) => {
                     gathered.add_series(&name, &partitions, wall_time);
                     consumer_groups.push((name, group, partitions));
                 }
@@ -351,21 +351,21 @@ async fn describe(
     groups: &dyn GroupsApi,
     ends: &dyn EndOffsetsApi,
     listed: &ListedGroup,
-) -> Option<(AnyGroupDescription, Vec<GroupPartitionProgress>)> {
+) -> Option<(DescribedConsumerOrShareGroup, Vec<GroupPartitionProgress>)> {
     let name = &listed.group;
     if listed.protocol_type == PROTOCOL_TYPE
         && let Ok(ShareGroupResponse::Described(group)) =
             groups.send_share_request(name, ShareGroupRequest::DescribeHint, None).await
     {
         let partitions = lag::share::progress_of(&group);
-        return Some((AnyGroupDescription::Share(group), partitions));
+        return Some((DescribedConsumerOrShareGroup::Share(group), partitions));
     }
     let Ok(GroupResponse::Described(group)) = groups.describe_hint(name).await else { return None };
     let Ok(GroupResponse::Positions(offsets)) = groups.committed_offsets_hint(name).await else {
         return None;
     };
     let partitions = lag::progress_of(&group, offsets, ends);
-    Some((AnyGroupDescription::Consumer(group), partitions))
+    Some((DescribedConsumerOrShareGroup::Consumer(group), partitions))
 }
 
 #[cfg(test)]

@@ -59,9 +59,9 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A handle to this node's group coordinators. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct LocalGroupCoordinators(Arc<GroupCoordinatorsInner>);
+pub(crate) struct LocalGroupCoordinators(Arc<SharedGroupCoordinatorsState>);
 
-struct GroupCoordinatorsInner {
+struct SharedGroupCoordinatorsState {
     topics: NodeTopicService,
     links: PeerConnectionPool,
     logger: Logger,
@@ -119,7 +119,7 @@ impl LocalGroupCoordinators {
             GroupCoordinatorState::new(options, Arc::clone(&known), seed, Arc::clone(&rebalances))
         };
         let hosts = PerPartitionServiceActors::new(SERVICE, topics.clone(), clock, create);
-        Self(Arc::new(GroupCoordinatorsInner {
+        Self(Arc::new(SharedGroupCoordinatorsState {
             topics,
             links,
             logger,
@@ -155,7 +155,7 @@ impl LocalGroupCoordinators {
     /// Creates the internal topic when a client first needs it. Also has the coordinators discard their state for
     /// deleted topics, whenever a topic is deleted or a coordinator takes over a partition.
     async fn run(self) {
-        let GroupCoordinatorsInner { topics, hosts, topic_requested: wanted, logger, .. } =
+        let SharedGroupCoordinatorsState { topics, hosts, topic_requested: wanted, logger, .. } =
             &*self.0;
         let mut catalogues = topics.control().watch();
         let mut leaders = topics.groups.view.leadership.changes();
@@ -191,7 +191,7 @@ impl LocalGroupCoordinators {
     /// Has the coordinators of the `led` partitions discard their state for deleted topics, after confirming that the
     /// catalogue is current. Returns whether all of them have started to do so.
     async fn clean_up(&self, led: &[(TopicId, u32, Term)]) -> bool {
-        let GroupCoordinatorsInner { topics, hosts, .. } = &*self.0;
+        let SharedGroupCoordinatorsState { topics, hosts, .. } = &*self.0;
         if led.is_empty() {
             return true;
         }
@@ -210,7 +210,7 @@ impl LocalGroupCoordinators {
         &self,
         confirmation: LeadershipCheckMode,
     ) -> (Vec<(ListedGroup, GroupType)>, bool) {
-        let GroupCoordinatorsInner { topics, hosts, .. } = &*self.0;
+        let SharedGroupCoordinatorsState { topics, hosts, .. } = &*self.0;
         if topics.read_only.is_some() || !hosts.is_catalogue_current() {
             return (Vec::new(), topics.read_only.is_some());
         }
@@ -236,7 +236,7 @@ impl LocalGroupCoordinators {
         partition: u32,
         confirmation: LeadershipCheckMode,
     ) -> Option<Vec<(ListedGroup, GroupType)>> {
-        let GroupCoordinatorsInner { topics, hosts, .. } = &*self.0;
+        let SharedGroupCoordinatorsState { topics, hosts, .. } = &*self.0;
         if let Some(coordinator) = hosts.get(topic, partition)
             && let Ok(GroupCoordinatorResponse::Groups(groups)) =
                 confirmation.send_request(&coordinator, GroupCoordinatorRequest::List).await
@@ -298,7 +298,7 @@ impl LocalGroupCoordinators {
 
     /// Returns whether this node is advertised as the group's coordinator, but cannot serve requests for it yet.
     fn is_starting(&self, group: &str) -> bool {
-        let GroupCoordinatorsInner { topics, hosts, .. } = &*self.0;
+        let SharedGroupCoordinatorsState { topics, hosts, .. } = &*self.0;
         let Some((name, topic, partition)) = self.partition_of(group) else { return false };
         let leads = topics.partitions.get(name.as_str(), partition).and_then(|here| here.leads());
         let is_me = |leader: LeaderHint| Some(leader.node) == topics.control().node();

@@ -1,6 +1,6 @@
 //! Routes requests to the coordinators of share groups, on this node or on another.
 
-use super::{GroupCoordinatorsInner, LeadershipCheckMode, LocalGroupCoordinators};
+use super::{LeadershipCheckMode, LocalGroupCoordinators, SharedGroupCoordinatorsState};
 use duramen_api::groups::share::{
     RelayError, RelayedShareRequest, RelayedShareResponse, ShareGroupError, ShareGroupRequest,
     ShareGroupResponse,
@@ -69,7 +69,7 @@ impl LocalGroupCoordinators {
         group: String,
         request: RelayedShareRequest,
     ) -> Result<RelayedShareResponse, RelayError> {
-        let GroupCoordinatorsInner { topics, links, .. } = &*self.0;
+        let SharedGroupCoordinatorsState { topics, links, .. } = &*self.0;
         let node = node.ok_or_else(|| self.permanent_error().unwrap_or(GroupError::Loading))?;
         if topics.control().node() == Some(node) {
             return self.clone().handle_relayed_locally(group, request).await;

@@ -19,10 +19,10 @@ use duramen_api::confirm::is_confirmed;
 use duramen_api::control::{ControlError, until_complete};
 use duramen_api::partition::{LeaderHint, PartitionApi};
 use duramen_api::queue::{
-    BulkQueueAction, Delivery, EnqueueOutcome, LeaseMessagesRequest, ListDelayedOrLeasedRequest,
-    MessageId, MessageListingCursor, MessageRef, Namespace, NewMessage, PeekReadyMessagesRequest,
-    PeekReadyMessagesResponse, QueueApi, QueueError, QueueFuture, QueueStatus, SERVICE,
-    SettleMessageRequest,
+    BulkQueueAction, EnqueueOutcome, LeaseMessagesRequest, LeasedQueueMessage,
+    ListDelayedOrLeasedRequest, MessageId, MessageListingCursor, Namespace, NewMessage,
+    PeekReadyMessagesRequest, PeekReadyMessagesResponse, QueueApi, QueueError, QueueFuture,
+    QueueMessageRef, QueueStatus, SERVICE, SettleMessageRequest,
 };
 use duramen_api::topics::TopicsApi;
 use duramen_frontends::route::PartitionRouter;
@@ -416,7 +416,7 @@ impl QueueApi for WorkQueueService {
         namespace: &Namespace,
         shard: u32,
         dequeue: LeaseMessagesRequest,
-    ) -> QueueFuture<Vec<Delivery>> {
+    ) -> QueueFuture<Vec<LeasedQueueMessage>> {
         let queues = self.clone();
         let at = (TopicId(namespace.id), shard);
         let name = namespace.name.clone();
@@ -459,7 +459,7 @@ impl QueueApi for WorkQueueService {
         shard: u32,
         queue: String,
         limit: usize,
-    ) -> QueueFuture<Vec<Delivery>> {
+    ) -> QueueFuture<Vec<LeasedQueueMessage>> {
         let queues = self.clone();
         let at = (TopicId(namespace.id), shard);
         Box::pin(async move {
@@ -531,7 +531,7 @@ impl QueueApi for WorkQueueService {
         })
     }
 
-    fn message(&self, message: MessageRef) -> QueueFuture<(Delivery, String)> {
+    fn message(&self, message: QueueMessageRef) -> QueueFuture<(LeasedQueueMessage, String)> {
         let queues = self.clone();
         let at = shard_of(message.id);
         Box::pin(async move {
@@ -546,7 +546,7 @@ impl QueueApi for WorkQueueService {
         })
     }
 
-    fn sweep_message(&self, message: MessageRef, sweep: BulkQueueAction) -> QueueFuture<()> {
+    fn sweep_message(&self, message: QueueMessageRef, sweep: BulkQueueAction) -> QueueFuture<()> {
         let queues = self.clone();
         let at = shard_of(message.id);
         Box::pin(async move {
@@ -562,7 +562,7 @@ impl QueueApi for WorkQueueService {
         namespace: &Namespace,
         shard: u32,
         list: ListDelayedOrLeasedRequest,
-    ) -> QueueFuture<(Vec<Delivery>, Option<MessageListingCursor>)> {
+    ) -> QueueFuture<(Vec<LeasedQueueMessage>, Option<MessageListingCursor>)> {
         let queues = self.clone();
         let at = (TopicId(namespace.id), shard);
         Box::pin(async move {

@@ -3,7 +3,7 @@
 use super::{QueueShardKey, WorkQueueService, namespace_by_number};
 use bytes::Bytes;
 use duramen_api::partition::PartitionApi;
-use duramen_api::queue::{Delivery, QueueError, TimeOrderedUniqueId};
+use duramen_api::queue::{LeasedQueueMessage, QueueError, TimeOrderedUniqueId};
 use duramen_services::queue::{MessageLeasedFromShard, QueueShardRequest};
 
 /// The maximum number of messages, and the approximate number of bytes, in one read from the log.
@@ -20,7 +20,7 @@ impl WorkQueueService {
         at: QueueShardKey,
         messages: Vec<MessageLeasedFromShard>,
         are_leased: bool,
-    ) -> Result<Vec<Delivery>, QueueError> {
+    ) -> Result<Vec<LeasedQueueMessage>, QueueError> {
         let mut deliveries = Vec::new();
         let mut undelivered = Vec::new();
         for mut message in messages {

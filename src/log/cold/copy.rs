@@ -1,7 +1,7 @@
 //! Copies cold files between replicas: the sender's raw reads, and the receiver's resumable writes.
 
 use super::list::names;
-use super::{ColdFile, ColdList, ColdReader, ColdStore};
+use super::{ColdFile, ColdFileReader, ColdFileStore, ColdList};
 use super::{SYNC_BYTES, corrupt, read_failed, remove, write_error};
 use crate::log::disk::DiskFile;
 use crate::log::{LogError, ReadMode};
@@ -15,8 +15,8 @@ const RAW_BYTES_MAX: usize = 4 << 20;
 
 /// A cold file that is being received. If it is dropped, the partial file stays until the replica restarts.
 #[derive(Debug)]
-pub struct Incoming {
-    store: Arc<ColdStore>,
+pub struct IncomingColdFile {
+    store: Arc<ColdFileStore>,
     file: ColdFile,
     path: PathBuf,
     /// The partial file, or `None` if an intact file with the final name already exists.
@@ -24,12 +24,12 @@ pub struct Incoming {
     position_bytes: u64,
 }
 
-impl ColdStore {
+impl ColdFileStore {
     /// Reads raw bytes of a cold file, to send them to another replica. The bytes are not verified here, because the
     /// receiver verifies the whole file. Returns no bytes at the end of the file. Blocks on disk I/O.
     ///
     /// # Errors
-    /// [`LogError::FileMissing`] if `name` is not in the list of cold files, and the errors of [`ColdReader::open`].
+    /// [`LogError::FileMissing`] if `name` is not in the list of cold files, and the errors of [`ColdFileReader::open`].
     pub fn read_raw(
         &self,
         name: &str,
@@ -66,12 +66,12 @@ impl ColdStore {
     ///
     /// # Errors
     /// [`LogError::DiskFull`], [`LogError::WriteFailed`], [`LogError::ReadFailed`].
-    pub fn receive(self: &Arc<Self>, file: &ColdFile) -> Result<Incoming, LogError> {
+    pub fn receive(self: &Arc<Self>, file: &ColdFile) -> Result<IncomingColdFile, LogError> {
         let disk = self.disk.as_ref();
         let name = file.name();
         let partial = format!("{name}{PARTIAL}");
         let path = self.directory.join(&partial);
-        let here = ColdReader::open(disk, &self.directory.join(name), Some(file));
+        let here = ColdFileReader::open(disk, &self.directory.join(name), Some(file));
         let (handle, position_bytes) = match here.and_then(|reader| reader.verify()) {
             Ok(()) => (None, file.bytes),
             Err(_) => {
@@ -83,7 +83,7 @@ impl ColdStore {
                 (Some(handle), length.min(file.bytes))
             }
         };
-        Ok(Incoming { store: self.clone(), file: *file, path, handle, position_bytes })
+        Ok(IncomingColdFile { store: self.clone(), file: *file, path, handle, position_bytes })
     }
 
     /// Removes received cold files, complete or partial, that are no longer needed. A file is kept if it is in `wanted`
@@ -107,7 +107,7 @@ impl ColdStore {
     }
 }
 
-impl Incoming {
+impl IncomingColdFile {
     /// Returns the position of the next byte to request from the sender.
     pub fn position_bytes(&self) -> u64 {
         self.position_bytes
@@ -151,7 +151,7 @@ impl Incoming {
         let Some(handle) = &self.handle else { return Ok(()) };
         let disk = self.store.disk.as_ref();
         self.sync(handle.as_ref())?;
-        let opened = ColdReader::open(disk, &self.path, Some(&self.file));
+        let opened = ColdFileReader::open(disk, &self.path, Some(&self.file));
         if let Err(error) = opened.and_then(|reader| reader.verify()) {
             remove(disk, &self.path)?;
             return Err(error);

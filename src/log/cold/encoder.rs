@@ -11,7 +11,7 @@ use duramen_model::{Offset, Timestamp};
 /// file's name both depend on all the content. The whole file therefore stays in memory until it is finished, and the
 /// caller must bound its size.
 #[derive(Debug)]
-pub struct ColdEncoder {
+pub struct ColdFileEncoder {
     base: Offset,
     /// The offset after the last batch.
     next: Offset,
@@ -22,13 +22,13 @@ pub struct ColdEncoder {
     block_newest: Timestamp,
 }
 
-impl ColdEncoder {
+impl ColdFileEncoder {
     /// Starts a file that covers the offsets from `base` on, with room for `capacity_bytes`.
     pub fn new(base: Offset, capacity_bytes: usize) -> Self {
         Self::in_buffer(base, Vec::with_capacity(capacity_bytes))
     }
 
-    /// Like [`ColdEncoder::new`], but reuses the buffer of an earlier file, because allocating new pages costs more
+    /// Like [`ColdFileEncoder::new`], but reuses the buffer of an earlier file, because allocating new pages costs more
     /// than filling them.
     pub fn in_buffer(base: Offset, mut bytes: Vec<u8>) -> Self {
         bytes.clear();
@@ -53,7 +53,7 @@ impl ColdEncoder {
     ///
     /// # Errors
     /// [`LogError::Undecodable`] if a batch header is invalid. [`LogError::Corrupt`] if a batch is truncated, or begins
-    /// before [`ColdEncoder::next`].
+    /// before [`ColdFileEncoder::next`].
     pub fn push(&mut self, mut batches: &[u8]) -> Result<(), LogError> {
         while !batches.is_empty() {
             let header = BatchHeader::parse(batches)

@@ -1,9 +1,9 @@
 //! Cold files: immutable files with the records that lie before the start of a Raft log. In Raft's
 //! terms they are the snapshot. `docs/formats/cold.md` describes the file format.
 //!
-//! A [`ColdStore`] holds the [`ColdList`] of one replica. A file is part of the partition only while it is in that
+//! A [`ColdFileStore`] holds the [`ColdList`] of one replica. A file is part of the partition only while it is in that
 //! list, so every change first writes its new file and then replaces the list. Readers take a [`ColdView`], without
-//! a lock. [`super::compact`] writes the files, and [`Incoming`] copies those of another replica.
+//! a lock. [`super::compact`] writes the files, and [`IncomingColdFile`] copies those of another replica.
 
 mod copy;
 mod encoder;
@@ -18,13 +18,13 @@ mod table;
 mod view;
 mod writer;
 
-pub use copy::Incoming;
-pub use encoder::ColdEncoder;
+pub use copy::IncomingColdFile;
+pub use encoder::ColdFileEncoder;
 pub use file::ColdFile;
 pub use list::ColdList;
-pub use ranges::{ColdBlockRange, ColdIndex};
-pub use reader::ColdReader;
-pub use store::{Change, ColdStore};
+pub use ranges::{ColdFileBlockIndex, ColdFileBlockRange};
+pub use reader::ColdFileReader;
+pub use store::{Change, ColdFileStore};
 pub use view::{ColdView, first_since};
 
 pub(crate) use list::is_older;

@@ -1,7 +1,7 @@
 //! Opens cold files when they are read, and keeps only a few of them open in the whole process.
 //! This bounds the number of file descriptors and the memory for block tables, however many partitions there are.
 
-use super::{ColdFile, ColdReader};
+use super::{ColdFile, ColdFileReader};
 use crate::log::LogError;
 use crate::log::disk::Disk;
 use arc_swap::ArcSwapOption;
@@ -24,7 +24,7 @@ static OPEN: Mutex<VecDeque<Weak<ColdFileHandle>>> = Mutex::new(VecDeque::new())
 pub(super) struct ColdFileHandle {
     pub file: ColdFile,
     pub path: PathBuf,
-    reader: ArcSwapOption<ColdReader>,
+    reader: ArcSwapOption<ColdFileReader>,
     was_read: AtomicBool,
 }
 
@@ -36,17 +36,17 @@ impl ColdFileHandle {
     }
 
     /// Returns the reader if the file is open. Takes no lock.
-    pub fn reader(&self) -> Option<Arc<ColdReader>> {
+    pub fn reader(&self) -> Option<Arc<ColdFileReader>> {
         self.was_read.store(true, Ordering::Relaxed);
         self.reader.load_full()
     }
 
     /// Returns the reader, and opens the file first if necessary, which blocks.
-    pub fn open(self: &Arc<Self>, disk: &dyn Disk) -> Result<Arc<ColdReader>, LogError> {
+    pub fn open(self: &Arc<Self>, disk: &dyn Disk) -> Result<Arc<ColdFileReader>, LogError> {
         if let Some(reader) = self.reader() {
             return Ok(reader);
         }
-        let reader = Arc::new(ColdReader::open(disk, &self.path, Some(&self.file))?);
+        let reader = Arc::new(ColdFileReader::open(disk, &self.path, Some(&self.file))?);
         if self.reader.swap(Some(reader.clone())).is_none()
             && let Some(unused) = register_open_file(self)
         {

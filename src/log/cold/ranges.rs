@@ -3,7 +3,7 @@
 
 use super::file::{ColdFile, ColdFileLayout, HEADER_BYTES};
 use super::table::{self, ColdFileBlockMetadata, ENTRY_BYTES};
-use super::{ColdReader, corrupt};
+use super::{ColdFileReader, corrupt};
 use crate::log::LogError;
 use bytes::Bytes;
 use duramen_model::{Offset, Timestamp};
@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 /// The header and the block table of a cold file.
 #[derive(Debug)]
-pub struct ColdIndex {
+pub struct ColdFileBlockIndex {
     path: PathBuf,
     file: ColdFile,
     /// The file's blocks. There is at least one.
@@ -21,7 +21,7 @@ pub struct ColdIndex {
 
 /// A range of consecutive blocks of a cold file, which are fetched together.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ColdBlockRange {
+pub struct ColdFileBlockRange {
     /// The byte range of the blocks in the file.
     pub bytes: Range<u64>,
     /// The offsets that the blocks cover.
@@ -29,7 +29,7 @@ pub struct ColdBlockRange {
     blocks: Range<usize>,
 }
 
-impl ColdIndex {
+impl ColdFileBlockIndex {
     /// The byte range that the header occupies in a cold file.
     pub const HEADER: Range<u64> = 0..HEADER_BYTES as u64;
 
@@ -79,7 +79,7 @@ impl ColdIndex {
 
     /// Returns the blocks to fetch in order to read `offset`. The file is divided into sections of `part_bytes`, and
     /// all blocks that begin in the same section are fetched together.
-    pub fn part(&self, offset: Offset, part_bytes: u64) -> ColdBlockRange {
+    pub fn part(&self, offset: Offset, part_bytes: u64) -> ColdFileBlockRange {
         let all = &self.blocks;
         let holding = all.partition_point(|block| block.next <= offset).min(all.len() - 1);
         let number = |block: &ColdFileBlockMetadata| block.position_bytes / part_bytes;
@@ -89,26 +89,26 @@ impl ColdIndex {
         let from = first.checked_sub(1).map_or(self.file.base, |before| all[before].next);
         let until = if end == all.len() { self.file.end } else { all[end - 1].next };
         let bytes = all[first].position_bytes..all[end - 1].end_bytes();
-        ColdBlockRange { bytes, offsets: from..until, blocks: first..end }
+        ColdFileBlockRange { bytes, offsets: from..until, blocks: first..end }
     }
 
     /// Returns a reader over `bytes`, the fetched content of the blocks in `part`. The reader verifies checksums, as it
     /// does for a local file.
-    pub fn reader(&self, part: &ColdBlockRange, bytes: Bytes) -> ColdReader {
+    pub fn reader(&self, part: &ColdFileBlockRange, bytes: Bytes) -> ColdFileReader {
         let blocks = self.blocks[part.blocks.clone()].to_vec();
-        ColdReader::in_memory(self.path.clone(), self.file, blocks, part.bytes.start, bytes)
+        ColdFileReader::in_memory(self.path.clone(), self.file, blocks, part.bytes.start, bytes)
     }
 }
 
-impl ColdReader {
+impl ColdFileReader {
     /// Opens a cold file of batches whose whole content is in `bytes`, and verifies its header and block table.
     ///
     /// # Errors
     /// [`LogError::Corrupt`], with `name` as the file.
     pub fn of_bytes(name: &str, bytes: Bytes) -> Result<Self, LogError> {
-        let (file, table) = ColdIndex::header(name, &bytes, bytes.len() as u64)?;
-        let ColdIndex { path, blocks, .. } =
-            ColdIndex::new(name, file, &bytes[table.start as usize..])?;
+        let (file, table) = ColdFileBlockIndex::header(name, &bytes, bytes.len() as u64)?;
+        let ColdFileBlockIndex { path, blocks, .. } =
+            ColdFileBlockIndex::new(name, file, &bytes[table.start as usize..])?;
         Ok(Self::in_memory(path, file, blocks, 0, bytes))
     }
 }

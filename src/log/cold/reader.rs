@@ -23,7 +23,7 @@ const DAMAGED: &str = "the checksum of the block does not match";
 
 /// An open cold file, with its block table in memory.
 #[derive(Debug)]
-pub struct ColdReader {
+pub struct ColdFileReader {
     path: PathBuf,
     source: ColdFileByteSource,
     file: ColdFile,
@@ -38,7 +38,7 @@ enum ColdFileByteSource {
     Memory(u64, Bytes),
 }
 
-impl ColdReader {
+impl ColdFileReader {
     /// Creates a reader for some `blocks` of a cold file that are already in memory. `bytes` holds the file's content
     /// starting at `position_bytes`.
     pub(super) fn in_memory(
@@ -61,7 +61,7 @@ impl ColdReader {
         Self::of_handle(handle, path, listed)
     }
 
-    /// As [`ColdReader::open`], for a file that is open already.
+    /// As [`ColdFileReader::open`], for a file that is open already.
     pub(in crate::log) fn of_handle(
         handle: Arc<dyn DiskFile>,
         path: &Path,

@@ -20,10 +20,10 @@ use std::sync::Arc;
 /// The maximum number of times that a read is retried because its file was replaced.
 const READ_RETRIES_MAX: u32 = 8;
 
-/// The cold files of one replica. Any thread may read. [`ColdStore::switch`], [`ColdStore::save_ahead`]
-/// and [`ColdStore::reload`] may be called only by the thread that owns the log.
+/// The cold files of one replica. Any thread may read. [`ColdFileStore::switch`], [`ColdFileStore::save_ahead`]
+/// and [`ColdFileStore::reload`] may be called only by the thread that owns the log.
 #[derive(Debug)]
-pub struct ColdStore {
+pub struct ColdFileStore {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) directory: PathBuf,
     pub(super) space: Arc<SpaceAccount>,
@@ -56,7 +56,7 @@ impl Change {
     }
 }
 
-impl ColdStore {
+impl ColdFileStore {
     /// Loads the list of cold files, and removes leftover files that are not in it. Creates no file, and blocks on disk
     /// I/O. Call [`crate::log::Log::open`] first, so that an interrupted reset of the log has been completed.
     ///
@@ -164,7 +164,7 @@ impl ColdStore {
     /// Reloads the list of cold files after a reset of the log, and removes all unlisted files. Blocks on disk I/O.
     ///
     /// # Errors
-    /// As [`ColdStore::open`].
+    /// As [`ColdFileStore::open`].
     pub fn reload(&self) -> Result<(), LogError> {
         let _guard = self.directory_lock.lock();
         let disk = self.disk.as_ref();

@@ -12,14 +12,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// An immutable view of a replica's cold files. A file may be deleted while an old view still refers to it, in which
-/// case [`super::ColdStore::read`] retries with the current view.
+/// case [`super::ColdFileStore::read`] retries with the current view.
 #[derive(Debug)]
 pub struct ColdView {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) list: ColdList,
     /// The handles of the cold files, one for each file in `list`.
     pub(super) files: Vec<Arc<ColdFileHandle>>,
-    /// The version of this view. Each view that the `ColdStore` publishes has a higher one.
+    /// The version of this view. Each view that the `ColdFileStore` publishes has a higher one.
     pub(in crate::log) generation: u64,
 }
 
@@ -63,7 +63,7 @@ impl ColdView {
     ///
     /// # Errors
     /// [`LogError::OffsetOutOfRange`] if `from` is below the start offset, and the errors of
-    /// [`super::ColdReader::open`].
+    /// [`super::ColdFileReader::open`].
     pub fn read(
         &self,
         from: Offset,

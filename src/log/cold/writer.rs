@@ -4,7 +4,7 @@
 use super::file::{ColdFile, ColdFileLayout, EXTENSION, HEADER_BYTES};
 use super::rows::{self, FixedLengthRowLayout};
 use super::table::{self, ColdFileBlockMetadata};
-use super::{ColdStore, SYNC_BYTES, write_error};
+use super::{ColdFileStore, SYNC_BYTES, write_error};
 use crate::log::LogError;
 use crate::log::batch::BatchHeader;
 use crate::log::disk::{Disk, DiskFile};
@@ -81,8 +81,8 @@ pub(in crate::log) struct ColdFileWriter {
 
 impl ColdFileWriter {
     /// Starts a file that covers the offsets from `base` on. Does not touch the disk.
-    pub fn new(store: &ColdStore, base: Offset, limits: ColdWriterLimits) -> Self {
-        let ColdStore { disk, directory, space, .. } = store;
+    pub fn new(store: &ColdFileStore, base: Offset, limits: ColdWriterLimits) -> Self {
+        let ColdFileStore { disk, directory, space, .. } = store;
         let number = NEXT_FILE_ID.fetch_add(1, Ordering::Relaxed);
         let path = directory.join(format!("{:020}-{number}{EXTENSION}{TEMPORARY}", base.0));
         Self {

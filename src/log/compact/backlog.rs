@@ -1,6 +1,6 @@
 //! Measures the data that awaits compaction, and decides whether a compaction run is due.
 
-use super::{Mode, Rules};
+use super::{CompactionMode, TopicCompactionRules};
 use crate::log::batch::BatchHeader;
 use crate::log::cold::{ColdView, is_older};
 use crate::log::local::bytes_from;
@@ -12,7 +12,7 @@ use std::fmt;
 /// The size of a replica's data, broken down by whether it can be compacted. The byte counts describe consecutive
 /// ranges of the partition, from the oldest (`clean_bytes`) to the newest (`open_bytes`).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Backlog {
+pub struct CompactionBacklogSizes {
     /// The offset up to which a compaction run may go.
     pub until: Offset,
     /// The bytes in cold files that need no compaction.
@@ -20,7 +20,7 @@ pub struct Backlog {
     /// The bytes below `until` that have not been compacted yet.
     pub dirty_bytes: u64,
     /// The bytes in sealed segments that are too recent to compact. They begin with the first segment that has a record
-    /// younger than [`Rules::lag_min`].
+    /// younger than [`TopicCompactionRules::lag_min`].
     pub young_bytes: u64,
     /// The bytes in sealed segments that cannot be compacted yet because they extend beyond the last stable offset.
     pub unstable_bytes: u64,
@@ -28,19 +28,19 @@ pub struct Backlog {
     pub open_bytes: u64,
     /// The last stable offset at the time of the measurement.
     pub stable: Offset,
-    /// The timestamp of the first batch that has not been compacted. Measured only if [`Rules::lag_max`] is set.
+    /// The timestamp of the first batch that has not been compacted. Measured only if [`TopicCompactionRules::lag_max`] is set.
     pub dirty_since: Option<Timestamp>,
     /// The time at which the oldest tombstones were compacted.
     pub tombstones_since: Option<Timestamp>,
 }
 
-/// The action to take for a [`Backlog`].
+/// The action to take for a [`CompactionBacklogSizes`].
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Verdict {
     /// Start a compaction run.
     Due,
     /// The caller should close the open segment and measure again, because that segment has a record older than
-    /// [`Rules::lag_max`].
+    /// [`TopicCompactionRules::lag_max`].
     CloseSegment,
     /// Do nothing for now.
     Wait(Wait),
@@ -56,13 +56,13 @@ pub enum Wait {
     OpenSegment { bytes: u64 },
     /// The next sealed segment extends beyond the last stable offset, so it must wait for an open transaction.
     OpenTransaction { stable: Offset },
-    /// The next sealed segment is younger than [`Rules::lag_min`].
+    /// The next sealed segment is younger than [`TopicCompactionRules::lag_min`].
     TooYoung { bytes: u64 },
     /// The ratio of uncompacted bytes is below the minimum for a compaction run.
     BelowRatio { ratio: f64, ratio_min: f64 },
 }
 
-impl Backlog {
+impl CompactionBacklogSizes {
     /// Measures a replica's compaction backlog. If a minimum or maximum compaction lag is set, this may block to read a
     /// time index or one batch. Otherwise it does no I/O.
     ///
@@ -71,12 +71,12 @@ impl Backlog {
     pub fn measure(
         log: &LogView,
         cold: &ColdView,
-        rules: &Rules,
+        rules: &TopicCompactionRules,
         stable: Offset,
         now: Timestamp,
     ) -> Result<Self, LogError> {
         let list = cold.list();
-        let is_by_key = rules.mode == Mode::ByKey;
+        let is_by_key = rules.mode == CompactionMode::ByKey;
         let seen = if is_by_key { list.compacted } else { list.end };
         let from = seen.max(cold.start_with(log.start()));
         let tombstones_since = list.tombstone_times.first().map(|(_, at)| *at);
@@ -113,11 +113,11 @@ impl Backlog {
     }
 
     /// Decides whether a compaction run is due, and if not, why.
-    pub fn verdict(&self, rules: &Rules, now: Timestamp) -> Verdict {
+    pub fn verdict(&self, rules: &TopicCompactionRules, now: Timestamp) -> Verdict {
         let has_passed = |since: Option<Timestamp>, age: Option<_>| {
             since.zip(age).is_some_and(|(since, age)| is_older(since, age, now))
         };
-        let is_by_key = rules.mode == Mode::ByKey;
+        let is_by_key = rules.mode == CompactionMode::ByKey;
         if is_by_key && has_passed(self.tombstones_since, Some(rules.tombstone_retention)) {
             return Verdict::Due;
         }

@@ -1,13 +1,13 @@
 //! One round of compaction by key. A round first builds a key map from as many uncompacted (dirty) records as fit into
 //! memory. It then rewrites the cold files and those records, oldest first, and drops the superseded records.
 
-use super::Rules;
+use super::TopicCompactionRules;
 use super::key_map::CompactionOffsetMap;
 use super::run::RewrittenOffsetRange;
 use super::source::{CompactionBatchScanner, CompactionStopReason, undecodable};
 use crate::log::LogError;
 use crate::log::batch::{BatchHeader, DecompressedBatch, RawRecord};
-use crate::log::cold::{ColdFile, ColdList, ColdStore};
+use crate::log::cold::{ColdFile, ColdFileStore, ColdList};
 use bytes::Bytes;
 use duramen_model::{Offset, Timestamp};
 use std::ops::Range;
@@ -40,7 +40,7 @@ impl KeyCompactionState {
     pub fn begin(
         source: &mut CompactionBatchScanner<'_>,
         list: &ColdList,
-        rules: &Rules,
+        rules: &TopicCompactionRules,
         until: Offset,
         kept_from: Offset,
         now: Timestamp,
@@ -81,9 +81,9 @@ impl KeyCompactionState {
     pub fn advance(
         &mut self,
         source: &mut CompactionBatchScanner<'_>,
-        store: &ColdStore,
+        store: &ColdFileStore,
         list: &mut ColdList,
-        rules: &Rules,
+        rules: &TopicCompactionRules,
         now: Timestamp,
     ) -> Result<Option<RewrittenOffsetRange>, CompactionStopReason> {
         let tombstones_at = self.map.has_tombstones().then_some(now);
@@ -156,7 +156,7 @@ impl KeyCompactionState {
         &self,
         source: &CompactionBatchScanner<'_>,
         list: &'l ColdList,
-        rules: &Rules,
+        rules: &TopicCompactionRules,
     ) -> Option<(&'l [ColdFile], Range<Offset>)> {
         let rest =
             &list.files[list.files.partition_point(|file| file.end <= self.rewritten_until)..];

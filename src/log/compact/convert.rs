@@ -3,7 +3,7 @@
 
 use super::run::RewrittenOffsetRange;
 use super::source::{CompactionBatchScanner, CompactionStopReason, undecodable};
-use super::{Mode, Rules};
+use super::{CompactionMode, TopicCompactionRules};
 use crate::log::LogError;
 use crate::log::batch::{BatchHeader, DecompressedBatch};
 use crate::log::cold::ColdFileWriter;
@@ -15,7 +15,7 @@ use std::ops::Range;
 pub(super) fn convert(
     source: &mut CompactionBatchScanner<'_>,
     mut writer: ColdFileWriter,
-    rules: &Rules,
+    rules: &TopicCompactionRules,
     range: Range<Offset>,
     now: Timestamp,
 ) -> Result<RewrittenOffsetRange, CompactionStopReason> {
@@ -28,8 +28,10 @@ pub(super) fn convert(
             return Ok(false);
         }
         let is_row = match rules.mode {
-            Mode::Rows { record_bytes } => push_rows(&mut writer, header, batch, record_bytes)?,
-            Mode::ByKey | Mode::DropAborted => false,
+            CompactionMode::Rows { record_bytes } => {
+                push_rows(&mut writer, header, batch, record_bytes)?
+            }
+            CompactionMode::ByKey | CompactionMode::DropAborted => false,
         };
         if !is_row && writer.has_rows() {
             return Ok(false);

@@ -1,7 +1,7 @@
 //! Compaction moves the records of sealed segments into [`super::cold`] files, and drops the records that are no longer
 //! needed. The code is synchronous, works on a disk, and takes the time as an argument.
 //!
-//! [`Backlog`] decides whether a compaction run is due. A [`CompactionRun`] works in steps. Each step writes at most
+//! [`CompactionBacklogSizes`] decides whether a compaction run is due. A [`CompactionRun`] works in steps. Each step writes at most
 //! one new cold file, and returns a new list of cold files for the caller to apply. The new file is unused until then,
 //! so a crash at any point leaves a valid list.
 //!
@@ -18,7 +18,7 @@ mod rules;
 mod run;
 mod source;
 
-pub use backlog::{Backlog, Verdict, Wait};
+pub use backlog::{CompactionBacklogSizes, Verdict, Wait};
 pub(crate) use key_map::key_hash;
-pub use rules::{Mode, Rules};
+pub use rules::{CompactionMode, TopicCompactionRules};
 pub use run::{CompactionRun, CompactionRunProgress, CompactionStepOutcome};

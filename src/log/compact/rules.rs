@@ -6,7 +6,7 @@ use std::time::Duration;
 /// The way in which compaction treats records. Every mode drops the batches of aborted transactions, and all
 /// transaction markers except the last.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Mode {
+pub enum CompactionMode {
     /// Keeps the newest record of each key, and records without a key.
     ByKey,
     /// Stores values of a fixed length as rows. All other records stay in batches.
@@ -20,9 +20,9 @@ pub enum Mode {
 
 /// The compaction settings of a topic.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Rules {
+pub struct TopicCompactionRules {
     /// The way in which compaction treats records.
-    pub mode: Mode,
+    pub mode: CompactionMode,
     /// Kafka's `min.cleanable.dirty.ratio`. Default: 0.5.
     pub dirty_ratio_min: f64,
     /// Kafka's `min.compaction.lag.ms`. Default: zero.
@@ -44,9 +44,9 @@ pub struct Rules {
     pub reserve_free_bytes: u64,
 }
 
-impl Rules {
+impl TopicCompactionRules {
     /// Returns the default settings for `mode`.
-    pub fn new(mode: Mode) -> Self {
+    pub fn new(mode: CompactionMode) -> Self {
         Self {
             mode,
             dirty_ratio_min: 0.5,

@@ -3,9 +3,9 @@
 use super::by_key::KeyCompactionState;
 use super::convert::convert;
 use super::source::{CompactionBatchScanner, CompactionStopReason};
-use super::{Mode, Rules};
+use super::{CompactionMode, TopicCompactionRules};
 use crate::log::batch::BatchHeader;
-use crate::log::cold::{Change, ColdList, ColdStore, FinishedColdFile, is_older};
+use crate::log::cold::{Change, ColdFileStore, ColdList, FinishedColdFile, is_older};
 use crate::log::{LocalRecordReader, LogError, LogView};
 use duramen_model::{Offset, Timestamp};
 use std::fmt;
@@ -16,8 +16,8 @@ use std::sync::Arc;
 /// the run.
 pub struct CompactionRun {
     log: Arc<LogView>,
-    cold: Arc<ColdStore>,
-    rules: Rules,
+    cold: Arc<ColdFileStore>,
+    rules: TopicCompactionRules,
     until: Offset,
     /// The offset from which all tombstones are kept.
     keep_tombstones_from: Offset,
@@ -32,7 +32,7 @@ pub struct CompactionRun {
 /// The result of one step of a compaction run.
 #[derive(Debug)]
 pub enum CompactionStepOutcome {
-    /// The step produced a change to the list of cold files. The caller must apply it with [`ColdStore::switch`] before
+    /// The step produced a change to the list of cold files. The caller must apply it with [`ColdFileStore::switch`] before
     /// running the next step.
     Switch(Change),
     /// The run has reached its target offset.
@@ -67,8 +67,13 @@ type NextColdList = Option<(ColdList, Option<FinishedColdFile>)>;
 
 impl CompactionRun {
     /// Creates a compaction run for the records below `until`, without touching the disk. Those records must be in
-    /// sealed segments and below the last stable offset, which [`super::Backlog::until`] guarantees.
-    pub fn new(log: Arc<LogView>, cold: Arc<ColdStore>, rules: Rules, until: Offset) -> Self {
+    /// sealed segments and below the last stable offset, which [`super::CompactionBacklogSizes::until`] guarantees.
+    pub fn new(
+        log: Arc<LogView>,
+        cold: Arc<ColdFileStore>,
+        rules: TopicCompactionRules,
+        until: Offset,
+    ) -> Self {
         let progress = CompactionRunProgress::default();
         let keep_tombstones_from = Offset(u64::MAX);
         Self {
@@ -133,8 +138,10 @@ impl CompactionRun {
         let records = LocalRecordReader { log: &log, cold: &view };
         let mut source = CompactionBatchScanner { records, is_aborted, should_continue, progress };
         let next = match self.rules.mode {
-            Mode::ByKey => self.next_by_key(&mut source, list, now),
-            Mode::Rows { .. } | Mode::DropAborted => self.next_converted(&mut source, list, now),
+            CompactionMode::ByKey => self.next_by_key(&mut source, list, now),
+            CompactionMode::Rows { .. } | CompactionMode::DropAborted => {
+                self.next_converted(&mut source, list, now)
+            }
         };
         self.progress = source.progress;
         match next {

@@ -5,7 +5,7 @@
 
 use super::writer::JournalSyncedFlag;
 use super::{Journal, JournalFiles, LogKey};
-use crate::log::control::{InjectedBug, is_injected};
+use crate::log::control::{InjectedLogBug, is_injected};
 use crate::log::{Entry, Log, LogError, Priority, Recovered, Synced, stable};
 use duramen_model::{RaftIndex, Term};
 use std::sync::Arc;
@@ -100,7 +100,7 @@ impl Log {
         // level, which uses neither a sync nor the journal.
         let is_rest_durable = durable.max(member.last_durable_index().unwrap_or_default()).next()
             >= first.index
-            || is_injected(InjectedBug::JournalAfterGap);
+            || is_injected(InjectedLogBug::JournalAfterGap);
         // The journal is also unsafe after an unsynced truncation. A power cut could bring the removed frames back, and
         // recovery would use them instead of the journal's entries.
         if !is_rest_durable
@@ -162,7 +162,7 @@ impl Log {
             self.journal_membership.as_ref().filter(|member| member.journal.may_hold_copies());
         let Some(truncations) = member.map(|member| member.truncations + 1) else { return Ok(()) };
         let _synced = self.sync()?;
-        if is_injected(InjectedBug::CutsNotCounted) {
+        if is_injected(InjectedLogBug::CutsNotCounted) {
             return Ok(());
         }
         let written = self.write_truncation_count(truncations);

@@ -8,7 +8,7 @@ use super::pins::JournalFilePins;
 use super::round::{self, COPY_HEADER_BYTES, HEADER_BYTES, JournalWriteHeader};
 use super::{FILES_MAX, FOLDER, JournalOptions, LogKey, file_path};
 use crate::log::commit_log::{sync_failed, write_failed};
-use crate::log::control::{InjectedBug, is_injected};
+use crate::log::control::{InjectedLogBug, is_injected};
 use crate::log::disk::Disk;
 use crate::log::error::is_full;
 use crate::log::{Entry, LogError, Priority, SpaceAccount, zeros};
@@ -285,7 +285,7 @@ impl Journal {
         let header = JournalWriteHeader::encode(listed.salt, *end_bytes, body);
         zeros::write_after(&**file, &[&header, body], zeros, *end_bytes)
             .map_err(|source| to_journal_failure(write_failed("write", path, source)))?;
-        if !is_injected(InjectedBug::JournalNotSynced) {
+        if !is_injected(InjectedLogBug::JournalNotSynced) {
             file.sync_data().map_err(|source| to_journal_failure(sync_failed(path, source)))?;
         }
         *end_bytes = end;
@@ -372,7 +372,8 @@ impl Journal {
     /// Returns the journal files that logs still need, and the salt most recently assigned to a file.
     fn needed_files(&self) -> (Vec<OpenJournalFile>, Option<u64>) {
         let state = self.state.lock();
-        let slots = if is_injected(InjectedBug::ReuseNeededFiles) { 0 } else { state.pins.slots() };
+        let slots =
+            if is_injected(InjectedLogBug::ReuseNeededFiles) { 0 } else { state.pins.slots() };
         let files = state.contents.files.iter().filter(|file| slots & 1 << file.listed.slot != 0);
         (files.cloned().collect(), state.contents.salt)
     }

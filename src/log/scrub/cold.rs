@@ -1,8 +1,8 @@
 //! Checks a cold file by reading all its blocks as a reader does.
 
-use super::uncached::UncachedFile;
+use super::uncached::PageCacheBypassingFile;
 use super::{FileCheckOutcome, FileCheckStepOutcome, STEP_BYTES};
-use crate::log::cold::{ColdFile, ColdReader, ColdStore};
+use crate::log::cold::{ColdFile, ColdFileReader, ColdFileStore};
 use crate::log::{LogError, LogView, ReadMode, ReadOutcome};
 use duramen_model::Offset;
 use std::sync::Arc;
@@ -10,15 +10,15 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub(super) struct ColdFileIntegrityCheck {
     log: Arc<LogView>,
-    store: Arc<ColdStore>,
+    store: Arc<ColdFileStore>,
     file: ColdFile,
-    reader: Option<ColdReader>,
+    reader: Option<ColdFileReader>,
     /// The offset at which the check continues. All records before it were found intact.
     pub next: Offset,
 }
 
 impl ColdFileIntegrityCheck {
-    pub fn new(log: &Arc<LogView>, store: &Arc<ColdStore>, name: &str) -> Option<Self> {
+    pub fn new(log: &Arc<LogView>, store: &Arc<ColdFileStore>, name: &str) -> Option<Self> {
         let file = *store.view().list().files.iter().find(|file| file.name() == name)?;
         let log = Arc::clone(log);
         let store = Arc::clone(store);
@@ -36,8 +36,8 @@ impl ColdFileIntegrityCheck {
             Some(reader) => reader,
             none => {
                 let path = self.log.directory.join(self.file.name());
-                let handle = Arc::new(UncachedFile::open(&*self.log.disk, &path)?);
-                none.insert(ColdReader::of_handle(handle, &path, Some(&self.file))?)
+                let handle = Arc::new(PageCacheBypassingFile::open(&*self.log.disk, &path)?);
+                none.insert(ColdFileReader::of_handle(handle, &path, Some(&self.file))?)
             }
         };
         match reader.read(self.next, self.file.end, STEP_BYTES, ReadMode::Blocking)? {

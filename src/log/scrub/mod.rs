@@ -1,7 +1,7 @@
 //! Checks the files of a running log for damage. A check proceeds in steps, and reads from the device rather than from
 //! the page cache.
 //!
-//! [`ReplicaFileSet`] lists a replica's files, and opens a [`FileCheck`] for one of them. The caller decides when each
+//! [`ReplicaFileSet`] lists a replica's files, and opens a [`FileIntegrityCheck`] for one of them. The caller decides when each
 //! step runs. A file that the log has removed or truncated during the check is never reported as damaged. Readers
 //! report their errors to [`SuspectFiles`], as hints about which files to check.
 
@@ -12,7 +12,7 @@ mod uncached;
 
 pub use suspects::{DamagedFileReporter, SuspectFiles};
 
-use super::cold::ColdStore;
+use super::cold::ColdFileStore;
 use super::segment::SegmentFileKind;
 use super::{LogError, LogView};
 use cold::ColdFileIntegrityCheck;
@@ -32,12 +32,12 @@ pub struct ReplicaFileSet {
     /// The replica's log segments.
     pub log: Arc<LogView>,
     /// The replica's cold files.
-    pub cold: Option<Arc<ColdStore>>,
+    pub cold: Option<Arc<ColdFileStore>>,
 }
 
 /// A file that can be checked: a segment's data file or a cold file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct FileToCheck {
+pub struct FileToScrub {
     /// The file's name in the replica's directory.
     pub name: String,
     /// The offsets that the file covers.
@@ -48,7 +48,7 @@ pub struct FileToCheck {
 
 /// An integrity check of one file, which proceeds in steps.
 #[derive(Debug)]
-pub struct FileCheck(FileCheckKind);
+pub struct FileIntegrityCheck(FileCheckKind);
 
 #[derive(Debug)]
 enum FileCheckKind {
@@ -92,11 +92,11 @@ impl ReplicaFileSet {
     }
 
     /// Lists the cold files and then the non-empty segment data files, each in order of offsets. Does no I/O.
-    pub fn list(&self) -> Vec<FileToCheck> {
+    pub fn list(&self) -> Vec<FileToScrub> {
         let mut all = Vec::new();
         if let Some(view) = self.cold.as_ref().map(|store| store.view()) {
             for file in &view.list().files {
-                all.push(FileToCheck {
+                all.push(FileToScrub {
                     name: file.name(),
                     offsets: file.base..file.end,
                     bytes: file.bytes,
@@ -107,7 +107,7 @@ impl ReplicaFileSet {
             let name = SegmentFileKind::Store.name(segment.base);
             let extent = segment.extent();
             if extent.bytes > 0 {
-                all.push(FileToCheck {
+                all.push(FileToScrub {
                     name,
                     offsets: segment.base..extent.next,
                     bytes: extent.bytes,
@@ -118,7 +118,7 @@ impl ReplicaFileSet {
     }
 
     /// Prepares the check of a file. Returns `None` if the replica does not have the file. Does no I/O.
-    pub fn check(&self, name: &str) -> Option<FileCheck> {
+    pub fn check(&self, name: &str) -> Option<FileIntegrityCheck> {
         let kind = match SegmentFileKind::parse(name) {
             Some((_, base)) => FileCheckKind::Segment(SegmentIntegrityCheck::new(&self.log, base)?),
             None => FileCheckKind::Cold(ColdFileIntegrityCheck::new(
@@ -127,7 +127,7 @@ impl ReplicaFileSet {
                 name,
             )?),
         };
-        Some(FileCheck(kind))
+        Some(FileIntegrityCheck(kind))
     }
 
     /// Evicts a file from the page cache, because its cached pages may be corrupt even if the data on the device is
@@ -137,7 +137,7 @@ impl ReplicaFileSet {
     }
 }
 
-impl FileCheck {
+impl FileIntegrityCheck {
     /// Verifies the next part of the file. Blocks on disk I/O.
     pub fn step(&mut self) -> FileCheckStepOutcome {
         // Retry once, because a device may fail a read and then succeed on the same sector.

@@ -1,13 +1,13 @@
 //! Verifies the frames of a segment, and checks that the segment's indexes match those frames.
 
-use super::uncached::UncachedFile;
+use super::uncached::PageCacheBypassingFile;
 use super::{FileCheckOutcome, FileCheckStepOutcome, STEP_BYTES, damage_in};
 use crate::log::buffer::PooledReadBuffer;
 use crate::log::disk::DiskFile;
 use crate::log::frame::{self, FrameFault, FrameHeader};
 use crate::log::index::IndexEntry;
 use crate::log::options::INDEX_ENTRY_BYTES;
-use crate::log::segment::{Segment, SegmentExtent, SegmentFileKind, TIME_MAGIC, TIME_VERSION};
+use crate::log::segment::{Segment, SegmentEndPosition, SegmentFileKind, TIME_MAGIC, TIME_VERSION};
 use crate::log::{LogError, LogView, seek, stable};
 use duramen_model::Offset;
 use std::sync::Arc;
@@ -21,8 +21,8 @@ pub(super) struct SegmentIntegrityCheck {
     log: Arc<LogView>,
     segment: Arc<Segment>,
     /// The extent to which the segment had been written when the check began. The check stops there.
-    extent: SegmentExtent,
-    store: Option<UncachedFile>,
+    extent: SegmentEndPosition,
+    store: Option<PageCacheBypassingFile>,
     /// The number of frames verified so far.
     frames: u64,
     /// The position in the data file at which the verified frames end.
@@ -102,7 +102,7 @@ impl SegmentIntegrityCheck {
         let start = self.position_bytes;
         let store = match &mut self.store {
             Some(store) => store,
-            none => none.insert(UncachedFile::open(&*self.log.disk, &segment.path)?),
+            none => none.insert(PageCacheBypassingFile::open(&*self.log.disk, &segment.path)?),
         };
         let read = |count: u64| {
             let mut bytes = PooledReadBuffer::take(count as usize);
@@ -127,7 +127,7 @@ impl SegmentIntegrityCheck {
         let expected = &expected[..written_bytes.min(expected.len() as u64) as usize];
         let mut found = vec![0; expected.len()];
         let position_bytes = first * INDEX_ENTRY_BYTES as u64;
-        match UncachedFile::open(&*self.log.disk, &self.segment.index.path) {
+        match PageCacheBypassingFile::open(&*self.log.disk, &self.segment.index.path) {
             Ok(file) => file.read_at(&mut found, position_bytes).is_err() || found != expected,
             // Do not request a rewrite of a missing index file, because writing to the log's open handle would not
             // recreate it. Recovery rebuilds the file after the next restart.
@@ -138,7 +138,7 @@ impl SegmentIntegrityCheck {
     /// Returns whether the segment's time index file fails its checksum.
     fn has_invalid_times(&self) -> bool {
         let path = SegmentFileKind::Time.path(&self.log.directory, self.segment.base);
-        let Ok(file) = UncachedFile::open(&*self.log.disk, &path) else { return false };
+        let Ok(file) = PageCacheBypassingFile::open(&*self.log.disk, &path) else { return false };
         let mut bytes = vec![0; file.len().unwrap_or(0).min(TIMES_BYTES_MAX) as usize];
         match file.read_at(&mut bytes, 0) {
             Ok(()) => stable::decode(TIME_MAGIC, TIME_VERSION, &bytes).is_err(),

@@ -7,9 +7,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 #[derive(Debug)]
-pub(super) struct UncachedFile(Arc<dyn DiskFile>);
+pub(super) struct PageCacheBypassingFile(Arc<dyn DiskFile>);
 
-impl UncachedFile {
+impl PageCacheBypassingFile {
     /// Opens a separate handle, because direct reads change the handle's flags.
     pub fn open(disk: &dyn Disk, path: &Path) -> Result<Self, LogError> {
         disk.open(path).map(Self).map_err(|source| {
@@ -26,7 +26,7 @@ fn read_only<T>() -> io::Result<T> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
-impl DiskFile for UncachedFile {
+impl DiskFile for PageCacheBypassingFile {
     fn len(&self) -> io::Result<u64> {
         self.0.len()
     }

@@ -2,7 +2,7 @@
 
 use super::harness::*;
 use crate::log::LogOptions;
-use crate::log::control::{InjectedBug, with_injected};
+use crate::log::control::{InjectedLogBug, with_injected};
 use crate::log::disk::SimDisk;
 use crate::log::segment::SegmentFileKind;
 use duramen_model::{Chance, ManualClock, Offset, Timestamp};
@@ -108,10 +108,10 @@ fn a_store_torn_at_any_byte_of_its_last_entries_keeps_the_longest_whole_prefix()
 #[test]
 fn a_recovery_that_keeps_more_or_less_than_the_whole_prefix_is_caught() {
     let kept =
-        with_injected(InjectedBug::IgnoreChecksums, || tear_all(ContentAfterTornWrite::Zeros));
+        with_injected(InjectedLogBug::IgnoreChecksums, || tear_all(ContentAfterTornWrite::Zeros));
     assert!(kept.is_err());
     for behind in [ContentAfterTornWrite::Nothing, ContentAfterTornWrite::Zeros] {
-        let dropped = with_injected(InjectedBug::DropWholeFrame, || tear_all(behind));
+        let dropped = with_injected(InjectedLogBug::DropWholeFrame, || tear_all(behind));
         assert!(dropped.is_err());
     }
 }
@@ -176,7 +176,7 @@ fn an_index_whose_places_no_file_can_have_loses_nothing() {
 fn a_recovery_that_trusts_a_cut_index_is_caught() {
     let (files, model, options) = segments(60);
     let outcome =
-        with_injected(InjectedBug::TrustShortIndex, || cut_indexes(&files, &model, &options));
+        with_injected(InjectedLogBug::TrustShortIndex, || cut_indexes(&files, &model, &options));
     assert!(outcome.is_err());
 }
 
@@ -306,7 +306,7 @@ fn a_recovery_that_ignores_checksums_is_caught() {
     let (files, model, options) = one_segment(14);
     let places = frame_places(&files[&store(0)]);
     let bits = (places[8] * 8..places[11] * 8).step_by(5);
-    let outcome = with_injected(InjectedBug::IgnoreChecksums, || {
+    let outcome = with_injected(InjectedLogBug::IgnoreChecksums, || {
         flip_all(&files, &store(0), bits, &model, &options, |_, opened| {
             opened == DamagedLogOpenOutcome::Refused
         })
@@ -387,7 +387,7 @@ fn zeroed_swapped_and_doubled_blocks_are_never_taken_for_data() {
 #[test]
 fn a_recovery_that_cuts_what_was_durable_or_ignores_checksums_is_caught() {
     let (files, model, options) = one_segment(40);
-    for bug in [InjectedBug::StopAtDamage, InjectedBug::IgnoreChecksums] {
+    for bug in [InjectedLogBug::StopAtDamage, InjectedLogBug::IgnoreChecksums] {
         let outcome = with_injected(bug, || mix_all(&files, &model, &options));
         assert!(outcome.is_err(), "{bug:?}");
     }
@@ -421,7 +421,7 @@ fn stale_and_doubled_frames_behind_the_end_are_cut_not_read() {
 fn a_recovery_that_takes_stale_frames_is_caught() {
     let (files, model, options) = one_segment(12);
     let outcome =
-        with_injected(InjectedBug::TakeStaleFrames, || repeat_all(&files, &model, &options));
+        with_injected(InjectedLogBug::TakeStaleFrames, || repeat_all(&files, &model, &options));
     assert!(outcome.is_err());
 }
 
@@ -508,6 +508,6 @@ fn a_log_stored_as_a_record_is_not_taken_for_frames_of_this_log() {
     // Negative control: if recovery ignores log ids, the embedded frames make the torn entry appear to have been
     // synced.
     let opened =
-        with_injected(InjectedBug::IgnoreIdentity, || outcome_of_open(&files, &model, &options));
+        with_injected(InjectedLogBug::IgnoreIdentity, || outcome_of_open(&files, &model, &options));
     assert_ne!(opened, Ok(DamagedLogOpenOutcome::Cut(1)));
 }

@@ -1,7 +1,7 @@
 //! Tests of how the log handles failed disk operations, a full disk, and reads that return corrupt data.
 
 use super::harness::*;
-use crate::log::control::{InjectedBug, with_injected};
+use crate::log::control::{InjectedLogBug, with_injected};
 use crate::log::disk::sim::{CrashMode, DiskCall, Errno, Fault, ReadDamage};
 use crate::log::disk::{Disk, SimDisk};
 use crate::log::segment::SegmentFileKind;
@@ -194,7 +194,7 @@ fn each_allocation_may_meet_a_full_disk_and_the_next_append_goes_on() {
 /// Negative control: the check must fail if a write that hit a full disk leaves data that recovery takes for entries.
 #[test]
 fn a_writer_that_leaves_half_of_a_refused_write_is_caught() {
-    let outcome = with_injected(InjectedBug::LeaveHalfAWrite, || full_disks(DiskCall::Write));
+    let outcome = with_injected(InjectedLogBug::LeaveHalfAWrite, || full_disks(DiskCall::Write));
     assert!(outcome.is_err(), "{outcome:?}");
 }
 
@@ -432,7 +432,7 @@ fn a_read_that_the_disk_refuses_is_an_error_and_the_log_goes_on() {
 fn a_reader_that_ignores_checksums_is_caught() {
     let (disk, log, places) = three();
     disk.damage_reads(store_path(0), places[2] - 9..places[2] - 8, ReadDamage::FlipBit(1));
-    let shown = with_injected(InjectedBug::IgnoreChecksums, || read_all_unchecked(&log));
+    let shown = with_injected(InjectedLogBug::IgnoreChecksums, || read_all_unchecked(&log));
     assert_ne!(shown, [value(1, 300), value(2, 300), value(3, 300)].map(Some));
 }
 

@@ -115,7 +115,7 @@ pub fn read_all(
 
 /// An entry that the test expects to find in the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ExpectedEntry {
+pub struct ExpectedLogEntry {
     pub term: u64,
     pub base: u64,
     /// The values of the entry's records, or `None` for an internal entry.
@@ -126,7 +126,7 @@ pub struct ExpectedEntry {
 #[derive(Debug, Clone, Default)]
 pub struct ExpectedLogState {
     /// All entries that the test tried to append, successfully or not, in order. Raft index 1 is at position 0.
-    pub entries: Vec<ExpectedEntry>,
+    pub entries: Vec<ExpectedLogEntry>,
     /// The Raft index of the last entry that was acknowledged as durable.
     pub durable: u64,
     /// The lowest and the highest start offset that the log may have.
@@ -161,14 +161,14 @@ impl ExpectedLogState {
             .collect();
         let entry = data(self.last() + 1, self.term, &values);
         let base = self.next_offset();
-        self.entries.push(ExpectedEntry { term: self.term, base, values: Some(values) });
+        self.entries.push(ExpectedLogEntry { term: self.term, base, values: Some(values) });
         entry
     }
 
     pub fn propose_internal(&mut self) -> Entry {
         let entry = internal(self.last() + 1, self.term, b"no-op of an election");
         let base = self.next_offset();
-        self.entries.push(ExpectedEntry { term: self.term, base, values: None });
+        self.entries.push(ExpectedLogEntry { term: self.term, base, values: None });
         entry
     }
 
@@ -179,7 +179,7 @@ impl ExpectedLogState {
 
     /// Mirrors `Log::reset` in the model. The entries that the snapshot covers become placeholders without records.
     pub fn reset(&mut self, start: ResetTo) {
-        let before = ExpectedEntry { term: start.term.0, base: start.offset.0, values: None };
+        let before = ExpectedLogEntry { term: start.term.0, base: start.offset.0, values: None };
         self.entries = vec![before; start.index.0 as usize];
         self.durable = start.index.0;
         self.start = (start.offset.0, start.offset.0);

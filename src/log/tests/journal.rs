@@ -1,7 +1,7 @@
 //! Tests several logs that share a journal on a simulated disk, with power cuts, failing disk calls and damaged files.
 
 use super::harness::{clock, data, small, value};
-use crate::log::control::{InjectedBug, with_injected};
+use crate::log::control::{InjectedLogBug, with_injected};
 use crate::log::disk::sim::{CrashMode, DiskCall, Errno, Fault};
 use crate::log::disk::{Disk, SimDisk};
 use crate::log::journal::{Journal, JournalFiles, JournalOptions, JournalTrouble, LogKey};
@@ -289,7 +289,7 @@ fn a_power_cut_at_any_write_loses_no_acknowledged_entry_and_brings_back_no_remov
 
 #[test]
 fn control_each_rule_of_the_journal_is_needed() {
-    use InjectedBug::*;
+    use InjectedLogBug::*;
     for bug in [JournalNotSynced, JournalAfterGap, ReuseNeededFiles, CutsNotCounted, IgnoreRemains]
     {
         let outcome = with_injected(bug, || match bug {

@@ -2,7 +2,7 @@
 
 use super::by_index::check_by_index;
 use super::harness::*;
-use crate::log::control::{InjectedBug, with_injected};
+use crate::log::control::{InjectedLogBug, with_injected};
 use crate::log::disk::SimDisk;
 use crate::log::disk::sim::{CrashMode, DiskCall, Fault};
 use crate::log::{Log, LogError, LogOptions, ResetTo};
@@ -159,7 +159,7 @@ fn every_crash_point_leaves_the_old_log_whole_or_the_new_one_empty() {
 #[test]
 fn a_log_that_is_given_up_too_early_is_caught() {
     let caught = (0..30).any(|stop| {
-        with_injected(InjectedBug::DropBeforeCheckpoint, || {
+        with_injected(InjectedLogBug::DropBeforeCheckpoint, || {
             one_crash(to(100, 4, 500), stop, CrashMode::Clean).is_err()
         })
     });

@@ -19,7 +19,7 @@ use duramen_api::end_offsets::EndOffsetsApi;
 use duramen_api::readiness::NodeInfo;
 use duramen_api::topics::Topics;
 use duramen_frontends::grpc::{PeerService, PeerServiceDeps};
-use duramen_frontends::net::quota::Quotas;
+use duramen_frontends::net::quota::ClientQuotaEnforcer;
 use duramen_frontends::peers::forward::ProduceForwarder;
 use duramen_frontends::route::PartitionRouter;
 use duramen_frontends::storage::compaction::CompactionApi;
@@ -42,7 +42,7 @@ impl NodeStartupDeps {
         PartitionRouter {
             topics: Topics::new(topics.clone()),
             forwarder,
-            quotas: Quotas::default(),
+            quotas: ClientQuotaEnforcer::default(),
         }
     }
 

@@ -20,8 +20,8 @@ use crate::diagnosis::alerts::AlertEvaluator;
 use crate::diagnosis::condition::NodeConditionMonitor;
 use crate::diagnosis::explainer::{NodeDiagnosticsCollector, NodeLogLevelControl};
 use crate::diagnosis::health::HealthCheck;
-use crate::diagnosis::observer::NodeObserver;
-use crate::history::runner::RecordLifecycleContext;
+use crate::diagnosis::observer::NodeObservabilityService;
+use crate::history::runner::NodeWideRecordLifecycleState;
 use crate::hosting::groups::metrics::GroupMetrics;
 use crate::integrity::IntegrityChecker;
 use crate::log::SpaceAccount;
@@ -29,12 +29,15 @@ use crate::log::disk::{Disk, DiskWriteStallTracker, StallTrackingDisk};
 use crate::metrics::space::DiskSpaceMonitor;
 use crate::metrics::{NodeMetrics, instruments, open_files};
 use crate::mirror;
-use crate::mirror::{Mirror, MirrorControl, MirrorProgressTracker};
+use crate::mirror::{MirrorProgressTracker, ReadOnlyMirrorCatalogue, TopicMirrorTask};
 use crate::partition::groups::Groups;
 use crate::partition::peers::PeerPost;
 use crate::partition::table::IndexMemory;
 use crate::ports::limits::NodeWideRequestLimits;
-use crate::ports::{BoundListenerSockets, FrontendDeps, InjectedFrontendFaults, Port, Ports};
+use crate::ports::{
+    BoundListenerSockets, FrontendDeps, FrontendPortDefinition, InjectedFrontendFaults,
+    RunningFrontendPorts,
+};
 use crate::replicas::group_health::RaftGroupHealth;
 use crate::replicas::partition::{SharedReplicaDeps, log_options};
 use crate::replicas::shards::NodeShardThreads;
@@ -61,7 +64,7 @@ use duramen_ops::crash::CrashStore;
 use duramen_ops::data_dir::{self, DataDir, DataDirError};
 use duramen_ops::logger::LogControl;
 use duramen_ops::settings::Settings;
-use duramen_ops::telemetry::Telemetry;
+use duramen_ops::telemetry::TelemetryExporterHandle;
 use duramen_supervision::{Environment, Exhausted, Strategy, Supervisor, TreeHandle};
 use slog::{Logger, info, o};
 use std::net::SocketAddr;
@@ -77,7 +80,7 @@ struct NodeStartupDeps {
     log_control: Option<LogControl>,
     certificates: Option<Arc<NodeCertificates>>,
     instruments: Instruments,
-    telemetry: Option<Telemetry>,
+    telemetry: Option<TelemetryExporterHandle>,
     hub: Arc<Hub>,
     crashes: Arc<CrashStore>,
     root: Supervisor,
@@ -87,7 +90,7 @@ struct NodeStartupDeps {
     links: PeerConnectionPool,
     partition_context: SharedReplicaDeps,
     pending_writes: Arc<DiskWriteStallTracker>,
-    ports: Ports,
+    ports: RunningFrontendPorts,
     limits: NodeWideRequestLimits,
     rpc_addr: SocketAddr,
     kafka_advertised: Arc<ArcSwapOption<String>>,
@@ -109,7 +112,7 @@ impl Node {
     pub fn start_with_ports(
         settings: &Settings,
         mut surroundings: Surroundings,
-        more: &[&'static Port],
+        more: &[&'static FrontendPortDefinition],
     ) -> Result<Self, NodeError> {
         let mirrored = surroundings.mirror.take();
         let store = services::open_store(settings)?;
@@ -199,7 +202,7 @@ impl NodeStartupDeps {
         settings: &Settings,
         surroundings: Surroundings,
         mirrored: Option<&MirrorPlan>,
-        more: &[&'static Port],
+        more: &[&'static FrontendPortDefinition],
     ) -> Result<(Self, BoundListenerSockets), NodeError> {
         log_options(&settings.log).validate()?;
         let data_dir = Arc::new(DataDir::open(&settings.data_dir)?);
@@ -208,7 +211,7 @@ impl NodeStartupDeps {
         let actor_logger = surroundings.logger.new(o!("actor" => "node"));
         let certificates = NodeCertificates::open(settings, &surroundings.clock, actor_logger)?;
         let files = Arc::new(OpenFiles::new(open_files::usage));
-        let (ports, sockets) = Ports::open(settings, more, &files)?;
+        let (ports, sockets) = RunningFrontendPorts::open(settings, more, &files)?;
         Ok((Self::new(settings, surroundings, data_dir, certificates, ports, files)?, sockets))
     }
 
@@ -217,7 +220,7 @@ impl NodeStartupDeps {
         surroundings: Surroundings,
         data_dir: Arc<DataDir>,
         certificates: Option<Arc<NodeCertificates>>,
-        ports: Ports,
+        ports: RunningFrontendPorts,
         files: Arc<OpenFiles>,
     ) -> Result<Self, NodeError> {
         let Surroundings { disk, clock, logger, log_control, seed, mirror: _ } = surroundings;
@@ -261,7 +264,10 @@ impl NodeStartupDeps {
             shard: shards.thread(0),
             shards,
             io_pool: Arc::new(IoPool::new(files, journal)),
-            history: Arc::new(RecordLifecycleContext::new(leadership.names().clone(), compactor)),
+            history: Arc::new(NodeWideRecordLifecycleState::new(
+                leadership.names().clone(),
+                compactor,
+            )),
             index_memory: Arc::new(IndexMemory::new(settings.tables.index_bytes_max.len())),
             store: settings.store.url.as_ref().map(|_| Arc::default()),
             suspect_files: Arc::default(),
@@ -383,11 +389,12 @@ impl NodeStartupDeps {
         };
         let name = self.settings.node.shown_name();
         let rpc_addr = advertised_rpc(&self.settings, self.rpc_addr);
-        let control = MirrorControl::new(&plan, self.data_dir.node_id(), name, rpc_addr);
+        let control = ReadOnlyMirrorCatalogue::new(&plan, self.data_dir.node_id(), name, rpc_addr);
         let control = Arc::new(control);
         let cluster = ClusterComponents::none(context, Arc::clone(&control) as Arc<dyn ControlApi>);
         let data_dir = Arc::clone(&self.data_dir);
-        let mirror = Mirror::new(plan, context.clone(), data_dir, registry.clone(), control);
+        let mirror =
+            TopicMirrorTask::new(plan, context.clone(), data_dir, registry.clone(), control);
         let copies = Arc::clone(&mirror.progress);
         mirror.spawn(&self.root);
         (cluster, Some(copies))
@@ -568,7 +575,7 @@ impl NodeStartupDeps {
         metrics: &NodeMetrics,
     ) -> Arc<dyn ObserveApi> {
         let own_logger = self.log_control.clone().map(NodeLogLevelControl);
-        Arc::new(NodeObserver {
+        Arc::new(NodeObservabilityService {
             tree: self.root.handle(),
             hub: Arc::clone(&self.hub),
             clock: Arc::clone(&self.clock),

@@ -7,7 +7,7 @@ use super::check_controller_directory;
 use crate::log::disk::RealDisk;
 use crate::log::{LogError, stable};
 use crate::raft::{HARD_STATE_FILE, HARD_STATE_MAGIC, HARD_STATE_VERSION, HardState};
-use crate::replicas::files::ReplicaDirectoryMarker;
+use crate::replicas::files::ReplicaIdentityFile;
 use duramen_model::ReplicaId;
 use duramen_ops::data_dir::{DataDirError, read_cluster_and_replicas};
 use std::collections::BTreeMap;
@@ -25,7 +25,7 @@ pub fn expected_logs(
     let is_log = |log: &PathBuf| {
         cluster.is_none()
             || *log == controller
-            || !matches!(ReplicaDirectoryMarker::read(&RealDisk, log), Ok(None))
+            || !matches!(ReplicaIdentityFile::read(&RealDisk, log), Ok(None))
     };
     let mut logs: BTreeMap<_, _> =
         found.into_iter().filter(is_log).map(|log| (log, None)).collect();
@@ -35,8 +35,8 @@ pub fn expected_logs(
     for known in record.replicas {
         let topic = data_dir.join(PARTITIONS).join(known.topic.as_str());
         let log = topic.join(known.partition.to_string());
-        let wanted = ReplicaDirectoryMarker::new(known.group, known.replica);
-        let lack = match ReplicaDirectoryMarker::read(&RealDisk, &log) {
+        let wanted = ReplicaIdentityFile::new(known.group, known.replica);
+        let lack = match ReplicaIdentityFile::read(&RealDisk, &log) {
             Ok(Some(mark)) if mark == wanted => None,
             Ok(None) if wanted.is_dropped(&RealDisk, &log) => continue,
             Ok(Some(_)) => Some("it holds the files of another replica".to_owned()),

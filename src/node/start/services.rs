@@ -2,7 +2,7 @@
 
 use super::NodeStartupDeps;
 use crate::actors::tiering::{self, TieringActor, TieringActorDeps};
-use crate::backup::node::{NodeBackups, TopicRestoreService};
+use crate::backup::node::{BackupRequestHandler, TopicRestoreService};
 use crate::hosting::directory::ServiceDirectoryHandle;
 use crate::hosting::groups::LocalGroupCoordinators;
 use crate::hosting::hosts::ServiceActorPlacement;
@@ -174,7 +174,8 @@ impl NodeStartupDeps {
         let context = &self.partition_context;
         let last = Arc::clone(&metrics.backup);
         let logger = self.named_logger("node/backups");
-        let node = NodeBackups::new(context, topics.clone(), transactions.clone(), last, logger);
+        let node =
+            BackupRequestHandler::new(context, topics.clone(), transactions.clone(), last, logger);
         let control = Arc::clone(&topics.groups.view.control);
         let restores =
             Arc::new(TopicRestoreService { uploads: Arc::clone(&context.uploads), control });

@@ -24,7 +24,7 @@ use bytes::Bytes;
 use check::{check_batches, check_records, check_request};
 use decode::decode;
 use duramen_api::append::{AppendError, AppendRequest};
-use duramen_api::current_topic::{FreshlyResolvedTopic, TopicWithReadConsistency};
+use duramen_api::current_topic::{FreshOrStaleTopicMetadata, FreshlyResolvedTopic};
 use duramen_api::keys::{KeyValueRequestError, KeyWriteOutcome, KeyWriteRequest};
 use duramen_api::partition::{
     AckSender, Chunk, Isolation, Page, PartitionApi, PartitionState, PartitionStatus, PendingAck,
@@ -459,9 +459,9 @@ impl PartitionApi for PartitionHandle {
     async fn read_keys(
         &self,
         keys: &[Bytes],
-        topic: TopicWithReadConsistency,
+        topic: FreshOrStaleTopicMetadata,
     ) -> Result<Vec<Option<(Offset, Record)>>, KeyValueRequestError> {
-        self.newest_of(keys, matches!(topic, TopicWithReadConsistency::Stale(_))).await
+        self.newest_of(keys, matches!(topic, FreshOrStaleTopicMetadata::Stale(_))).await
     }
 
     async fn write_key(

@@ -1,6 +1,6 @@
 //! The task that builds a table replica's key index. It reads the existing records, and then follows new commits.
 
-use super::index::{KeyIndexSection, keyed_records};
+use super::index::{StableOrUnstableSection, keyed_records};
 use super::{IndexState, Table};
 use crate::actors::task::TracedTaskStep;
 use crate::partition::handle::PartitionHandle;
@@ -113,10 +113,10 @@ async fn step(
     let bounds = partition.published().settled();
     let start = partition.start_offset();
     let end_of = |section| table.indexed.read().index.end_of(section).max(start);
-    let (section, isolation) = if end_of(KeyIndexSection::Stable) < bounds.stable {
-        (KeyIndexSection::Stable, Isolation::Committed)
+    let (section, isolation) = if end_of(StableOrUnstableSection::Stable) < bounds.stable {
+        (StableOrUnstableSection::Stable, Isolation::Committed)
     } else {
-        (KeyIndexSection::Unstable, Isolation::Everything)
+        (StableOrUnstableSection::Unstable, Isolation::Everything)
     };
     let from = end_of(section);
     let mut end = from;
@@ -126,14 +126,14 @@ async fn step(
         let read = read(table, partition, generation, section, isolation, from).await;
         step.end(read.is_ok());
         end = read?;
-    } else if table.indexed.read().index.end_of(KeyIndexSection::Stable) < start {
-        table.add(generation, KeyIndexSection::Stable, &[], start);
+    } else if table.indexed.read().index.end_of(StableOrUnstableSection::Stable) < start {
+        table.add(generation, StableOrUnstableSection::Stable, &[], start);
     }
-    let is_at_end = end_of(KeyIndexSection::Unstable) >= bounds.high_watermark;
-    let is_stable = section == KeyIndexSection::Unstable || end >= bounds.stable;
-    if is_stable && (section == KeyIndexSection::Stable || is_at_end) {
+    let is_at_end = end_of(StableOrUnstableSection::Unstable) >= bounds.high_watermark;
+    let is_stable = section == StableOrUnstableSection::Unstable || end >= bounds.stable;
+    if is_stable && (section == StableOrUnstableSection::Stable || is_at_end) {
         table.change(generation, |indexed| {
-            if section == KeyIndexSection::Stable {
+            if section == StableOrUnstableSection::Stable {
                 indexed.index.prune();
                 table.recount(indexed);
             }
@@ -151,7 +151,7 @@ async fn read(
     table: &Arc<Table>,
     partition: &PartitionHandle,
     generation: u64,
-    section: KeyIndexSection,
+    section: StableOrUnstableSection,
     isolation: Isolation,
     from: Offset,
 ) -> Result<Offset, ReadError> {

@@ -34,7 +34,7 @@ impl fmt::Debug for KeyHash {
 
 /// The fields of a record that the index needs.
 #[derive(Debug, Clone, Copy)]
-pub struct KeyedRecord {
+pub struct RecordToIndex {
     key: KeyHash,
     offset: Offset,
     is_tombstone: bool,
@@ -42,7 +42,7 @@ pub struct KeyedRecord {
 }
 
 /// Extracts the records with keys from stored batches, starting at `from`.
-pub fn keyed_records(batches: &Bytes, from: Offset) -> Result<Vec<KeyedRecord>, BatchError> {
+pub fn keyed_records(batches: &Bytes, from: Offset) -> Result<Vec<RecordToIndex>, BatchError> {
     let mut all = Vec::new();
     for one in batch::batches(batches) {
         let (header, bytes) = one?;
@@ -53,7 +53,7 @@ pub fn keyed_records(batches: &Bytes, from: Offset) -> Result<Vec<KeyedRecord>, 
             if let Some(key) = record.key
                 && record.offset >= from
             {
-                all.push(KeyedRecord {
+                all.push(RecordToIndex {
                     key: KeyHash::of(key),
                     offset: record.offset,
                     is_tombstone: record.value.is_none(),
@@ -78,7 +78,7 @@ pub enum KeyLookupResult {
 
 /// A section of a key index. `Stable` covers the records below the last stable offset, and `Unstable` covers the rest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum KeyIndexSection {
+pub enum StableOrUnstableSection {
     Stable,
     Unstable,
 }
@@ -89,22 +89,22 @@ pub struct KeyIndex {
     stable: Vec<HashMap<KeyHash, Offset>>,
     stable_end: Offset,
     /// The newest record of each key in the unstable section. Records below `stable_end` are ignored.
-    unstable: HashMap<KeyHash, KeyedRecord>,
+    unstable: HashMap<KeyHash, RecordToIndex>,
     unstable_end: Offset,
 }
 
 impl KeyIndex {
     /// Returns the offset up to which the stable or the unstable section of the index has been built.
-    pub fn end_of(&self, section: KeyIndexSection) -> Offset {
+    pub fn end_of(&self, section: StableOrUnstableSection) -> Offset {
         match section {
-            KeyIndexSection::Stable => self.stable_end,
-            KeyIndexSection::Unstable => self.unstable_end.max(self.stable_end),
+            StableOrUnstableSection::Stable => self.stable_end,
+            StableOrUnstableSection::Unstable => self.unstable_end.max(self.stable_end),
         }
     }
 
     /// Adds records to the stable or the unstable section of the index. Call [`KeyIndex::advance`] afterwards.
-    pub fn add(&mut self, section: KeyIndexSection, records: &[KeyedRecord]) {
-        if section == KeyIndexSection::Unstable {
+    pub fn add(&mut self, section: StableOrUnstableSection, records: &[RecordToIndex]) {
+        if section == StableOrUnstableSection::Unstable {
             return self.unstable.extend(records.iter().map(|record| (record.key, *record)));
         }
         for record in records {
@@ -119,10 +119,10 @@ impl KeyIndex {
     }
 
     /// Records that all records of a section below `end` have been added.
-    pub fn advance(&mut self, section: KeyIndexSection, end: Offset) {
+    pub fn advance(&mut self, section: StableOrUnstableSection, end: Offset) {
         match section {
-            KeyIndexSection::Stable => self.stable_end = end,
-            KeyIndexSection::Unstable => self.unstable_end = end,
+            StableOrUnstableSection::Stable => self.stable_end = end,
+            StableOrUnstableSection::Unstable => self.unstable_end = end,
         }
     }
 
@@ -134,7 +134,7 @@ impl KeyIndex {
 
     /// Returns a key's state as of offset `min_offset` or later.
     pub fn look_up(&self, key: KeyHash, min_offset: Offset) -> KeyLookupResult {
-        if self.end_of(KeyIndexSection::Unstable) < min_offset {
+        if self.end_of(StableOrUnstableSection::Unstable) < min_offset {
             return KeyLookupResult::Behind;
         }
         match self.unstable.get(&key).filter(|record| record.offset >= self.stable_end) {
@@ -178,9 +178,9 @@ mod tests {
     use super::*;
     use duramen_model::Chance;
 
-    fn record(key: u64, offset: u64) -> KeyedRecord {
+    fn record(key: u64, offset: u64) -> RecordToIndex {
         let key = KeyHash::of(&key.to_le_bytes());
-        KeyedRecord { key, offset: Offset(offset), is_tombstone: false, is_transactional: false }
+        RecordToIndex { key, offset: Offset(offset), is_tombstone: false, is_transactional: false }
     }
 
     #[test]
@@ -193,7 +193,7 @@ mod tests {
                 let is_transactional = chance.coin();
                 let is_aborted = is_transactional && chance.coin();
                 (
-                    KeyedRecord {
+                    RecordToIndex {
                         is_tombstone,
                         is_transactional,
                         ..record(chance.below(4), offset)
@@ -208,20 +208,23 @@ mod tests {
                 newest.filter(|(it, _)| !it.is_tombstone).map(|(it, _)| it.offset)
             };
             let mut index = KeyIndex::default();
-            while index.end_of(KeyIndexSection::Stable) < Offset(60) {
-                let section =
-                    if chance.coin() { KeyIndexSection::Stable } else { KeyIndexSection::Unstable };
+            while index.end_of(StableOrUnstableSection::Stable) < Offset(60) {
+                let section = if chance.coin() {
+                    StableOrUnstableSection::Stable
+                } else {
+                    StableOrUnstableSection::Unstable
+                };
                 let from = index.end_of(section).0 as usize;
                 let end = (from + chance.below(6) as usize).min(60);
-                let read = log[from..end]
-                    .iter()
-                    .filter(|(_, is_aborted)| section == KeyIndexSection::Unstable || !is_aborted);
+                let read = log[from..end].iter().filter(|(_, is_aborted)| {
+                    section == StableOrUnstableSection::Unstable || !is_aborted
+                });
                 index.add(section, &read.map(|(it, _)| *it).collect::<Vec<_>>());
                 index.advance(section, Offset(end as u64));
                 if chance.coin() {
                     index.prune();
                 }
-                let last = index.end_of(KeyIndexSection::Unstable).0;
+                let last = index.end_of(StableOrUnstableSection::Unstable).0;
                 let key = record(chance.below(4), 0).key;
                 let min_offset = last + 1 - chance.below(last + 2).min(4);
                 match index.look_up(key, Offset(min_offset)) {
@@ -247,7 +250,7 @@ mod tests {
         for step in 0..100 {
             let more: Vec<_> =
                 (step * 1000..(step + 1) * 1000).map(|key| record(key, key)).collect();
-            index.add(KeyIndexSection::Stable, &more);
+            index.add(StableOrUnstableSection::Stable, &more);
             records.extend(more);
             assert!(
                 step < 5 || index.bytes() <= 64 * index.keys(),
@@ -257,7 +260,7 @@ mod tests {
             );
         }
         records.iter_mut().for_each(|record| record.is_tombstone = true);
-        index.add(KeyIndexSection::Stable, &records);
+        index.add(StableOrUnstableSection::Stable, &records);
         assert_eq!(index.keys(), 0);
         assert!(index.bytes() < 64 << 10, "{}", index.bytes());
     }

@@ -11,7 +11,7 @@ pub(crate) use index::{KeyHash, KeyLookupResult};
 pub use memory::IndexMemory;
 
 use duramen_model::{Offset, partition_of_key};
-use index::{KeyIndex, KeyIndexSection, KeyedRecord};
+use index::{KeyIndex, RecordToIndex, StableOrUnstableSection};
 use parking_lot::RwLock;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -135,7 +135,7 @@ impl Table {
         self.is_awaited.store(true, Ordering::SeqCst);
         let indexed = self.indexed.read();
         (indexed.state == IndexState::Ready)
-            .then(|| indexed.index.end_of(KeyIndexSection::Unstable))
+            .then(|| indexed.index.end_of(StableOrUnstableSection::Unstable))
     }
 
     /// Returns the offset below which compaction must stay, so that it never removes a tombstone that the index has
@@ -144,7 +144,7 @@ impl Table {
         let indexed = self.indexed.read();
         match indexed.state {
             IndexState::Building | IndexState::Ready => {
-                indexed.index.end_of(KeyIndexSection::Stable)
+                indexed.index.end_of(StableOrUnstableSection::Stable)
             }
             IndexState::NoRoom { .. } | IndexState::Failed(_) => Offset(u64::MAX),
         }
@@ -168,7 +168,7 @@ impl Table {
             state,
             keys: index.keys(),
             bytes: *bytes,
-            end: index.end_of(KeyIndexSection::Stable),
+            end: index.end_of(StableOrUnstableSection::Stable),
         }
     }
 
@@ -227,7 +227,13 @@ impl Table {
     }
 
     /// Adds the records up to `end` to the stable or unstable section of the index.
-    fn add(&self, generation: u64, section: KeyIndexSection, records: &[KeyedRecord], end: Offset) {
+    fn add(
+        &self,
+        generation: u64,
+        section: StableOrUnstableSection,
+        records: &[RecordToIndex],
+        end: Offset,
+    ) {
         for some in records.chunks(RECORDS_AT_ONCE) {
             self.change(generation, |indexed| indexed.index.add(section, some));
         }

@@ -31,14 +31,14 @@ impl SimulatedRaftDisk {
         self.log.get(usize::try_from(index.checked_sub(self.before.0 + 1)?).ok()?)
     }
 
-    pub fn terms(&self) -> RunLengthTerms {
+    pub fn terms(&self) -> RunLengthEncodedRaftTerms {
         let mut runs: Vec<(RaftIndex, Term)> = Vec::new();
         for (index, (term, _)) in (self.before.0 + 1..).zip(&self.log) {
             if runs.last().is_none_or(|run| run.1.0 != *term) {
                 runs.push((RaftIndex(index), Term(*term)));
             }
         }
-        RunLengthTerms::recovered(runs, RaftIndex(self.last()))
+        RunLengthEncodedRaftTerms::recovered(runs, RaftIndex(self.last()))
             .with_previous_term(Term(self.before.1))
     }
 

@@ -4,7 +4,7 @@ use super::*;
 use duramen_model::{CommitNotice, PeerEntry, PeerPayload};
 
 fn propose(raft: &mut PartitionRaft) {
-    raft.propose(PayloadPlaceholder { records: 1, bytes: 8 }).expect("it leads");
+    raft.propose(EntryPayloadPlaceholder { records: 1, bytes: 8 }).expect("it leads");
     settle(raft);
 }
 

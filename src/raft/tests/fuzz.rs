@@ -147,7 +147,7 @@ proptest! {
         events in proptest::collection::vec(event(), 1..60),
     ) {
         let founders: Vec<ReplicaId> = (1..=begun_with).map(replica).collect();
-        let mut raft = start(1, &founders, None, RunLengthTerms::default());
+        let mut raft = start(1, &founders, None, RunLengthEncodedRaftTerms::default());
         let mut number = 0;
         for event in events {
             match event {
@@ -156,7 +156,7 @@ proptest! {
                 RaftFuzzEvent::Steps => number = steps(&mut raft).last().map_or(number, |e| e.number),
                 RaftFuzzEvent::Persisted => raft.persisted(number),
                 RaftFuzzEvent::Campaign => raft.campaign().expect("the engine accepts it"),
-                RaftFuzzEvent::Propose => drop(raft.propose(PayloadPlaceholder { records: 1, bytes: 8 })),
+                RaftFuzzEvent::Propose => drop(raft.propose(EntryPayloadPlaceholder { records: 1, bytes: 8 })),
                 RaftFuzzEvent::Change(node) => {
                     let step = MemberStep::AddVoter(replica(node));
                     drop(raft.change(&MembershipChange::one(step)));

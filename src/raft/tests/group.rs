@@ -10,7 +10,7 @@ fn member_of(voters: std::ops::RangeInclusive<u32>, term: u64) -> Option<HardSta
 }
 
 fn follower() -> PartitionRaft {
-    start(1, &[], member_of(1..=3, 1), RunLengthTerms::default())
+    start(1, &[], member_of(1..=3, 1), RunLengthEncodedRaftTerms::default())
 }
 
 fn append(term: u64, after: (u64, u64), terms: &[u64], commit: u64) -> PeerMessage {
@@ -130,7 +130,7 @@ fn followers_learn_what_is_committed_from_the_next_entry_or_a_heartbeat() {
     raft.receive(&yes(3, 2, 1)).expect("fine");
     commits_sent(&mut raft); // discard the messages that were sent so far
     for index in 2..4 {
-        raft.propose(PayloadPlaceholder { records: 1, bytes: 6 }).expect("it leads");
+        raft.propose(EntryPayloadPlaceholder { records: 1, bytes: 6 }).expect("it leads");
         let next = commits_sent(&mut raft);
         assert_eq!(next, [(PeerKind::Append, index - 1); 2], "with what was committed before");
         raft.receive(&yes(2, 2, index)).expect("fine");
@@ -149,7 +149,7 @@ fn followers_learn_what_is_committed_from_the_next_entry_or_a_heartbeat() {
 fn a_lone_voter_with_learners_tells_them_nothing_in_a_term_that_it_may_forget() {
     let mut hard = member_of(1..=1, 1);
     hard.as_mut().expect("some").membership.learners.insert(replica(2));
-    let mut raft = start(1, &[replica(1)], hard, RunLengthTerms::default());
+    let mut raft = start(1, &[replica(1)], hard, RunLengthEncodedRaftTerms::default());
     raft.campaign().expect("campaigns");
     let effects = steps(&mut raft);
     assert_eq!(raft.role(), Role::Leader);
@@ -203,7 +203,7 @@ fn a_change_is_in_the_hard_state_before_it_is_in_the_log_and_survives_a_restart(
 
 #[test]
 fn a_follower_behind_the_log_begins_anew_where_the_log_begins() {
-    let mut raft = start(4, &[], None, RunLengthTerms::default());
+    let mut raft = start(4, &[], None, RunLengthEncodedRaftTerms::default());
     assert_eq!(raft.role(), Role::Learner);
     let mut membership =
         Membership { voters: (1..4).map(replica).collect(), ..Membership::default() };
@@ -235,7 +235,7 @@ fn a_follower_behind_the_log_begins_anew_where_the_log_begins() {
 
 #[test]
 fn a_snapshot_that_got_lost_is_sent_again() {
-    let terms = RunLengthTerms::recovered(vec![(RaftIndex(50), Term(1))], RaftIndex(60))
+    let terms = RunLengthEncodedRaftTerms::recovered(vec![(RaftIndex(50), Term(1))], RaftIndex(60))
         .with_previous_term(Term(1));
     let mut raft = start(1, &[], member_of(1..=3, 1), terms);
     raft.campaign().expect("campaigns");
@@ -275,7 +275,7 @@ fn what_is_sent_next_stays_above_what_is_known_to_be_there() {
     let (mut raft, effects) = leader();
     raft.persisted(effects.last().expect("a step").number);
     for _ in 0..9 {
-        raft.propose(PayloadPlaceholder { records: 1, bytes: 1 }).expect("leads");
+        raft.propose(EntryPayloadPlaceholder { records: 1, bytes: 1 }).expect("leads");
     }
     settle(&mut raft);
     raft.receive(&yes(2, 2, 8)).expect("fine");
@@ -286,7 +286,7 @@ fn what_is_sent_next_stays_above_what_is_known_to_be_there() {
     late.index = RaftIndex(8);
     late.reject_hint = RaftIndex(2);
     raft.receive(&late).expect("fine");
-    raft.propose(PayloadPlaceholder { records: 1, bytes: 1 }).expect("leads");
+    raft.propose(EntryPayloadPlaceholder { records: 1, bytes: 1 }).expect("leads");
     let to_two = settle(&mut raft).into_iter().filter(|m| m.to == replica(2));
     for message in to_two {
         assert!(message.index >= RaftIndex(8), "{message:?}");
@@ -323,7 +323,7 @@ fn messages_keep_to_their_limit_and_follow_each_other() {
     raft.persisted(effects.last().expect("a step").number);
     settle(&mut raft);
     for _ in 0..8 {
-        raft.propose(PayloadPlaceholder { records: 1, bytes: 1 }).expect("leads");
+        raft.propose(EntryPayloadPlaceholder { records: 1, bytes: 1 }).expect("leads");
     }
     raft.receive(&yes(2, 2, 1)).expect("fine");
     let sent = settle(&mut raft);
@@ -360,7 +360,7 @@ fn a_follower_passes_the_wish_for_another_leader_on() {
         "{messages:?}"
     );
     assert!(matches!(
-        raft.propose(PayloadPlaceholder { records: 1, bytes: 1 }),
+        raft.propose(EntryPayloadPlaceholder { records: 1, bytes: 1 }),
         Err(RaftError::HandingOver)
     ));
 }

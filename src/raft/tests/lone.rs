@@ -2,9 +2,9 @@
 
 use super::*;
 
-const HANDLE: PayloadPlaceholder = PayloadPlaceholder { records: 3, bytes: 300 };
+const HANDLE: EntryPayloadPlaceholder = EntryPayloadPlaceholder { records: 3, bytes: 300 };
 
-fn alone(hard_state: Option<HardState>, terms: RunLengthTerms) -> PartitionRaft {
+fn alone(hard_state: Option<HardState>, terms: RunLengthEncodedRaftTerms) -> PartitionRaft {
     start(1, &[replica(1)], hard_state, terms)
 }
 
@@ -15,7 +15,7 @@ fn voted(term: u64) -> Option<HardState> {
 
 /// Returns the leader of a single-voter Raft group, after the no-op entry of its term has become durable.
 fn leader() -> PartitionRaft {
-    let mut raft = alone(None, RunLengthTerms::default());
+    let mut raft = alone(None, RunLengthEncodedRaftTerms::default());
     raft.campaign().expect("campaigns");
     settle(&mut raft);
     raft
@@ -23,7 +23,7 @@ fn leader() -> PartitionRaft {
 
 #[test]
 fn an_election_writes_the_vote_with_or_before_its_no_op_and_commits_nothing_yet() {
-    let mut raft = alone(None, RunLengthTerms::default());
+    let mut raft = alone(None, RunLengthEncodedRaftTerms::default());
     raft.campaign().expect("campaigns");
     let effects = steps(&mut raft);
     let vote = effects.iter().position(|e| e.hard_state.is_some()).expect("a vote");
@@ -73,7 +73,8 @@ fn persistence_is_cumulative_over_steps_in_flight() {
 
 #[test]
 fn a_restarted_voter_keeps_its_log_and_moves_to_a_higher_term() {
-    let terms = RunLengthTerms::recovered(vec![(RaftIndex(1), Term(1))], RaftIndex(1_000_000));
+    let terms =
+        RunLengthEncodedRaftTerms::recovered(vec![(RaftIndex(1), Term(1))], RaftIndex(1_000_000));
     let mut raft = alone(voted(4), terms);
     assert!(steps(&mut raft).iter().all(|e| e.committed.is_none()), "nothing is applied twice");
     raft.campaign().expect("campaigns");
@@ -84,7 +85,7 @@ fn a_restarted_voter_keeps_its_log_and_moves_to_a_higher_term() {
 
 #[test]
 fn a_log_whose_vote_file_is_older_than_its_entries_never_reuses_their_term() {
-    let terms = RunLengthTerms::recovered(vec![(RaftIndex(1), Term(7))], RaftIndex(3));
+    let terms = RunLengthEncodedRaftTerms::recovered(vec![(RaftIndex(1), Term(7))], RaftIndex(3));
     let mut raft = alone(voted(2), terms);
     raft.campaign().expect("campaigns");
     assert_eq!(raft.term(), Term(8));
@@ -92,7 +93,7 @@ fn a_log_whose_vote_file_is_older_than_its_entries_never_reuses_their_term() {
 
 #[test]
 fn a_replica_that_does_not_lead_refuses_proposals() {
-    let mut raft = alone(None, RunLengthTerms::default());
+    let mut raft = alone(None, RunLengthEncodedRaftTerms::default());
     assert!(matches!(raft.propose(HANDLE), Err(RaftError::NotLeader)));
 }
 

@@ -23,9 +23,9 @@ pub fn replica(node: u32) -> ReplicaId {
 }
 
 /// A fake entry size lookup, which reports that at most three Raft entries fit into one message.
-pub struct ThreeEntriesPerMessage;
+pub struct FakeEntrySizeLookup;
 
-impl RaftEntrySizeLookup for ThreeEntriesPerMessage {
+impl RaftEntrySizeLookup for FakeEntrySizeLookup {
     fn count_fitting(&self, low: RaftIndex, high: RaftIndex, _: u64) -> u64 {
         (high.0 - low.0).clamp(1, 3)
     }
@@ -47,17 +47,11 @@ pub fn start(
     node: u32,
     founders: &[ReplicaId],
     hard_state: Option<HardState>,
-    terms: RunLengthTerms,
+    terms: RunLengthEncodedRaftTerms,
 ) -> PartitionRaft {
     let recovered = RecoveredRaftState { hard_state, terms };
-    PartitionRaft::start(
-        config(node),
-        founders,
-        recovered,
-        Rc::new(ThreeEntriesPerMessage),
-        &silent(),
-    )
-    .expect("starts")
+    PartitionRaft::start(config(node), founders, recovered, Rc::new(FakeEntrySizeLookup), &silent())
+        .expect("starts")
 }
 
 pub fn steps(raft: &mut PartitionRaft) -> Vec<RaftStepEffects> {
@@ -87,7 +81,7 @@ pub fn follower_of_two() -> PartitionRaft {
     let voters = (1..=3).map(replica).collect();
     let membership = Membership { voters, ..Membership::default() };
     let hard = HardState { term: Term(1), ..HardState::bootstrap(membership) };
-    let mut raft = start(1, &[], Some(hard), RunLengthTerms::default());
+    let mut raft = start(1, &[], Some(hard), RunLengthEncodedRaftTerms::default());
     raft.receive(&message(PeerKind::Heartbeat, 2, 1, 1)).expect("fine");
     settle(&mut raft);
     raft
@@ -102,7 +96,7 @@ pub fn acknowledge(raft: &mut PartitionRaft, from: u32, index: u64) -> Vec<PeerM
 
 /// Returns node 1 as the leader of three replicas in term 1. All replicas have the leader's first entry.
 pub fn leader_of_three() -> PartitionRaft {
-    let mut raft = start(1, &[1, 2, 3].map(replica), None, RunLengthTerms::default());
+    let mut raft = start(1, &[1, 2, 3].map(replica), None, RunLengthEncodedRaftTerms::default());
     raft.campaign().expect("stands");
     for kind in [PeerKind::PreVoteAnswer, PeerKind::VoteAnswer] {
         settle(&mut raft);

@@ -146,7 +146,7 @@ impl SimulatedRaftGroup {
             config,
             &founders,
             recovered,
-            Rc::new(ThreeEntriesPerMessage),
+            Rc::new(FakeEntrySizeLookup),
             &silent(),
         );
         let raft = raft.expect("what was written can be started from");
@@ -338,7 +338,7 @@ impl SimulatedRaftGroup {
         let value = Bytes::copy_from_slice(&self.values.to_be_bytes());
         let node = self.node(id);
         let Some(raft) = &mut node.raft else { return };
-        if let Ok(index) = raft.propose(PayloadPlaceholder { records: 1, bytes: 8 }) {
+        if let Ok(index) = raft.propose(EntryPayloadPlaceholder { records: 1, bytes: 8 }) {
             let payload = PeerPayload::Data(vec![value]);
             node.payloads.insert((index.0, raft.term().0), payload.clone());
             node.proposed.insert(index.0, payload);

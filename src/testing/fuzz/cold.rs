@@ -1,7 +1,7 @@
 //! Fuzzes the reading of cold files, in both the batch and the row format, and of the list of cold files.
 
 use crate::log::batch::{self, BatchBuilder, DecompressedBatch};
-use crate::log::cold::{ColdIndex, ColdList, ColdReader};
+use crate::log::cold::{ColdFileBlockIndex, ColdFileReader, ColdList};
 use crate::log::disk::{Disk, SimDisk};
 use crate::log::{LogError, ReadMode, ReadOutcome};
 use crate::tiering::PartitionObjectListing;
@@ -40,8 +40,12 @@ fn object(bytes: &[u8]) {
         let listing = PartitionObjectListing::new(&mut name.lines().map(|name| (name, 1)));
         assert!(listing.objects().iter().all(|it| listing.contiguous_end(it.base) >= it.end));
     }
-    let Ok((file, table)) = ColdIndex::header("o", bytes, bytes.len() as u64) else { return };
-    let Ok(index) = ColdIndex::new("o", file, &bytes[table.start as usize..]) else { return };
+    let Ok((file, table)) = ColdFileBlockIndex::header("o", bytes, bytes.len() as u64) else {
+        return;
+    };
+    let Ok(index) = ColdFileBlockIndex::new("o", file, &bytes[table.start as usize..]) else {
+        return;
+    };
     for from in [file.base, Offset(file.end.0 - 1)] {
         let part = index.part(from, 100);
         assert!(part.offsets.contains(&from), "{part:?} for {from}");
@@ -59,7 +63,7 @@ fn file(bytes: &[u8]) {
     let path = Path::new("/log/a.cold");
     disk.create_dir_all(Path::new("/log")).expect("an empty disk");
     disk.create_new(path).and_then(|file| file.write_at(&[bytes], 0)).expect("there is room");
-    let reader = match ColdReader::open(&disk, path, None) {
+    let reader = match ColdFileReader::open(&disk, path, None) {
         Ok(reader) => reader,
         Err(LogError::Corrupt { .. } | LogError::UnknownVersion { .. }) => return,
         Err(error) => panic!("{error}"),

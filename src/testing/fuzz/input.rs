@@ -1,8 +1,8 @@
 //! Fuzzes the file readers of `duramen produce --input`: CSV, JSON Lines and exported records.
 
 use duramen_data_commands::input::{
-    CsvEscapeStyle, CsvQuote, InputError, InputFileReader, InputFormat, InputOptions, InputRecord,
-    InputRecordSink,
+    CsvEscapeStyle, CsvQuoteCharacter, InputError, InputFileReader, InputFormat, InputOptions,
+    InputRecord, InputRecordSink,
 };
 use serde::de::IgnoredAny;
 use std::collections::BTreeMap;
@@ -48,10 +48,10 @@ pub(super) fn run(bytes: &[u8]) {
         ),
         3 => (InputFormat::Jsonl, InputOptions { key_field: Some("a.b[0]".into()), ..plain }),
         4 => (InputFormat::Records, plain),
-        5 => (InputFormat::Csv, InputOptions { quote: Some(CsvQuote::None), ..plain }),
+        5 => (InputFormat::Csv, InputOptions { quote: Some(CsvQuoteCharacter::None), ..plain }),
         6 => (InputFormat::Csv, InputOptions { escapes: Some(CsvEscapeStyle::Spark), ..plain }),
         _ => {
-            let quote = Some(CsvQuote::Character(b'\''));
+            let quote = Some(CsvQuoteCharacter::Character(b'\''));
             let escapes = Some(CsvEscapeStyle::Mysql);
             (InputFormat::Csv, InputOptions { quote, escapes, ..plain })
         }

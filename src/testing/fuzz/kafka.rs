@@ -14,8 +14,8 @@ use duramen_api::partition::{
     ReadError,
 };
 use duramen_api::topics::{
-    ClusterTopology, LocalOrRemotePartition, NodeEndpoint, PartitionView, TopicError, TopicView,
-    Topics, TopicsApi,
+    ClusterTopology, LocalOrRemotePartition, NodeEndpoint, PartitionLeaderAndReplicas, TopicError,
+    TopicView, Topics, TopicsApi,
 };
 use duramen_frontends::kafka::fuzz::serve_stream;
 use duramen_metadata::cluster::{Catalogue, Command, OnBehalf, Outcome};
@@ -151,8 +151,12 @@ impl TopicsApi for SingleTopicStubNode {
         let id = NodeId(1);
         let name = "n".to_owned();
         let rpc_addr = "127.0.0.1:8400".to_owned();
-        let partition =
-            PartitionView { partition: 0, leader: Some(id), term: Term(1), replicas: vec![id] };
+        let partition = PartitionLeaderAndReplicas {
+            partition: 0,
+            leader: Some(id),
+            term: Term(1),
+            replicas: vec![id],
+        };
         ClusterTopology {
             cluster_id: "c".into(),
             nodes: vec![NodeEndpoint { id, name, rpc_addr, is_there: true }],

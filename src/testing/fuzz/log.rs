@@ -55,7 +55,7 @@ pub(super) fn recovery(bytes: &[u8]) {
         }
         let last = log.last_index();
         assert!(last >= proven, "entry {proven} was proven durable, the log ends at {last}");
-        if disk == LogFileCompleteness::All {
+        if disk == LogFilesPresent::All {
             check_records_match_written(&log.view());
         }
     });
@@ -71,7 +71,7 @@ pub(super) fn store(bytes: &[u8]) {
 }
 
 #[derive(PartialEq, Eq, Clone, Copy)]
-enum LogFileCompleteness {
+enum LogFilesPresent {
     /// The log has all its files.
     All,
     /// At least one of the log's files is missing.
@@ -79,7 +79,7 @@ enum LogFileCompleteness {
 }
 
 /// Opens a log from `files`, and checks the invariants that must hold whatever the files contain.
-fn check_open(files: &FilesByName, check: impl Fn(&Log, LogFileCompleteness)) {
+fn check_open(files: &FilesByName, check: impl Fn(&Log, LogFilesPresent)) {
     let disk = disk_of(files);
     run_offline_tools(&disk);
     assert_eq!(files_of(&disk), *files, "reading changes nothing");
@@ -98,9 +98,9 @@ fn check_open(files: &FilesByName, check: impl Fn(&Log, LogFileCompleteness)) {
         Err(error) => panic!("neither opened nor called damaged: {error}"),
     };
     let kept = if files.keys().eq(reference_log().files.keys()) {
-        LogFileCompleteness::All
+        LogFilesPresent::All
     } else {
-        LogFileCompleteness::Partly
+        LogFilesPresent::Partly
     };
     check(&log, kept);
     let bounds =

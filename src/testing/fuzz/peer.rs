@@ -8,7 +8,7 @@ use crate::log::producers::{ProducerTable, read_snapshot_state, snapshot_state};
 use bytes::Bytes;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::wire::peer::{
-    BoundedMessage, MessageBoundsError, commit_from_pb, commit_to_pb, message_from_pb,
+    MessageBoundsError, SizeLimitedPeerMessage, commit_from_pb, commit_to_pb, message_from_pb,
     message_to_pb, wire_bytes,
 };
 use duramen_model::{
@@ -32,13 +32,13 @@ pub(super) fn run(bytes: &[u8]) {
     }
 }
 
-fn check_message<M: BoundedMessage + PartialEq + std::fmt::Debug>(bytes: &[u8]) {
+fn check_message<M: SizeLimitedPeerMessage + PartialEq + std::fmt::Debug>(bytes: &[u8]) {
     drop(decoded::<M>(bytes, false));
 }
 
 /// Decodes a peer's message, and returns it if it passes the bounds check, `M::check`. Asserts that the bounds check
 /// can parse every message that the decoder accepts.
-fn decoded<M: BoundedMessage + PartialEq + std::fmt::Debug>(
+fn decoded<M: SizeLimitedPeerMessage + PartialEq + std::fmt::Debug>(
     bytes: &[u8],
     first: bool,
 ) -> Option<M> {

@@ -73,7 +73,7 @@ fn check_forged_token(bytes: &[u8]) {
 
 /// The JWT claims that a node checks. Other claims may hold invalid text, because a node never decodes them.
 #[derive(serde::Deserialize)]
-struct Claims {
+struct CheckedJwtClaims {
     sub: Value,
     iss: Value,
     aud: Value,
@@ -89,7 +89,8 @@ fn check_signed_claims(bytes: &[u8]) {
     let key = hmac::Key::new(hmac::HMAC_SHA256, &SECRET);
     let token = format!("{content}.{}", encode(hmac::sign(&key, content.as_bytes()).as_ref()));
     let Ok(VerifiedToken { subject, until, .. }) = verified(&token) else { return };
-    let Claims { sub, iss, aud, exp } = serde_json::from_slice(bytes).expect("they are claims");
+    let CheckedJwtClaims { sub, iss, aud, exp } =
+        serde_json::from_slice(bytes).expect("they are claims");
     let terms = RequiredTokenClaims::default();
     assert_eq!(sub.as_str(), Some(&*subject), "the name that it has");
     assert_eq!(iss.as_str(), Some(terms.issuer.as_str()), "of the issuer");

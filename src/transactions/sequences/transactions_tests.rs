@@ -177,7 +177,7 @@ const PRODUCERS: usize = 3;
 /// A simulation of one partition with transactional producers and their coordinator. The simulated network duplicates
 /// and delays requests.
 #[derive(Default)]
-struct TransactionRulesSimulation {
+struct TransactionalProduceSimulation {
     leader: SimulatedPartitionLeader,
     committed: usize,
     /// For each log entry, the number of the transaction in which it was sent.
@@ -195,7 +195,7 @@ fn commits(number: u32) -> bool {
     !number.is_multiple_of(3)
 }
 
-impl TransactionRulesSimulation {
+impl TransactionalProduceSimulation {
     fn deliver(&mut self, request: usize) {
         let (batch, number) = self.network[request].clone();
         if self.leader.propose(batch, Some(number)) == BatchAdmissionDecision::New {
@@ -277,7 +277,7 @@ impl TransactionRulesSimulation {
 fn outcomes_hold_through_late_requests_truncations_restarts_and_snapshots() {
     for seed in 0..20 {
         let mut rng = Chance::new(seed);
-        let mut world = TransactionRulesSimulation::default();
+        let mut world = TransactionalProduceSimulation::default();
         let mut below = |bound: usize| rng.below(bound as u64) as usize;
         for _ in 0..400 {
             let some_entry = world.committed + below(world.leader.log.len() - world.committed + 1);

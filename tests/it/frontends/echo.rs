@@ -12,7 +12,7 @@ use duramen::net::drain::GracefulShutdownSignal;
 use duramen::net::listener::AcceptedConnection;
 use duramen::node::{Node, Surroundings};
 use duramen::observe::metrics::{Outcome, Protocol};
-use duramen::ports::{NodeBackend, Port, Socket};
+use duramen::ports::{BoundFrontendPort, FrontendPortDefinition, NodeBackend};
 use std::io;
 use std::net::TcpListener;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ const CONNECTIONS_MAX: u32 = 1;
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The protocol's row. A real one takes its address and limits from its own section of the settings.
-static PORT: Port = Port {
+static PORT: FrontendPortDefinition = FrontendPortDefinition {
     section: "echo",
     title: "echo",
     protocol: &PROTOCOL,
@@ -34,7 +34,7 @@ static PORT: Port = Port {
     connections_max: |_| Some(CONNECTIONS_MAX),
     open: |_| {
         let socket = PORT.listen(([127, 0, 0, 1], 0).into())?;
-        Ok(Some(Socket::new(socket, |_, backend| backend, serve)))
+        Ok(Some(BoundFrontendPort::new(socket, |_, backend| backend, serve)))
     },
 };
 

@@ -9,7 +9,7 @@ use duramen::frontends::backend::FrontendDependencies;
 use duramen::frontends::http::{HttpFrontend, HttpLimits, PROTOCOL};
 use duramen::net::drain::{GracefulShutdownSignal, GracefulShutdownTrigger};
 use duramen::net::listener::ConnectionCounters;
-use duramen::net::quota::Quotas;
+use duramen::net::quota::ClientQuotaEnforcer;
 use duramen::observe::metrics::{Metrics, Outcome, ProtocolMetrics};
 use duramen_admin::http::AdminRouteDependencies;
 use std::net::{SocketAddr, TcpListener};
@@ -74,14 +74,14 @@ impl HttpServer {
     }
 
     pub async fn start_with(limits: HttpLimits) -> Self {
-        Self::start_as(limits, Quotas::default())
+        Self::start_as(limits, ClientQuotaEnforcer::default())
     }
 
-    pub async fn start_with_quotas(quotas: Quotas) -> Self {
+    pub async fn start_with_quotas(quotas: ClientQuotaEnforcer) -> Self {
         Self::start_as(http_limits(), quotas)
     }
 
-    fn start_as(limits: HttpLimits, quotas: Quotas) -> Self {
+    fn start_as(limits: HttpLimits, quotas: ClientQuotaEnforcer) -> Self {
         let partition = MemoryPartition::new();
         let socket = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = socket.local_addr().unwrap();

@@ -14,7 +14,7 @@ use duramen::frontends::backend::FrontendDependencies;
 use duramen::frontends::kafka::{KafkaFrontend, KafkaLimits};
 use duramen::model::{ManualClock, NodeId, Record, Timestamp};
 use duramen::net::drain::{GracefulShutdownSignal, GracefulShutdownTrigger};
-use duramen::net::quota::{QuotaLimits, Quotas};
+use duramen::net::quota::{ClientQuotaEnforcer, QuotaLimits};
 use duramen::observe::InvalidRequestLog;
 use duramen::testing::{PATIENCE, until_async};
 use kafka_protocol::error::ResponseError as Code;
@@ -72,14 +72,14 @@ struct Server {
 
 impl Server {
     fn start() -> Self {
-        Self::start_with_quotas(Quotas::default())
+        Self::start_with_quotas(ClientQuotaEnforcer::default())
     }
 
-    fn start_with_quotas(quotas: Quotas) -> Self {
+    fn start_with_quotas(quotas: ClientQuotaEnforcer) -> Self {
         Self::start_with(kafka_limits(), quotas)
     }
 
-    fn start_with(limits: KafkaLimits, quotas: Quotas) -> Self {
+    fn start_with(limits: KafkaLimits, quotas: ClientQuotaEnforcer) -> Self {
         let partition = MemoryPartition::new();
         let socket = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = socket.local_addr().unwrap();
@@ -407,7 +407,7 @@ async fn a_fetch_waits_for_the_next_record_and_no_longer_than_its_client_or_the_
 async fn a_fetch_does_not_wait_for_its_minimum_behind_a_backlog() {
     let request_deadline = Duration::from_secs(3600);
     let limits = KafkaLimits { request_deadline, ..kafka_limits() };
-    let server = Server::start_with(limits, Quotas::default());
+    let server = Server::start_with(limits, ClientQuotaEnforcer::default());
     for value in ["a", "b", "c"] {
         server.partition.fill(&[value]);
     }
@@ -461,7 +461,8 @@ async fn consumers_start_over_only_if_their_offset_is_outside_the_written_log() 
 #[tokio::test]
 async fn a_client_over_its_quota_is_throttled_and_served_after_the_pause() {
     let limits = QuotaLimits { requests: None, bytes: Some(1000) };
-    let server = Server::start_with_quotas(Quotas::new(limits, Arc::<ManualClock>::default()));
+    let server =
+        Server::start_with_quotas(ClientQuotaEnforcer::new(limits, Arc::<ManualClock>::default()));
     let mut client = server.client().await;
     loop {
         let answer = client.ask(9, &produce(-1, "x")).await;

@@ -3,7 +3,7 @@
 use super::http_server::HttpServer;
 use super::server::Server;
 use duramen::model::ManualClock;
-use duramen::net::quota::{QuotaLimits, Quotas};
+use duramen::net::quota::{ClientQuotaEnforcer, QuotaLimits};
 use duramen::observe::metrics::{Protocol, Snapshot};
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen::wire::pb::log::v1 as proglog;
@@ -15,9 +15,9 @@ use tonic_types::StatusExt;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-fn quotas(requests: Option<u32>, bytes: Option<u32>) -> (Quotas, Arc<ManualClock>) {
+fn quotas(requests: Option<u32>, bytes: Option<u32>) -> (ClientQuotaEnforcer, Arc<ManualClock>) {
     let clock = Arc::<ManualClock>::default();
-    (Quotas::new(QuotaLimits { requests, bytes }, Arc::clone(&clock) as _), clock)
+    (ClientQuotaEnforcer::new(QuotaLimits { requests, bytes }, Arc::clone(&clock) as _), clock)
 }
 
 fn produce(bytes: usize) -> pb::ProduceRequest {
@@ -38,7 +38,7 @@ fn rejected(status: &Status) -> (String, Duration) {
     (details.error_info().unwrap().reason.clone(), retry_after)
 }
 
-fn counted(quotas: &Quotas, protocol: &'static Protocol, quota: &str) -> bool {
+fn counted(quotas: &ClientQuotaEnforcer, protocol: &'static Protocol, quota: &str) -> bool {
     let mut snapshot = Snapshot::default();
     quotas.collect_metrics(&mut snapshot, &[protocol]);
     let labels = format!("protocol=\"{}\",quota=\"{quota}\"", protocol.name);

@@ -13,7 +13,7 @@ use duramen::model::{ManualClock, Timestamp};
 use duramen::net::authenticator::Authenticator;
 use duramen::net::drain::{GracefulShutdownSignal, GracefulShutdownTrigger};
 use duramen::net::listener::ConnectionCounters;
-use duramen::net::quota::Quotas;
+use duramen::net::quota::ClientQuotaEnforcer;
 use duramen::observe::metrics::{Outcome, ProtocolMetrics};
 use duramen::observe::{Instruments, InvalidRequestLog};
 use duramen::wire::pb::duramen::v1::log_client::LogClient as DuramenClient;
@@ -47,21 +47,21 @@ impl Server {
         Self::start_on(TcpListener::bind("127.0.0.1:0").unwrap(), limits, None)
     }
 
-    pub async fn start_with_quotas(quotas: Quotas) -> Self {
+    pub async fn start_with_quotas(quotas: ClientQuotaEnforcer) -> Self {
         let socket = TcpListener::bind("127.0.0.1:0").unwrap();
         Self::start_as(socket, rpc_limits(), None, quotas)
     }
 
     /// On this socket, with this service for other nodes.
     pub fn start_on(socket: TcpListener, limits: RpcLimits, peer: Option<PeerService>) -> Self {
-        Self::start_as(socket, limits, peer, Quotas::default())
+        Self::start_as(socket, limits, peer, ClientQuotaEnforcer::default())
     }
 
     fn start_as(
         socket: TcpListener,
         limits: RpcLimits,
         peer: Option<PeerService>,
-        quotas: Quotas,
+        quotas: ClientQuotaEnforcer,
     ) -> Self {
         let partition = MemoryPartition::new();
         let address = socket.local_addr().unwrap();
@@ -124,7 +124,7 @@ pub fn backend(
         invalid_requests: InvalidRequestLog::new(clock.clone(), logger.clone()),
         observer: None,
         authenticator: Authenticator::open(clock),
-        quotas: Quotas::default(),
+        quotas: ClientQuotaEnforcer::default(),
         instruments: Instruments::default(),
         tls: None,
         links: PeerConnectionPool::new(None, PeerProof::default(), rpc_limits().streams_max),

@@ -7,8 +7,8 @@ use duramen::api::control::Answering;
 use duramen::api::keys::KeyValueTopicMetadata;
 use duramen::api::partition::{LeaderHint, Partition, PartitionApi, PartitionStatus};
 use duramen::api::topics::{
-    ClusterTopology, LocalOrRemotePartition, NodeEndpoint, PartitionView, RemotePartitionLocation,
-    TopicError, TopicView, TopicsApi,
+    ClusterTopology, LocalOrRemotePartition, NodeEndpoint, PartitionLeaderAndReplicas,
+    RemotePartitionLocation, TopicError, TopicView, TopicsApi,
 };
 use duramen::model::{NodeId, ReplicaId, Term, TopicName};
 use futures_util::future::BoxFuture;
@@ -122,7 +122,7 @@ impl TopicsApi for MemoryTopics {
             let leader = state.leaders.get(&(name.clone(), *partition));
             let others = state.nodes.iter().map(|node| node.id).filter(|id| id.0 != 1);
             let here = here.iter().map(|_| NodeId(1));
-            topics.last_mut().unwrap().partitions.push(PartitionView {
+            topics.last_mut().unwrap().partitions.push(PartitionLeaderAndReplicas {
                 partition: *partition,
                 leader: leader.map(|hint| hint.node),
                 term: leader.map_or(Term(0), |hint| hint.term),

@@ -7,7 +7,7 @@ use crate::harness::{on_a_system, settings, silent};
 use crate::telemetry::metrics::{scrape, sum};
 use duramen::api::producers::Marker;
 use duramen::log::batch::BatchBuilder;
-use duramen::log::cold::ColdEncoder;
+use duramen::log::cold::ColdFileEncoder;
 use duramen::model::TopicName;
 use duramen::node::{MirrorPlan, Node, Surroundings};
 use duramen::observe::alerts::kinds;
@@ -133,7 +133,7 @@ fn objects_may_overlap_but_one_that_is_missing_or_changed_is_damage() {
     let (node, store, _faults) = tiered();
     let all = objects(&store);
     // As from another leader, whose segments ended elsewhere. It takes the place of the records 3 to 5.
-    let mut encoder = ColdEncoder::new(Offset(2), 0);
+    let mut encoder = ColdFileEncoder::new(Offset(2), 0);
     let mut from = Offset(2);
     while from < Offset(7) {
         let chunk = block_on(replica(&node).read_batches(from, 1)).unwrap();

@@ -5,7 +5,7 @@ use super::operators::{cluster_error_to_kafka, until_confirmed};
 use duramen_api::control::ControlError;
 use duramen_frontends::kafka::admin::{Code, KafkaError, KafkaSession, OK, code_and_text};
 use duramen_metadata::access::{
-    ANYONE, Effect, KafkaAcl, Named, Operation, Policy, Resource, Rule,
+    ANYONE, AclResourceType, Effect, KafkaAcl, Named, Operation, Policy, Rule,
 };
 use duramen_metadata::cluster::{AccessChange, Command, RejectionKind};
 use kafka_protocol::messages::create_acls_request::AclCreation;
@@ -39,12 +39,12 @@ const TRIES_MAX: usize = 3;
 /// The maximum time that a response waits for its change to take effect on this node.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
-fn resource_type_code(resource: Resource) -> i8 {
+fn resource_type_code(resource: AclResourceType) -> i8 {
     match resource {
-        Resource::Topic => 2,
-        Resource::Named(Named::Group) => 3,
-        Resource::Cluster => 4,
-        Resource::Named(Named::Transaction) => 5,
+        AclResourceType::Topic => 2,
+        AclResourceType::Named(Named::Group) => 3,
+        AclResourceType::Cluster => 4,
+        AclResourceType::Named(Named::Transaction) => 5,
     }
 }
 
@@ -54,7 +54,7 @@ fn invalid(message: &str) -> KafkaError {
 
 /// Converts a Kafka ACL to its stored form. Fails if the ACL cannot be enforced.
 fn acl_from_creation(creation: &AclCreation) -> Result<Rule, KafkaError> {
-    let resource = Resource::ALL
+    let resource = AclResourceType::ALL
         .into_iter()
         .find(|candidate| resource_type_code(*candidate) == creation.resource_type);
     let resource = resource.ok_or_else(|| {
@@ -85,8 +85,8 @@ fn acl_from_creation(creation: &AclCreation) -> Result<Rule, KafkaError> {
     }
     let name = &*creation.resource_name;
     let pattern = match (resource, creation.resource_pattern_type) {
-        (Resource::Cluster, LITERAL) if name == CLUSTER_NAME => ANYONE.to_owned(),
-        (Resource::Cluster, _) => {
+        (AclResourceType::Cluster, LITERAL) if name == CLUSTER_NAME => ANYONE.to_owned(),
+        (AclResourceType::Cluster, _) => {
             return Err(invalid("the cluster resource must be the LITERAL name kafka-cluster"));
         }
         (_, LITERAL) if name == ANYONE || !name.ends_with(ANYONE) => name.to_owned(),
@@ -107,7 +107,7 @@ fn acl_from_creation(creation: &AclCreation) -> Result<Rule, KafkaError> {
 fn binding_of(rule: &Rule) -> Option<Binding> {
     let KafkaAcl { resource, pattern, operation } = KafkaAcl::of(rule)?;
     let (name, pattern_type) = match pattern.strip_suffix(ANYONE) {
-        _ if resource == Resource::Cluster => (CLUSTER_NAME, LITERAL),
+        _ if resource == AclResourceType::Cluster => (CLUSTER_NAME, LITERAL),
         Some("") | None => (pattern, LITERAL),
         Some(prefix) => (prefix, PREFIXED),
     };

@@ -6,7 +6,7 @@ use super::error::RegistryApiError;
 use super::work::{RegistryRequestHandler, RegistryResult, response_too_large};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use duramen_schemas::{DecodedPayload, Decoder, Error, SchemaWorkBudget};
+use duramen_schemas::{DecodedPayload, Error, SchemaRecordDecoder, SchemaWorkBudget};
 use serde_json::{Value, json};
 
 const VALUES_MAX: usize = 5_000;
@@ -23,7 +23,7 @@ impl RegistryRequestHandler<'_> {
                 format!("at most {VALUES_MAX} values are decoded at once"),
             ));
         }
-        let mut decoder = Decoder::default();
+        let mut decoder = SchemaRecordDecoder::default();
         let budget = &mut SchemaWorkBudget::default();
         let mut bytes = 0;
         let mut failures = 0;

@@ -67,12 +67,12 @@ pub struct SchemaRegistry {
 }
 
 /// The reason why one attempt to serve a registry request failed.
-enum RegistryAttemptError {
+enum SchemaRequestAttemptError {
     Store(RegistryUnavailableError),
     Refused(Refusal),
 }
 
-impl From<RegistryUnavailableError> for RegistryAttemptError {
+impl From<RegistryUnavailableError> for SchemaRequestAttemptError {
     fn from(error: RegistryUnavailableError) -> Self {
         Self::Store(error)
     }
@@ -125,20 +125,20 @@ impl SchemaRegistry {
         let is_repeatable = raw_request.method != "DELETE";
         loop {
             let attempt = match self.serve_locally(client, request).await {
-                Err(RegistryAttemptError::Store(RegistryUnavailableError::Elsewhere(leader)))
-                    if !client.is_forwarded =>
-                {
+                Err(SchemaRequestAttemptError::Store(RegistryUnavailableError::Elsewhere(
+                    leader,
+                ))) if !client.is_forwarded => {
                     self.forward(&leader.rpc_addr, client, raw_request.clone(), deadline).await
                 }
                 attempt => attempt,
             };
             match attempt {
                 Ok(response) => return Ok(response),
-                Err(RegistryAttemptError::Refused(refusal)) => return Err(refusal),
-                Err(RegistryAttemptError::Store(RegistryUnavailableError::NotNow(reason))) => {
+                Err(SchemaRequestAttemptError::Refused(refusal)) => return Err(refusal),
+                Err(SchemaRequestAttemptError::Store(RegistryUnavailableError::NotNow(reason))) => {
                     return RegistryApiError::not_permitted(reason).into();
                 }
-                Err(RegistryAttemptError::Store(RegistryUnavailableError::Unknown))
+                Err(SchemaRequestAttemptError::Store(RegistryUnavailableError::Unknown))
                     if !is_repeatable =>
                 {
                     return Err(Refusal::registry_timeout());
@@ -157,7 +157,7 @@ impl SchemaRegistry {
         &self,
         client: &RegistryCaller,
         request: &Arc<RegistryRequest>,
-    ) -> Result<pb::SchemaResponse, RegistryAttemptError> {
+    ) -> Result<pb::SchemaResponse, SchemaRequestAttemptError> {
         let mut writing = None;
         loop {
             let read = tokio::time::timeout(LEADER_WAIT_MAX, self.api.read()).await;
@@ -166,7 +166,7 @@ impl SchemaRegistry {
                 match self.execute_on_snapshot(&snapshot, client, request).await {
                     Ok(outcome) => outcome,
                     Err(error) => {
-                        return Result::from(error).map_err(RegistryAttemptError::Refused);
+                        return Result::from(error).map_err(SchemaRequestAttemptError::Refused);
                     }
                 };
             if !edits.is_empty() && writing.is_none() {
@@ -236,7 +236,7 @@ impl SchemaRegistry {
         client: &RegistryCaller,
         raw_request: pb::SchemaRequest,
         deadline: Instant,
-    ) -> Result<pb::SchemaResponse, RegistryAttemptError> {
+    ) -> Result<pb::SchemaResponse, SchemaRequestAttemptError> {
         let time = deadline.saturating_duration_since(Instant::now());
         let response =
             self.links.call(address, time, client.auth.name(), raw_request, |to, request| async {
@@ -250,7 +250,7 @@ impl SchemaRegistry {
             error if error.code().is_none_or(|code| code == Code::Unavailable) => {
                 RegistryUnavailableError::NoLeader.into()
             }
-            error => RegistryAttemptError::Refused(error.into()),
+            error => SchemaRequestAttemptError::Refused(error.into()),
         })
     }
 }

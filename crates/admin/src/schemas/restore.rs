@@ -15,7 +15,7 @@ use duramen_api::schemas::{
     RestoreResponse, SchemaIdCounter, StoredSchema, SubjectVersion,
 };
 use duramen_metadata::access::Action;
-use duramen_schemas::{Definition, Error, Import, Reference, Schema};
+use duramen_schemas::{Definition, Error, ImportedSchemaText, Reference, Schema};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -295,7 +295,7 @@ impl<'r> RestorePlan<'r> {
 fn imports_of<'s>(
     definition: &Definition,
     find: impl Fn(&str, i32) -> Option<&'s StoredSchema>,
-) -> Option<Vec<Import>> {
+) -> Option<Vec<ImportedSchemaText>> {
     let imports = duramen_schemas::imports(definition, &mut |reference| {
         let stored = find(&reference.subject, reference.version);
         stored.map(|it| it.definition.clone()).ok_or_else(|| Error::new("it is missing"))

@@ -198,10 +198,10 @@ pub trait GroupClientPermissions: Send + Sync + fmt::Debug {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum GroupRequest {
     /// Joins the next generation. Returns [`GroupResponse::Joined`] when that generation begins.
-    Join(Box<JoinGroup>),
+    Join(Box<JoinGroupParams>),
     /// Requests the member's assignment. The group leader's request also supplies the assignments of all members.
     /// Returns [`GroupResponse::Synced`].
-    Sync(SyncGroup),
+    Sync(SyncGroupParams),
     /// Keeps a member's session alive. Returns [`GroupResponse::Done`].
     Heartbeat(GroupMemberIdentity),
     /// Removes members. Returns [`GroupResponse::Left`].
@@ -232,7 +232,7 @@ pub struct GroupMemberIdentity {
 
 /// A request to join a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct JoinGroup {
+pub struct JoinGroupParams {
     /// The id that the coordinator gave to the member; empty if none yet.
     pub member: String,
     /// The static member's `group.instance.id`; see [`GroupMemberIdentity::instance`].
@@ -269,7 +269,7 @@ pub struct AssignmentProtocol {
 
 /// A request for a member's assignment.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SyncGroup {
+pub struct SyncGroupParams {
     /// The member that sends the request.
     pub by: GroupMemberIdentity,
     /// The protocol type that the client expects, if it sent one.

@@ -164,12 +164,12 @@ pub fn progress_of(
 /// is read again only if the committed offset has moved or the topic has been recreated.
 #[derive(Debug, Default)]
 pub struct OffsetTimestampCache(
-    HashMap<(TopicPartition, Offset), (RecordTimestampOrGap, Option<TopicId>)>,
+    HashMap<(TopicPartition, Offset), (RecordTimestampLookupResult, Option<TopicId>)>,
 );
 
 /// The result of looking up the timestamp of the record at a group's committed offset.
 #[derive(Debug, Clone, Copy)]
-enum RecordTimestampOrGap {
+enum RecordTimestampLookupResult {
     /// A record with this timestamp.
     Record(Timestamp),
     /// Only transaction markers and aborted records, up to this end offset.
@@ -202,9 +202,9 @@ pub async fn measure(
         else {
             continue;
         };
-        let still_holds = |(content, id): &&(RecordTimestampOrGap, _)| {
+        let still_holds = |(content, id): &&(RecordTimestampLookupResult, _)| {
             *id == id_of(&first.0)
-                && !matches!(content, RecordTimestampOrGap::Gap(until) if *until < end)
+                && !matches!(content, RecordTimestampLookupResult::Gap(until) if *until < end)
         };
         if let Some(known) = before.get(&first).filter(still_holds) {
             times.0.insert(first, *known);
@@ -220,10 +220,10 @@ pub async fn measure(
         for ((_, first, end), extent) in chunk.iter().zip(api.extents(queries).await) {
             let content = match extent {
                 Some(PartitionOffsetBounds { time: Some(time), .. }) => {
-                    RecordTimestampOrGap::Record(time)
+                    RecordTimestampLookupResult::Record(time)
                 }
                 Some(reported) if reported.is_led && reported.end == first.1 => {
-                    RecordTimestampOrGap::Gap(*end)
+                    RecordTimestampLookupResult::Gap(*end)
                 }
                 _ => continue,
             };
@@ -234,8 +234,10 @@ pub async fn measure(
         progress.oldest = None;
         let Some(first) = progress.first_unread() else { continue };
         match (times.0.get(&first), &mut progress.extent) {
-            (Some((RecordTimestampOrGap::Record(time), _)), _) => progress.oldest = Some(*time),
-            (Some((RecordTimestampOrGap::Gap(_), _)), Some(extent)) => extent.end = first.1,
+            (Some((RecordTimestampLookupResult::Record(time), _)), _) => {
+                progress.oldest = Some(*time)
+            }
+            (Some((RecordTimestampLookupResult::Gap(_), _)), Some(extent)) => extent.end = first.1,
             _ => {}
         }
     }

@@ -134,7 +134,7 @@ pub trait QueueApi: Send + Sync + fmt::Debug {
         namespace: &Namespace,
         shard: u32,
         dequeue: LeaseMessagesRequest,
-    ) -> QueueFuture<Vec<Delivery>>;
+    ) -> QueueFuture<Vec<LeasedQueueMessage>>;
 
     /// Settles leased messages by acknowledging them, putting them back into their queue, or extending their leases.
     /// Returns, for each message, whether the action took effect.
@@ -155,7 +155,7 @@ pub trait QueueApi: Send + Sync + fmt::Debug {
         shard: u32,
         queue: String,
         limit: usize,
-    ) -> QueueFuture<Vec<Delivery>>;
+    ) -> QueueFuture<Vec<LeasedQueueMessage>>;
 
     /// Removes the waiting messages of a queue, or moves the messages of a dead-letter queue back to their original
     /// queue. Returns the number of affected messages.
@@ -168,10 +168,10 @@ pub trait QueueApi: Send + Sync + fmt::Debug {
     ) -> QueueFuture<usize>;
 
     /// Returns one message and its current queue, without leasing the message.
-    fn message(&self, message: MessageRef) -> QueueFuture<(Delivery, String)>;
+    fn message(&self, message: QueueMessageRef) -> QueueFuture<(LeasedQueueMessage, String)>;
 
     /// Removes one message, or moves one dead letter back to its original queue.
-    fn sweep_message(&self, message: MessageRef, sweep: BulkQueueAction) -> QueueFuture<()>;
+    fn sweep_message(&self, message: QueueMessageRef, sweep: BulkQueueAction) -> QueueFuture<()>;
 
     /// Lists delayed or leased messages. Also returns a cursor if there may be more.
     fn list(
@@ -179,7 +179,7 @@ pub trait QueueApi: Send + Sync + fmt::Debug {
         namespace: &Namespace,
         shard: u32,
         list: ListDelayedOrLeasedRequest,
-    ) -> QueueFuture<(Vec<Delivery>, Option<MessageListingCursor>)>;
+    ) -> QueueFuture<(Vec<LeasedQueueMessage>, Option<MessageListingCursor>)>;
 }
 
 /// A set of queues that share one internal topic.
@@ -266,7 +266,7 @@ pub struct PeekReadyMessagesResponse {
 
 /// A leased message.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Delivery {
+pub struct LeasedQueueMessage {
     pub id: MessageId,
     /// The number of times that the message has been delivered, including this delivery.
     pub attempt: u16,
@@ -300,7 +300,7 @@ pub struct DeliveryFailure {
 
 /// A reference to one message, optionally restricted to a queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct MessageRef {
+pub struct QueueMessageRef {
     pub id: MessageId,
     /// The queue that the message must be in, or an empty string for any queue.
     pub queue: String,
@@ -332,14 +332,14 @@ pub struct SettleMessageRequest {
     /// The id of the leased message.
     pub id: MessageId,
     /// The number of the delivery attempt that is being settled, or `None` to match any attempt. If the message has
-    /// been redelivered since that attempt, every action except [`SettleAction::Done`] is ignored.
+    /// been redelivered since that attempt, every action except [`LeasedMessageAction::Done`] is ignored.
     pub attempt: Option<u16>,
     /// The action to apply to the message.
-    pub action: SettleAction,
-    /// The job's result, for use with [`SettleAction::Done`]. The record is appended to its topic exactly once, and
+    pub action: LeasedMessageAction,
+    /// The job's result, for use with [`LeasedMessageAction::Done`]. The record is appended to its topic exactly once, and
     /// only if this request is the one that completes the message.
     pub produce: Option<JobResultRecord>,
-    /// The reason why the work failed, for use with [`SettleAction::Return`]. May be empty.
+    /// The reason why the work failed, for use with [`LeasedMessageAction::Return`]. May be empty.
     pub error: String,
 }
 
@@ -360,7 +360,7 @@ pub struct JobResultRecord {
 
 /// The action that a worker applies to a leased message, in a [`SettleMessageRequest`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SettleAction {
+pub enum LeasedMessageAction {
     /// The work is done, and the message is removed.
     Done,
     /// The work failed. The message may be redelivered after this delay.

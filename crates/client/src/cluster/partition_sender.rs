@@ -2,7 +2,7 @@
 //! stream to the next leader when that stream ends. [`InFlightWindow`] tracks the batches' state, and this module does
 //! the I/O.
 
-use super::producer::{Delivered, ProducerOptions, QuotaListener};
+use super::producer::{Delivered, ProducerOptions, QuotaExceededCallback};
 use super::window::InFlightWindow;
 use super::{AppendTargetNode, ClusterClient};
 use crate::{Acks, Answer, ClientError, ProducerSink, Refusal, Target};
@@ -47,7 +47,7 @@ pub struct PartitionSender {
     options: ProducerOptions,
     /// The callback for batches that are rejected because of a quota. If a callback is set, time spent throttled does
     /// not count towards the batches' deadlines.
-    quota_listener: Option<QuotaListener>,
+    quota_listener: Option<QuotaExceededCallback>,
     incoming: mpsc::Receiver<SubmittedBatch>,
     window: InFlightWindow<DeliveryReplySender>,
     rng: Chance,
@@ -67,7 +67,7 @@ impl PartitionSender {
         cluster: ClusterClient,
         target: Target,
         options: ProducerOptions,
-        quota_listener: Option<QuotaListener>,
+        quota_listener: Option<QuotaExceededCallback>,
         incoming: mpsc::Receiver<SubmittedBatch>,
     ) -> Self {
         let mut rng = chance_of_machine();
@@ -243,7 +243,7 @@ impl PartitionSender {
     /// Extends the batches' deadlines so that time spent throttled by a quota does not count against them. Does nothing
     /// unless the producer has a quota listener.
     fn allow_for_quota(&mut self, refusal: &Refusal) {
-        let Some(QuotaListener(listener)) = &self.quota_listener else { return };
+        let Some(QuotaExceededCallback(listener)) = &self.quota_listener else { return };
         let Some(pause) = refusal.retry_after else { return };
         listener(refusal);
         self.window.postpone_deadlines(self.cluster.now() + pause + self.options.deadline);

@@ -91,11 +91,11 @@ impl Future for Receipt {
 
 /// A callback that is invoked whenever a producer pauses because it has exceeded its quota.
 #[derive(Clone)]
-pub(super) struct QuotaListener(pub Arc<dyn Fn(&Refusal) + Send + Sync>);
+pub(super) struct QuotaExceededCallback(pub Arc<dyn Fn(&Refusal) + Send + Sync>);
 
-impl fmt::Debug for QuotaListener {
+impl fmt::Debug for QuotaExceededCallback {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("QuotaListener")
+        f.write_str("QuotaExceededCallback")
     }
 }
 
@@ -108,7 +108,7 @@ pub struct ClusterProducer {
     options: ProducerOptions,
     partition_senders: HashMap<u32, mpsc::Sender<SubmittedBatch>>,
     next_partition: u32,
-    quota_listener: Option<QuotaListener>,
+    quota_listener: Option<QuotaExceededCallback>,
 }
 
 impl ClusterProducer {
@@ -128,7 +128,7 @@ impl ClusterProducer {
     #[doc(hidden)]
     #[must_use]
     pub fn waiting_for_quotas(self, listener: impl Fn(&Refusal) + Send + Sync + 'static) -> Self {
-        Self { quota_listener: Some(QuotaListener(Arc::new(listener))), ..self }
+        Self { quota_listener: Some(QuotaExceededCallback(Arc::new(listener))), ..self }
     }
 
     /// Submits one encoded batch, and waits if the partition's send queue is full. The batches of one partition are

@@ -66,7 +66,7 @@ pub struct SubcommandLauncher {
 
 /// Where a subcommand gets its data: from the cluster, from one node, or from a local data directory.
 #[derive(Clone, Copy)]
-pub enum SubcommandDataSource<'a> {
+pub enum SubcommandQueryTarget<'a> {
     Cluster,
     /// The node at this address.
     Node(&'a str),
@@ -78,14 +78,14 @@ impl SubcommandLauncher {
     pub fn start(
         &self,
         line: ChildCommandLine,
-        source: SubcommandDataSource<'_>,
+        source: SubcommandQueryTarget<'_>,
     ) -> Result<RunningSubcommand, String> {
         let mut command = Command::new(&self.path);
         command.args(line.command.split(' ')).args(line.flags);
         let address = match source {
-            SubcommandDataSource::Cluster => Some(self.addresses.as_str()),
-            SubcommandDataSource::Node(address) => Some(address),
-            SubcommandDataSource::DataDirectory => None,
+            SubcommandQueryTarget::Cluster => Some(self.addresses.as_str()),
+            SubcommandQueryTarget::Node(address) => Some(address),
+            SubcommandQueryTarget::DataDirectory => None,
         };
         if let Some(address) = address {
             command.arg(format!("--addr={address}")).args(&self.credentials.flags);

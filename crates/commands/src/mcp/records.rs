@@ -1,7 +1,7 @@
 //! The tool `read_records`. It filters the output of `duramen consume` itself, so that it knows how far a search got.
 
 use super::parameters::ToolArguments;
-use super::program::{ChildCommandLine, SubcommandDataSource, SubcommandLauncher};
+use super::program::{ChildCommandLine, SubcommandLauncher, SubcommandQueryTarget};
 use super::response::{DATA_BYTES_MAX, ToolResponse, size};
 use super::tool::{ToolOutputKind, parse, run};
 use base64::Engine;
@@ -20,12 +20,12 @@ const SEARCH_TIME_MAX: Duration = Duration::from_secs(10);
 /// The position at which a `read_records` call resumes, written as `PARTITION:OFFSET` or `PARTITION`. Without an
 /// offset, the partition is read from the position given by the `from` argument.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct SearchCursor {
+struct ReadRecordsResumePosition {
     partition: usize,
     offset: Option<u64>,
 }
 
-impl SearchCursor {
+impl ReadRecordsResumePosition {
     fn parse(text: &str) -> Option<Self> {
         let (partition, offset) = match text.split_once(':') {
             Some((partition, offset)) => (partition, Some(offset.parse().ok()?)),
@@ -58,8 +58,8 @@ pub async fn read(
         pattern.map_err(|error| format!("error: pattern is not valid\ncause: {error}"))?;
     let partitions = partitions(program, arguments).await?;
     let mut at = match arguments.text("cursor") {
-        None => SearchCursor { partition: partitions.start, offset: None },
-        Some(text) => SearchCursor::parse(text)
+        None => ReadRecordsResumePosition { partition: partitions.start, offset: None },
+        Some(text) => ReadRecordsResumePosition::parse(text)
             .filter(|cursor| partitions.contains(&cursor.partition))
             .ok_or("error: cursor is not valid\ntry:   pass the arguments in `next` unchanged")?,
     };
@@ -74,9 +74,9 @@ pub async fn read(
     };
     let next = loop {
         if let Some(offset) = search.search_partition(program, at).await? {
-            break Some(SearchCursor { offset: Some(offset), ..at });
+            break Some(ReadRecordsResumePosition { offset: Some(offset), ..at });
         }
-        at = SearchCursor { partition: at.partition + 1, offset: None };
+        at = ReadRecordsResumePosition { partition: at.partition + 1, offset: None };
         if at.partition >= partitions.end || Instant::now() >= deadline {
             break (at.partition < partitions.end).then_some(at);
         }
@@ -128,7 +128,7 @@ impl RecordSearchState<'_> {
     async fn search_partition(
         &mut self,
         program: &SubcommandLauncher,
-        at: SearchCursor,
+        at: ReadRecordsResumePosition,
     ) -> Result<Option<u64>, String> {
         let line = ChildCommandLine::new("consume --format=json")
             .switch("decode", !self.arguments.is_set("raw"))
@@ -139,7 +139,7 @@ impl RecordSearchState<'_> {
             Some(offset) => line.flag("offset", &offset.to_string()),
             None => line.option("offset", self.arguments, "from"),
         };
-        let mut running = program.start(line, SubcommandDataSource::Cluster)?;
+        let mut running = program.start(line, SubcommandQueryTarget::Cluster)?;
         loop {
             let printed = running.read_line().await?;
             if !printed.ends_with(b"\n") {

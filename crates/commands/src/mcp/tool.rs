@@ -1,7 +1,7 @@
 //! Defines tools, and turns a tool call into a command and the command's output into a result.
 
 use super::parameters::{self, ToolArguments, ToolParameter};
-use super::program::{ChildCommandLine, SubcommandDataSource, SubcommandLauncher};
+use super::program::{ChildCommandLine, SubcommandLauncher, SubcommandQueryTarget};
 use super::records;
 use super::response::ToolResponse;
 use serde_json::{Map, Value, json};
@@ -98,8 +98,8 @@ pub async fn run(
     address: Option<&str>,
 ) -> Result<ToolResponse, String> {
     let source = match output {
-        ToolOutputKind::CrashReports => SubcommandDataSource::DataDirectory,
-        _ => address.map_or(SubcommandDataSource::Cluster, SubcommandDataSource::Node),
+        ToolOutputKind::CrashReports => SubcommandQueryTarget::DataDirectory,
+        _ => address.map_or(SubcommandQueryTarget::Cluster, SubcommandQueryTarget::Node),
     };
     let mut running = launcher.start(line.switch("json", true), source)?;
     let stdout = running.read_remaining().await?;

@@ -5,7 +5,7 @@ use crate::Failure;
 use duramen_model::Clock;
 use duramen_observe::metrics::Metrics;
 use duramen_observe::{Attribute, TraceContext, Tracer};
-use duramen_ops::telemetry::{Telemetry, TelemetryOptions};
+use duramen_ops::telemetry::{TelemetryExporterHandle, TelemetryOptions};
 use slog::{Logger, o};
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ const EXPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 pub struct CommandTraceSpan {
-    telemetry: Telemetry,
+    telemetry: TelemetryExporterHandle,
     endpoint: String,
     metrics: Arc<Metrics>,
     tracer: Tracer,
@@ -37,7 +37,12 @@ impl CommandTraceSpan {
         };
         let logger = Logger::root(slog::Discard, o!());
         let metrics = Arc::<Metrics>::default();
-        let started = Telemetry::start(&options, Arc::clone(&metrics), Arc::clone(clock), logger);
+        let started = TelemetryExporterHandle::start(
+            &options,
+            Arc::clone(&metrics),
+            Arc::clone(clock),
+            logger,
+        );
         let telemetry = match started {
             Ok(telemetry) => telemetry,
             Err(error) => {

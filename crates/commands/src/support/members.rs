@@ -20,19 +20,19 @@ const RELAYED_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A member of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Member {
+pub struct ClusterMemberEndpoint {
     pub id: u32,
     pub name: String,
     pub rpc_addr: String,
 }
 
-impl fmt::Display for Member {
+impl fmt::Display for ClusterMemberEndpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&NodeId(self.id).named_at(&self.name, &self.rpc_addr))
     }
 }
 
-impl From<&pb::NodeStatus> for Member {
+impl From<&pb::NodeStatus> for ClusterMemberEndpoint {
     fn from(node: &pb::NodeStatus) -> Self {
         Self { id: node.id, name: node.name.clone(), rpc_addr: node.rpc_addr.clone() }
     }
@@ -40,7 +40,7 @@ impl From<&pb::NodeStatus> for Member {
 
 /// The result of a request to one member. The error messages do not name the member.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum MemberReply<T> {
+pub enum ClusterMemberQueryResult<T> {
     Response(T),
     /// The member returned an error, or could be reached neither directly nor through a relaying node.
     Failed(String),
@@ -89,7 +89,7 @@ pub struct ClusterMembersClient {
     entry_relays: bool,
     options: ClientOptions,
     cluster_id: String,
-    members: Vec<Member>,
+    members: Vec<ClusterMemberEndpoint>,
 }
 
 impl ClusterMembersClient {
@@ -100,9 +100,13 @@ impl ClusterMembersClient {
     pub async fn list(mut entry: Client, options: ClientOptions) -> Result<Self, ClientError> {
         let pb::MetadataResponse { cluster_id, nodes, node, .. } =
             entry.metadata(Vec::new()).await?;
-        let members: Vec<Member> = nodes
+        let members: Vec<ClusterMemberEndpoint> = nodes
             .into_iter()
-            .map(|node| Member { id: node.id, name: node.name, rpc_addr: node.rpc_addr })
+            .map(|node| ClusterMemberEndpoint {
+                id: node.id,
+                name: node.name,
+                rpc_addr: node.rpc_addr,
+            })
             .collect();
         let entry_node = match &members[..] {
             _ if node != 0 => Some(node),
@@ -117,7 +121,7 @@ impl ClusterMembersClient {
         entry: Client,
         options: ClientOptions,
         status: &pb::ClusterStatus,
-        members: Vec<Member>,
+        members: Vec<ClusterMemberEndpoint>,
     ) -> Self {
         Self {
             entry,
@@ -139,7 +143,7 @@ impl ClusterMembersClient {
     pub async fn request_all<T>(
         &self,
         request: impl AsyncFn(Client) -> Result<T, ClientError>,
-    ) -> Vec<(Member, MemberReply<T>)> {
+    ) -> Vec<(ClusterMemberEndpoint, ClusterMemberQueryResult<T>)> {
         let replies =
             join_all(self.members.iter().map(|member| self.request_member(member, &request)));
         self.members.iter().cloned().zip(replies.await).collect()
@@ -147,10 +151,11 @@ impl ClusterMembersClient {
 
     async fn request_member<T>(
         &self,
-        member: &Member,
+        member: &ClusterMemberEndpoint,
         request: &impl AsyncFn(Client) -> Result<T, ClientError>,
-    ) -> MemberReply<T> {
-        let failed = |error: MemberRequestError| MemberReply::Failed(error.into_reason());
+    ) -> ClusterMemberQueryResult<T> {
+        let failed =
+            |error: MemberRequestError| ClusterMemberQueryResult::Failed(error.into_reason());
         if Some(member.id) == self.entry_node {
             let pending_response = async {
                 request(self.entry.clone())
@@ -159,7 +164,7 @@ impl ClusterMembersClient {
             };
             return within(RELAYED_TIMEOUT, pending_response)
                 .await
-                .map_or_else(failed, MemberReply::Response);
+                .map_or_else(failed, ClusterMemberQueryResult::Response);
         }
         let direct = async {
             let client = Client::connect(&member.rpc_addr, self.options.clone()).await;
@@ -167,7 +172,7 @@ impl ClusterMembersClient {
             self.verify_and_request(client, member, request).await
         };
         let direct_error = match within(DIRECT_TIMEOUT, direct).await {
-            Ok(response) => return MemberReply::Response(response),
+            Ok(response) => return ClusterMemberQueryResult::Response(response),
             Err(error) => error,
         };
         // The direct request failed, so relay it through the entry node. Do so even after an error response, because
@@ -176,15 +181,17 @@ impl ClusterMembersClient {
             let relayed =
                 self.verify_and_request(self.entry.clone().through(member.id), member, request);
             match within(RELAYED_TIMEOUT, relayed).await {
-                Ok(response) => return MemberReply::Response(response),
+                Ok(response) => return ClusterMemberQueryResult::Response(response),
                 Err(MemberRequestError::DeniedByOldNode(_)) => {}
                 Err(error) => return failed(error),
             }
         }
         match direct_error {
-            MemberRequestError::NotReached(reason) => MemberReply::NotQueried(format!(
-                "{reason}; a node of an earlier release prevents querying it through another node"
-            )),
+            MemberRequestError::NotReached(reason) => {
+                ClusterMemberQueryResult::NotQueried(format!(
+                    "{reason}; a node of an earlier release prevents querying it through another node"
+                ))
+            }
             error => failed(error),
         }
     }
@@ -193,7 +200,7 @@ impl ClusterMembersClient {
     async fn verify_and_request<T>(
         &self,
         mut client: Client,
-        member: &Member,
+        member: &ClusterMemberEndpoint,
         request: &impl AsyncFn(Client) -> Result<T, ClientError>,
     ) -> Result<T, MemberRequestError> {
         let there = client

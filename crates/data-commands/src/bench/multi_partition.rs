@@ -66,7 +66,8 @@ pub async fn produce(
     let mut running = JoinSet::new();
     for (first, streams) in connected.into_iter().enumerate() {
         let leaders = route.leaders.clone();
-        let producer = Producer { streams, leaders, next: first, step: producers };
+        let producer =
+            MultiPartitionBenchProducer { streams, leaders, next: first, step: producers };
         running.spawn(producer.run(requests.clone(), window, clock.clone()));
     }
     let mut sample = LoadGeneratorStats::empty();
@@ -91,7 +92,7 @@ impl ProduceRequestTemplate {
     }
 }
 
-struct Producer {
+struct MultiPartitionBenchProducer {
     /// One stream per node.
     streams: Vec<BenchProduceStream>,
     leaders: Vec<usize>,
@@ -99,7 +100,7 @@ struct Producer {
     step: usize,
 }
 
-impl Producer {
+impl MultiPartitionBenchProducer {
     async fn run(
         mut self,
         ProduceRequestTemplate { request, records, outstanding, unary }: ProduceRequestTemplate,

@@ -57,7 +57,7 @@ pub struct ServerAddressAndCredentials {
 
 /// Additional command-line arguments for a node, and the credentials that a client needs for a node started with them.
 #[derive(Debug, Clone, Default)]
-pub struct ExtraNodeOptions {
+pub struct NodeArgsAndClientCredentials {
     pub arguments: Vec<OsString>,
     pub tls: Option<ClientTls>,
     pub token: Bearer,
@@ -88,7 +88,7 @@ impl BenchServer {
     pub async fn start_extra(
         parent: &Path,
         durability: &str,
-        extra: ExtraNodeOptions,
+        extra: NodeArgsAndClientCredentials,
     ) -> Result<Self, BenchError> {
         Self::start_with(empty_home(parent)?, durability, &BenchGossipConfig::alone(), extra).await
     }
@@ -99,22 +99,33 @@ impl BenchServer {
         durability: &str,
         gossip: &BenchGossipConfig,
     ) -> Result<Self, BenchError> {
-        Self::start_with(empty_home(parent)?, durability, gossip, ExtraNodeOptions::default()).await
+        Self::start_with(
+            empty_home(parent)?,
+            durability,
+            gossip,
+            NodeArgsAndClientCredentials::default(),
+        )
+        .await
     }
 
     /// Starts a node on a directory that may already hold data.
     pub async fn start_on(home: TempDir, durability: &str) -> Result<Self, BenchError> {
-        Self::start_with(home, durability, &BenchGossipConfig::alone(), ExtraNodeOptions::default())
-            .await
+        Self::start_with(
+            home,
+            durability,
+            &BenchGossipConfig::alone(),
+            NodeArgsAndClientCredentials::default(),
+        )
+        .await
     }
 
     async fn start_with(
         home: TempDir,
         durability: &str,
         gossip: &BenchGossipConfig,
-        extra: ExtraNodeOptions,
+        extra: NodeArgsAndClientCredentials,
     ) -> Result<Self, BenchError> {
-        let ExtraNodeOptions { arguments, tls, token } = extra;
+        let NodeArgsAndClientCredentials { arguments, tls, token } = extra;
         let data_dir = home.path().join("data");
         let ports = data_dir.join("ports.json");
         remove_stale(&ports);

@@ -3,7 +3,8 @@
 
 use super::BenchError;
 use super::process::{
-    BenchServer, ExtraNodeOptions, READY_TIMEOUT, ServerAddressAndCredentials, connect, empty_home,
+    BenchServer, NodeArgsAndClientCredentials, READY_TIMEOUT, ServerAddressAndCredentials, connect,
+    empty_home,
 };
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::{Bearer, Client, ClientError, ClientOptions};
@@ -116,8 +117,8 @@ impl BenchCredentials {
         Ok(Self { tls, token })
     }
 
-    fn extra(&self, dir: &Path, security_mode: BenchSecurityMode) -> ExtraNodeOptions {
-        let mut extra = ExtraNodeOptions::default();
+    fn extra(&self, dir: &Path, security_mode: BenchSecurityMode) -> NodeArgsAndClientCredentials {
+        let mut extra = NodeArgsAndClientCredentials::default();
         if security_mode.has_tls() {
             extra.arguments.extend([OsString::from("--tls-dir"), dir.into()]);
             extra.tls = Some(self.tls.clone());

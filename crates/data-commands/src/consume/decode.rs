@@ -4,7 +4,7 @@ use duramen_commands::schema::RegistryClient;
 use duramen_commands::support::progress::ProgressLine;
 use duramen_commands::{Failure, FailureClass};
 use duramen_model::{Clock, Offset, Payload, Record, SystemClock};
-use duramen_schemas::{DecodedPayload, Decoder, Definition, Error};
+use duramen_schemas::{DecodedPayload, Definition, Error, SchemaRecordDecoder};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ pub type DecodedKeyAndValue = [Option<DecodedPayload>; 2];
 
 pub struct RegistryRecordDecoder {
     registry: RegistryClient,
-    decoder: Decoder,
+    decoder: SchemaRecordDecoder,
     clock: SystemClock,
     /// The time of the last failure to fetch a schema.
     failed_at: Option<Duration>,
@@ -30,7 +30,7 @@ pub struct RegistryRecordDecoder {
 
 impl RegistryRecordDecoder {
     pub fn new(registry: RegistryClient) -> Self {
-        let decoder = Decoder::default();
+        let decoder = SchemaRecordDecoder::default();
         let clock = SystemClock::new();
         let reported_failures = BTreeSet::new();
         Self { registry, decoder, clock, failed_at: None, outage: None, reported_failures }

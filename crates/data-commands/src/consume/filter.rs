@@ -9,7 +9,7 @@ use std::os::unix::ffi::OsStrExt;
 
 /// Selects the records to print. By default, all records are printed.
 #[derive(Debug, Clone, Default, Args)]
-pub struct Filter {
+pub struct ConsumeFilterArgs {
     /// Print only records with exactly this key. Repeat it for several keys.
     #[arg(long = "where-key", value_name = "KEY", allow_negative_numbers = true)]
     keys: Vec<OsString>,
@@ -20,7 +20,7 @@ pub struct Filter {
     patterns: Vec<Regex>,
 }
 
-impl Filter {
+impl ConsumeFilterArgs {
     /// Returns the server-side filter, with which nodes can omit records before sending them. Set `decodes` if this
     /// command compares keys only after decoding them with a schema.
     pub fn selection(&self, decodes: bool) -> FetchFilter {
@@ -48,7 +48,7 @@ mod tests {
     use duramen_model::Timestamp;
 
     fn accepts(keys: &[&str], patterns: &[&str], key: Option<&str>, value: Option<&[u8]>) -> bool {
-        let filter = Filter {
+        let filter = ConsumeFilterArgs {
             keys: keys.iter().map(OsString::from).collect(),
             patterns: patterns.iter().map(|pattern| Regex::new(pattern).unwrap()).collect(),
         };

@@ -25,7 +25,7 @@ use duramen_commands::{ClusterAddress, Failure, FailureClass, block_on};
 use duramen_model::{SystemClock, Timestamp};
 use duramen_schemas::limits::STACK_BYTES;
 use fields::JsonToCsvWriter;
-use filter::Filter;
+use filter::ConsumeFilterArgs;
 use format::RecordOutputFormat;
 use group::ConsumerGroupReader;
 use jiff::Zoned;
@@ -81,7 +81,7 @@ pub struct ConsumeArgs {
     #[arg(short = 'F', long)]
     follow: bool,
     #[command(flatten)]
-    filter: Filter,
+    filter: ConsumeFilterArgs,
     /// Decode keys and values in Confluent's wire format (Avro, Protobuf, JSON Schema) and print them as JSON. Filters
     /// and columns apply to the decoded text. Data that cannot be decoded is printed unchanged, with a note.
     #[arg(long)]

@@ -3,7 +3,7 @@
 
 use super::decode::{DecodedKeyAndValue, RegistryRecordDecoder};
 use super::fields::JsonToCsvWriter;
-use super::filter::Filter;
+use super::filter::ConsumeFilterArgs;
 use super::format::{RecordOutputFormat, RecordPosition, write_json};
 use duramen_client::Chunk;
 use duramen_commands::support::progress::ProgressLine;
@@ -40,7 +40,7 @@ pub struct RecordPrinter<W> {
     /// The decoder, if records are decoded before they are printed.
     pub decoder: Option<RegistryRecordDecoder>,
     /// The filter that selects the records to print.
-    pub filter: Filter,
+    pub filter: ConsumeFilterArgs,
     /// The output format.
     pub format: RecordOutputFormat,
     /// The columns from `--columns`, which replace those of the format.
@@ -58,7 +58,7 @@ pub struct RecordPrinter<W> {
 
 /// Whether the printer wants more chunks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ContinueOrStopPrinting {
+pub enum PrinterControlFlow {
     /// The printer wants more chunks.
     More,
     /// Enough records were printed, or the reader of the output has gone away.
@@ -98,7 +98,7 @@ impl<W: Write> RecordPrinter<W> {
                     }
                 }
             };
-            if self.print(piece)? == ContinueOrStopPrinting::Enough {
+            if self.print(piece)? == PrinterControlFlow::Enough {
                 return check_write(self.output.flush()).map(|_| ());
             }
         }
@@ -108,10 +108,7 @@ impl<W: Write> RecordPrinter<W> {
     ///
     /// # Errors
     /// Fails if a batch has a wrong checksum or offset. None of that batch's records are printed.
-    pub fn print(
-        &mut self,
-        piece: FetchedRecordsToPrint,
-    ) -> Result<ContinueOrStopPrinting, Failure> {
+    pub fn print(&mut self, piece: FetchedRecordsToPrint) -> Result<PrinterControlFlow, Failure> {
         let FetchedRecordsToPrint { partition, first, end, chunk } = piece;
         let mut next = chunk.base;
         let mut text = Vec::with_capacity(WRITE_BUFFER_BYTES * 2);
@@ -153,7 +150,7 @@ impl<W: Write> RecordPrinter<W> {
                 printed += 1;
                 if text.len() >= WRITE_BUFFER_BYTES {
                     if !check_write(self.output.write_all(&text))? {
-                        return Ok(ContinueOrStopPrinting::Enough);
+                        return Ok(PrinterControlFlow::Enough);
                     }
                     text.clear();
                 }
@@ -176,9 +173,9 @@ impl<W: Write> RecordPrinter<W> {
             }
         }
         Ok(if is_read && self.remaining_records != Some(0) {
-            ContinueOrStopPrinting::More
+            PrinterControlFlow::More
         } else {
-            ContinueOrStopPrinting::Enough
+            PrinterControlFlow::Enough
         })
     }
 
@@ -263,7 +260,7 @@ mod tests {
         RecordPrinter {
             output,
             decoder: None,
-            filter: Filter::default(),
+            filter: ConsumeFilterArgs::default(),
             format,
             fields: None,
             for_terminal,
@@ -277,16 +274,16 @@ mod tests {
         range: Range<u64>,
         wanted: Option<u64>,
         chunks: Vec<Chunk>,
-    ) -> (String, ContinueOrStopPrinting) {
+    ) -> (String, PrinterControlFlow) {
         let mut output = Vec::new();
         let mut printer = printer(&mut output, wanted);
-        let mut demand = ContinueOrStopPrinting::More;
+        let mut demand = PrinterControlFlow::More;
         for chunk in chunks {
             let first = Offset(range.start);
             let end = Offset(range.end);
             demand =
                 printer.print(FetchedRecordsToPrint { first, end, ..everything(chunk) }).unwrap();
-            if demand == ContinueOrStopPrinting::Enough {
+            if demand == PrinterControlFlow::Enough {
                 break;
             }
         }
@@ -296,11 +293,11 @@ mod tests {
     #[test]
     fn records_outside_of_the_range_are_left_out_and_no_more_than_wanted_are_printed() {
         let chunks = || vec![chunk(0, 5, &[batch(0, 3), batch(3, 2)]), chunk(5, 9, &[batch(5, 4)])];
-        let all = ("0 1 2 3 4 5 6 7 8 ".to_owned(), ContinueOrStopPrinting::More);
+        let all = ("0 1 2 3 4 5 6 7 8 ".to_owned(), PrinterControlFlow::More);
         assert_eq!(printed(0..99, None, chunks()), all);
         assert_eq!(printed(4..99, None, chunks()).0, "4 5 6 7 8 ");
         assert_eq!(printed(4..6, None, chunks()).0, "4 5 ");
-        let some = ("1 2 3 ".to_owned(), ContinueOrStopPrinting::Enough);
+        let some = ("1 2 3 ".to_owned(), PrinterControlFlow::Enough);
         assert_eq!(printed(1..99, Some(3), chunks()), some);
     }
 
@@ -364,7 +361,7 @@ mod tests {
         let mut printer = printer(BrokenPipeWriter, None);
         assert_eq!(
             printer.print(everything(chunk(0, 1, &[batch(0, 1)]))),
-            Ok(ContinueOrStopPrinting::Enough)
+            Ok(PrinterControlFlow::Enough)
         );
     }
 }

@@ -56,7 +56,7 @@ pub struct InputOptions {
     pub pads_rows: bool,
     /// CSV: the quote character. If `None`, the reader assumes `"`, and reports a note or an error if the file suggests
     /// otherwise.
-    pub quote: Option<CsvQuote>,
+    pub quote: Option<CsvQuoteCharacter>,
     /// CSV: the style of backslash escapes. If `None`, the reader assumes that there are no escapes, and reports a note
     /// if the file suggests otherwise.
     pub escapes: Option<CsvEscapeStyle>,
@@ -69,14 +69,14 @@ pub struct InputOptions {
 
 /// The character that encloses the cells of a CSV file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum CsvQuote {
+pub enum CsvQuoteCharacter {
     /// No quoting, so quotes are ordinary characters.
     None,
     /// Cells are quoted with this character, which is ASCII punctuation other than the separator and the backslash.
     Character(u8),
 }
 
-impl CsvQuote {
+impl CsvQuoteCharacter {
     fn character(self) -> Option<u8> {
         match self {
             Self::None => None,

@@ -134,7 +134,7 @@ fn column_b(found: &ParsedFileOutput) -> String {
 
 #[test]
 fn quotes_in_a_file_with_tabs_join_no_rows_in_silence() {
-    let as_text = InputOptions { quote: Some(CsvQuote::None), ..by("a") };
+    let as_text = InputOptions { quote: Some(CsvQuoteCharacter::None), ..by("a") };
     for cells in [
         &["\"We came, early.", "No, nobody.", "So, we left.\"", "End"][..],
         &["Oslo", "\"", "\"", "Rome"],
@@ -153,7 +153,7 @@ fn quotes_in_a_file_with_tabs_join_no_rows_in_silence() {
             cells.iter().map(|cell| serde_json::json!(cell).to_string()).collect();
         assert_eq!((column_b(&found), &*found.notes), (expected.join(" "), ""));
     }
-    let quoted = InputOptions { quote: Some(CsvQuote::Character(b'"')), ..by("a") };
+    let quoted = InputOptions { quote: Some(CsvQuoteCharacter::Character(b'"')), ..by("a") };
     let found = read(InputFormat::Csv, &quoted, "a\tb\n1\t\"x\n2\ty\"\n");
     assert_eq!((&*column_b(&found), &*found.notes), (r#""x\n2\ty""#, ""));
 }
@@ -183,7 +183,7 @@ fn a_doubtful_quote_or_backslash_names_its_flag() {
 #[test]
 fn flags_read_other_quotes_and_escapes() {
     let escaped = |escapes| InputOptions { escapes: Some(escapes), ..by("a") };
-    let apostrophes = InputOptions { quote: Some(CsvQuote::Character(b'\'')), ..by("a") };
+    let apostrophes = InputOptions { quote: Some(CsvQuoteCharacter::Character(b'\'')), ..by("a") };
     for (options, file, values) in [
         (apostrophes, "'a','b'\n1,'it''s, \"so\"'\n", r#""it's, \"so\"""#),
         (
@@ -338,7 +338,7 @@ proptest! {
             expected.push(format!("k {}", serde_json::json!({"a": "k", "b": cell})));
         }
         let escapes = Some(escapes);
-        let quote = Some(CsvQuote::Character(b'"'));
+        let quote = Some(CsvQuoteCharacter::Character(b'"'));
         let options = InputOptions { separator: Some(b'\t'), escapes, quote, ..by("a") };
         prop_assert_eq!(read(InputFormat::Csv, &options, &file).records, expected);
     }

@@ -1,6 +1,6 @@
 //! The flags that control how an input file is parsed, and the validation of their combinations.
 
-use crate::input::{CsvEscapeStyle, CsvQuote, Encoding, InputFormat, InputOptions};
+use crate::input::{CsvEscapeStyle, CsvQuoteCharacter, Encoding, InputFormat, InputOptions};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, ValueEnum, value_parser};
 use duramen_commands::{Failure, FailureClass};
@@ -47,7 +47,7 @@ pub struct FileArgs {
     separator: Option<u8>,
     /// csv: the quote character, or `none` to disable quoting, as in many tab-separated files [default: "].
     #[arg(long, value_name = "CHARACTER", value_parser = quote)]
-    quote: Option<CsvQuote>,
+    quote: Option<CsvQuoteCharacter>,
     /// csv: the style of backslash escapes, named after the program that wrote the file [default: none].
     #[arg(long, value_name = "STYLE")]
     escapes: Option<CsvEscapeStyleArg>,
@@ -140,7 +140,9 @@ impl FileArgs {
     fn check_separator(&self) -> Result<(), Failure> {
         let has_escapes = self.escapes.is_some_and(|writer| writer != CsvEscapeStyleArg::None);
         let other = match self.separator {
-            Some(separator) if self.quote == Some(CsvQuote::Character(separator)) => "--quote",
+            Some(separator) if self.quote == Some(CsvQuoteCharacter::Character(separator)) => {
+                "--quote"
+            }
             Some(b'\\') if has_escapes => "--escapes",
             _ => return Ok(()),
         };
@@ -149,11 +151,11 @@ impl FileArgs {
     }
 }
 
-fn quote(text: &str) -> Result<CsvQuote, String> {
+fn quote(text: &str) -> Result<CsvQuoteCharacter, String> {
     match text.as_bytes() {
-        b"none" | b"" => Ok(CsvQuote::None),
+        b"none" | b"" => Ok(CsvQuoteCharacter::None),
         [byte] if byte.is_ascii_punctuation() && !b",;|\\".contains(byte) => {
-            Ok(CsvQuote::Character(*byte))
+            Ok(CsvQuoteCharacter::Character(*byte))
         }
         _ => {
             Err("expected `none`, or one punctuation mark other than , ; | \\ such as \"'\"".into())

@@ -28,7 +28,7 @@ use duramen_guards::chance_of_machine;
 use duramen_model::batch::Compression;
 use duramen_model::{Clock, SystemClock};
 use duramen_ops::settings::ByteSize;
-use encode::{EncodeOptions, PartitionStrategy, PartitioningOptions, RecordSource};
+use encode::{EncodeOptions, PartitionStrategy, PartitioningOptions, ProduceInputSource};
 use file::FileArgs;
 use report::{as_json, as_sentence, with_resume_advice};
 use schemas::{KeyValueSchemas, SchemaArgs};
@@ -242,7 +242,7 @@ pub fn run(mut args: ProduceArgs) -> Result<(), Failure> {
 
 async fn send(
     args: &ProduceArgs,
-    input: RecordSource,
+    input: ProduceInputSource,
     schemas: KeyValueSchemas,
     state: &mut ProduceCommandState,
     traceparent: Option<String>,
@@ -331,15 +331,17 @@ async fn resolve_spread(
 fn open(
     args: &ProduceArgs,
     schemas: &KeyValueSchemas,
-) -> Result<(RecordSource, ProgressLine), Failure> {
+) -> Result<(ProduceInputSource, ProgressLine), Failure> {
     if !args.values.is_empty() {
         let values = args.values.iter().cloned().map(OsStringExt::into_vec);
-        return Ok((RecordSource::Values(values.collect()), ProgressLine::none()));
+        return Ok((ProduceInputSource::Values(values.collect()), ProgressLine::none()));
     }
     let options = schemas.adjust(args.format.options());
     let input = |bytes: Box<dyn Read + Send>| match args.format.format() {
-        None => RecordSource::Lines(bytes),
-        Some(format) => RecordSource::File(bytes, Box::new(InputFileReader::new(format, &options))),
+        None => ProduceInputSource::Lines(bytes),
+        Some(format) => {
+            ProduceInputSource::File(bytes, Box::new(InputFileReader::new(format, &options)))
+        }
     };
     let file = &args.file;
     if file == "-" {

@@ -33,7 +33,7 @@ const BODY_HEADERS: [HeaderName; 3] = [CONTENT_LENGTH, CONTENT_ENCODING, CONTENT
 
 /// A request as it is looked up in the cache and sent to the origin.
 #[derive(Debug)]
-pub struct CacheRequest {
+pub struct CacheableHttpRequest {
     /// The method, URI and headers.
     pub head: request::Parts,
     /// The path and query.
@@ -74,7 +74,7 @@ pub struct CachedResponse {
     pub is_refreshing: AtomicBool,
 }
 
-impl CacheRequest {
+impl CacheableHttpRequest {
     /// Wraps a request whose forwarding headers have already been added.
     pub fn new(head: request::Parts) -> Self {
         let url = head.uri.path_and_query().map_or_else(|| "/".into(), ToString::to_string);
@@ -95,7 +95,7 @@ impl CachedResponse {
     /// Creates the cache entry for a new or revalidated response, still without its body. Returns `None` if the
     /// response must not be shared with other clients, or if caching it would never save a transfer.
     pub fn admit(
-        client_request: &CacheRequest,
+        client_request: &CacheableHttpRequest,
         origin_head: &response::Parts,
         sent: SystemTime,
         received: SystemTime,
@@ -153,7 +153,7 @@ impl CachedResponse {
     }
 
     /// Returns whether this response matches the request, regardless of freshness.
-    pub fn matches(&self, client_request: &CacheRequest) -> bool {
+    pub fn matches(&self, client_request: &CacheableHttpRequest) -> bool {
         self.name == client_request.name
             && self.vary_values.iter().all(|(name, lines)| {
                 let sent =
@@ -166,7 +166,7 @@ impl CachedResponse {
     /// `Cache-Control` can tighten the origin's rules but never relax them, so `max-stale` has no effect.
     pub fn permits(
         &self,
-        client_request: &CacheRequest,
+        client_request: &CacheableHttpRequest,
         reuse: CacheReuseReason,
         now: SystemTime,
     ) -> bool {
@@ -202,7 +202,7 @@ impl CachedResponse {
     /// Builds the response for a client, if [`CachedResponse::permits`] allows it.
     pub fn serve(
         &self,
-        client_request: &CacheRequest,
+        client_request: &CacheableHttpRequest,
         reuse: CacheReuseReason,
         now: SystemTime,
     ) -> Option<Response<Body>> {

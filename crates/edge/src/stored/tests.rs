@@ -20,10 +20,10 @@ fn headers(lines: &[&str]) -> HeaderMap {
     headers
 }
 
-fn asked(lines: &[&str]) -> CacheRequest {
+fn asked(lines: &[&str]) -> CacheableHttpRequest {
     let (mut head, ()) = Request::get("/a").body(()).unwrap().into_parts();
     head.headers = headers(lines);
-    CacheRequest::new(head)
+    CacheableHttpRequest::new(head)
 }
 
 fn answer(lines: &[&str]) -> response::Parts {

@@ -41,7 +41,7 @@ pub struct DnsFaultRule {
 /// The error for adding a fault rule when [`FAULTS_MAX`] rules already exist.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("there are {FAULTS_MAX} rules already: delete them with `duramen dns fault clear`")]
-pub struct TooManyFaults;
+pub struct TooManyFaultRulesError;
 
 /// The active fault injection rules. Clones share them.
 #[derive(Clone)]
@@ -67,13 +67,13 @@ impl DnsFaults {
     /// Adds a rule.
     ///
     /// # Errors
-    /// Returns [`TooManyFaults`] if the limit has been reached.
-    pub fn add(&self, fault: &DnsFaultRule) -> Result<(), TooManyFaults> {
+    /// Returns [`TooManyFaultRulesError`] if the limit has been reached.
+    pub fn add(&self, fault: &DnsFaultRule) -> Result<(), TooManyFaultRulesError> {
         let before = self.0.0.rcu(|faults| {
             let has_room = faults.len() < FAULTS_MAX;
             faults.iter().chain(has_room.then_some(fault)).cloned().collect::<Vec<_>>()
         });
-        if before.len() < FAULTS_MAX { Ok(()) } else { Err(TooManyFaults) }
+        if before.len() < FAULTS_MAX { Ok(()) } else { Err(TooManyFaultRulesError) }
     }
 
     /// Deletes all rules.
@@ -111,7 +111,7 @@ mod tests {
         for _ in 2..FAULTS_MAX {
             faults.add(&fault(".", DnsFaultKind::Truncate, 1.0)).unwrap();
         }
-        assert_eq!(faults.add(&fault(".", DnsFaultKind::Drop, 1.0)), Err(TooManyFaults));
+        assert_eq!(faults.add(&fault(".", DnsFaultKind::Drop, 1.0)), Err(TooManyFaultRulesError));
         faults.clear();
         assert_eq!((faults.list().len(), faults.draw(&name("db.example."))), (0, None));
     }

@@ -19,7 +19,9 @@ mod serve;
 mod system_resolver;
 mod upstream;
 
-pub use faults::{DELAY_MAX, DnsFaultKind, DnsFaultRule, DnsFaults, FAULTS_MAX, TooManyFaults};
+pub use faults::{
+    DELAY_MAX, DnsFaultKind, DnsFaultRule, DnsFaults, FAULTS_MAX, TooManyFaultRulesError,
+};
 pub use records::{DnsRecordFile, DnsRecordFileError};
 pub use serve::{DnsFrontend, DnsLimits};
 

@@ -30,7 +30,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The transport over which a query arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Transport {
+pub enum DnsTransportProtocol {
     Udp,
     Tcp,
 }
@@ -76,7 +76,7 @@ impl Resolver {
         &self,
         packet: &[u8],
         client: SocketAddr,
-        transport: Transport,
+        transport: DnsTransportProtocol,
     ) -> Option<Vec<u8>> {
         if !self.admits(client.ip()) {
             return None;
@@ -93,7 +93,7 @@ impl Resolver {
         match self.faults.draw(&name) {
             Some(DnsFaultKind::Delay(time)) => tokio::time::sleep(time).await,
             Some(DnsFaultKind::Drop) => return None,
-            Some(DnsFaultKind::Truncate) if transport == Transport::Udp => {
+            Some(DnsFaultKind::Truncate) if transport == DnsTransportProtocol::Udp => {
                 response = response.truncate()
             }
             Some(DnsFaultKind::Fail) => {
@@ -109,8 +109,8 @@ impl Resolver {
             _ => Outcome::Invalid,
         };
         let bytes_max = match transport {
-            Transport::Udp => query.max_payload().min(UDP_BYTES_MAX).into(),
-            Transport::Tcp => u16::MAX.into(),
+            DnsTransportProtocol::Udp => query.max_payload().min(UDP_BYTES_MAX).into(),
+            DnsTransportProtocol::Tcp => u16::MAX.into(),
         };
         let packet = encode_or_truncate(response, bytes_max);
         call.finish(outcome, || "see the response code".into());

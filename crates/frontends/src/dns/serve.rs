@@ -4,7 +4,7 @@ use super::PROTOCOL;
 use super::faults::DnsFaults;
 use super::members::ClusterDnsZone;
 use super::records::DnsRecordFile;
-use super::resolver::{Resolver, Transport};
+use super::resolver::{DnsTransportProtocol, Resolver};
 use super::system_resolver::SystemResolver;
 use super::upstream::{UpstreamResolver, read_packet, write_packet};
 use crate::backend::FrontendDependencies;
@@ -169,7 +169,9 @@ async fn serve_tcp_connection(
             () = &mut drained => return Ok(()),
         };
         let _call = slot.call().authorized();
-        if let Some(response) = resolver.handle_packet(&packet, peer, Transport::Tcp).await {
+        if let Some(response) =
+            resolver.handle_packet(&packet, peer, DnsTransportProtocol::Tcp).await
+        {
             tokio::time::timeout(idle_max, write_packet(&mut stream, &response)).await??;
         }
     }
@@ -204,8 +206,9 @@ impl UdpQueryServer {
             self.metrics.received.add(len as u64);
             let resolver = Arc::clone(&self.resolver);
             let packet = buffer[..len].to_vec();
-            let response =
-                async move { resolver.handle_packet(&packet, client, Transport::Udp).await };
+            let response = async move {
+                resolver.handle_packet(&packet, client, DnsTransportProtocol::Udp).await
+            };
             let mut response = Box::pin(response);
             let socket = Arc::clone(&self.socket);
             let metrics = Arc::clone(&self.metrics);

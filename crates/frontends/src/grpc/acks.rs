@@ -6,7 +6,7 @@
 
 use super::pauses::{PartitionsInProduceBackoff, TooManyPartitionsInBackoff};
 use crate::calls::{CallMethodAndTraceContext, RequestMetricsRecorder};
-use crate::net::drain::{DrainPoller, GracefulShutdownSignal};
+use crate::net::drain::{GracefulShutdownPoller, GracefulShutdownSignal};
 use crate::refusal::Refusal;
 use duramen_api::partition::{Ack, PendingAck, ProduceError};
 use duramen_observe::Begun;
@@ -80,7 +80,7 @@ pub struct ProduceResponseStream<D: ProduceStreamProtocol> {
     outstanding: VecDeque<(D::Tag, u64, Begun, OutstandingProduceAck)>,
     outstanding_max: usize,
     pauses: PartitionsInProduceBackoff,
-    drain: DrainPoller,
+    drain: GracefulShutdownPoller,
     calls: Arc<RequestMetricsRecorder>,
     /// The gRPC method and the trace context for each request's metrics and traces.
     labels: CallMethodAndTraceContext,

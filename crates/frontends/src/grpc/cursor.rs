@@ -2,7 +2,7 @@
 
 use crate::net::authenticator::CachedPermissions;
 use crate::net::drain::GracefulShutdownSignal;
-use crate::net::quota::Quotas;
+use crate::net::quota::ClientQuotaEnforcer;
 use crate::refusal::Refusal;
 use duramen_api::partition::{Isolation, Partition, PartitionApi, until_stable};
 use duramen_api::readers::{Gone, Reader, ReaderWait};
@@ -23,7 +23,7 @@ pub struct PartitionReadCursor {
     topic: String,
     /// The client's cached permissions. Its permission to read the topic is checked again before each response.
     permissions: CachedPermissions,
-    quotas: Quotas,
+    quotas: ClientQuotaEnforcer,
     high_watermark: watch::Receiver<Offset>,
     reader: Option<Reader>,
 }
@@ -44,7 +44,7 @@ impl PartitionReadCursor {
         next: Offset,
         peer: Option<SocketAddr>,
         permissions: CachedPermissions,
-        quotas: Quotas,
+        quotas: ClientQuotaEnforcer,
         drain: GracefulShutdownSignal,
     ) -> Self {
         let reader = partition.reader(peer, next);

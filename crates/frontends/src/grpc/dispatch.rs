@@ -14,9 +14,11 @@ use crate::calls::{
 };
 use crate::net::authenticator::{Authenticator, Credentials, PasswordCheckResult, RequiredAccess};
 use crate::net::call_limit::{CallPermit, ConcurrentCallLimiter, OpenCallCounter, TooManyCalls};
-use crate::net::connections::{ConnectionActivityTracker, ConnectionCallGuard};
+use crate::net::connections::{ConnectionActivityTracker, OpenCallCountGuard};
 use crate::net::drain_on_drop::DrainOnDropBody;
-use crate::net::request_body::{BodyError, BodyMemoryBudget, MessageSizeLimit, RequestBody};
+use crate::net::request_body::{
+    BodyMemoryBudget, MessageSizeLimit, RequestBody, RequestBodyReadError,
+};
 use crate::peers::connection_pool::is_forwarded;
 use crate::refusal::Refusal;
 use duramen_client::wire::pb::duramen::v1::log_server as duramen;
@@ -64,8 +66,9 @@ const RECORD_SERVICES: [&str; 3] = ["/duramen.v1.Log/", "/duramen.v1.Keys/", QUE
 /// The gRPC health check method, which health probes call.
 const PROBE: &str = "/grpc.health.v1.Health/Check";
 
-type GrpcRequestBody =
-    ReauthorizingRequestBody<MapErr<RequestBody<DrainOnDropBody>, fn(BodyError) -> Status>>;
+type GrpcRequestBody = ReauthorizingRequestBody<
+    MapErr<RequestBody<DrainOnDropBody>, fn(RequestBodyReadError) -> Status>,
+>;
 type GrpcHttpRequest = http::Request<GrpcRequestBody>;
 type GrpcHttpResponse = http::Response<tonic::body::Body>;
 type NamedServices =
@@ -311,7 +314,7 @@ impl GrpcDispatcher {
         replying.connection_call = if needed == RequiredAccess::Nothing {
             used
         } else {
-            used.map(ConnectionCallGuard::authorized)
+            used.map(OpenCallCountGuard::authorized)
         };
         if let Some(relay) = &self.relay
             && let Some(target) = relay.target(&call)
@@ -361,8 +364,8 @@ impl GrpcDispatcher {
         let body = DrainOnDropBody::new(body).skip_drain_if(is_stream);
         let body =
             request_budget.of_call(&PROTOCOL, body, limits.receive_timeout, bytes_max, is_stream);
-        let status: fn(BodyError) -> Status = |error| match error {
-            BodyError::Broken(error) => Status::from_error(error),
+        let status: fn(RequestBodyReadError) -> Status = |error| match error {
+            RequestBodyReadError::Broken(error) => Status::from_error(error),
             other => Refusal::from(other).into(),
         };
         http::Request::from_parts(head, ReauthorizingRequestBody::new(body.map_err(status)))
@@ -476,7 +479,7 @@ pub struct GrpcResponseFuture {
     open: Option<InFlightCallGuard>,
     /// The call's slot in the limit on open calls, held until the response has ended. `None` if the call was rejected.
     permit: Option<CallPermit>,
-    connection_call: Option<ConnectionCallGuard>,
+    connection_call: Option<OpenCallCountGuard>,
 }
 
 impl Future for GrpcResponseFuture {

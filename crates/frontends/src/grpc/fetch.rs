@@ -8,7 +8,7 @@ use super::message_limit::ClientMessageSizeLimit;
 use super::{ConnectedClient, GrpcResponseStream};
 use crate::net::authenticator::CachedPermissions;
 use crate::net::drain::GracefulShutdownSignal;
-use crate::net::quota::Quotas;
+use crate::net::quota::ClientQuotaEnforcer;
 use crate::refusal::Refusal;
 use duramen_api::confirm::catch_up_to;
 use duramen_api::partition::{Isolation, Partition, PartitionApi, ReadError};
@@ -43,7 +43,7 @@ pub struct FetchPermissionsAndLimits {
     /// The client's cached permissions, which are checked again before each response.
     pub permissions: CachedPermissions,
     /// The quotas that limit how much the client reads.
-    pub quotas: Quotas,
+    pub quotas: ClientQuotaEnforcer,
     /// The topic's id, sent with each response, or 0 if it is unknown.
     pub topic_id: u32,
     /// The largest message that the client accepts.

@@ -55,7 +55,7 @@ impl HealthStatusHandle {
 
     /// Returns the gRPC health service.
     pub(super) fn service(&self) -> HealthServer<impl Health + use<>> {
-        HealthServer::new(HealthServiceWatchAdapter(HealthService::from_health_reporter(
+        HealthServer::new(SpecCompliantHealthService(HealthService::from_health_reporter(
             self.0.clone(),
         )))
     }
@@ -63,10 +63,10 @@ impl HealthStatusHandle {
 
 /// Corrects how tonic's health service handles a `Watch` call for an unknown service. tonic ends the call, which makes
 /// clients retry. The health protocol instead requires sending `SERVICE_UNKNOWN` and keeping the call open.
-struct HealthServiceWatchAdapter(HealthService);
+struct SpecCompliantHealthService(HealthService);
 
 #[tonic::async_trait]
-impl Health for HealthServiceWatchAdapter {
+impl Health for SpecCompliantHealthService {
     type WatchStream = GrpcResponseStream<HealthCheckResponse>;
 
     async fn check(&self, request: Request<HealthCheckRequest>) -> GrpcResult<HealthCheckResponse> {

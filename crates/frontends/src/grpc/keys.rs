@@ -1,7 +1,7 @@
 //! The `duramen.v1.Keys` service, for clients and for nodes that forward their requests.
 
 use super::{GrpcResult, deadline};
-use crate::keys::{KeyValueRequestContext, KeyValueRequestHandler};
+use crate::keys::{KeyValueCallerAndOptions, KeyValueRequestHandler};
 use crate::net::authenticator::CallerAuthorizer;
 use crate::peers::connection_pool::{FORWARDED, forwarded_topic_id};
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -19,10 +19,10 @@ impl KeysService {
         &self,
         auth: &'a CallerAuthorizer,
         metadata: &MetadataMap,
-    ) -> KeyValueRequestContext<'a> {
+    ) -> KeyValueCallerAndOptions<'a> {
         let time = deadline::at_most(self.wait_max, metadata);
         let is_forwarded = metadata.contains_key(FORWARDED);
-        KeyValueRequestContext {
+        KeyValueCallerAndOptions {
             auth,
             timeout: time,
             is_forwarded,

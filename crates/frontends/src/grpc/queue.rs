@@ -3,7 +3,7 @@
 use super::{GrpcResult, deadline};
 use crate::net::authenticator::CallerAuthorizer;
 use crate::peers::connection_pool::{forwarded_topic_id, is_forwarded, on_behalf_of};
-use crate::queue::{QueueCaller, QueueRouter, requested_shard};
+use crate::queue::{QueueRouter, WorkQueueCallerIdentity, requested_shard};
 use crate::refusal::Refusal;
 use duramen_api::queue::BulkQueueAction;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -20,7 +20,7 @@ impl QueueService {
     async fn handle_request<Q, A>(
         &self,
         request: Request<Q>,
-        handler: impl AsyncFnOnce(Q, &mut QueueCaller) -> Result<A, Refusal>,
+        handler: impl AsyncFnOnce(Q, &mut WorkQueueCallerIdentity) -> Result<A, Refusal>,
     ) -> GrpcResult<A> {
         let time = deadline::at_most(2 * self.0.wait_max, request.metadata());
         let mut client = client(&request);
@@ -30,10 +30,10 @@ impl QueueService {
     }
 }
 
-fn client<Q>(request: &Request<Q>) -> QueueCaller {
+fn client<Q>(request: &Request<Q>) -> WorkQueueCallerIdentity {
     let metadata = request.metadata();
     let is_forwarded = is_forwarded(metadata.as_ref());
-    QueueCaller {
+    WorkQueueCallerIdentity {
         permissions: CallerAuthorizer::of(request.extensions()).cached_permissions(is_forwarded),
         forwarded_to: is_forwarded.then(|| requested_shard(metadata)),
         namespace_id: forwarded_topic_id(metadata),
@@ -78,7 +78,7 @@ impl pb::queue_server::Queue for QueueService {
         &self,
         request: Request<pb::ListNamespacesRequest>,
     ) -> GrpcResult<pb::ListNamespacesResponse> {
-        let list = async |_, client: &mut QueueCaller| {
+        let list = async |_, client: &mut WorkQueueCallerIdentity| {
             Ok(pb::ListNamespacesResponse { namespaces: self.0.namespaces(client)? })
         };
         self.handle_request(request, list).await
@@ -137,7 +137,7 @@ impl pb::queue_server::Queue for QueueService {
         &self,
         request: Request<pb::SweepQueueRequest>,
     ) -> GrpcResult<pb::SweepQueueResponse> {
-        let purge = async |args, client: &mut QueueCaller| {
+        let purge = async |args, client: &mut WorkQueueCallerIdentity| {
             self.0.sweep(args, BulkQueueAction::Purge, client).await
         };
         self.handle_request(request, purge).await
@@ -147,7 +147,7 @@ impl pb::queue_server::Queue for QueueService {
         &self,
         request: Request<pb::SweepQueueRequest>,
     ) -> GrpcResult<pb::SweepQueueResponse> {
-        let redrive = async |args, client: &mut QueueCaller| {
+        let redrive = async |args, client: &mut WorkQueueCallerIdentity| {
             self.0.sweep(args, BulkQueueAction::Redrive, client).await
         };
         self.handle_request(request, redrive).await
@@ -164,7 +164,7 @@ impl pb::queue_server::Queue for QueueService {
         &self,
         request: Request<pb::MessageRequest>,
     ) -> GrpcResult<pb::SweepQueueResponse> {
-        let redrive = async |args, client: &mut QueueCaller| {
+        let redrive = async |args, client: &mut WorkQueueCallerIdentity| {
             self.0.sweep_message(args, BulkQueueAction::Redrive, client).await
         };
         self.handle_request(request, redrive).await
@@ -174,7 +174,7 @@ impl pb::queue_server::Queue for QueueService {
         &self,
         request: Request<pb::MessageRequest>,
     ) -> GrpcResult<pb::SweepQueueResponse> {
-        let delete = async |args, client: &mut QueueCaller| {
+        let delete = async |args, client: &mut WorkQueueCallerIdentity| {
             self.0.sweep_message(args, BulkQueueAction::Purge, client).await
         };
         self.handle_request(request, delete).await

@@ -7,7 +7,7 @@
 
 use super::ConnectedClient;
 use crate::net::call_limit::CallPermit;
-use crate::net::connections::ConnectionCallGuard;
+use crate::net::connections::OpenCallCountGuard;
 use crate::refusal;
 use bytes::Bytes;
 use duramen_observe::metrics::Outcome;
@@ -86,7 +86,7 @@ fn rewrite(trailers: &mut HeaderMap) {
 }
 
 /// The guards that a call holds until its response has ended.
-pub type CallGuards = (Option<CallPermit>, Option<ConnectionCallGuard>);
+pub type CallGuards = (Option<CallPermit>, Option<OpenCallCountGuard>);
 
 /// A response body that passes messages through unchanged, and rewrites the gRPC status in the trailers.
 #[derive(Debug)]

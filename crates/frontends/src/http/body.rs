@@ -3,7 +3,7 @@
 use super::error::HttpError;
 use super::request_metrics::PROTOCOL;
 use super::serve::HttpLimits;
-use crate::net::request_body::{BodyError, RETRY_AFTER};
+use crate::net::request_body::{RETRY_AFTER, RequestBodyReadError};
 use axum::body::Body;
 use bytes::Bytes;
 use duramen_model::unmarked;
@@ -39,11 +39,11 @@ pub async fn read_raw(body: Body, limits: &HttpLimits) -> Result<Bytes, HttpErro
     };
     let message = error.to_string();
     Err(match error.downcast_ref() {
-        Some(BodyError::OverBudget { .. }) => HttpError {
+        Some(RequestBodyReadError::OverBudget { .. }) => HttpError {
             retry_after: Some(RETRY_AFTER),
             ..HttpError::new(StatusCode::TOO_MANY_REQUESTS, "overloaded", message)
         },
-        Some(BodyError::TimedOut(_)) => {
+        Some(RequestBodyReadError::TimedOut(_)) => {
             HttpError::new(StatusCode::REQUEST_TIMEOUT, "deadline", message)
         }
         _ => {

@@ -1,6 +1,6 @@
 //! Converts errors to HTTP responses. Below `/v1`, the body is a JSON object with a code, a message and a retry delay.
 
-use crate::net::quota::OverQuota;
+use crate::net::quota::QuotaViolation;
 use crate::refusal::Refusal;
 use crate::route::{RoutedAppendError, RoutedReadError};
 use axum::Json;
@@ -184,7 +184,7 @@ impl_from_errors! {
     ReadError: Message,
     RoutedAppendError: Message,
     RoutedReadError: Message,
-    OverQuota: Message,
+    QuotaViolation: Message,
     Denied: Nothing,
     ObserveError: Nothing,
 }

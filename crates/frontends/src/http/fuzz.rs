@@ -3,7 +3,7 @@
 use super::json::JsonOutputRecord;
 use super::log_v1;
 use super::queue::{enqueue, inspect, work};
-use super::records::{AppendQuery, AppendRequestBody, ReadRecordsQuery};
+use super::records::{AppendQueryParams, AppendRequestBody, ReadRecordsQuery};
 use axum::extract::Query;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{Offset, Record, Timestamp};
@@ -26,7 +26,7 @@ pub fn record_json(offset: Offset, record: Record) -> Value {
 /// Returns whether the query is valid for POST, and whether it is valid for GET.
 pub fn queries(uri: &Uri) -> [bool; 2] {
     [
-        Query::<AppendQuery>::try_from_uri(uri).is_ok(),
+        Query::<AppendQueryParams>::try_from_uri(uri).is_ok(),
         Query::<ReadRecordsQuery>::try_from_uri(uri).is_ok(),
     ]
 }

@@ -3,7 +3,7 @@
 use super::body;
 use super::error::{HttpError, InvalidRequestLogText};
 use super::serve::HttpAppState;
-use crate::keys::KeyValueRequestContext;
+use crate::keys::KeyValueCallerAndOptions;
 use crate::net::authenticator::CallerAuthorizer;
 use axum::Json;
 use axum::body::Body;
@@ -55,8 +55,8 @@ fn decode_key_path(uri: &Uri) -> (String, Bytes) {
 fn request_context<'a>(
     app: &HttpAppState,
     auth: &'a CallerAuthorizer,
-) -> KeyValueRequestContext<'a> {
-    KeyValueRequestContext {
+) -> KeyValueCallerAndOptions<'a> {
+    KeyValueCallerAndOptions {
         auth,
         timeout: app.limits.request_deadline,
         is_forwarded: false,

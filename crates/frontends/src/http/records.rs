@@ -51,7 +51,7 @@ fn bounded<'de, D: Deserializer<'de>>(decoder: D) -> Result<Vec<JsonInputRecord>
 /// The query parameters of a POST request that appends records.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct AppendQuery {
+pub struct AppendQueryParams {
     #[serde(default)]
     partition: PartitionParam,
     /// If `false`, a node that is not the leader rejects the request instead of forwarding it.
@@ -136,14 +136,14 @@ pub async fn append(
     Path(topic): Path<String>,
     Extension(call): Extension<Call>,
     auth: Option<Extension<CallerAuthorizer>>,
-    query: Result<Query<AppendQuery>, QueryRejection>,
+    query: Result<Query<AppendQueryParams>, QueryRejection>,
     body: Body,
 ) -> Result<Response, HttpError> {
     let auth =
         auth.map_or_else(|| CallerAuthorizer::of(&http::Extensions::new()), |Extension(auth)| auth);
     auth.check(Action::Produce, &topic)?;
     // Check the query before reading the body, so that a request to an unknown partition fails early.
-    let Query(AppendQuery { partition, forward }) =
+    let Query(AppendQueryParams { partition, forward }) =
         query.map_err(|error| HttpError::query(&error))?;
     let number = if let PartitionParam::Number(number) = partition { Some(number) } else { None };
     catch_up_if_unknown(&app.route.topics, &topic, number.unwrap_or_default()).await?;

@@ -15,23 +15,23 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The period in which `Metadata` requests wait for the first leaders of new partitions. All connections share the
 /// period, so that a partition which never gets a leader delays them only once.
 #[derive(Debug, Default)]
-pub struct InitialElectionWait(Mutex<Option<ElectionWaitPeriod>>);
+pub struct FirstLeaderWaitPeriod(Mutex<Option<FirstElectionDeadline>>);
 
 #[derive(Debug, Clone, Copy)]
-struct ElectionWaitPeriod {
+struct FirstElectionDeadline {
     /// The incarnation number of the most recently created replica when the period began. A change means that replicas
     /// have been added since.
     last_incarnation: u32,
     end: Instant,
 }
 
-impl InitialElectionWait {
+impl FirstLeaderWaitPeriod {
     /// Returns the time at which requests stop waiting for first leaders. The wait starts over if replicas have been
     /// added to the catalogue since it began.
     fn deadline(&self, last_incarnation: u32, now: Instant) -> Instant {
         let mut period = self.0.lock();
         period.take_if(|period| period.last_incarnation < last_incarnation);
-        period.get_or_insert(ElectionWaitPeriod { last_incarnation, end: now + WAIT_MAX }).end
+        period.get_or_insert(FirstElectionDeadline { last_incarnation, end: now + WAIT_MAX }).end
     }
 }
 
@@ -67,7 +67,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_partition_that_gets_no_leader_delays_requests_only_once() {
-        let elections = InitialElectionWait::default();
+        let elections = FirstLeaderWaitPeriod::default();
         let start = Instant::now();
         let later = start + 10 * WAIT_MAX;
         assert_eq!(elections.deadline(7, start), start + WAIT_MAX);

@@ -4,7 +4,7 @@ use super::fields::{FatalRequestError, KafkaFieldReader, KafkaFieldWriter};
 use super::memory::{
     MemoryReservation, RequestMemoryLimiter, ReservationFuture, UNRESERVED_BYTES_MAX,
 };
-use crate::net::request_body::{BodyError, RequestMemoryAndTimeLimiter};
+use crate::net::request_body::{RequestBodyReadError, RequestMemoryAndTimeLimiter};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use duramen_observe::metrics::Outcome;
 use futures_util::FutureExt;
@@ -44,7 +44,7 @@ pub enum FrameError {
     Request(#[from] FatalRequestError),
     /// The request takes too long to arrive, or needs too much memory.
     #[error(transparent)]
-    Body(#[from] BodyError),
+    Body(#[from] RequestBodyReadError),
     /// The connection broke.
     #[error(transparent)]
     Broken(#[from] io::Error),
@@ -519,7 +519,10 @@ mod tests {
         let arriving = BodyMemoryBudget::new(1 << 20).frame_limiter(&PROTOCOL, LONG);
         let mut frames = RequestFrameReader::new(&large[..], arriving, memory, 32 << 20);
         frames.is_unauthenticated = true;
-        assert!(matches!(frames.next().await, Err(FrameError::Body(BodyError::OverBudget { .. }))));
+        assert!(matches!(
+            frames.next().await,
+            Err(FrameError::Body(RequestBodyReadError::OverBudget { .. }))
+        ));
     }
 
     #[test]

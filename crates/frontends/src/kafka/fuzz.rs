@@ -12,7 +12,7 @@ use crate::calls::RequestMetricsRecorder;
 use crate::net::authenticator::CallerAuthorizer;
 use crate::net::connections::ConnectionActivityTracker;
 use crate::net::drain::GracefulShutdownSignal;
-use crate::net::quota::Quotas;
+use crate::net::quota::ClientQuotaEnforcer;
 use duramen_api::control::ControlApi;
 use duramen_api::groups::GroupsApi;
 use duramen_api::topics::Topics;
@@ -41,7 +41,7 @@ pub async fn serve_stream(
     let calls = RequestMetricsRecorder::new(Instruments::default(), &PROTOCOL);
     let calls = Arc::new(calls);
     let drained = drain.clone();
-    let quotas = Quotas::default();
+    let quotas = ClientQuotaEnforcer::default();
     let app = Arc::new(SharedKafkaFrontendState {
         invalid_requests: None,
         topics,

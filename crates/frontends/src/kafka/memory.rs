@@ -37,9 +37,9 @@ struct RequestMemoryPool {
 }
 
 /// A guard that counts one request as waiting for a memory pool, until the guard is dropped.
-struct WaitingRequestGuard(Arc<RequestMemoryPool>);
+struct MemoryPoolWaiterGuard(Arc<RequestMemoryPool>);
 
-impl Drop for WaitingRequestGuard {
+impl Drop for MemoryPoolWaiterGuard {
     fn drop(&mut self) {
         self.0.waiters.fetch_sub(1, Ordering::Relaxed);
     }
@@ -73,7 +73,7 @@ impl RequestMemoryLimiter {
                 return reservation;
             }
             share.waiters.fetch_add(1, Ordering::Relaxed);
-            let _waiter = WaitingRequestGuard(share);
+            let _waiter = MemoryPoolWaiterGuard(share);
             free.acquire_many_owned(bytes).await.expect("the semaphore is never closed")
         })
     }

@@ -9,7 +9,7 @@ use super::session::KafkaSession;
 use crate::cluster::CATALOGUE_BEHIND;
 use crate::net::authenticator::CallerAuthorizer;
 use duramen_api::queue;
-use duramen_api::topics::{PartitionView, TopicView, Topics};
+use duramen_api::topics::{PartitionLeaderAndReplicas, TopicView, Topics};
 use duramen_metadata::access::{Action, Denied};
 use duramen_metadata::cluster::Catalogue;
 use duramen_model::{GroupId, NodeId, Term};
@@ -232,7 +232,7 @@ fn describe(
 
 /// Describes a partition. A leader that the client cannot reach is reported as no leader.
 fn describe_one(
-    partition: &PartitionView,
+    partition: &PartitionLeaderAndReplicas,
     there: &BTreeSet<i32>,
     is_well: &dyn Fn(NodeId) -> bool,
 ) -> MetadataResponsePartition {

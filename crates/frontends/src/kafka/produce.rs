@@ -70,7 +70,7 @@ struct PartitionProduceState {
     proposed: Result<PendingAck, BatchRejection>,
     /// The entry that tracks the batch while it is in flight, if the batch is idempotent.
     idempotent_batch: Option<InFlightIdempotentBatch>,
-    kind: BatchProposalKind,
+    kind: BatchTransactionMode,
 }
 
 impl PartitionProduceState {
@@ -82,7 +82,7 @@ impl PartitionProduceState {
 
 /// Whether a partition's batches are proposed as ordinary batches or as part of a transaction.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum BatchProposalKind {
+enum BatchTransactionMode {
     Plain,
     /// Transactional batches. They belong to the transaction with this number or, if `None`, to the one that is open in
     /// the partition.
@@ -246,7 +246,7 @@ impl KafkaSession {
             unsent,
             proposed,
             idempotent_batch,
-            kind: BatchProposalKind::Plain,
+            kind: BatchTransactionMode::Plain,
         }
     }
 
@@ -293,7 +293,7 @@ impl KafkaSession {
             match &enlisted {
                 Ok(number) => {
                     let number = if is_new { *number } else { None };
-                    part.kind = BatchProposalKind::Transactional(number);
+                    part.kind = BatchTransactionMode::Transactional(number);
                 }
                 Err((code, message)) => part.reject(BatchRejection::new(*code, message.clone())),
             }
@@ -362,9 +362,9 @@ impl KafkaSession {
                 part.sets_timestamps = here.sets_timestamps();
                 let raw = batches.clone();
                 let append = match part.kind {
-                    BatchProposalKind::Plain if may_resume => AppendRequest::Resumed(raw),
-                    BatchProposalKind::Plain => AppendRequest::Batches(raw),
-                    BatchProposalKind::Transactional(number) => {
+                    BatchTransactionMode::Plain if may_resume => AppendRequest::Resumed(raw),
+                    BatchTransactionMode::Plain => AppendRequest::Batches(raw),
+                    BatchTransactionMode::Transactional(number) => {
                         AppendRequest::Transactional { raw, transaction_number: number, may_resume }
                     }
                 };

@@ -31,7 +31,7 @@ type RackCheckKey = (u32, u32, bool);
 
 /// The times at which a connection next checks whether a replica in the consumer's rack can serve each partition.
 #[derive(Debug, Default)]
-pub struct ReadReplicaCheckSchedule {
+pub struct SameRackReplicaCheckTimes {
     due: HashMap<RackCheckKey, Instant>,
     /// The time until which this node refuses the connection's fetches from follower replicas. It is set when a
     /// follower fails to confirm that it is up to date, because each further confirmation could take as long as the
@@ -39,7 +39,7 @@ pub struct ReadReplicaCheckSchedule {
     behind_until: Option<Instant>,
 }
 
-impl ReadReplicaCheckSchedule {
+impl SameRackReplicaCheckTimes {
     fn is_due(&self, key: RackCheckKey) -> bool {
         self.due.get(&key).is_none_or(|due| *due <= Instant::now())
     }

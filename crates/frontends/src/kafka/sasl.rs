@@ -31,7 +31,7 @@ const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The SASL state of a connection.
 #[derive(Debug, Default)]
 pub struct SaslState {
-    mechanism: Option<Mechanism>,
+    mechanism: Option<SaslMechanism>,
     scram: Option<ScramExchangeAwaitingProof>,
     framing: SaslFraming,
     /// Passes the client's authentication to the code that closes the connection once that authentication becomes
@@ -74,7 +74,7 @@ enum SignInError {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Mechanism {
+enum SaslMechanism {
     Plain,
     OauthBearer,
     Scram(Scram),
@@ -88,7 +88,7 @@ enum PresentedCredentials<'m> {
     Scram(Scram, &'m str),
 }
 
-impl Mechanism {
+impl SaslMechanism {
     const ALL: [Self; 4] =
         [Self::Plain, Self::OauthBearer, Self::Scram(Scram::Sha256), Self::Scram(Scram::Sha512)];
 
@@ -133,7 +133,7 @@ fn bearer(message: &str) -> Option<&str> {
 
 /// Returns the names of the supported mechanisms.
 pub fn mechanisms() -> Vec<&'static str> {
-    Mechanism::ALL.map(Mechanism::name).into()
+    SaslMechanism::ALL.map(SaslMechanism::name).into()
 }
 
 /// Handles `SaslHandshake`, in which the client selects a SASL mechanism.
@@ -143,7 +143,8 @@ pub async fn handshake(
 ) -> SaslHandshakeResponse {
     let all = mechanisms().into_iter().map(StrBytes::from_static_str);
     let response = SaslHandshakeResponse::default().with_mechanisms(all.collect());
-    let mechanism = Mechanism::ALL.into_iter().find(|known| known.name() == &*request.mechanism);
+    let mechanism =
+        SaslMechanism::ALL.into_iter().find(|known| known.name() == &*request.mechanism);
     let is_raw = session.version == RAW_HANDSHAKE;
     let has_signed_in = session.auth.caller().proof == Proof::Token;
     // As in Kafka, raw SASL tokens do not support re-authentication: they can neither follow nor be followed by another
@@ -263,7 +264,7 @@ impl KafkaSession {
             // Sending cannot fail, because the receiver lives as long as the connection.
             let _ = signed_in.send(auth.clone());
         }
-        let is_renewable = mechanism == Mechanism::OauthBearer;
+        let is_renewable = mechanism == SaslMechanism::OauthBearer;
         let lifetime = if is_renewable { auth.token_lifetime() } else { None };
         self.permissions = auth.cached_permissions(false);
         self.auth = auth;
@@ -319,7 +320,7 @@ mod tests {
 
     #[test]
     fn plain_has_a_password_or_a_token_and_oauthbearer_a_token() {
-        let plain = |message| Mechanism::Plain.read(message).ok();
+        let plain = |message| SaslMechanism::Plain.read(message).ok();
         let token = "eyJhbGciOiJIUzI1NiJ9.e30.c2ln";
         let with_token = format!("root\0anyone\0{token}");
         assert_eq!(plain(&with_token), Some(PresentedCredentials::Token(token)));

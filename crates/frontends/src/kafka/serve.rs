@@ -16,7 +16,7 @@ use super::transactions::StaleEndTxnDetector;
 use crate::backend::FrontendDependencies;
 use crate::calls::{CallMethodAndTraceContext, InFlightCallGuard, RequestMetricsRecorder};
 use crate::net::authenticator::{Authenticator, CallerAuthorizer, Credentials, RequiredAccess};
-use crate::net::connections::{ConnectionActivityTracker, ConnectionCallGuard};
+use crate::net::connections::{ConnectionActivityTracker, OpenCallCountGuard};
 use crate::net::counted::with_byte_counts;
 use crate::net::drain::GracefulShutdownSignal;
 use crate::net::handshake::HANDSHAKE_MAX;
@@ -198,7 +198,7 @@ pub(super) struct KafkaConnection<S> {
 pub(super) struct PendingKafkaResponse {
     response: KafkaResponseFuture<'static>,
     call: InFlightCallGuard,
-    _guards: (ConnectionCallGuard, Option<MemoryReservation>),
+    _guards: (OpenCallCountGuard, Option<MemoryReservation>),
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> KafkaConnection<S> {
@@ -349,7 +349,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> KafkaConnection<S> {
         &self,
         request: &KafkaRequest,
         api: Option<&'static KafkaApiSpec>,
-    ) -> Result<(&'static KafkaApiSpec, ConnectionCallGuard), FatalRequestError> {
+    ) -> Result<(&'static KafkaApiSpec, OpenCallCountGuard), FatalRequestError> {
         let KafkaRequest { key, version, .. } = *request;
         let is_hello = key == ApiKey::ApiVersions as i16;
         let Some(api) = api.filter(|api| api.supports_version(version) || is_hello) else {

@@ -6,10 +6,10 @@ use super::errors::Code;
 use super::faults::KafkaFaults;
 use super::fetch::{ConnectionFetchSessionCache, FetchSessionCache};
 use super::fields::FatalRequestError;
-use super::first_elections::InitialElectionWait;
+use super::first_elections::FirstLeaderWaitPeriod;
 use super::groups::GroupClientConnection;
 use super::pipelines::InFlightBatchTracker;
-use super::racks::ReadReplicaCheckSchedule;
+use super::racks::SameRackReplicaCheckTimes;
 use super::sasl::SaslState;
 use super::share::{ConnectionShareSessions, ShareSessions};
 use super::topic_defaults::TopicDefaults;
@@ -22,7 +22,7 @@ use crate::cluster::{CATALOGUE_BEHIND, wait_until};
 use crate::groups::caller_permissions;
 use crate::net::authenticator::{CachedPermissions, CallerAuthorizer};
 use crate::net::drain::GracefulShutdownSignal;
-use crate::net::quota::Quotas;
+use crate::net::quota::ClientQuotaEnforcer;
 use crate::net::request_body::BodyMemoryBudget;
 use arc_swap::ArcSwapOption;
 use duramen_api::control::ControlApi;
@@ -102,11 +102,11 @@ pub struct SharedKafkaFrontendState {
     pub transactions: Option<Arc<dyn TransactionsApi>>,
     pub late_end_txn: StaleEndTxnDetector,
     pub topic_ids: TopicIdCache,
-    pub first_elections: InitialElectionWait,
+    pub first_elections: FirstLeaderWaitPeriod,
     /// Limits how much fetch session state the connections may keep between `Fetch` requests.
     pub fetches: FetchSessionCache,
     /// Enforces the quotas that limit the rate at which each client appends and reads.
-    pub quotas: Quotas,
+    pub quotas: ClientQuotaEnforcer,
     pub limits: KafkaLimits,
     pub listeners: Vec<Arc<NamedListener>>,
     pub faults: KafkaFaults,
@@ -151,7 +151,7 @@ pub struct KafkaSession {
     /// Whether the client has sent a `Produce` request.
     pub has_produced: bool,
     /// The schedule for checking whether a replica in the consumer's rack can serve it.
-    pub racks: ReadReplicaCheckSchedule,
+    pub racks: SameRackReplicaCheckTimes,
     /// The connection's fetch session, or the partitions of its last fetch.
     pub fetch: ConnectionFetchSessionCache,
     /// The share sessions that end with this connection.
@@ -183,7 +183,7 @@ impl KafkaSession {
             api_versions_time: ApiVersionsResponseTimestamp::default(),
             is_librdkafka: false,
             has_produced: false,
-            racks: ReadReplicaCheckSchedule::default(),
+            racks: SameRackReplicaCheckTimes::default(),
             fetch: ConnectionFetchSessionCache::default(),
         }
     }

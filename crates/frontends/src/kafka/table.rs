@@ -5,7 +5,7 @@
 use super::fields::FatalRequestError;
 use super::frame::{KafkaRequest, ResponseFrame};
 use super::session::KafkaSession;
-use super::shape::{self, RequestLayout};
+use super::shape::{self, RequestWireLayout};
 use super::{
     admin, faults, fetch, groups, metadata, offsets, produce, producer_id, sasl, share,
     topic_partitions, transactions, versions,
@@ -63,7 +63,7 @@ pub enum KafkaApiHandler {
 }
 
 /// Serves a request that `kafka-protocol` decodes, with a handler from request to response. The request's type must
-/// implement [`RequestLayout`]. A word before the handler changes how it is called:
+/// implement [`RequestWireLayout`]. A word before the handler changes how it is called:
 ///
 /// - `try`: the handler returns a `Result`, whose error closes the connection.
 /// - `informed`: the handler is called only once the node knows all topics and the policy, because the response has no
@@ -245,7 +245,7 @@ impl KafkaApiSpec {
     }
 
     /// Decodes a request, after validating the length prefixes of its fields.
-    pub fn decode<Q: Decodable + RequestLayout>(
+    pub fn decode<Q: Decodable + RequestWireLayout>(
         &self,
         request: &KafkaRequest,
     ) -> Result<Q, FatalRequestError> {

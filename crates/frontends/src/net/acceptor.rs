@@ -7,12 +7,12 @@ use std::task::Poll;
 use tokio::net::{TcpListener, TcpStream};
 
 /// A set of listening sockets, polled round-robin so that a busy one does not starve the others.
-pub(super) struct Acceptor {
+pub(super) struct RoundRobinTcpAcceptor {
     sockets: Vec<TcpListener>,
     next: usize,
 }
 
-impl Acceptor {
+impl RoundRobinTcpAcceptor {
     /// Registers non-blocking sockets with the current runtime.
     pub fn new(sockets: Vec<std::net::TcpListener>) -> io::Result<Self> {
         let sockets = sockets.into_iter().map(TcpListener::from_std).collect::<io::Result<_>>()?;

@@ -51,10 +51,10 @@ impl ConnectionActivityTracker {
     }
 
     /// Records the start of a call, which stays open until the returned guard is dropped.
-    pub fn call(&self) -> ConnectionCallGuard {
+    pub fn call(&self) -> OpenCallCountGuard {
         self.0.open.fetch_add(1, Ordering::Relaxed);
         self.0.calls_started.fetch_add(1, Ordering::Relaxed);
-        ConnectionCallGuard { slot: self.clone(), is_authorized: false }
+        OpenCallCountGuard { slot: self.clone(), is_authorized: false }
     }
 
     /// Returns the total number of calls begun on the connection.
@@ -93,12 +93,12 @@ impl Default for ConnectionActivityTracker {
 
 /// A guard that keeps a call counted as open on its connection.
 #[derive(Debug)]
-pub struct ConnectionCallGuard {
+pub struct OpenCallCountGuard {
     slot: ConnectionActivityTracker,
     is_authorized: bool,
 }
 
-impl ConnectionCallGuard {
+impl OpenCallCountGuard {
     /// Marks the call as authorized, which protects its connection from eviction while the call is open.
     #[must_use]
     pub fn authorized(mut self) -> Self {
@@ -109,7 +109,7 @@ impl ConnectionCallGuard {
     }
 }
 
-impl Drop for ConnectionCallGuard {
+impl Drop for OpenCallCountGuard {
     fn drop(&mut self) {
         let ConnectionActivity { open, authorized, last_used_ms: used_ms, .. } = &*self.slot.0;
         open.fetch_sub(1, Ordering::Relaxed);

@@ -63,14 +63,18 @@ impl GracefulShutdownSignal {
 
     /// Converts this signal into a poller, with which a manual `Future` implementation can check for shutdown.
     #[must_use]
-    pub fn poller(self) -> DrainPoller {
-        DrainPoller { signal: self.clone(), begun: Some(Box::pin(self.begun())), waker: None }
+    pub fn poller(self) -> GracefulShutdownPoller {
+        GracefulShutdownPoller {
+            signal: self.clone(),
+            begun: Some(Box::pin(self.begun())),
+            waker: None,
+        }
     }
 }
 
 /// Lets a manual `Future` implementation check whether graceful shutdown has begun. It is used on the hot path, so it
 /// registers a task's waker only once, and later polls cost one comparison.
-pub struct DrainPoller {
+pub struct GracefulShutdownPoller {
     signal: GracefulShutdownSignal,
     /// The future that waits for graceful shutdown to begin, or `None` once it has begun.
     begun: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
@@ -78,7 +82,7 @@ pub struct DrainPoller {
     waker: Option<Waker>,
 }
 
-impl DrainPoller {
+impl GracefulShutdownPoller {
     /// Returns whether graceful shutdown has begun. If it has not, the calling task is woken when it begins.
     pub fn poll_begun(&mut self, cx: &mut Context<'_>) -> bool {
         let Some(begun) = &mut self.begun else { return true };
@@ -95,9 +99,9 @@ impl DrainPoller {
     }
 }
 
-impl std::fmt::Debug for DrainPoller {
+impl std::fmt::Debug for GracefulShutdownPoller {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("DrainPoller").field("begun", &self.begun.is_none()).finish()
+        f.debug_struct("GracefulShutdownPoller").field("begun", &self.begun.is_none()).finish()
     }
 }
 

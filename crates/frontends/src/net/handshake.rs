@@ -5,7 +5,7 @@
 //! At the limit, a new handshake aborts the oldest one. A live client finishes in milliseconds, so it gets in no matter
 //! how many others keep their handshakes open.
 
-use super::acceptor::Acceptor;
+use super::acceptor::RoundRobinTcpAcceptor;
 use super::certificate_watch::ClientCertificateChain;
 use super::listener::{ConnectionCounters, handle_accept_result};
 use super::stream::MaybeTlsStream;
@@ -91,7 +91,7 @@ pub(super) struct AcceptedTlsConnection {
 
 /// A connection that has completed its TLS handshake and is being moved to the thread that will serve it. Its socket is
 /// not registered with any runtime.
-pub(super) struct DetachedTlsConnection {
+pub(super) struct TlsConnectionForThreadHandoff {
     tcp: std::net::TcpStream,
     tls: ServerConnection,
     pub peer: SocketAddr,
@@ -99,7 +99,7 @@ pub(super) struct DetachedTlsConnection {
     client_chain: ClientCertificateChain,
 }
 
-impl DetachedTlsConnection {
+impl TlsConnectionForThreadHandoff {
     fn new(finished: FinishedHandshake) -> io::Result<Self> {
         let FinishedHandshake { stream, peer, caller, client_chain: shown } = finished;
         let (tcp, tls) = stream.into_inner();
@@ -135,7 +135,7 @@ struct FinishedHandshake {
 /// Yields a port's connections once they have completed their TLS handshakes. Dropping the listener aborts the
 /// handshakes in progress and stops the handshake thread.
 pub(super) struct TlsListener {
-    clients: mpsc::Receiver<Box<DetachedTlsConnection>>,
+    clients: mpsc::Receiver<Box<TlsConnectionForThreadHandoff>>,
     /// Resolves when the handshake thread has closed its listening socket.
     socket_closed: oneshot::Receiver<()>,
 }
@@ -154,7 +154,7 @@ impl TlsListener {
         let (sender, clients) = mpsc::channel(PENDING_CLIENTS_MAX);
         let (closed_guard, gone) = oneshot::channel();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let handshakes = HandshakeRunner::new(tls_config, counters, logger);
+        let handshakes = TlsConnectionAcceptor::new(tls_config, counters, logger);
         let thread = std::thread::Builder::new().name("duramen-shake".into());
         thread.spawn(move || {
             runtime.block_on(handshakes.run(sockets, sender));
@@ -175,18 +175,18 @@ impl TlsListener {
     ///
     /// # Errors
     /// Fails if the handshake thread has exited.
-    pub async fn next(&mut self) -> io::Result<Box<DetachedTlsConnection>> {
+    pub async fn next(&mut self) -> io::Result<Box<TlsConnectionForThreadHandoff>> {
         let passed = self.clients.recv().await;
         passed.ok_or_else(|| io::Error::other("the TLS handshake thread has exited"))
     }
 }
 
 /// Accepts the connections of a TLS port, and runs their handshakes on the handshake thread.
-struct HandshakeRunner {
+struct TlsConnectionAcceptor {
     tls_config: Arc<PortTlsConfig>,
     log: Arc<HandshakeFailureLogger>,
     counters: Arc<ConnectionCounters>,
-    in_progress: JoinSet<Option<Box<DetachedTlsConnection>>>,
+    in_progress: JoinSet<Option<Box<TlsConnectionForThreadHandoff>>>,
     by_age: VecDeque<AbortHandle>,
 }
 
@@ -196,7 +196,7 @@ struct HandshakeFailureLogger {
     rate_limit: Mutex<(TokenBucket, u64)>,
 }
 
-impl HandshakeRunner {
+impl TlsConnectionAcceptor {
     fn new(
         tls_config: Arc<PortTlsConfig>,
         counters: Arc<ConnectionCounters>,
@@ -214,9 +214,9 @@ impl HandshakeRunner {
     async fn run(
         mut self,
         sockets: Vec<std::net::TcpListener>,
-        clients: mpsc::Sender<Box<DetachedTlsConnection>>,
+        clients: mpsc::Sender<Box<TlsConnectionForThreadHandoff>>,
     ) {
-        let mut listener = match Acceptor::new(sockets) {
+        let mut listener = match RoundRobinTcpAcceptor::new(sockets) {
             Ok(listener) => listener,
             Err(error) => {
                 warn!(self.log.logger, "cannot accept connections"; "error" => %error);
@@ -259,7 +259,7 @@ impl HandshakeRunner {
             let handshake = perform_handshake(&tls_config, stream, peer);
             let mut left = None;
             let failed = match tokio::time::timeout(tls_config.handshake_max, handshake).await {
-                Ok(Ok(clients)) => match DetachedTlsConnection::new(clients) {
+                Ok(Ok(clients)) => match TlsConnectionForThreadHandoff::new(clients) {
                     Ok(passed) => {
                         counters.handshakes_ok.one();
                         return Some(Box::new(passed));
@@ -290,7 +290,7 @@ impl HandshakeRunner {
     }
 
     /// Returns the next client that completes the handshake. Never resolves while no handshake is in progress.
-    async fn next(&mut self) -> Box<DetachedTlsConnection> {
+    async fn next(&mut self) -> Box<TlsConnectionForThreadHandoff> {
         loop {
             let Some(ended) = self.in_progress.join_next().await else {
                 return std::future::pending().await;

@@ -1,12 +1,14 @@
 //! Accepts connections for a front end, up to a limit. During graceful shutdown (the drain), open connections get a
 //! grace period to finish.
 
-use super::acceptor::Acceptor;
+use super::acceptor::RoundRobinTcpAcceptor;
 use super::certificate_watch::ConnectionCertificateWatcher;
 use super::connections::{ConnectionActivityTracker, ConnectionSlotKind, ConnectionTable};
 use super::drain::GracefulShutdownSignal;
-use super::handshake::{AcceptedTlsConnection, DetachedTlsConnection, PortTlsConfig, TlsListener};
-use super::shards::{ShardConnectionCountGuard, ShardPool};
+use super::handshake::{
+    AcceptedTlsConnection, PortTlsConfig, TlsConnectionForThreadHandoff, TlsListener,
+};
+use super::shards::{ShardConnectionCountGuard, ShardThreadPool};
 use super::stream::MaybeTlsStream;
 use duramen_guards::{FileClaim, OpenFiles};
 use duramen_model::{Caller, Clock};
@@ -97,16 +99,16 @@ pub struct ConnectionCounters {
     pub accept_errors: Counter,
     files: Arc<OpenFiles>,
     is_for_probes: bool,
-    extra: OnceLock<ExtraConnectionsFn>,
-    shards: OnceLock<Arc<ShardPool>>,
+    extra: OnceLock<ExtraConnectionAllowanceFn>,
+    shards: OnceLock<Arc<ShardThreadPool>>,
 }
 
 /// A callback that returns how many connections a port currently accepts beyond its `connections_max`.
-struct ExtraConnectionsFn(Box<dyn Fn() -> usize + Send + Sync>);
+struct ExtraConnectionAllowanceFn(Box<dyn Fn() -> usize + Send + Sync>);
 
-impl std::fmt::Debug for ExtraConnectionsFn {
+impl std::fmt::Debug for ExtraConnectionAllowanceFn {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("ExtraConnectionsFn")
+        f.write_str("ExtraConnectionAllowanceFn")
     }
 }
 
@@ -121,18 +123,18 @@ impl ConnectionCounters {
     /// Lets the port exceed `connections_max` by the number that `extra` returns. The callback is only called once the
     /// port has reached `connections_max`.
     pub fn allow_extra(&self, extra: impl Fn() -> usize + Send + Sync + 'static) {
-        self.extra.get_or_init(|| ExtraConnectionsFn(Box::new(extra)));
+        self.extra.get_or_init(|| ExtraConnectionAllowanceFn(Box::new(extra)));
     }
 
     /// Distributes the port's connections over these shard threads. Without this call, all connections run on the
     /// acceptor's runtime.
-    pub fn set_shard_pool(&self, shards: &Arc<ShardPool>) {
+    pub fn set_shard_pool(&self, shards: &Arc<ShardThreadPool>) {
         self.shards.get_or_init(|| Arc::clone(shards));
     }
 
     /// Returns how many connections the port currently accepts beyond its `connections_max`.
     pub fn extra(&self) -> usize {
-        self.extra.get().map_or(0, |ExtraConnectionsFn(extra)| extra())
+        self.extra.get().map_or(0, |ExtraConnectionAllowanceFn(extra)| extra())
     }
 
     /// Returns whether enough file descriptors are left for one more connection. `is_reserved` says whether it is one of
@@ -243,7 +245,7 @@ impl Listener {
         let sockets = std::mem::take(&mut self.sockets);
         sockets.iter().try_for_each(|socket| socket.set_nonblocking(true))?;
         let mut entry = match &self.tls_config {
-            None => PlainOrTlsAcceptor::Open(Acceptor::new(sockets)?),
+            None => PlainOrTlsAcceptor::Open(RoundRobinTcpAcceptor::new(sockets)?),
             Some(tls_config) => {
                 let counters = Arc::clone(&self.counters);
                 let logger = self.logger.clone();
@@ -479,25 +481,25 @@ impl ActiveConnections {
 /// A connection that has not been assigned to a shard thread yet.
 enum ConnectionAwaitingThread {
     Plain(TcpStream, SocketAddr),
-    Tls(Box<DetachedTlsConnection>),
+    Tls(Box<TlsConnectionForThreadHandoff>),
 }
 
 async fn assign_shard(
     client: ConnectionAwaitingThread,
-    shards: &ShardPool,
+    shards: &ShardThreadPool,
 ) -> (ConnectionAwaitingThread, ShardConnectionCountGuard) {
     (client, shards.assign().await)
 }
 
 /// The source of new connections: the sockets themselves, or the handshake thread of a TLS port.
 enum PlainOrTlsAcceptor {
-    Open(Acceptor),
+    Open(RoundRobinTcpAcceptor),
     Tls(TlsListener),
 }
 
 enum IncomingConnection {
     Accepted(io::Result<(TcpStream, SocketAddr)>),
-    TlsClient(Box<DetachedTlsConnection>),
+    TlsClient(Box<TlsConnectionForThreadHandoff>),
 }
 
 impl PlainOrTlsAcceptor {

@@ -16,17 +16,17 @@ use tokio::time::{Instant, timeout};
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The shard threads of a node, over which all its ports distribute their connections.
-pub struct ShardPool {
+pub struct ShardThreadPool {
     acceptor_shard: Arc<RegisteredShardRuntime>,
     /// The shard threads other than shard 0, which runs the acceptors.
-    others: Vec<ShardThreadSlot>,
+    others: Vec<ShardThreadRuntimeWatch>,
     start: Box<dyn Fn(usize) + Send + Sync>,
     /// Notifies the listeners when a shard thread's runtime is removed from the pool.
     lease_ended: watch::Sender<()>,
     seed_counter: AtomicU64,
 }
 
-struct ShardThreadSlot {
+struct ShardThreadRuntimeWatch {
     lease: watch::Sender<Option<Arc<RegisteredShardRuntime>>>,
     /// Whether the shard thread has never been started. A new connection waits for a thread's first start, but not for
     /// a restart.
@@ -47,8 +47,8 @@ pub(super) struct RegisteredShardRuntime {
 
 /// Keeps a shard thread's runtime registered with the pool. Dropping the guard closes the connections on that runtime.
 #[derive(Debug)]
-pub struct ShardRegistrationGuard {
-    pool: Arc<ShardPool>,
+pub struct ShardThreadRegistration {
+    pool: Arc<ShardThreadPool>,
     number: usize,
     lease: Arc<RegisteredShardRuntime>,
 }
@@ -66,11 +66,11 @@ pub struct ShardThreadConnectionStats {
     pub silent_for: Option<Duration>,
 }
 
-impl ShardPool {
+impl ShardThreadPool {
     /// Creates a pool of `count` shard threads. When a thread is first needed, the pool calls `start` with its number.
-    /// The started thread must then register its runtime with [`ShardPool::register_runtime`].
+    /// The started thread must then register its runtime with [`ShardThreadPool::register_runtime`].
     pub fn new(count: usize, start: Box<dyn Fn(usize) + Send + Sync>) -> Self {
-        let shard = |_| ShardThreadSlot {
+        let shard = |_| ShardThreadRuntimeWatch {
             lease: watch::Sender::new(None),
             is_unused: AtomicBool::new(true),
         };
@@ -89,7 +89,7 @@ impl ShardPool {
     ///
     /// # Panics
     /// Panics if `number` is 0 or out of range.
-    pub fn register_runtime(self: &Arc<Self>, number: usize) -> ShardRegistrationGuard {
+    pub fn register_runtime(self: &Arc<Self>, number: usize) -> ShardThreadRegistration {
         let lease = Arc::new(RegisteredShardRuntime {
             runtime: Some(Handle::current()),
             ..RegisteredShardRuntime::default()
@@ -100,7 +100,7 @@ impl ShardPool {
             self.end(&earlier);
         }
         shard.is_unused.store(false, Ordering::Release);
-        ShardRegistrationGuard { pool: Arc::clone(self), number, lease }
+        ShardThreadRegistration { pool: Arc::clone(self), number, lease }
     }
 
     /// Returns the connection statistics of each shard thread, indexed by shard number.
@@ -191,16 +191,16 @@ impl ShardPool {
     }
 }
 
-impl Default for ShardPool {
+impl Default for ShardThreadPool {
     /// Returns a pool of one shard, in which all connections stay on the acceptor's runtime.
     fn default() -> Self {
         Self::new(1, Box::new(|_| ()))
     }
 }
 
-impl fmt::Debug for ShardPool {
+impl fmt::Debug for ShardThreadPool {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "ShardPool({})", self.others.len() + 1)
+        write!(f, "ShardThreadPool({})", self.others.len() + 1)
     }
 }
 
@@ -232,7 +232,7 @@ impl RegisteredShardRuntime {
     }
 }
 
-impl Drop for ShardRegistrationGuard {
+impl Drop for ShardThreadRegistration {
     fn drop(&mut self) {
         let is_this = |lease: &mut Arc<RegisteredShardRuntime>| Arc::ptr_eq(lease, &self.lease);
         let current = &self.pool.others[self.number - 1].lease;

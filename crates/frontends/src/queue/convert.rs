@@ -2,9 +2,9 @@
 
 use crate::refusal::Refusal;
 use duramen_api::queue::{
-    Delivery, DeliveryFailure, MESSAGES_MAX, MessageId, MessageStatus, NAME_BYTES_MAX, Namespace,
-    NewMessage, QueueStatus, REQUEST_BYTES_MAX, SHARDS_MAX, SettleAction, SettleMessageRequest,
-    TIME_MAX,
+    DeliveryFailure, LeasedMessageAction, LeasedQueueMessage, MESSAGES_MAX, MessageId,
+    MessageStatus, NAME_BYTES_MAX, Namespace, NewMessage, QueueStatus, REQUEST_BYTES_MAX,
+    SHARDS_MAX, SettleMessageRequest, TIME_MAX,
 };
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::Payload;
@@ -88,8 +88,8 @@ pub fn new_message(message: pb::QueueMessage) -> NewMessage {
     }
 }
 
-pub fn wire_delivery(delivery: Delivery) -> pb::DeliveredMessage {
-    let Delivery { id, attempt, enqueued, message, status } = delivery;
+pub fn wire_delivery(delivery: LeasedQueueMessage) -> pb::DeliveredMessage {
+    let LeasedQueueMessage { id, attempt, enqueued, message, status } = delivery;
     let MessageStatus { lease_ends, delay_ends, failure } = status;
     let message = pb::QueueMessage {
         queue: message.queue,
@@ -134,10 +134,10 @@ pub fn message_id(text: &str) -> Result<MessageId, Refusal> {
 pub fn parse_settlement(message: &pb::SettledMessage) -> Result<SettleMessageRequest, Refusal> {
     let id = message_id(&message.id)?;
     let verdict = match message.verdict {
-        Some(PbVerdict::Done(true)) => SettleAction::Done,
-        Some(PbVerdict::ReturnAfterMs(delay)) => SettleAction::Return(time("delay", delay)?),
-        Some(PbVerdict::ExtendMs(lease)) => SettleAction::Extend(time("lease", lease)?),
-        Some(PbVerdict::Release(true)) => SettleAction::Release,
+        Some(PbVerdict::Done(true)) => LeasedMessageAction::Done,
+        Some(PbVerdict::ReturnAfterMs(delay)) => LeasedMessageAction::Return(time("delay", delay)?),
+        Some(PbVerdict::ExtendMs(lease)) => LeasedMessageAction::Extend(time("lease", lease)?),
+        Some(PbVerdict::Release(true)) => LeasedMessageAction::Release,
         Some(PbVerdict::Done(false) | PbVerdict::Release(false)) | None => {
             return Err(Refusal::invalid(
                 "each message needs done, return_after_ms, extend_ms or release",
@@ -145,7 +145,7 @@ pub fn parse_settlement(message: &pb::SettledMessage) -> Result<SettleMessageReq
         }
     };
     let error = message.error.clone();
-    if !error.is_empty() && !matches!(verdict, SettleAction::Return(_)) {
+    if !error.is_empty() && !matches!(verdict, LeasedMessageAction::Return(_)) {
         return Err(Refusal::invalid("only a message that is returned can have an error"));
     }
     let attempt = u16::try_from(message.attempt).unwrap_or(u16::MAX);

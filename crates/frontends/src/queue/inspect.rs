@@ -2,10 +2,10 @@
 
 use super::convert::{limit, message_id, wire_delivery};
 use super::shard::AuthorizedNamespaceAccess;
-use super::{QueueCaller, QueueRouter};
+use super::{QueueRouter, WorkQueueCallerIdentity};
 use crate::refusal::Refusal;
 use duramen_api::queue::{
-    BulkQueueAction, ListDelayedOrLeasedRequest, MessageListingCursor, MessageRef, QueueError,
+    BulkQueueAction, ListDelayedOrLeasedRequest, MessageListingCursor, QueueError, QueueMessageRef,
 };
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::access::Action;
@@ -21,7 +21,7 @@ impl QueueRouter {
     pub async fn message(
         &self,
         request: pb::MessageRequest,
-        client: &mut QueueCaller,
+        client: &mut WorkQueueCallerIdentity,
     ) -> Result<pb::DeliveredMessage, Refusal> {
         let (scope, message) = self.find_message(&request, client).await?;
         if let Some(link) = self.link(&scope, message.id.partition())? {
@@ -37,7 +37,7 @@ impl QueueRouter {
         &self,
         request: pb::MessageRequest,
         sweep: BulkQueueAction,
-        client: &mut QueueCaller,
+        client: &mut WorkQueueCallerIdentity,
     ) -> Result<pb::SweepQueueResponse, Refusal> {
         let (scope, message) = self.find_message(&request, client).await?;
         let id = message.id;
@@ -52,7 +52,7 @@ impl QueueRouter {
     async fn sweep_found(
         &self,
         scope: &AuthorizedNamespaceAccess,
-        message: MessageRef,
+        message: QueueMessageRef,
         request: pb::MessageRequest,
         sweep: BulkQueueAction,
     ) -> Result<pb::SweepQueueResponse, Refusal> {
@@ -71,7 +71,7 @@ impl QueueRouter {
     pub async fn list(
         &self,
         mut request: pb::ListMessagesRequest,
-        client: &mut QueueCaller,
+        client: &mut WorkQueueCallerIdentity,
     ) -> Result<pb::ListMessagesResponse, Refusal> {
         let scope = self.find(&request.namespace, Action::Consume, client).await?;
         if let Some(shard) = scope.forwarded_to {
@@ -129,8 +129,8 @@ impl QueueRouter {
     async fn find_message(
         &self,
         request: &pb::MessageRequest,
-        client: &mut QueueCaller,
-    ) -> Result<(AuthorizedNamespaceAccess, MessageRef), Refusal> {
+        client: &mut WorkQueueCallerIdentity,
+    ) -> Result<(AuthorizedNamespaceAccess, QueueMessageRef), Refusal> {
         let named = match request.namespace.as_str() {
             "" => None,
             name => Some(self.find(name, Action::Consume, client).await?.namespace),
@@ -145,6 +145,6 @@ impl QueueRouter {
         }
         let found = self.find_after_catch_up(|| self.queue.namespace_of(id)).await?;
         let scope = client.scope(Action::Consume, found.ok_or(QueueError::UnknownMessage(id))?)?;
-        Ok((scope, MessageRef { id, queue: request.queue.clone() }))
+        Ok((scope, QueueMessageRef { id, queue: request.queue.clone() }))
     }
 }

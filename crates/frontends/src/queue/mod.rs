@@ -20,7 +20,7 @@ use super::refusal::Refusal;
 use crate::net::authenticator::{CachedPermissions, CallerAuthorizer};
 use crate::net::drain::GracefulShutdownSignal;
 use crate::net::per_thread::PerThread;
-use crate::net::quota::Quotas;
+use crate::net::quota::ClientQuotaEnforcer;
 use crate::peers::connection_pool::PeerConnectionPool;
 use bytes::Bytes;
 use convert::{
@@ -47,7 +47,7 @@ use std::time::Duration;
 
 /// The caller of a work queue request: a client, or another node that forwards a client's request.
 #[derive(Debug, Clone)]
-pub struct QueueCaller {
+pub struct WorkQueueCallerIdentity {
     /// The client's permissions.
     pub permissions: CachedPermissions,
     /// The queue shard to which another node forwarded the request, or `None` if it came directly from a client.
@@ -60,7 +60,7 @@ pub struct QueueCaller {
     pub trace: Option<TraceContext>,
 }
 
-impl QueueCaller {
+impl WorkQueueCallerIdentity {
     fn scope(
         &mut self,
         action: Action,
@@ -95,7 +95,7 @@ pub struct QueueRouter {
     /// The connections to other nodes, or `None` if requests are not forwarded.
     pub links: Option<PeerConnectionPool>,
     /// The per-client quotas for enqueueing and dequeueing.
-    pub quotas: Quotas,
+    pub quotas: ClientQuotaEnforcer,
     /// The maximum time that a request may wait.
     pub wait_max: Duration,
     /// The shutdown signal, which makes requests stop waiting for messages.
@@ -115,7 +115,7 @@ impl QueueRouter {
         &self,
         name_or_id: &str,
         action: Action,
-        client: &mut QueueCaller,
+        client: &mut WorkQueueCallerIdentity,
     ) -> Result<AuthorizedNamespaceAccess, Refusal> {
         let mut found = self.queue.namespace(name_or_id);
         if found.is_err() {
@@ -144,7 +144,7 @@ impl QueueRouter {
     pub async fn create_namespace(
         &self,
         request: pb::CreateNamespaceRequest,
-        client: &QueueCaller,
+        client: &WorkQueueCallerIdentity,
     ) -> Result<pb::Namespace, Refusal> {
         let auth = client.auth();
         auth.check(Action::Create, &request.name)?;
@@ -170,7 +170,7 @@ impl QueueRouter {
     pub async fn resize_namespace(
         &self,
         request: pb::ResizeNamespaceRequest,
-        client: &mut QueueCaller,
+        client: &mut WorkQueueCallerIdentity,
     ) -> Result<pb::Namespace, Refusal> {
         let Namespace { name, shards, .. } =
             self.find(&request.name, Action::Alter, client).await?.namespace;
@@ -192,7 +192,7 @@ impl QueueRouter {
     pub async fn delete_namespace(
         &self,
         request: pb::DeleteNamespaceRequest,
-        client: &QueueCaller,
+        client: &WorkQueueCallerIdentity,
     ) -> Result<pb::DeleteNamespaceResponse, Refusal> {
         let auth = client.auth();
         auth.check(Action::Delete, &request.name)?;
@@ -209,7 +209,10 @@ impl QueueRouter {
     }
 
     /// Handles `ListNamespaces`.
-    pub fn namespaces(&self, client: &QueueCaller) -> Result<Vec<pb::Namespace>, Refusal> {
+    pub fn namespaces(
+        &self,
+        client: &WorkQueueCallerIdentity,
+    ) -> Result<Vec<pb::Namespace>, Refusal> {
         let all = self.queue.namespaces()?;
         let uses = [Action::Produce, Action::Consume];
         let usable =
@@ -221,7 +224,7 @@ impl QueueRouter {
     pub async fn enqueue(
         &self,
         request: pb::EnqueueRequest,
-        client: &mut QueueCaller,
+        client: &mut WorkQueueCallerIdentity,
     ) -> Result<pb::EnqueueResponse, Refusal> {
         let scope = self.find(&request.namespace, Action::Produce, client).await?;
         let mut messages = request.messages;
@@ -243,7 +246,7 @@ impl QueueRouter {
     pub async fn dequeue(
         &self,
         request: pb::DequeueRequest,
-        client: &mut QueueCaller,
+        client: &mut WorkQueueCallerIdentity,
     ) -> Result<pb::DequeueResponse, Refusal> {
         let mut scope = self.find(&request.namespace, Action::Consume, client).await?;
         self.quotas.admit_read(client.permissions.client())?;
@@ -269,7 +272,7 @@ impl QueueRouter {
     pub async fn offer(
         &self,
         request: pb::GetOfferRequest,
-        client: &mut QueueCaller,
+        client: &mut WorkQueueCallerIdentity,
     ) -> Result<pb::ShardOffer, Refusal> {
         let scope = self.find(&request.namespace, Action::Consume, client).await?;
         self.quotas.admit_read(client.permissions.client())?;
@@ -280,7 +283,7 @@ impl QueueRouter {
     pub async fn settle(
         &self,
         request: pb::SettleRequest,
-        client: &mut QueueCaller,
+        client: &mut WorkQueueCallerIdentity,
     ) -> Result<pb::SettleResponse, Refusal> {
         if request.messages.len() > MESSAGES_MAX {
             return Err(too_many());
@@ -338,7 +341,7 @@ impl QueueRouter {
     async fn resolve_result_record(
         &self,
         produce: &pb::ProducedResult,
-        client: &mut QueueCaller,
+        client: &mut WorkQueueCallerIdentity,
     ) -> Result<JobResultRecord, Refusal> {
         let pb::ProducedResult { topic, partition, key, value } = produce;
         let name = client.permissions.check_for(&client.on_behalf_of, Action::Produce, topic)?;
@@ -368,7 +371,7 @@ impl QueueRouter {
     pub async fn describe(
         &self,
         request: pb::DescribeQueuesRequest,
-        client: &mut QueueCaller,
+        client: &mut WorkQueueCallerIdentity,
     ) -> Result<pb::DescribeQueuesResponse, Refusal> {
         let scope = self.find(&request.namespace, Action::Consume, client).await?;
         let Some(shard) = scope.only_shard() else { return self.describe_all(&scope).await };
@@ -380,7 +383,7 @@ impl QueueRouter {
     pub async fn peek(
         &self,
         request: pb::PeekQueueRequest,
-        client: &mut QueueCaller,
+        client: &mut WorkQueueCallerIdentity,
     ) -> Result<pb::DequeueResponse, Refusal> {
         let scope = self.find(&request.namespace, Action::Consume, client).await?;
         let messages = match scope.only_shard() {
@@ -395,7 +398,7 @@ impl QueueRouter {
         &self,
         request: pb::SweepQueueRequest,
         sweep: BulkQueueAction,
-        client: &mut QueueCaller,
+        client: &mut WorkQueueCallerIdentity,
     ) -> Result<pb::SweepQueueResponse, Refusal> {
         let scope = self.find(&request.namespace, Action::Consume, client).await?;
         let swept = async {

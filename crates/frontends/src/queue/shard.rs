@@ -6,7 +6,7 @@ use super::convert::{limit, new_message, wire_delivery, wire_status};
 use super::remote_shard::RemoteQueueShard;
 use crate::refusal::Refusal;
 use duramen_api::queue::{
-    BulkQueueAction, Delivery, LEASE_DEFAULT, LeaseMessagesRequest, Namespace,
+    BulkQueueAction, LEASE_DEFAULT, LeaseMessagesRequest, LeasedQueueMessage, Namespace,
     PeekReadyMessagesRequest, PeekReadyMessagesResponse, SettleMessageRequest,
 };
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -137,7 +137,7 @@ impl QueueRouter {
 
     /// Records a message's time in the queue as a span in its producer's trace. The worker's spans become children of
     /// that span.
-    fn record_queue_span(&self, mut delivery: Delivery) -> Delivery {
+    fn record_queue_span(&self, mut delivery: LeasedQueueMessage) -> LeasedQueueMessage {
         let above = delivery.message.trace.parse::<TraceContext>();
         if let Some(above) = above.ok().filter(|above| above.sampled && self.tracer.is_on()) {
             let now = self.tracer.now();

@@ -1,7 +1,7 @@
 //! Handles `DequeueStream`, which dequeues repeatedly for as long as the worker has credit, the number of further
 //! messages that it has agreed to receive.
 
-use super::{QueueCaller, QueueRouter};
+use super::{QueueRouter, WorkQueueCallerIdentity};
 use crate::refusal::Refusal;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::access::Action;
@@ -21,7 +21,7 @@ impl QueueRouter {
     pub async fn dequeue_stream(
         self,
         requests: Streaming<pb::DequeueStreamRequest>,
-        client: QueueCaller,
+        client: WorkQueueCallerIdentity,
         responses: DequeueResponseSender,
     ) {
         let ended = tokio::select! {
@@ -39,7 +39,7 @@ impl QueueRouter {
     async fn deliver(
         &self,
         mut requests: Streaming<pb::DequeueStreamRequest>,
-        mut client: QueueCaller,
+        mut client: WorkQueueCallerIdentity,
         responses: &DequeueResponseSender,
     ) -> Result<(), Status> {
         let Some(first) = requests.message().await? else { return Ok(()) };
@@ -82,7 +82,7 @@ impl QueueRouter {
     async fn send_next(
         &self,
         request: &pb::DequeueRequest,
-        client: &mut QueueCaller,
+        client: &mut WorkQueueCallerIdentity,
         responses: &DequeueResponseSender,
     ) -> Result<u32, Status> {
         // Lease nothing until there is room to send the response.

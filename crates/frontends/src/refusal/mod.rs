@@ -9,8 +9,8 @@ mod released_tests;
 pub(super) use forwarded::produce_error;
 
 use crate::net::call_limit::{self, TooManyCalls};
-use crate::net::quota::{OverQuota, QuotaKind};
-use crate::net::request_body::{self, BodyError};
+use crate::net::quota::{QuotaKind, QuotaViolation};
+use crate::net::request_body::{self, RequestBodyReadError};
 use crate::route::{RoutedAppendError, RoutedReadError};
 use duramen_api::control::ControlError;
 use duramen_api::current_topic::ResolveTopicError;
@@ -404,16 +404,16 @@ impl From<Denied> for Refusal {
     }
 }
 
-impl From<BodyError> for Refusal {
-    fn from(error: BodyError) -> Self {
+impl From<RequestBodyReadError> for Refusal {
+    fn from(error: RequestBodyReadError) -> Self {
         let (code, reason, retry_after) = match &error {
-            BodyError::OverBudget { .. } => {
+            RequestBodyReadError::OverBudget { .. } => {
                 (Code::ResourceExhausted, "OVERLOADED", Some(request_body::RETRY_AFTER))
             }
-            BodyError::TooLarge { .. } => (Code::ResourceExhausted, "TOO_LARGE", None),
-            BodyError::TimedOut(_) => (Code::DeadlineExceeded, "DEADLINE", None),
-            BodyError::Truncated { .. } => (Code::InvalidArgument, "CUT_OFF", None),
-            BodyError::Broken(_) => (Code::Unknown, "BROKEN", None),
+            RequestBodyReadError::TooLarge { .. } => (Code::ResourceExhausted, "TOO_LARGE", None),
+            RequestBodyReadError::TimedOut(_) => (Code::DeadlineExceeded, "DEADLINE", None),
+            RequestBodyReadError::Truncated { .. } => (Code::InvalidArgument, "CUT_OFF", None),
+            RequestBodyReadError::Broken(_) => (Code::Unknown, "BROKEN", None),
         };
         Self { retry_after, ..Self::new(code, reason, error.to_string()) }
     }
@@ -426,8 +426,8 @@ impl From<TooManyCalls> for Refusal {
     }
 }
 
-impl From<OverQuota> for Refusal {
-    fn from(error: OverQuota) -> Self {
+impl From<QuotaViolation> for Refusal {
+    fn from(error: QuotaViolation) -> Self {
         let reason = match error.quota {
             QuotaKind::Requests => "REQUEST_QUOTA",
             QuotaKind::Bytes | QuotaKind::WriteBytes | QuotaKind::ReadBytes => "BYTE_QUOTA",

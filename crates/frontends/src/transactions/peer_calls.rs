@@ -4,7 +4,7 @@ use crate::peers::connection_pool::{ON_OWN_BEHALF, PeerCallError};
 use crate::peers::{CALL_MAX, RemoteNodeClient};
 use crate::transactions::{description_from_pb, enlisted_from_pb, participant_to_pb};
 use duramen_api::transactions::{
-    AddTxnParticipantsRequest, TransactionCaller, TransactionDescription, TransactionError,
+    AddTxnParticipantsRequest, TransactionClientIdentity, TransactionDescription, TransactionError,
     TransactionFilter, TransactionParticipant,
 };
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -19,7 +19,7 @@ impl RemoteNodeClient<'_> {
         &self,
         id: String,
         AddTxnParticipantsRequest { producer, participants, adds }: AddTxnParticipantsRequest,
-        by: TransactionCaller,
+        by: TransactionClientIdentity,
     ) -> Result<u32, TransactionError> {
         let request = pb::EnlistRequest {
             cluster_id: self.cluster_id.clone(),

@@ -3,7 +3,7 @@
 use crate::grpc::{GrpcResult, PeerServiceDeps};
 use crate::transactions::{enlisted_to_pb, participant_from_pb};
 use duramen_api::transactions::{
-    AddTxnParticipantsRequest, ProducerIdAndEpoch, TransactionCaller, TransactionRequest,
+    AddTxnParticipantsRequest, ProducerIdAndEpoch, TransactionClientIdentity, TransactionRequest,
     TransactionsApi,
 };
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -38,10 +38,10 @@ pub async fn enlist(
         participants: request.participants.into_iter().map(participant_from_pb).collect(),
         adds: request.adds,
     };
-    let by = TransactionCaller {
+    let by = TransactionClientIdentity {
         subject: request.subject,
         is_granted: request.granted,
-        ..TransactionCaller::default()
+        ..TransactionClientIdentity::default()
     };
     let granted =
         transactions.send_request(&request.id, TransactionRequest::Enlist(enlist), by).await;

@@ -31,8 +31,8 @@ impl Named {
     /// Splits an ACL object such as `group:shop` into its resource kind and name. Returns `None` if it names neither a
     /// group nor a transactional id.
     pub fn split(object: &str) -> Option<(Self, &str)> {
-        match Resource::split(object)? {
-            (Resource::Named(named), name) => Some((named, name)),
+        match AclResourceType::split(object)? {
+            (AclResourceType::Named(named), name) => Some((named, name)),
             _ => None,
         }
     }
@@ -40,19 +40,19 @@ impl Named {
     /// Formats a resource of this kind, for example as `group:shop`, for error messages and the audit log.
     pub fn object(self, name: &str) -> String {
         let name = &name[..name.floor_char_boundary(NAME_BYTES_MAX)];
-        format!("{}:{}", Resource::Named(self).name(), name.escape_debug())
+        format!("{}:{}", AclResourceType::Named(self).name(), name.escape_debug())
     }
 }
 
 /// The resource type of a Kafka ACL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Resource {
+pub enum AclResourceType {
     Topic,
     Cluster,
     Named(Named),
 }
 
-impl Resource {
+impl AclResourceType {
     /// All resource types.
     pub const ALL: [Self; 4] =
         [Self::Topic, Self::Named(Named::Group), Self::Cluster, Self::Named(Named::Transaction)];
@@ -123,7 +123,7 @@ impl Operation {
 /// The resource and the operation of a Kafka ACL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct KafkaAcl<'r> {
-    pub resource: Resource,
+    pub resource: AclResourceType,
     /// The resource names that the ACL matches: an exact name, a prefix followed by `*`, or `*` alone for all names.
     pub pattern: &'r str,
     pub operation: Operation,
@@ -134,7 +134,7 @@ impl<'r> KafkaAcl<'r> {
     pub fn of(rule: &'r Rule) -> Option<Self> {
         let (operation, object) = rule.object.split_once(' ')?;
         let (operation, _) = Operation::ALL.into_iter().find(|(_, name)| *name == operation)?;
-        let (resource, pattern) = Resource::split(object)?;
+        let (resource, pattern) = AclResourceType::split(object)?;
         (rule.action == Actions::All).then_some(Self { resource, pattern, operation })
     }
 
@@ -152,26 +152,26 @@ impl<'r> KafkaAcl<'r> {
 
     /// Returns the actions that the operation directly grants, or `None` if the resource has no such operation.
     fn own_actions(&self) -> Option<&'static [Action]> {
+        use AclResourceType::{Cluster, Topic};
         use Action::{Admin, Alter, Consume, Create, Delete, Describe, Produce};
         use Named::{Group, Transaction};
         use Operation as Op;
-        use Resource::{Cluster, Topic};
         Some(match (self.resource, self.operation) {
             (_, Op::Describe) | (Topic | Cluster, Op::DescribeConfigs) => &[Describe],
             (Topic, Op::All) => &[Produce, Consume, Create, Alter, Delete, Describe],
-            (Topic | Resource::Named(Group), Op::Read) => &[Consume],
-            (Topic | Resource::Named(Transaction), Op::Write) => &[Produce],
+            (Topic | AclResourceType::Named(Group), Op::Read) => &[Consume],
+            (Topic | AclResourceType::Named(Transaction), Op::Write) => &[Produce],
             (Topic | Cluster, Op::Create) => &[Create],
-            (Topic | Resource::Named(Group), Op::Delete) => &[Delete],
+            (Topic | AclResourceType::Named(Group), Op::Delete) => &[Delete],
             (Topic, Op::Alter | Op::AlterConfigs) => &[Alter],
             (Cluster, Op::All) => &[Admin, Create, Describe],
             (Cluster, Op::Alter) => &[Admin],
-            (Resource::Named(Group), Op::All) => &[Consume, Delete, Describe],
-            (Resource::Named(Transaction), Op::All) => &[Produce, Describe],
+            (AclResourceType::Named(Group), Op::All) => &[Consume, Delete, Describe],
+            (AclResourceType::Named(Transaction), Op::All) => &[Produce, Describe],
             // These operations grant no action: every client may be an idempotent producer, and no client can change
             // the settings of the cluster or of a group.
             (Cluster, Op::AlterConfigs | Op::IdempotentWrite)
-            | (Resource::Named(Group), Op::DescribeConfigs | Op::AlterConfigs) => &[],
+            | (AclResourceType::Named(Group), Op::DescribeConfigs | Op::AlterConfigs) => &[],
             _ => return None,
         })
     }
@@ -189,11 +189,11 @@ impl<'r> KafkaAcl<'r> {
     /// groups and transactional ids.
     pub(super) fn object(&self, action: Action) -> Option<&'r str> {
         match self.resource {
-            Resource::Topic if self.pattern == ANYONE => Some(ALL_TOPICS),
-            Resource::Topic => Some(self.pattern),
-            Resource::Cluster if action == Action::Create => Some(ALL_TOPICS),
-            Resource::Cluster => Some(CLUSTER),
-            Resource::Named(_) => None,
+            AclResourceType::Topic if self.pattern == ANYONE => Some(ALL_TOPICS),
+            AclResourceType::Topic => Some(self.pattern),
+            AclResourceType::Cluster if action == Action::Create => Some(ALL_TOPICS),
+            AclResourceType::Cluster => Some(CLUSTER),
+            AclResourceType::Named(_) => None,
         }
     }
 
@@ -205,14 +205,16 @@ impl<'r> KafkaAcl<'r> {
         let name = pattern.strip_suffix(ANYONE).unwrap_or(pattern);
         let is_name = !pattern.is_empty() && name.len() <= NAME_BYTES_MAX && is_field(pattern);
         let fault = match self.resource {
-            Resource::Topic if !is_object(pattern) => {
+            AclResourceType::Topic if !is_object(pattern) => {
                 format!("{:?} is neither a topic name nor a prefix of one", sanitize_name(pattern))
             }
-            Resource::Topic if pattern == AUDIT_TOPIC => {
+            AclResourceType::Topic if pattern == AUDIT_TOPIC => {
                 format!("ACLs do not apply to {AUDIT_TOPIC}: reading it needs observe on '*'")
             }
-            Resource::Cluster if pattern != ANYONE => format!("write the cluster as {CLUSTER}"),
-            Resource::Named(_) if !is_name || name.ends_with(ANYONE) => format!(
+            AclResourceType::Cluster if pattern != ANYONE => {
+                format!("write the cluster as {CLUSTER}")
+            }
+            AclResourceType::Named(_) if !is_name || name.ends_with(ANYONE) => format!(
                 "an ACL cannot name the {kind} {:?}: give 1 to {NAME_BYTES_MAX} bytes without \
                  commas, quotes, #, control characters, and leading or trailing spaces; or a \
                  prefix",
@@ -251,7 +253,7 @@ impl Rule {
             let known = known.join(", ");
             PolicyError(format!("there is no action {action:?}; there are {known}, and * for all"))
         };
-        let rule = if let Some((resource, pattern)) = Resource::split(object) {
+        let rule = if let Some((resource, pattern)) = AclResourceType::split(object) {
             let operation = Operation::read(action);
             let operation = operation.ok_or_else(|| unknown(&Operation::ALL.map(|one| one.1)))?;
             KafkaAcl { resource, pattern, operation }.rule(subject, effect)
@@ -275,7 +277,7 @@ impl Policy {
     /// Returns the ACLs that match a group or a transactional id, for any subject.
     pub fn naming(&self, named: Named, name: &str) -> Vec<&Rule> {
         let names = |acl: KafkaAcl<'_>| {
-            acl.resource == Resource::Named(named) && matches(acl.pattern, name)
+            acl.resource == AclResourceType::Named(named) && matches(acl.pattern, name)
         };
         self.rules.iter().filter(|rule| KafkaAcl::of(rule).is_some_and(names)).collect()
     }

@@ -7,7 +7,7 @@
 //! and a line with too few fields is only reported when evaluation reaches it. This module rejects all such input
 //! before it calls casbin, and treats any error from casbin as a denial.
 
-use super::acl::{KafkaAcl, Named, Resource, matches};
+use super::acl::{AclResourceType, KafkaAcl, Named, matches};
 use super::action::{Action, Actions};
 use super::csv;
 use super::policy::{ANYONE, Effect, Policy, covers, is_name, is_subject};
@@ -114,7 +114,7 @@ impl Evaluator {
             let effect = rule.effect;
             match KafkaAcl::of(rule) {
                 None => of_subject.push((rule.object.clone(), rule.action, effect)),
-                Some(acl @ KafkaAcl { resource: Resource::Named(kind), pattern, .. }) => {
+                Some(acl @ KafkaAcl { resource: AclResourceType::Named(kind), pattern, .. }) => {
                     let pattern = pattern.to_owned();
                     let subject = rule.subject.clone();
                     let actions = acl.actions(effect).collect();

@@ -171,10 +171,10 @@ fn denied_to_all(caller: &Caller, action: Action) -> Denied {
 
 /// Authorizes requests against the policies in force on this node. Clones share their state.
 #[derive(Debug, Clone)]
-pub struct Gate(Arc<AccessGateState>);
+pub struct Gate(Arc<SharedAccessPolicyState>);
 
 #[derive(Debug)]
-struct AccessGateState {
+struct SharedAccessPolicyState {
     state: ArcSwap<ActiveAccessPolicies>,
     generation: AtomicU64,
     changes: watch::Sender<u64>,
@@ -192,7 +192,11 @@ impl Gate {
         let state = ActiveAccessPolicies { is_open: policies.are_off(), policies };
         let generation = AtomicU64::new(0);
         let changes = watch::Sender::new(0);
-        Self(Arc::new(AccessGateState { state: ArcSwap::from_pointee(state), generation, changes }))
+        Self(Arc::new(SharedAccessPolicyState {
+            state: ArcSwap::from_pointee(state),
+            generation,
+            changes,
+        }))
     }
 
     /// Replaces the policies. Must not be called from two threads at once.

@@ -14,7 +14,7 @@ mod policy;
 pub mod scram;
 mod token;
 
-pub use acl::{KafkaAcl, Named, Operation, Resource};
+pub use acl::{AclResourceType, KafkaAcl, Named, Operation};
 pub use action::{Action, Actions};
 pub use audit::{
     AUDIT_TOPIC, AuditChainError, AuditEntry, AuditEvent, AuditHashChain, AuditSink,

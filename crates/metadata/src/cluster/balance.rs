@@ -22,7 +22,7 @@ const COORDINATORS: [&str; 2] = ["groups", "transactions"];
 
 /// The extent to which the cluster is currently being balanced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub enum BalanceScope {
+pub enum ClusterBalancingMode {
     /// Nothing is balanced. The planner only repairs partitions.
     #[default]
     Nothing,
@@ -44,13 +44,13 @@ pub struct Usage {
 /// Tells the placement planner what it may balance, and how costly each partition is to move.
 #[derive(Debug, Clone, Default)]
 pub struct BalanceParameters {
-    pub scope: BalanceScope,
+    pub scope: ClusterBalancingMode,
     /// The usage of each partition. A partition that is missing here counts as busy.
     pub usage: BTreeMap<GroupId, Usage>,
 }
 
-impl From<BalanceScope> for BalanceParameters {
-    fn from(scope: BalanceScope) -> Self {
+impl From<ClusterBalancingMode> for BalanceParameters {
+    fn from(scope: ClusterBalancingMode) -> Self {
         Self { scope, usage: BTreeMap::new() }
     }
 }
@@ -61,11 +61,11 @@ impl From<BalanceScope> for BalanceParameters {
 /// starts with a fresh balancer.
 #[derive(Debug, Default)]
 pub struct Balancer {
-    scope: BalanceScope,
+    scope: ClusterBalancingMode,
     /// The sets of nodes as of the last update, or `None` before the first update.
     nodes: Option<NodesSeenByBalancer>,
     /// The time since which each scope has had an imbalance beyond the margin.
-    uneven_since: BTreeMap<BalanceScope, Duration>,
+    uneven_since: BTreeMap<ClusterBalancingMode, Duration>,
 }
 
 #[derive(Debug)]
@@ -90,12 +90,12 @@ impl Balancer {
         catalogue: &Catalogue,
         liveness: &NodeLiveness,
         now: Duration,
-    ) -> BalanceScope {
+    ) -> ClusterBalancingMode {
         let plan = PlacementPlanner::new(catalogue, liveness);
         let blind = BalanceParameters::default();
         for (scope, step) in [
-            (BalanceScope::Leaders, plan.balance_leaders(&blind, margin)),
-            (BalanceScope::All, plan.balance_replicas(&blind, margin)),
+            (ClusterBalancingMode::Leaders, plan.balance_leaders(&blind, margin)),
+            (ClusterBalancingMode::All, plan.balance_replicas(&blind, margin)),
         ] {
             if step.is_some() {
                 self.uneven_since.entry(scope).or_insert(now);
@@ -105,17 +105,17 @@ impl Balancer {
         }
         let for_nodes = self.note_nodes(&plan, liveness);
         self.scope = self.scope.max(for_nodes).max(self.due(now));
-        let is_over = |scope: BalanceScope| {
-            (scope < BalanceScope::All || plan.has_no_replica_moves())
+        let is_over = |scope: ClusterBalancingMode| {
+            (scope < ClusterBalancingMode::All || plan.has_no_replica_moves())
                 && plan.next_step(&scope.into()).is_none()
         };
-        if self.scope > BalanceScope::Nothing && is_over(self.scope) {
-            self.scope = BalanceScope::Nothing;
+        if self.scope > ClusterBalancingMode::Nothing && is_over(self.scope) {
+            self.scope = ClusterBalancingMode::Nothing;
         }
         self.scope
     }
 
-    fn due(&self, now: Duration) -> BalanceScope {
+    fn due(&self, now: Duration) -> ClusterBalancingMode {
         let has_waited = |since: Duration| now.saturating_sub(since) >= BALANCE_AFTER;
         let due = self.uneven_since.iter().filter(|(_, since)| has_waited(**since));
         due.map(|(scope, _)| *scope).max().unwrap_or_default()
@@ -123,7 +123,11 @@ impl Balancer {
 
     /// Records the current nodes, and returns how much must be balanced because nodes have joined or become able to
     /// lead since the last update.
-    fn note_nodes(&mut self, plan: &PlacementPlanner<'_>, liveness: &NodeLiveness) -> BalanceScope {
+    fn note_nodes(
+        &mut self,
+        plan: &PlacementPlanner<'_>,
+        liveness: &NodeLiveness,
+    ) -> ClusterBalancingMode {
         let fit = plan.catalogue.active_nodes().filter(|(id, node)| {
             (plan.is_alive(*id) || liveness.doubtful.contains(id))
                 && !node.labels.contains_key(SLOW_DISK_LABEL)
@@ -140,9 +144,9 @@ impl Balancer {
             NodesSeenByBalancer { known: known.collect(), able_to_lead: BTreeSet::new() }
         });
         let scope = match (takers.is_subset(&before.known), fit.is_subset(&before.able_to_lead)) {
-            (false, _) => BalanceScope::All,
-            (true, false) => BalanceScope::Leaders,
-            (true, true) => BalanceScope::Nothing,
+            (false, _) => ClusterBalancingMode::All,
+            (true, false) => ClusterBalancingMode::Leaders,
+            (true, true) => ClusterBalancingMode::Nothing,
         };
         self.nodes =
             Some(NodesSeenByBalancer { known: &before.known | &takers, able_to_lead: fit });
@@ -193,9 +197,9 @@ impl PlacementPlanner<'_> {
     pub(super) fn balance(&self, balance: &BalanceParameters) -> Option<Command> {
         let leaders = || self.balance_leaders(balance, even);
         match balance.scope {
-            BalanceScope::Nothing => None,
-            BalanceScope::Leaders => leaders(),
-            BalanceScope::All => leaders().or_else(|| self.balance_replicas(balance, even)),
+            ClusterBalancingMode::Nothing => None,
+            ClusterBalancingMode::Leaders => leaders(),
+            ClusterBalancingMode::All => leaders().or_else(|| self.balance_replicas(balance, even)),
         }
     }
 

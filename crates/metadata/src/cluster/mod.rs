@@ -24,7 +24,7 @@ mod topic_settings;
 mod users;
 
 pub use access::{Access, AccessChange, OnBehalf};
-pub use balance::{BALANCE_AFTER, BalanceParameters, BalanceScope, Balancer, Usage};
+pub use balance::{BALANCE_AFTER, BalanceParameters, Balancer, ClusterBalancingMode, Usage};
 pub use catalogue::{
     Catalogue, GroupMembers, Hosted, INTERNAL, INTERNAL_SINCE, Node, NodeState, Placement, Replica,
     ReplicaState, SLOW_DISK_LABEL, Topic, TopicSettings,

@@ -1,7 +1,7 @@
 //! Plans the placement of replicas, one step at a time. Each step leaves the cluster in a safe state, even if no
 //! further step follows. This module only computes the steps, and the controller's leader proposes them as commands.
 
-use super::balance::{BalanceParameters, BalanceScope};
+use super::balance::{BalanceParameters, ClusterBalancingMode};
 use super::catalogue::{
     Catalogue, Node, NodeState, Placement, Replica, ReplicaState, SLOW_DISK_LABEL, Topic,
 };
@@ -33,12 +33,12 @@ pub struct NodeLiveness {
 /// now.
 pub fn next_step(catalogue: &Catalogue, liveness: &NodeLiveness) -> Option<Command> {
     PlacementPlanner::new(catalogue, liveness)
-        .next_step(&BalanceParameters::from(BalanceScope::All))
+        .next_step(&BalanceParameters::from(ClusterBalancingMode::All))
 }
 
 /// Returns up to `steps_max` consecutive steps towards a balanced placement that can be taken now.
 pub fn plan(catalogue: &Catalogue, liveness: &NodeLiveness, steps_max: usize) -> Vec<Command> {
-    plan_with(catalogue, liveness, &BalanceParameters::from(BalanceScope::All), steps_max)
+    plan_with(catalogue, liveness, &BalanceParameters::from(ClusterBalancingMode::All), steps_max)
 }
 
 /// Like [`plan`], with all repairs but only as much balancing as `balance` allows.

@@ -116,7 +116,7 @@ impl Compression {
             Self::None => return Ok(DecompressedRecords::Whole(packed.clone())),
             Self::Snappy if packed.starts_with(&XERIAL_HEADER[..XERIAL_MAGIC_BYTES]) => {
                 let rest = packed.get(XERIAL_HEADER.len()..).ok_or(self.undecompressable())?;
-                Box::new(XerialBlocks { rest, block: io::Cursor::default(), block_bytes_max })
+                Box::new(XerialSnappyReader { rest, block: io::Cursor::default(), block_bytes_max })
             }
             Self::Snappy if snappy_length(packed)? > bytes_max => return Err(too_large(bytes_max)),
             Self::Snappy => {
@@ -233,13 +233,13 @@ fn decompress_snappy_block(block: &[u8], block_bytes_max: usize) -> Result<Vec<u
 }
 
 /// A reader that decompresses a snappy stream in xerial's framing, one block at a time.
-struct XerialBlocks<'p> {
+struct XerialSnappyReader<'p> {
     rest: &'p [u8],
     block: io::Cursor<Vec<u8>>,
     block_bytes_max: usize,
 }
 
-impl<'p> XerialBlocks<'p> {
+impl<'p> XerialSnappyReader<'p> {
     fn next(&mut self) -> Option<&'p [u8]> {
         let (length, behind) = self.rest.split_first_chunk::<4>()?;
         let (block, rest) = behind.split_at_checked(u32::from_be_bytes(*length) as usize)?;
@@ -248,7 +248,7 @@ impl<'p> XerialBlocks<'p> {
     }
 }
 
-impl Read for XerialBlocks<'_> {
+impl Read for XerialSnappyReader<'_> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         loop {
             let read = self.block.read(out)?;

@@ -118,7 +118,7 @@ fn labels(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::alerts::{Part, Symptom, SymptomTracker};
+    use crate::alerts::{AlertSymptomTracker, Part, Symptom};
     use duramen_model::Timestamp;
     use std::time::Duration;
 
@@ -127,7 +127,7 @@ mod tests {
     fn series(found: Vec<(&'static Kind, Part)>) -> Vec<String> {
         let symptom = |(kind, part)| Symptom { kind, part, sentence: "".into(), advice: "".into() };
         let found: Vec<Symptom> = found.into_iter().map(symptom).collect();
-        let mut symptoms = SymptomTracker::default();
+        let mut symptoms = AlertSymptomTracker::default();
         symptoms.observe(found.clone(), Duration::ZERO);
         symptoms.observe(found, Duration::from_secs(600));
         let mut alerts = Alerts::default();

@@ -25,7 +25,7 @@ pub use planned_stops::AnnouncedNodeShutdowns;
 pub use services::{Condition, DAMAGE, DEAD_LETTERS, STUCK_GROUP, ServiceAlert, ServiceAlerts};
 pub use signal::{Departure, Quantity};
 pub use space::FreeDiskSpaceHistory;
-pub use symptoms::{Part, Symptom, SymptomTracker};
+pub use symptoms::{AlertSymptomTracker, Part, Symptom};
 
 use super::metrics::{Snapshot, catalogue};
 use duramen_model::{NodeId, Timestamp, TopicName};

@@ -60,9 +60,9 @@ impl TrackedSymptom {
 
 /// The current symptoms of a node, each with the time at which it was first seen.
 #[derive(Debug, Default)]
-pub struct SymptomTracker(BTreeMap<(&'static str, Part), TrackedSymptom>);
+pub struct AlertSymptomTracker(BTreeMap<(&'static str, Part), TrackedSymptom>);
 
-impl SymptomTracker {
+impl AlertSymptomTracker {
     /// Records all symptoms of one check. If two have the same kind and subject, the text of the later one is kept.
     pub fn observe(&mut self, symptoms: Vec<Symptom>, now: Duration) {
         for symptom in symptoms {
@@ -116,7 +116,7 @@ mod tests {
     /// Simulates health checks ten seconds apart, and returns the alert text after each. Each element of `checks` lists
     /// the partitions that have no leader in one check.
     fn play(checks: &[&[u32]]) -> Vec<String> {
-        let mut symptoms = SymptomTracker::default();
+        let mut symptoms = AlertSymptomTracker::default();
         let look = |(number, partitions): (u64, &&[u32])| {
             let found = partitions.iter().map(leaderless).collect();
             symptoms.observe(found, Duration::from_secs(10 * number));

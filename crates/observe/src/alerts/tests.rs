@@ -8,7 +8,7 @@ const MINUTE: u32 = 30;
 
 /// The load on each partition during one round, which is two seconds of simulated time.
 #[derive(Clone, Copy)]
-struct PartitionLoad {
+struct SimulatedPartitionMetrics {
     records: u64,
     record_bytes: u64,
     flush_ms: u64,
@@ -18,7 +18,7 @@ struct PartitionLoad {
     leads: bool,
 }
 
-const USUAL: PartitionLoad = PartitionLoad {
+const USUAL: SimulatedPartitionMetrics = SimulatedPartitionMetrics {
     records: 200,
     record_bytes: 100,
     flush_ms: 2,
@@ -47,7 +47,7 @@ impl AlertHarness {
     }
 
     /// Applies `load` for a number of rounds, and returns all alerts so far.
-    fn run(&mut self, rounds: u32, load: PartitionLoad) -> Vec<String> {
+    fn run(&mut self, rounds: u32, load: SimulatedPartitionMetrics) -> Vec<String> {
         for _ in 0..rounds {
             self.now += Duration::from_secs(2);
             let sample = &mut self.sample;
@@ -79,7 +79,7 @@ fn a_day_of_noise_short_spikes_and_slow_growth_raises_nothing() {
     let mut rng = Chance::new(1);
     for round in 0..u64::from(24 * 60 * MINUTE) {
         let spike = if round % 100 < 4 { 100 } else { 1 };
-        let load = PartitionLoad {
+        let load = SimulatedPartitionMetrics {
             records: spike * (200 + round) * (1 + rng.next_u64() % 3),
             flush_ms: spike * (1 + rng.next_u64() % 9),
             errors: spike - 1,
@@ -94,7 +94,7 @@ fn a_day_of_noise_short_spikes_and_slow_growth_raises_nothing() {
 fn a_slow_disk_is_one_alert_for_all_partitions_and_the_errors_that_it_causes() {
     let mut world = AlertHarness::of(3);
     assert_eq!(
-        world.run(MINUTE, PartitionLoad { flush_ms: 80, errors: 50, ..USUAL }),
+        world.run(MINUTE, SimulatedPartitionMetrics { flush_ms: 80, errors: 50, ..USUAL }),
         ["a flush of orders/0 takes 80 ms, usually 2.0 ms; 3 partitions are affected"]
     );
     assert_eq!(world.run(MINUTE, USUAL), ["slow_disk ended"]);
@@ -102,7 +102,7 @@ fn a_slow_disk_is_one_alert_for_all_partitions_and_the_errors_that_it_causes() {
 
 #[test]
 fn large_batches_are_a_flood_and_no_slow_disk() {
-    let large = PartitionLoad { record_bytes: 1 << 20, flush_ms: 150, ..USUAL };
+    let large = SimulatedPartitionMetrics { record_bytes: 1 << 20, flush_ms: 150, ..USUAL };
     assert_eq!(
         AlertHarness::of(1).run(MINUTE, large),
         ["orders/0 receives 100.0 MiB/s, usually 0.0"]
@@ -113,14 +113,14 @@ fn large_batches_are_a_flood_and_no_slow_disk() {
 fn a_value_around_the_threshold_is_one_alert() {
     let mut world = AlertHarness::of(1);
     for records in [2400, 2000, 2400, 2000] {
-        let alerts = world.run(MINUTE, PartitionLoad { records, ..USUAL });
+        let alerts = world.run(MINUTE, SimulatedPartitionMetrics { records, ..USUAL });
         assert_eq!(alerts, ["orders/0 receives 1200 records/s, usually 100"]);
     }
 }
 
 #[test]
 fn lasting_traffic_becomes_usual_but_a_stuck_follower_does_not() {
-    let load = PartitionLoad { records: 50_000, is_follower_stuck: true, ..USUAL };
+    let load = SimulatedPartitionMetrics { records: 50_000, is_follower_stuck: true, ..USUAL };
     assert_eq!(
         AlertHarness::of(1).run(60 * MINUTE, load),
         ["node 2 is 3600 s behind the leader of orders/0, usually 0 s", "flood ended"]
@@ -130,9 +130,12 @@ fn lasting_traffic_becomes_usual_but_a_stuck_follower_does_not() {
 #[test]
 fn restarts_and_unexplained_errors_raise_alerts() {
     let mut world = AlertHarness::of(1);
-    assert_eq!(world.run(1, PartitionLoad { restarts: 1, ..USUAL }), ["orders/0 has restarted"]);
     assert_eq!(
-        world.run(MINUTE, PartitionLoad { errors: 10, ..USUAL }),
+        world.run(1, SimulatedPartitionMetrics { restarts: 1, ..USUAL }),
+        ["orders/0 has restarted"]
+    );
+    assert_eq!(
+        world.run(MINUTE, SimulatedPartitionMetrics { errors: 10, ..USUAL }),
         ["orders/0 rejects or fails 5.0 requests/s, usually 0.0", "restarts ended"]
     );
 }
@@ -140,14 +143,14 @@ fn restarts_and_unexplained_errors_raise_alerts() {
 #[test]
 fn a_follower_that_catches_up_and_then_leads_has_no_flood() {
     let mut world = AlertHarness::of(1);
-    world.run(MINUTE, PartitionLoad { records: 50_000, leads: false, ..USUAL });
+    world.run(MINUTE, SimulatedPartitionMetrics { records: 50_000, leads: false, ..USUAL });
     assert_eq!(world.run(MINUTE, USUAL), [""; 0]);
 }
 
 #[test]
 fn a_flood_is_no_longer_current_while_its_alert_lingers() {
     let mut world = AlertHarness::of(1);
-    let during = world.run(MINUTE, PartitionLoad { records: 50_000, ..USUAL });
+    let during = world.run(MINUTE, SimulatedPartitionMetrics { records: 50_000, ..USUAL });
     assert!(world.alerts.list()[0].worst.departure.is_current);
     assert_eq!(world.run(1, USUAL), during);
     assert!(!world.alerts.list()[0].worst.departure.is_current);

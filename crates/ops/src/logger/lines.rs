@@ -41,22 +41,22 @@ pub fn json<W: Write + Send>(writer: W) -> slog_json::Json<W> {
 
 /// A drain for the human-readable format: `2026-11-21T10:00:00.000Z INFO  message  key=value`.
 #[derive(Debug)]
-pub struct TextDrain<W>(RefCell<W>);
+pub struct PlainTextLogDrain<W>(RefCell<W>);
 
-impl<W: Write> TextDrain<W> {
+impl<W: Write> PlainTextLogDrain<W> {
     /// Writes lines to `writer`.
     pub fn new(writer: W) -> Self {
         Self(RefCell::new(writer))
     }
 }
 
-impl<W: Write> Drain for TextDrain<W> {
+impl<W: Write> Drain for PlainTextLogDrain<W> {
     type Ok = ();
     type Err = io::Error;
 
     fn log(&self, record: &Record<'_>, values: &OwnedKVList) -> io::Result<()> {
         let time = time_of(record);
-        let pairs = KeyValuePairs::collect(record, values).pairs;
+        let pairs = LogLineFields::collect(record, values).pairs;
         let level = record.level().as_short_str();
         let mut line = format!("{time} {level} ");
         line.push_str(&one_line(&record.msg().to_string()));
@@ -86,7 +86,7 @@ impl<W: Write> Drain for LogfmtDrain<W> {
 
     fn log(&self, record: &Record<'_>, values: &OwnedKVList) -> io::Result<()> {
         let time = time_of(record);
-        let pairs = KeyValuePairs::collect(record, values).pairs;
+        let pairs = LogLineFields::collect(record, values).pairs;
         let level = record.level().as_str().to_ascii_lowercase();
         let mut line = format!("ts={time} level={level} msg=");
         push_value(&mut line, &record.msg().to_string());
@@ -117,11 +117,11 @@ fn push_value(line: &mut String, value: &str) {
 
 /// The key-value pairs of a log line in their original order, starting with those of the outermost logger.
 #[derive(Default)]
-struct KeyValuePairs {
+struct LogLineFields {
     pairs: Vec<(Key, String)>,
 }
 
-impl KeyValuePairs {
+impl LogLineFields {
     fn collect(record: &Record<'_>, values: &OwnedKVList) -> Self {
         let mut line = Self::default();
         // slog emits the pairs of the record and of the logger backwards, so reverse them afterwards. The results are
@@ -133,7 +133,7 @@ impl KeyValuePairs {
     }
 }
 
-impl Serializer for KeyValuePairs {
+impl Serializer for LogLineFields {
     fn emit_arguments(&mut self, key: Key, value: &fmt::Arguments<'_>) -> slog::Result {
         self.pairs.push((key, value.to_string()));
         Ok(())

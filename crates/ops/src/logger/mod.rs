@@ -63,7 +63,7 @@ pub fn start_on(
     let writer = WriteCallCounter { inner: writer, writes: Arc::clone(&writes) };
     let writer = LineWriter::with_capacity(LINE_BYTES, writer);
     let (core, guard) = match format {
-        LogFormat::Text => writer_thread(lines::TextDrain::new(writer)),
+        LogFormat::Text => writer_thread(lines::PlainTextLogDrain::new(writer)),
         LogFormat::Logfmt => writer_thread(lines::LogfmtDrain::new(writer)),
         LogFormat::Json | LogFormat::Auto => writer_thread(lines::json(writer)),
     };

@@ -1,5 +1,5 @@
 //! Exports spans and metrics to an OpenTelemetry collector (OTLP over gRPC), or to files for inspecting them without a
-//! collector. Start reading at `Telemetry::start`.
+//! collector. Start reading at `TelemetryExporterHandle::start`.
 //!
 //! A single thread does all exports, and is started only if a destination is configured. Spans reach it through a
 //! bounded queue. A span is dropped and counted if the queue is full, or if no destination accepts it.
@@ -77,14 +77,14 @@ pub enum TelemetryError {
 }
 
 /// A handle to the thread that exports metrics and traces. Dropping the handle stops the thread without waiting.
-pub struct Telemetry {
+pub struct TelemetryExporterHandle {
     spans: Arc<SpanQueue>,
     metrics_source: Arc<OnceLock<Arc<dyn MetricsSource>>>,
     stop: watch::Sender<bool>,
     done: watch::Receiver<bool>,
 }
 
-impl Telemetry {
+impl TelemetryExporterHandle {
     /// Starts the exporter thread.
     ///
     /// # Errors
@@ -147,7 +147,7 @@ impl Telemetry {
     }
 }
 
-impl Drop for Telemetry {
+impl Drop for TelemetryExporterHandle {
     fn drop(&mut self) {
         self.stop.send_replace(true);
     }
@@ -167,9 +167,9 @@ impl SpanSink for SpanQueue {
     }
 }
 
-impl fmt::Debug for Telemetry {
+impl fmt::Debug for TelemetryExporterHandle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Telemetry")
+        f.write_str("TelemetryExporterHandle")
     }
 }
 
@@ -199,7 +199,7 @@ impl TelemetryExporter {
         let mut stop_of_batch = stop.clone();
         loop {
             tokio::select! {
-                // An error means that the `Telemetry` was dropped, which also stops the exporter.
+                // An error means that the `TelemetryExporterHandle` was dropped, which also stops the exporter.
                 _ = stop.wait_for(|stop| *stop) => break,
                 _ = ticks.tick() => self.export_metrics().await,
                 received = self.queue.recv_many(&mut batch, BATCH_MAX) => {

@@ -19,11 +19,11 @@ fn span() -> SpanRecord {
     }
 }
 
-fn start(options: &TelemetryOptions) -> (Telemetry, Arc<Metrics>) {
+fn start(options: &TelemetryOptions) -> (TelemetryExporterHandle, Arc<Metrics>) {
     let counts = Arc::<Metrics>::default();
     let logger = Logger::root(slog::Discard, o!());
     let clock = Arc::new(SystemClock::new());
-    (Telemetry::start(options, Arc::clone(&counts), clock, logger).unwrap(), counts)
+    (TelemetryExporterHandle::start(options, Arc::clone(&counts), clock, logger).unwrap(), counts)
 }
 
 fn nowhere() -> TelemetryOptions {
@@ -86,6 +86,11 @@ fn a_directory_that_cannot_be_written_is_named() {
     let debug_dir = Some(PathBuf::from("/proc/nowhere"));
     let options = TelemetryOptions { debug_dir, ..nowhere() };
     let logger = Logger::root(slog::Discard, o!());
-    let started = Telemetry::start(&options, Arc::default(), Arc::new(SystemClock::new()), logger);
+    let started = TelemetryExporterHandle::start(
+        &options,
+        Arc::default(),
+        Arc::new(SystemClock::new()),
+        logger,
+    );
     assert!(started.unwrap_err().to_string().contains("/proc/nowhere"));
 }

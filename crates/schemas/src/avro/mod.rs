@@ -16,7 +16,7 @@ mod union;
 pub use comments::without_comments;
 
 use crate::limits::{SchemaWorkBudget, deeper};
-use crate::{AllowedRootJsonTypes, Error, Import, ParsedSchemaBody, Schema, text};
+use crate::{AllowedRootJsonTypes, Error, ImportedSchemaText, ParsedSchemaBody, Schema, text};
 use logical::AvroLogicalType;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
@@ -79,10 +79,12 @@ pub struct AvroSchema {
     structure: apache_avro::Schema,
 }
 
-pub fn parse(source: &str, imports: &[Import]) -> Result<Schema, Error> {
+pub fn parse(source: &str, imports: &[ImportedSchemaText]) -> Result<Schema, Error> {
     let mut parser = parse::AvroSchemaParser::default();
     let mut seen = BTreeSet::new();
-    for Import { name, text } in imports.iter().filter(|import| seen.insert(&import.text)) {
+    for ImportedSchemaText { name, text } in
+        imports.iter().filter(|import| seen.insert(&import.text))
+    {
         parser.schema(&without_comments(text)).map_err(|error| error.of_reference(name))?;
     }
     let first_own = parser.types.len();

@@ -8,7 +8,7 @@ mod shape;
 mod validate;
 
 use crate::limits::SchemaWorkBudget;
-use crate::{Error, Import, ParsedSchemaBody, Schema, text};
+use crate::{Error, ImportedSchemaText, ParsedSchemaBody, Schema, text};
 use regex::{Regex, RegexBuilder};
 use serde::de::IgnoredAny;
 use serde_json::Value;
@@ -172,9 +172,9 @@ fn type_names(mut types: JsonTypeSet) -> String {
     if names.is_empty() { "nothing".into() } else { names.join(" or ") }
 }
 
-pub fn parse(source: &str, imports: &[Import]) -> Result<Schema, Error> {
+pub fn parse(source: &str, imports: &[ImportedSchemaText]) -> Result<Schema, Error> {
     let mut named = vec![("", text::value_of(source.as_bytes())?)];
-    for Import { name, text } in imports {
+    for ImportedSchemaText { name, text } in imports {
         named.push((
             name,
             text::value_of(text.as_bytes()).map_err(|error| error.of_reference(name))?,

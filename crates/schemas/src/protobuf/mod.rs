@@ -12,7 +12,7 @@ mod shape;
 mod source;
 
 use crate::limits::SCHEMA_BYTES_MAX;
-use crate::{Error, Import, ParsedSchemaBody, Schema};
+use crate::{Error, ImportedSchemaText, ParsedSchemaBody, Schema};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use indexes::{MapEntryIndexingRule, MessageIndexes};
@@ -37,7 +37,7 @@ pub struct ProtobufSchema {
     chosen_message: Option<MessageDescriptor>,
 }
 
-pub fn parse(source: &str, imports: &[Import]) -> Result<Schema, Error> {
+pub fn parse(source: &str, imports: &[ImportedSchemaText]) -> Result<Schema, Error> {
     let printed;
     let source = match STANDARD.decode(source.trim()).ok().filter(|bytes| !bytes.is_empty()) {
         Some(descriptor) => {
@@ -91,8 +91,8 @@ fn file_from_descriptor(bytes: &[u8]) -> Result<File, Error> {
     File::decode_file_descriptor_proto(descriptor.encode_to_vec().as_slice()).map_err(Error::new)
 }
 
-fn compile(root: File, imports: &[Import]) -> Result<FileDescriptor, Error> {
-    for Import { name, text } in imports {
+fn compile(root: File, imports: &[ImportedSchemaText]) -> Result<FileDescriptor, Error> {
+    for ImportedSchemaText { name, text } in imports {
         nesting::check(text).map_err(|error| error.of_reference(name))?;
     }
     // Check map entries before compiling, because the compiler panics if an option uses a map with an invalid entry.

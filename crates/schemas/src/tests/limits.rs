@@ -3,7 +3,7 @@
 use super::{obstacles, schema, with_imports};
 use crate::Format::{Avro, Json, Protobuf};
 use crate::limits::{DEPTH_MAX, IMPORTS_MAX, RECORD_BYTES_MAX, SCHEMA_BYTES_MAX, STACK_BYTES};
-use crate::{Definition, Error, Import, Reference, Schema, imports};
+use crate::{Definition, Error, ImportedSchemaText, Reference, Schema, imports};
 use prost::encoding::encode_varint;
 
 fn nested(open: &str, inner: &str, close: &str, levels: usize) -> String {
@@ -62,7 +62,7 @@ fn chains_of_references_end() {
     assert!(chain(IMPORTS_MAX + 1).unwrap_err().to_string().contains("at most"));
     let circle = imports::<Error>(&referring(1), &mut |_| Ok(referring(1))).unwrap();
     assert!(Schema::parse(Protobuf, &referring(1).text, &circle).is_err());
-    let record = |n: usize, of: &str| Import {
+    let record = |n: usize, of: &str| ImportedSchemaText {
         name: n.to_string(),
         text: format!(
             r#"{{"type":"record","name":"R{n}","fields":[{{"name":"a","type":"{of}"}}]}}"#

@@ -10,7 +10,7 @@ mod random_protobuf;
 mod records;
 mod released;
 
-use crate::{Format, Import, Schema, SchemaWorkBudget};
+use crate::{Format, ImportedSchemaText, Schema, SchemaWorkBudget};
 use regex::{Captures, Regex};
 
 /// Expands a schema from the tests' shorthand notation, as used in `pairs.txt`, into its full text.
@@ -48,8 +48,10 @@ fn expanded(format: Format, short: &str) -> String {
 }
 
 fn with_imports(format: Format, short: &str, imports: &[(&str, &str)]) -> Result<Schema, String> {
-    let import =
-        |(name, text): &(&str, &str)| Import { name: (*name).into(), text: expanded(format, text) };
+    let import = |(name, text): &(&str, &str)| ImportedSchemaText {
+        name: (*name).into(),
+        text: expanded(format, text),
+    };
     let imports: Vec<_> = imports.iter().map(import).collect();
     Schema::parse(format, &expanded(format, short), &imports).map_err(|error| error.to_string())
 }

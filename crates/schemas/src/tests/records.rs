@@ -1,6 +1,6 @@
 use super::schema;
 use crate::Format::{self, Avro, Json, Protobuf};
-use crate::{Decoder, Error, schema_id};
+use crate::{Error, SchemaRecordDecoder, schema_id};
 
 fn body(format: Format, short: &str, json: &str) -> Result<Vec<u8>, String> {
     let record = schema(format, short).encode(7, json.replace('\'', "\"").as_bytes());
@@ -154,7 +154,7 @@ fn a_protobuf_record_names_its_message_by_position() {
 
 #[test]
 fn a_decoder_fetches_each_schema_once_and_passes_over_other_bytes() {
-    let mut decoder = Decoder::default();
+    let mut decoder = SchemaRecordDecoder::default();
     let mut fetched = Vec::new();
     let mut decode = |bytes: &[u8]| {
         let fetch = |id| {
@@ -175,7 +175,7 @@ fn a_decoder_fetches_each_schema_once_and_passes_over_other_bytes() {
 
 #[test]
 fn a_relative_reference_means_the_file_beside_its_schema() {
-    let import = |name: &str, kind: &str| crate::Import {
+    let import = |name: &str, kind: &str| crate::ImportedSchemaText {
         name: format!("https://e.x/{name}/common.json"),
         text: format!(r#"{{"type": "{kind}"}}"#),
     };
@@ -200,8 +200,11 @@ fn a_pattern_may_repeat_a_class_of_unicode() {
 
 #[test]
 fn the_decoder_counts_the_imports_of_the_schemas_that_it_keeps() {
-    let large = crate::Import { name: "a".into(), text: format!("{{}}{}", " ".repeat(600_000)) };
-    let mut decoder = crate::Decoder::default();
+    let large = crate::ImportedSchemaText {
+        name: "a".into(),
+        text: format!("{{}}{}", " ".repeat(600_000)),
+    };
+    let mut decoder = crate::SchemaRecordDecoder::default();
     let mut fetched = Vec::new();
     for id in [1, 2, 2, 3, 1] {
         decoder.decode(&[0, 0, 0, 0, id, b'1'], |id| {

@@ -3,11 +3,13 @@
 //! bytes, big-endian).
 
 use super::state_machine::{
-    KeyValueUpdate, MonotonicAndWallTime, PendingRequestId, Service, StateChangesAndResponses,
+    KeyValueUpdate, MonotonicAndWallTime, PendingRequestId, ServiceStateMachine,
+    StateChangesAndResponses,
 };
 use bytes::Bytes;
 use duramen_api::directory::{
-    ADDRESSES_MAX, DirectoryError, DirectoryRequest, DirectoryResult, Registration,
+    ADDRESSES_MAX, DirectoryResult, RegisteredServiceAddress, ServiceDirectoryError,
+    ServiceDiscoveryRequest,
 };
 use duramen_model::Timestamp;
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -22,9 +24,9 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The service addresses that are registered in the directory, as a map from `NAME IP:PORT` to the registration's
 /// expiry time. Clones share the map.
 #[derive(Debug, Clone, Default)]
-pub struct Registrations(Arc<RwLock<BTreeMap<String, Timestamp>>>);
+pub struct ServiceRegistrationTable(Arc<RwLock<BTreeMap<String, Timestamp>>>);
 
-impl Registrations {
+impl ServiceRegistrationTable {
     /// Returns the unexpired addresses of a service.
     pub fn find(&self, service: &str, now: Timestamp) -> Vec<SocketAddr> {
         let first = format!("{service} ");
@@ -36,14 +38,18 @@ impl Registrations {
     }
 
     /// Returns the unexpired registrations of one service, or of all services.
-    pub fn list(&self, service: Option<&str>, now: Timestamp) -> Vec<Registration> {
+    pub fn list(&self, service: Option<&str>, now: Timestamp) -> Vec<RegisteredServiceAddress> {
         let first = service.map(|service| format!("{service} ")).unwrap_or_default();
         let known = self.read();
         let wanted = known.range(first.clone()..).take_while(|(key, _)| key.starts_with(&first));
         let live = wanted.filter(|(_, until)| **until > now).filter_map(|(key, until)| {
             let (service, address) = key.split_once(' ')?;
             let left = Duration::from_millis(until.0.abs_diff(now.0));
-            Some(Registration { service: service.into(), address: address.into(), left })
+            Some(RegisteredServiceAddress {
+                service: service.into(),
+                address: address.into(),
+                left,
+            })
         });
         live.collect()
     }
@@ -59,13 +65,13 @@ impl Registrations {
 
 #[derive(Debug)]
 pub struct ServiceDirectoryState {
-    known: Registrations,
+    known: ServiceRegistrationTable,
     expiry_checked_at: Duration,
 }
 
 impl ServiceDirectoryState {
     /// Creates the service and clears `known`, which is then rebuilt from the log.
-    pub fn new(known: Registrations) -> Self {
+    pub fn new(known: ServiceRegistrationTable) -> Self {
         known.write().clear();
         Self { known, expiry_checked_at: Duration::ZERO }
     }
@@ -75,16 +81,16 @@ fn value(until: Timestamp) -> Bytes {
     until.0.to_be_bytes().to_vec().into()
 }
 
-impl Service for ServiceDirectoryState {
-    type Request = DirectoryRequest;
+impl ServiceStateMachine for ServiceDirectoryState {
+    type Request = ServiceDiscoveryRequest;
     type Response = DirectoryResult;
     type Key = Box<[u8]>;
 
-    fn describe(request: &DirectoryRequest) -> Option<(&'static str, &str)> {
+    fn describe(request: &ServiceDiscoveryRequest) -> Option<(&'static str, &str)> {
         Some(match request {
-            DirectoryRequest::Register { service, .. } => ("Register", service),
-            DirectoryRequest::Deregister { service, .. } => ("Deregister", service),
-            DirectoryRequest::List { service } => {
+            ServiceDiscoveryRequest::Register { service, .. } => ("Register", service),
+            ServiceDiscoveryRequest::Deregister { service, .. } => ("Deregister", service),
+            ServiceDiscoveryRequest::List { service } => {
                 ("ListServices", service.as_deref().unwrap_or(""))
             }
         })
@@ -109,16 +115,16 @@ impl Service for ServiceDirectoryState {
     fn handle(
         &mut self,
         ticket: PendingRequestId,
-        request: DirectoryRequest,
+        request: ServiceDiscoveryRequest,
         now: MonotonicAndWallTime,
     ) -> StateChangesAndResponses<DirectoryResult> {
         let mut changes = Vec::new();
         let response = match request {
-            DirectoryRequest::Register { service, address, ttl } => {
+            ServiceDiscoveryRequest::Register { service, address, ttl } => {
                 let key = format!("{service} {address}");
                 let mut known = self.known.write();
                 if known.len() >= ADDRESSES_MAX && !known.contains_key(&key) {
-                    Err(DirectoryError::Full)
+                    Err(ServiceDirectoryError::Full)
                 } else {
                     let until = Timestamp(now.wall.0.saturating_add(ttl.as_millis() as i64));
                     known.insert(key.clone(), until);
@@ -126,7 +132,7 @@ impl Service for ServiceDirectoryState {
                     Ok(Vec::new())
                 }
             }
-            DirectoryRequest::Deregister { service, address } => {
+            ServiceDiscoveryRequest::Deregister { service, address } => {
                 let mut ended = self.known.list(Some(&service), now.wall);
                 if let Some(address) = address.map(|address| address.to_string()) {
                     ended.retain(|one| one.address == address);
@@ -138,7 +144,9 @@ impl Service for ServiceDirectoryState {
                 }
                 Ok(ended)
             }
-            DirectoryRequest::List { service } => Ok(self.known.list(service.as_deref(), now.wall)),
+            ServiceDiscoveryRequest::List { service } => {
+                Ok(self.known.list(service.as_deref(), now.wall))
+            }
         };
         StateChangesAndResponses { changes, responses: vec![(ticket, response)] }
     }
@@ -169,9 +177,9 @@ mod tests {
         MonotonicAndWallTime { monotonic, wall: Timestamp(1_000_000 + seconds as i64 * 1000) }
     }
 
-    fn register(service: &str, address: &str, seconds: u64) -> DirectoryRequest {
+    fn register(service: &str, address: &str, seconds: u64) -> ServiceDiscoveryRequest {
         let ttl = Duration::from_secs(seconds);
-        DirectoryRequest::Register {
+        ServiceDiscoveryRequest::Register {
             service: service.into(),
             address: address.parse().unwrap(),
             ttl,
@@ -180,8 +188,8 @@ mod tests {
 
     #[test]
     fn an_address_is_found_until_its_time_ends_and_every_replica_knows_the_same() {
-        let known = Registrations::default();
-        let copied = Registrations::default();
+        let known = ServiceRegistrationTable::default();
+        let copied = ServiceRegistrationTable::default();
         let mut leader = ServiceDirectoryState::new(known.clone());
         let mut follower = ServiceDirectoryState::new(copied.clone());
         let mut follow = |step: StateChangesAndResponses<DirectoryResult>| {
@@ -195,7 +203,7 @@ mod tests {
         follow(leader.handle(PendingRequestId(2), register("web", "10.0.0.2:80", 10), at(0)));
         follow(leader.handle(PendingRequestId(3), register("web2", "10.0.0.3:80", 30), at(0)));
         follow(leader.handle(PendingRequestId(4), register("web", "10.0.0.1:80", 30), at(5)));
-        let shown = |known: &Registrations, now: MonotonicAndWallTime| {
+        let shown = |known: &ServiceRegistrationTable, now: MonotonicAndWallTime| {
             known.find("web", now.wall).iter().map(ToString::to_string).collect::<Vec<_>>()
         };
         assert_eq!(shown(&known, at(9)), ["10.0.0.1:80", "10.0.0.2:80"]);
@@ -211,7 +219,7 @@ mod tests {
 
     #[test]
     fn there_is_room_for_a_limited_number_of_addresses_and_each_can_be_extended() {
-        let mut leader = ServiceDirectoryState::new(Registrations::default());
+        let mut leader = ServiceDirectoryState::new(ServiceRegistrationTable::default());
         let mut add = |host| {
             let request = register("web", &format!("10.0.{}.{}:80", host / 256, host % 256), 30);
             leader.handle(PendingRequestId(1), request, at(0)).responses[0].1.is_ok()

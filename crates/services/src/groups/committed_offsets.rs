@@ -1,7 +1,7 @@
 //! A consumer group's committed offsets, each stored in its own record. An offset is kept while members of the group
 //! read its topic, and for a retention period afterwards.
 
-use super::group::{Group, RebalancePhase};
+use super::group::{ConsumerGroupWithOffsets, RebalancePhase};
 use super::step::GroupEventInputsAndEffects;
 use super::stored;
 use duramen_api::groups::assigned::ConsumerGroupError;
@@ -27,7 +27,7 @@ pub(super) struct CommittedOffsetEntry {
     pub stores_topic: bool,
 }
 
-impl Group {
+impl ConsumerGroupWithOffsets {
     pub fn commit(
         &mut self,
         commit: CommitGroupOffsetsRequest,

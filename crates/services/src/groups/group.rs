@@ -26,7 +26,7 @@ const POLL_TIMEOUT_REASON: &str = "poll timeout";
 /// has assigned the partitions, or when the last member leaves. If the coordinator changes during a rebalance, the new
 /// coordinator therefore resumes from the previous generation.
 #[derive(Debug, Default)]
-pub(super) struct Group {
+pub(super) struct ConsumerGroupWithOffsets {
     pub id: Arc<str>,
     pub generation: i32,
     pub protocol_type: String,
@@ -58,7 +58,7 @@ pub(super) struct Group {
     pub last_exit: Option<MemberDepartureReason>,
     /// Whether a newer release wrote one of the group's records. Such a group is left untouched.
     pub is_unreadable: bool,
-    /// The monotonic time for which [`Group::tick`] is scheduled.
+    /// The monotonic time for which [`ConsumerGroupWithOffsets::tick`] is scheduled.
     pub next_tick_at: Option<Duration>,
 }
 
@@ -82,7 +82,7 @@ pub(super) enum RebalancePhase {
     Stable,
 }
 
-impl Group {
+impl ConsumerGroupWithOffsets {
     pub fn new(id: &str) -> Self {
         Self { id: id.into(), ..Self::default() }
     }
@@ -148,7 +148,7 @@ impl Group {
         Err(if is_taken { GroupError::FencedInstance } else { GroupError::UnknownMember })
     }
 
-    /// Checks that a request comes from a member, as [`Group::check`] does, and names the group's current generation.
+    /// Checks that a request comes from a member, as [`ConsumerGroupWithOffsets::check`] does, and names the group's current generation.
     pub fn check_generation(&self, by: &GroupMemberIdentity) -> Result<(), GroupError> {
         self.check(&by.member, by.instance.as_deref())?;
         if by.generation == self.generation { Ok(()) } else { Err(GroupError::IllegalGeneration) }
@@ -277,7 +277,7 @@ impl Group {
         self.after_removal(cause, step);
     }
 
-    /// Returns the time at which [`Group::tick`] is next needed.
+    /// Returns the time at which [`ConsumerGroupWithOffsets::tick`] is next needed.
     pub fn next_due(&self) -> Option<Duration> {
         if self.is_unreadable {
             return None;

@@ -1,21 +1,23 @@
-//! Handles `JoinGroup`. A member joins with a new id, with an id that it was given earlier, or by replacing the static
+//! Handles `JoinGroupParams`. A member joins with a new id, with an id that it was given earlier, or by replacing the static
 //! member that has its instance id.
 
-use super::group::{Group, RebalancePhase, format_rebalance_cause};
+use super::group::{ConsumerGroupWithOffsets, RebalancePhase, format_rebalance_cause};
 use super::member::{ClassicMemberState, PendingJoinOrSync, bytes_of};
 use super::step::GroupEventInputsAndEffects;
 use crate::state_machine::PendingRequestId;
-use duramen_api::groups::{GROUP_BYTES_MAX, GroupError, GroupResponse, JoinGroup, MEMBERS_MAX};
+use duramen_api::groups::{
+    GROUP_BYTES_MAX, GroupError, GroupResponse, JoinGroupParams, MEMBERS_MAX,
+};
 
 /// The maximum number of characters of the client's name that are used as the prefix of a generated member id.
 const ID_CLIENT_CHARS_MAX: usize = 100;
 
-impl Group {
+impl ConsumerGroupWithOffsets {
     /// Handles a join request. Returns `None` if the response is deferred until the next generation begins.
     pub fn join(
         &mut self,
         ticket: PendingRequestId,
-        join: JoinGroup,
+        join: JoinGroupParams,
         step: &mut GroupEventInputsAndEffects,
     ) -> Result<Option<GroupResponse>, GroupError> {
         self.become_classic()?;
@@ -49,7 +51,7 @@ impl Group {
 
     /// Checks that the group has room for the joining member, and that the member supports an assignment protocol that
     /// all other members support too.
-    fn check_can_join(&self, join: &JoinGroup) -> Result<(), GroupError> {
+    fn check_can_join(&self, join: &JoinGroupParams) -> Result<(), GroupError> {
         let others = self.members.iter().filter(|(id, member)| {
             **id != join.member && (join.instance.is_none() || member.instance != join.instance)
         });
@@ -70,7 +72,7 @@ impl Group {
     fn join_without_id(
         &mut self,
         ticket: PendingRequestId,
-        join: JoinGroup,
+        join: JoinGroupParams,
         step: &mut GroupEventInputsAndEffects,
     ) -> Result<Option<GroupResponse>, GroupError> {
         let name = join.instance.as_ref().unwrap_or(&join.client);
@@ -99,7 +101,7 @@ impl Group {
         old: &str,
         id: String,
         ticket: PendingRequestId,
-        join: JoinGroup,
+        join: JoinGroupParams,
         step: &mut GroupEventInputsAndEffects,
     ) -> Option<GroupResponse> {
         let mut earlier = self.members.remove(old)?;
@@ -145,7 +147,7 @@ impl Group {
         id: String,
         earlier: Option<ClassicMemberState>,
         ticket: PendingRequestId,
-        join: JoinGroup,
+        join: JoinGroupParams,
         step: &mut GroupEventInputsAndEffects,
     ) {
         let is_new = earlier.is_none();

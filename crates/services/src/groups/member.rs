@@ -3,7 +3,7 @@
 use super::super::state_machine::PendingRequestId;
 use super::permission::MemberPrincipal;
 use duramen_api::groups::{
-    AssignmentProtocol, GROUP_BYTES_MAX, GroupError, JoinGroup, MEMBER_TEXT_BYTES_MAX,
+    AssignmentProtocol, GROUP_BYTES_MAX, GroupError, JoinGroupParams, MEMBER_TEXT_BYTES_MAX,
     PROTOCOLS_MAX, SESSION_TIMEOUT_MAX, SESSION_TIMEOUT_MIN, consumer,
 };
 use duramen_model::{Payload, TopicName};
@@ -57,7 +57,7 @@ impl Subscription {
 /// A member's request whose response is deferred until other members have done their part of the rebalance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum PendingJoinOrSync {
-    /// A `JoinGroup` that waits for the next generation.
+    /// A `JoinGroupParams` that waits for the next generation.
     ToJoin(PendingRequestId),
     /// A `SyncGroup` that waits for the leader's assignments.
     ToSync(PendingRequestId),
@@ -72,7 +72,7 @@ impl PendingJoinOrSync {
 }
 
 impl ClassicMemberState {
-    pub fn new(join: JoinGroup, owner: Option<MemberPrincipal>) -> Self {
+    pub fn new(join: JoinGroupParams, owner: Option<MemberPrincipal>) -> Self {
         Self {
             owner,
             instance: join.instance,
@@ -141,7 +141,7 @@ pub(super) fn rebalance_timeout(requested: Duration) -> Duration {
 }
 
 /// Validates the parts of a join request that do not depend on the group's state.
-pub(super) fn check(join: &JoinGroup) -> Result<(), GroupError> {
+pub(super) fn check(join: &JoinGroupParams) -> Result<(), GroupError> {
     if !(SESSION_TIMEOUT_MIN..=SESSION_TIMEOUT_MAX).contains(&join.session_timeout) {
         return Err(GroupError::InvalidSessionTimeout);
     }

@@ -35,14 +35,14 @@ mod tests;
 mod topics;
 
 pub use consumer::{AssignableTopic, ClusterTopicsSnapshot, compile_pattern, reencode_member};
-pub use restored::{RestoredRecordCorrection, correction};
+pub use restored::{CorrectedGroupRecord, correction};
 pub use restoring::{StoredGroupOffset, partition_of_group};
 pub use share::{reencode_share, stored_share_settings};
 pub use step::GroupCoordinatorOptions;
 pub use topics::{TopicLookup, TopicMetadataVersion};
 
 use super::state_machine::{
-    MonotonicAndWallTime, PendingRequestId, Service, StateChangesAndResponses,
+    MonotonicAndWallTime, PendingRequestId, ServiceStateMachine, StateChangesAndResponses,
 };
 use bytes::Bytes;
 use cleanup::OffsetCleanupProgress;
@@ -60,7 +60,7 @@ use duramen_api::groups::{
 use duramen_api::transactions::TxnOffsetsRequest;
 use duramen_model::Chance;
 use duramen_observe::metrics::Counter;
-use group::Group;
+use group::ConsumerGroupWithOffsets;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -141,7 +141,7 @@ pub struct GroupCoordinatorState {
     /// confirmation arrives as a [`GroupCoordinatorRequest::CleanUp`].
     are_topics_confirmed: bool,
     rng: Chance,
-    groups: BTreeMap<Arc<str>, Group>,
+    groups: BTreeMap<Arc<str>, ConsumerGroupWithOffsets>,
     /// The time of each group's next tick.
     timers: BTreeSet<(Duration, Arc<str>)>,
     cleanup: OffsetCleanupProgress,
@@ -227,7 +227,7 @@ impl GroupCoordinatorState {
                 Err(GroupError::InvalidGroupId)
             }
             None => {
-                let mut group = Group::new(id);
+                let mut group = ConsumerGroupWithOffsets::new(id);
                 let response = dispatch_group_request(
                     &mut group,
                     &mut self.pending,
@@ -272,7 +272,7 @@ impl GroupCoordinatorState {
 
 /// Handles a request to a group. Returns `None` if the response is deferred.
 fn dispatch_group_request(
-    group: &mut Group,
+    group: &mut ConsumerGroupWithOffsets,
     pending: &mut pending::PendingTransactionOffsets,
     ticket: PendingRequestId,
     request: GroupRequest,
@@ -308,7 +308,7 @@ fn dispatch_group_request(
     .map(Some)
 }
 
-impl Service for GroupCoordinatorState {
+impl ServiceStateMachine for GroupCoordinatorState {
     type Request = GroupCoordinatorRequest;
     type Response = GroupCoordinatorResponse;
     type Key = Box<[u8]>;
@@ -331,7 +331,7 @@ impl Service for GroupCoordinatorState {
             ) => id.as_str(),
             Err(_) => "",
         };
-        let group = || Group::new(id);
+        let group = || ConsumerGroupWithOffsets::new(id);
         let is_read = match (&read, value) {
             (Ok(GroupRecordKey::Group(_)), _) => {
                 let group = self.groups.entry(id.into()).or_insert_with(group);
@@ -361,7 +361,7 @@ impl Service for GroupCoordinatorState {
         if !is_read && let Some(value) = value {
             self.unreadable.insert(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
         }
-        if self.groups.get(id).is_some_and(Group::has_no_state) {
+        if self.groups.get(id).is_some_and(ConsumerGroupWithOffsets::has_no_state) {
             self.groups.remove(id);
         }
     }
@@ -400,8 +400,10 @@ impl Service for GroupCoordinatorState {
             if let Ok(GroupRecordKey::Group(id) | GroupRecordKey::Offset(id, _)) =
                 stored::read_key(key)
             {
-                let group =
-                    self.groups.entry(id.as_str().into()).or_insert_with(|| Group::new(&id));
+                let group = self
+                    .groups
+                    .entry(id.as_str().into())
+                    .or_insert_with(|| ConsumerGroupWithOffsets::new(&id));
                 group.is_unreadable = true;
             }
         }
@@ -458,7 +460,7 @@ impl Service for GroupCoordinatorState {
                 step.respond(ticket, response.map(|()| GroupResponse::Done));
             }
             GroupCoordinatorRequest::List => {
-                let listed = self.groups.values().map(Group::to_listing);
+                let listed = self.groups.values().map(ConsumerGroupWithOffsets::to_listing);
                 let listed = listed.chain(self.shares.listings()).collect();
                 step.output.responses.push((ticket, GroupCoordinatorResponse::Groups(listed)));
             }

@@ -3,7 +3,7 @@
 //! while, so that a delayed offset commit is rejected instead of creating pending offsets that no marker will resolve.
 
 use super::committed_offsets::CommittedOffsetEntry;
-use super::group::Group;
+use super::group::ConsumerGroupWithOffsets;
 use super::permission::check_consume_all;
 use super::step::GroupEventInputsAndEffects;
 use super::{GroupCoordinatorState, stored};
@@ -127,7 +127,7 @@ impl PendingTransactionOffsets {
     /// transaction would recreate the group.
     pub fn delete_group(
         &mut self,
-        group: &mut Group,
+        group: &mut ConsumerGroupWithOffsets,
         by: &CallerPermissions,
         step: &mut GroupEventInputsAndEffects,
     ) -> Result<GroupResponse, GroupError> {
@@ -145,7 +145,7 @@ impl PendingTransactionOffsets {
     /// Deletes a group's committed offsets, and the matching pending offsets of open transactions.
     pub fn delete_offsets(
         &mut self,
-        group: &mut Group,
+        group: &mut ConsumerGroupWithOffsets,
         partitions: Vec<TopicPartition>,
         step: &mut GroupEventInputsAndEffects,
     ) -> Result<GroupResponse, GroupError> {
@@ -264,7 +264,8 @@ impl GroupCoordinatorState {
         {
             return Err(GroupError::TooManyGroups);
         }
-        let group = self.groups.entry(id.into()).or_insert_with(|| Group::new(id));
+        let group =
+            self.groups.entry(id.into()).or_insert_with(|| ConsumerGroupWithOffsets::new(id));
         group.reconcile(step);
         if let Some(client) = by {
             group.authorize(&GroupRequest::Commit(commit.clone()), &**client)?;
@@ -318,7 +319,8 @@ impl GroupCoordinatorState {
         if let Some((_, offsets)) = open.filter(|open| marker.is_commit && open.0 == marker.number)
         {
             let id = key.0.as_str();
-            let group = self.groups.entry(id.into()).or_insert_with(|| Group::new(id));
+            let group =
+                self.groups.entry(id.into()).or_insert_with(|| ConsumerGroupWithOffsets::new(id));
             // A topic may have been deleted during the transaction, so make the group's next request check its offsets
             // against the catalogue again.
             group.reconciled = None;

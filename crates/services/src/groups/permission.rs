@@ -4,10 +4,10 @@
 //! may consume the topics that the member reads. A member's subscription can name more topics than the member may read,
 //! because clients expand a pattern to every topic that they can see.
 
-use super::group::Group;
+use super::group::ConsumerGroupWithOffsets;
 use super::member::{ClassicMemberState, Subscription};
 use duramen_api::groups::consumer::PROTOCOL_TYPE;
-use duramen_api::groups::{GroupClientPermissions, GroupError, GroupRequest, JoinGroup};
+use duramen_api::groups::{GroupClientPermissions, GroupError, GroupRequest, JoinGroupParams};
 use duramen_model::TopicName;
 use std::collections::BTreeSet;
 
@@ -19,7 +19,7 @@ pub(super) struct MemberPrincipal {
     readable_topics: Vec<TopicName>,
 }
 
-impl Group {
+impl ConsumerGroupWithOffsets {
     /// Checks that the client may make this request. For a join request, returns the principal to record as the new
     /// member's owner. Responses are not filtered here, because the front ends remove what the client may not see.
     pub fn authorize(
@@ -93,7 +93,7 @@ impl Group {
 
 /// Checks that the client may join with this subscription.
 fn authorize_join(
-    join: &JoinGroup,
+    join: &JoinGroupParams,
     client: &dyn GroupClientPermissions,
 ) -> Result<MemberPrincipal, GroupError> {
     let is_consumer = join.protocol_type == PROTOCOL_TYPE;

@@ -1,18 +1,18 @@
 //! Classic rebalancing: all members join, the leader assigns the partitions, and each member fetches its assignment.
 
-use super::group::{Group, RebalancePhase};
+use super::group::{ConsumerGroupWithOffsets, RebalancePhase};
 use super::member::{ClassicMemberState, PendingJoinOrSync};
 use super::step::GroupEventInputsAndEffects;
 use crate::state_machine::PendingRequestId;
 use duramen_api::groups::{
     GROUP_BYTES_MAX, GroupError, GroupResponse, JoinGroupOutcome, JoinedMember,
-    MemberDepartureReason, SESSION_TIMEOUT_MIN, SyncGroup, SyncGroupOutcome,
+    MemberDepartureReason, SESSION_TIMEOUT_MIN, SyncGroupOutcome, SyncGroupParams,
 };
 use duramen_model::Payload;
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
-impl Group {
+impl ConsumerGroupWithOffsets {
     /// Starts a rebalance, which requires all members to rejoin. If the group is already waiting for members to join,
     /// that rebalance continues instead.
     pub fn rebalance(&mut self, cause: String, step: &mut GroupEventInputsAndEffects) {
@@ -95,7 +95,7 @@ impl Group {
         let mut waiting = Vec::new();
         for (id, member) in &mut self.members {
             let waits = member.pending_request.take();
-            // Expect no `SyncGroup` from a static member that has not rejoined. Only its session timeout removes it.
+            // Expect no `SyncGroupParams` from a static member that has not rejoined. Only its session timeout removes it.
             member.has_synced = waits.is_none();
             if let Some(waits) = waits {
                 member.renew(step.now.monotonic);
@@ -158,14 +158,14 @@ impl Group {
         }
     }
 
-    /// Handles `SyncGroup`. Returns `None` if the response is deferred until the leader's assignments are stored.
+    /// Handles `SyncGroupParams`. Returns `None` if the response is deferred until the leader's assignments are stored.
     pub fn sync(
         &mut self,
         ticket: PendingRequestId,
-        sync: SyncGroup,
+        sync: SyncGroupParams,
         step: &mut GroupEventInputsAndEffects,
     ) -> Result<Option<GroupResponse>, GroupError> {
-        let SyncGroup { by, protocol_type, protocol, assignments } = sync;
+        let SyncGroupParams { by, protocol_type, protocol, assignments } = sync;
         self.check_generation(&by)?;
         if protocol_type.is_some_and(|named| named != self.protocol_type)
             || protocol.is_some_and(|named| named != self.protocol)

@@ -12,7 +12,7 @@ const RENEWED_AFTER_MS: i64 = 24 * 60 * 60 * 1_000;
 
 /// A correction to a restored group record. It is appended with the same key, so that it supersedes that record.
 #[derive(Debug, PartialEq, Eq)]
-pub struct RestoredRecordCorrection {
+pub struct CorrectedGroupRecord {
     /// The corrected value. `None` removes the key.
     pub value: Option<Bytes>,
     /// Set if a committed offset was lowered to its partition's end. Holds the group, the partition, and the old and
@@ -30,16 +30,16 @@ pub fn correction(
     value: &[u8],
     end_of: EndOffsetLookup<'_>,
     now: Timestamp,
-) -> Option<RestoredRecordCorrection> {
+) -> Option<CorrectedGroupRecord> {
     // Drop pending offsets, because their transaction's marker will never arrive.
     if key.first() == Some(&pending::KIND) {
-        return Some(RestoredRecordCorrection { value: None, lowered: None });
+        return Some(CorrectedGroupRecord { value: None, lowered: None });
     }
     if let Some((value, ahead)) = share::correct_restored_record(key, value, end_of) {
         let lowered = ahead.map(|(group, topic, partition, from, to)| {
             (group.into(), TopicPartition { topic, partition }, from.cast_signed(), to)
         });
-        return Some(RestoredRecordCorrection { value, lowered });
+        return Some(CorrectedGroupRecord { value, lowered });
     }
     let Ok(GroupRecordKey::Offset(group, at)) = stored::read_key(key) else { return None };
     let mut committed = stored::read_offset(value).ok()?;
@@ -55,7 +55,7 @@ pub fn correction(
     }
     committed.committed_at = now;
     let lowered = (from > to).then_some((group, at, from, end));
-    Some(RestoredRecordCorrection { value: Some(stored::encode_offset(&committed)), lowered })
+    Some(CorrectedGroupRecord { value: Some(stored::encode_offset(&committed)), lowered })
 }
 
 #[cfg(test)]
@@ -86,11 +86,11 @@ mod tests {
         assert_eq!(corrected(&key, value(9, now, 1)), None, "of a deleted topic with that name");
         let renewed = Some(value(5, now, 2));
         let lowered = Some(("g".into(), at, 9, Offset(5)));
-        let expected = RestoredRecordCorrection { value: renewed.clone(), lowered };
+        let expected = CorrectedGroupRecord { value: renewed.clone(), lowered };
         assert_eq!(corrected(&key, value(9, now, 2)), Some(expected));
-        let expected = RestoredRecordCorrection { value: renewed, lowered: None };
+        let expected = CorrectedGroupRecord { value: renewed, lowered: None };
         assert_eq!(corrected(&key, value(5, Timestamp(0), 2)), Some(expected));
-        let expected = RestoredRecordCorrection { value: None, lowered: None };
+        let expected = CorrectedGroupRecord { value: None, lowered: None };
         assert_eq!(corrected(&[pending::KIND, 0], Bytes::new()), Some(expected));
     }
 }

@@ -2,7 +2,7 @@
 //! restored.
 
 use super::committed_offsets::CommittedOffsetEntry;
-use super::group::Group;
+use super::group::ConsumerGroupWithOffsets;
 use super::step::GroupEventInputsAndEffects;
 use super::stored::{self, GroupRecordKey};
 use super::{GroupCoordinatorState, share};
@@ -90,14 +90,15 @@ impl GroupCoordinatorState {
         if self.groups.len() >= GROUPS_MAX && !self.groups.contains_key(id) {
             return Err(GroupError::TooManyGroups);
         }
-        let group = self.groups.entry(id.into()).or_insert_with(|| Group::new(id));
+        let group =
+            self.groups.entry(id.into()).or_insert_with(|| ConsumerGroupWithOffsets::new(id));
         let outcome = group.restore_offsets(restored, step);
         self.reschedule_group(id);
         outcome
     }
 }
 
-impl Group {
+impl ConsumerGroupWithOffsets {
     fn restore_offsets(
         &mut self,
         RestoredGroupOffsets { topic: (name, number), offsets, .. }: RestoredGroupOffsets,

@@ -3,7 +3,7 @@
 //! field needs a new version.
 
 use super::committed_offsets::CommittedOffsetEntry;
-use super::group::Group;
+use super::group::ConsumerGroupWithOffsets;
 use super::member::{ClassicMemberState, Subscription};
 use bytes::{Buf, BufMut, Bytes, TryGetError};
 use duramen_api::groups::{
@@ -113,7 +113,7 @@ pub(super) fn read_offset(value: &[u8]) -> Result<CommittedOffsetEntry, Unreadab
     reader.end(CommittedOffsetEntry { committed: position, committed_at: at, topic, stores_topic })
 }
 
-pub(super) fn encode_group(group: &Group) -> Bytes {
+pub(super) fn encode_group(group: &ConsumerGroupWithOffsets) -> Bytes {
     let mut value = vec![VERSION];
     value.put_i32(group.generation);
     value.put_i64(group.stored_at.0);
@@ -140,15 +140,15 @@ pub(super) fn encode_group(group: &Group) -> Bytes {
 }
 
 /// Decodes a record written by [`encode_group`]. Fields that are not stored get their default values.
-pub(super) fn read_group(value: Bytes) -> Result<Group, UnreadableGroupRecord> {
+pub(super) fn read_group(value: Bytes) -> Result<ConsumerGroupWithOffsets, UnreadableGroupRecord> {
     let mut reader = RecordValueReader::new(value, VERSION)?;
-    let mut group = Group {
+    let mut group = ConsumerGroupWithOffsets {
         generation: reader.0.try_get_i32()?,
         stored_at: Timestamp(reader.0.try_get_i64()?),
         protocol_type: reader.text()?,
         protocol: reader.text()?,
         leader: reader.text()?,
-        ..Group::default()
+        ..ConsumerGroupWithOffsets::default()
     };
     for _ in 0..reader.count(MEMBERS_MAX)? {
         let id = reader.text()?;

@@ -2,7 +2,7 @@
 //! stores the topic id, and is removed once the catalogue shows that its topic is gone.
 
 use super::ClusterTopicsSnapshot;
-use super::group::Group;
+use super::group::ConsumerGroupWithOffsets;
 use super::step::GroupEventInputsAndEffects;
 use super::stored;
 use duramen_metadata::injected::{InjectedBug, is_injected};
@@ -35,7 +35,7 @@ pub struct TopicMetadataVersion {
     pub stores_epochs: bool,
 }
 
-impl Group {
+impl ConsumerGroupWithOffsets {
     /// Removes the committed offsets of deleted topics.
     ///
     /// An offset that was stored without a topic id is attributed to the current topic of that name. This waits until

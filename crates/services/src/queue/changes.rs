@@ -1,8 +1,8 @@
 //! Builds the records that store a queue shard's state changes.
 
 use super::stored::{
-    MessageEventKind, MessageEventRecord, MessageSchedulingFields, StoredMessage,
-    StoredState as State,
+    MessageEventKind, MessageSchedulingFields, StoredDeliveryEvent, StoredDeliveryState as State,
+    StoredMessage,
 };
 use super::{QueueShardResponse, after};
 use crate::state_machine::{KeyValueUpdate, StateChangesAndResponses};
@@ -66,11 +66,11 @@ pub(super) fn store_event(
     step: &mut StateChangesAndResponses<QueueShardResponse>,
 ) {
     store_note(
-        MessageEventRecord {
+        StoredDeliveryEvent {
             event: event.into(),
             at,
             queue: queue.to_owned(),
-            ..MessageEventRecord::default()
+            ..StoredDeliveryEvent::default()
         },
         ids,
         step,
@@ -79,13 +79,13 @@ pub(super) fn store_event(
 
 /// Stores an event record for the messages in `ids`, unless `ids` is empty.
 pub(super) fn store_note(
-    note: MessageEventRecord,
+    note: StoredDeliveryEvent,
     ids: impl IntoIterator<Item = TimeOrderedUniqueId>,
     step: &mut StateChangesAndResponses<QueueShardResponse>,
 ) {
     let ids: Vec<u8> = ids.into_iter().flat_map(|id| id.0).collect();
     if !ids.is_empty() {
-        let value = Some(MessageEventRecord { ids: ids.into(), ..note }.encode_to_vec().into());
+        let value = Some(StoredDeliveryEvent { ids: ids.into(), ..note }.encode_to_vec().into());
         step.changes.push(KeyValueUpdate { key: Bytes::new(), value });
     }
 }

@@ -1,10 +1,10 @@
 //! Inspects messages without leasing them. A client can look up one message by its id, or list the delayed or leased
 //! messages of a queue.
 
-use super::stored::StoredState as State;
+use super::stored::StoredDeliveryState as State;
 use super::{MessageLeasedFromShard, QueueShard, QueueShardResponse};
 use duramen_api::queue::{
-    ANSWER_BYTES_MAX, ListDelayedOrLeasedRequest, MessageListingCursor, MessageRef, QueueError,
+    ANSWER_BYTES_MAX, ListDelayedOrLeasedRequest, MessageListingCursor, QueueError, QueueMessageRef,
 };
 
 /// The maximum number of timers to scan for one page of a listing. The timers of all queues are interleaved, so a scan
@@ -28,7 +28,7 @@ impl QueueShard {
 
     pub(super) fn slab_index_of(
         &self,
-        MessageRef { id, queue }: &MessageRef,
+        QueueMessageRef { id, queue }: &QueueMessageRef,
     ) -> Result<u32, QueueError> {
         let at = self.messages.find(id.xid).ok_or(QueueError::UnknownMessage(*id))?;
         let found = self.messages.queue_of(at);
@@ -38,7 +38,7 @@ impl QueueShard {
         Err(QueueError::InOtherQueue { id: *id, queue: found.to_string() })
     }
 
-    pub(super) fn show(&self, message: &MessageRef) -> QueueShardResponse {
+    pub(super) fn show(&self, message: &QueueMessageRef) -> QueueShardResponse {
         let shown = |at| (self.describe_message(at), self.messages.queue_of(at).to_string());
         QueueShardResponse::Shown(self.slab_index_of(message).map(shown))
     }

@@ -1,7 +1,7 @@
 //! Fair delivery within a queue. Messages with the same fairness key form a *lane*, and the lanes take turns in
 //! round-robin order.
 
-use super::state::Message;
+use super::state::InMemoryMessageState;
 use slab::Slab;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -38,7 +38,7 @@ impl FairnessKeySubqueue {
     pub fn pop(
         &mut self,
         number: u32,
-        messages: &Slab<Message>,
+        messages: &Slab<InMemoryMessageState>,
         now: i64,
     ) -> Option<ReadyMessageHeapEntry> {
         let next = from_fn(|| self.ready.pop()).map(|Reverse(next)| next).find(|next| {

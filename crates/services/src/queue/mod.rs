@@ -37,7 +37,8 @@ pub use request::{MessageLeasedFromShard, QueueShardRequest, QueueShardResponse}
 pub use sweep::PurgeOrRedriveCursor;
 
 use super::state_machine::{
-    KeyValueUpdate, MonotonicAndWallTime, PendingRequestId, Service, StateChangesAndResponses,
+    KeyValueUpdate, MonotonicAndWallTime, PendingRequestId, ServiceStateMachine,
+    StateChangesAndResponses,
 };
 use bytes::{BufMut, Bytes, BytesMut};
 use changes::{SEAL, estimated_record_bytes, removal, store_event, to_stored_message};
@@ -47,13 +48,14 @@ use duramen_api::queue::{
     TimeOrderedUniqueId,
 };
 use duramen_model::{Chance, Timestamp};
-use outbox::Outbox;
+use outbox::JobResultOutbox;
 use polls::{LongPoll, PendingLongPolls};
 use prost::Message as _;
 use state::QueueShardMessages;
 use std::time::Duration;
 use stored::{
-    MessageEventKind, MessageEventRecord, StoredMessage, StoredMessageSummary, StoredState as State,
+    MessageEventKind, StoredDeliveryEvent, StoredDeliveryState as State, StoredMessage,
+    StoredMessageSummary,
 };
 
 /// The maximum number of ready messages in a lane at which the payload of a new message is still cached in memory. With
@@ -74,7 +76,7 @@ pub struct QueueShard {
     /// messages from nodes that know only an older generation. See [`QueueShardRequest::Seal`].
     sealed_generation: u64,
     recent: RecentMessageCache,
-    outbox: Outbox,
+    outbox: JobResultOutbox,
     /// The random bytes that this leader puts into every message id, so that its ids differ from other leaders' ids.
     id_random_part: [u8; 5],
     /// The counter in the last message id that this leader generated.
@@ -107,7 +109,7 @@ impl QueueShard {
             preview_polls: PendingLongPolls::default(),
             sealed_generation: 0,
             recent: RecentMessageCache::default(),
-            outbox: Outbox::default(),
+            outbox: JobResultOutbox::default(),
             id_random_part: own,
             id_counter: 0,
             last_ready: 0,
@@ -285,7 +287,7 @@ impl QueueShard {
         queues
     }
 
-    fn apply_note(&mut self, note: &MessageEventRecord) {
+    fn apply_note(&mut self, note: &StoredDeliveryEvent) {
         let event = MessageEventKind::try_from(note.event).unwrap_or(MessageEventKind::Unknown);
         for (index, (id, time)) in note.messages().enumerate() {
             let Some(at) = self.messages.find(id) else { continue };
@@ -315,7 +317,7 @@ impl QueueShard {
     }
 }
 
-impl Service for QueueShard {
+impl ServiceStateMachine for QueueShard {
     type Request = QueueShardRequest;
     type Response = QueueShardResponse;
     type Key = TimeOrderedUniqueId;
@@ -341,7 +343,7 @@ impl Service for QueueShard {
             return;
         }
         if key.is_empty() {
-            if let Ok(note) = MessageEventRecord::decode(value) {
+            if let Ok(note) = StoredDeliveryEvent::decode(value) {
                 self.apply_note(&note);
             }
             return;

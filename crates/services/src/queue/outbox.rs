@@ -10,7 +10,7 @@
 //! end of its log or forgotten the producer. The outbox then begins a new producer epoch with the first pending result.
 
 use super::changes::removal;
-use super::stored::{StoredJobResult, StoredMessage, StoredResultProducerState};
+use super::stored::{JobResultProducerState, StoredJobResult, StoredMessage};
 use crate::state_machine::KeyValueUpdate;
 use bytes::{BufMut, Bytes, BytesMut};
 use duramen_api::queue::{JobResultRecord, MessageId, RESULT_BYTES_MAX, TimeOrderedUniqueId};
@@ -35,7 +35,7 @@ const SEQUENCES: u64 = 1 << 31;
 const EPOCHS: u32 = 1 << 15;
 /// The approximate memory use of a pending result in bytes, excluding its key, value and client name.
 const OVERHEAD_BYTES: usize = 256;
-/// The maximum total size in bytes of a partition's pending results that [`Outbox::rewrite`] stores again. They are
+/// The maximum total size in bytes of a partition's pending results that [`JobResultOutbox::rewrite`] stores again. They are
 /// written together, so this is well below the maximum batch size.
 const REWRITTEN_BYTES_MAX: usize = 10 << 20;
 
@@ -103,14 +103,14 @@ pub enum JobResultRejectionCause {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Outbox {
-    sequences: HashMap<ResultPartition, StoredResultProducerState>,
+pub(super) struct JobResultOutbox {
+    sequences: HashMap<ResultPartition, JobResultProducerState>,
     results: BTreeMap<(ResultPartition, u64), (TimeOrderedUniqueId, StoredJobResult)>,
     result_keys: HashMap<TimeOrderedUniqueId, (ResultPartition, u64)>,
     bytes: usize,
 }
 
-impl Outbox {
+impl JobResultOutbox {
     /// Returns whether the outbox is too large to accept more results.
     pub fn is_full(&self) -> bool {
         self.bytes >= RESULT_BYTES_MAX
@@ -140,19 +140,19 @@ impl Outbox {
         self.insert(id, result);
         self.set_numbers(
             target,
-            StoredResultProducerState { next: numbers.next + 1, ..numbers },
+            JobResultProducerState { next: numbers.next + 1, ..numbers },
             changes,
         );
     }
 
-    fn numbers(&self, target: ResultPartition) -> StoredResultProducerState {
+    fn numbers(&self, target: ResultPartition) -> JobResultProducerState {
         self.sequences.get(&target).copied().unwrap_or_default()
     }
 
     fn set_numbers(
         &mut self,
         target: ResultPartition,
-        numbers: StoredResultProducerState,
+        numbers: JobResultProducerState,
         changes: &mut Vec<KeyValueUpdate>,
     ) {
         self.sequences.insert(target, numbers);
@@ -184,7 +184,7 @@ impl Outbox {
     /// Applies a record with a partition's sequence numbers. Returns false if the record is of another kind.
     pub fn apply(&mut self, key: &[u8], value: &[u8]) -> bool {
         let Some(target) = key.strip_prefix(&SEQUENCE_KEY_PREFIX) else { return false };
-        let numbers = StoredResultProducerState::decode(value);
+        let numbers = JobResultProducerState::decode(value);
         if let (Ok(numbers), Some((topic, rest))) = (numbers, target.split_first_chunk())
             && let Ok(partition) = rest.try_into()
         {
@@ -214,7 +214,7 @@ impl Outbox {
     /// Returns the next results to append to `target`, in order. `shard` is the queue shard's number, which is needed
     /// to build the message ids.
     pub fn next(&self, target: ResultPartition, shard: u32) -> Vec<OutgoingJobResult> {
-        let StoredResultProducerState { epoch, first, .. } = self.numbers(target);
+        let JobResultProducerState { epoch, first, .. } = self.numbers(target);
         let next = self.waiting(target).take(IN_FLIGHT_MAX).map(|(id, result)| {
             let produce = JobResultRecord {
                 topic: result.topic,
@@ -264,7 +264,7 @@ impl Outbox {
             JobResultRejectionCause::OutOfSequence => epoch,
             JobResultRejectionCause::Fenced => epoch | (EPOCHS - 1),
         };
-        let numbers = StoredResultProducerState { epoch: last.wrapping_add(1), first, ..numbers };
+        let numbers = JobResultProducerState { epoch: last.wrapping_add(1), first, ..numbers };
         self.set_numbers(target, numbers, changes);
     }
 
@@ -298,7 +298,7 @@ impl Outbox {
             changes.push(change(id, &result));
             self.insert(id, result);
         }
-        self.set_numbers(target, StoredResultProducerState { epoch, next, first: 0 }, changes);
+        self.set_numbers(target, JobResultProducerState { epoch, next, first: 0 }, changes);
     }
 }
 

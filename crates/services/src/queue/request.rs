@@ -4,9 +4,9 @@ use super::stored::{MessageSchedulingFields, StoredMessage};
 use super::{JobResultDeliveryReport, OutgoingJobResult, PurgeOrRedriveCursor, ResultPartition};
 use bytes::Bytes;
 use duramen_api::queue::{
-    BulkQueueAction, Delivery, EnqueueOutcome, LeaseMessagesRequest, ListDelayedOrLeasedRequest,
-    MessageId, MessageListingCursor, MessageRef, MessageStatus, NewMessage,
-    PeekReadyMessagesRequest, PeekReadyMessagesResponse, QueueError, QueueStatus,
+    BulkQueueAction, EnqueueOutcome, LeaseMessagesRequest, LeasedQueueMessage,
+    ListDelayedOrLeasedRequest, MessageId, MessageListingCursor, MessageStatus, NewMessage,
+    PeekReadyMessagesRequest, PeekReadyMessagesResponse, QueueError, QueueMessageRef, QueueStatus,
     SettleMessageRequest, TimeOrderedUniqueId,
 };
 use duramen_model::{Payload, Timestamp};
@@ -46,11 +46,11 @@ pub enum QueueShardRequest {
     /// queue. The response is [`QueueShardResponse::Swept`].
     Sweep(String, BulkQueueAction, PurgeOrRedriveCursor),
     /// Looks up one message. The response is [`QueueShardResponse::Shown`].
-    Show(MessageRef),
+    Show(QueueMessageRef),
     /// Returns one page of a queue's delayed or leased messages. The response is [`QueueShardResponse::Listed`].
     List(ListDelayedOrLeasedRequest),
     /// Removes or redrives one message. The response is [`QueueShardResponse::MessageSwept`].
-    SweepMessage(MessageRef, BulkQueueAction),
+    SweepMessage(QueueMessageRef, BulkQueueAction),
 }
 
 /// The response to a [`QueueShardRequest`].
@@ -99,9 +99,9 @@ pub struct MessageLeasedFromShard {
 }
 
 impl MessageLeasedFromShard {
-    /// Decodes the stored message into the `Delivery` that a worker receives. Returns `None` if the message was stored
+    /// Decodes the stored message into the `LeasedQueueMessage` that a worker receives. Returns `None` if the message was stored
     /// by a newer release, in a format that this one cannot read.
-    pub fn delivery(&self, stored: Bytes) -> Option<Delivery> {
+    pub fn delivery(&self, stored: Bytes) -> Option<LeasedQueueMessage> {
         let StoredMessage { head, payload, metadata, trace, result: _ } =
             StoredMessage::decode(stored).ok()?;
         let MessageSchedulingFields { queue, priority, enqueued, unique_key, fairness_key, .. } =
@@ -118,7 +118,7 @@ impl MessageLeasedFromShard {
         };
         let enqueued = Timestamp(enqueued / 1_000);
         let status = self.status.clone();
-        Some(Delivery { id: self.id, attempt: self.attempt, enqueued, message, status })
+        Some(LeasedQueueMessage { id: self.id, attempt: self.attempt, enqueued, message, status })
     }
 }
 

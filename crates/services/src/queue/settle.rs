@@ -3,11 +3,13 @@
 use super::changes::{removal, store_event, store_note};
 use super::failures::truncate_middle;
 use super::stored::{
-    MessageEventKind, MessageEventRecord, StoredDeliveryFailure, StoredState as State,
+    MessageEventKind, StoredDeliveryEvent, StoredDeliveryFailure, StoredDeliveryState as State,
 };
 use super::{QueueShard, QueueShardResponse, after};
 use crate::state_machine::StateChangesAndResponses;
-use duramen_api::queue::{QueueError, SettleAction, SettleMessageRequest, TimeOrderedUniqueId};
+use duramen_api::queue::{
+    LeasedMessageAction, QueueError, SettleMessageRequest, TimeOrderedUniqueId,
+};
 use duramen_model::Timestamp;
 use std::collections::HashSet;
 
@@ -33,7 +35,7 @@ impl QueueShard {
                 let is_held = message.state == State::Leased
                     && attempt.is_none_or(|attempt| attempt == message.attempts);
                 match verdict {
-                    SettleAction::Done => {
+                    LeasedMessageAction::Done => {
                         self.messages.remove(at);
                         match produce {
                             None => step.changes.push(removal(id.xid)),
@@ -44,21 +46,21 @@ impl QueueShard {
                         }
                     }
                     _ if !is_held => return false,
-                    SettleAction::Release => released.push(id.xid),
-                    SettleAction::Return(delay) if delay.is_zero() => {
+                    LeasedMessageAction::Release => released.push(id.xid),
+                    LeasedMessageAction::Return(delay) if delay.is_zero() => {
                         returned.push(id.xid);
                         errors.push(truncate_middle(error, room));
                     }
-                    SettleAction::Return(delay) => {
+                    LeasedMessageAction::Return(delay) => {
                         let errors = vec![truncate_middle(error, room)];
-                        let note = MessageEventRecord {
+                        let note = StoredDeliveryEvent {
                             at: after(now, *delay),
                             ..return_note(now, errors)
                         };
                         self.return_message(at, &note, 0);
                         store_note(note, [id.xid], step);
                     }
-                    SettleAction::Extend(lease) => {
+                    LeasedMessageAction::Extend(lease) => {
                         let until = after(now, *lease);
                         self.messages.set(at, State::Leased, until);
                         store_event(MessageEventKind::Extended, until, [id.xid], "", step);
@@ -88,9 +90,9 @@ impl QueueShard {
     ) {
         self.requeue_now(
             ids,
-            MessageEventRecord {
+            StoredDeliveryEvent {
                 event: MessageEventKind::Undelivered.into(),
-                ..MessageEventRecord::default()
+                ..StoredDeliveryEvent::default()
             },
             now,
             step,
@@ -99,7 +101,7 @@ impl QueueShard {
 
     /// Requeues a message that a worker has returned, as the event record `note` describes. `index` is the message's
     /// position in that record. Both leaders and followers use this function.
-    pub(super) fn return_message(&mut self, at: u32, note: &MessageEventRecord, index: usize) {
+    pub(super) fn return_message(&mut self, at: u32, note: &StoredDeliveryEvent, index: usize) {
         let error = note.errors.get(index).map_or("", String::as_str);
         self.messages.fail(at, StoredDeliveryFailure::returned(note.returned, error));
         let state = if note.is_ready { State::Ready } else { State::Delayed };
@@ -110,11 +112,11 @@ impl QueueShard {
     fn requeue_now(
         &mut self,
         ids: Vec<TimeOrderedUniqueId>,
-        note: MessageEventRecord,
+        note: StoredDeliveryEvent,
         now: i64,
         step: &mut StateChangesAndResponses<QueueShardResponse>,
     ) {
-        let note = MessageEventRecord {
+        let note = StoredDeliveryEvent {
             at: self.allocate_ready_times(now, ids.len()),
             is_ready: true,
             ..note
@@ -138,14 +140,14 @@ impl QueueShard {
 
 /// Builds the event record for messages that workers have returned to the queue. The caller fills in the message ids
 /// and the time at which the messages become ready again.
-fn return_note(now: i64, mut errors: Vec<String>) -> MessageEventRecord {
+fn return_note(now: i64, mut errors: Vec<String>) -> StoredDeliveryEvent {
     if errors.iter().all(String::is_empty) {
         errors.clear();
     }
-    MessageEventRecord {
+    StoredDeliveryEvent {
         event: MessageEventKind::Returned.into(),
         returned: now,
         errors,
-        ..MessageEventRecord::default()
+        ..StoredDeliveryEvent::default()
     }
 }

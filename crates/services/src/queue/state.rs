@@ -7,7 +7,7 @@
 use super::failures::DeliveryFailures;
 use super::lane::{FairnessKeyRoundRobin, FairnessKeySubqueue, ReadyMessageHeapEntry};
 use super::size::ApproximateMessageSize;
-use super::stored::{MessageSchedulingFields, StoredDeliveryFailure, StoredState as State};
+use super::stored::{MessageSchedulingFields, StoredDeliveryFailure, StoredDeliveryState as State};
 use super::unique::DeduplicationKeyIndex;
 use duramen_api::queue::{
     ANSWER_BYTES_MAX, DEAD_SUFFIX, MessageStatus, PeekReadyMessagesResponse, TimeOrderedUniqueId,
@@ -35,14 +35,14 @@ const SCANNED_MAX: usize = 10_000;
 
 /// The in-memory state of a message, without its content. All times are in microseconds since 1970.
 #[derive(Debug)]
-pub(super) struct Message {
+pub(super) struct InMemoryMessageState {
     pub id: TimeOrderedUniqueId,
     lane: u32,
     /// The time at which the message became or becomes ready, or at which its lease expires, as in
     /// [`MessageSchedulingFields::at`].
     pub at: i64,
     /// The expiry time in milliseconds, little-endian, or 0 for never. The field has only six bytes, so that a
-    /// `Message` fits into 40 bytes.
+    /// `InMemoryMessageState` fits into 40 bytes.
     expires_ms: [u8; 6],
     priority: i32,
     pub attempts: u16,
@@ -52,7 +52,7 @@ pub(super) struct Message {
     size: ApproximateMessageSize,
 }
 
-impl Message {
+impl InMemoryMessageState {
     /// Returns the expiry time, or `i64::MAX` if the message never expires.
     pub fn expires(&self) -> i64 {
         let mut bytes = [0; 8];
@@ -90,7 +90,7 @@ impl Message {
 
 /// A named queue within a shard, with its fairness lanes and its message counts by state.
 #[derive(Debug)]
-struct Queue {
+struct NamedQueueState {
     name: Arc<str>,
     lanes: HashMap<Box<str>, u32>,
     round_robin: FairnessKeyRoundRobin,
@@ -101,11 +101,11 @@ struct Queue {
 /// removed.
 #[derive(Debug, Default)]
 pub(super) struct QueueShardMessages {
-    messages: Slab<Message>,
+    messages: Slab<InMemoryMessageState>,
     by_id: HashTable<u32>,
     hasher: RandomState,
     lanes: Slab<FairnessKeySubqueue>,
-    queues: Slab<Queue>,
+    queues: Slab<NamedQueueState>,
     by_name: HashMap<Arc<str>, u32>,
     /// The next time at which each message's delay, lease or lifetime expires, with the message's slab index.
     timers: BTreeSet<(i64, u32)>,
@@ -118,7 +118,7 @@ impl QueueShardMessages {
         self.messages.len()
     }
 
-    pub fn get(&self, at: u32) -> &Message {
+    pub fn get(&self, at: u32) -> &InMemoryMessageState {
         &self.messages[at as usize]
     }
 
@@ -143,7 +143,7 @@ impl QueueShardMessages {
         let state = State::try_from(head.state).unwrap_or_default();
         let number = |value: u32| u16::try_from(value).unwrap_or(u16::MAX);
         let [expires_ms @ .., _, _] = (head.expires / 1_000).to_le_bytes();
-        let at = self.messages.insert(Message {
+        let at = self.messages.insert(InMemoryMessageState {
             id,
             lane,
             at: head.at,
@@ -442,7 +442,7 @@ impl QueueShardMessages {
     /// Returns the ready and delayed messages of `queue` whose slab indexes are within `indexes`.
     pub fn waiting(&self, queue: &str, indexes: Range<usize>) -> impl Iterator<Item = u32> {
         let queue = self.by_name.get(queue).copied();
-        let is_waiting = move |message: &Message| {
+        let is_waiting = move |message: &InMemoryMessageState| {
             message.state != State::Leased && Some(self.lanes[message.lane as usize].queue) == queue
         };
         indexes.filter(move |at| self.messages.get(*at).is_some_and(is_waiting)).map(|at| at as u32)
@@ -454,7 +454,8 @@ impl QueueShardMessages {
             None => {
                 let name: Arc<str> = queue.into();
                 let (lanes, turns, counts) = Default::default();
-                let queue = Queue { name: Arc::clone(&name), lanes, round_robin: turns, counts };
+                let queue =
+                    NamedQueueState { name: Arc::clone(&name), lanes, round_robin: turns, counts };
                 let number = self.queues.insert(queue) as u32;
                 self.by_name.insert(name, number);
                 number

@@ -54,7 +54,7 @@ pub(super) struct StoredJobResult {
 
 /// The producer epoch and sequence numbers with which a queue shard appends job results to one partition.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
-pub(super) struct StoredResultProducerState {
+pub(super) struct JobResultProducerState {
     #[prost(uint32, tag = "1")]
     pub epoch: u32,
     #[prost(uint64, tag = "2")]
@@ -76,7 +76,7 @@ pub(super) struct MessageSchedulingFields {
     /// The time at which the message became or becomes ready, or at which its lease expires.
     #[prost(int64, tag = "4")]
     pub at: i64,
-    #[prost(enumeration = "StoredState", tag = "5")]
+    #[prost(enumeration = "StoredDeliveryState", tag = "5")]
     pub state: i32,
     /// The time at which the message expires, or 0 if it never expires.
     #[prost(int64, tag = "6")]
@@ -109,7 +109,7 @@ pub(super) struct StoredDeliveryFailure {
 
 /// The delivery state of a queue message, as it is persisted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
-pub(super) enum StoredState {
+pub(super) enum StoredDeliveryState {
     /// The message is waiting for a worker.
     Ready = 0,
     /// The message is waiting for its delay to elapse.
@@ -120,7 +120,7 @@ pub(super) enum StoredState {
 
 /// A log record for an event, such as a lease, that applies to several queue messages at once.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct MessageEventRecord {
+pub(super) struct StoredDeliveryEvent {
     #[prost(enumeration = "MessageEventKind", tag = "1")]
     pub event: i32,
     /// The new value of [`MessageSchedulingFields::at`] for the first message in `ids`. The value increases by a microsecond for
@@ -145,7 +145,7 @@ pub(super) struct MessageEventRecord {
     pub errors: Vec<String>,
 }
 
-/// The kind of event that a [`MessageEventRecord`] describes.
+/// The kind of event that a [`StoredDeliveryEvent`] describes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 pub(super) enum MessageEventKind {
     /// An event that only a newer release knows.
@@ -162,7 +162,7 @@ pub(super) enum MessageEventKind {
     Redriven = 5,
 }
 
-impl MessageEventRecord {
+impl StoredDeliveryEvent {
     /// Returns the id of each affected message, with its new ready time or lease expiry.
     pub fn messages(&self) -> impl Iterator<Item = (TimeOrderedUniqueId, i64)> {
         self.ids

@@ -1,10 +1,10 @@
 //! Purges and redrives a queue in steps, so that other requests do not wait for long. Also seals an empty shard.
 
 use super::changes::{removal, seal, store_event};
-use super::stored::{MessageEventKind, StoredState as State};
+use super::stored::{MessageEventKind, StoredDeliveryState as State};
 use super::{QueueShard, QueueShardResponse, STEP_MESSAGES_MAX};
 use crate::state_machine::StateChangesAndResponses;
-use duramen_api::queue::{BulkQueueAction, DEAD_SUFFIX, MessageRef, QueueError};
+use duramen_api::queue::{BulkQueueAction, DEAD_SUFFIX, QueueError, QueueMessageRef};
 use duramen_model::released_texts::{HAS_LEASED_MESSAGE, MESSAGE};
 
 /// The maximum number of slab indexes that one step of a purge or redrive scans. All queues share the slab, so a scan
@@ -73,7 +73,7 @@ impl QueueShard {
     /// Applies `sweep` to a single message: a purge deletes it, and a redrive returns a dead letter to its queue.
     pub(super) fn sweep_message(
         &mut self,
-        message: &MessageRef,
+        message: &QueueMessageRef,
         sweep: BulkQueueAction,
         now: i64,
         step: &mut StateChangesAndResponses<QueueShardResponse>,

@@ -6,8 +6,8 @@ use crate::state_machine::KeyValueUpdate;
 use duramen_api::groups::GROUP_ID_BYTES_MAX;
 use duramen_api::transactions::{
     AddTxnParticipantsRequest, EndTransactionRequest, EndTxnFencingMode, GROUPS_MAX,
-    PARTITIONS_MAX, ProducerIdAndEpoch, TIMEOUT_MAX, TransactionCaller, TransactionDescription,
-    TransactionError, TransactionParticipant, TransactionPhase,
+    PARTITIONS_MAX, ProducerIdAndEpoch, TIMEOUT_MAX, TransactionClientIdentity,
+    TransactionDescription, TransactionError, TransactionParticipant, TransactionPhase,
 };
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::Timestamp;
@@ -91,7 +91,7 @@ impl TransactionalIdState {
         }
     }
 
-    pub fn check_owner(&self, by: &TransactionCaller) -> Result<(), TransactionError> {
+    pub fn check_owner(&self, by: &TransactionClientIdentity) -> Result<(), TransactionError> {
         let is_free = by.is_granted || by.subject.is_empty() || self.owner.is_empty();
         if is_free || self.owner == by.subject { Ok(()) } else { Err(TransactionError::NotOwner) }
     }
@@ -103,7 +103,7 @@ impl TransactionalIdState {
         timeout: Duration,
         current: Option<ProducerIdAndEpoch>,
         is_new: bool,
-        by: &TransactionCaller,
+        by: &TransactionClientIdentity,
         fresh_producer_id: i64,
     ) -> TransactionEffectResult {
         match current {

@@ -20,13 +20,14 @@ mod tests;
 pub use stored::reencode;
 
 use super::state_machine::{
-    KeyValueUpdate, MonotonicAndWallTime, PendingRequestId, Service, StateChangesAndResponses,
+    KeyValueUpdate, MonotonicAndWallTime, PendingRequestId, ServiceStateMachine,
+    StateChangesAndResponses,
 };
 use bytes::Bytes;
 use duramen_api::transactions::{
-    ID_BYTES_MAX, IDLE_MAX, IDS_MAX, TransactionCaller, TransactionDescription, TransactionError,
-    TransactionFilter, TransactionParticipant, TransactionPhase, TransactionRequest,
-    TxnCoordinatorResponse,
+    ID_BYTES_MAX, IDLE_MAX, IDS_MAX, TransactionClientIdentity, TransactionDescription,
+    TransactionError, TransactionFilter, TransactionParticipant, TransactionPhase,
+    TransactionRequest, TxnCoordinatorResponse,
 };
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::batch::Marker;
@@ -61,7 +62,7 @@ const TICK_BYTES_MAX: usize = 1 << 20;
 #[derive(Debug, Clone)]
 pub enum TransactionCoordinatorRequest {
     /// A request about one transactional id.
-    Id(String, TransactionRequest, TransactionCaller),
+    Id(String, TransactionRequest, TransactionClientIdentity),
     /// Reports that all participants have stored this marker.
     MarkersStored(Arc<str>, Marker),
     List(TransactionFilter),
@@ -141,7 +142,7 @@ impl TransactionCoordinatorState {
         &mut self,
         id: &str,
         request: TransactionRequest,
-        by: &TransactionCaller,
+        by: &TransactionClientIdentity,
         now: MonotonicAndWallTime,
         changes: &mut Vec<KeyValueUpdate>,
     ) -> Result<TransactionCoordinatorResponse, TransactionError> {
@@ -306,7 +307,7 @@ impl TransactionCoordinatorState {
     }
 }
 
-impl Service for TransactionCoordinatorState {
+impl ServiceStateMachine for TransactionCoordinatorState {
     type Request = TransactionCoordinatorRequest;
     type Response = TransactionCoordinatorResponse;
     type Key = Box<[u8]>;

@@ -65,7 +65,7 @@ impl TransactionHarness {
         &mut self,
         id: &str,
         request: TransactionRequest,
-        by: &TransactionCaller,
+        by: &TransactionClientIdentity,
     ) -> TransactionTestResult {
         loop {
             match self.send(TransactionCoordinatorRequest::Id(
@@ -87,7 +87,7 @@ impl TransactionHarness {
     }
 
     fn ask(&mut self, request: TransactionRequest) -> TransactionTestResult {
-        self.ask_as("a", request, &TransactionCaller::default())
+        self.ask_as("a", request, &TransactionClientIdentity::default())
     }
 
     /// Initializes a new producer, opens a transaction, and returns the producer.
@@ -270,15 +270,19 @@ fn used_up_epochs_and_numbers_give_a_new_producer_id() {
 #[test]
 fn an_id_belongs_to_its_first_subject_unless_a_rule_gives_it_to_another() {
     let mut world = TransactionHarness::new(1);
-    let by =
-        |name: &str| TransactionCaller { subject: name.into(), ..TransactionCaller::default() };
+    let by = |name: &str| TransactionClientIdentity {
+        subject: name.into(),
+        ..TransactionClientIdentity::default()
+    };
     let producer = world.ask_as("a", init(None), &by("alice")).unwrap().producer;
     for request in
         [init(None), enlist(producer, 0, true), end(producer, false, EndTxnFencingMode::NewEpoch)]
     {
         assert_eq!(world.ask_as("a", request, &by("bob")), Err(TransactionError::NotOwner));
     }
-    world.ask_as("a", init(None), &TransactionCaller { is_granted: true, ..by("bob") }).unwrap();
+    world
+        .ask_as("a", init(None), &TransactionClientIdentity { is_granted: true, ..by("bob") })
+        .unwrap();
 }
 
 #[test]
@@ -287,7 +291,7 @@ fn what_is_beyond_a_limit_is_refused_and_stores_nothing() {
     let long = TransactionRequest::Init { timeout: 2 * TIMEOUT_MAX, current: None };
     assert_eq!(world.ask(long), Err(TransactionError::InvalidTimeout));
     let id = "x".repeat(ID_BYTES_MAX + 1);
-    assert!(world.ask_as(&id, init(None), &TransactionCaller::default()).is_err());
+    assert!(world.ask_as(&id, init(None), &TransactionClientIdentity::default()).is_err());
     assert!(world.log.is_empty() && world.service.entries.is_empty());
     let producer = world.begin();
     let many = (0..=PARTITIONS_MAX as u32).map(partition).collect();
@@ -306,7 +310,9 @@ fn what_is_beyond_a_limit_is_refused_and_stores_nothing() {
 fn idle_ids_expire_in_steps_and_leave_nothing() {
     let mut world = TransactionHarness::new(1);
     for number in 0..2 * TICK_CHANGES_MAX + 1 {
-        world.ask_as(&number.to_string(), init(None), &TransactionCaller::default()).unwrap();
+        world
+            .ask_as(&number.to_string(), init(None), &TransactionClientIdentity::default())
+            .unwrap();
     }
     world.pass(IDLE_MAX / 2);
     let producer = world.begin();
@@ -375,8 +381,11 @@ fn ask_unreliably(
     rng: &mut Chance,
     asked: TransactionRequest,
 ) -> Option<TransactionTestResult> {
-    let request =
-        TransactionCoordinatorRequest::Id("a".into(), asked.clone(), TransactionCaller::default());
+    let request = TransactionCoordinatorRequest::Id(
+        "a".into(),
+        asked.clone(),
+        TransactionClientIdentity::default(),
+    );
     match rng.below(12) {
         0 => drop(world.service.handle(PendingRequestId(1), request, world.moment())),
         1 => drop(world.send(request)),

@@ -2,7 +2,7 @@
 //! `unsafe` code.
 
 use super::syscall::SyscallArguments;
-use crate::kernel::call::{Deadline, SockaddrOutParams, SocketCall, SystemCall};
+use crate::kernel::call::{SockaddrOutParams, SocketCall, SyscallDeadline, SystemCall};
 use crate::kernel::net::is_simulated;
 use libc::c_int;
 use std::net::SocketAddrV4;
@@ -23,12 +23,12 @@ pub(super) unsafe fn decode_call<'a>(
         Some(match number {
             libc::SYS_futex => futex(arguments)?,
             libc::SYS_sched_yield => SystemCall::Yield,
-            libc::SYS_nanosleep => SystemCall::Sleep(Deadline::After(duration(a)?)),
+            libc::SYS_nanosleep => SystemCall::Sleep(SyscallDeadline::After(duration(a)?)),
             libc::SYS_clock_nanosleep if b as c_int == 0 => {
-                SystemCall::Sleep(Deadline::After(duration(c)?))
+                SystemCall::Sleep(SyscallDeadline::After(duration(c)?))
             }
             libc::SYS_clock_nanosleep if a as c_int == libc::CLOCK_MONOTONIC => {
-                SystemCall::Sleep(Deadline::Monotonic(duration(c)?))
+                SystemCall::Sleep(SyscallDeadline::Monotonic(duration(c)?))
             }
             libc::SYS_getrandom => SystemCall::Random(slice_mut(a, b)),
             libc::SYS_sched_getaffinity => SystemCall::GetAffinity(slice_mut(c, b)),
@@ -60,8 +60,8 @@ unsafe fn futex<'a>(
 ) -> Option<SystemCall<'a>> {
     // SAFETY: a wait operation passes a pointer to an aligned `u32`. A wake operation may pass a futex word that has
     // already been freed, so its pointer is never dereferenced.
-    let wait = |deadline: fn(Duration) -> Deadline| unsafe {
-        let deadline = duration(timeout).map_or(Deadline::Never, deadline);
+    let wait = |deadline: fn(Duration) -> SyscallDeadline| unsafe {
+        let deadline = duration(timeout).map_or(SyscallDeadline::Never, deadline);
         SystemCall::FutexWait {
             word: AtomicU32::from_ptr(word as _),
             expected: value as u32,
@@ -69,8 +69,8 @@ unsafe fn futex<'a>(
         }
     };
     match operation as c_int & !libc::FUTEX_PRIVATE_FLAG {
-        libc::FUTEX_WAIT => Some(wait(Deadline::After)),
-        libc::FUTEX_WAIT_BITSET => Some(wait(Deadline::Monotonic)),
+        libc::FUTEX_WAIT => Some(wait(SyscallDeadline::After)),
+        libc::FUTEX_WAIT_BITSET => Some(wait(SyscallDeadline::Monotonic)),
         libc::FUTEX_WAKE => {
             Some(SystemCall::FutexWake { address: word as usize, count: value as u32 })
         }
@@ -136,9 +136,9 @@ unsafe fn socket_call<'a>(
     }
 }
 
-fn milliseconds(timeout: i64) -> Deadline {
+fn milliseconds(timeout: i64) -> SyscallDeadline {
     let timeout = u64::try_from(timeout as c_int).map(Duration::from_millis);
-    timeout.map_or(Deadline::Never, Deadline::After)
+    timeout.map_or(SyscallDeadline::Never, SyscallDeadline::After)
 }
 
 unsafe fn duration(pointer: i64) -> Option<Duration> {

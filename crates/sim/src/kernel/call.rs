@@ -5,10 +5,10 @@ use std::sync::atomic::AtomicU32;
 use std::time::Duration;
 
 pub(crate) enum SystemCall<'a> {
-    FutexWait { word: &'a AtomicU32, expected: u32, deadline: Deadline },
+    FutexWait { word: &'a AtomicU32, expected: u32, deadline: SyscallDeadline },
     FutexWake { address: usize, count: u32 },
     Yield,
-    Sleep(Deadline),
+    Sleep(SyscallDeadline),
     Random(&'a mut [u8]),
     GetAffinity(&'a mut [u8]),
     Uname(&'a mut libc::utsname),
@@ -18,7 +18,7 @@ pub(crate) enum SystemCall<'a> {
     SocketPair { flags: i32, out: &'a mut [i32; 2] },
     Epoll,
     EventFd { value: u64, flags: i32 },
-    Poll(&'a mut [libc::pollfd], Deadline),
+    Poll(&'a mut [libc::pollfd], SyscallDeadline),
     OnDescriptor(i32, SocketCall<'a>),
 }
 
@@ -41,11 +41,11 @@ pub(crate) enum SocketCall<'a> {
     Duplicate,
     Close,
     EpollControl(i32, Option<libc::epoll_event>),
-    EpollWait(&'a mut [libc::epoll_event], Deadline),
+    EpollWait(&'a mut [libc::epoll_event], SyscallDeadline),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Deadline {
+pub(crate) enum SyscallDeadline {
     Never,
     After(Duration),
     Monotonic(Duration),

@@ -1,6 +1,6 @@
 //! Futexes, on which all locks, condition variables and channels wait.
 
-use super::call::Deadline;
+use super::call::SyscallDeadline;
 use super::threads::{self, ThreadId};
 use super::{Kernel, error, with};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 #[derive(Default)]
 pub(super) struct Futexes(Vec<(usize, ThreadId)>);
 
-pub(super) fn wait(word: &AtomicU32, expected: u32, deadline: Deadline) -> i64 {
+pub(super) fn wait(word: &AtomicU32, expected: u32, deadline: SyscallDeadline) -> i64 {
     if word.load(Ordering::SeqCst) != expected {
         return error(libc::EAGAIN);
     }

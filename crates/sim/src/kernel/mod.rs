@@ -35,14 +35,14 @@ pub(crate) struct Kernel {
     pub(crate) files: files::SimulatedFileSystem,
     pub(crate) trace: trace::SyscallTrace,
     timing: LatencyAndFaultConfig,
-    timeline: time::Timeline,
+    timeline: time::SimulatedClockAndEventQueue,
     futexes: futex::Futexes,
-    net: net::Network,
-    machines: [MachineState; Machine::COUNT],
+    net: net::SimulatedNetwork,
+    machines: [SimulatedMachineState; Machine::COUNT],
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct MachineState {
+pub(crate) struct SimulatedMachineState {
     pub(crate) is_off: bool,
     pub(crate) is_paused: bool,
     /// The number of syncs and renames until the machine is paused, or zero if no pause is planned.
@@ -56,7 +56,7 @@ pub(crate) struct MachineState {
     pub(crate) is_cut_from: [bool; Machine::COUNT],
 }
 
-impl MachineState {
+impl SimulatedMachineState {
     pub(crate) fn resume(&mut self) {
         self.is_paused = false;
         self.disk_steps_until_pause = 0;
@@ -74,14 +74,14 @@ impl Kernel {
             files: files::SimulatedFileSystem::default(),
             trace: trace::SyscallTrace::new(is_traced),
             timing: LatencyAndFaultConfig::default(),
-            timeline: time::Timeline::default(),
+            timeline: time::SimulatedClockAndEventQueue::default(),
             futexes: futex::Futexes::default(),
-            net: net::Network::default(),
+            net: net::SimulatedNetwork::default(),
             machines: Default::default(),
         }
     }
 
-    pub(crate) fn machine(&mut self, machine: Machine) -> &mut MachineState {
+    pub(crate) fn machine(&mut self, machine: Machine) -> &mut SimulatedMachineState {
         &mut self.machines[machine.number()]
     }
 

@@ -1,6 +1,6 @@
 //! The scheduler. Only one thread runs at a time. Every other thread is blocked on its own real futex, called its gate.
 
-use super::call::Deadline;
+use super::call::SyscallDeadline;
 use super::time::{EventKey, ScheduledKernelEvent};
 use super::{Kernel, with};
 use crate::Machine;
@@ -153,7 +153,7 @@ pub(super) fn block(until: Option<Duration>) -> bool {
     with(|kernel| !kernel.threads.all[kernel.threads.running.0].has_timed_out)
 }
 
-pub(super) fn sleep(deadline: Deadline) {
+pub(super) fn sleep(deadline: SyscallDeadline) {
     let until = with(|kernel| kernel.timeline.resolve(deadline));
     while block(until) {}
 }
@@ -170,7 +170,7 @@ pub(super) fn maybe_interrupt() {
         (stall, chance.one_in(timing.switch_one_in))
     });
     match stall {
-        Some(duration) => sleep(Deadline::After(duration)),
+        Some(duration) => sleep(SyscallDeadline::After(duration)),
         None if switches => yield_thread(),
         None => {}
     }
@@ -181,7 +181,7 @@ pub(crate) fn maybe_start_late() {
     let stall = with(|Kernel { rng: chance, timing, .. }| {
         (timing.stall_one_in > 0 && chance.one_in(2)).then(|| chance.up_to(timing.stall_max))
     });
-    stall.into_iter().for_each(|duration| sleep(Deadline::After(duration)));
+    stall.into_iter().for_each(|duration| sleep(SyscallDeadline::After(duration)));
 }
 
 pub(crate) fn join(id: ThreadId) {

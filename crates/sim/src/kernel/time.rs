@@ -1,6 +1,6 @@
 //! Simulated time: the clocks, and the queue of future events.
 
-use super::call::Deadline;
+use super::call::SyscallDeadline;
 use super::net::NetworkEvent;
 use super::threads::ThreadId;
 use super::{Kernel, fatal, with};
@@ -70,13 +70,13 @@ pub(super) enum ScheduledKernelEvent {
 pub(super) type EventKey = (Duration, u64);
 
 #[derive(Default)]
-pub(super) struct Timeline {
+pub(super) struct SimulatedClockAndEventQueue {
     pub(super) now: Duration,
     events: BTreeMap<EventKey, ScheduledKernelEvent>,
     scheduled_count: u64,
 }
 
-impl Timeline {
+impl SimulatedClockAndEventQueue {
     pub(super) fn schedule(&mut self, at: Duration, event: ScheduledKernelEvent) -> EventKey {
         self.scheduled_count += 1;
         self.events.insert((at, self.scheduled_count), event);
@@ -101,11 +101,11 @@ impl Timeline {
     }
 
     /// Converts a deadline into simulated time since the start.
-    pub(super) fn resolve(&self, deadline: Deadline) -> Option<Duration> {
+    pub(super) fn resolve(&self, deadline: SyscallDeadline) -> Option<Duration> {
         match deadline {
-            Deadline::Never => None,
-            Deadline::After(duration) => self.now.checked_add(duration),
-            Deadline::Monotonic(time) => Some(time.saturating_sub(MONOTONIC_START)),
+            SyscallDeadline::Never => None,
+            SyscallDeadline::After(duration) => self.now.checked_add(duration),
+            SyscallDeadline::Monotonic(time) => Some(time.saturating_sub(MONOTONIC_START)),
         }
     }
 }

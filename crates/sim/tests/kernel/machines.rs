@@ -2,7 +2,7 @@
 
 use crate::millis;
 use duramen_sim::{
-    InjectedTcpDelayGuard, Machine, PowerCutDataLoss, RequestOrResponse, elapsed, simulate,
+    DelayedTrafficDirection, InjectedTcpDelayGuard, Machine, PowerCutDataLoss, elapsed, simulate,
 };
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream, UdpSocket};
@@ -161,7 +161,7 @@ fn ask_from_another_machine(byte: u8) -> thread::JoinHandle<Result<Vec<u8>, Erro
 fn a_delayed_answer_arrives_when_the_delay_ends() {
     simulate(|| {
         start_echo_server();
-        let delay = InjectedTcpDelayGuard::new(b"x".to_vec(), RequestOrResponse::Response);
+        let delay = InjectedTcpDelayGuard::new(b"x".to_vec(), DelayedTrafficDirection::Response);
         assert_eq!(ask_from_another_machine(b'y').join().unwrap(), Ok(b"y".to_vec()));
         assert!(!delay.is_holding());
         let asking = ask_from_another_machine(b'x');
@@ -181,7 +181,7 @@ fn a_delayed_request_arrives_after_its_sender_has_lost_the_connection() {
             read(&stream)
         });
         thread::sleep(millis(100));
-        let delay = InjectedTcpDelayGuard::new(b"x".to_vec(), RequestOrResponse::Request);
+        let delay = InjectedTcpDelayGuard::new(b"x".to_vec(), DelayedTrafficDirection::Request);
         assert_eq!(ask_from_another_machine(b'x').join().unwrap(), Err(ErrorKind::ConnectionReset));
         thread::sleep(millis(5_000));
         assert!(delay.is_holding() && !server.is_finished());

@@ -1,8 +1,8 @@
 //! Tests against loopback servers that mock a bucket and the credential sources with canned responses.
 
 use super::{keys, open, with_keys};
-use crate::backend::Backend;
-use crate::s3::BucketBackend;
+use crate::backend::ObjectStoreBackend;
+use crate::s3::S3BucketBackend;
 use crate::{Patience, Store, StoreOptions};
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -198,7 +198,8 @@ async fn put_as_role(
     let options = StoreOptions { endpoint, cloud_role: true, ..StoreOptions::default() };
     let all = [variables, &[("AWS_EC2_METADATA_SERVICE_ENDPOINT", machine.url.as_str())]].concat();
     let variable = |name: &str| all.iter().find(|it| it.0 == name).map(|it| it.1.to_owned());
-    let bucket = BucketBackend::new("b", &options, &variable).map_err(|cause| cause.to_string())?;
+    let bucket =
+        S3BucketBackend::new("b", &options, &variable).map_err(|cause| cause.to_string())?;
     let stored = Arc::new(bucket).writer("k".into()).finish(Vec::new()).await;
     stored.map_err(|cause| cause.into_store_error(String::new()).to_string())?;
     assert_eq!(server.seen("credential=role/"), [true]);

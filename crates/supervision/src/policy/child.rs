@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum ChildPhase {
+pub(super) enum ChildLifecycleState {
     /// The child is down and waits for its turn to start.
     Idle,
     Starting,
@@ -20,7 +20,7 @@ pub(super) enum ChildPhase {
     Finished,
 }
 
-impl ChildPhase {
+impl ChildLifecycleState {
     /// Returns whether an instance of the child is starting, running or still stopping.
     pub(super) fn is_active(self) -> bool {
         matches!(self, Self::Starting | Self::Live | Self::Stopping)
@@ -32,7 +32,7 @@ pub(super) struct SupervisedChildState {
     pub(super) restart: Restart,
     backoff: Backoff,
     pub(super) generation: u64,
-    pub(super) state: ChildPhase,
+    pub(super) state: ChildLifecycleState,
     /// Whether the child has yet to start for the first time since its supervisor started.
     pub(super) is_first_start: bool,
     pub(super) removing: bool,
@@ -53,7 +53,7 @@ impl SupervisedChildState {
             restart,
             backoff,
             generation,
-            state: ChildPhase::Idle,
+            state: ChildLifecycleState::Idle,
             is_first_start: true,
             removing: false,
             is_vital: false,
@@ -67,7 +67,7 @@ impl SupervisedChildState {
     /// Starts the next instance.
     pub(super) fn begin(&mut self, child: ChildId) -> SupervisorDecision {
         self.generation += 1;
-        self.state = ChildPhase::Starting;
+        self.state = ChildLifecycleState::Starting;
         SupervisorDecision::Start { child, generation: self.generation }
     }
 
@@ -76,7 +76,7 @@ impl SupervisedChildState {
         self.crashes.clear();
         self.backoff_count = 0;
         if !self.state.is_active() {
-            self.state = ChildPhase::Idle;
+            self.state = ChildLifecycleState::Idle;
             self.is_first_start = true;
         }
     }

@@ -1,9 +1,9 @@
 //! The children of one supervisor. A supervisor with many independent children keeps running totals of their states,
 //! such as how many are active. Checking every child at every event would take quadratic time.
 
-use super::InheritedSupervisorState;
-use super::child::{ChildPhase, SupervisedChildState};
-use super::decision::{ChangedChildren, ChildId};
+use super::SupervisorStateAffectingChildren;
+use super::child::{ChildLifecycleState, SupervisedChildState};
+use super::decision::{ChildId, ChildrenWithChangedState};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ struct ChildStateCounts {
     /// The children whose visible state may have changed since the last [`ChildTable::take_changed`].
     changed: BTreeSet<ChildId>,
     /// The supervisor state that was passed to the last call of `take_changed`.
-    view_inputs: Option<InheritedSupervisorState>,
+    view_inputs: Option<SupervisorStateAffectingChildren>,
     /// The children that are waiting to start, ordered by start time.
     due: BTreeSet<(Duration, ChildId)>,
     active: usize,
@@ -46,17 +46,21 @@ struct ChildStateFlags {
 
 impl ChildStateFlags {
     fn of(record: &SupervisedChildState) -> Self {
-        let is_idle = record.state == ChildPhase::Idle && record.quarantine.is_none();
+        let is_idle = record.state == ChildLifecycleState::Idle && record.quarantine.is_none();
         Self {
             is_active: record.state.is_active(),
             is_up: matches!(
                 record.state,
-                ChildPhase::Starting | ChildPhase::Live | ChildPhase::BackingOff { .. }
+                ChildLifecycleState::Starting
+                    | ChildLifecycleState::Live
+                    | ChildLifecycleState::BackingOff { .. }
             ),
             is_pending_start: is_idle
-                || record.state == ChildPhase::Starting && record.is_first_start,
+                || record.state == ChildLifecycleState::Starting && record.is_first_start,
             due: match record.state {
-                ChildPhase::BackingOff { until } if record.quarantine.is_none() => Some(until),
+                ChildLifecycleState::BackingOff { until } if record.quarantine.is_none() => {
+                    Some(until)
+                }
                 _ => is_idle.then_some(Duration::ZERO),
             },
         }
@@ -119,11 +123,18 @@ impl ChildTable {
 
     /// Returns the children whose visible state may have changed since the last call. Returns all children if changes
     /// are not tracked, or if the supervisor state in `view_inputs` has changed.
-    pub fn take_changed(&mut self, view_inputs: InheritedSupervisorState) -> ChangedChildren {
-        let Some(totals) = self.updated_totals() else { return ChangedChildren::All };
+    pub fn take_changed(
+        &mut self,
+        view_inputs: SupervisorStateAffectingChildren,
+    ) -> ChildrenWithChangedState {
+        let Some(totals) = self.updated_totals() else { return ChildrenWithChangedState::All };
         let changed = std::mem::take(&mut totals.changed);
         let is_same = totals.view_inputs.replace(view_inputs) == Some(view_inputs);
-        if is_same { ChangedChildren::Only(changed) } else { ChangedChildren::All }
+        if is_same {
+            ChildrenWithChangedState::Only(changed)
+        } else {
+            ChildrenWithChangedState::All
+        }
     }
 
     /// Returns two flags: whether any child has yet to be told to stop, and whether any child may still be running.

@@ -56,7 +56,7 @@ pub enum SupervisorDecision {
 
 /// The state of a child, as callers should see it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum VisibleChildState {
+pub enum ReportedChildState {
     /// The child is starting for the first time.
     Starting,
     /// The child is running.
@@ -77,9 +77,9 @@ pub enum VisibleChildState {
     Stopped,
 }
 
-/// The children whose [`VisibleChildState`] may have changed.
+/// The children whose [`ReportedChildState`] may have changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ChangedChildren {
+pub enum ChildrenWithChangedState {
     /// Any child may have changed.
     All,
     /// Only the listed children may have changed.

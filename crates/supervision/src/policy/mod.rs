@@ -21,16 +21,16 @@ mod tests;
 
 use super::spec::{Backoff, Exhausted, Order, Restart, Strategy, SupervisorSpec};
 use super::{ExitReason, Intensity};
-use child::{ChildPhase, SupervisedChildState};
+use child::{ChildLifecycleState, SupervisedChildState};
 use children::ChildTable;
-pub use decision::{ChangedChildren, ChildId, SupervisorDecision, VisibleChildState};
+pub use decision::{ChildId, ChildrenWithChangedState, ReportedChildState, SupervisorDecision};
 use goal::{AfterStopAction, PendingChildrenRestart, SupervisorTargetState};
 use std::collections::VecDeque;
 use std::time::Duration;
 
 /// The state of one supervisor's restart policy.
 #[derive(Debug)]
-pub struct SupervisorPolicy {
+pub struct RestartPolicyStateMachine {
     strategy: Strategy,
     order: Order,
     intensity: Intensity,
@@ -46,14 +46,14 @@ pub struct SupervisorPolicy {
 
 /// The part of a supervisor's state on which the visible states of all its children depend.
 #[derive(Debug, Clone, Copy, PartialEq)]
-struct InheritedSupervisorState {
+struct SupervisorStateAffectingChildren {
     goal: std::mem::Discriminant<SupervisorTargetState>,
     is_stopping_for_good: bool,
     group: Option<PendingChildrenRestart>,
     is_quarantined: bool,
 }
 
-impl SupervisorPolicy {
+impl RestartPolicyStateMachine {
     /// Creates the policy of a stopped supervisor without children.
     pub fn new(spec: &SupervisorSpec) -> Self {
         // Children that depend on one another start and stop sequentially.
@@ -122,9 +122,9 @@ impl SupervisorPolicy {
     ) -> Vec<SupervisorDecision> {
         if let Some(record) = self.children.get_mut(child)
             && record.generation == generation
-            && record.state == ChildPhase::Starting
+            && record.state == ChildLifecycleState::Starting
         {
-            record.state = ChildPhase::Live;
+            record.state = ChildLifecycleState::Live;
             record.started_at = now;
             record.is_first_start = false;
         }
@@ -145,8 +145,8 @@ impl SupervisorPolicy {
         if record.generation != generation || !record.state.is_active() {
             return Vec::new();
         }
-        let was_stop_requested = record.state == ChildPhase::Stopping;
-        record.state = ChildPhase::Idle;
+        let was_stop_requested = record.state == ChildLifecycleState::Stopping;
+        record.state = ChildLifecycleState::Idle;
         record.is_first_start = false;
         if record.removing {
             self.children.remove(child);
@@ -154,11 +154,11 @@ impl SupervisorPolicy {
         } else if reason.forbids_restart() {
             self.give_up(child, reason);
         } else if record.restart == Restart::Temporary {
-            record.state = ChildPhase::Finished;
+            record.state = ChildLifecycleState::Finished;
         } else if was_stop_requested || going_down {
             // The exit was requested, or is part of a group restart or stop, so it does not count as another crash.
         } else if record.restart == Restart::Transient && !reason.is_crash() {
-            record.state = ChildPhase::Finished;
+            record.state = ChildLifecycleState::Finished;
         } else {
             self.crashed(child, reason, jitter_fraction, now);
         }
@@ -259,9 +259,9 @@ impl SupervisorPolicy {
         self.children.ids()
     }
 
-    /// The children whose [`SupervisorPolicy::view`] may have changed since the last call.
-    pub fn take_changed(&mut self) -> ChangedChildren {
-        let view_inputs = InheritedSupervisorState {
+    /// The children whose [`RestartPolicyStateMachine::view`] may have changed since the last call.
+    pub fn take_changed(&mut self) -> ChildrenWithChangedState {
+        let view_inputs = SupervisorStateAffectingChildren {
             goal: std::mem::discriminant(&self.goal),
             is_stopping_for_good: self.goal == SupervisorTargetState::Stop(AfterStopAction::Done),
             group: self.group,
@@ -271,38 +271,40 @@ impl SupervisorPolicy {
     }
 
     /// Returns the state of a child as it is reported outside the policy. An unknown child is reported as stopped.
-    pub fn view(&self, child: ChildId) -> VisibleChildState {
-        let Some(record) = self.children.get(child) else { return VisibleChildState::Stopped };
+    pub fn view(&self, child: ChildId) -> ReportedChildState {
+        let Some(record) = self.children.get(child) else { return ReportedChildState::Stopped };
         if let Some(reason) = self.quarantine.as_ref().or(record.quarantine.as_ref()) {
-            return VisibleChildState::Quarantined { reason: reason.clone() };
+            return ReportedChildState::Quarantined { reason: reason.clone() };
         }
         let until = match (&self.goal, record.state) {
             (SupervisorTargetState::Down, _)
-            | (SupervisorTargetState::Up, ChildPhase::Finished) => {
-                return VisibleChildState::Stopped;
+            | (SupervisorTargetState::Up, ChildLifecycleState::Finished) => {
+                return ReportedChildState::Stopped;
             }
             (SupervisorTargetState::Stop(AfterStopAction::Done), state) if state.is_active() => {
-                return VisibleChildState::Stopping;
+                return ReportedChildState::Stopping;
             }
             (SupervisorTargetState::Stop(AfterStopAction::Done), _) => {
-                return VisibleChildState::Stopped;
+                return ReportedChildState::Stopped;
             }
             (SupervisorTargetState::Stop(_), _) => Duration::ZERO,
-            (SupervisorTargetState::Up, ChildPhase::Stopping) if record.removing => {
-                return VisibleChildState::Stopping;
+            (SupervisorTargetState::Up, ChildLifecycleState::Stopping) if record.removing => {
+                return ReportedChildState::Stopping;
             }
-            (SupervisorTargetState::Up, ChildPhase::Live) if !self.is_going_down(child) => {
-                return VisibleChildState::Running;
+            (SupervisorTargetState::Up, ChildLifecycleState::Live)
+                if !self.is_going_down(child) =>
+            {
+                return ReportedChildState::Running;
             }
-            (SupervisorTargetState::Up, ChildPhase::BackingOff { until }) => until,
+            (SupervisorTargetState::Up, ChildLifecycleState::BackingOff { until }) => until,
             (SupervisorTargetState::Up, _) => {
                 self.group.map_or(Duration::ZERO, |group| group.until)
             }
         };
         if record.is_first_start && self.group.is_none() {
-            return VisibleChildState::Starting;
+            return ReportedChildState::Starting;
         }
-        VisibleChildState::Restarting { until }
+        ReportedChildState::Restarting { until }
     }
 
     fn begin(&mut self) {
@@ -331,7 +333,7 @@ impl SupervisorPolicy {
         }
         let until = now + record.next_backoff(jitter_fraction, window, now);
         if self.strategy == Strategy::OneForOne {
-            record.state = ChildPhase::BackingOff { until };
+            record.state = ChildLifecycleState::BackingOff { until };
         } else {
             self.drain_from(self.first_to_restart(child), until);
         }
@@ -381,12 +383,14 @@ impl SupervisorPolicy {
     fn stop_one(&mut self, child: ChildId) {
         let Some(record) = self.children.get_mut(child) else { return };
         match record.state {
-            ChildPhase::Starting | ChildPhase::Live => {
-                record.state = ChildPhase::Stopping;
+            ChildLifecycleState::Starting | ChildLifecycleState::Live => {
+                record.state = ChildLifecycleState::Stopping;
                 self.decisions.push(SupervisorDecision::Stop { child });
             }
-            ChildPhase::BackingOff { .. } | ChildPhase::Finished => record.state = ChildPhase::Idle,
-            ChildPhase::Idle | ChildPhase::Stopping => {}
+            ChildLifecycleState::BackingOff { .. } | ChildLifecycleState::Finished => {
+                record.state = ChildLifecycleState::Idle
+            }
+            ChildLifecycleState::Idle | ChildLifecycleState::Stopping => {}
         }
     }
 
@@ -470,14 +474,14 @@ impl SupervisorPolicy {
         let mut down = true;
         for (child, record) in self.children.all_mut(first).rev() {
             match record.state {
-                ChildPhase::Starting | ChildPhase::Live => {
-                    record.state = ChildPhase::Stopping;
+                ChildLifecycleState::Starting | ChildLifecycleState::Live => {
+                    record.state = ChildLifecycleState::Stopping;
                     self.decisions.push(SupervisorDecision::Stop { child });
                     down = false;
                 }
-                ChildPhase::Stopping => down = false,
-                ChildPhase::BackingOff { .. } => record.state = ChildPhase::Idle,
-                ChildPhase::Idle | ChildPhase::Finished => {}
+                ChildLifecycleState::Stopping => down = false,
+                ChildLifecycleState::BackingOff { .. } => record.state = ChildLifecycleState::Idle,
+                ChildLifecycleState::Idle | ChildLifecycleState::Finished => {}
             }
             if is_sequential && !down {
                 return false;
@@ -497,19 +501,20 @@ impl SupervisorPolicy {
         let dependent = self.is_one_domain();
         for (child, record) in self.children.all_mut(0) {
             let ripe = match record.state {
-                ChildPhase::Idle => true,
-                ChildPhase::BackingOff { until } => until <= now,
-                ChildPhase::Starting
-                | ChildPhase::Live
-                | ChildPhase::Stopping
-                | ChildPhase::Finished => false,
+                ChildLifecycleState::Idle => true,
+                ChildLifecycleState::BackingOff { until } => until <= now,
+                ChildLifecycleState::Starting
+                | ChildLifecycleState::Live
+                | ChildLifecycleState::Stopping
+                | ChildLifecycleState::Finished => false,
             };
             if ripe && record.quarantine.is_none() {
                 self.decisions.push(record.begin(child));
             }
             // Wait for this child before starting the next one. Independent children wait only during their first
             // start, so that one slow restart does not delay the restarts of the others.
-            if record.state == ChildPhase::Starting && (dependent || record.is_first_start) {
+            if record.state == ChildLifecycleState::Starting && (dependent || record.is_first_start)
+            {
                 return;
             }
         }
@@ -523,12 +528,12 @@ impl SupervisorPolicy {
         }
         let dependent = self.is_one_domain();
         let is_settled = self.children.all().all(|record| match record.state {
-            ChildPhase::Idle => record.quarantine.is_some(),
-            ChildPhase::Starting => !dependent && !record.is_first_start,
-            ChildPhase::Live
-            | ChildPhase::Stopping
-            | ChildPhase::BackingOff { .. }
-            | ChildPhase::Finished => true,
+            ChildLifecycleState::Idle => record.quarantine.is_some(),
+            ChildLifecycleState::Starting => !dependent && !record.is_first_start,
+            ChildLifecycleState::Live
+            | ChildLifecycleState::Stopping
+            | ChildLifecycleState::BackingOff { .. }
+            | ChildLifecycleState::Finished => true,
         });
         assert!(counted.is_none_or(|counted| counted == is_settled), "the cached totals are wrong");
         is_settled

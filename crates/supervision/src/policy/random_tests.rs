@@ -37,7 +37,7 @@ fn event_sequences() -> impl Gen<Value = Vec<SupervisorTestEvent>> {
 
 /// A model of a supervisor that tracks which children are running, and checks each decision that the policy makes.
 struct SupervisorModel {
-    policy: SupervisorPolicy,
+    policy: RestartPolicyStateMachine,
     now: Duration,
     /// Each child's generation, whether it has started, and whether it was asked to stop.
     instances: BTreeMap<ChildId, (u64, bool, bool)>,
@@ -47,7 +47,7 @@ struct SupervisorModel {
     strategy: Strategy,
     restarts_max: u32,
     /// Each child's visible state at the last call of `take_changed`.
-    seen: BTreeMap<ChildId, VisibleChildState>,
+    seen: BTreeMap<ChildId, ReportedChildState>,
 }
 
 impl SupervisorModel {
@@ -57,8 +57,8 @@ impl SupervisorModel {
         for child in 1..=5 {
             let view = self.policy.view(child);
             let is_reported = match &changed {
-                ChangedChildren::All => true,
-                ChangedChildren::Only(children) => children.contains(&child),
+                ChildrenWithChangedState::All => true,
+                ChildrenWithChangedState::Only(children) => children.contains(&child),
             };
             let before = self.seen.insert(child, view.clone());
             assert!(
@@ -79,7 +79,7 @@ impl SupervisorModel {
                         "{child} reuses a generation"
                     );
                     assert!(
-                        !matches!(self.policy.view(child), VisibleChildState::Quarantined { .. }),
+                        !matches!(self.policy.view(child), ReportedChildState::Quarantined { .. }),
                         "{child} starts in quarantine"
                     );
                     if self.strategy != Strategy::OneForOne {
@@ -206,7 +206,7 @@ proptest! {
         let spec = SupervisorSpec { order, ..spec(strategy, exhausted, restarts_max) };
         let alone = strategy == Strategy::OneForOne && exhausted == Exhausted::Quarantine;
         let mut world = SupervisorModel {
-            policy: SupervisorPolicy::new(&spec),
+            policy: RestartPolicyStateMachine::new(&spec),
             now: Duration::ZERO,
             instances: BTreeMap::new(),
             newest: BTreeMap::new(),
@@ -228,8 +228,8 @@ proptest! {
         for child in 1..=5 {
             let runs = world.instances.contains_key(&child);
             let should = match world.policy.view(child) {
-                VisibleChildState::Running => true,
-                VisibleChildState::Stopped | VisibleChildState::Quarantined { .. } => false,
+                ReportedChildState::Running => true,
+                ReportedChildState::Stopped | ReportedChildState::Quarantined { .. } => false,
                 other => panic!("{child} is {other:?} for ever"),
             };
             prop_assert_eq!(runs, should, "child {}", child);

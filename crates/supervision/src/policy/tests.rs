@@ -15,8 +15,8 @@ pub(super) fn spec(strategy: Strategy, exhausted: Exhausted, restarts_max: u32) 
 }
 
 /// Returns the policy of a running supervisor whose permanent children have the ids 1 to `children`.
-fn running(spec: &SupervisorSpec, children: u64) -> SupervisorPolicy {
-    let mut policy = SupervisorPolicy::new(spec);
+fn running(spec: &SupervisorSpec, children: u64) -> RestartPolicyStateMachine {
+    let mut policy = RestartPolicyStateMachine::new(spec);
     for child in 1..=children {
         policy.add(child, Restart::Permanent, BACKOFF, 0, at(0));
     }
@@ -55,7 +55,8 @@ fn timer(child: ChildId, seconds: u64) -> SupervisorDecision {
 
 #[test]
 fn children_start_in_turn_and_stop_in_reverse() {
-    let mut policy = SupervisorPolicy::new(&spec(Strategy::OneForOne, Exhausted::Escalate, 3));
+    let mut policy =
+        RestartPolicyStateMachine::new(&spec(Strategy::OneForOne, Exhausted::Escalate, 3));
     for child in 1..=3 {
         assert_eq!(policy.add(child, Restart::Permanent, BACKOFF, 0, at(0)), []);
     }
@@ -66,9 +67,9 @@ fn children_start_in_turn_and_stop_in_reverse() {
     assert_eq!(policy.stop(at(1)), [stop(3)]);
     assert_eq!(policy.exited(3, 1, &ExitReason::Normal, 0.0, at(1)), [stop(2)]);
     assert_eq!(policy.exited(2, 1, &ExitReason::Killed, 0.0, at(1)), [stop(1)]);
-    assert_eq!(policy.view(1), VisibleChildState::Stopping);
+    assert_eq!(policy.view(1), ReportedChildState::Stopping);
     assert_eq!(policy.exited(1, 1, &ExitReason::Normal, 0.0, at(1)), [SupervisorDecision::Done]);
-    assert_eq!(policy.view(1), VisibleChildState::Stopped);
+    assert_eq!(policy.view(1), ReportedChildState::Stopped);
 }
 
 #[test]
@@ -77,7 +78,7 @@ fn children_that_go_together_do_not_wait_for_one_another() {
         order: Order::Together,
         ..spec(Strategy::OneForOne, Exhausted::Escalate, 3)
     };
-    let mut policy = SupervisorPolicy::new(&spec);
+    let mut policy = RestartPolicyStateMachine::new(&spec);
     policy.add(1, Restart::Permanent, BACKOFF, 0, at(0));
     policy.add(2, Restart::Permanent, BACKOFF, 0, at(0));
     assert_eq!(policy.start(at(0)), [start(1, 1), start(2, 1)]);
@@ -90,7 +91,7 @@ fn children_that_go_together_do_not_wait_for_one_another() {
 fn one_for_one_restarts_the_child_alone_after_its_own_wait() {
     let mut policy = running(&spec(Strategy::OneForOne, Exhausted::Escalate, 3), 3);
     assert_eq!(policy.exited(2, 1, &crash(), 0.0, at(10)), [timer(2, 11)]);
-    assert_eq!(policy.view(2), VisibleChildState::Restarting { until: at(11) });
+    assert_eq!(policy.view(2), ReportedChildState::Restarting { until: at(11) });
     assert_eq!(policy.exited(3, 1, &crash(), 0.0, at(10)), [timer(3, 11)]);
     assert_eq!(policy.wake(at(10)), []);
     assert_eq!(policy.wake(at(11)), [start(2, 2), start(3, 2)], "neither waits for the other");
@@ -103,14 +104,14 @@ fn rest_for_one_takes_those_after_it_down_in_reverse_and_up_in_order() {
     assert_eq!(policy.wake(at(11)), [], "nothing starts before all of the group is down");
     assert_eq!(
         policy.view(3),
-        VisibleChildState::Restarting { until: at(11) },
+        ReportedChildState::Restarting { until: at(11) },
         "alive, but going down"
     );
     assert_eq!(policy.exited(4, 1, &ExitReason::Normal, 0.0, at(11)), [stop(3)]);
     assert_eq!(policy.exited(3, 1, &ExitReason::Normal, 0.0, at(12)), [start(2, 2)]);
     assert_eq!(policy.started(2, 2, at(12)), [start(3, 2)]);
     assert_eq!(policy.started(3, 2, at(12)), [start(4, 2)]);
-    assert_eq!(policy.view(1), VisibleChildState::Running);
+    assert_eq!(policy.view(1), ReportedChildState::Running);
     assert_eq!(policy.started(4, 2, at(12)), []);
 }
 
@@ -173,7 +174,8 @@ fn chance_shortens_a_wait_by_the_jitter_at_most() {
 
 #[test]
 fn a_transient_child_comes_back_from_crashes_only_and_a_temporary_one_never() {
-    let mut policy = SupervisorPolicy::new(&spec(Strategy::OneForOne, Exhausted::Escalate, 9));
+    let mut policy =
+        RestartPolicyStateMachine::new(&spec(Strategy::OneForOne, Exhausted::Escalate, 9));
     policy.add(1, Restart::Transient, BACKOFF, 0, at(0));
     policy.add(2, Restart::Temporary, BACKOFF, 0, at(0));
     policy.start(at(0));
@@ -186,7 +188,7 @@ fn a_transient_child_comes_back_from_crashes_only_and_a_temporary_one_never() {
     assert_eq!(policy.exited(1, 2, &ExitReason::Normal, 0.0, at(1)), []);
     assert_eq!(
         (policy.view(1), policy.view(2)),
-        (VisibleChildState::Stopped, VisibleChildState::Stopped)
+        (ReportedChildState::Stopped, ReportedChildState::Stopped)
     );
 }
 
@@ -229,7 +231,7 @@ fn independent_children_are_quarantined_and_counted_one_by_one() {
     let reason = "failed: crash".to_owned();
     let quarantine = SupervisorDecision::Quarantine { child: Some(1), reason: reason.clone() };
     assert_eq!(policy.exited(1, 2, &crash(), 0.0, at(2)), [quarantine]);
-    assert_eq!(policy.view(1), VisibleChildState::Quarantined { reason });
+    assert_eq!(policy.view(1), ReportedChildState::Quarantined { reason });
     assert_eq!(policy.release(Some(2), at(3)), None, "it is not in quarantine");
     assert_eq!(policy.release(Some(1), at(3)), Some(vec![start(1, 3)]));
     policy.started(1, 3, at(3));
@@ -242,7 +244,7 @@ fn dependent_children_leave_service_and_come_back_together() {
     let reason = "failed: bad disk".to_owned();
     let quarantine = SupervisorDecision::Quarantine { child: None, reason: reason.clone() };
     assert_eq!(policy.exited(1, 1, &fatal(), 0.0, at(0)), [quarantine, stop(2)]);
-    assert_eq!(policy.view(2), VisibleChildState::Quarantined { reason });
+    assert_eq!(policy.view(2), ReportedChildState::Quarantined { reason });
     assert_eq!(policy.exited(2, 1, &ExitReason::Normal, 0.0, at(0)), []);
     assert_eq!(policy.wake(at(100)), [], "it does not come back by itself");
     assert_eq!(policy.release(None, at(200)), Some(vec![start(1, 2)]));
@@ -287,7 +289,7 @@ fn exits_and_starts_of_past_instances_change_nothing() {
     assert_eq!(policy.exited(1, 0, &crash(), 0.0, at(0)), []);
     assert_eq!(policy.exited(7, 1, &crash(), 0.0, at(0)), []);
     assert_eq!(policy.started(1, 9, at(0)), []);
-    assert_eq!(policy.view(1), VisibleChildState::Running);
+    assert_eq!(policy.view(1), ReportedChildState::Running);
 }
 
 #[test]
@@ -317,14 +319,15 @@ fn a_child_can_be_added_and_removed_while_the_others_run() {
     );
     assert_eq!(
         (policy.view(5), policy.view(1)),
-        (VisibleChildState::Stopped, VisibleChildState::Running)
+        (ReportedChildState::Stopped, ReportedChildState::Running)
     );
     assert_eq!(policy.remove(5, at(1)), []);
 }
 
 #[test]
 fn a_group_that_leaves_service_as_it_starts_is_up_for_its_parent_which_waits() {
-    let mut policy = SupervisorPolicy::new(&spec(Strategy::OneForAll, Exhausted::Quarantine, 3));
+    let mut policy =
+        RestartPolicyStateMachine::new(&spec(Strategy::OneForAll, Exhausted::Quarantine, 3));
     for child in 1..=2 {
         policy.add(child, Restart::Permanent, BACKOFF, 0, at(0));
     }

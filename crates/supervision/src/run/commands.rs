@@ -4,15 +4,15 @@ use super::*;
 use crate::{Backoff, Restart};
 
 impl SupervisionTree {
-    pub(super) fn execute(&mut self, command: TreeCommand) {
+    pub(super) fn execute(&mut self, command: SupervisionTreeCommand) {
         match command {
-            TreeCommand::AddSupervisor { id, parent, spec, slot_state, is_vital } => {
+            SupervisionTreeCommand::AddSupervisor { id, parent, spec, slot_state, is_vital } => {
                 self.add_supervisor(id, parent, &spec, slot_state);
                 if is_vital && let Some(parent) = parent {
                     self.decide(parent, |policy, now| policy.make_vital(id, now));
                 }
             }
-            TreeCommand::AddActor { id, parent, spec, slot_state, runner, is_vital } => {
+            SupervisionTreeCommand::AddActor { id, parent, spec, slot_state, runner, is_vital } => {
                 let ChildSpec { restart, backoff, hang_after, shutdown_grace, .. } = *spec;
                 let body = TreeNodeKind::Actor {
                     runner,
@@ -26,28 +26,28 @@ impl SupervisionTree {
                     self.decide(parent, |policy, now| policy.make_vital(id, now));
                 }
             }
-            TreeCommand::Remove { id, done } => self.remove(id, done),
-            TreeCommand::Inject { id, fault, done } => {
+            SupervisionTreeCommand::Remove { id, done } => self.remove(id, done),
+            SupervisionTreeCommand::Inject { id, fault, done } => {
                 let sent = self.inject(id, fault);
                 drop(done.send(sent));
             }
-            TreeCommand::Restart { id, done } => {
+            SupervisionTreeCommand::Restart { id, done } => {
                 let outcome = self.restart(id);
                 self.send_reply(done, outcome);
             }
-            TreeCommand::Quarantine { id, reason, done } => {
+            SupervisionTreeCommand::Quarantine { id, reason, done } => {
                 let outcome = self.quarantine(id, &reason);
                 self.send_reply(done, outcome);
             }
-            TreeCommand::Release { id, done } => {
+            SupervisionTreeCommand::Release { id, done } => {
                 let outcome = self.release(id);
                 self.send_reply(done, outcome);
             }
-            TreeCommand::Shutdown => {
+            SupervisionTreeCommand::Shutdown => {
                 if let Some(root) = self.nodes.get(self.root) {
                     root.slot_state.lifecycle().state = State::Stopping;
                 }
-                self.decide(self.root, SupervisorPolicy::stop);
+                self.decide(self.root, RestartPolicyStateMachine::stop);
             }
         }
     }
@@ -67,7 +67,7 @@ impl SupervisionTree {
         spec: &SupervisorSpec,
         slot_state: Arc<UntypedActorSlot>,
     ) {
-        let policy = SupervisorPolicy::new(spec);
+        let policy = RestartPolicyStateMachine::new(spec);
         let body = TreeNodeKind::Supervisor { policy, failed_actor: None };
         match parent {
             Some(parent) => {
@@ -135,7 +135,7 @@ impl SupervisionTree {
         else {
             return Err(refusal);
         };
-        handle.control.unbounded_send(InstanceControlMessage::Inject(fault)).map_err(|_| refusal)
+        handle.control.unbounded_send(SupervisorToActorCommand::Inject(fault)).map_err(|_| refusal)
     }
 
     fn restart(&mut self, id: u64) -> Result<(), TreeError> {

@@ -9,7 +9,7 @@ impl SupervisionTree {
             SupervisorDecision::Start { child, generation } => self.start_child(child, generation),
             SupervisorDecision::Stop { child } => self.stop_child(child),
             SupervisorDecision::ArmTimer { child, until } => {
-                self.timers.push(Reverse((until, TreeTimer::Wake { supervisor })));
+                self.timers.push(Reverse((until, SupervisionTimerEvent::Wake { supervisor })));
                 self.emit(child, EventKind::Restarting { until });
             }
             SupervisorDecision::Quarantine { child, reason } => {
@@ -44,7 +44,7 @@ impl SupervisionTree {
             is_again
         };
         match &mut node.kind {
-            TreeNodeKind::Supervisor { .. } => self.decide(id, SupervisorPolicy::start),
+            TreeNodeKind::Supervisor { .. } => self.decide(id, RestartPolicyStateMachine::start),
             TreeNodeKind::Actor { runner, hang_after, instance, .. } => {
                 if is_again {
                     self.shared.tally.lock().restarted(&node.slot_state.path);
@@ -55,13 +55,17 @@ impl SupervisionTree {
                         let watch = ActorWatchdog::new(*hang_after, id);
                         let interval = watch.interval();
                         *instance = Some((handle, watch));
-                        let check = TreeTimer::Check { id, generation };
+                        let check = SupervisionTimerEvent::Check { id, generation };
                         self.timers.push(Reverse((next_aligned_check(now, interval), check)));
                     }
                     // Most likely a thread could not be spawned. Treat it as an ordinary crash, so that the start is
                     // retried later.
                     Err(reason) => {
-                        self.shared.inbox.send(TreeInboxMessage::Exited { id, generation, reason });
+                        self.shared.inbox.send(SupervisionTreeMessage::Exited {
+                            id,
+                            generation,
+                            reason,
+                        });
                     }
                 }
             }
@@ -71,15 +75,15 @@ impl SupervisionTree {
     fn stop_child(&mut self, id: u64) {
         let Some(node) = self.nodes.get_mut(id) else { return };
         let TreeNodeKind::Actor { shutdown_grace, instance, .. } = &mut node.kind else {
-            return self.decide(id, SupervisorPolicy::stop);
+            return self.decide(id, RestartPolicyStateMachine::stop);
         };
         let grace = *shutdown_grace;
         if let Some((handle, _)) = instance {
             let generation = handle.generation;
             handle.state.account.close();
             // If the send fails, the actor has already exited and reported that.
-            drop(handle.control.unbounded_send(InstanceControlMessage::Stop));
-            self.arm(grace, TreeTimer::StopTimeout { id, generation, aborted: false });
+            drop(handle.control.unbounded_send(SupervisorToActorCommand::Stop));
+            self.arm(grace, SupervisionTimerEvent::StopTimeout { id, generation, aborted: false });
         }
     }
 
@@ -106,7 +110,8 @@ impl SupervisionTree {
                 // If the send fails, the actor has already exited and reported that.
                 kill.send(()).ok();
             }
-            return self.arm(grace, TreeTimer::StopTimeout { id, generation, aborted: true });
+            return self
+                .arm(grace, SupervisionTimerEvent::StopTimeout { id, generation, aborted: true });
         }
         match handle.thread.clone() {
             Some((shard, thread)) => {
@@ -118,7 +123,7 @@ impl SupervisionTree {
                     "actor" => %slot_state.path, "generation" => generation);
                 self.arm(
                     grace.max(CONTROL_HEARTBEAT_INTERVAL),
-                    TreeTimer::StopTimeout { id, generation, aborted: true },
+                    SupervisionTimerEvent::StopTimeout { id, generation, aborted: true },
                 );
             }
         }
@@ -143,7 +148,7 @@ impl SupervisionTree {
         match watch.check(snapshot, now) {
             WatchdogDecision::Wait => {}
             WatchdogDecision::Ping(number) => {
-                drop(handle.control.unbounded_send(InstanceControlMessage::Ping(number)))
+                drop(handle.control.unbounded_send(SupervisorToActorCommand::Ping(number)))
             }
             WatchdogDecision::Hung(silent_for) if handle.thread.is_some() => {
                 let (shard, thread) = handle.thread.clone().expect("just seen");
@@ -154,13 +159,16 @@ impl SupervisionTree {
                 if let Some(kill) = handle.kill.take() {
                     // If the send fails, the actor has already exited and reported that.
                     kill.send(()).ok();
-                    self.arm(interval, TreeTimer::StopTimeout { id, generation, aborted: true });
+                    self.arm(
+                        interval,
+                        SupervisionTimerEvent::StopTimeout { id, generation, aborted: true },
+                    );
                 }
             }
         }
         self.timers.push(Reverse((
             next_aligned_check(now, interval),
-            TreeTimer::Check { id, generation },
+            SupervisionTimerEvent::Check { id, generation },
         )));
     }
 

@@ -7,13 +7,14 @@ mod decisions;
 mod nodes;
 
 use super::exit::contain;
-use super::instance::{ActorInstanceHandle, ChildRunner, InstanceControlMessage};
+use super::instance::{ActorInstanceHandle, StartableChildActor, SupervisorToActorCommand};
 use super::policy::{
-    ChangedChildren, ChildId, SupervisorDecision, SupervisorPolicy, VisibleChildState,
+    ChildId, ChildrenWithChangedState, ReportedChildState, RestartPolicyStateMachine,
+    SupervisorDecision,
 };
 use super::shard::Shard;
 use super::slot::UntypedActorSlot;
-use super::tree::{SharedTreeState, TreePhase};
+use super::tree::{SharedSupervisionTreeState, TreePhase};
 use super::watchdog::{
     ActorProgressSnapshot, ActorWatchdog, CONTROL_HEARTBEAT_INTERVAL, ControlThreadWatchdog,
     WatchdogDecision,
@@ -24,7 +25,7 @@ use super::{
 };
 use duramen_model::{Chance, Timestamp};
 use duramen_observe::PastExit;
-use nodes::SupervisionNodesById;
+use nodes::SupervisionTreeNodesById;
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap, HashMap, VecDeque};
 use std::sync::Arc;
@@ -35,14 +36,14 @@ type CommandReplySender = oneshot::Sender<Result<(), TreeError>>;
 
 /// The sending end of the tree's input channel.
 #[derive(Clone)]
-pub(super) struct TreeInbox(mpsc::UnboundedSender<TreeInboxMessage>);
+pub(super) struct TreeInboxSender(mpsc::UnboundedSender<SupervisionTreeMessage>);
 
-impl TreeInbox {
-    pub(super) fn new(sender: mpsc::UnboundedSender<TreeInboxMessage>) -> Self {
+impl TreeInboxSender {
+    pub(super) fn new(sender: mpsc::UnboundedSender<SupervisionTreeMessage>) -> Self {
         Self(sender)
     }
 
-    pub(super) fn send(&self, input: TreeInboxMessage) {
+    pub(super) fn send(&self, input: SupervisionTreeMessage) {
         // The send fails only if the tree has stopped, and can then be ignored. Callers that wait for a reply do not
         // hang, because they also watch for the tree to stop.
         drop(self.0.send(input));
@@ -50,13 +51,13 @@ impl TreeInbox {
 }
 
 /// A command or event that the tree receives.
-pub(super) enum TreeInboxMessage {
-    Command(TreeCommand),
+pub(super) enum SupervisionTreeMessage {
+    Command(SupervisionTreeCommand),
     Started { id: u64, generation: u64 },
     Exited { id: u64, generation: u64, reason: ExitReason },
 }
 
-pub(super) enum TreeCommand {
+pub(super) enum SupervisionTreeCommand {
     AddSupervisor {
         id: u64,
         parent: Option<u64>,
@@ -69,7 +70,7 @@ pub(super) enum TreeCommand {
         parent: u64,
         spec: Box<ChildSpec>,
         slot_state: Arc<UntypedActorSlot>,
-        runner: Box<dyn ChildRunner>,
+        runner: Box<dyn StartableChildActor>,
         is_vital: bool,
     },
     Remove {
@@ -109,12 +110,12 @@ struct TreeNode {
 
 enum TreeNodeKind {
     Supervisor {
-        policy: SupervisorPolicy,
+        policy: RestartPolicyStateMachine,
         /// The actor that caused this supervisor to give up.
         failed_actor: Option<ActorPath>,
     },
     Actor {
-        runner: Box<dyn ChildRunner>,
+        runner: Box<dyn StartableChildActor>,
         hang_after: Duration,
         shutdown_grace: Duration,
         instance: Option<(ActorInstanceHandle, ActorWatchdog)>,
@@ -124,7 +125,7 @@ enum TreeNodeKind {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum TreeTimer {
+enum SupervisionTimerEvent {
     /// The backoff of a supervisor's crashed child has expired.
     Wake { supervisor: u64 },
     /// The time that an actor instance was given to stop has expired.
@@ -140,11 +141,11 @@ const ALL_CHILDREN: ChildId = 0;
 
 /// The state of the running tree.
 pub(super) struct SupervisionTree {
-    shared: Arc<SharedTreeState>,
-    inbox: mpsc::UnboundedReceiver<TreeInboxMessage>,
-    nodes: SupervisionNodesById,
+    shared: Arc<SharedSupervisionTreeState>,
+    inbox: mpsc::UnboundedReceiver<SupervisionTreeMessage>,
+    nodes: SupervisionTreeNodesById,
     root: u64,
-    timers: BinaryHeap<Reverse<(Duration, TreeTimer)>>,
+    timers: BinaryHeap<Reverse<(Duration, SupervisionTimerEvent)>>,
     rng: Chance,
     /// The highest generation of any removed child. A child that is added again under the same path continues from this
     /// value, because generations serve as fencing tokens for disk writes and must never be reused.
@@ -159,20 +160,20 @@ pub(super) struct SupervisionTree {
 }
 
 /// Publishes the tree's outcome when dropped, no matter how the tree's task exits.
-struct TreeExitPublisher {
-    shared: Arc<SharedTreeState>,
+struct PublishTreeOutcomeOnDrop {
+    shared: Arc<SharedSupervisionTreeState>,
     outcome: Result<(), Escalation>,
 }
 
-impl TreeExitPublisher {
-    fn new(shared: Arc<SharedTreeState>) -> Self {
+impl PublishTreeOutcomeOnDrop {
+    fn new(shared: Arc<SharedSupervisionTreeState>) -> Self {
         let path = ActorPath::root("tree");
         let reason = "the supervision tree's task exited".to_owned();
         Self { shared, outcome: Err(Escalation { path, reason }) }
     }
 }
 
-impl Drop for TreeExitPublisher {
+impl Drop for PublishTreeOutcomeOnDrop {
     fn drop(&mut self) {
         for slot_state in self.shared.registry.lock().all() {
             let mut lifecycle = slot_state.lifecycle();
@@ -186,8 +187,8 @@ impl Drop for TreeExitPublisher {
 
 impl SupervisionTree {
     pub(super) fn new(
-        shared: Arc<SharedTreeState>,
-        inbox: mpsc::UnboundedReceiver<TreeInboxMessage>,
+        shared: Arc<SharedSupervisionTreeState>,
+        inbox: mpsc::UnboundedReceiver<SupervisionTreeMessage>,
     ) -> Self {
         let watch = ControlThreadWatchdog::start(shared.environment.logger.clone());
         *shared.watchdog.lock() = watch.trace();
@@ -195,7 +196,7 @@ impl SupervisionTree {
             rng: Chance::new(shared.environment.seed),
             shared,
             inbox,
-            nodes: SupervisionNodesById::default(),
+            nodes: SupervisionTreeNodesById::default(),
             root: 0,
             timers: BinaryHeap::new(),
             generation_floor: 0,
@@ -209,12 +210,12 @@ impl SupervisionTree {
 
     /// Runs the supervision tree until the root supervisor has shut down or has given up on a failure.
     pub(super) async fn run(mut self) {
-        let mut outcome_guard = TreeExitPublisher::new(Arc::clone(&self.shared));
+        let mut outcome_guard = PublishTreeOutcomeOnDrop::new(Arc::clone(&self.shared));
         // Process the inbox first. It already holds the commands that add the root supervisor and its initial children.
         while let Ok(input) = self.inbox.try_recv() {
             self.receive(input);
         }
-        self.arm(CONTROL_HEARTBEAT_INTERVAL, TreeTimer::Heartbeat);
+        self.arm(CONTROL_HEARTBEAT_INTERVAL, SupervisionTimerEvent::Heartbeat);
         let now = self.now();
         self.nodes[self.root].slot_state.lifecycle().generation = 1;
         self.decide(self.root, |policy, _| policy.start(now));
@@ -245,16 +246,18 @@ impl SupervisionTree {
         self.shared.environment.clock.monotonic()
     }
 
-    fn arm(&mut self, after: Duration, timer: TreeTimer) {
+    fn arm(&mut self, after: Duration, timer: SupervisionTimerEvent) {
         let at = self.now() + after;
         self.timers.push(Reverse((at, timer)));
     }
 
-    fn receive(&mut self, input: TreeInboxMessage) {
+    fn receive(&mut self, input: SupervisionTreeMessage) {
         match input {
-            TreeInboxMessage::Command(command) => self.execute(command),
-            TreeInboxMessage::Started { id, generation } => self.actor_started(id, generation),
-            TreeInboxMessage::Exited { id, generation, reason } => {
+            SupervisionTreeMessage::Command(command) => self.execute(command),
+            SupervisionTreeMessage::Started { id, generation } => {
+                self.actor_started(id, generation)
+            }
+            SupervisionTreeMessage::Exited { id, generation, reason } => {
                 self.actor_exited(id, generation, reason)
             }
         }
@@ -265,7 +268,7 @@ impl SupervisionTree {
     fn decide(
         &mut self,
         supervisor: u64,
-        event: impl FnOnce(&mut SupervisorPolicy, Duration) -> Vec<SupervisorDecision>,
+        event: impl FnOnce(&mut RestartPolicyStateMachine, Duration) -> Vec<SupervisorDecision>,
     ) {
         let now = self.now();
         if let Some(TreeNode { kind: TreeNodeKind::Supervisor { policy, .. }, .. }) =
@@ -275,8 +278,10 @@ impl SupervisionTree {
             self.pending_decisions
                 .extend(decisions.into_iter().map(|decision| (supervisor, decision)));
             match policy.take_changed() {
-                ChangedChildren::All => drop(self.stale.insert((supervisor, ALL_CHILDREN))),
-                ChangedChildren::Only(children) => {
+                ChildrenWithChangedState::All => {
+                    self.stale.insert((supervisor, ALL_CHILDREN));
+                }
+                ChildrenWithChangedState::Only(children) => {
                     self.stale.extend(children.into_iter().map(|child| (supervisor, child)));
                 }
             }
@@ -305,14 +310,18 @@ impl SupervisionTree {
         while self.timers.peek().is_some_and(|Reverse((at, _))| *at <= now) {
             let Some(Reverse((_, timer))) = self.timers.pop() else { return };
             match timer {
-                TreeTimer::Wake { supervisor } => self.decide(supervisor, SupervisorPolicy::wake),
-                TreeTimer::StopTimeout { id, generation, aborted } => {
+                SupervisionTimerEvent::Wake { supervisor } => {
+                    self.decide(supervisor, RestartPolicyStateMachine::wake)
+                }
+                SupervisionTimerEvent::StopTimeout { id, generation, aborted } => {
                     self.handle_stop_timeout(id, generation, aborted);
                 }
-                TreeTimer::Check { id, generation } => self.check_progress(id, generation),
-                TreeTimer::Heartbeat => {
+                SupervisionTimerEvent::Check { id, generation } => {
+                    self.check_progress(id, generation)
+                }
+                SupervisionTimerEvent::Heartbeat => {
                     self.watchdog.beat();
-                    self.arm(CONTROL_HEARTBEAT_INTERVAL, TreeTimer::Heartbeat);
+                    self.arm(CONTROL_HEARTBEAT_INTERVAL, SupervisionTimerEvent::Heartbeat);
                 }
             }
             self.apply_decisions();
@@ -342,18 +351,18 @@ impl SupervisionTree {
             _ => child.quarantined_at,
         };
         let mut state = match policy.view(id) {
-            VisibleChildState::Starting => State::Starting,
-            VisibleChildState::Running => State::Running,
-            VisibleChildState::Stopping => State::Stopping,
-            VisibleChildState::Restarting { until } => State::Restarting { until },
-            VisibleChildState::Quarantined { reason } => State::Quarantined { reason, since },
-            VisibleChildState::Stopped if policy.is_down() => match mine {
+            ReportedChildState::Starting => State::Starting,
+            ReportedChildState::Running => State::Running,
+            ReportedChildState::Stopping => State::Stopping,
+            ReportedChildState::Restarting { until } => State::Restarting { until },
+            ReportedChildState::Quarantined { reason } => State::Quarantined { reason, since },
+            ReportedChildState::Stopped if policy.is_down() => match mine {
                 // The policy also reports a child as stopped if its supervisor has not started yet. Show `Stopped` only
                 // if the supervisor is running, and otherwise show the supervisor's own state.
                 State::Running => State::Stopped,
                 other => other,
             },
-            VisibleChildState::Stopped => State::Stopped,
+            ReportedChildState::Stopped => State::Stopped,
         };
         if let TreeNodeKind::Supervisor { policy, .. } = &child.kind
             && let Some(reason) = policy.quarantined()

@@ -6,9 +6,9 @@ use std::collections::HashMap;
 use std::ops::Index;
 
 #[derive(Default)]
-pub(super) struct SupervisionNodesById(HashMap<u64, Box<TreeNode>>);
+pub(super) struct SupervisionTreeNodesById(HashMap<u64, Box<TreeNode>>);
 
-impl SupervisionNodesById {
+impl SupervisionTreeNodesById {
     pub fn get(&self, id: u64) -> Option<&TreeNode> {
         self.0.get(&id).map(|node| &**node)
     }
@@ -34,7 +34,7 @@ impl SupervisionNodesById {
     }
 }
 
-impl Index<u64> for SupervisionNodesById {
+impl Index<u64> for SupervisionTreeNodesById {
     type Output = TreeNode;
 
     fn index(&self, id: u64) -> &TreeNode {

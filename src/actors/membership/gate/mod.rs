@@ -6,7 +6,7 @@
 //! three times as long as its request. This limits amplification attacks that use a forged source address.
 
 use super::MembershipOptions;
-use super::frame::{self, FrameError};
+use super::frame::{self, GossipFrameError};
 use duramen_guards::{TokenBucket, TokenBucketOptions};
 use duramen_metadata::cluster::{Catalogue, NodeState};
 use duramen_model::Clock;
@@ -96,7 +96,7 @@ struct GossipFilterState {
 /// The error returned when a new node is rejected because gossip already tracks the maximum number of nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{NODES_MAX} nodes are known, and the catalogue does not have this one")]
-pub struct TooManyNodes;
+pub struct GossipNodeLimitError;
 
 impl GossipFilter {
     /// Creates the filter for one gossip instance.
@@ -228,7 +228,11 @@ impl GossipFilter {
     ///
     /// # Errors
     /// Fails if there is no room for another node.
-    pub fn admit(&self, id: &GossipNodeId, address: SocketAddr) -> Result<(), TooManyNodes> {
+    pub fn admit(
+        &self,
+        id: &GossipNodeId,
+        address: SocketAddr,
+    ) -> Result<(), GossipNodeLimitError> {
         let mut state = self.state();
         if let Some(known) = state.nodes.get_mut(id) {
             if known[0] != address {
@@ -246,7 +250,7 @@ impl GossipFilter {
         if state.nodes.len() >= NODES_MAX && !is_member() {
             drop(state);
             self.record_rejection(GossipRefused::Nodes, address);
-            return Err(TooManyNodes);
+            return Err(GossipNodeLimitError);
         }
         state.nodes.insert(id.clone(), [address; 2]);
         Ok(())
@@ -320,11 +324,11 @@ pub fn label() -> Label {
     LABEL.try_into().expect("the label is short")
 }
 
-impl From<FrameError> for GossipRefused {
-    fn from(error: FrameError) -> Self {
+impl From<GossipFrameError> for GossipRefused {
+    fn from(error: GossipFrameError) -> Self {
         match error {
-            FrameError::Foreign => Self::Unreadable,
-            FrameError::TooLong => Self::Size,
+            GossipFrameError::Foreign => Self::Unreadable,
+            GossipFrameError::TooLong => Self::Size,
         }
     }
 }

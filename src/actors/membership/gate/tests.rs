@@ -228,7 +228,7 @@ fn gossip_knows_a_thousand_nodes_and_those_of_the_catalogue() {
     for number in 0..NODES_MAX {
         gate.admit(&id(&format!("stranger-{number}")), at(9)).unwrap();
     }
-    assert_eq!(gate.admit(&id("one-more"), at(9)), Err(TooManyNodes));
+    assert_eq!(gate.admit(&id("one-more"), at(9)), Err(GossipNodeLimitError));
     assert_eq!(gate.admit(&id("stranger-7"), at(8)), Ok(()), "it is known");
     assert_eq!(gate.admit(&id("member"), at(7)), Ok(()));
     assert_eq!(gate.metrics.gossip_refused(GossipRefused::Nodes).get(), 1);

@@ -3,7 +3,7 @@
 //! are placed first in the next entry, with at most one write per key.
 
 use super::{PendingProposal, ProposalOutcomes, ProposalQueue};
-use crate::actors::raft::messages::{Precondition, ProposeIf, UnmetPrecondition};
+use crate::actors::raft::messages::{KeyWritePrecondition, ProposeIf, UnmetPrecondition};
 use crate::log::producers::Verdict;
 use crate::partition::table::{KeyHash, KeyLookupResult};
 use crate::transactions::sequences::ProducerSequenceTracker;
@@ -37,7 +37,7 @@ impl ProposalQueue {
         let mut written = HashSet::new();
         let entry_bytes_max = self.plan.entry_limits().entry_bytes_max;
         for (pending, precondition) in std::mem::take(&mut self.conditional) {
-            let Precondition { key, condition, .. } = precondition;
+            let KeyWritePrecondition { key, condition, .. } = precondition;
             let is_entry_full = bytes > 0 && bytes + pending.bytes > entry_bytes_max;
             // Defer the write if the Raft entry being built is full, or already has a write to the same key. The key's
             // state is known again once that entry is committed.

@@ -3,13 +3,13 @@
 
 mod conditions;
 
-use super::messages::{Precondition, ProposalBody, Propose};
+use super::messages::{KeyWritePrecondition, ProposalBody, Propose};
 use super::traces::{AppendTraceSpan, ProposalTracer, QueuedProposalSpan};
 use super::{RaftPlan, TopicAppendSettings};
 use crate::log::batch::{BatchBuilder, BatchFacts, ProducerBatch, ValidBatches};
 use crate::log::{EntryPayload, Placed};
 use crate::partition::gather::{FlushBatchingPolicy, FlushDecision};
-use crate::raft::PayloadPlaceholder;
+use crate::raft::EntryPayloadPlaceholder;
 use crate::transactions::sequences::{
     BatchAdmissionDecision, BatchTransactionInfo, ProducerSequenceTracker, is_duplicate_of,
 };
@@ -98,7 +98,7 @@ pub(crate) struct InFlightProposal {
 pub(super) struct ProposalBatch {
     pub payload: EntryPayload,
     pub requesters: Vec<InFlightProposal>,
-    pub placeholder: PayloadPlaceholder,
+    pub placeholder: EntryPayloadPlaceholder,
 }
 
 /// An entry that is not committed yet, and the proposals in it.
@@ -118,7 +118,7 @@ pub(crate) struct ProposalQueue {
     builder: BatchBuilder,
     pending: VecDeque<PendingProposal>,
     /// The conditional writes, which join `pending` when their condition holds.
-    conditional: VecDeque<(PendingProposal, Precondition)>,
+    conditional: VecDeque<(PendingProposal, KeyWritePrecondition)>,
     /// The total size of `pending` and `conditional`.
     pending_bytes: usize,
     in_flight: VecDeque<InFlightEntry>,
@@ -257,7 +257,7 @@ impl ProposalQueue {
             relative += records;
         }
         batches.extend(self.builder.finish());
-        let handle = PayloadPlaceholder {
+        let handle = EntryPayloadPlaceholder {
             records: u64::from(relative),
             bytes: batches.iter().map(|batch| batch.len_bytes() as u64).sum(),
         };

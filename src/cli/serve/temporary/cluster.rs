@@ -10,7 +10,7 @@ use clap::ValueEnum;
 use duramen_commands::support::stdout;
 use duramen_commands::{Failure, FailureClass, block_on};
 use duramen_ops::settings::SettingSources;
-use duramen_ops::signals::{SignalAction, Signals};
+use duramen_ops::signals::{SignalAction, UnixSignalListener};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use std::fs::{self, File};
@@ -53,8 +53,8 @@ pub fn run(args: &ServeArgs, count: u8) -> Result<(), Failure> {
     check(args, count)?;
     let tls_dirs = tls_dirs(args, count)?;
     block_on(async {
-        let mut signals =
-            Signals::listen().map_err(|error| Failure::io("cannot listen for signals", &error))?;
+        let mut signals = UnixSignalListener::listen()
+            .map_err(|error| Failure::io("cannot listen for signals", &error))?;
         let (mut input, lines) = StdinWatcher::with_lines()?;
         let directory = directory()?;
         let mut cluster = TemporaryCluster::new(directory.path(), tls_dirs);

@@ -12,7 +12,7 @@ mod input;
 mod startup;
 
 pub(super) use input::StdinWatcher;
-pub(super) use startup::TemporaryNodeStartup;
+pub(super) use startup::TemporaryNodeStartupPlan;
 
 use super::ServeArgs;
 use clap::{Args, ValueEnum};

@@ -23,14 +23,14 @@ const VOTERS_NEEDED: usize = 3;
 
 /// The steps that prepare a temporary node for a test, before the node prints its addresses.
 #[derive(Debug)]
-pub struct TemporaryNodeStartup {
+pub struct TemporaryNodeStartupPlan {
     topics: Vec<NewTopic>,
     readiness: Option<ReadinessCondition>,
     /// The expected number of cluster members.
     nodes: usize,
 }
 
-impl TemporaryNodeStartup {
+impl TemporaryNodeStartupPlan {
     pub fn of(args: &TemporaryNodeArgs) -> Self {
         let (topics, nodes) = match args.member {
             None | Some(ReadinessCondition::Last) => {

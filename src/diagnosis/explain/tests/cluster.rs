@@ -9,7 +9,7 @@ fn replica(node: u32) -> ReplicaId {
 }
 
 /// Returns node 1's observations of a partition with three replicas. Node 1 can reach only the nodes in `reached`.
-fn of_three(role: ReplicaRole, leader: Option<u32>, reached: &[u32]) -> NodeObservations {
+fn of_three(role: ReplicaRole, leader: Option<u32>, reached: &[u32]) -> NodeDiagnosticSnapshot {
     let mut facts = calm();
     let nodes = (1..=3).map(NodeId);
     facts.cluster.nodes = nodes
@@ -180,8 +180,11 @@ fn a_node_that_leaves_says_what_holds_it_up_and_one_that_was_removed_that_it_was
     let explanation = of_node(&facts);
     assert_eq!(explanation.reason, Reason::Leaving);
     assert!(explanation.sentence.ends_with("3 replicas to hand over: log/0"), "{explanation:?}");
-    facts.cluster =
-        ClusterObservations { is_removed: true, is_behind: true, ..ClusterObservations::default() };
+    facts.cluster = ClusterStateSeenByNode {
+        is_removed: true,
+        is_behind: true,
+        ..ClusterStateSeenByNode::default()
+    };
     let explanation = of_node(&facts);
     assert_eq!(
         (explanation.reason, explanation.also.len()),

@@ -36,7 +36,7 @@ fn place(path: &str, kind: Kind, children: Vec<TreeStatus>) -> TreeStatus {
 }
 
 /// Returns the observations of a healthy, idle node.
-fn calm() -> NodeObservations {
+fn calm() -> NodeDiagnosticSnapshot {
     let leaf = |path: &str| place(path, Kind::Actor, Vec::new());
     let partition = place(
         "node/partitions/log/0",
@@ -47,7 +47,7 @@ fn calm() -> NodeObservations {
     let front = vec![leaf("node/frontends/grpc"), leaf("node/frontends/http")];
     let front = place("node/frontends", Kind::Supervisor, front);
     let workers = [FLUSH, RAFT, "node/partitions/log/0/log"];
-    NodeObservations {
+    NodeDiagnosticSnapshot {
         journal: Default::default(),
         slowest_flush: None,
         early_warning_inputs: Default::default(),
@@ -94,7 +94,7 @@ fn calm() -> NodeObservations {
             oldest_transaction: None,
         }],
         joining: None,
-        cluster: ClusterObservations::default(),
+        cluster: ClusterStateSeenByNode::default(),
         ports: Vec::new(),
         invalid_requests: Vec::new(),
         hang_after: Duration::from_secs(10),
@@ -116,11 +116,11 @@ fn overload(last_ms: u64) -> Option<OverloadFacts> {
     Some(OverloadFacts { what: Load::Messages, since: ago(last_ms + 1000), last: ago(last_ms) })
 }
 
-fn of_partition(facts: &NodeObservations) -> Explanation {
+fn of_partition(facts: &NodeDiagnosticSnapshot) -> Explanation {
     explain(&Subject::Partition("log/0".into()), facts).unwrap()
 }
 
-fn of_node(facts: &NodeObservations) -> Explanation {
+fn of_node(facts: &NodeDiagnosticSnapshot) -> Explanation {
     explain(&Subject::Node, facts).unwrap()
 }
 

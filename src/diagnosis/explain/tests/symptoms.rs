@@ -1,6 +1,6 @@
 //! Tests which kind of alert each explanation raises.
 
-use super::super::{NodeObservations, symptoms};
+use super::super::{NodeDiagnosticSnapshot, symptoms};
 use super::{NOW, calm, of_node};
 use duramen_model::{NodeId, Timestamp};
 use duramen_observe::Wait;
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 const HOUR_MS: i64 = 3_600_000;
 
-fn kinds_with(change: impl FnOnce(&mut NodeObservations)) -> Vec<&'static str> {
+fn kinds_with(change: impl FnOnce(&mut NodeDiagnosticSnapshot)) -> Vec<&'static str> {
     let mut facts = calm();
     change(&mut facts);
     symptoms(&facts).into_iter().map(|symptom| symptom.kind.name).collect()
@@ -35,7 +35,7 @@ fn a_policy_that_cannot_be_confirmed_without_a_majority_is_not_out_of_service() 
     let mut facts = calm();
     facts.cluster.policy_problem = Some("it cannot confirm the policy".into());
     facts.cluster.waits_for_policy = true;
-    let kinds = |facts: &NodeObservations| kinds_with(|all| *all = facts.clone());
+    let kinds = |facts: &NodeDiagnosticSnapshot| kinds_with(|all| *all = facts.clone());
     assert_eq!(kinds(&facts), ["out_of_service"], "nothing else explains it");
 
     facts.partitions[0].group.voters = (1..=3).map(|node| (NodeId(node), node == 1)).collect();
@@ -54,7 +54,7 @@ fn a_policy_that_cannot_be_confirmed_without_a_majority_is_not_out_of_service() 
 fn a_stalled_disk_pages_once_even_if_no_partition_waits_for_it() {
     let mut facts = calm();
     facts.cluster.is_disk_stalled = true;
-    let kinds = |facts: &NodeObservations| kinds_with(|all| *all = facts.clone());
+    let kinds = |facts: &NodeDiagnosticSnapshot| kinds_with(|all| *all = facts.clone());
     assert_eq!(kinds(&facts), ["stalled"]);
     assert!(of_node(&facts).sentence.starts_with("the disk has stalled"));
 

@@ -121,16 +121,16 @@ mod tests {
     use proptest::prelude::*;
 
     #[derive(Debug, Clone)]
-    enum FileImageOperation {
+    enum FileWriteOrResize {
         Write(u64, Vec<u8>),
         SetLen(u64),
     }
 
-    fn step() -> impl Strategy<Value = FileImageOperation> {
+    fn step() -> impl Strategy<Value = FileWriteOrResize> {
         let bytes = proptest::collection::vec(any::<u8>(), 0..5000);
         prop_oneof![
-            (0u64..10_000, bytes).prop_map(|(at, bytes)| FileImageOperation::Write(at, bytes)),
-            (0u64..12_000).prop_map(FileImageOperation::SetLen),
+            (0u64..10_000, bytes).prop_map(|(at, bytes)| FileWriteOrResize::Write(at, bytes)),
+            (0u64..12_000).prop_map(FileWriteOrResize::SetLen),
         ]
     }
 
@@ -141,7 +141,7 @@ mod tests {
             let mut plain: Vec<u8> = Vec::new();
             for step in steps {
                 match step {
-                    FileImageOperation::Write(at, bytes) => {
+                    FileWriteOrResize::Write(at, bytes) => {
                         image.write(at, &bytes);
                         let end = at as usize + bytes.len();
                         if !bytes.is_empty() && plain.len() < end {
@@ -151,7 +151,7 @@ mod tests {
                             plain[at as usize..end].copy_from_slice(&bytes);
                         }
                     }
-                    FileImageOperation::SetLen(len) => {
+                    FileWriteOrResize::SetLen(len) => {
                         image.set_len(len);
                         plain.resize(len as usize, 0);
                     }

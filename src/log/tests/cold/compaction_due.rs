@@ -2,18 +2,18 @@
 
 use super::replica::*;
 use crate::log::batch::BatchBuilder;
-use crate::log::compact::{Mode, Rules, Verdict, Wait};
+use crate::log::compact::{CompactionMode, TopicCompactionRules, Verdict, Wait};
 use duramen_model::Offset;
 
-fn verdict(replica: &Replica, rules: &Rules, hour: i64) -> Verdict {
+fn verdict(replica: &Replica, rules: &TopicCompactionRules, hour: i64) -> Verdict {
     replica.backlog(rules, ALL, hours(hour)).verdict(rules, hours(hour))
 }
 
 #[test]
 fn the_dirty_ratio_decides_unless_the_maximum_lag_has_passed() {
-    let rules = rules(Mode::ByKey);
+    let rules = rules(CompactionMode::ByKey);
     let mut replica = Replica::with(&[]);
-    let hurried = Rules { lag_max: Some(HOUR), ..rules.clone() };
+    let hurried = TopicCompactionRules { lag_max: Some(HOUR), ..rules.clone() };
     assert_eq!(verdict(&replica, &hurried, 9), Verdict::Wait(Wait::NothingNew));
     replica.append(&[plain(&format!("a={:0900}", 1))]).unwrap();
     assert!(matches!(verdict(&replica, &hurried, 0), Verdict::Wait(Wait::OpenSegment { .. })));
@@ -27,12 +27,15 @@ fn the_dirty_ratio_decides_unless_the_maximum_lag_has_passed() {
     replica.log.close_segment().unwrap();
     assert!(matches!(verdict(&replica, &hurried, 0), Verdict::Wait(Wait::BelowRatio { .. })));
     assert_eq!(verdict(&replica, &hurried, 1), Verdict::Due);
-    assert_eq!(verdict(&replica, &Rules { dirty_ratio_min: 0.05, ..rules }, 0), Verdict::Due);
+    assert_eq!(
+        verdict(&replica, &TopicCompactionRules { dirty_ratio_min: 0.05, ..rules }, 0),
+        Verdict::Due
+    );
 }
 
 #[test]
 fn a_pass_ends_before_young_records_and_open_transactions() {
-    let rules = Rules { lag_min: HOUR * 2, ..rules(Mode::ByKey) };
+    let rules = TopicCompactionRules { lag_min: HOUR * 2, ..rules(CompactionMode::ByKey) };
     let mut replica = Replica::with(&[]);
     for (records, hour) in [("a=1", 0), ("a=2", 3), ("a=3", 0)] {
         replica.append(&[batch_of(BatchBuilder::new(), records, hours(hour))]).unwrap();
@@ -49,7 +52,7 @@ fn a_pass_ends_before_young_records_and_open_transactions() {
 
 #[test]
 fn expired_tombstones_are_due_once_also_if_the_last_record_is_one() {
-    let rules = rules(Mode::ByKey);
+    let rules = rules(CompactionMode::ByKey);
     let mut replica = Replica::with(&[plain("a=1 a b")]);
     replica.compact(&rules, hours(0)).unwrap();
     assert_eq!(verdict(&replica, &rules, 0), Verdict::Wait(Wait::NothingNew));
@@ -62,7 +65,10 @@ fn expired_tombstones_are_due_once_also_if_the_last_record_is_one() {
 #[test]
 fn cold_files_that_were_not_compacted_by_key_are_dirty() {
     let mut replica = Replica::with(&[plain("a=1 a=2")]);
-    replica.compact(&rules(Mode::DropAborted), hours(0)).unwrap();
-    assert_eq!(verdict(&replica, &rules(Mode::DropAborted), 0), Verdict::Wait(Wait::NothingNew));
-    assert_eq!(verdict(&replica, &rules(Mode::ByKey), 0), Verdict::Due);
+    replica.compact(&rules(CompactionMode::DropAborted), hours(0)).unwrap();
+    assert_eq!(
+        verdict(&replica, &rules(CompactionMode::DropAborted), 0),
+        Verdict::Wait(Wait::NothingNew)
+    );
+    assert_eq!(verdict(&replica, &rules(CompactionMode::ByKey), 0), Verdict::Due);
 }

@@ -2,13 +2,13 @@
 
 use super::replica::*;
 use crate::log::batch::{BatchBuilder, BatchHeader, Compression};
-use crate::log::compact::{CompactionStepOutcome, Mode, Rules};
+use crate::log::compact::{CompactionMode, CompactionStepOutcome, TopicCompactionRules};
 use crate::log::disk::sim::{DiskCall, Errno, Fault};
 use crate::log::tests::harness::NOW;
 use duramen_model::{Offset, Timestamp};
 
-fn by_key() -> Rules {
-    rules(Mode::ByKey)
+fn by_key() -> TopicCompactionRules {
+    rules(CompactionMode::ByKey)
 }
 
 #[test]
@@ -37,7 +37,9 @@ fn an_aborted_value_displaces_nothing_and_only_the_last_marker_stays() {
         transactional(ABORTED, "a=2"),
         marker(ABORTED),
     ];
-    for (mode, kept) in [(Mode::ByKey, &[1, 4][..]), (Mode::DropAborted, &[0, 1, 4])] {
+    for (mode, kept) in
+        [(CompactionMode::ByKey, &[1, 4][..]), (CompactionMode::DropAborted, &[0, 1, 4])]
+    {
         let mut replica = Replica::with(&history);
         replica.compact(&rules(mode), NOW).unwrap();
         let all = stamped(&history);
@@ -85,7 +87,7 @@ fn a_rebuilt_batch_keeps_codec_producer_and_timestamps_and_ends_at_its_last_reco
 fn a_batch_with_more_keys_than_the_map_holds_is_compacted_too() {
     let keys = (0..40).map(|key| format!("k{key}=1")).collect::<Vec<_>>().join(" ");
     let mut replica = Replica::with(&[plain(&keys), plain(&keys)]);
-    replica.compact(&Rules { map_bytes_max: 64, ..by_key() }, NOW).unwrap();
+    replica.compact(&TopicCompactionRules { map_bytes_max: 64, ..by_key() }, NOW).unwrap();
     assert_eq!(replica.batches(1), stamped(&[plain(&keys), plain(&keys)])[1..]);
 }
 
@@ -107,7 +109,8 @@ fn retention_removes_expired_batches_at_the_front_and_then_whole_files() {
     let history = [at("a=1", 0), at("b=1", 0), at("c=1", 5), at("d=1", 0), at("a=2", 6)];
     let mut replica = Replica::with(&history);
     replica.compact(&by_key(), hours(6)).unwrap();
-    let keeping = |count| Rules { retention_age_max: Some(HOUR * count), ..by_key() };
+    let keeping =
+        |count| TopicCompactionRules { retention_age_max: Some(HOUR * count), ..by_key() };
     replica.compact(&keeping(9), hours(6)).unwrap();
     assert_eq!(replica.start(), Offset(0), "a consumer in the first hole is still in range");
     replica.compact(&keeping(2), hours(6)).unwrap();
@@ -162,7 +165,8 @@ fn a_full_disk_at_any_write_stops_a_pass_and_leaves_nothing_behind() {
     }
     let mut replica = Replica::with(&history);
     replica.disk.set_capacity(1 << 20);
-    let error = replica.compact(&Rules { reserve_free_bytes: 1 << 20, ..by_key() }, NOW);
+    let error =
+        replica.compact(&TopicCompactionRules { reserve_free_bytes: 1 << 20, ..by_key() }, NOW);
     assert!(error.unwrap_err().is_disk_full(), "the reserve is for appends");
 }
 

@@ -2,8 +2,8 @@
 
 use super::replica::*;
 use crate::log::batch::{self, BatchBuilder};
-use crate::log::cold::{ColdList, ColdReader};
-use crate::log::compact::{Mode, Rules};
+use crate::log::cold::{ColdFileReader, ColdList};
+use crate::log::compact::{CompactionMode, TopicCompactionRules};
 use crate::log::disk::Disk;
 use crate::log::disk::sim::CrashMode;
 use crate::log::tests::harness::{NOW, directory};
@@ -12,7 +12,7 @@ use duramen_model::{Chance, Offset, Timestamp};
 
 fn compacted(seed: u64) -> Replica {
     let mut replica = Replica::with(&history(seed, 60));
-    replica.compact(&rules(Mode::ByKey), NOW).unwrap();
+    replica.compact(&rules(CompactionMode::ByKey), NOW).unwrap();
     assert!(replica.files().len() > 1, "seed {seed}");
     replica
 }
@@ -46,9 +46,10 @@ fn a_read_at_any_offset_begins_with_the_next_batch_and_a_time_finds_its_record()
 
 #[test]
 fn a_flipped_bit_anywhere_is_found_and_never_served() {
-    for (mode, record) in
-        [(Mode::DropAborted, "k=0123456789"), (Mode::Rows { record_bytes: 30 }, "")]
-    {
+    for (mode, record) in [
+        (CompactionMode::DropAborted, "k=0123456789"),
+        (CompactionMode::Rows { record_bytes: 30 }, ""),
+    ] {
         let record = if record.is_empty() { format!("={:030}", 1) } else { record.into() };
         let history = vec![plain(&record); 7];
         let mut replica = Replica::with(&history);
@@ -59,7 +60,7 @@ fn a_flipped_bit_anywhere_is_found_and_never_served() {
         let mut most_served = 0;
         for byte in 0..file.bytes {
             replica.disk.flip_bit(&path, byte, (byte % 8) as u8);
-            let reader = ColdReader::open(&replica.disk, &path, Some(&file));
+            let reader = ColdFileReader::open(&replica.disk, &path, Some(&file));
             let verified = reader.and_then(|reader| reader.verify());
             assert!(matches!(verified, Err(LogError::Corrupt { .. })), "byte {byte}: {verified:?}");
             replica.cold.reload().unwrap();
@@ -136,7 +137,12 @@ fn a_copy_resumes_is_checked_and_replaces_a_damaged_file() {
 #[test]
 fn only_a_few_files_stay_open_and_a_closed_one_is_not_opened_without_blocking() {
     let mut replica = Replica::with(&vec![plain("a=1"); 100]);
-    replica.compact(&Rules { file_bytes_max: 1, ..rules(Mode::DropAborted) }, NOW).unwrap();
+    replica
+        .compact(
+            &TopicCompactionRules { file_bytes_max: 1, ..rules(CompactionMode::DropAborted) },
+            NOW,
+        )
+        .unwrap();
     let before = replica.disk.handles();
     let first = Offset(0);
     assert_eq!(
@@ -200,9 +206,9 @@ fn a_changed_list_is_rejected_or_reads_back_as_it_was_written() {
 
 #[test]
 fn the_bytes_of_a_file_do_not_change() {
-    let names = [Mode::ByKey, Mode::Rows { record_bytes: 2 }].map(|mode| {
+    let names = [CompactionMode::ByKey, CompactionMode::Rows { record_bytes: 2 }].map(|mode| {
         let mut replica = Replica::with(&[batch_of(BatchBuilder::new(), "=ab =cd", Timestamp(7))]);
-        replica.compact(&Rules::new(mode), NOW).unwrap();
+        replica.compact(&TopicCompactionRules::new(mode), NOW).unwrap();
         replica.files()[0].name()
     });
     let offsets = "00000000000000000000-00000000000000000002";

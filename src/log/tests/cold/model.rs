@@ -4,14 +4,14 @@
 use super::replica::*;
 use crate::log::LogError;
 use crate::log::batch::{BatchHeader, ValidBatches};
-use crate::log::compact::{Mode, Rules};
+use crate::log::compact::{CompactionMode, TopicCompactionRules};
 use crate::log::disk::SimDisk;
 use crate::log::disk::sim::CrashMode;
 use duramen_model::Chance;
 
 /// Returns compaction settings whose key map holds only about a dozen keys, so that compaction takes several rounds.
-fn cramped() -> Rules {
-    Rules { map_bytes_max: 384, ..rules(Mode::ByKey) }
+fn cramped() -> TopicCompactionRules {
+    TopicCompactionRules { map_bytes_max: 384, ..rules(CompactionMode::ByKey) }
 }
 
 fn check(replica: &Replica, history: &[ValidBatches], case: &str) {
@@ -26,7 +26,7 @@ fn check(replica: &Replica, history: &[ValidBatches], case: &str) {
 /// Checks that after two compaction runs an hour apart, only the live records and the last record are left.
 fn check_minimal(replica: &mut Replica, history: &[ValidBatches], case: &str) {
     for hour in [1000, 1001] {
-        replica.compact(&rules(Mode::ByKey), hours(hour)).unwrap();
+        replica.compact(&rules(CompactionMode::ByKey), hours(hour)).unwrap();
     }
     check(replica, history, case);
     let live = fold(stamped(history)).len() as u64;
@@ -79,7 +79,7 @@ fn a_crash_at_any_write_of_a_pass_changes_no_key() {
 #[test]
 fn a_crash_at_any_write_of_the_first_pass_loses_nothing() {
     let history = history(2, 10);
-    let work = |replica: &mut Replica| replica.compact(&rules(Mode::ByKey), hours(0));
+    let work = |replica: &mut Replica| replica.compact(&rules(CompactionMode::ByKey), hours(0));
     crash_everywhere(&Replica::with(&history).disk, &work, &|replica, case| {
         assert_eq!(replica.log.last_index().0, history.len() as u64, "{case}");
         check(&replica, &history, case);
@@ -90,11 +90,11 @@ fn a_crash_at_any_write_of_the_first_pass_loses_nothing() {
 fn a_key_that_was_deleted_while_a_follower_was_away_never_returns() {
     let mut history = vec![plain("gone=1 kept=2")];
     let mut follower = Replica::with(&history);
-    follower.compact(&rules(Mode::ByKey), hours(0)).unwrap();
+    follower.compact(&rules(CompactionMode::ByKey), hours(0)).unwrap();
     history.extend([plain("gone"), plain("later=3")]);
     let mut leader = Replica::with(&history);
     for hour in [0, 1] {
-        leader.compact(&rules(Mode::ByKey), hours(hour)).unwrap();
+        leader.compact(&rules(CompactionMode::ByKey), hours(hour)).unwrap();
     }
     assert_eq!(leader.text(), "1:kept=2 3:later=3");
     crash_everywhere(&follower.disk, &|replica| replica.install(&leader), &|replica, case| {
@@ -129,9 +129,11 @@ fn three_replicas_that_compact_at_different_times_fold_to_the_same_map() {
                     follower.follow(&history[..known]).unwrap();
                     check(follower, &history, &format!("seed {seed}, installed in hour {hour}"));
                 }
-                2 => replicas[one].compact(&rules(Mode::DropAborted), hours(hour)).unwrap(),
+                2 => {
+                    replicas[one].compact(&rules(CompactionMode::DropAborted), hours(hour)).unwrap()
+                }
                 3 | 4 => replicas[one].compact(&cramped(), hours(hour)).unwrap(),
-                _ => replicas[one].compact(&rules(Mode::ByKey), hours(hour)).unwrap(),
+                _ => replicas[one].compact(&rules(CompactionMode::ByKey), hours(hour)).unwrap(),
             }
             check(&replicas[one], &history, &format!("seed {seed}, hour {hour}"));
         }

@@ -2,8 +2,11 @@
 
 use crate::log::batch::ValidBatches;
 use crate::log::batch::{self, BatchBuilder, BatchHeader, BatchLimits, Compression, Marker};
-use crate::log::cold::{ColdFile, ColdList, ColdStore};
-use crate::log::compact::{Backlog, CompactionRun, CompactionStepOutcome, Mode, Rules};
+use crate::log::cold::{ColdFile, ColdFileStore, ColdList};
+use crate::log::compact::{
+    CompactionBacklogSizes, CompactionMode, CompactionRun, CompactionStepOutcome,
+    TopicCompactionRules,
+};
 use crate::log::disk::{Disk, SimDisk};
 use crate::log::tests::harness::{NOW, directory, open, small};
 use crate::log::{Entry, EntryPayload, Log, LogError, ReadMode, ReadOutcome, ResetTo};
@@ -30,12 +33,12 @@ pub fn hours(count: i64) -> Timestamp {
 }
 
 /// Returns compaction settings for tests, with cold files of only a few batches and an hour of tombstone retention.
-pub fn rules(mode: Mode) -> Rules {
-    Rules {
+pub fn rules(mode: CompactionMode) -> TopicCompactionRules {
+    TopicCompactionRules {
         tombstone_retention: HOUR,
         file_bytes_max: 1500,
         reserve_free_bytes: 0,
-        ..Rules::new(mode)
+        ..TopicCompactionRules::new(mode)
     }
 }
 
@@ -124,13 +127,13 @@ pub fn fold(batches: Vec<Bytes>) -> LatestValues {
 pub struct Replica {
     pub disk: SimDisk,
     pub log: Log,
-    pub cold: Arc<ColdStore>,
+    pub cold: Arc<ColdFileStore>,
 }
 
 impl Replica {
     pub fn open(disk: &SimDisk) -> Result<Self, LogError> {
         let (log, _) = open(disk, &small())?;
-        let cold = Arc::new(ColdStore::open(Arc::new(disk.clone()), directory())?);
+        let cold = Arc::new(ColdFileStore::open(Arc::new(disk.clone()), directory())?);
         Ok(Self { disk: disk.clone(), log, cold })
     }
 
@@ -159,18 +162,34 @@ impl Replica {
         self.append(history.get(self.log.last_index().0 as usize..).unwrap_or_default())
     }
 
-    pub fn backlog(&self, rules: &Rules, stable: Offset, now: Timestamp) -> Backlog {
-        Backlog::measure(&self.log.view(), &self.cold.view(), rules, stable, now).unwrap()
+    pub fn backlog(
+        &self,
+        rules: &TopicCompactionRules,
+        stable: Offset,
+        now: Timestamp,
+    ) -> CompactionBacklogSizes {
+        CompactionBacklogSizes::measure(&self.log.view(), &self.cold.view(), rules, stable, now)
+            .unwrap()
     }
 
     /// Closes the open segment, and prepares a compaction run over all eligible records.
-    pub fn pass(&mut self, rules: &Rules, now: Timestamp) -> Result<CompactionRun, LogError> {
+    pub fn pass(
+        &mut self,
+        rules: &TopicCompactionRules,
+        now: Timestamp,
+    ) -> Result<CompactionRun, LogError> {
         self.log.close_segment()?;
-        let until = Backlog::measure(&self.log.view(), &self.cold.view(), rules, ALL, now)?.until;
+        let until =
+            CompactionBacklogSizes::measure(&self.log.view(), &self.cold.view(), rules, ALL, now)?
+                .until;
         Ok(CompactionRun::new(self.log.view(), self.cold.clone(), rules.clone(), until))
     }
 
-    pub fn compact(&mut self, rules: &Rules, now: Timestamp) -> Result<(), LogError> {
+    pub fn compact(
+        &mut self,
+        rules: &TopicCompactionRules,
+        now: Timestamp,
+    ) -> Result<(), LogError> {
         let mut pass = self.pass(rules, now)?;
         loop {
             match pass.step(now, &is_aborted, &mut |_| true)? {

@@ -2,7 +2,7 @@
 
 use super::replica::*;
 use crate::log::batch::{self, BatchBuilder, ValidBatches};
-use crate::log::compact::{Mode, Rules};
+use crate::log::compact::{CompactionMode, TopicCompactionRules};
 use crate::log::tests::harness::NOW;
 use crate::log::{ReadMode, ReadOutcome};
 use duramen_model::{Chance, Offset, Timestamp};
@@ -27,7 +27,7 @@ fn every_offset_and_time_reads_as_in_an_ordinary_log_at_the_edges_of_blocks_and_
     // A block has room for 187 bytes of rows. Each pair is a value size and the resulting number of rows per block.
     for (record_bytes, per_block) in [(1, 20), (32, 4), (179, 1), (400, 1)] {
         let mut dice = Chance::new(record_bytes as u64);
-        let rules = rules(Mode::Rows { record_bytes: record_bytes as u32 });
+        let rules = rules(CompactionMode::Rows { record_bytes: record_bytes as u32 });
         let mut ordinary = Replica::with(&[]);
         let mut fixed = Replica::with(&[]);
         let counts = [1, per_block + 1, per_block, (2 * per_block - 1).max(2), 2 * per_block];
@@ -75,7 +75,10 @@ fn append_times_and_records_that_are_no_rows_are_kept_as_they_are() {
         plain("=long"),
     ];
     let mut replica = Replica::with(&history);
-    let rules = Rules { file_bytes_max: 1 << 20, ..rules(Mode::Rows { record_bytes: 2 }) };
+    let rules = TopicCompactionRules {
+        file_bytes_max: 1 << 20,
+        ..rules(CompactionMode::Rows { record_bytes: 2 })
+    };
     replica.compact(&rules, NOW).unwrap();
     let kinds: Vec<_> = replica.files().iter().map(|file| file.record_bytes()).collect();
     assert_eq!(kinds, [Some(2), Some(2), None]);

@@ -3,7 +3,7 @@
 
 use super::{IN_TRANSACTION, PartitionHandle, RETRY_AFTER, WAIT_MAX};
 use crate::actors::raft::{
-    IndexChanged, Precondition, ProposalBody, Propose, ProposeIf, UnmetPrecondition,
+    IndexChanged, KeyWritePrecondition, ProposalBody, Propose, ProposeIf, UnmetPrecondition,
 };
 use crate::log::batch::BatchBuilder;
 use crate::partition::handle::check::{check_request, invalid};
@@ -44,7 +44,7 @@ impl PartitionHandle {
             let propose = Propose { body, bytes, answer: reply, permit: self.admit(bytes)? };
             self.send_proposal(ProposeIf {
                 propose,
-                precondition: Precondition { key, condition, unmet },
+                precondition: KeyWritePrecondition { key, condition, unmet },
             })?;
             match unmet_receiver.await {
                 Err(_) => return Ok(KeyWriteOutcome::Stored(pending.await?)),

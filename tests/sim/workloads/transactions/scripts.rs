@@ -5,7 +5,7 @@ use super::processor::Processor;
 use super::reader::OUTPUT;
 use super::worker::Worker;
 use crate::kafka::{Answered, Reaction, Target};
-use duramen_sim::{InjectedTcpDelayGuard, RequestOrResponse};
+use duramen_sim::{DelayedTrafficDirection, InjectedTcpDelayGuard};
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::ApiKey;
 use std::time::Duration;
@@ -71,7 +71,7 @@ impl Script {
 
 /// Delays the next call between nodes for this producer. Its id is 63 random bits, which only `Peer.Enlist` and
 /// `Peer.Mark` carry as a varint. With TLS no call is found.
-fn delay_call(producer_id: i64, part: RequestOrResponse) -> InjectedTcpDelayGuard {
+fn delay_call(producer_id: i64, part: DelayedTrafficDirection) -> InjectedTcpDelayGuard {
     let mut pattern = Vec::new();
     prost::encoding::encode_varint(producer_id.cast_unsigned(), &mut pattern);
     InjectedTcpDelayGuard::new(pattern, part)
@@ -172,7 +172,7 @@ impl Worker {
     async fn late_marker(&mut self, mut processor: Processor) -> Ended {
         let open = processor.prepare(OUTPUTS, self.script).await?;
         let is_commit = self.chance.coin();
-        let delay = delay_call(processor.producer_id, RequestOrResponse::Request);
+        let delay = delay_call(processor.producer_id, DelayedTrafficDirection::Request);
         processor.end(&open, is_commit).await?;
         // If all participants are on the coordinator's node, the delay must not catch a later call.
         let delay = Some(delay).filter(InjectedTcpDelayGuard::is_holding);
@@ -200,7 +200,7 @@ impl Worker {
         let Some(held) = processor.client.held.take() else { return written.map(|()| None) };
         let turn = std::rc::Rc::clone(&self.turn);
         let _turn = turn.lock().await;
-        let delay = delay_call(processor.producer_id, RequestOrResponse::Response);
+        let delay = delay_call(processor.producer_id, DelayedTrafficDirection::Response);
         let mut delivery = std::pin::pin!(held.deliver());
         let caught = async {
             while !delay.is_holding() {

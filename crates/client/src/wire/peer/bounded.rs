@@ -78,7 +78,7 @@ pub enum MessageBoundsError {
 }
 
 /// A message between nodes whose encoded form is checked against size limits before it is decoded.
-pub trait BoundedMessage: Message + Default + 'static {
+pub trait SizeLimitedPeerMessage: Message + Default + 'static {
     /// Checks whether the message may be decoded. `first` is true for the first message of a call.
     ///
     /// # Errors
@@ -121,7 +121,7 @@ fn fields<'b>(
     Ok(())
 }
 
-impl BoundedMessage for pb::PeerFrame {
+impl SizeLimitedPeerMessage for pb::PeerFrame {
     /// Checks the frame's size and element counts. The numbers in the patterns are the field numbers in `peer.proto`.
     fn check(bytes: &[u8], first: bool) -> Result<(), MessageBoundsError> {
         at_most(bytes, if first { INTRODUCTION_BYTES_MAX } else { FRAME_BYTES_MAX })?;
@@ -157,19 +157,19 @@ impl BoundedMessage for pb::PeerFrame {
     }
 }
 
-impl BoundedMessage for pb::JoinRequest {
+impl SizeLimitedPeerMessage for pb::JoinRequest {
     fn check(bytes: &[u8], _: bool) -> Result<(), MessageBoundsError> {
         at_most(bytes, JOIN_BYTES_MAX)
     }
 }
 
-impl BoundedMessage for pb::ChangeRequest {
+impl SizeLimitedPeerMessage for pb::ChangeRequest {
     fn check(bytes: &[u8], _: bool) -> Result<(), MessageBoundsError> {
         at_most(bytes, CHANGE_BYTES_MAX)
     }
 }
 
-impl BoundedMessage for pb::EndsRequest {
+impl SizeLimitedPeerMessage for pb::EndsRequest {
     fn check(bytes: &[u8], _: bool) -> Result<(), MessageBoundsError> {
         at_most(bytes, ENDS_BYTES_MAX)?;
         let mut partitions = 0;
@@ -180,19 +180,19 @@ impl BoundedMessage for pb::EndsRequest {
     }
 }
 
-impl BoundedMessage for pb::ReadColdRequest {
+impl SizeLimitedPeerMessage for pb::ReadColdRequest {
     fn check(bytes: &[u8], _: bool) -> Result<(), MessageBoundsError> {
         at_most(bytes, COLD_BYTES_MAX)
     }
 }
 
-impl BoundedMessage for pb::CheckRequest {
+impl SizeLimitedPeerMessage for pb::CheckRequest {
     fn check(bytes: &[u8], _: bool) -> Result<(), MessageBoundsError> {
         at_most(bytes, COLD_BYTES_MAX)
     }
 }
 
-impl BoundedMessage for pb::CompactRequest {
+impl SizeLimitedPeerMessage for pb::CompactRequest {
     fn check(bytes: &[u8], _: bool) -> Result<(), MessageBoundsError> {
         at_most(bytes, COLD_BYTES_MAX)
     }
@@ -208,35 +208,35 @@ fn check_participants(bytes: &[u8]) -> Result<(), MessageBoundsError> {
     })
 }
 
-impl BoundedMessage for pb::EnlistRequest {
+impl SizeLimitedPeerMessage for pb::EnlistRequest {
     fn check(bytes: &[u8], _: bool) -> Result<(), MessageBoundsError> {
         check_participants(bytes)
     }
 }
 
-impl BoundedMessage for pb::ShareRequest {
+impl SizeLimitedPeerMessage for pb::ShareRequest {
     fn check(bytes: &[u8], _: bool) -> Result<(), MessageBoundsError> {
         at_most(bytes, SHARE_BYTES_MAX)
     }
 }
 
-impl BoundedMessage for pb::MarkRequest {
+impl SizeLimitedPeerMessage for pb::MarkRequest {
     fn check(bytes: &[u8], _: bool) -> Result<(), MessageBoundsError> {
         check_participants(bytes)
     }
 }
 
-impl BoundedMessage for pb::PeerNotice {
+impl SizeLimitedPeerMessage for pb::PeerNotice {
     fn check(bytes: &[u8], _: bool) -> Result<(), MessageBoundsError> {
         at_most(bytes, NOTICE_BYTES_MAX)
     }
 }
 
-/// Implements `BoundedMessage` for responses. They come from a node that this node chose to call, so only their size is
+/// Implements `SizeLimitedPeerMessage` for responses. They come from a node that this node chose to call, so only their size is
 /// checked.
 macro_rules! answers {
     ($($answer:ty),+) => {
-        $(impl BoundedMessage for $answer {
+        $(impl SizeLimitedPeerMessage for $answer {
             fn check(bytes: &[u8], _: bool) -> Result<(), MessageBoundsError> {
                 at_most(bytes, FRAME_BYTES_MAX)
             }
@@ -258,29 +258,29 @@ impl<T, U> Default for PeerCodec<T, U> {
     }
 }
 
-impl<T: Message + 'static, U: BoundedMessage> Codec for PeerCodec<T, U> {
+impl<T: Message + 'static, U: SizeLimitedPeerMessage> Codec for PeerCodec<T, U> {
     type Encode = T;
     type Decode = U;
     type Encoder = ProstEncoder<T>;
-    type Decoder = BoundedDecoder<U>;
+    type Decoder = BoundedPeerMessageDecoder<U>;
 
     fn encoder(&mut self) -> Self::Encoder {
         ProstCodec::<T, U>::raw_encoder(BufferSettings::default())
     }
 
     fn decoder(&mut self) -> Self::Decoder {
-        BoundedDecoder { is_first: true, kind: PhantomData }
+        BoundedPeerMessageDecoder { is_first: true, kind: PhantomData }
     }
 }
 
 /// The decoder of [`PeerCodec`], which checks each message's limits first. Each gRPC call has its own decoder.
 #[derive(Debug)]
-pub struct BoundedDecoder<U> {
+pub struct BoundedPeerMessageDecoder<U> {
     is_first: bool,
     kind: PhantomData<U>,
 }
 
-impl<U: BoundedMessage> Decoder for BoundedDecoder<U> {
+impl<U: SizeLimitedPeerMessage> Decoder for BoundedPeerMessageDecoder<U> {
     type Item = U;
     type Error = Status;
 

@@ -6,7 +6,8 @@ mod convert;
 mod proof;
 
 pub use bounded::{
-    BoundedDecoder, BoundedMessage, CONDITION_REPLICAS_MAX, ENDS_MAX, MessageBoundsError, PeerCodec,
+    BoundedPeerMessageDecoder, CONDITION_REPLICAS_MAX, ENDS_MAX, MessageBoundsError, PeerCodec,
+    SizeLimitedPeerMessage,
 };
 pub use connection::{FrameAckStream, PeerClient, PeerRequestRejection};
 pub use convert::{

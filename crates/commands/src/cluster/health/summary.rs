@@ -2,7 +2,7 @@
 
 use super::tolerance::{FailureTolerance, UnavailableReplicas};
 use crate::Failure;
-use crate::support::members::{Member, MemberReply};
+use crate::support::members::{ClusterMemberEndpoint, ClusterMemberQueryResult};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::escape::one_line;
 use duramen_model::released_texts::health::{HAS_QUARANTINED_REPLICAS, NOT_THERE, THIS_NODE};
@@ -28,7 +28,7 @@ fn is_from_member(status: &pb::ClusterStatus) -> bool {
 
 /// Returns whether the node that sent `status` cannot reach `member`. Matching on the text of the problem is safe,
 /// because all releases use the same wording.
-fn cannot_reach(status: &pb::ClusterStatus, member: &Member) -> bool {
+fn cannot_reach(status: &pb::ClusterStatus, member: &ClusterMemberEndpoint) -> bool {
     let start = format!("{member}{NOT_THERE}");
     status.troubles.iter().any(|problem| problem.starts_with(&start))
 }
@@ -39,12 +39,12 @@ fn is_about_reporter(problem: &str) -> bool {
 }
 
 /// Returns the members whose own status should be fetched too: all other members that the sender of `status` can reach.
-pub fn members_to_query(status: &pb::ClusterStatus) -> Vec<Member> {
+pub fn members_to_query(status: &pb::ClusterStatus) -> Vec<ClusterMemberEndpoint> {
     if !is_from_member(status) {
         return Vec::new();
     }
     let others = status.nodes.iter().filter(|it| it.id != status.node && it.state != "removed");
-    others.map(Member::from).filter(|member| !cannot_reach(status, member)).collect()
+    others.map(ClusterMemberEndpoint::from).filter(|member| !cannot_reach(status, member)).collect()
 }
 
 /// Collects the problems that the cluster's members report, without duplicates.
@@ -79,7 +79,10 @@ impl HealthProblemCollector {
                 self.node_problems.push(problem.sentence.clone());
             }
         }
-        let missed = status.nodes.iter().filter(|node| cannot_reach(status, &Member::from(*node)));
+        let missed = status
+            .nodes
+            .iter()
+            .filter(|node| cannot_reach(status, &ClusterMemberEndpoint::from(*node)));
         self.outages.nodes.extend(missed.map(|node| node.id));
         let is_first = self.cluster_problems.is_empty();
         for trouble in &status.troubles {
@@ -100,11 +103,11 @@ impl ClusterHealthSummary {
     /// Builds the summary from the status of one node and the replies of the [`members_to_query`].
     pub fn of_cluster(
         first: &pb::ClusterStatus,
-        replies: &[(Member, MemberReply<pb::ClusterStatus>)],
+        replies: &[(ClusterMemberEndpoint, ClusterMemberQueryResult<pb::ClusterStatus>)],
     ) -> Self {
         let responses = replies.iter().filter_map(|(_, reply)| match reply {
-            MemberReply::Response(status) => Some(status),
-            MemberReply::Failed(_) | MemberReply::NotQueried(_) => None,
+            ClusterMemberQueryResult::Response(status) => Some(status),
+            ClusterMemberQueryResult::Failed(_) | ClusterMemberQueryResult::NotQueried(_) => None,
         });
         let (current, earlier): (Vec<_>, Vec<_>) =
             std::iter::once(first).chain(responses).partition(|it| it.reports_node_problems);
@@ -115,14 +118,14 @@ impl ClusterHealthSummary {
         reports.add(first, "");
         for (member, reply) in replies {
             match reply {
-                MemberReply::Response(status) => {
+                ClusterMemberQueryResult::Response(status) => {
                     reports.add(status, &format!("{member} reports: "))
                 }
-                MemberReply::Failed(reason) => {
+                ClusterMemberQueryResult::Failed(reason) => {
                     reports.outages.nodes.insert(member.id);
                     reports.node_problems.push(format!("{member} returned no status: {reason}"));
                 }
-                MemberReply::NotQueried(reason) => {
+                ClusterMemberQueryResult::NotQueried(reason) => {
                     notes.push(format!("{member} was not queried: {reason}"));
                 }
             }

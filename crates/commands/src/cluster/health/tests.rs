@@ -1,7 +1,7 @@
 //! Tests of the health summary, using hand-written cluster states.
 
 use super::summary::{ClusterHealthSummary, members_to_query};
-use crate::support::members::{Member, MemberReply};
+use crate::support::members::{ClusterMemberEndpoint, ClusterMemberQueryResult};
 use duramen_client::wire::pb::duramen::v1 as pb;
 
 fn topic(name: &str, nodes: &[u32]) -> pb::TopicDescription {
@@ -45,9 +45,9 @@ fn with_problem(node: u32, common: u32, cause: &str) -> pb::ClusterStatus {
 
 fn judge(
     first: &pb::ClusterStatus,
-    reply: impl Fn(u32) -> MemberReply<pb::ClusterStatus>,
+    reply: impl Fn(u32) -> ClusterMemberQueryResult<pb::ClusterStatus>,
 ) -> ClusterHealthSummary {
-    let with_reply = |member: Member| {
+    let with_reply = |member: ClusterMemberEndpoint| {
         let reply = reply(member.id);
         (member, reply)
     };
@@ -55,8 +55,8 @@ fn judge(
     ClusterHealthSummary::of_cluster(first, &replies)
 }
 
-fn well(node: u32) -> MemberReply<pb::ClusterStatus> {
-    MemberReply::Response(status(node))
+fn well(node: u32) -> ClusterMemberQueryResult<pb::ClusterStatus> {
+    ClusterMemberQueryResult::Response(status(node))
 }
 
 #[test]
@@ -81,7 +81,7 @@ fn a_cause_that_all_members_see_is_one_line_and_costs_one_node() {
     let behind = |node| with_problem(node, 5, "behind");
     let reports: [&dyn Fn(u32) -> pb::ClusterStatus; 2] = [&lost, &behind];
     for report in reports {
-        let verdict = judge(&report(1), |node| MemberReply::Response(report(node)));
+        let verdict = judge(&report(1), |node| ClusterMemberQueryResult::Response(report(node)));
         assert_eq!(verdict.problems.len(), 1, "{verdict:?}");
         assert_eq!(verdict.tolerance.unwrap().nodes, 1);
     }
@@ -91,7 +91,7 @@ fn a_cause_that_all_members_see_is_one_line_and_costs_one_node() {
 fn a_member_knows_its_own_state_better_than_the_others() {
     assert!(judge(&with_problem(1, 2, "full"), well).is_healthy());
     let reply = |node| match node {
-        2 => MemberReply::Response(with_problem(2, 2, "damaged")),
+        2 => ClusterMemberQueryResult::Response(with_problem(2, 2, "damaged")),
         _ => well(node),
     };
     assert_eq!(judge(&status(1), reply).problems, ["n2 is damaged"]);
@@ -99,11 +99,15 @@ fn a_member_knows_its_own_state_better_than_the_others() {
 
 #[test]
 fn an_error_is_a_trouble_and_what_an_earlier_release_cannot_say_is_a_note() {
-    let failing = |node| if node == 3 { MemberReply::Failed("no".into()) } else { well(node) };
+    let failing =
+        |node| if node == 3 { ClusterMemberQueryResult::Failed("no".into()) } else { well(node) };
     assert_eq!(judge(&status(1), failing).problems, ["n3 (node 3) returned no status: no"]);
     let earlier = |node| match node {
-        2 => MemberReply::NotQueried("too far".into()),
-        3 => MemberReply::Response(pb::ClusterStatus { reports_node_problems: false, ..status(3) }),
+        2 => ClusterMemberQueryResult::NotQueried("too far".into()),
+        3 => ClusterMemberQueryResult::Response(pb::ClusterStatus {
+            reports_node_problems: false,
+            ..status(3)
+        }),
         _ => well(node),
     };
     let verdict = judge(&status(1), earlier);

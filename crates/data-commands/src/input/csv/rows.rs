@@ -4,7 +4,7 @@
 //! pair up with the opening quote of a later cell, and silently merge all rows in between.
 
 use crate::input::text::InputLine;
-use crate::input::{CsvEscapeStyle, CsvQuote, InputError, InputOptions, ROW_BYTES_MAX};
+use crate::input::{CsvEscapeStyle, CsvQuoteCharacter, InputError, InputOptions, ROW_BYTES_MAX};
 
 /// The maximum number of cells in a row, which is the column limit of spreadsheets.
 const CELLS_MAX: usize = 16_384;
@@ -26,7 +26,7 @@ pub struct CsvDialect {
 
 impl CsvDialect {
     pub fn new(separator: u8, options: &InputOptions) -> Self {
-        let quote = options.quote.unwrap_or(CsvQuote::Character(b'"')).character();
+        let quote = options.quote.unwrap_or(CsvQuoteCharacter::Character(b'"')).character();
         Self { separator, quote, escapes: options.escapes.unwrap_or(CsvEscapeStyle::None) }
     }
 }

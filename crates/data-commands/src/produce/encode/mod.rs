@@ -41,7 +41,7 @@ const INPUT_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 const UNFINISHED_BYTES_MAX: usize = 1 << 30;
 
 /// The input from which `duramen produce` reads its records.
-pub enum RecordSource {
+pub enum ProduceInputSource {
     /// Each line is a record.
     Lines(Box<dyn Read + Send>),
     /// A file, and the reader that parses its records.
@@ -121,15 +121,15 @@ pub struct LargestInputLine {
 
 /// Starts the threads that read and encode `input`. If either fails, the error is the last item in the channel.
 pub fn start(
-    input: RecordSource,
+    input: ProduceInputSource,
     options: EncodeOptions,
 ) -> io::Result<mpsc::Receiver<Result<EncodedInputChunk, Failure>>> {
     let (pieces, cut) = sync_channel(PIECES_WAITING_MAX);
     let (batches, encoded) = mpsc::channel(BATCHES_WAITING_MAX);
     let (bytes, reader, values) = match input {
-        RecordSource::Lines(bytes) => (Some(bytes), None, Vec::new()),
-        RecordSource::File(bytes, reader) => (Some(bytes), Some(reader), Vec::new()),
-        RecordSource::Values(values) => (None, None, values),
+        ProduceInputSource::Lines(bytes) => (Some(bytes), None, Vec::new()),
+        ProduceInputSource::File(bytes, reader) => (Some(bytes), Some(reader), Vec::new()),
+        ProduceInputSource::Values(values) => (None, None, values),
     };
     if let Some(bytes) = bytes {
         thread::Builder::new().name("reader".into()).spawn(move || read(bytes, &pieces))?;

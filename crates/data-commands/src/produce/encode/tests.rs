@@ -20,11 +20,11 @@ fn options() -> EncodeOptions {
     }
 }
 
-fn lines(text: impl Into<Vec<u8>>) -> RecordSource {
-    RecordSource::Lines(Box::new(io::Cursor::new(text.into())))
+fn lines(text: impl Into<Vec<u8>>) -> ProduceInputSource {
+    ProduceInputSource::Lines(Box::new(io::Cursor::new(text.into())))
 }
 
-fn all(input: RecordSource, options: EncodeOptions) -> Vec<EncodedInputChunk> {
+fn all(input: ProduceInputSource, options: EncodeOptions) -> Vec<EncodedInputChunk> {
     let mut encoded = start(input, options).unwrap();
     std::iter::from_fn(|| encoded.blocking_recv()).map(Result::unwrap).collect()
 }
@@ -84,7 +84,7 @@ fn values_become_records_whole_with_the_key_and_headers_given() {
     let headers = vec![("h".to_owned(), b"1".to_vec())];
     let options = EncodeOptions { key: Some(b"k".to_vec()), headers, ..options() };
     let values = vec![b"a\nb".to_vec(), Vec::new()];
-    let encoded = all(RecordSource::Values(values), options);
+    let encoded = all(ProduceInputSource::Values(values), options);
     assert_eq!(encoded.len(), 1);
     let batch = encoded[0].batches[0].1.clone();
     let read: Vec<_> = records(batch, BatchLimits::default()).map(|r| r.unwrap().1).collect();
@@ -159,7 +159,7 @@ impl Read for BlockingTestReader {
 fn when_the_input_pauses_what_has_come_is_not_held_back() {
     let (end, wait) = std::sync::mpsc::channel();
     let input = BlockingTestReader([b"one\ntwo\nthr".to_vec()].into(), wait);
-    let input = RecordSource::Lines(Box::new(input));
+    let input = ProduceInputSource::Lines(Box::new(input));
     let mut encoded = start(input, EncodeOptions { records_max: 9, ..options() }).unwrap();
     let first = encoded.blocking_recv().unwrap().unwrap();
     assert_eq!(first.records, 2, "sent although the input has not ended");

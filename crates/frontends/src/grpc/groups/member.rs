@@ -9,7 +9,8 @@ use crate::refusal::Refusal;
 use duramen_api::confirm::catch_up_if_unknown;
 use duramen_api::groups::{
     AssignmentProtocol, CommitGroupOffsetsRequest, GroupError, GroupMemberIdentity, GroupRequest,
-    GroupResponse, JoinGroup, JoinGroupOutcome, LeavingMember, SyncGroup, TopicPartition, consumer,
+    GroupResponse, JoinGroupOutcome, JoinGroupParams, LeavingMember, SyncGroupParams,
+    TopicPartition, consumer,
 };
 use duramen_api::topics::TopicError;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -285,7 +286,7 @@ impl GrpcGroupMember {
         loop {
             self.check_access()?;
             let metadata = consumer::subscription(&self.topics);
-            let join = JoinGroup {
+            let join = JoinGroupParams {
                 member: self.id.clone(),
                 instance: None,
                 client: self.join_request.client.clone(),
@@ -318,7 +319,7 @@ impl GrpcGroupMember {
         }
     }
 
-    /// Performs the `SyncGroup` step of a rebalance. Returns the partitions assigned to this member, or `None` if it
+    /// Performs the `SyncGroupParams` step of a rebalance. Returns the partitions assigned to this member, or `None` if it
     /// must rejoin. If this member is the consumer group's leader, it first computes the assignment for all members.
     async fn sync(
         &mut self,
@@ -336,7 +337,7 @@ impl GrpcGroupMember {
         let protocol_type = Some(joined.protocol_type);
         let protocol = Some(joined.protocol);
         let by = self.membership();
-        let sync = SyncGroup { by, protocol_type, protocol, assignments };
+        let sync = SyncGroupParams { by, protocol_type, protocol, assignments };
         match self.send_rebalance_request(GroupRequest::Sync(sync)).await? {
             Ok(GroupResponse::Synced(synced)) => Ok(Some(consumer::partitions(&synced.assignment))),
             Err(GroupError::InconsistentProtocol) => {

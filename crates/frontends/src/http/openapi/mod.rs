@@ -62,18 +62,18 @@ mod tests {
             ("Append", fields_of::<records::AppendRequestBody>()),
             ("NewRecord", fields_of::<json::JsonInputRecord>()),
             ("Header", fields_of::<json::JsonRecordHeader>()),
-            ("NewNamespace", fields_of::<namespaces::NewNamespace>()),
-            ("Resize", fields_of::<namespaces::ResizeRequestBody>()),
-            ("WhichNamespace", fields_of::<namespaces::NamespaceSelector>()),
-            ("NewMessage", fields_of::<enqueue::NewMessage>()),
+            ("NewNamespace", fields_of::<namespaces::CreateNamespaceRequestBody>()),
+            ("Resize", fields_of::<namespaces::ResizeNamespaceRequestBody>()),
+            ("WhichNamespace", fields_of::<namespaces::NamespaceParam>()),
+            ("NewMessage", fields_of::<enqueue::MessageToEnqueue>()),
             ("Dequeue", fields_of::<work::DequeueRequestBody>()),
             ("Ack", fields_of::<work::AckRequestBody>()),
-            ("ResultRecord", fields_of::<work::ResultRecord>()),
+            ("ResultRecord", fields_of::<work::JobResultRecordJson>()),
             ("Extend", fields_of::<work::ExtendRequestBody>()),
             ("Peek", fields_of::<inspect::PeekRequestBody>()),
-            ("List", fields_of::<inspect::ListRequestBody>()),
-            ("WhichQueue", fields_of::<inspect::QueueSelector>()),
-            ("WhichMessage", fields_of::<inspect::MessageSelector>()),
+            ("List", fields_of::<inspect::ListMessagesRequestBody>()),
+            ("WhichQueue", fields_of::<inspect::NamespaceAndTopicParams>()),
+            ("WhichMessage", fields_of::<inspect::MessageLookupParams>()),
             ("Delivery", &DELIVERY_FIELDS[..]),
         ] {
             let described = description["components"]["schemas"][schema]["properties"].as_object();
@@ -86,7 +86,7 @@ mod tests {
     fn queries_have_the_parameters_that_the_handlers_read() {
         let description = description();
         for (path, method, fields) in [
-            ("/v1/topics/{topic}/records", "post", fields_of::<records::AppendQuery>()),
+            ("/v1/topics/{topic}/records", "post", fields_of::<records::AppendQueryParams>()),
             ("/v1/topics/{topic}/records", "get", fields_of::<records::ReadRecordsQuery>()),
             ("/v1/topics/{topic}/keys/{key}", "get", fields_of::<keys::GetKeyQuery>()),
         ] {

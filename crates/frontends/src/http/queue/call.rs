@@ -6,7 +6,7 @@ use crate::http::fields::fields_of;
 use crate::http::json::list_of_at_most;
 use crate::http::serve::HttpAppState;
 use crate::net::authenticator::CallerAuthorizer;
-use crate::queue::{QueueCaller, QueueRouter};
+use crate::queue::{QueueRouter, WorkQueueCallerIdentity};
 use crate::refusal::Refusal;
 use axum::Json;
 use axum::extract::{FromRequest, Request};
@@ -30,7 +30,7 @@ pub type QueueHttpResult = Result<Response, QueueHttpError>;
 /// A work queue request with its complete body, its caller, and the router that will handle it.
 pub struct QueueHttpRequest {
     pub route: QueueRouter,
-    pub client: QueueCaller,
+    pub client: WorkQueueCallerIdentity,
     pub body: Bytes,
 }
 
@@ -46,7 +46,7 @@ impl FromRequest<Arc<HttpAppState>> for QueueHttpRequest {
         let route = app.queue.clone();
         let route =
             route.ok_or_else(|| Refusal::failed_precondition("this node has no work queue"))?;
-        let client = QueueCaller {
+        let client = WorkQueueCallerIdentity {
             permissions: CallerAuthorizer::of(&head.extensions).cached_permissions(false),
             forwarded_to: None,
             namespace_id: None,
@@ -104,19 +104,23 @@ pub fn object<Q: DeserializeOwned>(body: &[u8]) -> Result<Q, HttpError> {
 ///
 /// The names are collected in a second pass. `serde(flatten)` cannot be used for this, because it would also decode the
 /// unknown fields' values, which can fail.
-pub fn parse_one<Q: DeserializeOwned>(body: &[u8]) -> Result<(Q, IgnoredFields), HttpError> {
+pub fn parse_one<Q: DeserializeOwned>(
+    body: &[u8],
+) -> Result<(Q, UnrecognizedRequestFields), HttpError> {
     let request = parse(body)?;
     // A request may also be a JSON array of its field values. An array has no field names, so no field is reported as
     // ignored.
     let fields = serde_json::from_slice(body).unwrap_or_default();
-    Ok((request, IgnoredFields::among([fields], fields_of::<Q>())))
+    Ok((request, UnrecognizedRequestFields::among([fields], fields_of::<Q>())))
 }
 
 /// Parses a JSON array of requests, and returns them together with the names of any unknown fields.
-pub fn list<Q: DeserializeOwned>(body: &[u8]) -> Result<(Vec<Q>, IgnoredFields), HttpError> {
+pub fn list<Q: DeserializeOwned>(
+    body: &[u8],
+) -> Result<(Vec<Q>, UnrecognizedRequestFields), HttpError> {
     let BoundedMessageList(requests) = parse(body)?;
     let fields: Vec<JsonFieldMap> = serde_json::from_slice(body).unwrap_or_default();
-    Ok((requests, IgnoredFields::among(fields, fields_of::<Q>())))
+    Ok((requests, UnrecognizedRequestFields::among(fields, fields_of::<Q>())))
 }
 
 fn parse<Q: DeserializeOwned>(body: &[u8]) -> Result<Q, HttpError> {
@@ -135,9 +139,9 @@ impl<'de, Q: Deserialize<'de>> Deserialize<'de> for BoundedMessageList<Q> {
 type JsonFieldMap = BTreeMap<String, Option<IgnoredAny>>;
 
 /// The unrecognized fields of a request. They do not fail the request, but the response lists them.
-pub struct IgnoredFields(pub BTreeSet<String>);
+pub struct UnrecognizedRequestFields(pub BTreeSet<String>);
 
-impl IgnoredFields {
+impl UnrecognizedRequestFields {
     fn among(fields: impl IntoIterator<Item = JsonFieldMap>, known: &[&str]) -> Self {
         let given = fields.into_iter().flatten().filter_map(|(name, value)| value.map(|_| name));
         Self(given.filter(|name| !known.contains(&name.as_str())).collect())
@@ -145,13 +149,13 @@ impl IgnoredFields {
 
     pub fn respond_with(self, status: StatusCode, body: impl Serialize) -> Response {
         #[derive(Serialize)]
-        struct BodyWithIgnoredFields<B> {
+        struct ResponseListingIgnoredFields<B> {
             #[serde(flatten)]
             body: B,
             #[serde(skip_serializing_if = "BTreeSet::is_empty")]
             ignored: BTreeSet<String>,
         }
-        (status, Json(BodyWithIgnoredFields { body, ignored: self.0 })).into_response()
+        (status, Json(ResponseListingIgnoredFields { body, ignored: self.0 })).into_response()
     }
 }
 

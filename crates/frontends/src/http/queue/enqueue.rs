@@ -1,6 +1,8 @@
 //! Serves `POST /message/enqueue`, which adds one message or a list of messages to the work queue.
 
-use super::call::{self, IgnoredFields, NamespaceKey, QueueHttpRequest, QueueHttpResult, millis};
+use super::call::{
+    self, NamespaceKey, QueueHttpRequest, QueueHttpResult, UnrecognizedRequestFields, millis,
+};
 use crate::http::error::HttpError;
 use crate::http::json::TextOrBase64Bytes;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -11,7 +13,7 @@ use serde::{Deserialize, Serialize};
 /// were added later need defaults.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct NewMessage {
+pub struct MessageToEnqueue {
     namespace: NamespaceKey,
     topic: String,
     priority: Option<i32>,
@@ -92,8 +94,8 @@ fn is_list(body: &[u8]) -> bool {
 }
 
 /// Parses the messages in a body.
-pub fn read(body: &[u8]) -> Result<(pb::EnqueueRequest, IgnoredFields), HttpError> {
-    let (all, ignored): (Vec<NewMessage>, _) = if is_list(body) {
+pub fn read(body: &[u8]) -> Result<(pb::EnqueueRequest, UnrecognizedRequestFields), HttpError> {
+    let (all, ignored): (Vec<MessageToEnqueue>, _) = if is_list(body) {
         call::list(body)?
     } else {
         call::parse_one(body).map(|(entry, ignored)| (vec![entry], ignored))?

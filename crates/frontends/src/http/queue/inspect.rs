@@ -8,7 +8,7 @@ use super::call::{
     self, LIMIT_DEFAULT, NamespaceKey, QueueHttpRequest, QueueHttpResult, with_timeout,
 };
 use super::delivery::{MessageListResponseBody, QueueMessageJson};
-use super::namespaces::NamespaceSelector;
+use super::namespaces::NamespaceParam;
 use crate::http::error::HttpError;
 use axum::Json;
 use axum::response::{IntoResponse, Response};
@@ -38,7 +38,7 @@ struct QueueStats {
 pub async fn stats(
     QueueHttpRequest { route, mut client, body }: QueueHttpRequest,
 ) -> QueueHttpResult {
-    let NamespaceSelector { namespace } = call::object(&body)?;
+    let NamespaceParam { namespace } = call::object(&body)?;
     let request = pb::DescribeQueuesRequest { namespace: namespace.into() };
     let described = with_timeout(&route, route.describe(request, &mut client)).await?;
     let queues = described.queues.into_iter().map(|status| QueueStats {
@@ -74,7 +74,7 @@ pub async fn peek(
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct ListRequestBody {
+pub struct ListMessagesRequestBody {
     namespace: NamespaceKey,
     topic: String,
     state: MessageStateFilter,
@@ -91,7 +91,7 @@ enum MessageStateFilter {
 
 /// Parses the body of `/queue/list`.
 pub fn read_list(body: &[u8]) -> Result<pb::ListMessagesRequest, HttpError> {
-    let ListRequestBody { namespace, topic, state, limit, from } = call::object(body)?;
+    let ListMessagesRequestBody { namespace, topic, state, limit, from } = call::object(body)?;
     let wrong = || {
         HttpError::invalid("`from` must be the `next` value of an earlier response, or be omitted")
     };
@@ -130,7 +130,7 @@ fn position(text: &str) -> Option<pb::ListPosition> {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct QueueSelector {
+pub struct NamespaceAndTopicParams {
     namespace: NamespaceKey,
     topic: String,
 }
@@ -147,7 +147,7 @@ async fn sweep_queue(
     QueueHttpRequest { route, mut client, body }: QueueHttpRequest,
     sweep: BulkQueueAction,
 ) -> QueueHttpResult {
-    let QueueSelector { namespace, topic } = call::object(&body)?;
+    let NamespaceAndTopicParams { namespace, topic } = call::object(&body)?;
     let request = pb::SweepQueueRequest { namespace: namespace.into(), queue: topic };
     Ok(sweep_response(with_timeout(&route, route.sweep(request, sweep, &mut client)).await?))
 }
@@ -158,14 +158,14 @@ fn sweep_response(response: pb::SweepQueueResponse) -> Response {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct MessageSelector {
+pub struct MessageLookupParams {
     id: String,
     namespace: Option<NamespaceKey>,
     topic: Option<String>,
 }
 
 fn message_request(body: &[u8]) -> Result<pb::MessageRequest, HttpError> {
-    let MessageSelector { id, namespace, topic } = call::object(body)?;
+    let MessageLookupParams { id, namespace, topic } = call::object(body)?;
     let namespace = namespace.map(String::from).unwrap_or_default();
     Ok(pb::MessageRequest { namespace, queue: topic.unwrap_or_default(), id })
 }

@@ -12,7 +12,7 @@ use serde_json::json;
 const LISTED_MAX: usize = 100;
 
 #[derive(Deserialize)]
-pub struct NewNamespace {
+pub struct CreateNamespaceRequestBody {
     name: String,
     #[serde(default)]
     shards: Option<u32>,
@@ -20,26 +20,26 @@ pub struct NewNamespace {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Namespace {
+struct NamespaceResponseBody {
     id: u32,
     name: String,
     shards: u32,
     draining_shards: u32,
 }
 
-impl From<pb::Namespace> for Namespace {
+impl From<pb::Namespace> for NamespaceResponseBody {
     fn from(pb::Namespace { id, name, shards, draining_shards }: pb::Namespace) -> Self {
         Self { id, name, shards, draining_shards }
     }
 }
 
 pub async fn create(QueueHttpRequest { route, client, body }: QueueHttpRequest) -> QueueHttpResult {
-    let (NewNamespace { name, shards }, ignored) = call::parse_one(&body)?;
+    let (CreateNamespaceRequestBody { name, shards }, ignored) = call::parse_one(&body)?;
     let request = pb::CreateNamespaceRequest { name, shards: shards.unwrap_or(1) };
     let created = route.create_namespace(request, &client).await?;
     Ok(match shards {
         // Report the actual number of queue shards, which may differ from the request if the namespace already existed.
-        Some(_) => ignored.respond_with(StatusCode::OK, Namespace::from(created)),
+        Some(_) => ignored.respond_with(StatusCode::OK, NamespaceResponseBody::from(created)),
         None => {
             ignored.respond_with(StatusCode::OK, json!({ "id": created.id, "name": created.name }))
         }
@@ -54,7 +54,7 @@ pub async fn list(QueueHttpRequest { route, client, .. }: QueueHttpRequest) -> Q
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct ResizeRequestBody {
+pub struct ResizeNamespaceRequestBody {
     namespace: NamespaceKey,
     shards: u32,
 }
@@ -62,20 +62,20 @@ pub struct ResizeRequestBody {
 pub async fn resize(
     QueueHttpRequest { route, mut client, body }: QueueHttpRequest,
 ) -> QueueHttpResult {
-    let ResizeRequestBody { namespace, shards } = call::object(&body)?;
+    let ResizeNamespaceRequestBody { namespace, shards } = call::object(&body)?;
     let request = pb::ResizeNamespaceRequest { name: namespace.into(), shards };
     let resized = with_timeout(&route, route.resize_namespace(request, &mut client)).await?;
-    Ok(Json(Namespace::from(resized)).into_response())
+    Ok(Json(NamespaceResponseBody::from(resized)).into_response())
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct NamespaceSelector {
+pub struct NamespaceParam {
     pub(super) namespace: NamespaceKey,
 }
 
 pub async fn delete(QueueHttpRequest { route, client, body }: QueueHttpRequest) -> QueueHttpResult {
-    let NamespaceSelector { namespace } = call::object(&body)?;
+    let NamespaceParam { namespace } = call::object(&body)?;
     let request = pb::DeleteNamespaceRequest { name: namespace.into() };
     with_timeout(&route, route.delete_namespace(request, &client)).await?;
     Ok(Json(json!({ "status": "ok" })).into_response())

@@ -1,7 +1,8 @@
 //! The calls of a worker: `POST /message/dequeue`, `/message/ack` and `/message/extend`.
 
 use super::call::{
-    self, IgnoredFields, LIMIT_DEFAULT, NamespaceKey, QueueHttpRequest, QueueHttpResult, millis,
+    self, LIMIT_DEFAULT, NamespaceKey, QueueHttpRequest, QueueHttpResult,
+    UnrecognizedRequestFields, millis,
 };
 use super::delivery::{self, MessageListResponseBody};
 use crate::http::error::HttpError;
@@ -58,12 +59,12 @@ pub struct AckRequestBody {
     #[serde(default)]
     release: Option<bool>,
     #[serde(default)]
-    produce: Option<ResultRecord>,
+    produce: Option<JobResultRecordJson>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct ResultRecord {
+pub struct JobResultRecordJson {
     topic: String,
     partition: Option<u32>,
     key: Option<TextOrBase64Bytes>,
@@ -73,7 +74,7 @@ pub struct ResultRecord {
 impl AckRequestBody {
     fn into_settled_message(
         self,
-        ignored: &mut IgnoredFields,
+        ignored: &mut UnrecognizedRequestFields,
     ) -> Result<pb::SettledMessage, HttpError> {
         let Self { id, ack, attempt, delay_seconds, error, release, produce } = self;
         let of_return = [delay_seconds.map(|_| "delaySeconds"), error.as_ref().map(|_| "error")];
@@ -96,7 +97,7 @@ impl AckRequestBody {
             }
         };
         let bytes = |text: Option<TextOrBase64Bytes>| text.map(|text| text.0.0);
-        let produce = produce.map(|ResultRecord { topic, partition, key, value }| {
+        let produce = produce.map(|JobResultRecordJson { topic, partition, key, value }| {
             pb::ProducedResult { topic, partition, key: bytes(key), value: bytes(value) }
         });
         let attempt = attempt.unwrap_or_default();
@@ -106,7 +107,9 @@ impl AckRequestBody {
 }
 
 /// Parses the acknowledgements in a body of `/message/ack`.
-pub fn read_acks(body: &[u8]) -> Result<(Vec<pb::SettledMessage>, IgnoredFields), HttpError> {
+pub fn read_acks(
+    body: &[u8],
+) -> Result<(Vec<pb::SettledMessage>, UnrecognizedRequestFields), HttpError> {
     let (request, mut ignored): (Vec<AckRequestBody>, _) = call::list(body)?;
     let messages = request.into_iter().map(|ack| ack.into_settled_message(&mut ignored));
     Ok((messages.collect::<Result<_, _>>()?, ignored))
@@ -148,7 +151,7 @@ struct AckOrExtendResponseBody {
 async fn settle(
     QueueHttpRequest { route, mut client, body }: QueueHttpRequest,
     messages: Vec<pb::SettledMessage>,
-    mut ignored: IgnoredFields,
+    mut ignored: UnrecognizedRequestFields,
 ) -> QueueHttpResult {
     drop(body);
     ignored.0.retain(|name| !delivery::FIELDS.contains(&name.as_str()));

@@ -2,7 +2,7 @@
 
 use super::listing::FetchPartitionState;
 use super::request::{NO_SESSION, RACK_SINCE, SESSIONS_SINCE, TopicNameOrId};
-use super::sessions::FetchPartitionsAndSession;
+use super::sessions::KafkaFetchState;
 use crate::kafka::errors::{Code, OK, outcome_of};
 use crate::kafka::fields::KafkaFieldWriter;
 use crate::kafka::frame::{KafkaRequest, ResponseFrame};
@@ -17,7 +17,7 @@ const CURRENT_LEADER_SINCE: i16 = 16;
 pub fn write(
     request: &KafkaRequest,
     is_flexible: bool,
-    fetch: &FetchPartitionsAndSession,
+    fetch: &KafkaFetchState,
     redirects: &LeaderRedirects,
     throttle_ms: i32,
 ) -> ResponseFrame {

@@ -30,7 +30,7 @@ pub const IDLE_MAX: Duration = Duration::from_secs(120);
 const EVICTION_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A connection's cached fetch and the time of its last use. Only eviction contends for the lock.
-type IdleFetchSlot = Mutex<Option<(FetchPartitionsAndSession, Instant)>>;
+type IdleFetchSlot = Mutex<Option<(KafkaFetchState, Instant)>>;
 
 /// Limits the fetch state cached by all connections of a node.
 #[derive(Debug)]
@@ -64,7 +64,7 @@ pub struct ConnectionFetchSessionCache(Option<Arc<IdleFetchSlot>>);
 
 /// The state of a Kafka fetch: its partitions, and its fetch session if it has one.
 #[derive(Debug)]
-pub struct FetchPartitionsAndSession {
+pub struct KafkaFetchState {
     pub partition_list: FetchPartitionList,
     /// Whether this is a full fetch, whose response lists all partitions, rather than an incremental one.
     pub is_full: bool,
@@ -177,7 +177,7 @@ impl Drop for FetchSession {
     }
 }
 
-impl FetchPartitionsAndSession {
+impl KafkaFetchState {
     /// Returns the session id for the response.
     pub fn session_id(&self) -> i32 {
         self.session.as_ref().map_or(NO_SESSION, |session| session.id)
@@ -213,7 +213,7 @@ impl ConnectionFetchSessionCache {
         request: &FetchRequest,
         principal: &Option<Arc<str>>,
         now: Instant,
-    ) -> Result<FetchPartitionsAndSession, Code> {
+    ) -> Result<KafkaFetchState, Code> {
         if request.is_full() {
             return Ok(self.begin_full(cache, request, principal, now));
         }
@@ -227,7 +227,7 @@ impl ConnectionFetchSessionCache {
         request: &FetchRequest,
         principal: &Option<Arc<str>>,
         now: Instant,
-    ) -> FetchPartitionsAndSession {
+    ) -> KafkaFetchState {
         let opens = request.session_epoch == OPENING_EPOCH;
         let count = request.partitions();
         let old = match &self.0 {
@@ -237,13 +237,13 @@ impl ConnectionFetchSessionCache {
                 let id = idle.as_ref().map_or(NO_SESSION, |(old, _)| old.session_id());
                 if !opens && id != NO_SESSION && id != request.session_id {
                     // The request does not belong to the session, which is left unchanged.
-                    return FetchPartitionsAndSession::for_one_request(request);
+                    return KafkaFetchState::for_one_request(request);
                 }
                 idle.take()
             }
         };
         if count < (if opens { 1 } else { CACHED_PARTITIONS_MIN }) || has_long_name(request) {
-            return FetchPartitionsAndSession::for_one_request(request);
+            return KafkaFetchState::for_one_request(request);
         }
         // Do not reuse the cached partition list if most of its slots would be empty, so that its memory is released.
         let old = old.filter(|(old, _)| old.partition_list.capacity() <= 2 * count);
@@ -258,7 +258,7 @@ impl ConnectionFetchSessionCache {
             if cache.raise(&mut charge, listing.capacity(), now) {
                 let session =
                     opens.then(|| FetchSession::open(cache, request.has_ids, principal.clone()));
-                return FetchPartitionsAndSession {
+                return KafkaFetchState {
                     partition_list: listing,
                     is_full: true,
                     session,
@@ -267,7 +267,7 @@ impl ConnectionFetchSessionCache {
             }
         }
         cache.metrics().not_kept.one();
-        FetchPartitionsAndSession::for_one_request(request)
+        KafkaFetchState::for_one_request(request)
     }
 
     fn begin_incremental(
@@ -276,7 +276,7 @@ impl ConnectionFetchSessionCache {
         request: &FetchRequest,
         principal: &Option<Arc<str>>,
         now: Instant,
-    ) -> Result<FetchPartitionsAndSession, Code> {
+    ) -> Result<KafkaFetchState, Code> {
         let unknown = Code::FetchSessionIdNotFound;
         let (mut fetch, _) = {
             let mut idle = self.0.as_ref().ok_or(unknown)?.lock();
@@ -285,7 +285,7 @@ impl ConnectionFetchSessionCache {
         };
         fetch.partition_list.update(&request.topics, &request.forgotten);
         if fetch.partition_list.is_empty() {
-            return Ok(FetchPartitionsAndSession { session: None, charge: None, ..fetch });
+            return Ok(KafkaFetchState { session: None, charge: None, ..fetch });
         }
         let capacity = fetch.partition_list.capacity();
         let charge = fetch.charge.as_mut().ok_or(unknown)?;
@@ -295,11 +295,11 @@ impl ConnectionFetchSessionCache {
         if let Some(session) = &mut fetch.session {
             session.epoch = session.epoch.checked_add(1).unwrap_or(1);
         }
-        Ok(FetchPartitionsAndSession { is_full: false, ..fetch })
+        Ok(KafkaFetchState { is_full: false, ..fetch })
     }
 
     /// Caches the partitions of a completed request for the next one, if there is room for them.
-    pub(super) fn end(&mut self, cache: &FetchSessionCache, mut fetch: FetchPartitionsAndSession) {
+    pub(super) fn end(&mut self, cache: &FetchSessionCache, mut fetch: KafkaFetchState) {
         if fetch.charge.is_some() {
             fetch.partition_list.end();
             *self.0.get_or_insert_with(|| cache.register()).lock() = Some((fetch, Instant::now()));

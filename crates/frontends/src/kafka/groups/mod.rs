@@ -13,7 +13,8 @@ pub use consumer_protocol::{consumer_describe, consumer_heartbeat};
 use bytes::Bytes;
 use duramen_api::groups::{
     AssignmentProtocol, CallerPermissions, GroupError, GroupFuture, GroupMemberIdentity,
-    GroupRequest, GroupResponse, GroupsApi, JoinGroup, JoinGroupOutcome, LeavingMember, SyncGroup,
+    GroupRequest, GroupResponse, GroupsApi, JoinGroupOutcome, JoinGroupParams, LeavingMember,
+    SyncGroupParams,
 };
 use duramen_model::{NodeId, Payload};
 use kafka_protocol::error::ResponseError as Code;
@@ -33,11 +34,11 @@ const OK: i16 = 0;
 const NO_GENERATION: i32 = -1;
 /// The `FindCoordinator` key type that looks up a group's coordinator, as opposed to a transaction coordinator.
 pub(super) const GROUP_KEY_TYPE: i8 = 0;
-/// The first version of `JoinGroup` in which a new member must obtain a member id before it joins.
+/// The first version of `JoinGroupParams` in which a new member must obtain a member id before it joins.
 const JOIN_NEEDS_ID: i16 = 4;
-/// The first version of `JoinGroup` whose response can have a null protocol name.
+/// The first version of `JoinGroupParams` whose response can have a null protocol name.
 const JOIN_HAS_TYPE: i16 = 7;
-/// The first version of `JoinGroup` whose response can tell the group leader to skip the assignment.
+/// The first version of `JoinGroupParams` whose response can tell the group leader to skip the assignment.
 const JOIN_SKIPS_ASSIGNMENT: i16 = 9;
 /// The first version of `LeaveGroup` in which several members can leave at once.
 const LEAVE_HAS_MEMBERS: i16 = 3;
@@ -132,7 +133,7 @@ pub fn coordinators_response(
         .with_port(found.port)
 }
 
-/// Handles `JoinGroup`. The response is sent when the consumer group's next generation begins.
+/// Handles `JoinGroupParams`. The response is sent when the consumer group's next generation begins.
 pub async fn join<C: GroupClientConnection>(
     session: &mut C,
     request: JoinGroupRequest,
@@ -143,7 +144,7 @@ pub async fn join<C: GroupClientConnection>(
         name: protocol.name.to_string(),
         metadata: copy_payload(&protocol.metadata),
     });
-    let join = JoinGroup {
+    let join = JoinGroupParams {
         member: request.member_id.to_string(),
         needs_id_first: version >= JOIN_NEEDS_ID && request.group_instance_id.is_none(),
         instance: text(request.group_instance_id),
@@ -192,7 +193,7 @@ fn joined_response(joined: JoinGroupOutcome) -> JoinGroupResponse {
         .with_members(members.collect())
 }
 
-/// Handles `SyncGroup`. Responds with the member's assignment once the consumer group's leader has provided it.
+/// Handles `SyncGroupParams`. Responds with the member's assignment once the consumer group's leader has provided it.
 pub async fn sync<C: GroupClientConnection>(
     session: &mut C,
     request: SyncGroupRequest,
@@ -201,7 +202,7 @@ pub async fn sync<C: GroupClientConnection>(
     let assignments = assignments
         .map(|entry| (entry.member_id.to_string(), copy_payload(&entry.assignment)))
         .collect();
-    let sync = SyncGroup {
+    let sync = SyncGroupParams {
         by: membership(request.generation_id, &request.member_id, request.group_instance_id),
         protocol_type: text(request.protocol_type),
         protocol: text(request.protocol_name),

@@ -13,7 +13,7 @@ mod tests;
 use super::fields::{FatalRequestError, KafkaFieldReader};
 
 /// A request whose fields are known, so that it can be checked before it is decoded.
-pub trait RequestLayout {
+pub trait RequestWireLayout {
     /// The fields of all supported versions, in the order in which they are sent.
     const FIELDS: &[FieldSpec];
 }

@@ -6,10 +6,10 @@
 use super::WireFieldType::{
     Array, Blob, Bool, Float64, Int8, Int16, Int32, Int64, NullableStruct, Structs, Text, Uuid,
 };
-use super::{FieldSpec, RequestLayout, field};
+use super::{FieldSpec, RequestWireLayout, field};
 use kafka_protocol::messages;
 
-impl RequestLayout for messages::ListOffsetsRequest {
+impl RequestWireLayout for messages::ListOffsetsRequest {
     const FIELDS: &[FieldSpec] = &[
         field("replica_id", Int32),
         field("isolation_level", Int8).since(2),
@@ -25,7 +25,7 @@ impl RequestLayout for messages::ListOffsetsRequest {
     ];
 }
 
-impl RequestLayout for messages::OffsetForLeaderEpochRequest {
+impl RequestWireLayout for messages::OffsetForLeaderEpochRequest {
     const FIELDS: &[FieldSpec] = &[
         field("replica_id", Int32).since(3),
         field("topics", Structs(&[
@@ -39,7 +39,7 @@ impl RequestLayout for messages::OffsetForLeaderEpochRequest {
     ];
 }
 
-impl RequestLayout for messages::MetadataRequest {
+impl RequestWireLayout for messages::MetadataRequest {
     const FIELDS: &[FieldSpec] = &[
         field("topics", Structs(&[
             field("topic_id", Uuid).since(10),
@@ -51,19 +51,19 @@ impl RequestLayout for messages::MetadataRequest {
     ];
 }
 
-impl RequestLayout for messages::SaslHandshakeRequest {
+impl RequestWireLayout for messages::SaslHandshakeRequest {
     const FIELDS: &[FieldSpec] = &[
         field("mechanism", Text),
     ];
 }
 
-impl RequestLayout for messages::SaslAuthenticateRequest {
+impl RequestWireLayout for messages::SaslAuthenticateRequest {
     const FIELDS: &[FieldSpec] = &[
         field("auth_bytes", Blob),
     ];
 }
 
-impl RequestLayout for messages::DescribeUserScramCredentialsRequest {
+impl RequestWireLayout for messages::DescribeUserScramCredentialsRequest {
     const FIELDS: &[FieldSpec] = &[
         field("users", Structs(&[
             field("name", Text),
@@ -71,7 +71,7 @@ impl RequestLayout for messages::DescribeUserScramCredentialsRequest {
     ];
 }
 
-impl RequestLayout for messages::AlterUserScramCredentialsRequest {
+impl RequestWireLayout for messages::AlterUserScramCredentialsRequest {
     const FIELDS: &[FieldSpec] = &[
         field("deletions", Structs(&[
             field("name", Text),
@@ -87,7 +87,7 @@ impl RequestLayout for messages::AlterUserScramCredentialsRequest {
     ];
 }
 
-impl RequestLayout for messages::InitProducerIdRequest {
+impl RequestWireLayout for messages::InitProducerIdRequest {
     const FIELDS: &[FieldSpec] = &[
         field("transactional_id", Text),
         field("transaction_timeout_ms", Int32),
@@ -96,7 +96,7 @@ impl RequestLayout for messages::InitProducerIdRequest {
     ];
 }
 
-impl RequestLayout for messages::FindCoordinatorRequest {
+impl RequestWireLayout for messages::FindCoordinatorRequest {
     const FIELDS: &[FieldSpec] = &[
         field("key", Text).until(3),
         field("key_type", Int8).since(1),
@@ -104,7 +104,7 @@ impl RequestLayout for messages::FindCoordinatorRequest {
     ];
 }
 
-impl RequestLayout for messages::AddPartitionsToTxnRequest {
+impl RequestWireLayout for messages::AddPartitionsToTxnRequest {
     const FIELDS: &[FieldSpec] = &[
         field("v3_and_below_transactional_id", Text),
         field("v3_and_below_producer_id", Int64),
@@ -116,7 +116,7 @@ impl RequestLayout for messages::AddPartitionsToTxnRequest {
     ];
 }
 
-impl RequestLayout for messages::AddOffsetsToTxnRequest {
+impl RequestWireLayout for messages::AddOffsetsToTxnRequest {
     const FIELDS: &[FieldSpec] = &[
         field("transactional_id", Text),
         field("producer_id", Int64),
@@ -125,7 +125,7 @@ impl RequestLayout for messages::AddOffsetsToTxnRequest {
     ];
 }
 
-impl RequestLayout for messages::TxnOffsetCommitRequest {
+impl RequestWireLayout for messages::TxnOffsetCommitRequest {
     const FIELDS: &[FieldSpec] = &[
         field("transactional_id", Text),
         field("group_id", Text),
@@ -146,7 +146,7 @@ impl RequestLayout for messages::TxnOffsetCommitRequest {
     ];
 }
 
-impl RequestLayout for messages::EndTxnRequest {
+impl RequestWireLayout for messages::EndTxnRequest {
     const FIELDS: &[FieldSpec] = &[
         field("transactional_id", Text),
         field("producer_id", Int64),
@@ -155,7 +155,7 @@ impl RequestLayout for messages::EndTxnRequest {
     ];
 }
 
-impl RequestLayout for messages::ListTransactionsRequest {
+impl RequestWireLayout for messages::ListTransactionsRequest {
     const FIELDS: &[FieldSpec] = &[
         field("state_filters", Array(&Text)),
         field("producer_id_filters", Array(&Int64)),
@@ -163,13 +163,13 @@ impl RequestLayout for messages::ListTransactionsRequest {
     ];
 }
 
-impl RequestLayout for messages::DescribeTransactionsRequest {
+impl RequestWireLayout for messages::DescribeTransactionsRequest {
     const FIELDS: &[FieldSpec] = &[
         field("transactional_ids", Array(&Text)),
     ];
 }
 
-impl RequestLayout for messages::WriteTxnMarkersRequest {
+impl RequestWireLayout for messages::WriteTxnMarkersRequest {
     const FIELDS: &[FieldSpec] = &[
         field("markers", Structs(&[
             field("producer_id", Int64),
@@ -184,7 +184,7 @@ impl RequestLayout for messages::WriteTxnMarkersRequest {
     ];
 }
 
-impl RequestLayout for messages::JoinGroupRequest {
+impl RequestWireLayout for messages::JoinGroupRequest {
     const FIELDS: &[FieldSpec] = &[
         field("group_id", Text),
         field("session_timeout_ms", Int32),
@@ -200,7 +200,7 @@ impl RequestLayout for messages::JoinGroupRequest {
     ];
 }
 
-impl RequestLayout for messages::SyncGroupRequest {
+impl RequestWireLayout for messages::SyncGroupRequest {
     const FIELDS: &[FieldSpec] = &[
         field("group_id", Text),
         field("generation_id", Int32),
@@ -215,7 +215,7 @@ impl RequestLayout for messages::SyncGroupRequest {
     ];
 }
 
-impl RequestLayout for messages::HeartbeatRequest {
+impl RequestWireLayout for messages::HeartbeatRequest {
     const FIELDS: &[FieldSpec] = &[
         field("group_id", Text),
         field("generation_id", Int32),
@@ -224,7 +224,7 @@ impl RequestLayout for messages::HeartbeatRequest {
     ];
 }
 
-impl RequestLayout for messages::LeaveGroupRequest {
+impl RequestWireLayout for messages::LeaveGroupRequest {
     const FIELDS: &[FieldSpec] = &[
         field("group_id", Text),
         field("member_id", Text).until(2),
@@ -236,7 +236,7 @@ impl RequestLayout for messages::LeaveGroupRequest {
     ];
 }
 
-impl RequestLayout for messages::ConsumerGroupHeartbeatRequest {
+impl RequestWireLayout for messages::ConsumerGroupHeartbeatRequest {
     const FIELDS: &[FieldSpec] = &[
         field("group_id", Text),
         field("member_id", Text),
@@ -254,14 +254,14 @@ impl RequestLayout for messages::ConsumerGroupHeartbeatRequest {
     ];
 }
 
-impl RequestLayout for messages::ConsumerGroupDescribeRequest {
+impl RequestWireLayout for messages::ConsumerGroupDescribeRequest {
     const FIELDS: &[FieldSpec] = &[
         field("group_ids", Array(&Text)),
         field("include_authorized_operations", Bool),
     ];
 }
 
-impl RequestLayout for messages::OffsetCommitRequest {
+impl RequestWireLayout for messages::OffsetCommitRequest {
     const FIELDS: &[FieldSpec] = &[
         field("group_id", Text),
         field("generation_id_or_member_epoch", Int32),
@@ -280,7 +280,7 @@ impl RequestLayout for messages::OffsetCommitRequest {
     ];
 }
 
-impl RequestLayout for messages::OffsetFetchRequest {
+impl RequestWireLayout for messages::OffsetFetchRequest {
     const FIELDS: &[FieldSpec] = &[
         field("group_id", Text).until(7),
         field("topics", Structs(&[
@@ -300,27 +300,27 @@ impl RequestLayout for messages::OffsetFetchRequest {
     ];
 }
 
-impl RequestLayout for messages::ListGroupsRequest {
+impl RequestWireLayout for messages::ListGroupsRequest {
     const FIELDS: &[FieldSpec] = &[
         field("states_filter", Array(&Text)).since(4),
         field("types_filter", Array(&Text)).since(5),
     ];
 }
 
-impl RequestLayout for messages::DescribeGroupsRequest {
+impl RequestWireLayout for messages::DescribeGroupsRequest {
     const FIELDS: &[FieldSpec] = &[
         field("groups", Array(&Text)),
         field("include_authorized_operations", Bool).since(3),
     ];
 }
 
-impl RequestLayout for messages::DeleteGroupsRequest {
+impl RequestWireLayout for messages::DeleteGroupsRequest {
     const FIELDS: &[FieldSpec] = &[
         field("groups_names", Array(&Text)),
     ];
 }
 
-impl RequestLayout for messages::OffsetDeleteRequest {
+impl RequestWireLayout for messages::OffsetDeleteRequest {
     const FIELDS: &[FieldSpec] = &[
         field("group_id", Text),
         field("topics", Structs(&[
@@ -332,7 +332,7 @@ impl RequestLayout for messages::OffsetDeleteRequest {
     ];
 }
 
-impl RequestLayout for messages::CreateTopicsRequest {
+impl RequestWireLayout for messages::CreateTopicsRequest {
     const FIELDS: &[FieldSpec] = &[
         field("topics", Structs(&[
             field("name", Text),
@@ -352,7 +352,7 @@ impl RequestLayout for messages::CreateTopicsRequest {
     ];
 }
 
-impl RequestLayout for messages::DeleteTopicsRequest {
+impl RequestWireLayout for messages::DeleteTopicsRequest {
     const FIELDS: &[FieldSpec] = &[
         field("topics", Structs(&[
             field("name", Text),
@@ -363,7 +363,7 @@ impl RequestLayout for messages::DeleteTopicsRequest {
     ];
 }
 
-impl RequestLayout for messages::DeleteRecordsRequest {
+impl RequestWireLayout for messages::DeleteRecordsRequest {
     const FIELDS: &[FieldSpec] = &[
         field("topics", Structs(&[
             field("name", Text),
@@ -376,7 +376,7 @@ impl RequestLayout for messages::DeleteRecordsRequest {
     ];
 }
 
-impl RequestLayout for messages::CreatePartitionsRequest {
+impl RequestWireLayout for messages::CreatePartitionsRequest {
     const FIELDS: &[FieldSpec] = &[
         field("topics", Structs(&[
             field("name", Text),
@@ -390,7 +390,7 @@ impl RequestLayout for messages::CreatePartitionsRequest {
     ];
 }
 
-impl RequestLayout for messages::DescribeConfigsRequest {
+impl RequestWireLayout for messages::DescribeConfigsRequest {
     const FIELDS: &[FieldSpec] = &[
         field("resources", Structs(&[
             field("resource_type", Int8),
@@ -402,7 +402,7 @@ impl RequestLayout for messages::DescribeConfigsRequest {
     ];
 }
 
-impl RequestLayout for messages::AlterConfigsRequest {
+impl RequestWireLayout for messages::AlterConfigsRequest {
     const FIELDS: &[FieldSpec] = &[
         field("resources", Structs(&[
             field("resource_type", Int8),
@@ -416,7 +416,7 @@ impl RequestLayout for messages::AlterConfigsRequest {
     ];
 }
 
-impl RequestLayout for messages::IncrementalAlterConfigsRequest {
+impl RequestWireLayout for messages::IncrementalAlterConfigsRequest {
     const FIELDS: &[FieldSpec] = &[
         field("resources", Structs(&[
             field("resource_type", Int8),
@@ -431,7 +431,7 @@ impl RequestLayout for messages::IncrementalAlterConfigsRequest {
     ];
 }
 
-impl RequestLayout for messages::DescribeProducersRequest {
+impl RequestWireLayout for messages::DescribeProducersRequest {
     const FIELDS: &[FieldSpec] = &[
         field("topics", Structs(&[
             field("name", Text),
@@ -440,7 +440,7 @@ impl RequestLayout for messages::DescribeProducersRequest {
     ];
 }
 
-impl RequestLayout for messages::DescribeClusterRequest {
+impl RequestWireLayout for messages::DescribeClusterRequest {
     const FIELDS: &[FieldSpec] = &[
         field("include_cluster_authorized_operations", Bool),
         field("endpoint_type", Int8).since(1),
@@ -448,7 +448,7 @@ impl RequestLayout for messages::DescribeClusterRequest {
     ];
 }
 
-impl RequestLayout for messages::DescribeTopicPartitionsRequest {
+impl RequestWireLayout for messages::DescribeTopicPartitionsRequest {
     const FIELDS: &[FieldSpec] = &[
         field("topics", Structs(&[
             field("name", Text),
@@ -461,7 +461,7 @@ impl RequestLayout for messages::DescribeTopicPartitionsRequest {
     ];
 }
 
-impl RequestLayout for messages::DescribeAclsRequest {
+impl RequestWireLayout for messages::DescribeAclsRequest {
     const FIELDS: &[FieldSpec] = &[
         field("resource_type_filter", Int8),
         field("resource_name_filter", Text),
@@ -473,7 +473,7 @@ impl RequestLayout for messages::DescribeAclsRequest {
     ];
 }
 
-impl RequestLayout for messages::CreateAclsRequest {
+impl RequestWireLayout for messages::CreateAclsRequest {
     const FIELDS: &[FieldSpec] = &[
         field("creations", Structs(&[
             field("resource_type", Int8),
@@ -487,7 +487,7 @@ impl RequestLayout for messages::CreateAclsRequest {
     ];
 }
 
-impl RequestLayout for messages::DeleteAclsRequest {
+impl RequestWireLayout for messages::DeleteAclsRequest {
     const FIELDS: &[FieldSpec] = &[
         field("filters", Structs(&[
             field("resource_type_filter", Int8),
@@ -501,7 +501,7 @@ impl RequestLayout for messages::DeleteAclsRequest {
     ];
 }
 
-impl RequestLayout for messages::DescribeLogDirsRequest {
+impl RequestWireLayout for messages::DescribeLogDirsRequest {
     const FIELDS: &[FieldSpec] = &[
         field("topics", Structs(&[
             field("topic", Text),
@@ -510,7 +510,7 @@ impl RequestLayout for messages::DescribeLogDirsRequest {
     ];
 }
 
-impl RequestLayout for messages::ElectLeadersRequest {
+impl RequestWireLayout for messages::ElectLeadersRequest {
     const FIELDS: &[FieldSpec] = &[
         field("election_type", Int8).since(1),
         field("topic_partitions", Structs(&[
@@ -521,7 +521,7 @@ impl RequestLayout for messages::ElectLeadersRequest {
     ];
 }
 
-impl RequestLayout for messages::ListPartitionReassignmentsRequest {
+impl RequestWireLayout for messages::ListPartitionReassignmentsRequest {
     const FIELDS: &[FieldSpec] = &[
         field("timeout_ms", Int32),
         field("topics", Structs(&[
@@ -531,7 +531,7 @@ impl RequestLayout for messages::ListPartitionReassignmentsRequest {
     ];
 }
 
-impl RequestLayout for messages::AlterPartitionReassignmentsRequest {
+impl RequestWireLayout for messages::AlterPartitionReassignmentsRequest {
     const FIELDS: &[FieldSpec] = &[
         field("timeout_ms", Int32),
         field("allow_replication_factor_change", Bool).since(1),
@@ -545,7 +545,7 @@ impl RequestLayout for messages::AlterPartitionReassignmentsRequest {
     ];
 }
 
-impl RequestLayout for messages::DescribeQuorumRequest {
+impl RequestWireLayout for messages::DescribeQuorumRequest {
     const FIELDS: &[FieldSpec] = &[
         field("topics", Structs(&[
             field("topic_name", Text),
@@ -556,7 +556,7 @@ impl RequestLayout for messages::DescribeQuorumRequest {
     ];
 }
 
-impl RequestLayout for messages::UpdateFeaturesRequest {
+impl RequestWireLayout for messages::UpdateFeaturesRequest {
     const FIELDS: &[FieldSpec] = &[
         field("timeout_ms", Int32),
         field("feature_updates", Structs(&[
@@ -569,7 +569,7 @@ impl RequestLayout for messages::UpdateFeaturesRequest {
     ];
 }
 
-impl RequestLayout for messages::DescribeClientQuotasRequest {
+impl RequestWireLayout for messages::DescribeClientQuotasRequest {
     const FIELDS: &[FieldSpec] = &[
         field("components", Structs(&[
             field("entity_type", Text),
@@ -580,7 +580,7 @@ impl RequestLayout for messages::DescribeClientQuotasRequest {
     ];
 }
 
-impl RequestLayout for messages::AlterClientQuotasRequest {
+impl RequestWireLayout for messages::AlterClientQuotasRequest {
     const FIELDS: &[FieldSpec] = &[
         field("entries", Structs(&[
             field("entity", Structs(&[
@@ -597,13 +597,13 @@ impl RequestLayout for messages::AlterClientQuotasRequest {
     ];
 }
 
-impl RequestLayout for messages::ListConfigResourcesRequest {
+impl RequestWireLayout for messages::ListConfigResourcesRequest {
     const FIELDS: &[FieldSpec] = &[
         field("resource_types", Array(&Int8)).since(1),
     ];
 }
 
-impl RequestLayout for messages::ShareGroupHeartbeatRequest {
+impl RequestWireLayout for messages::ShareGroupHeartbeatRequest {
     const FIELDS: &[FieldSpec] = &[
         field("group_id", Text),
         field("member_id", Text),
@@ -613,14 +613,14 @@ impl RequestLayout for messages::ShareGroupHeartbeatRequest {
     ];
 }
 
-impl RequestLayout for messages::ShareGroupDescribeRequest {
+impl RequestWireLayout for messages::ShareGroupDescribeRequest {
     const FIELDS: &[FieldSpec] = &[
         field("group_ids", Array(&Text)),
         field("include_authorized_operations", Bool),
     ];
 }
 
-impl RequestLayout for messages::AlterShareGroupOffsetsRequest {
+impl RequestWireLayout for messages::AlterShareGroupOffsetsRequest {
     const FIELDS: &[FieldSpec] = &[
         field("group_id", Text),
         field("topics", Structs(&[
@@ -633,7 +633,7 @@ impl RequestLayout for messages::AlterShareGroupOffsetsRequest {
     ];
 }
 
-impl RequestLayout for messages::DeleteShareGroupOffsetsRequest {
+impl RequestWireLayout for messages::DeleteShareGroupOffsetsRequest {
     const FIELDS: &[FieldSpec] = &[
         field("group_id", Text),
         field("topics", Structs(&[

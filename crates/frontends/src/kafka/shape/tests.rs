@@ -1,6 +1,6 @@
 //! Checks that the field layouts that we declare for Kafka requests match those of the `kafka-protocol` crate.
 
-use super::{FieldSpec, RequestLayout, WireFieldType, check, field};
+use super::{FieldSpec, RequestWireLayout, WireFieldType, check, field};
 use crate::kafka::fields::{FatalRequestError, KafkaFieldReader, KafkaFieldWriter};
 use crate::kafka::table::KafkaApiSpec;
 use bytes::{Bytes, BytesMut};

@@ -12,7 +12,9 @@
 //!
 //! Any node accepts acknowledgements, because the group's coordinator keeps the locks, not the partition's leader.
 
-use super::fetch_partition::{AckAndAcquireSummary, ShareFetchPartition, read_rejection};
+use super::fetch_partition::{
+    ShareFetchPartitionState, SharePartitionRequestFlags, read_rejection,
+};
 use super::read::{ResponseSizeBudget, ShareFetchReadResult};
 use super::request::{ShareFetchLimits, ShareFetchOrAckRequest, TopicIdPartition};
 use super::response::{self, ShareResponseTopLevelFields};
@@ -66,7 +68,7 @@ const THROTTLE_MAX: Duration = Duration::from_millis(100);
 struct ShareFetchState<'r> {
     group: &'r str,
     session_request: ValidatedShareRequest,
-    partitions: Vec<ShareFetchPartition>,
+    partitions: Vec<ShareFetchPartitionState>,
     /// The group's settings, as last reported by the coordinator.
     group_config: ShareGroupConfig,
     is_client_gone: bool,
@@ -120,7 +122,7 @@ impl KafkaSession {
     async fn serve_share(
         &mut self,
         mut request: ShareFetchOrAckRequest,
-    ) -> Result<(ShareGroupConfig, Vec<ShareFetchPartition>), KafkaError> {
+    ) -> Result<(ShareGroupConfig, Vec<ShareFetchPartitionState>), KafkaError> {
         self.check_group(Action::Consume, &request.group)?;
         let limits =
             request.limits.filter(|it| it.records_max > 0 && request.epoch != CLOSING_EPOCH);
@@ -150,7 +152,7 @@ impl KafkaSession {
         }
         let ShareFetchState { session_request, partitions: mut parts, group_config: terms, .. } =
             fetch;
-        let unsent: Vec<_> = parts.iter().filter_map(ShareFetchPartition::unsent).collect();
+        let unsent: Vec<_> = parts.iter().filter_map(ShareFetchPartitionState::unsent).collect();
         if !unsent.is_empty() {
             let exchange = AckAndAcquireRequest {
                 by: session_request.fetch_id.clone(),
@@ -165,7 +167,7 @@ impl KafkaSession {
                 .relay(&request.group, RelayedShareRequest::Close(session_request.fetch_id))
                 .await;
         }
-        let has_news = |it: &ShareFetchPartition| {
+        let has_news = |it: &ShareFetchPartitionState| {
             it.fetch_result.is_err() || it.ack_result.is_some() || !it.batches.is_empty()
         };
         parts.retain(|part| request.epoch == OPENING_EPOCH || has_news(part));
@@ -231,7 +233,7 @@ impl KafkaSession {
         &mut self,
         request: &mut ShareFetchOrAckRequest,
         session_request: &ValidatedShareRequest,
-    ) -> Vec<ShareFetchPartition> {
+    ) -> Vec<ShareFetchPartitionState> {
         let mut acks = BTreeMap::new();
         for (place, own) in request.partitions.drain(..) {
             let twice = Err("a partition's acknowledgements appear twice in the request");
@@ -257,7 +259,7 @@ impl KafkaSession {
                 Err(error) if is_fetched => Err(error.clone()),
                 _ => Ok(()),
             };
-            ShareFetchPartition {
+            ShareFetchPartitionState {
                 topic_partition: place,
                 fetch_result: fetched,
                 ack_result: acked,
@@ -315,7 +317,7 @@ impl KafkaSession {
         if partitions.is_empty() {
             return BTreeMap::new();
         }
-        let contents: Vec<_> = partitions.iter().map(AckAndAcquireSummary::of).collect();
+        let contents: Vec<_> = partitions.iter().map(SharePartitionRequestFlags::of).collect();
         let request = AckAndAcquireRequest {
             by: fetch.session_request.fetch_id.clone(),
             records_max,
@@ -368,8 +370,9 @@ impl KafkaSession {
             if fetch.is_client_gone {
                 return;
             }
-            let is_ready =
-                |part: &ShareFetchPartition| part.fetch_result.is_err() || !part.batches.is_empty();
+            let is_ready = |part: &ShareFetchPartitionState| {
+                part.fetch_result.is_err() || !part.batches.is_empty()
+            };
             late += u32::from(Instant::now() >= until);
             if fetch.partitions.iter().any(is_ready)
                 || late > EXTRA_ROUND_TRIPS_MAX
@@ -619,7 +622,7 @@ impl KafkaSession {
 /// Records the offset of the group's next delivery in each partition that this node leads, and fails the partitions
 /// where that offset cannot be loaded from the object store.
 fn note_next_deliveries(
-    parts: &mut [ShareFetchPartition],
+    parts: &mut [ShareFetchPartitionState],
     leaders: &[LocallyLedSharePartition],
     outcomes: &BTreeMap<usize, PartitionAcquireOutcome>,
 ) {

@@ -13,7 +13,7 @@ use duramen_api::partition::ReadError;
 
 /// The state of one partition in a `ShareFetch` or `ShareAcknowledge` request.
 #[derive(Debug)]
-pub struct ShareFetchPartition {
+pub struct ShareFetchPartitionState {
     pub topic_partition: TopicIdPartition,
     pub fetch_result: Result<(), KafkaError>,
     /// The result of the acknowledgements, or `None` if there are none or they have not been sent yet.
@@ -35,13 +35,13 @@ pub struct ShareFetchPartition {
 
 /// A summary of what a request to the share coordinator contained for one partition.
 #[derive(Clone, Copy)]
-pub struct AckAndAcquireSummary {
+pub struct SharePartitionRequestFlags {
     has_acks: bool,
     has_offer: bool,
     changes_locks: bool,
 }
 
-impl AckAndAcquireSummary {
+impl SharePartitionRequestFlags {
     pub fn of(sent: &PartitionAckAndAcquireRequest) -> Self {
         let has_offer = sent.offer.is_some();
         let changes_locks = has_offer || sent.unsent_from.is_some() || sent.rest_of_batch.is_some();
@@ -49,7 +49,7 @@ impl AckAndAcquireSummary {
     }
 }
 
-impl ShareFetchPartition {
+impl ShareFetchPartitionState {
     /// Records the result of a read, to be reported in the next request to the share coordinator.
     pub fn note_read(
         &mut self,
@@ -114,7 +114,7 @@ impl ShareFetchPartition {
     }
 
     /// Records that a request to the share coordinator failed.
-    pub fn fail(&mut self, error: &RelayError, sent: AckAndAcquireSummary) {
+    pub fn fail(&mut self, error: &RelayError, sent: SharePartitionRequestFlags) {
         self.may_hold_unsent |= sent.changes_locks && *error == RelayError::Unavailable;
         // Use only error codes that clients expect in these responses, because they treat any other code as a bug.
         let (of_acks, of_fetch) = match error {

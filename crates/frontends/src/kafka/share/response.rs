@@ -1,6 +1,6 @@
 //! Encodes the responses to `ShareFetch` and `ShareAcknowledge`.
 
-use super::fetch_partition::ShareFetchPartition;
+use super::fetch_partition::ShareFetchPartitionState;
 use super::request::RENEWS_SINCE;
 use crate::kafka::errors::{Code, KafkaError, code_and_text, outcome_of};
 use crate::kafka::fields::KafkaFieldWriter;
@@ -29,7 +29,7 @@ fn write_outcome(writer: &mut KafkaFieldWriter, outcome: &Result<(), KafkaError>
 pub fn write(
     request: &KafkaRequest,
     head: &ShareResponseTopLevelFields,
-    mut parts: Vec<ShareFetchPartition>,
+    mut parts: Vec<ShareFetchPartitionState>,
 ) -> ResponseFrame {
     parts.sort_by_key(|part| part.topic_partition);
     let mut writer = KafkaFieldWriter::new(true);
@@ -56,7 +56,7 @@ pub fn write(
 /// code of the acknowledgements.
 fn write_partition(
     answer: &mut KafkaFieldWriter,
-    part: &ShareFetchPartition,
+    part: &ShareFetchPartitionState,
     is_fetch: bool,
 ) -> i16 {
     answer.i32(part.topic_partition.1);

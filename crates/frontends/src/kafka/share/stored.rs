@@ -6,7 +6,7 @@
 //! records from there on.
 
 use super::fetch::LocallyLedSharePartition;
-use super::fetch_partition::ShareFetchPartition;
+use super::fetch_partition::ShareFetchPartitionState;
 use duramen_api::partition::{Isolation, PartitionApi, ReadError};
 use duramen_model::Offset;
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -17,7 +17,7 @@ const LOADS_MAX: usize = 4;
 
 impl LocallyLedSharePartition {
     /// Returns the next offset to deliver to the share group, if that record is only in the object store.
-    pub fn stored_offset(&self, parts: &[ShareFetchPartition]) -> Option<u64> {
+    pub fn stored_offset(&self, parts: &[ShareFetchPartitionState]) -> Option<u64> {
         let disk_start = self.disk_start?;
         parts[self.state_index].next_delivery.filter(|offset| *offset < disk_start)
     }
@@ -25,7 +25,10 @@ impl LocallyLedSharePartition {
 
 /// Starts loading the records that the group needs next from the object store, and adds the records that have arrived
 /// to the offsets offered to the coordinator. Does not wait for the store.
-pub async fn offer_loaded(leaders: &mut [LocallyLedSharePartition], parts: &[ShareFetchPartition]) {
+pub async fn offer_loaded(
+    leaders: &mut [LocallyLedSharePartition],
+    parts: &[ShareFetchPartitionState],
+) {
     let mut loads = 0;
     for leader in leaders {
         let Some(offset) = leader.stored_offset(parts) else { continue };
@@ -50,7 +53,7 @@ pub async fn offer_loaded(leaders: &mut [LocallyLedSharePartition], parts: &[Sha
 /// partition needs a load.
 pub async fn wait_for_any_load(
     leaders: &[LocallyLedSharePartition],
-    parts: &[ShareFetchPartition],
+    parts: &[ShareFetchPartitionState],
 ) {
     let mut loads = FuturesUnordered::new();
     for leader in leaders {

@@ -18,7 +18,7 @@ use super::groups::{self, GroupClientConnection};
 use super::session::{KafkaSession, SharedKafkaFrontendState};
 use duramen_api::transactions::{
     AddTxnParticipantsRequest, EndTransactionRequest, EndTxnFencingMode, ProducerIdAndEpoch,
-    TransactionCaller, TransactionError, TransactionParticipant, TransactionRequest,
+    TransactionClientIdentity, TransactionError, TransactionParticipant, TransactionRequest,
     TransactionsApi, TxnCoordinatorResponse,
 };
 use duramen_metadata::access::{Action, Denied, Named};
@@ -104,10 +104,10 @@ impl KafkaSession {
 
     /// Checks that the client may produce with this transactional id. The coordinator separately checks which principal
     /// owns the id.
-    fn requester(&self, id: &str) -> Result<TransactionCaller, Code> {
+    fn requester(&self, id: &str) -> Result<TransactionClientIdentity, Code> {
         let auth = &self.auth;
         if !auth.is_access_control_on() {
-            return Ok(TransactionCaller::default());
+            return Ok(TransactionClientIdentity::default());
         }
         let checked = auth.check(Action::Produce, &auth.any_permitted_object(Action::Produce));
         let checked =
@@ -115,10 +115,10 @@ impl KafkaSession {
         checked
             .map_err(|denied| self.denied_as(&denied, Code::TransactionalIdAuthorizationFailed))?;
         let is_granted = auth.is_granted(Action::Produce, Named::Transaction, id);
-        Ok(TransactionCaller {
+        Ok(TransactionClientIdentity {
             subject: auth.name().into(),
             is_granted,
-            ..TransactionCaller::default()
+            ..TransactionClientIdentity::default()
         })
     }
 

@@ -7,7 +7,8 @@ mod usage;
 
 pub use throttled::ThrottledClient;
 pub use usage::{
-    ClientQuotaIdentity, OverQuota, QuotaKind, QuotaLimits, QuotaUsageByClient, UserByteRateLimit,
+    ClientQuotaIdentity, QuotaKind, QuotaLimits, QuotaUsageByClient, QuotaViolation,
+    UserByteRateLimit,
 };
 
 use super::authenticator::CallerAuthorizer;
@@ -29,10 +30,10 @@ use tokio::sync::watch;
 ///
 /// Other nodes and this process are exempt from quotas, as is a client passed as `None`.
 #[derive(Debug, Clone)]
-pub struct Quotas(Arc<QuotasState>);
+pub struct ClientQuotaEnforcer(Arc<ClientQuotaEnforcerState>);
 
 #[derive(Debug)]
-struct QuotasState {
+struct ClientQuotaEnforcerState {
     /// Whether any quota is configured, either in the node's settings or for a user.
     is_on: AtomicBool,
     has_settings: bool,
@@ -55,18 +56,18 @@ struct QuotaLimitedClient {
     protocol: &'static Protocol,
 }
 
-impl Default for Quotas {
+impl Default for ClientQuotaEnforcer {
     /// Returns quotas without any limits.
     fn default() -> Self {
         Self::new(QuotaLimits::default(), Arc::new(SystemClock::new()))
     }
 }
 
-impl Quotas {
+impl ClientQuotaEnforcer {
     /// Creates quotas with the limits from the settings, and no user quotas yet.
     pub fn new(limits: QuotaLimits, clock: Arc<dyn Clock>) -> Self {
         let has_settings = limits != QuotaLimits::default();
-        Self(Arc::new(QuotasState {
+        Self(Arc::new(ClientQuotaEnforcerState {
             is_on: AtomicBool::new(has_settings),
             has_settings,
             bytes_per_second: limits.bytes,
@@ -101,21 +102,21 @@ impl Quotas {
     /// Admits and counts a request that writes `bytes`, like [`QuotaUsageByClient::admit`].
     ///
     /// # Errors
-    /// [`OverQuota`].
+    /// [`QuotaViolation`].
     pub fn admit_write(
         &self,
         client: Option<&CallerAuthorizer>,
         bytes: impl FnOnce() -> usize,
-    ) -> Result<(), OverQuota> {
+    ) -> Result<(), QuotaViolation> {
         self.limits_for(client, Flow::Write).map_or(Ok(()), |limited| self.admit(limited, bytes()))
     }
 
     /// Checks a read request against the client's quota, and counts the request. After the read, the caller must report
-    /// the bytes with [`Quotas::count_read`].
+    /// the bytes with [`ClientQuotaEnforcer::count_read`].
     ///
     /// # Errors
-    /// Returns [`OverQuota`] if the client has exceeded its quota.
-    pub fn admit_read(&self, client: Option<&CallerAuthorizer>) -> Result<(), OverQuota> {
+    /// Returns [`QuotaViolation`] if the client has exceeded its quota.
+    pub fn admit_read(&self, client: Option<&CallerAuthorizer>) -> Result<(), QuotaViolation> {
         self.limits_for(client, Flow::Read).map_or(Ok(()), |limited| self.admit(limited, 0))
     }
 
@@ -204,7 +205,7 @@ impl Quotas {
         })
     }
 
-    fn admit(&self, limited: QuotaLimitedClient, bytes: usize) -> Result<(), OverQuota> {
+    fn admit(&self, limited: QuotaLimitedClient, bytes: usize) -> Result<(), QuotaViolation> {
         let QuotaLimitedClient { client, rate, protocol } = limited;
         let now = self.0.clock.monotonic();
         let admitted = self.0.usage.lock().admit(client.clone(), rate, bytes as u64, now);

@@ -1,7 +1,7 @@
 //! Tracks the clients that quotas have throttled recently, for metrics and `explain`. This module is pure: all times
 //! are passed in, and come from one clock.
 
-use super::usage::{ClientQuotaIdentity, OverQuota, QuotaKind};
+use super::usage::{ClientQuotaIdentity, QuotaKind, QuotaViolation};
 use duramen_metadata::cluster::UserQuotas;
 use duramen_observe::metrics::Snapshot;
 use duramen_observe::metrics::catalogue as metric;
@@ -45,7 +45,7 @@ struct ThrottleStats {
 
 impl ThrottledClients {
     /// Records that a client's request was rejected or delayed because the client exceeded a quota.
-    pub fn record(&mut self, client: ClientQuotaIdentity, over: OverQuota, now: Duration) {
+    pub fn record(&mut self, client: ClientQuotaIdentity, over: QuotaViolation, now: Duration) {
         let key = (client, over.quota);
         if self.by_client.len() >= TRACKED_MAX && !self.by_client.contains_key(&key) {
             let idle = self.by_client.iter().filter(|(_, slowed)| slowed.until <= now);
@@ -113,8 +113,8 @@ mod tests {
     use super::*;
 
     const SECOND: Duration = Duration::from_secs(1);
-    const OVER: OverQuota =
-        OverQuota { quota: QuotaKind::WriteBytes, per_second: 5, retry_after: SECOND };
+    const OVER: QuotaViolation =
+        QuotaViolation { quota: QuotaKind::WriteBytes, per_second: 5, retry_after: SECOND };
 
     fn client(name: &str) -> ClientQuotaIdentity {
         ClientQuotaIdentity::Subject(name.into())

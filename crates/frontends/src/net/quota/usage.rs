@@ -90,7 +90,7 @@ impl QuotaKind {
      {retry_after:?}",
     .quota.unit()
 )]
-pub struct OverQuota {
+pub struct QuotaViolation {
     /// The quota that was exceeded.
     pub quota: QuotaKind,
     /// The quota's limit.
@@ -99,7 +99,7 @@ pub struct OverQuota {
     pub retry_after: Duration,
 }
 
-impl OverQuota {
+impl QuotaViolation {
     /// Creates the error for a client that must pause for `wait`, rounded up to whole milliseconds. Returns `None` if
     /// `wait` is zero.
     fn of(quota: QuotaKind, per_second: u64, wait: Duration) -> Option<Self> {
@@ -203,19 +203,19 @@ impl ByteRateTokenBucket {
     ///
     /// Even a rejected request counts as activity. A client that keeps retrying would otherwise appear idle, so its
     /// excess usage would be forgiven and its next request would be admitted regardless of size.
-    fn check(&mut self, bytes: u64, now: Duration) -> Option<OverQuota> {
+    fn check(&mut self, bytes: u64, now: Duration) -> Option<QuotaViolation> {
         let over = self.wait_for(bytes, now)?;
         self.note_activity(bytes, now);
         Some(over)
     }
 
-    fn wait_for(&mut self, bytes: u64, now: Duration) -> Option<OverQuota> {
+    fn wait_for(&mut self, bytes: u64, now: Duration) -> Option<QuotaViolation> {
         self.forget_old_debt(now);
         let wait = self.tokens.wait_for(bytes.div_ceil(self.token_bytes), now);
-        OverQuota::of(self.quota, self.per_second, wait)
+        QuotaViolation::of(self.quota, self.per_second, wait)
     }
 
-    fn take(&mut self, bytes: u64, now: Duration) -> Option<OverQuota> {
+    fn take(&mut self, bytes: u64, now: Duration) -> Option<QuotaViolation> {
         self.forget_old_debt(now);
         self.note_activity(bytes, now);
         self.tokens.take(bytes.div_ceil(self.token_bytes), now);
@@ -246,10 +246,10 @@ impl ClientQuotaUsage {
         requests: u32,
         bytes: u64,
         now: Duration,
-    ) -> Option<OverQuota> {
+    ) -> Option<QuotaViolation> {
         let of_requests = self.requests.as_mut().and_then(|(window, max)| {
             let wait = (0..requests).map(|_| window.reserve(now)).max()?;
-            OverQuota::of(QuotaKind::Requests, *max, wait)
+            QuotaViolation::of(QuotaKind::Requests, *max, wait)
         });
         let of_bytes = self.bytes.as_mut().and_then(|bucket| bucket.take(bytes, now));
         let of_user = rate.and_then(|rate| self.bucket(rate, now).take(bytes, now));
@@ -281,18 +281,20 @@ impl QuotaUsageByClient {
     /// if the client has its full quota available. Later requests are then rejected until the excess is paid off.
     ///
     /// # Errors
-    /// [`OverQuota`].
+    /// [`QuotaViolation`].
     pub fn admit(
         &mut self,
         client: ClientQuotaIdentity,
         rate: Option<UserByteRateLimit>,
         bytes: u64,
         now: Duration,
-    ) -> Result<(), OverQuota> {
+    ) -> Result<(), QuotaViolation> {
         let used = self.usage_of(client, now);
         let requests = used.requests.as_mut();
         let over = requests
-            .and_then(|(window, max)| OverQuota::of(QuotaKind::Requests, *max, window.wait(now)))
+            .and_then(|(window, max)| {
+                QuotaViolation::of(QuotaKind::Requests, *max, window.wait(now))
+            })
             .or_else(|| used.bytes.as_mut()?.check(bytes, now))
             .or_else(|| used.bucket(rate?, now).check(bytes, now));
         if let Some(over) = over {
@@ -311,7 +313,7 @@ impl QuotaUsageByClient {
         requests: u32,
         bytes: u64,
         now: Duration,
-    ) -> Option<OverQuota> {
+    ) -> Option<QuotaViolation> {
         self.usage_of(client, now).add(rate, requests, bytes, now)
     }
 
@@ -360,7 +362,7 @@ mod tests {
         ClientQuotaIdentity::at(std::net::Ipv4Addr::from_bits(number).into())
     }
 
-    fn pause(over: Option<OverQuota>) -> Duration {
+    fn pause(over: Option<QuotaViolation>) -> Duration {
         over.map_or(Duration::ZERO, |over| over.retry_after)
     }
 

@@ -1,7 +1,7 @@
 //! Applies the shared memory budget and the receive timeout to the body of an HTTP request or a gRPC call.
 
 use super::framing::GrpcFrameTracker;
-use super::{BodyError, BodyMemoryBudget, LATE};
+use super::{BodyMemoryBudget, LATE, RequestBodyReadError};
 use bytes::Bytes;
 use duramen_observe::metrics::Protocol;
 use duramen_observe::metrics::catalogue as metric;
@@ -106,7 +106,7 @@ impl<B> RequestBody<B> {
     }
 
     /// Counts bytes that have arrived. Fails if the request exceeds the message size limit or the memory budget.
-    fn count(&mut self, bytes: &[u8], reader: &Waker) -> Result<(), BodyError> {
+    fn count(&mut self, bytes: &[u8], reader: &Waker) -> Result<(), RequestBodyReadError> {
         if self.framing_kind == BodyFramingKind::Unframed {
             self.framing.arrived += bytes.len();
         } else if self.framing.advance(bytes) {
@@ -118,7 +118,7 @@ impl<B> RequestBody<B> {
                 if bytes > bytes_max =>
             {
                 let is_setting = self.message_max == MessageSizeLimit::Configured(bytes_max);
-                return Err(BodyError::TooLarge { bytes, bytes_max, is_setting });
+                return Err(RequestBodyReadError::TooLarge { bytes, bytes_max, is_setting });
             }
             _ => {}
         }
@@ -128,7 +128,7 @@ impl<B> RequestBody<B> {
 
     /// Returns an error if the body has timed out or the shared memory budget is exceeded, and `Pending` otherwise.
     /// Called whenever the body has no data ready.
-    fn wait(&mut self, cx: &mut Context<'_>) -> Poll<BodyError> {
+    fn wait(&mut self, cx: &mut Context<'_>) -> Poll<RequestBodyReadError> {
         if self.budget_id.is_some_and(|number| !self.budget.register_waker(number, cx.waker())) {
             return Poll::Ready(self.budget.exceeded(self.protocol));
         }
@@ -139,7 +139,7 @@ impl<B> RequestBody<B> {
         let until = self.deadline.get_or_insert_with(|| Box::pin(tokio::time::sleep(time)));
         std::task::ready!(until.as_mut().poll(cx));
         self.budget.0.rejected.increment(&metric::INCOMING_REFUSED, self.protocol, LATE);
-        Poll::Ready(BodyError::TimedOut(time))
+        Poll::Ready(RequestBodyReadError::TimedOut(time))
     }
 }
 
@@ -157,18 +157,18 @@ where
     B::Error: Into<Box<dyn Error + Send + Sync>>,
 {
     type Data = Bytes;
-    type Error = BodyError;
+    type Error = RequestBodyReadError;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, RequestBodyReadError>>> {
         let this = &mut *self;
         loop {
             let frame = match Pin::new(&mut this.body).poll_frame(cx) {
                 Poll::Ready(Some(Ok(frame))) => frame,
                 Poll::Ready(Some(Err(error))) => {
-                    return Poll::Ready(Some(Err(BodyError::Broken(error.into()))));
+                    return Poll::Ready(Some(Err(RequestBodyReadError::Broken(error.into()))));
                 }
                 Poll::Ready(None)
                     if this.framing_kind != BodyFramingKind::Unframed
@@ -176,7 +176,7 @@ where
                 {
                     let missing = this.framing.missing();
                     this.framing = GrpcFrameTracker::default();
-                    return Poll::Ready(Some(Err(BodyError::Truncated { missing })));
+                    return Poll::Ready(Some(Err(RequestBodyReadError::Truncated { missing })));
                 }
                 Poll::Ready(None) => return Poll::Ready(None),
                 Poll::Pending => return this.wait(cx).map(|error| Some(Err(error))),

@@ -27,7 +27,7 @@ const LATE: &str = "time";
 
 /// An error that stops the rest of a request from being read.
 #[derive(Debug, thiserror::Error)]
-pub enum BodyError {
+pub enum RequestBodyReadError {
     /// Partly received requests exceeded their shared memory budget, and this one was rejected as the oldest.
     #[error(
         "incomplete requests exceed {bytes_max} bytes (admission.incoming_bytes_max), and this one was the \
@@ -175,9 +175,9 @@ impl BodyMemoryBudget {
         }
     }
 
-    fn exceeded(&self, protocol: &Protocol) -> BodyError {
+    fn exceeded(&self, protocol: &Protocol) -> RequestBodyReadError {
         self.0.rejected.increment(&metric::INCOMING_REFUSED, protocol, OVER_BUDGET);
-        BodyError::OverBudget { bytes_max: self.0.bytes_max }
+        RequestBodyReadError::OverBudget { bytes_max: self.0.bytes_max }
     }
 }
 
@@ -196,7 +196,7 @@ pub struct RequestMemoryAndTimeLimiter {
 impl RequestMemoryAndTimeLimiter {
     /// Polls the limits of the current request, of which `bytes` have arrived. Resolves with an error if the request
     /// must be abandoned.
-    pub fn poll(&mut self, bytes: usize, cx: &mut Context<'_>) -> Poll<BodyError> {
+    pub fn poll(&mut self, bytes: usize, cx: &mut Context<'_>) -> Poll<RequestBodyReadError> {
         if !self.budget.set(&mut self.budget_id, bytes, cx.waker())
             || self.budget_id.is_some_and(|number| !self.budget.register_waker(number, cx.waker()))
         {
@@ -206,7 +206,7 @@ impl RequestMemoryAndTimeLimiter {
         let until = self.deadline.get_or_insert_with(|| Box::pin(tokio::time::sleep(time)));
         std::task::ready!(until.as_mut().poll(cx));
         self.budget.0.rejected.increment(&metric::INCOMING_REFUSED, self.protocol, LATE);
-        Poll::Ready(BodyError::TimedOut(time))
+        Poll::Ready(RequestBodyReadError::TimedOut(time))
     }
 
     /// Marks the current request as complete.

@@ -62,7 +62,7 @@ async fn over_the_budget_the_oldest_incomplete_request_is_rejected_and_complete_
     assert_eq!(bytes_of(&mut second).await, 50);
     assert_eq!(held(&budget), 50, "the older one uses nothing any more");
     let refused = first.frame().await.unwrap().unwrap_err();
-    assert!(matches!(refused, BodyError::OverBudget { bytes_max: 100 }), "{refused}");
+    assert!(matches!(refused, RequestBodyReadError::OverBudget { bytes_max: 100 }), "{refused}");
     assert_eq!(rejected(&budget, OVER_BUDGET), 1);
     send(&other, &message(80)[50..]).await;
     assert_eq!((bytes_of(&mut second).await, held(&budget)), (PREFIX_BYTES + 30, 0));
@@ -101,7 +101,7 @@ async fn bodies_are_passed_on_as_they_arrive_and_a_message_that_is_cut_off_is_an
             }
         };
         assert!(come == all[..cut_off], "in pieces of {piece}");
-        assert!(matches!(broken, BodyError::Truncated { missing: 1 }), "{broken}");
+        assert!(matches!(broken, RequestBodyReadError::Truncated { missing: 1 }), "{broken}");
         assert!(call.frame().await.is_none());
     }
 }
@@ -121,7 +121,7 @@ async fn a_waiting_request_is_woken_when_it_is_rejected_for_the_budget() {
     send(&young, &[0; 50]).await;
     second.frame().await.unwrap().unwrap();
     let outcome = waiting.await.unwrap().unwrap();
-    assert!(matches!(outcome, Err(BodyError::OverBudget { .. })));
+    assert!(matches!(outcome, Err(RequestBodyReadError::OverBudget { .. })));
 }
 
 #[tokio::test]
@@ -133,11 +133,11 @@ async fn a_request_that_does_not_come_is_given_up_and_a_stream_may_rest_between_
         (sender, budget.of_call(&MAIL, body, soon, MessageSizeLimit::Other, is_stream))
     };
     let (_open, mut call) = silent(false);
-    assert!(matches!(call.frame().await, Some(Err(BodyError::TimedOut(_)))));
+    assert!(matches!(call.frame().await, Some(Err(RequestBodyReadError::TimedOut(_)))));
     let (open, mut call) = silent(true);
     send(&open, b"\0").await;
     assert_eq!(bytes_of(&mut call).await, 1);
-    assert!(matches!(call.frame().await, Some(Err(BodyError::TimedOut(_)))));
+    assert!(matches!(call.frame().await, Some(Err(RequestBodyReadError::TimedOut(_)))));
     assert_eq!(rejected(&budget, LATE), 2);
     drop(call);
     assert_eq!(held(&budget), 0);
@@ -163,7 +163,7 @@ async fn a_message_is_refused_by_what_it_says_of_its_length() {
         call.frame().await.unwrap().unwrap();
         send(&sender, &message(10)[..PREFIX_BYTES]).await;
         let refused = call.frame().await.unwrap().unwrap_err();
-        assert!(matches!(refused, BodyError::TooLarge { bytes: 10, .. }), "{refused}");
+        assert!(matches!(refused, RequestBodyReadError::TooLarge { bytes: 10, .. }), "{refused}");
         assert!(refused.to_string().contains(word), "{refused}");
     }
 }

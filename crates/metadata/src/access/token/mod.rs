@@ -177,7 +177,7 @@ struct UnverifiedJwtHeader {
 struct ReceivedJwtClaims {
     sub: String,
     iss: String,
-    aud: OneOrMany,
+    aud: StringOrStringList,
     /// The expiry time in Unix seconds, which may be fractional.
     exp: f64,
     nbf: Option<f64>,
@@ -185,7 +185,7 @@ struct ReceivedJwtClaims {
 
 #[derive(Deserialize)]
 #[serde(untagged)]
-enum OneOrMany {
+enum StringOrStringList {
     One(String),
     Many(Vec<String>),
 }
@@ -280,8 +280,8 @@ impl TokenKeys {
         let mark = self.signer(&head, content, signature)?;
         let ReceivedJwtClaims { sub, iss, aud, exp, nbf } = decode_segment(claims)?;
         let is_for_us = match &aud {
-            OneOrMany::One(one) => *one == self.terms.audience,
-            OneOrMany::Many(many) => many.contains(&self.terms.audience),
+            StringOrStringList::One(one) => *one == self.terms.audience,
+            StringOrStringList::Many(many) => many.contains(&self.terms.audience),
         };
         if iss != self.terms.issuer || !is_for_us {
             return Err(TokenError::Foreign);

@@ -23,14 +23,14 @@ pub(super) fn install() {
     let _ = RING.install_default();
 }
 
-struct Hs256(hmac::Key);
+struct HmacSha256Key(hmac::Key);
 struct Ed25519Signer(Ed25519KeyPair);
 struct PublicKey(Algorithm, UnparsedPublicKey<Vec<u8>>);
 
 fn signer(algorithm: &Algorithm, key: &EncodingKey) -> Result<Box<dyn JwtSigner>> {
     match (algorithm, key.family()) {
         (Algorithm::HS256, AlgorithmFamily::Hmac) => {
-            Ok(Box::new(Hs256(hmac::Key::new(hmac::HMAC_SHA256, key.as_bytes()))))
+            Ok(Box::new(HmacSha256Key(hmac::Key::new(hmac::HMAC_SHA256, key.as_bytes()))))
         }
         (Algorithm::EdDSA, AlgorithmFamily::Ed) => {
             let pair = Ed25519KeyPair::from_seed_unchecked(key.as_bytes());
@@ -47,7 +47,7 @@ fn verifier(algorithm: &Algorithm, key: &DecodingKey) -> Result<Box<dyn JwtVerif
     };
     match (algorithm, key.family()) {
         (Algorithm::HS256, AlgorithmFamily::Hmac) => {
-            Ok(Box::new(Hs256(hmac::Key::new(hmac::HMAC_SHA256, bytes))))
+            Ok(Box::new(HmacSha256Key(hmac::Key::new(hmac::HMAC_SHA256, bytes))))
         }
         (Algorithm::EdDSA, AlgorithmFamily::Ed) => Ok(public(&ED25519)),
         (Algorithm::RS256, AlgorithmFamily::Rsa) => Ok(public(&RSA_PKCS1_2048_8192_SHA256)),
@@ -56,25 +56,25 @@ fn verifier(algorithm: &Algorithm, key: &DecodingKey) -> Result<Box<dyn JwtVerif
     }
 }
 
-impl Signer<Vec<u8>> for Hs256 {
+impl Signer<Vec<u8>> for HmacSha256Key {
     fn try_sign(&self, message: &[u8]) -> std::result::Result<Vec<u8>, Error> {
         Ok(hmac::sign(&self.0, message).as_ref().to_vec())
     }
 }
 
-impl JwtSigner for Hs256 {
+impl JwtSigner for HmacSha256Key {
     fn algorithm(&self) -> Algorithm {
         Algorithm::HS256
     }
 }
 
-impl Verifier<Vec<u8>> for Hs256 {
+impl Verifier<Vec<u8>> for HmacSha256Key {
     fn verify(&self, message: &[u8], signature: &Vec<u8>) -> std::result::Result<(), Error> {
         hmac::verify(&self.0, message, signature).map_err(|_| Error::new())
     }
 }
 
-impl JwtVerifier for Hs256 {
+impl JwtVerifier for HmacSha256Key {
     fn algorithm(&self) -> Algorithm {
         Algorithm::HS256
     }

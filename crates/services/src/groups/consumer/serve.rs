@@ -3,7 +3,7 @@
 use super::member::CONFIRMATION_WAIT;
 use super::{ConsumerGroupState, heartbeat, stored};
 use crate::groups::GroupCoordinatorState;
-use crate::groups::group::{Group, RebalancePhase};
+use crate::groups::group::{ConsumerGroupWithOffsets, RebalancePhase};
 use crate::groups::step::GroupEventInputsAndEffects;
 use crate::groups::stored::{UnreadableGroupRecord, group_key};
 use crate::state_machine::StateChangesAndResponses;
@@ -37,7 +37,7 @@ impl GroupCoordinatorState {
             };
         }
         if !self.groups.contains_key(id) {
-            self.groups.insert(id.into(), Group::new(id));
+            self.groups.insert(id.into(), ConsumerGroupWithOffsets::new(id));
         }
         let is_too_many = self.groups.len() > GROUPS_MAX;
         let group = self.groups.get_mut(id).ok_or(GroupError::UnknownGroup)?;
@@ -53,7 +53,7 @@ impl GroupCoordinatorState {
     }
 }
 
-impl Group {
+impl ConsumerGroupWithOffsets {
     fn handle_consumer_request(
         &mut self,
         request: ConsumerGroupRequest,

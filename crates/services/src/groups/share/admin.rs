@@ -3,7 +3,7 @@
 use super::ShareGroupState;
 use super::deliveries::{InFlightOffsetRange, PartitionDeliveryState};
 use super::members::ShareMemberState;
-use super::stored::{self, ShareRecordKey};
+use super::stored::{self, ShareGroupStateKey};
 use crate::groups::permission::check_consume_all;
 use crate::groups::step::GroupEventInputsAndEffects;
 use duramen_api::groups::RestoredGroupOffsets;
@@ -204,7 +204,7 @@ impl ShareGroupState {
                 && let Ok(config) = settings.to_config()
             {
                 step.change(
-                    stored::key(&self.id, ShareRecordKey::Settings),
+                    stored::key(&self.id, ShareGroupStateKey::Settings),
                     Some(stored::encode_settings(&settings)),
                 );
                 self.settings = settings;
@@ -242,7 +242,7 @@ impl ShareGroupState {
         self.check_idle(self.partitions.values().map(|known| &known.topic), client)?;
         self.remove_partitions(|_, _, _| true, step);
         self.epoch = None;
-        step.change(stored::key(&self.id, ShareRecordKey::Group), None);
+        step.change(stored::key(&self.id, ShareGroupStateKey::Group), None);
         Ok(())
     }
 
@@ -255,7 +255,10 @@ impl ShareGroupState {
         let removed = self.partitions.extract_if(.., |key, it| is_removed(key.0, &it.topic, step));
         let (keys, mut topics): (Vec<_>, Vec<_>) = removed.map(|(key, it)| (key, it.topic)).unzip();
         for (topic, partition) in keys {
-            step.change(stored::key(&self.id, ShareRecordKey::Deliveries(topic, partition)), None);
+            step.change(
+                stored::key(&self.id, ShareGroupStateKey::Deliveries(topic, partition)),
+                None,
+            );
         }
         topics.dedup();
         topics
@@ -278,7 +281,7 @@ impl ShareGroupState {
         let config = settings.to_config().map_err(RelayError::InvalidSetting)?;
         if !is_dry_run {
             let value = (!settings.0.is_empty()).then(|| stored::encode_settings(&settings));
-            step.change(stored::key(&self.id, ShareRecordKey::Settings), value);
+            step.change(stored::key(&self.id, ShareGroupStateKey::Settings), value);
             self.settings = settings;
             self.config = config;
         }

@@ -2,7 +2,7 @@
 
 use super::ShareGroupState;
 use super::deliveries::{PartitionDeliveryState, ShareGroupConfigAndTime};
-use super::stored::{self, ShareRecordKey};
+use super::stored::{self, ShareGroupStateKey};
 use crate::groups::GroupCoordinatorResponse;
 use crate::groups::step::GroupEventInputsAndEffects;
 use crate::state_machine::PendingRequestId;
@@ -160,7 +160,7 @@ impl ShareGroupState {
             return;
         };
         known.is_changed = false;
-        let part = ShareRecordKey::Deliveries(key.0, key.1);
+        let part = ShareGroupStateKey::Deliveries(key.0, key.1);
         step.change(stored::key(&self.id, part), Some(stored::encode_deliveries(known)));
         let is_due = |_: &_, waiter: &mut PendingShareFetch| {
             waiter.ends.get(&key).is_some_and(|end| known.has_records(*end, &self.config))

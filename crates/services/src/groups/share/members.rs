@@ -1,7 +1,7 @@
 //! The members of a share group. Each is assigned all partitions of its topics, so nothing is ever revoked.
 
 use super::ShareGroupState;
-use super::stored::{self, ShareRecordKey};
+use super::stored::{self, ShareGroupStateKey};
 use crate::groups::permission::check_consume_all;
 use crate::groups::step::GroupEventInputsAndEffects;
 use duramen_api::groups::assigned::{JOINS, LEAVES, MemberHeartbeatResponse};
@@ -113,7 +113,7 @@ impl ShareGroupState {
         let partitions = (is_subscribing || heartbeat.epoch != member.epoch).then(|| all.collect());
         member.assigned = assigned;
         if self.members.get(&heartbeat.member) != Some(&member) {
-            let key = stored::key(&self.id, ShareRecordKey::Member(&heartbeat.member));
+            let key = stored::key(&self.id, ShareGroupStateKey::Member(&heartbeat.member));
             step.change(key, Some(stored::encode_member(&member)));
         }
         if self.members.is_empty() {
@@ -134,7 +134,7 @@ impl ShareGroupState {
         let epoch = self.epoch.map_or(1, |epoch| epoch.saturating_add(1));
         self.epoch = Some(epoch);
         step.change(
-            stored::key(&self.id, ShareRecordKey::Group),
+            stored::key(&self.id, ShareGroupStateKey::Group),
             Some(stored::encode_group(epoch)),
         );
         epoch
@@ -150,7 +150,7 @@ impl ShareGroupState {
     ) {
         self.last_exit = Some(exit);
         self.members.remove(id);
-        step.change(stored::key(&self.id, ShareRecordKey::Member(id)), None);
+        step.change(stored::key(&self.id, ShareGroupStateKey::Member(id)), None);
         self.next_epoch(step);
     }
 }

@@ -34,7 +34,7 @@ use members::ShareMemberState;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use stored::ShareRecordKey;
+use stored::ShareGroupStateKey;
 
 /// The share groups whose state is stored in one partition of the group coordinator's internal topic.
 #[derive(Debug, Default)]
@@ -117,24 +117,24 @@ impl ShareGroupState {
     /// Applies one of the share group's stored records. If `value` is `None`, removes the state that `part` identifies.
     fn apply(
         &mut self,
-        part: ShareRecordKey<'_>,
+        part: ShareGroupStateKey<'_>,
         value: Option<&[u8]>,
     ) -> Result<(), UnreadableGroupRecord> {
         match (part, value) {
-            (ShareRecordKey::Group, value) => {
+            (ShareGroupStateKey::Group, value) => {
                 self.epoch = value.map(stored::read_group).transpose()?
             }
-            (ShareRecordKey::Member(id), Some(value)) => {
+            (ShareGroupStateKey::Member(id), Some(value)) => {
                 self.members.insert(id.into(), stored::read_member(value)?);
             }
-            (ShareRecordKey::Member(id), None) => drop(self.members.remove(id)),
-            (ShareRecordKey::Deliveries(topic, partition), Some(value)) => {
+            (ShareGroupStateKey::Member(id), None) => drop(self.members.remove(id)),
+            (ShareGroupStateKey::Deliveries(topic, partition), Some(value)) => {
                 self.partitions.insert((topic, partition), stored::read_deliveries(value)?);
             }
-            (ShareRecordKey::Deliveries(topic, at), None) => {
+            (ShareGroupStateKey::Deliveries(topic, at), None) => {
                 drop(self.partitions.remove(&(topic, at)))
             }
-            (ShareRecordKey::Settings, value) => {
+            (ShareGroupStateKey::Settings, value) => {
                 let settings = value.map(stored::read_settings).transpose()?.unwrap_or_default();
                 self.config = settings.to_config().map_err(|_| UnreadableGroupRecord)?;
                 self.settings = settings;
@@ -181,12 +181,12 @@ impl ShareGroupTable {
         let (id, part) = stored::read_key(key)?;
         let share = self.groups.get(id)?;
         match part {
-            ShareRecordKey::Group => share.epoch.map(stored::encode_group),
-            ShareRecordKey::Member(id) => share.members.get(id).map(stored::encode_member),
-            ShareRecordKey::Deliveries(topic, at) => {
+            ShareGroupStateKey::Group => share.epoch.map(stored::encode_group),
+            ShareGroupStateKey::Member(id) => share.members.get(id).map(stored::encode_member),
+            ShareGroupStateKey::Deliveries(topic, at) => {
                 share.partitions.get(&(topic, at)).map(stored::encode_deliveries)
             }
-            ShareRecordKey::Settings => {
+            ShareGroupStateKey::Settings => {
                 (!share.settings.0.is_empty()).then(|| stored::encode_settings(&share.settings))
             }
         }
@@ -271,8 +271,8 @@ pub(super) fn correct_restored_record<'k>(
     end_of: super::restored::EndOffsetLookup<'_>,
 ) -> Option<ShareRecordCorrection<'k>> {
     match stored::read_key(key)? {
-        (_, ShareRecordKey::Member(_)) => Some((None, None)),
-        (group, ShareRecordKey::Deliveries(topic, partition)) => {
+        (_, ShareGroupStateKey::Member(_)) => Some((None, None)),
+        (group, ShareGroupStateKey::Deliveries(topic, partition)) => {
             let mut known = stored::read_deliveries(value).ok()?;
             let (_, end) = end_of(&known.topic, partition).filter(|(id, _)| *id == topic)?;
             let from = known.next;
@@ -287,7 +287,7 @@ pub(super) fn correct_restored_record<'k>(
 /// Converts a record with a partition's delivery state into a committed offset: the share group's start offset.
 pub(super) fn stored_offset(key: &[u8], value: &[u8]) -> Option<super::StoredGroupOffset> {
     use duramen_api::groups::{CommittedOffset, TopicPartition};
-    let (group, ShareRecordKey::Deliveries(topic, partition)) = stored::read_key(key)? else {
+    let (group, ShareGroupStateKey::Deliveries(topic, partition)) = stored::read_key(key)? else {
         return None;
     };
     let known = stored::read_deliveries(value).ok()?;
@@ -303,6 +303,6 @@ pub(super) fn stored_offset(key: &[u8], value: &[u8]) -> Option<super::StoredGro
 
 /// Returns the group name and the settings, if the record is a share group's settings record.
 pub fn stored_share_settings(key: &[u8], value: &[u8]) -> Option<(String, ShareSettingOverrides)> {
-    let (group, ShareRecordKey::Settings) = stored::read_key(key)? else { return None };
+    let (group, ShareGroupStateKey::Settings) = stored::read_key(key)? else { return None };
     Some((group.into(), stored::read_settings(value).ok()?))
 }

@@ -18,35 +18,35 @@ const VERSION: u8 = 1;
 
 /// Identifies one of the records in which the coordinator persists a share group's state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum ShareRecordKey<'k> {
+pub(super) enum ShareGroupStateKey<'k> {
     Group,
     Member(&'k str),
     Deliveries(TopicId, u32),
     Settings,
 }
 
-pub(super) fn key(group: &str, part: ShareRecordKey<'_>) -> Bytes {
+pub(super) fn key(group: &str, part: ShareGroupStateKey<'_>) -> Bytes {
     let (kind, rest) = match part {
-        ShareRecordKey::Group => (GROUP, Vec::new()),
-        ShareRecordKey::Member(member) => (MEMBER, member.into()),
-        ShareRecordKey::Deliveries(TopicId(topic), partition) => {
+        ShareGroupStateKey::Group => (GROUP, Vec::new()),
+        ShareGroupStateKey::Member(member) => (MEMBER, member.into()),
+        ShareGroupStateKey::Deliveries(TopicId(topic), partition) => {
             (DELIVERIES, [topic.to_be_bytes(), partition.to_be_bytes()].concat())
         }
-        ShareRecordKey::Settings => (SETTINGS, Vec::new()),
+        ShareGroupStateKey::Settings => (SETTINGS, Vec::new()),
     };
     let length = u8::try_from(group.len()).unwrap_or(u8::MAX);
     [&[kind, length], group.as_bytes(), &rest].concat().into()
 }
 
 /// Decodes a key into the group's name and the record that it identifies. Returns `None` for other kinds of keys.
-pub(super) fn read_key(key: &[u8]) -> Option<(&str, ShareRecordKey<'_>)> {
+pub(super) fn read_key(key: &[u8]) -> Option<(&str, ShareGroupStateKey<'_>)> {
     let ([kind @ GROUP..=SETTINGS, length], rest) = key.split_first_chunk()? else { return None };
     let (group, mut rest) = rest.split_at_checked(usize::from(*length))?;
     let part = match (*kind, rest.len()) {
-        (GROUP, 0) => ShareRecordKey::Group,
-        (MEMBER, _) => ShareRecordKey::Member(std::str::from_utf8(rest).ok()?),
-        (DELIVERIES, 8) => ShareRecordKey::Deliveries(TopicId(rest.get_u32()), rest.get_u32()),
-        (SETTINGS, 0) => ShareRecordKey::Settings,
+        (GROUP, 0) => ShareGroupStateKey::Group,
+        (MEMBER, _) => ShareGroupStateKey::Member(std::str::from_utf8(rest).ok()?),
+        (DELIVERIES, 8) => ShareGroupStateKey::Deliveries(TopicId(rest.get_u32()), rest.get_u32()),
+        (SETTINGS, 0) => ShareGroupStateKey::Settings,
         _ => return None,
     };
     Some((std::str::from_utf8(group).ok()?, part))

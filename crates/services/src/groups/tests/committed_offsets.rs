@@ -2,7 +2,7 @@
 
 use super::world::*;
 use crate::groups::{GroupCoordinatorOptions, GroupCoordinatorRequest, GroupCoordinatorResponse};
-use crate::state_machine::Service;
+use crate::state_machine::ServiceStateMachine;
 use bytes::Bytes;
 use duramen_api::groups::*;
 use std::time::Duration;
@@ -66,7 +66,7 @@ fn an_idle_consumer_costs_no_writes() {
 fn a_group_without_members_keeps_its_positions_for_the_retention_time() {
     let mut world = GroupHarness::new(1);
     let retention = GroupCoordinatorOptions::default().retention;
-    let patient = JoinGroup { session_timeout: SESSION_TIMEOUT_MAX, ..client("a") };
+    let patient = JoinGroupParams { session_timeout: SESSION_TIMEOUT_MAX, ..client("a") };
     let place = world.stable(patient);
     world.ask(commit(Some(by(&place)), "t", 1)).unwrap();
     for _ in 0..retention.as_secs() / 1_000 + 10 {
@@ -143,7 +143,8 @@ fn positions_that_no_member_reads_expire_once_they_are_no_longer_committed() {
 #[test]
 fn no_position_expires_while_a_members_subscription_cannot_be_read() {
     let mut world = GroupHarness::new(1);
-    let opaque = JoinGroup { session_timeout: SESSION_TIMEOUT_MAX, ..client("no subscription") };
+    let opaque =
+        JoinGroupParams { session_timeout: SESSION_TIMEOUT_MAX, ..client("no subscription") };
     let place = world.stable(opaque);
     world.ask(commit(Some(by(&place)), "t", 1)).unwrap();
     for _ in 0..2 * GroupCoordinatorOptions::default().retention.as_secs() / 1_000 {

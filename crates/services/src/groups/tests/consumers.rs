@@ -3,7 +3,7 @@
 use super::consumer_world::*;
 use super::world::*;
 use crate::groups::GroupCoordinatorRequest;
-use crate::state_machine::{KeyValueUpdate, Service};
+use crate::state_machine::{KeyValueUpdate, ServiceStateMachine};
 use bytes::Bytes;
 use duramen_api::groups::assigned::*;
 use duramen_api::groups::*;

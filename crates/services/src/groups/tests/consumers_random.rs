@@ -64,13 +64,13 @@ impl SlowConsumer {
     }
 }
 
-struct ConsumerScenario {
+struct ConsumerGroupSimulation {
     world: GroupHarness,
     clients: Vec<SlowConsumer>,
     chance: Chance,
 }
 
-impl ConsumerScenario {
+impl ConsumerGroupSimulation {
     fn step(&mut self, number: u64) {
         let Self { world, clients, chance: rng } = self;
         let client = &mut clients[rng.below(5) as usize];
@@ -139,7 +139,8 @@ fn no_partition_ever_has_two_owners() {
         let mut rng = Chance::new(seed);
         let instance = |id: u64| (id < 2).then(|| format!("i{id}"));
         let clients = (0..5).map(|id| SlowConsumer::new(id, instance(id), &mut rng)).collect();
-        let mut scene = ConsumerScenario { world: GroupHarness::new(seed), clients, chance: rng };
+        let mut scene =
+            ConsumerGroupSimulation { world: GroupHarness::new(seed), clients, chance: rng };
         for number in 5..600 {
             scene.step(number);
             scene.check(seed);

@@ -6,19 +6,19 @@ use duramen_api::groups::*;
 #[test]
 fn a_new_member_gets_an_id_and_joins_with_it() {
     let mut world = GroupHarness::new(1);
-    let first = JoinGroup { needs_id_first: true, ..client("a") };
+    let first = JoinGroupParams { needs_id_first: true, ..client("a") };
     let Err(GroupError::MemberIdRequired { member }) = world.ask(join(first.clone())) else {
         panic!("no id")
     };
     assert!(member.starts_with("a-"), "{member}");
-    let joined = world.joined(JoinGroup { member: member.clone(), ..first.clone() });
+    let joined = world.joined(JoinGroupParams { member: member.clone(), ..first.clone() });
     assert_eq!((joined.member, joined.generation), (member, 1));
 
     let Err(GroupError::MemberIdRequired { member }) = world.ask(join(first.clone())) else {
         panic!("no id")
     };
     world.pass(first.session_timeout);
-    let late = world.ask(join(JoinGroup { member, ..first }));
+    let late = world.ask(join(JoinGroupParams { member, ..first }));
     assert_eq!(late, Err(GroupError::UnknownMember), "an id that is not used is void");
 }
 
@@ -84,7 +84,7 @@ fn members_learn_of_a_rebalance_by_heartbeat() {
 #[test]
 fn a_rebalance_waits_for_the_largest_timeout_and_goes_on_without_members_that_stay_away() {
     let mut world = GroupHarness::new(1);
-    let slow = JoinGroup {
+    let slow = JoinGroupParams {
         rebalance_timeout: seconds(300),
         session_timeout: seconds(1_000),
         ..client("slow")
@@ -102,7 +102,7 @@ fn a_rebalance_waits_for_the_largest_timeout_and_goes_on_without_members_that_st
 fn a_rebalance_timeout_below_a_second_applies_as_given() {
     let mut world = GroupHarness::new(1);
     let timeout = std::time::Duration::from_millis(200);
-    let quick = |name| JoinGroup { rebalance_timeout: timeout, ..client(name) };
+    let quick = |name| JoinGroupParams { rebalance_timeout: timeout, ..client(name) };
     let first = world.begin(join(quick("away")));
     world.pass(timeout);
     let place = joined(world.answer(first).unwrap());
@@ -158,8 +158,8 @@ fn a_member_that_never_asks_for_its_assignment_is_removed() {
     assert_eq!(world.ask(heartbeat(&place)), Err(GroupError::UnknownMember));
 }
 
-fn instance(name: &str) -> JoinGroup {
-    JoinGroup { instance: Some(name.into()), ..client(name) }
+fn instance(name: &str) -> JoinGroupParams {
+    JoinGroupParams { instance: Some(name.into()), ..client(name) }
 }
 
 #[test]
@@ -173,10 +173,10 @@ fn a_restarted_instance_keeps_its_assignment_and_fences_the_one_before() {
     assert_eq!(synced(world.ask(sync(&after, &[]))), "all");
     let by = GroupMemberIdentity { instance: Some("i".into()), ..by(&before) };
     assert_eq!(world.ask(GroupRequest::Heartbeat(by)), Err(GroupError::FencedInstance));
-    let late = JoinGroup { member: before.member.clone(), ..instance("i") };
+    let late = JoinGroupParams { member: before.member.clone(), ..instance("i") };
     assert_eq!(world.ask(join(late)), Err(GroupError::FencedInstance));
 
-    let old_client = JoinGroup { may_skip_assignment: false, ..instance("i") };
+    let old_client = JoinGroupParams { may_skip_assignment: false, ..instance("i") };
     let third = joined(world.ask(join(old_client)));
     assert_eq!(third.leader, after.member, "an old client does not take itself for the leader");
     world.change_coordinator();
@@ -202,13 +202,13 @@ fn members_use_the_protocol_that_most_like_best_of_those_that_all_know() {
     let mut world = GroupHarness::new(1);
     let likes = |name: &str, protocols: &[&str]| {
         let protocols = protocols.iter().map(|name| protocol(name, "")).collect();
-        join(JoinGroup { protocols, ..client(name) })
+        join(JoinGroupParams { protocols, ..client(name) })
     };
     let first = world.begin(likes("a", &["sticky", "range", "robin"]));
     world.begin(likes("b", &["range", "robin"]));
     world.begin(likes("c", &["robin", "range"]));
     assert_eq!(world.ask(likes("d", &["sticky"])), Err(GroupError::InconsistentProtocol));
-    let other = JoinGroup { protocol_type: "connect".into(), ..client("e") };
+    let other = JoinGroupParams { protocol_type: "connect".into(), ..client("e") };
     assert_eq!(world.ask(join(other)), Err(GroupError::InconsistentProtocol));
     world.pass(seconds(1));
     assert_eq!(joined(world.answer(first).unwrap()).protocol, "range");
@@ -225,14 +225,14 @@ fn a_leader_that_joins_again_has_partitions_assigned_anew() {
 #[test]
 fn requests_that_break_a_limit_say_so() {
     let mut world = GroupHarness::new(1);
-    let short = JoinGroup { session_timeout: seconds(0), ..client("a") };
+    let short = JoinGroupParams { session_timeout: seconds(0), ..client("a") };
     assert_eq!(world.ask(join(short)), Err(GroupError::InvalidSessionTimeout));
     let long = client(&"x".repeat(MEMBER_TEXT_BYTES_MAX + 1));
     assert_eq!(world.ask(join(long)), Err(GroupError::InvalidMember));
     let metadata = "x".repeat(GROUP_BYTES_MAX);
-    let large = JoinGroup { protocols: vec![protocol("range", &metadata)], ..client("a") };
+    let large = JoinGroupParams { protocols: vec![protocol("range", &metadata)], ..client("a") };
     assert_eq!(world.ask(join(large)), Err(GroupError::GroupFull));
-    let first = JoinGroup { needs_id_first: true, ..client("a") };
+    let first = JoinGroupParams { needs_id_first: true, ..client("a") };
     for _ in 0..MEMBERS_MAX {
         let id = world.ask(join(first.clone()));
         assert!(matches!(id, Err(GroupError::MemberIdRequired { .. })));

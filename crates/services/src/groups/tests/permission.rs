@@ -109,7 +109,7 @@ fn neither_a_forbidden_topic_in_its_subscription_nor_a_position_there_locks_a_cl
 #[test]
 fn a_group_without_topics_needs_the_permission_for_any() {
     let mut world = GroupHarness::new(1);
-    let worker = JoinGroup { protocol_type: "connect".into(), ..reader(&["t"]) };
+    let worker = JoinGroupParams { protocol_type: "connect".into(), ..reader(&["t"]) };
     let place = world.stable(worker.clone());
     for request in [heartbeat(&place), join(worker), leave(&place.member, None)] {
         assert!(is_denied(&mut world, &[], request.clone()), "{request:?}");

@@ -2,7 +2,7 @@
 //! responses that the clients get must always be consistent.
 
 use super::world::*;
-use crate::state_machine::{PendingRequestId, Service};
+use crate::state_machine::{PendingRequestId, ServiceStateMachine};
 use duramen_api::groups::*;
 use duramen_model::Chance;
 use std::collections::BTreeMap;
@@ -39,10 +39,10 @@ struct ResponseConsistencyChecker {
 }
 
 impl SimulatedGroupMember {
-    fn join(&self) -> JoinGroup {
+    fn join(&self) -> JoinGroupParams {
         let is_static = self.number.is_multiple_of(2);
         let name = format!("{}c", self.number);
-        JoinGroup {
+        JoinGroupParams {
             member: self.member.clone(),
             instance: is_static.then(|| name.clone()),
             needs_id_first: !is_static,
@@ -71,7 +71,12 @@ impl SimulatedGroupMember {
             let protocol_type = None;
             let protocol = None;
             let by = self.by(place);
-            return GroupRequest::Sync(SyncGroup { by, protocol_type, protocol, assignments });
+            return GroupRequest::Sync(SyncGroupParams {
+                by,
+                protocol_type,
+                protocol,
+                assignments,
+            });
         }
         match rng.below(10) {
             0..5 => GroupRequest::Heartbeat(self.by(place)),

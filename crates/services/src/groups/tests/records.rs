@@ -2,7 +2,7 @@
 
 use super::world::*;
 use crate::groups::stored;
-use crate::state_machine::{KeyValueUpdate, Service};
+use crate::state_machine::{KeyValueUpdate, ServiceStateMachine};
 use bytes::Bytes;
 use duramen_api::groups::*;
 use duramen_model::Chance;
@@ -42,7 +42,7 @@ fn records_of_an_unknown_kind_are_kept() {
 #[test]
 fn damaged_records_are_errors_and_take_no_memory() {
     let mut world = GroupHarness::new(1);
-    let static_member = JoinGroup { instance: Some("i".into()), ..client("a") };
+    let static_member = JoinGroupParams { instance: Some("i".into()), ..client("a") };
     let place = world.stable(static_member);
     let by = GroupMemberIdentity { instance: Some("i".into()), ..by(&place) };
     world.ask(commit(Some(by), "t", 1)).unwrap();

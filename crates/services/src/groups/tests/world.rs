@@ -5,7 +5,8 @@ use crate::groups::{
     GroupCoordinatorResponse, GroupCoordinatorState, TopicLookup, TopicMetadataVersion,
 };
 use crate::state_machine::{
-    KeyValueUpdate, MonotonicAndWallTime, PendingRequestId, Service, StateChangesAndResponses,
+    KeyValueUpdate, MonotonicAndWallTime, PendingRequestId, ServiceStateMachine,
+    StateChangesAndResponses,
 };
 use bytes::Bytes;
 use duramen_api::groups::*;
@@ -245,14 +246,14 @@ impl GroupHarness {
     }
 
     /// Joins the group as `client`, waits for the initial rebalance delay, and returns the join response.
-    pub fn joined(&mut self, client: JoinGroup) -> JoinGroupOutcome {
+    pub fn joined(&mut self, client: JoinGroupParams) -> JoinGroupOutcome {
         let ticket = self.begin(join(client));
         self.pass(GroupCoordinatorOptions::default().initial_rebalance_delay);
         joined(self.answer(ticket).expect("a generation begins"))
     }
 
     /// Joins and syncs a single member, so that the consumer group becomes stable. Returns the join response.
-    pub fn stable(&mut self, join: JoinGroup) -> JoinGroupOutcome {
+    pub fn stable(&mut self, join: JoinGroupParams) -> JoinGroupOutcome {
         let joined = self.joined(join);
         let everything = [(joined.member.as_str(), "all")];
         assert_eq!(synced(self.ask(sync(&joined, &everything))), "all");
@@ -283,8 +284,8 @@ impl GroupHarness {
 }
 
 /// Builds a join request for a new member that joins directly, without first requesting a member id.
-pub fn client(name: &str) -> JoinGroup {
-    JoinGroup {
+pub fn client(name: &str) -> JoinGroupParams {
+    JoinGroupParams {
         member: String::new(),
         instance: None,
         client: name.into(),
@@ -300,13 +301,13 @@ pub fn client(name: &str) -> JoinGroup {
 }
 
 /// Returns the join request of a consumer of these topics, with the maximum session timeout.
-pub fn reader(topics: &[&str]) -> JoinGroup {
+pub fn reader(topics: &[&str]) -> JoinGroupParams {
     let topics: Vec<_> = topics.iter().map(|topic| TopicName::new(topic).unwrap()).collect();
     let protocols = vec![AssignmentProtocol {
         name: "range".into(),
         metadata: consumer::subscription(&topics),
     }];
-    JoinGroup { protocols, session_timeout: SESSION_TIMEOUT_MAX, ..client("a") }
+    JoinGroupParams { protocols, session_timeout: SESSION_TIMEOUT_MAX, ..client("a") }
 }
 
 pub fn protocol(name: &str, metadata: &str) -> AssignmentProtocol {
@@ -316,8 +317,8 @@ pub fn protocol(name: &str, metadata: &str) -> AssignmentProtocol {
     }
 }
 
-pub fn again(join: JoinGroup, joined: &JoinGroupOutcome) -> JoinGroup {
-    JoinGroup { member: joined.member.clone(), ..join }
+pub fn again(join: JoinGroupParams, joined: &JoinGroupOutcome) -> JoinGroupParams {
+    JoinGroupParams { member: joined.member.clone(), ..join }
 }
 
 pub fn by(joined: &JoinGroupOutcome) -> GroupMemberIdentity {
@@ -328,7 +329,7 @@ pub fn by(joined: &JoinGroupOutcome) -> GroupMemberIdentity {
     }
 }
 
-pub fn join(join: JoinGroup) -> GroupRequest {
+pub fn join(join: JoinGroupParams) -> GroupRequest {
     GroupRequest::Join(Box::new(join))
 }
 
@@ -341,7 +342,12 @@ pub fn sync(joined: &JoinGroupOutcome, assignments: &[(&str, &str)]) -> GroupReq
     let assignments = assignments.iter().map(|(id, text)| ((*id).to_owned(), bytes(text)));
     let protocol = Some(joined.protocol.clone());
     let assignments = assignments.collect();
-    GroupRequest::Sync(SyncGroup { by: by(joined), protocol_type: None, protocol, assignments })
+    GroupRequest::Sync(SyncGroupParams {
+        by: by(joined),
+        protocol_type: None,
+        protocol,
+        assignments,
+    })
 }
 
 pub fn leave(member: &str, instance: Option<&str>) -> GroupRequest {

@@ -2,7 +2,7 @@
 
 use super::world::*;
 use crate::queue::failures::truncate_middle;
-use crate::queue::stored::{MessageEventRecord, StoredMessage};
+use crate::queue::stored::{StoredDeliveryEvent, StoredMessage};
 use crate::queue::{QueueShardRequest, QueueShardResponse};
 use duramen_api::queue::*;
 use duramen_model::Chance;
@@ -13,7 +13,7 @@ fn fail(world: &mut QueueShardHarness, errors: &[(MessageId, &str)], delay: Dura
     let settle = |(id, error): &(MessageId, &str)| SettleMessageRequest {
         id: *id,
         attempt: None,
-        action: SettleAction::Return(delay),
+        action: LeasedMessageAction::Return(delay),
         produce: None,
         error: (*error).to_owned(),
     };
@@ -24,7 +24,7 @@ fn shown(
     world: &mut QueueShardHarness,
     id: MessageId,
 ) -> Result<(MessageStatus, String), QueueError> {
-    match world.ask(QueueShardRequest::Show(MessageRef { id, queue: String::new() })) {
+    match world.ask(QueueShardRequest::Show(QueueMessageRef { id, queue: String::new() })) {
         QueueShardResponse::Shown(shown) => shown.map(|(leased, queue)| (leased.status, queue)),
         other => panic!("{other:?}"),
     }
@@ -42,7 +42,8 @@ fn sweep(
     queue: &str,
     sweep: BulkQueueAction,
 ) -> Result<(), QueueError> {
-    match world.ask(QueueShardRequest::SweepMessage(MessageRef { id, queue: queue.into() }, sweep))
+    match world
+        .ask(QueueShardRequest::SweepMessage(QueueMessageRef { id, queue: queue.into() }, sweep))
     {
         QueueShardResponse::MessageSwept(swept) => swept,
         other => panic!("{other:?}"),
@@ -110,7 +111,7 @@ fn a_new_leader_knows_the_same_failures() {
                     fail(&mut world, &[(one, &error), (other, "other")], seconds(rng.below(2)))
                 }
                 5 => world.pass(seconds(rng.below(40))),
-                6 => drop(world.settle(one, SettleAction::Release)),
+                6 => drop(world.settle(one, LeasedMessageAction::Release)),
                 _ => drop(sweep(&mut world, one, "", BulkQueueAction::Redrive)),
             }
             if round % 10 == 0 {
@@ -132,10 +133,10 @@ fn records_of_an_earlier_release_make_a_dead_letter_without_a_failure() {
     for change in world.log.values_mut() {
         let value = change.value.clone().unwrap();
         if change.key.is_empty() {
-            let note = MessageEventRecord {
+            let note = StoredDeliveryEvent {
                 returned: 0,
                 errors: Vec::new(),
-                ..MessageEventRecord::decode(value).unwrap()
+                ..StoredDeliveryEvent::decode(value).unwrap()
             };
             change.value = Some(note.encode_to_vec().into());
         } else {

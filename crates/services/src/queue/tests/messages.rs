@@ -2,7 +2,7 @@
 
 use super::world::*;
 use crate::queue::{PurgeOrRedriveCursor, QueueShardRequest, QueueShardResponse};
-use crate::state_machine::Service;
+use crate::state_machine::ServiceStateMachine;
 use duramen_api::queue::*;
 use std::time::Duration;
 
@@ -60,7 +60,7 @@ fn a_leased_message_comes_back_when_its_lease_ends_and_not_before() {
     let id = world.add(message("q", "a"));
     assert_eq!(world.lease("q", 1)[0].attempt, 1);
     world.pass(seconds(20));
-    assert!(world.settle_attempt(id, Some(1), SettleAction::Extend(seconds(30))));
+    assert!(world.settle_attempt(id, Some(1), LeasedMessageAction::Extend(seconds(30))));
     world.change_leader();
     world.pass(seconds(29));
     assert!(world.lease("q", 1).is_empty());
@@ -68,10 +68,13 @@ fn a_leased_message_comes_back_when_its_lease_ends_and_not_before() {
     let again = world.lease("q", 1);
     assert_eq!((again[0].id, again[0].attempt), (id, 2));
     let old = |world: &mut QueueShardHarness, verdict| world.settle_attempt(id, Some(1), verdict);
-    assert!(!old(&mut world, SettleAction::Return(Duration::ZERO)), "another worker has it now");
-    assert!(!old(&mut world, SettleAction::Extend(seconds(1))));
-    assert!(old(&mut world, SettleAction::Done), "done is done");
-    assert!(!world.settle(id, SettleAction::Done));
+    assert!(
+        !old(&mut world, LeasedMessageAction::Return(Duration::ZERO)),
+        "another worker has it now"
+    );
+    assert!(!old(&mut world, LeasedMessageAction::Extend(seconds(1))));
+    assert!(old(&mut world, LeasedMessageAction::Done), "done is done");
+    assert!(!world.settle(id, LeasedMessageAction::Done));
 }
 
 #[test]
@@ -79,9 +82,9 @@ fn a_returned_message_comes_again_at_once_or_after_its_delay() {
     let mut world = QueueShardHarness::new();
     let id = world.add(message("q", "a"));
     world.lease("q", 1);
-    assert!(world.settle(id, SettleAction::Return(Duration::ZERO)));
+    assert!(world.settle(id, LeasedMessageAction::Return(Duration::ZERO)));
     assert_eq!(world.lease("q", 1)[0].attempt, 2);
-    assert!(world.settle(id, SettleAction::Return(seconds(10))));
+    assert!(world.settle(id, LeasedMessageAction::Return(seconds(10))));
     world.change_leader();
     assert!(world.lease("q", 1).is_empty());
     world.pass(seconds(11));
@@ -98,7 +101,7 @@ fn a_message_that_fails_too_often_waits_in_the_dead_letter_queue() {
             if fails_by_silence {
                 world.pass(seconds(31))
             } else {
-                assert!(world.settle(id, SettleAction::Return(Duration::ZERO)))
+                assert!(world.settle(id, LeasedMessageAction::Return(Duration::ZERO)))
             }
             world.change_leader();
             world.pass(Duration::from_millis(1));
@@ -112,7 +115,7 @@ fn a_message_that_fails_too_often_waits_in_the_dead_letter_queue() {
         assert_eq!(world.sweep("q.dead", BulkQueueAction::Redrive), 1);
         world.change_leader();
         assert_eq!(world.lease("q", 1)[0].attempt, 1);
-        assert!(world.settle(id, SettleAction::Return(Duration::ZERO)));
+        assert!(world.settle(id, LeasedMessageAction::Return(Duration::ZERO)));
         assert_eq!(world.work("q", 1), ["poison"]);
         assert_eq!(world.sweep("q.dead", BulkQueueAction::Redrive), 0);
     }
@@ -163,7 +166,7 @@ fn a_message_expires_neither_without_a_lifetime_nor_while_it_is_leased() {
     world.add(NewMessage { lifetime: Some(seconds(1)), ..message("brief", "b") });
     let leased = world.lease("brief", 1);
     world.pass(seconds(2));
-    assert!(world.settle(leased[0].id, SettleAction::Done));
+    assert!(world.settle(leased[0].id, LeasedMessageAction::Done));
     world.pass(seconds(365 * 24 * 3600));
     assert_eq!(world.work("lasting", 1), ["a"]);
 }
@@ -175,7 +178,7 @@ fn a_purged_queue_is_empty_and_leased_messages_stay() {
     let leased = world.lease("q", 1);
     assert_eq!(world.sweep("q", BulkQueueAction::Purge), 1);
     assert_eq!(world.status("q").unwrap().leased, 1);
-    assert!(world.settle(leased[0].id, SettleAction::Done));
+    assert!(world.settle(leased[0].id, LeasedMessageAction::Done));
     assert_eq!(world.work("other", 1), ["c"]);
 }
 
@@ -202,7 +205,7 @@ fn a_unique_key_is_taken_again_after_a_redrive() {
         let ids = [0; 2].map(|_| {
             let id = world.add(keyed());
             world.lease("q", 1);
-            assert!(world.settle(id, SettleAction::Return(Duration::ZERO)));
+            assert!(world.settle(id, LeasedMessageAction::Return(Duration::ZERO)));
             id
         });
         assert_ne!(ids[0], ids[1], "a dead letter does not hold the key");
@@ -215,7 +218,7 @@ fn a_unique_key_is_taken_again_after_a_redrive() {
         assert_eq!(world.sweep("q.dead", BulkQueueAction::Redrive), 2);
         for _ in ids {
             let EnqueueOutcome { id, is_new } = world.enqueue(vec![keyed()])[0];
-            assert!(!is_new && ids.contains(&id) && world.settle(id, SettleAction::Done));
+            assert!(!is_new && ids.contains(&id) && world.settle(id, LeasedMessageAction::Done));
         }
         assert!(world.enqueue(vec![keyed()])[0].is_new);
     }
@@ -223,7 +226,7 @@ fn a_unique_key_is_taken_again_after_a_redrive() {
 
 #[test]
 fn a_clock_that_was_ahead_delays_no_returned_message() {
-    for verdict in [SettleAction::Return(Duration::ZERO), SettleAction::Release] {
+    for verdict in [LeasedMessageAction::Return(Duration::ZERO), LeasedMessageAction::Release] {
         let mut world = QueueShardHarness::new();
         world.now += seconds(3_600);
         let id = world.add(message("q", "a"));

@@ -3,8 +3,8 @@
 
 use super::world::*;
 use crate::queue::QueueShardResponse;
-use crate::queue::state::Message;
-use crate::state_machine::{PendingRequestId, Service};
+use crate::queue::state::InMemoryMessageState;
+use crate::state_machine::{PendingRequestId, ServiceStateMachine};
 use duramen_api::queue::*;
 use duramen_model::Chance;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,7 +27,7 @@ const KEYS: [&str; 2] = ["", "tenant"];
 /// resolution, and a timer may fire one millisecond late.
 const SLACK: Duration = Duration::from_millis(2);
 
-struct QueueScenario {
+struct RandomizedQueueTest {
     world: QueueShardHarness,
     chance: Chance,
     known: BTreeMap<MessageId, ExpectedMessageState>,
@@ -35,7 +35,7 @@ struct QueueScenario {
     waiting: BTreeMap<PendingRequestId, &'static str>,
 }
 
-impl QueueScenario {
+impl RandomizedQueueTest {
     fn pick<T: Copy>(&mut self, from: &[T]) -> T {
         from[self.chance.below(from.len() as u64) as usize]
     }
@@ -117,7 +117,8 @@ impl QueueScenario {
         let now = self.world.now;
         let is_done = self.chance.below(3) > 0;
         let is_held = self.known[&id].from > now + SLACK;
-        let verdict = if is_done { SettleAction::Done } else { SettleAction::Return(delay) };
+        let verdict =
+            if is_done { LeasedMessageAction::Done } else { LeasedMessageAction::Return(delay) };
         // Update the model first, because the message may be delivered to a waiting worker immediately.
         if !is_done && is_held {
             let known = self.known.get_mut(&id).unwrap();
@@ -180,7 +181,8 @@ fn random_work_loses_repeats_and_doubles_nothing() {
     for seed in 0..20 {
         let (known, done, waiting) = Default::default();
         let world = QueueShardHarness::new();
-        let mut play = QueueScenario { world, chance: Chance::new(seed), known, done, waiting };
+        let mut play =
+            RandomizedQueueTest { world, chance: Chance::new(seed), known, done, waiting };
         (0..1_500).for_each(|_| play.step());
         // Finally, check that every message that has not expired can still be delivered.
         play.world.change_leader();
@@ -200,5 +202,5 @@ fn random_work_loses_repeats_and_doubles_nothing() {
 #[test]
 fn a_shard_needs_little_memory_for_a_message_beside_its_key() {
     // This size excludes the message's entries in hash tables and heaps. See also `duramen bench queue`.
-    assert!(size_of::<Message>() <= 40);
+    assert!(size_of::<InMemoryMessageState>() <= 40);
 }

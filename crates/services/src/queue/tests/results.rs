@@ -22,7 +22,7 @@ fn result(
     SettleMessageRequest {
         id,
         attempt: None,
-        action: SettleAction::Done,
+        action: LeasedMessageAction::Done,
         produce,
         error: String::new(),
     }
@@ -190,7 +190,7 @@ fn a_full_backlog_refuses_results_and_nothing_else() {
         world.ask(request.clone()),
         QueueShardResponse::Settled(Err(QueueError::ResultsFull))
     );
-    assert!(world.settle(other, SettleAction::Done));
+    assert!(world.settle(other, LeasedMessageAction::Done));
     let next = appended(&mut world, &[]);
     appended(&mut world, &next[..1]);
     assert_eq!(world.ask(request), QueueShardResponse::Settled(Ok(vec![true])));

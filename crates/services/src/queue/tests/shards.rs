@@ -52,7 +52,7 @@ fn a_sealed_shard_refuses_nodes_that_are_behind_until_it_is_used_again() {
         QueueShardResponse::Sealed(false),
         "the lease may end"
     );
-    world.settle(id, SettleAction::Done);
+    world.settle(id, LeasedMessageAction::Done);
     assert_eq!(world.ask(QueueShardRequest::Seal(2)), QueueShardResponse::Sealed(true));
     assert!(!accepts(&mut world, 1));
     // Grow the log until its old live records, which include the queue shard's seal record, are copied to its end.
@@ -68,8 +68,8 @@ fn a_sealed_shard_refuses_nodes_that_are_behind_until_it_is_used_again() {
 fn a_released_message_keeps_its_last_attempt() {
     let mut world = QueueShardHarness::new();
     let id = world.add(NewMessage { attempts_max: 1, ..message("q", "x") });
-    assert!(!world.settle(id, SettleAction::Release), "it is not leased");
+    assert!(!world.settle(id, LeasedMessageAction::Release), "it is not leased");
     world.lease("q", 1);
-    assert!(world.settle(id, SettleAction::Release));
+    assert!(world.settle(id, LeasedMessageAction::Release));
     assert_eq!(world.lease("q", 1)[0].attempt, 1);
 }

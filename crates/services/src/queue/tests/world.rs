@@ -4,7 +4,7 @@ use crate::queue::{
     MessageLeasedFromShard, PurgeOrRedriveCursor, QueueShard, QueueShardRequest, QueueShardResponse,
 };
 use crate::state_machine::{
-    KeyValueUpdate, LatestOffsetByKey, MonotonicAndWallTime, PendingRequestId, Service,
+    KeyValueUpdate, LatestOffsetByKey, MonotonicAndWallTime, PendingRequestId, ServiceStateMachine,
     StateChangesAndResponses,
 };
 use bytes::Bytes;
@@ -112,7 +112,7 @@ impl QueueShardHarness {
         let leased = self.lease(queue, limit);
         let payloads = leased.iter().map(|leased| self.payload(leased)).collect();
         for leased in leased {
-            assert!(self.settle(leased.id, SettleAction::Done));
+            assert!(self.settle(leased.id, LeasedMessageAction::Done));
         }
         payloads
     }
@@ -124,7 +124,7 @@ impl QueueShardHarness {
         String::from_utf8(delivery.message.payload.0.to_vec()).unwrap()
     }
 
-    pub fn settle(&mut self, id: MessageId, verdict: SettleAction) -> bool {
+    pub fn settle(&mut self, id: MessageId, verdict: LeasedMessageAction) -> bool {
         self.settle_attempt(id, None, verdict)
     }
 
@@ -132,7 +132,7 @@ impl QueueShardHarness {
         &mut self,
         id: MessageId,
         attempt: Option<u16>,
-        verdict: SettleAction,
+        verdict: LeasedMessageAction,
     ) -> bool {
         let settle = SettleMessageRequest {
             id,

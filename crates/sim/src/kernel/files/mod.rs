@@ -7,7 +7,7 @@ mod content;
 mod disk;
 pub(crate) mod metadata;
 
-use super::call::Deadline;
+use super::call::SyscallDeadline;
 use super::rng::KernelRng;
 use super::{Kernel, error, fatal, threads, with};
 use crate::{Machine, boundary};
@@ -253,15 +253,15 @@ pub(crate) fn sync(descriptor: i32) -> i64 {
         let max = kernel.timing.sync_max + kernel.machine(kernel.threads.machine()).disk_delay_max;
         (kernel.rng.up_to(max * 3 / 4), kernel.rng.up_to(max / 4))
     });
-    threads::sleep(Deadline::After(before));
+    threads::sleep(SyscallDeadline::After(before));
     while with(|kernel| kernel.machine(kernel.threads.machine()).is_disk_stalled) {
-        threads::sleep(Deadline::After(STALL_POLL_INTERVAL));
+        threads::sleep(SyscallDeadline::After(STALL_POLL_INTERVAL));
     }
     if is_failing() {
         return error(libc::EIO);
     }
     with(|kernel| kernel.files.on_disk(descriptor, SimulatedDisk::sync));
-    threads::sleep(Deadline::After(after));
+    threads::sleep(SyscallDeadline::After(after));
     0
 }
 

@@ -2,7 +2,7 @@
 
 use super::readiness::{await_events, retry};
 use super::{SocketId, SocketKind, UNBOUND};
-use crate::kernel::call::{Deadline, SockaddrOutParams, SocketCall};
+use crate::kernel::call::{SockaddrOutParams, SocketCall, SyscallDeadline};
 use crate::kernel::{Kernel, error, with};
 use libc::{SO_RCVTIMEO, SO_SNDTIMEO, SOL_SOCKET};
 use std::net::SocketAddrV4;
@@ -77,9 +77,9 @@ fn succeed(work: impl FnOnce(&mut Kernel)) -> i64 {
 /// socket gets only one attempt.
 fn blocking(id: SocketId, option: i32, mut attempt: impl FnMut(&mut Kernel) -> i64) -> i64 {
     let deadline = with(|kernel| match kernel.net[id].options.get(&(SOL_SOCKET, option)) {
-        _ if kernel.net[id].is_nonblocking => Deadline::After(Duration::ZERO),
-        Some(&micros) if micros > 0 => Deadline::After(Duration::from_micros(micros as u64)),
-        _ => Deadline::Never,
+        _ if kernel.net[id].is_nonblocking => SyscallDeadline::After(Duration::ZERO),
+        Some(&micros) if micros > 0 => SyscallDeadline::After(Duration::from_micros(micros as u64)),
+        _ => SyscallDeadline::Never,
     });
     let again = error(libc::EAGAIN);
     retry(&[id], deadline, |kernel| Some(attempt(kernel)).filter(|it| *it != again))

@@ -6,7 +6,7 @@ use crate::machine::{Machine, with_kernel_mut};
 
 /// Selects whether a [`InjectedTcpDelayGuard`] holds back the request or the response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum RequestOrResponse {
+pub enum DelayedTrafficDirection {
     /// Holds back the matching write itself. The sender's connection is reset, but the receiver does not notice the
     /// reset.
     Request,
@@ -20,14 +20,14 @@ pub enum RequestOrResponse {
 pub struct InjectedTcpDelayGuard(usize);
 
 pub(super) enum InjectedTcpDelayState {
-    Waiting { pattern: Vec<u8>, direction: RequestOrResponse },
+    Waiting { pattern: Vec<u8>, direction: DelayedTrafficDirection },
     Holding(SocketId),
     Ended,
 }
 
 impl InjectedTcpDelayGuard {
     /// Starts watching for a write that contains `pattern`.
-    pub fn new(pattern: Vec<u8>, direction: RequestOrResponse) -> Self {
+    pub fn new(pattern: Vec<u8>, direction: DelayedTrafficDirection) -> Self {
         with_kernel_mut(|kernel| {
             kernel.net.delays.push(InjectedTcpDelayState::Waiting { pattern, direction });
             Self(kernel.net.delays.len() - 1)
@@ -71,7 +71,7 @@ impl Kernel {
             InjectedTcpDelayState::Holding(_) | InjectedTcpDelayState::Ended => None,
         });
         let Some((at, direction)) = wanted else { return };
-        let held = if direction == RequestOrResponse::Response {
+        let held = if direction == DelayedTrafficDirection::Response {
             receiver
         } else {
             self.replace_end(sender, receiver)

@@ -7,7 +7,7 @@ mod readiness;
 mod stream;
 
 pub(super) use calls::serve;
-pub use delay::{InjectedTcpDelayGuard, RequestOrResponse};
+pub use delay::{DelayedTrafficDirection, InjectedTcpDelayGuard};
 pub(super) use readiness::poll;
 
 use super::threads::ThreadId;
@@ -71,7 +71,7 @@ pub(super) struct Socket {
 }
 
 #[derive(Default)]
-pub(super) struct Network {
+pub(super) struct SimulatedNetwork {
     sockets: Vec<Socket>,
     /// The open descriptors, each with its socket and the machine that owns it. Killing that machine closes the
     /// descriptor.
@@ -82,7 +82,7 @@ pub(super) struct Network {
     delays: Vec<delay::InjectedTcpDelayState>,
 }
 
-impl Index<SocketId> for Network {
+impl Index<SocketId> for SimulatedNetwork {
     type Output = Socket;
 
     fn index(&self, id: SocketId) -> &Socket {
@@ -90,13 +90,13 @@ impl Index<SocketId> for Network {
     }
 }
 
-impl IndexMut<SocketId> for Network {
+impl IndexMut<SocketId> for SimulatedNetwork {
     fn index_mut(&mut self, id: SocketId) -> &mut Socket {
         &mut self.sockets[id.0]
     }
 }
 
-impl Network {
+impl SimulatedNetwork {
     fn add(&mut self, kind: SocketKind, machine: Machine) -> SocketId {
         self.sockets.push(Socket {
             kind,

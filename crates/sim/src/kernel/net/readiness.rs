@@ -1,7 +1,7 @@
 //! Waiting for sockets: in a blocking call, by `poll`, or by edge-triggered epoll.
 
 use super::{Socket, SocketId, SocketKind, is_simulated};
-use crate::kernel::call::Deadline;
+use crate::kernel::call::SyscallDeadline;
 use crate::kernel::{Kernel, error, fatal, threads, with};
 use std::time::Duration;
 
@@ -94,14 +94,14 @@ impl Kernel {
 /// Repeats `attempt` whenever one of the sockets has changed, until it has a result or the deadline has passed.
 pub(super) fn retry(
     sockets: &[SocketId],
-    deadline: Deadline,
+    deadline: SyscallDeadline,
     mut attempt: impl FnMut(&mut Kernel) -> Option<i64>,
 ) -> Option<i64> {
     let (thread, until) =
         with(|kernel| (kernel.threads.running(), kernel.timeline.resolve(deadline)));
     loop {
         let result = with(&mut attempt);
-        if result.is_some() || deadline == Deadline::After(Duration::ZERO) {
+        if result.is_some() || deadline == SyscallDeadline::After(Duration::ZERO) {
             return result;
         }
         with(|kernel| sockets.iter().for_each(|id| kernel.net[*id].waiters.push(thread)));
@@ -118,11 +118,11 @@ pub(super) fn retry(
 pub(super) fn await_events(
     epoll: SocketId,
     out: &mut [libc::epoll_event],
-    deadline: Deadline,
+    deadline: SyscallDeadline,
 ) -> i64 {
     // Yield to the scheduler even though the timeout is zero. Packets are delivered only when the scheduler runs, and a
     // busy async runtime keeps polling without ever blocking.
-    if deadline == Deadline::After(Duration::ZERO) {
+    if deadline == SyscallDeadline::After(Duration::ZERO) {
         threads::yield_thread();
     }
     let attempt =
@@ -130,7 +130,7 @@ pub(super) fn await_events(
     retry(&[epoll], deadline, attempt).unwrap_or(0)
 }
 
-pub(in crate::kernel) fn poll(entries: &mut [libc::pollfd], deadline: Deadline) -> i64 {
+pub(in crate::kernel) fn poll(entries: &mut [libc::pollfd], deadline: SyscallDeadline) -> i64 {
     if !entries.iter().all(|entry| is_simulated(entry.fd)) {
         fatal("`poll` of files is not simulated");
     }

@@ -1,7 +1,7 @@
 //! Simulated TCP, which never loses bytes in transit. A network partition delays them. Killing a machine closes its
 //! connections, whereas after a power cut the peers are not notified.
 
-use super::{Network, NetworkEvent, SocketId, SocketKind, destination};
+use super::{NetworkEvent, SimulatedNetwork, SocketId, SocketKind, destination};
 use crate::Machine;
 use crate::kernel::{Kernel, error};
 use std::collections::VecDeque;
@@ -13,7 +13,7 @@ use std::time::Duration;
 const WINDOW_BYTES: usize = 256 << 10;
 const RETRANSMISSION_INTERVAL: Duration = Duration::from_millis(200);
 
-enum Packet {
+enum SimulatedTcpPacket {
     Connect,
     Data(Vec<u8>),
     Fin,
@@ -31,7 +31,7 @@ pub(super) struct TcpState {
     pub(super) is_held: bool,
     inbox: VecDeque<u8>,
     /// The packets in flight, in order, each with its earliest arrival time.
-    outbox: VecDeque<(Duration, Packet)>,
+    outbox: VecDeque<(Duration, SimulatedTcpPacket)>,
     /// The number of sent bytes that the peer has not read yet.
     unread_bytes: usize,
     has_received_fin: bool,
@@ -70,7 +70,7 @@ impl TcpState {
     }
 }
 
-impl Network {
+impl SimulatedNetwork {
     pub(super) fn link(&mut self, one: SocketId, other: SocketId) {
         self[one].stream.peer = Some(other);
         self[other].stream.peer = Some(one);
@@ -88,7 +88,7 @@ impl Kernel {
         }
         self.net[id].local = local;
         self.net[id].remote = to;
-        self.queue_packet(id, Packet::Connect);
+        self.queue_packet(id, SimulatedTcpPacket::Connect);
         error(libc::EINPROGRESS)
     }
 
@@ -107,7 +107,7 @@ impl Kernel {
         let (first, second) =
             bytes.split_at(if is_split { self.rng.below(bytes.len()) } else { 0 });
         for part in [first, second].into_iter().filter(|part| !part.is_empty()) {
-            self.queue_packet(id, Packet::Data(part.to_vec()));
+            self.queue_packet(id, SimulatedTcpPacket::Data(part.to_vec()));
         }
         self.delay_if_wanted(id, bytes);
         bytes.len() as i64
@@ -142,7 +142,7 @@ impl Kernel {
         }
         stream.has_received_fin |= how != libc::SHUT_WR;
         if how != libc::SHUT_RD && !std::mem::replace(&mut stream.has_sent_fin, true) {
-            self.queue_packet(id, Packet::Fin);
+            self.queue_packet(id, SimulatedTcpPacket::Fin);
         }
         self.notify(id);
         0
@@ -158,7 +158,10 @@ impl Kernel {
         if is_off || stream.peer.is_none() {
             stream.outbox.clear();
         } else if !stream.is_broken {
-            self.queue_packet(id, if unread.is_empty() { Packet::Fin } else { Packet::Reset });
+            self.queue_packet(
+                id,
+                if unread.is_empty() { SimulatedTcpPacket::Fin } else { SimulatedTcpPacket::Reset },
+            );
         }
     }
 
@@ -184,7 +187,7 @@ impl Kernel {
         }
     }
 
-    fn queue_packet(&mut self, id: SocketId, packet: Packet) {
+    fn queue_packet(&mut self, id: SocketId, packet: SimulatedTcpPacket) {
         let at = self.arrival_time();
         if self.net[id].stream.outbox.is_empty() {
             self.schedule_network_event(at, NetworkEvent::Deliver(id));
@@ -213,13 +216,17 @@ impl Kernel {
         }
     }
 
-    fn handle_packet(&mut self, id: SocketId, packet: Packet) {
+    fn handle_packet(&mut self, id: SocketId, packet: SimulatedTcpPacket) {
         let is_gone = self.net[id].references == 0 || self.net[id].stream.is_broken;
         match packet {
-            Packet::Data(_) if is_gone => return self.queue_packet(id, Packet::Reset),
-            Packet::Data(bytes) => self.net[id].stream.inbox.extend(&bytes),
-            Packet::Fin => self.net[id].stream.has_received_fin = true,
-            Packet::Reset | Packet::Connect => self.break_stream(id, libc::ECONNRESET),
+            SimulatedTcpPacket::Data(_) if is_gone => {
+                return self.queue_packet(id, SimulatedTcpPacket::Reset);
+            }
+            SimulatedTcpPacket::Data(bytes) => self.net[id].stream.inbox.extend(&bytes),
+            SimulatedTcpPacket::Fin => self.net[id].stream.has_received_fin = true,
+            SimulatedTcpPacket::Reset | SimulatedTcpPacket::Connect => {
+                self.break_stream(id, libc::ECONNRESET)
+            }
         }
         self.notify(id);
     }
