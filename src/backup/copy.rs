@@ -30,7 +30,8 @@ pub(super) async fn copy(
     earlier: Option<Partition>,
 ) -> Result<Partition, BackupError> {
     let cut = &at.cut;
-    // A full backup must not contain records that were deleted before it began.
+    // A full backup must not contain records that were deleted before it began. It therefore reuses no earlier
+    // files if the start offset has moved, or if the partition was compacted.
     let earlier = earlier.filter(|it| !to.is_full || it.start.0 == cut.start && cut.compacted == 0);
     let files = matching_files(to, &admin, at, earlier).await?;
     let from = files.last().map_or(Offset(cut.start), |last| last.end);

@@ -114,7 +114,7 @@ pub struct NodeHealthTable {
     local: watch::Sender<Arc<NodeSelfReportedHealth>>,
     /// A lock-free copy of this node's `is_disk_stalled`, which replicas read for each message.
     is_local_disk_stalled: AtomicBool,
-    /// Whether any node in `unwell` has a full disk. The flag is cached here because leaders read it for each proposal.
+    /// Whether any node in `unhealthy` has a full disk. The flag is cached because leaders read it for each proposal.
     is_any_disk_full: AtomicBool,
     /// The health reports of all unhealthy nodes, which may include this node.
     unhealthy: RwLock<BTreeMap<NodeId, Arc<NodeSelfReportedHealth>>>,

@@ -300,7 +300,8 @@ impl ClusterFormationTask {
     }
 
     /// Returns the founder that should join before this node, so that node ids follow the order of the list of
-    /// founders. Founders that run earlier releases do not wait, which only affects the ids.
+    /// founders. This node waits for that founder for a limited time, after which the result is `None`.
+    /// Founders that run earlier releases do not wait, which only affects the ids.
     fn earlier_founder(&self, waiting_since: &mut Option<Duration>) -> Option<String> {
         let FormationOptions { founders, me, .. } = &self.options;
         let position = founders.iter().position(|name| *name == me.name)?;

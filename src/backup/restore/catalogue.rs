@@ -32,7 +32,7 @@ pub(super) fn first_term(old: &Catalogue, seen: Term) -> Term {
 }
 
 /// Builds the catalogue of a new single-node cluster. It keeps the old ACLs and topics, including the topics' ids,
-/// settings and replication factors.
+/// settings and replication factors. If `chosen` is not empty, only those topics and the built-in ones are kept.
 pub(super) fn build_new_catalogue(
     old: &Catalogue,
     chosen: &[TopicName],

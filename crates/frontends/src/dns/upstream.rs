@@ -169,7 +169,7 @@ fn is_truncated_response_to(query: &Message, packet: &[u8]) -> bool {
     })
 }
 
-/// Decodes a packet, provided that it is the response to `query`.
+/// Decodes a packet, provided that it has the id and the questions of `query`.
 fn decode_response_to(query: &Message, packet: &[u8]) -> Option<Message> {
     let response = Message::from_vec(packet).ok()?;
     let is_it = response.metadata.id == query.metadata.id && response.queries == query.queries;

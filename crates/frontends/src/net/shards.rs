@@ -153,7 +153,7 @@ impl ShardThreadPool {
     }
 
     /// Returns the shard thread with the fewest connections. On a tie, a running thread is preferred to one that has
-    /// not started, and the choice among running threads is random.
+    /// not started, and the choice among running threads is random. Unresponsive and `passed_over` threads are skipped.
     ///
     /// Round-robin would balance badly: if each client opens one idle and one busy connection, all the busy connections
     /// would end up on the same threads.

@@ -64,7 +64,7 @@ pub(super) struct QueueShardsToQuery {
     pub responsive: Vec<u32>,
     /// Slow shards that the request waits for.
     pub due: Vec<(u32, Duration)>,
-    /// The other slow shards, which are only queried if no other shard has a message ready.
+    /// Slow shards that are queried only if those in `responsive` and `due` have no message ready.
     pub fallback: Vec<(u32, Duration)>,
 }
 

@@ -16,7 +16,7 @@ pub struct DecompressedBatch {
     records: Bytes,
 }
 
-/// One record of an [`DecompressedBatch`], borrowed from the batch's bytes.
+/// One record of a [`DecompressedBatch`], borrowed from the batch's bytes.
 pub struct RawRecord<'b> {
     /// The record's offset.
     pub offset: Offset,

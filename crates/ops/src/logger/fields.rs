@@ -37,7 +37,7 @@ pub struct ExplicitLogFields {
 }
 
 impl ExplicitLogFields {
-    /// Reads the fields of a line and of its logger.
+    /// Finds the context fields that a slog record or its logger already sets.
     pub fn from_record(record: &Record<'_>, values: &OwnedKVList) -> Self {
         // Fall back to new buffers if the thread is exiting and has already destroyed its thread-locals.
         let (actor, message) = ROOM.try_with(Cell::take).unwrap_or_default();

@@ -62,7 +62,7 @@ pub enum LevelSpecError {
 }
 
 impl LevelSpecError {
-    /// Returns who must act on this error, which is always the author of the specification.
+    /// Returns who must act on this error. That is always the caller, who supplied the log levels.
     pub fn disposition(&self) -> Disposition {
         match self {
             Self::EmptyPart { .. } | Self::UnknownLevel { .. } => Disposition::TellCaller,

@@ -35,8 +35,8 @@ const SEQUENCES: u64 = 1 << 31;
 const EPOCHS: u32 = 1 << 15;
 /// The approximate memory use of a pending result in bytes, excluding its key, value and client name.
 const OVERHEAD_BYTES: usize = 256;
-/// The maximum total size in bytes of a partition's pending results that [`JobResultOutbox::rewrite`] stores again. They are
-/// written together, so this is well below the maximum batch size.
+/// [`JobResultOutbox::rewrite`] stores the pending results for a target partition again only if they total at most this
+/// many bytes. They are written together, so the limit is well below the maximum batch size.
 const REWRITTEN_BYTES_MAX: usize = 10 << 20;
 
 /// The partition to which a job result is appended, as a topic id and a partition index.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// An [`CallerAuthorizer`] that caches recently granted permissions.
+/// A [`CallerAuthorizer`] that caches recently granted permissions.
 #[derive(Debug)]
 pub struct CachedPermissions {
     auth: CallerAuthorizer,

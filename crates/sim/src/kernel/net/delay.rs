@@ -4,7 +4,7 @@ use super::{SocketId, SocketKind};
 use crate::kernel::Kernel;
 use crate::machine::{Machine, with_kernel_mut};
 
-/// Selects whether a [`InjectedTcpDelayGuard`] holds back the request or the response.
+/// Selects whether an [`InjectedTcpDelayGuard`] holds back the request or the response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DelayedTrafficDirection {
     /// Holds back the matching write itself. The sender's connection is reset, but the receiver does not notice the
@@ -57,7 +57,7 @@ impl Drop for InjectedTcpDelayGuard {
 }
 
 impl Kernel {
-    /// Starts holding back a connection's traffic if `bytes` contain the pattern that a `InjectedTcpDelayGuard` is watching for.
+    /// Starts holding back a connection's traffic if `bytes` contain the pattern that an `InjectedTcpDelayGuard` is watching for.
     /// Must be called after `bytes` were queued for sending.
     pub(super) fn delay_if_wanted(&mut self, sender: SocketId, bytes: &[u8]) {
         let Some(receiver) = self.net[sender].stream.peer else { return };
