@@ -75,7 +75,8 @@ mod tests {
 
     #[test]
     fn every_bug_is_injected_by_a_test() {
-        let (_, declaration) = include_str!("control.rs").split_once("enum InjectedBug {").unwrap();
+        let (_, declaration) =
+            include_str!("control.rs").split_once("enum InjectedLogBug {").unwrap();
         let (variants, _) = declaration.split_once("\n}").unwrap();
         let lines = variants.lines().map(str::trim).filter(|line| !line.starts_with("//"));
         let bugs: Vec<_> = lines.filter_map(|line| line.strip_suffix(',')).collect();
