@@ -106,6 +106,10 @@ impl SchemaRegistryHandle {
         let not_now = |reason: &CreateServiceTopicError| {
             RegistryUnavailableError::NotNow(format!("schemas cannot be stored yet: {reason}"))
         };
+        // The protocol is not known until the cluster is bootstrapped, so the request must be retried.
+        if !catalogue.is_founded() {
+            return Err(RegistryUnavailableError::NoLeader);
+        }
         if catalogue.protocol < SCHEMAS_SINCE {
             return Err(not_now(&CreateServiceTopicError::UpgradeRequired));
         }
