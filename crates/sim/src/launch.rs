@@ -120,6 +120,10 @@ impl SimulationLauncher {
         command.env(TRACE_VARIABLE, "0").env(PROCESSOR_VARIABLE, "any");
         // Use one malloc arena, because creating more reads files in `/proc` while holding the allocator's lock.
         command.env("MALLOC_ARENA_MAX", "1");
+        // Keep freed memory in the process, which saves page faults.
+        command
+            .env("MALLOC_MMAP_THRESHOLD_", "33554432")
+            .env("MALLOC_TRIM_THRESHOLD_", "268435456");
         boundary::prepare_child(&mut command);
         Self { command }
     }

@@ -30,6 +30,11 @@ impl Machine {
         Self(number as u8)
     }
 
+    /// Returns the machine on which the calling thread runs.
+    pub fn current() -> Self {
+        with_kernel_mut(|kernel| kernel.threads.machine())
+    }
+
     /// Returns the machine's number.
     pub const fn number(self) -> usize {
         self.0 as usize

@@ -11,6 +11,7 @@
 mod decode;
 mod files;
 mod process;
+mod shortcuts;
 mod symbols;
 mod syscall;
 mod trap;

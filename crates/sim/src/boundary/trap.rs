@@ -95,7 +95,7 @@ unsafe extern "C" fn on_signal(_: c_int, _: *mut libc::siginfo_t, context: *mut 
 ///
 /// # Safety
 /// The arguments must be valid for that call.
-unsafe fn simulate_syscall(number: i64, arguments: SyscallArguments) -> i64 {
+pub(super) unsafe fn simulate_syscall(number: i64, arguments: SyscallArguments) -> i64 {
     let is_print = number == libc::SYS_write && matches!(arguments[0] as c_int, 1 | 2);
     if !IS_SIMULATED.get() || is_print {
         // SAFETY: the caller guarantees that the arguments are valid.

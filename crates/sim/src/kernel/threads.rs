@@ -54,7 +54,7 @@ impl ThreadScheduler {
     }
 
     /// Returns the simulated machine that the currently running thread belongs to.
-    pub(super) fn machine(&self) -> Machine {
+    pub(crate) fn machine(&self) -> Machine {
         self.all[self.running.0].machine
     }
 
