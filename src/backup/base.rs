@@ -8,6 +8,7 @@ use super::unfinished::{
     note_key,
 };
 use super::{BackupError, Manifest, Partition, ProgressReporter, index};
+use duramen_metadata::coverage_point;
 use duramen_store::Store;
 use std::collections::BTreeSet;
 
@@ -90,6 +91,7 @@ impl ReusableEarlierBackups {
                 "the backup reuses the files that the unfinished backup {} stored",
                 failed.name
             ));
+            coverage_point!("backup.unfinished-backup-resumed");
             partitions.extend(std::mem::take(&mut failed.partitions).into_values());
         }
         let mut faults = check_file_sizes(store, &partitions).await?.into_iter().peekable();

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use duramen_api::schemas::SERVICE as SCHEMAS;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::cluster::{Catalogue, CatalogueRecord, Topic, Users};
+use duramen_metadata::coverage_point;
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::{Offset, TopicId};
 use duramen_services::groups::SERVICE as GROUPS;
@@ -77,6 +78,7 @@ pub(super) async fn take(cluster: &mut ClusterRetentionHold) -> Result<Consisten
             Err(ConsistentCutError::Retry(reason)) => why = reason,
             Err(ConsistentCutError::Fatal(error)) => return Err(error),
         }
+        coverage_point!("backup.cut-retried");
         tokio::time::sleep(RETRY_DELAY).await;
     }
     let reasons: Vec<_> =

@@ -15,6 +15,7 @@ use super::unfinished::{self, note_key};
 use super::{BackupError, Manifest, VerifyDepth, check, index};
 use bytes::Bytes;
 use duramen_guards::RetryPolicy;
+use duramen_metadata::coverage_point;
 use duramen_store::{Object, Store, StoreError};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet};
@@ -124,6 +125,7 @@ pub async fn collect(
         tokio::time::sleep(SEARCH_RETRIES.pause(searches - 1, 0.0)).await;
     };
     index::update(store, &present, &gone).await?;
+    coverage_point!("backup.collecting-files", !unused.is_empty());
     let deleting = stream::iter(&unused).map(|object| store.delete(&object.key));
     deleting.buffer_unordered(DELETIONS_MAX).try_collect::<()>().await?;
     let bytes = unused.iter().map(|object| object.bytes).sum();
@@ -180,6 +182,7 @@ async fn search<'l>(
                 return Err(UnusedFileScanError::MissingFromListing(lease_key));
             }
             unfinished::remove(store, &name, numbers.into_iter()).await?;
+            coverage_point!("backup.unfinished-backup-removed");
         }
         // A new backup may have started to build on the failed backups, so search again.
         return Err(UnusedFileScanError::BackupsChanged);

@@ -3,6 +3,7 @@
 use super::{Partition, StoredFile};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::injected::{InjectedBug, is_injected};
+use duramen_metadata::{coverage_point, knob};
 
 /// The target size of a backup's data files. Each file is built in memory, because its header depends on its content.
 pub(super) const FILE_BYTES: u64 = 16 << 20;
@@ -10,6 +11,10 @@ pub(super) const FILE_BYTES: u64 = 16 << 20;
 /// the first is no larger than the others combined. With this rule, frequent backups leave at most a few dozen small
 /// files, and write each record at most about ten times.
 const MERGED_MIN: usize = 4;
+
+pub(super) fn file_bytes() -> u64 {
+    knob!("backup.file-bytes", FILE_BYTES, [8 << 10, 64 << 10])
+}
 
 /// Returns the files of the `earlier` backup that a new backup with the offsets in `cut` can reuse. The records after
 /// these files must be read from the cluster.
@@ -23,6 +28,7 @@ pub(super) fn reusable(earlier: &Partition, cut: &pb::PartitionCut) -> Vec<Store
     let mut files: Vec<StoredFile> = whole.cloned().collect();
     let mut known_until = earlier.stable;
     if let Some(first) = first_to_merge(&files) {
+        coverage_point!("backup.small-files-merged");
         known_until = files[first].base;
         files.truncate(first);
     }
@@ -53,7 +59,8 @@ pub(super) fn files_to_compare(
 }
 
 fn first_to_merge(files: &[StoredFile]) -> Option<usize> {
-    let small = files.iter().enumerate().rev().take_while(|(_, file)| file.bytes < FILE_BYTES / 2);
+    let small =
+        files.iter().enumerate().rev().take_while(|(_, file)| file.bytes < file_bytes() / 2);
     let mut first = None;
     let mut later_bytes = 0;
     for (at, file) in small {

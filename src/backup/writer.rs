@@ -3,7 +3,7 @@
 use super::error::failed;
 use super::history::checksum_at;
 use super::lease::now_ms;
-use super::reuse::FILE_BYTES;
+use super::reuse::file_bytes;
 use super::run::BackupDestination;
 use super::unfinished::NewlyUploadedPartitionFiles;
 use super::{BackupError, Partition, StoredFile};
@@ -64,12 +64,12 @@ impl<'a> PartitionFileWriter<'a> {
         let stable = self.partition.stable;
         // Start a new file at the last stable offset, because the next backup can reuse only files below that offset.
         let is_due = |(file, first, _): &(ColdFileEncoder, Offset, Bytes)| {
-            file.bytes() >= FILE_BYTES || *first < stable && stable <= base
+            file.bytes() >= file_bytes() || *first < stable && stable <= base
         };
         if self.open.as_ref().is_some_and(is_due) {
             self.close().await?;
         }
-        let capacity = (FILE_BYTES + SLACK_BYTES) as usize;
+        let capacity = (file_bytes() + SLACK_BYTES) as usize;
         let (file, _, last) = self.open.get_or_insert_with(|| {
             let buffer = self.spare_buffer.take().unwrap_or_else(|| Vec::with_capacity(capacity));
             (ColdFileEncoder::in_buffer(base, buffer), base, Bytes::new())

@@ -2,6 +2,7 @@
 //! still lacks, so that the follower can catch up from the log instead of copying cold files.
 
 use duramen_api::partition::ReplicaProgress;
+use duramen_metadata::knob;
 use duramen_model::{NodeId, RaftIndex, ReplicaId};
 use std::time::Duration;
 
@@ -52,8 +53,10 @@ impl FollowerProgressTracker {
         is_requested: bool,
         now: Duration,
     ) -> Option<(NodeId, RaftIndex)> {
+        let timeout =
+            knob!("compaction.follower-timeout", FOLLOWER_TIMEOUT, [Duration::from_secs(2)]);
         let counts = |follower: &&TrackedFollowerProgress| {
-            now.saturating_sub(follower.responded_at) < FOLLOWER_TIMEOUT
+            now.saturating_sub(follower.responded_at) < timeout
                 && (follower.is_connected || !is_requested)
         };
         let last = self.0.iter().filter(counts).min_by_key(|follower| follower.matched)?;

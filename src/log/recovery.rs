@@ -13,6 +13,8 @@ use super::producers;
 use super::recovery_plan::{LogDirectoryInspector, LogRecoveryPlan, SegmentRecoveryFindings};
 use super::roll::{self, BLOCK_BYTES, NewSegmentMetadata};
 use super::segment::{Segment, SegmentFileKind};
+use duramen_metadata::coverage_point;
+use duramen_metadata::injected::{self, InjectedBug};
 use duramen_model::{Clock, Offset, RaftIndex, Term};
 use std::io;
 use std::path::Path;
@@ -60,6 +62,7 @@ impl LogRecoveryRunner<'_> {
         if leftovers.is_empty() {
             return Ok(());
         }
+        coverage_point!("recovery.leftovers-removed");
         self.disk.sync_dir(self.directory).map_err(|source| sync_failed(self.directory, source))
     }
 
@@ -75,6 +78,7 @@ impl LogRecoveryRunner<'_> {
             None => (Offset(0), RaftIndex(1), Term(0)),
         };
         if anew.is_some() {
+            coverage_point!("recovery.reset-finished");
             producers::install_snapshot_table(self.disk, self.directory)?;
             super::cold::install_snapshot_list(self.disk, self.directory)?;
         }
@@ -133,10 +137,14 @@ impl LogRecoveryRunner<'_> {
         }
         if survey.torn {
             recovered.cut_bytes = self.truncate_torn_tail(last)?;
+            coverage_point!("recovery.torn-tail-cut");
         }
-        if let Some((from, to)) = survey.unsynced {
+        if let Some((from, to)) = survey.unsynced
+            && !injected::is_injected(InjectedBug::RecoveredTailNotSynced)
+        {
             recovered.rewritten_bytes = self.rewrite(last, from, to)?;
         }
+        coverage_point!("recovery.unsynced-tail-found", survey.unsynced.is_some());
         let zeroed_bytes = if survey.torn { last.extent.bytes } else { last.store_bytes };
         let active_base = last.base;
         let mut segments = Vec::with_capacity(survey.segments.len());

@@ -17,6 +17,7 @@ use super::error::LogError;
 use super::producers;
 use super::roll::{self, NewSegmentMetadata};
 use super::segment::{Segment, SegmentFileKind};
+use duramen_metadata::coverage_point;
 use std::sync::Arc;
 
 impl Log {
@@ -57,6 +58,7 @@ impl Log {
         }
         let outcome = self.persist_before_removal(checkpoint, &obsolete);
         self.poison_unless_full(outcome)?;
+        coverage_point!("log.reset-committed");
         self.finish_reset(start, &obsolete).map_err(|error| {
             // The reset is already committed, and only recovery can finish it. So even a full disk poisons the log.
             let is_full = error.is_disk_full();
@@ -77,6 +79,7 @@ impl Log {
         self.remove_segments(obsolete)?;
         self.drop_spare()?;
         producers::install_snapshot_table(self.disk.as_ref(), &self.directory)?;
+        coverage_point!("log.reset-segments-removed");
         super::cold::install_snapshot_list(self.disk.as_ref(), &self.directory)?;
         self.disk
             .sync_dir(&self.directory)

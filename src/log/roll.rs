@@ -15,6 +15,7 @@ use super::segment::{
 use super::spare::SpareSegmentFile;
 use super::stable;
 use super::time_index::TimeIndex;
+use duramen_metadata::coverage_point;
 use duramen_model::{Offset, RaftIndex, Timestamp};
 use std::io;
 use std::path::Path;
@@ -67,6 +68,7 @@ impl Log {
                 return Err(self.io_error("creation", &path, error));
             }
         };
+        coverage_point!("log.rolled-before-seal");
         self.seal(&old)?;
         let mut segments = self.view.segments.load_full().to_vec();
         segments.push(active.segment.clone());

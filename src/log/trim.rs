@@ -16,6 +16,7 @@ use super::seek::{legacy_newest_timestamp, times_of};
 use super::segment::{Segment, SegmentEndPosition, SegmentFileKind};
 use super::space::Priority;
 use super::time_index::TimeIndex;
+use duramen_metadata::coverage_point;
 use duramen_model::{Offset, RaftIndex, Timestamp};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -38,6 +39,7 @@ impl Log {
             return Err(LogError::IndexOutOfRange { index, first, last });
         }
         self.record_truncation()?;
+        coverage_point!("log.truncation-begun");
         let outcome = self.cut_after(index);
         self.poison_unless_full(outcome)?;
         self.last_term = if index.next() == first {
@@ -261,6 +263,7 @@ impl Log {
             checkpoint.time_index.clear();
         }
         self.persist_before_removal(checkpoint, gone)?;
+        coverage_point!("retention.start-saved");
         self.previous_term = removed.previous_term;
         self.view.set_start(removed.log_start);
         self.view.segments.store(Arc::new(rest.to_vec()));
@@ -349,6 +352,7 @@ impl Log {
             checkpoint.segment_created_at = since;
             checkpoint.time_index = times.clone();
             self.persist_before_removal(checkpoint, &segments[position + 1..])?;
+            coverage_point!("log.checkpoint-moved-back");
         }
         let segment = self.reopen_truncated(kept, extent, &times)?;
         let mut list = segments[..position].to_vec();
@@ -374,6 +378,7 @@ impl Log {
         }
         self.active = ActiveSegment::new(segment, extent.bytes, since);
         self.durable = mark;
+        coverage_point!("log.truncated");
         Ok(())
     }
 

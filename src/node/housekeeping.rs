@@ -4,6 +4,7 @@ use crate::actors::housekeeping::{self, HousekeepingActor, HousekeepingTarget};
 use crate::clustering::ClusterComponentStarter;
 use crate::log::SpaceAccount;
 use crate::replicas::LocalReplicaRegistry;
+use duramen_metadata::knob;
 use duramen_supervision::{ActorThread, Supervisor};
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,7 +37,9 @@ pub(crate) fn spawn(
         });
         watched.collect()
     });
+    let interval =
+        knob!("housekeeping.interval", INTERVAL, [Duration::from_secs(1), Duration::from_secs(2)]);
     let _ = root.child(housekeeping::spec(), ActorThread::Control, move |_, env| {
-        HousekeepingActor::new(env, Arc::clone(&watched), Arc::clone(&space), INTERVAL)
+        HousekeepingActor::new(env, Arc::clone(&watched), Arc::clone(&space), interval)
     });
 }

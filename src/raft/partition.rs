@@ -24,6 +24,7 @@ use super::outbox::RaftMessageOutbox;
 use super::storage::{RaftStorageState, SharedRaftStorage};
 use super::suspicion::LeaderFailureSuspicion;
 use bytes::Bytes;
+use duramen_metadata::coverage_point;
 use duramen_model::{PeerKind, PeerMessage, RaftIndex, ReplicaId, Term};
 use raft::prelude::Message;
 use raft::{Config, ProgressState, RawNode, SnapshotStatus, StateRole};
@@ -98,6 +99,7 @@ impl PartitionRaft {
             .unwrap_or_else(|| HardState::bootstrap(Membership::of(founders.iter().copied())));
         let rewrite = hard.settle_pending(&terms);
         hard.raise_to(&terms, config.me);
+        coverage_point!("membership.change-pending-at-start", !hard.pending.is_empty());
         let unapplied = hard.pending.first().map_or(u64::MAX, |pending| pending.index.0);
         let applied = hard.commit.0.min(unapplied - 1);
         let storage = SharedRaftStorage(Rc::new(RefCell::new(RaftStorageState {
@@ -396,6 +398,7 @@ impl PartitionRaft {
         let overdue = self.snapshot_waits.iter().filter(|(_, ticks)| **ticks >= timeout_ticks);
         for id in overdue.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.snapshot_waits.remove(&id);
+            coverage_point!("raft.snapshot-timed-out");
             self.engine.report_snapshot(id, SnapshotStatus::Failure);
         }
     }

@@ -11,6 +11,7 @@ use super::membership::{Membership, MembershipChange};
 use super::messages;
 use super::partition::PartitionRaft;
 use super::term_runs::RunLengthEncodedRaftTerms;
+use duramen_metadata::coverage_point;
 use duramen_model::{RaftIndex, ReplicaId, Term};
 use raft::Ready;
 use raft::prelude::{Entry, EntryType, Message};
@@ -167,6 +168,7 @@ impl PartitionRaft {
             }
         }
         self.engine.advance_apply_to(last.index);
+        coverage_point!("membership.joint-entered", changed && self.membership().is_joint());
         if changed && self.role() == Role::Leader && !self.membership().is_voter(self.config.me) {
             // A leader that is no longer a voter resigns. The Raft library would otherwise keep leading without being a
             // member, and panic.

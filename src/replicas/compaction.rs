@@ -13,6 +13,7 @@ use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::peers::connection_pool::PeerConnectionPool;
 use duramen_frontends::storage::compaction::{CompactionApi, to_pb};
 use duramen_metadata::cluster::Topic;
+use duramen_metadata::knob;
 use duramen_model::{GroupId, NodeId, TopicId, TopicName, with_causes};
 use futures_util::future::{BoxFuture, join_all};
 use std::collections::{BTreeMap, BTreeSet};
@@ -140,7 +141,8 @@ impl CompactionApi for NodeCompactionService {
             let damage = started.handle.published().damage();
             let path = started.plan.directory.join(&file);
             let _permit = self.read_permits.acquire().await;
-            let part = blocking(move || store.read_raw(&file, position_bytes, PART_BYTES)).await;
+            let part_bytes = knob!("cold.copy-part-bytes", PART_BYTES, [512, 16 << 10]);
+            let part = blocking(move || store.read_raw(&file, position_bytes, part_bytes)).await;
             match &part {
                 Ok(_) if position_bytes == ColdFileCopySource::ARRIVED_DAMAGED => {
                     damage.suspect(path)

@@ -33,6 +33,7 @@ use crate::tree::supervisor;
 use crate::tree::task::blocking;
 use changes::{PlannedReplicas, changed_topics};
 use duramen_metadata::cluster::{CLEANUP_SINCE, Catalogue, Hosted, Placement};
+use duramen_metadata::coverage_point;
 use duramen_model::{
     Disposition, FIRST_TOPIC, GroupId, NodeId, RESTORES_SINCE, ReplicaId, TopicName,
 };
@@ -497,6 +498,7 @@ fn delete(
     change_in_parallel(&with_files, |plan| {
         space.using_ballast(Priority::Freeing, || plan.drop_files(context))
     })?;
+    coverage_point!("replicas.dropped-before-recorded");
     let removed = plans.iter().map(|plan| plan.replica_id).collect();
     let change = ReplicasChange { removed, ..ReplicasChange::default() };
     space.using_ballast(Priority::Freeing, || data_dir.change_replicas(change.clone()))?;

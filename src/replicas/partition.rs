@@ -34,6 +34,7 @@ use duramen_api::leadership::Leadership;
 use duramen_api::partition::Partition as PartitionObject;
 use duramen_guards::tls::ClientTls;
 use duramen_metadata::cluster::{INTERNAL, TopicSettings};
+use duramen_metadata::knob;
 use duramen_model::{Clock, Durability, GroupId, ReplicaId, TopicName};
 use duramen_observe::Instruments;
 use duramen_observe::metrics::LogMetrics;
@@ -454,9 +455,9 @@ fn raft_options(settings: &Settings, log: &LogSettings, seed: u64) -> RaftOption
         tick: settings.cluster.tick,
         election_ticks: settings.cluster.election_ticks as usize,
         heartbeat_ticks: settings.cluster.heartbeat_ticks as usize,
-        message_bytes_max: MESSAGE_BYTES_MAX,
-        inflight_max: MESSAGES_IN_FLIGHT_MAX,
-        tail_bytes_max: TAIL_BYTES_MAX,
+        message_bytes_max: knob!("raft.message-bytes", MESSAGE_BYTES_MAX, [1 << 10, 32 << 10]),
+        inflight_max: knob!("raft.messages-in-flight", MESSAGES_IN_FLIGHT_MAX, [2, 4]),
+        tail_bytes_max: knob!("raft.entry-cache-bytes", TAIL_BYTES_MAX, [0, 4 << 10]),
         seed,
     }
 }

@@ -4,6 +4,7 @@ use super::partition::{ReplicaStartSpec, RunningReplica};
 use super::plans::record_of;
 use super::{LocalReplica, Partitions, ReconcileError, RegistryEntry, RunningOrAbsentReplica};
 use duramen_metadata::cluster::{LOCAL_RETENTION, LOCAL_RETENTION_BYTES, TopicSettings};
+use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_ops::data_dir::ReplicasChange;
 use slog::info;
 use std::sync::Arc;
@@ -64,6 +65,9 @@ impl Partitions {
         let record = ReplicasChange { put, ..ReplicasChange::default() };
         let mut outcome = self.record(record, Vec::new()).await;
         let is_recorded = outcome.is_ok();
+        if is_injected(InjectedBug::RestartOnSettingsChange) && is_recorded {
+            return self.restart_with_settings(changes).await;
+        }
         for change in &changes {
             let plan = if is_recorded { change.plan.clone() } else { change.unrecorded_plan() };
             if change.replica.has_settings(&plan.settings) {
@@ -80,6 +84,22 @@ impl Partitions {
             self.0
                 .registry
                 .put(changes.into_iter().filter_map(ReplicaSettingsChange::into_entry).collect());
+        }
+        outcome
+    }
+
+    /// Applies new settings by restarting the replicas. Only an injected bug does this.
+    async fn restart_with_settings(
+        &self,
+        changes: Vec<ReplicaSettingsChange>,
+    ) -> Result<(), ReconcileError> {
+        let entries: Vec<_> =
+            changes.into_iter().filter_map(ReplicaSettingsChange::into_entry).collect();
+        let (closed, outcome) = self.remove(entries).await;
+        for (topic, partition, local) in closed {
+            let restarted =
+                super::slots::start(&self.0.parent, &self.0.context, local.plan.clone());
+            self.0.registry.put(vec![(topic, partition, restarted)]);
         }
         outcome
     }

@@ -7,6 +7,7 @@ use duramen_guards::tls::{
     Described, Faults, Generation, NodeFiles, PeerIdentity, Reloaded, Tls, TlsFiles, describe,
 };
 use duramen_metadata::cluster::{Catalogue, NodeState};
+use duramen_metadata::coverage_point;
 use duramen_model::Clock;
 use duramen_observe::metrics::Counter;
 use duramen_ops::data_dir::write_atomically;
@@ -203,6 +204,7 @@ impl NodeCertificates {
             *self.problem.lock() = outcome.clone().err();
         }
         if outcome == Ok(Reloaded::Changed) || !Arc::ptr_eq(&before, &self.tls.now()) {
+            coverage_point!("certificates.reloaded");
             self.log_status();
         }
         outcome

@@ -3,6 +3,7 @@
 
 use duramen_api::control::ControlApi;
 use duramen_metadata::cluster::Catalogue;
+use duramen_metadata::coverage_point;
 use duramen_model::Clock;
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,6 +49,7 @@ impl<F: Fn(&Catalogue) -> bool> CatalogueFreshnessMonitor<F> {
                 sure = requested_at;
             }
             let is_stale = self.clock.monotonic().saturating_sub(sure) >= self.stale_after;
+            coverage_point!("access.policy-became-stale", is_stale && !*staleness.borrow());
             staleness
                 .send_if_modified(|staleness| std::mem::replace(staleness, is_stale) != is_stale);
             let pause =

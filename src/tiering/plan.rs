@@ -3,6 +3,7 @@
 use super::ReplicaTieringState;
 use super::state::PAUSE_MIN;
 use crate::history::{RecordLifecycleCommand, RecordLifecycleInputs};
+use duramen_metadata::{coverage_point, knob};
 use duramen_model::Offset;
 use std::ops::Range;
 use std::time::Duration;
@@ -88,12 +89,14 @@ impl ReplicaTieringState {
             && !self.is_listing_stale
             && self.suspected_gap.is_none()
             && self.failure.is_none();
-        let long = Some(&self.listing).filter(|it| is_routine && it.objects().len() > PAGE_OBJECTS);
+        let page_objects = knob!("tiering.page-objects", PAGE_OBJECTS, [1, 3]);
+        let long = Some(&self.listing).filter(|it| is_routine && it.objects().len() > page_objects);
         let first =
             long.and_then(|it| it.object_containing(local).or(it.objects().last().copied()));
         if first.is_none() {
             self.last_full_listing_at = Some(inputs.instant);
         }
+        coverage_point!("tiering.partial-listing", first.is_some());
         first.map(|object| object.base)
     }
 

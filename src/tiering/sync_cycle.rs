@@ -6,6 +6,7 @@ use super::state::{PAUSE_MIN, TieringDiagnosticEvent};
 use crate::history::{RecordLifecycleCommand, RecordLifecycleInputs};
 use crate::tiering::{PartitionObjectListing, TieredObject};
 use duramen_guards::RetryPolicy;
+use duramen_metadata::knob;
 use duramen_model::{Offset, Term};
 use std::fmt;
 use std::ops::Range;
@@ -286,7 +287,8 @@ impl ReplicaTieringState {
 
     fn delete(&self, inputs: &RecordLifecycleInputs<'_>) -> Option<ObjectStoreRequest> {
         if self.due_work(inputs).needs_deletion && !inputs.is_held_by_backup {
-            Some(ObjectStoreRequest::Delete(self.listing.obsolete_names(DELETIONS_MAX)))
+            let names_max = knob!("tiering.deletions", DELETIONS_MAX, [1, 2]);
+            Some(ObjectStoreRequest::Delete(self.listing.obsolete_names(names_max)))
         } else {
             self.upload(inputs)
         }

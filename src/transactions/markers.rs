@@ -6,6 +6,7 @@ use duramen_api::partition::PartitionApi;
 use duramen_api::transactions::{TransactionParticipant, TxnOffsetsRequest};
 use duramen_frontends::peers::CALL_MAX;
 use duramen_guards::RetryPolicy;
+use duramen_metadata::coverage_point;
 use duramen_model::{GroupId, NodeId, TRANSACTIONS_SINCE};
 use duramen_services::host::ServiceHandle;
 use duramen_services::transactions::{
@@ -47,10 +48,12 @@ impl LocalTransactionCoordinators {
         failed: &mut (dyn FnMut(&UndeliveredMarkers) -> bool + Send),
     ) {
         for failures in 0..u32::MAX {
+            let attempted = participants.len();
             let undelivered = self.send_markers(marker, participants).await;
             if undelivered.is_empty() {
                 break;
             }
+            coverage_point!("transactions.markers-partly-stored", undelivered.len() < attempted);
             if !failed(&undelivered) {
                 return;
             }

@@ -6,6 +6,7 @@ use crate::diagnosis::explain::StuckTransactionMarker;
 use duramen_api::confirm::confirm_leadership;
 use duramen_api::partition::PartitionApi;
 use duramen_api::transactions::{TransactionDescription, TransactionFilter, TransactionPhase};
+use duramen_metadata::coverage_point;
 use duramen_model::escape::one_line;
 use duramen_model::{Term, TopicId, TopicName};
 use duramen_services::transactions::{
@@ -71,6 +72,7 @@ impl LocalTransactionCoordinators {
         if finished.contains(&false) {
             return Err("a transaction coordinator is changing");
         }
+        coverage_point!("backup.commits-paused", !coordinators.is_empty());
         Ok(CommitPauseGuard { transactions: self.clone(), release, coordinators })
     }
 

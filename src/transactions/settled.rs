@@ -2,6 +2,7 @@
 
 use crate::log::producers::{Aborted, PartitionTransactionsSnapshot};
 use crate::partition::published::Published;
+use duramen_metadata::knob;
 use duramen_model::Offset;
 use parking_lot::RwLock;
 use std::sync::Arc;
@@ -111,7 +112,7 @@ impl Published {
         // Do not count transactions below the log's start, which are about to be dropped.
         let start = self.view().map_or(Offset(0), |view| view.start());
         aborted.count_before(*stable).saturating_sub(aborted.count_before(start))
-            > ABORTED_PURGE_THRESHOLD
+            > knob!("transactions.aborted-purge-threshold", ABORTED_PURGE_THRESHOLD, [3, 10])
     }
 }
 

@@ -11,6 +11,7 @@ use duramen_api::transactions::{
     CoordinatorQueryScope, TransactionFilter, TransactionParticipant, TransactionPhase,
     TransactionsApi,
 };
+use duramen_metadata::coverage_point;
 use duramen_model::LogThrottle;
 use duramen_model::escape::one_line;
 use duramen_services::host::ServiceHandle;
@@ -115,6 +116,10 @@ impl LocalTransactionCoordinators {
                 all.oldest = all.oldest.max(summary.oldest);
                 for delivery in overdue {
                     if running.len() < FINISHING_MAX && running.insert(Arc::clone(&delivery.id)) {
+                        coverage_point!(
+                            "transactions.finishing-abandoned-commit",
+                            delivery.marker.is_commit
+                        );
                         TracedTaskStep::named("FinishOverdue").end(true);
                         tasks.spawn(self.clone().finish_while_leading(
                             shard,

@@ -374,7 +374,7 @@ fn suite_has_test(sources: &[Source], suite: &str, name: &str) -> bool {
             contains(&format!("tests/it/{}.rs", name.replace("::", "/")), "#[test]")
         }
         "it" => contains("tests/it", &format!("#[test]\nfn {name}")),
-        "sim" => contains("tests/sim/regressions.rs", &format!("name: \"{name}\"")),
+        "sim" => contains("tests/sim/regressions", &format!("name: \"{name}\"")),
         "faults" => contains("tests/faults", &format!("\"{name}\"")),
         "check" => {
             let script = fs::read_to_string(root().join(".ci/check")).unwrap();

@@ -14,13 +14,15 @@ const SWARM_SEEDS: RangeInclusive<u64> = 1..=200;
 /// A test that fails with a bug, and passes without it.
 #[derive(Debug, Clone, Copy)]
 enum Test {
-    /// A script of `regressions.rs`. `cargo test` also runs it with the bug.
+    /// A script of `regressions/`. `cargo test` also runs it with the bug.
     Script(&'static str),
     /// These workloads alone, under these kinds of fault. Only `--bugs` runs them.
     Swarm(&'static str, &'static [FaultKind]),
+    /// The swarm with these command-line options. Only `--bugs` runs it.
+    SwarmWith(&'static str),
 }
 
-use Test::{Script, Swarm};
+use Test::{Script, Swarm, SwarmWith};
 
 /// For bugs that a workload provokes by itself. These faults hardly interrupt it.
 const MILD: &[FaultKind] = &[FaultKind::SlowDisk];
@@ -54,6 +56,16 @@ const TESTS: &[(InjectedBug, Test)] = &[
     (LockBeforeLoad, Swarm("shares", MILD)),
     (IgnoreProposalsInFlight, Swarm("keys", MILD)),
     (ShowRestoringTopics, Swarm("restores", MILD)),
+    (CatalogueNotConfirmed, SwarmWith("--workload keys")),
+    (IgnoreStalledDisk, SwarmWith("--nodes 3")),
+    (NoDiskReserve, SwarmWith("--workload records")),
+    (ThreeInternalReplicas, SwarmWith("--nodes 5")),
+    (RestartOnSettingsChange, SwarmWith("--workload records")),
+    (RememberFourBatches, SwarmWith("--workload kafka")),
+    (MoveOutdatedRecords, SwarmWith("--workload groups")),
+    (AckForeignLock, SwarmWith("--workload shares")),
+    (RecoveredTailNotSynced, SwarmWith("--workload records")),
+    (ConfirmByEarlierRound, SwarmWith("--workload keys")),
 ];
 
 /// Checks that every injected bug has a test.
@@ -121,6 +133,11 @@ impl Search {
                 options.workload = Some(workloads.into());
                 options.is_alone = true;
                 options.faults = faults.to_vec();
+                common.seeds.clone().unwrap_or(SWARM_SEEDS)
+            }
+            SwarmWith(arguments) => {
+                let parsed = Options::parse(arguments.split(' ').map(String::from));
+                options = Options { bug: Some(bug), ..parsed.expect("bugs.rs has valid options") };
                 common.seeds.clone().unwrap_or(SWARM_SEEDS)
             }
         };

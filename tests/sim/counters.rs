@@ -24,7 +24,7 @@ const LINES: [(&str, &str); 4] = [
 ];
 
 pub fn names() -> impl Iterator<Item = &'static str> {
-    METRICS.into_iter().chain(LINES).map(|(name, _)| name)
+    METRICS.into_iter().chain(LINES).map(|(name, _)| name).chain([crate::faults::decay::REPAIRS])
 }
 
 pub fn count_line(message: &str) {

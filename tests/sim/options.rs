@@ -9,21 +9,26 @@ use std::str::FromStr;
 
 pub const USAGE: &str = "\
 usage: cargo test --test sim -- [OPTIONS]
-Without options it runs the scripts of regressions.rs, and those of bugs.rs also with their bugs.
+Without options it runs the scripts of regressions/, and those of bugs.rs also with their bugs.
   --seed N          runs one seed, and tells its story
   --seeds A-B       runs many, and every tenth twice
-  --minutes N       runs new seeds for so long; fails if a counter stays at zero
+  --minutes N       runs new seeds for so long, and repeats some with a fault at a rare coverage point; implies --coverage
+  --coverage        prints how many seeds reached each coverage point; fails if a point or a counter is never reached
+  --fail-fast       stops at the first seed that fails
   --twice           runs every seed twice, and compares the traces
   --jobs N          processes at a time (default: all processors)
   --workload NAME   gives every seed this workload, or several: backups,groups
   --alone           ... and no other, on three nodes without TLS
   --faults LIST     draws only these kinds of fault: Kill,SlowDisk
-  --regression NAME runs this script of regressions.rs instead of a drawn plan
+  --actions LIST    draws only these actions of an operator
+  --nodes N         gives every seed a cluster of this size
+  --aim POINT       adds a crash or a network cut at this coverage point
+  --regression NAME runs this script of regressions/ instead of a drawn plan
   --bug NAME        injects a bug of crates/metadata/src/injected.rs, and stops at the first seed that fails
   --bugs [LIST]     runs the test of each bug in bugs.rs, or of these, until it finds the bug (default: --seeds 1-200)
 with --seed:
   --shrink          drops faults and workloads while the same rule breaks
-  --without LIST    drops these, by number and name: 0,3,members
+  --without LIST    drops these, by number and name: 0,3,members,knobs
   --log LEVEL       adds the nodes' lines of this level: info, debug
   --from SECONDS    ... only from this simulated time on
   --keep            keeps the machines' directories";
@@ -34,6 +39,8 @@ pub struct Options {
     pub seeds: Option<RangeInclusive<u64>>,
     pub minutes: Option<u64>,
     pub twice: bool,
+    pub coverage: bool,
+    pub fail_fast: bool,
     pub jobs: Option<usize>,
     /// Which of the jobs this is.
     pub job: Option<usize>,
@@ -42,6 +49,11 @@ pub struct Options {
     pub is_alone: bool,
     /// The kinds that the seeds draw from; if empty, each seed chooses some.
     pub faults: Vec<FaultKind>,
+    /// The names of the actions that the operator draws from; if absent, each seed chooses some.
+    pub actions: Option<String>,
+    pub nodes: Option<usize>,
+    /// The coverage point at which an additional fault hits.
+    pub aim: Option<String>,
     pub bug: Option<InjectedBug>,
     pub regression: Option<String>,
     pub all_bugs: bool,
@@ -74,6 +86,11 @@ impl Options {
                 "--faults" => {
                     options.faults = value()?.split(',').map(fault).collect::<Result<_, _>>()?
                 }
+                "--actions" => options.actions = Some(value()?),
+                "--nodes" => options.nodes = Some(parse(&value()?)?),
+                "--aim" => options.aim = Some(value()?),
+                "--coverage" => options.coverage = true,
+                "--fail-fast" => options.fail_fast = true,
                 "--bug" => options.bug = Some(bug(&value()?)?),
                 "--regression" => options.regression = Some(regression(value()?)?),
                 "--bugs" => options.all_bugs = true,
@@ -100,9 +117,13 @@ impl Options {
         let bug = self.bug.map(|bug| bug.name().to_owned());
         let kinds: Vec<_> = self.faults.iter().map(|kind| format!("{kind:?}")).collect();
         let faults = (!kinds.is_empty()).then(|| kinds.join(","));
+        let nodes = self.nodes.map(|nodes| nodes.to_string());
         let all = [
             ("--workload", &self.workload),
             ("--faults", &faults),
+            ("--actions", &self.actions),
+            ("--nodes", &nodes),
+            ("--aim", &self.aim),
             ("--regression", &self.regression),
             ("--bug", &bug),
             ("--without", &without),
@@ -124,7 +145,7 @@ fn parse<T: FromStr>(text: &str) -> Result<T, String> {
 }
 
 fn regression(name: String) -> Result<String, String> {
-    let names: Vec<_> = crate::regressions::ALL.iter().map(|it| it.name).collect();
+    let names: Vec<_> = crate::regressions::all().map(|it| it.name).collect();
     if names.contains(&&*name) { Ok(name) } else { Err(format!("the scripts are {names:?}")) }
 }
 

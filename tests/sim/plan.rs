@@ -1,11 +1,13 @@
 //! What a seed stands for. It is drawn before the run, so that dropping one part leaves the others as they are.
 
 use crate::faults::{Aim, Fault, FaultKind};
+use crate::operator::OperatorPlan;
 use crate::options::Options;
 use crate::workloads::{self, Kind};
 use duramen::ops::settings::{ByteSize, Settings};
 use duramen::testing::Chance;
 use duramen_sim::LatencyAndFaultConfig;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
 /// For how many seconds new faults begin, and how many. Short seeds try more shapes for the same processor time.
@@ -38,6 +40,7 @@ pub struct Plan {
     /// Each with a seed of its own.
     pub workloads: Vec<(&'static Kind, u64)>,
     pub faults: Vec<Fault>,
+    pub operator: OperatorPlan,
     /// The node that stays cut off while the others must make progress.
     pub outcast: Option<usize>,
 }
@@ -48,6 +51,13 @@ pub fn pick<T: Copy>(chance: &mut Chance, choices: &[T]) -> T {
 
 pub fn up_to(chance: &mut Chance, max: Duration) -> Duration {
     Duration::from_millis(chance.below(max.as_millis() as u64 + 1))
+}
+
+/// Returns a generator that depends only on the seed and the name, so that drawing from it changes no other choice.
+pub fn chance_for(seed: u64, name: &str) -> Chance {
+    let mut hasher = DefaultHasher::new();
+    (seed, name).hash(&mut hasher);
+    Chance::new(hasher.finish())
 }
 
 impl Plan {
@@ -61,6 +71,10 @@ impl Plan {
         // The cluster promises to survive damage only while it has two other replicas.
         let mut may_decay = shape.nodes >= 3 && !changes_members;
         faults.retain(|it| it.kind != FaultKind::Decay || std::mem::take(&mut may_decay));
+        let operator = OperatorPlan::draw(seed, &shape, &workloads, options);
+        if operator.is_fault_free {
+            faults.clear();
+        }
         let timing = draw_timing(chance);
         let outcast = 1 + chance.below(shape.nodes as u64) as usize;
         let is_kept = |part: &str| !options.without.iter().any(|dropped| dropped == part);
@@ -69,7 +83,16 @@ impl Plan {
         let workloads = seeded.filter(|(kind, _)| is_kept(kind.name)).collect();
         // While members change, a group may have fewer than three voters, and need each of them.
         let outcast = (shape.nodes >= 3 && !changes_members).then_some(outcast);
-        Self { shape, timing, workloads, faults, outcast }
+        Self { shape, timing, workloads, faults, operator, outcast }
+    }
+
+    /// Returns the names by which `--without` drops the parts of this plan.
+    pub fn parts(&self) -> Vec<String> {
+        let mut parts: Vec<_> = self.faults.iter().rev().map(|it| it.number.to_string()).collect();
+        parts.extend(self.operator.parts());
+        parts.extend(self.workloads.iter().map(|(kind, _)| kind.name.to_owned()));
+        parts.push(crate::knobs::ALL_KNOBS.to_owned());
+        parts
     }
 }
 
@@ -90,6 +113,7 @@ fn draw_workloads(chance: &mut Chance, options: &Options) -> (Shape, Vec<&'stati
             // The workload `access` needs TLS.
             shape.is_secure = !drawn.iter().all(|kind| (kind.fits)(&shape));
         }
+        shape.nodes = options.nodes.unwrap_or(shape.nodes);
         others.retain(|kind| (kind.fits)(&shape));
         while drawn.len() < count {
             drawn.push(others.swap_remove(chance.below(others.len() as u64) as usize));

@@ -5,7 +5,7 @@ use crate::options::Options;
 use crate::plan::{Plan, Shape, up_to};
 use crate::story::{self, LogFilter, Waiting};
 use crate::workloads::{Step, Workload};
-use crate::{counters, faults, regressions, rights};
+use crate::{agreement, counters, coverage, faults, knobs, regressions, rights};
 use duramen::testing::Chance;
 use duramen_sim::Machine;
 use futures_util::future::join_all;
@@ -24,6 +24,11 @@ pub fn play(seed: u64, options: &Options) -> bool {
     std::panic::set_hook(Box::new(|panic| story::broken("nothing panics", panic)));
     options.bug.into_iter().for_each(duramen_metadata::injected::inject);
     let regression = options.regression.as_deref().and_then(regressions::find);
+    agreement::install();
+    coverage::install();
+    if regression.is_none() {
+        knobs::install(seed, options);
+    }
     let plan = Plan::draw(seed, options);
     let shape = regression.map_or(plan.shape, |regression| Shape::plain(regression.nodes));
     if shape.is_secure {
@@ -99,8 +104,14 @@ async fn run(plan: &Plan, cluster: &Rc<Cluster>, mut chance: Chance) {
         if !plan.shape.changes_members {
             within(PATIENCE, "a new cluster serves", until_prepared()).await;
         }
-        within(PATIENCE, "the operator ends each fault", faults::inject(cluster, &plan.faults))
-            .await;
+        let operate = async {
+            until_prepared().await;
+            plan.operator.run(cluster).await;
+        };
+        tokio::join!(
+            within(PATIENCE, "the operator ends each fault", faults::inject(cluster, &plan.faults)),
+            within(SCRIPT_PATIENCE, "the operator's actions complete", operate),
+        );
         if let Some(node) = plan.outcast {
             // Until a repaired replica has its vote, its group needs both others. So does a topic that was restored
             // while a node was down.
@@ -149,7 +160,7 @@ async fn check(cluster: &Cluster, workloads: &[Box<dyn Workload>]) {
 }
 
 /// Never returns if the time is over.
-async fn within<T>(patience: Duration, rule: &str, work: impl Future<Output = T>) -> T {
+pub async fn within<T>(patience: Duration, rule: &str, work: impl Future<Output = T>) -> T {
     let alarm = async {
         sleep(patience).await;
         story::broken(rule, format!("not within {patience:?}; waiting for {}", Waiting::all()));

@@ -1,26 +1,26 @@
 //! The program, on platforms that have the simulated kernel.
 
+pub mod agreement;
 #[path = "../harness/arguments.rs"]
 pub mod arguments;
 pub mod bugs;
 pub mod cluster;
 pub mod connection;
 pub mod counters;
-pub mod decay;
+pub mod coverage;
 pub mod faults;
 pub mod kafka;
+pub mod knobs;
 pub mod node;
+pub mod operator;
 pub mod options;
-pub mod outages;
 pub mod plan;
-pub mod power_cuts;
 pub mod regressions;
 pub mod rights;
 pub mod runner;
 pub mod scenario;
+pub mod search;
 pub mod settings_changes;
-pub mod stale_nodes;
-pub mod stalls;
 pub mod story;
 pub mod workloads;
 

@@ -79,6 +79,24 @@ declare! {
     CatalogueNotConfirmed = "catalogue-not-confirmed",
     /// Clients see a topic that is being restored.
     ShowRestoringTopics = "show-restoring-topics",
+    /// A node does not notice that its disk has stalled, so it keeps leading its partitions and reports no problem.
+    IgnoreStalledDisk = "ignore-stalled-disk",
+    /// Writes that would free a full disk may use neither the reserve nor the ballast file.
+    NoDiskReserve = "no-disk-reserve",
+    /// Internal topics have at most three replicas, even in a cluster that must survive the loss of two nodes.
+    ThreeInternalReplicas = "three-internal-replicas",
+    /// A change of a topic's settings restarts its replicas.
+    RestartOnSettingsChange = "restart-on-settings-change",
+    /// The producer table remembers the last four batches of each producer, instead of five.
+    RememberFourBatches = "remember-four-batches",
+    /// A service that shortens its log appends an old record again, after a newer change of the same key.
+    MoveOutdatedRecords = "move-outdated-records",
+    /// A share group accepts an acknowledgement for a record that another member has locked.
+    AckForeignLock = "ack-foreign-lock",
+    /// Crash recovery does not sync the end of the log, which a killed process may have left unsynced.
+    RecoveredTailNotSynced = "recovered-tail-not-synced",
+    /// A leader confirms a read with a round of heartbeats that began before the read arrived.
+    ConfirmByEarlierRound = "confirm-by-earlier-round",
 }
 
 /// Whether the feature `injected-bugs` is enabled, which is the case only in builds of duramen's own tests.

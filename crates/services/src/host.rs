@@ -15,6 +15,8 @@ use bytes::Bytes;
 use duramen_api::confirm::{ConfirmLeadershipError, confirm_leadership};
 use duramen_api::partition::{Partition, PartitionApi, ProduceError, ReadError};
 use duramen_api::readers::Reader;
+use duramen_metadata::injected::{InjectedBug, is_injected};
+use duramen_metadata::{coverage_point, knob};
 use duramen_model::{Clock, Offset, Record, Term};
 use duramen_observe::{Answer, Handled, MailLoad, Receipt, Recorder, Stamp};
 use std::collections::{HashMap, HashSet};
@@ -41,6 +43,10 @@ const REWRITTEN_RECORDS_MAX: usize = 500;
 const REWRITTEN_BYTES_MAX: usize = 4 << 20;
 /// The interval at which an idle leader checks whether it still leads.
 const LEADERSHIP_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+fn round_bytes_max() -> usize {
+    knob!("services.round-bytes", ROUND_BYTES_MAX, [128, 1024])
+}
 
 /// The reason why a service did not respond. None of the request's changes are known to be stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -276,7 +282,8 @@ impl<S: ServiceStateMachine> ServiceStateMachineRunner<S> {
     async fn apply_up_to(&mut self, end: Offset) -> LogApplyOutcome {
         while self.live.next() < end {
             let next = self.live.next();
-            let read = self.partition.read_page(next, READ_RECORDS_MAX, READ_BYTES_MAX).await;
+            let records_max = knob!("services.read-records", READ_RECORDS_MAX, [3, 20]);
+            let read = self.partition.read_page(next, records_max, READ_BYTES_MAX).await;
             match read {
                 Ok(page) if page.next <= next => return LogApplyOutcome::Failed(RETRY_AFTER),
                 Ok(page) => {
@@ -316,6 +323,10 @@ impl<S: ServiceStateMachine> ServiceStateMachineRunner<S> {
         first: ServiceReplicaRequest<S>,
         requests: &mut ServiceRequestReceiver<S>,
     ) {
+        coverage_point!(
+            "services.leading-from-shortened-log",
+            self.partition.start_offset() > Offset(0)
+        );
         self.service.become_leader(self.now());
         let mut waiting = PendingServiceResponses {
             next: 0,
@@ -345,14 +356,15 @@ impl<S: ServiceStateMachine> ServiceStateMachineRunner<S> {
                     }
                 }
                 taken += 1;
-                if taken < ROUND_REQUESTS_MAX && bytes < ROUND_BYTES_MAX {
+                if taken < ROUND_REQUESTS_MAX && bytes < round_bytes_max() {
                     next = requests.0.try_recv().ok();
                 }
             }
             let now = self.now();
             let is_due = self.service.next_tick().is_some_and(|due| due <= now.monotonic);
             // If the current batch of changes has reached its size limit, defer the service's timers to the next batch.
-            let is_tick_deferred = is_due && bytes >= ROUND_BYTES_MAX;
+            let is_tick_deferred = is_due && bytes >= round_bytes_max();
+            coverage_point!("services.tick-deferred", is_tick_deferred);
             if is_due && !is_tick_deferred {
                 round.add(self.service.tick(now));
             }
@@ -426,17 +438,19 @@ impl<S: ServiceStateMachine> ServiceStateMachineRunner<S> {
     /// oldest live records again, so that the beginning of the log can be deleted.
     async fn store(&mut self, mut changes: Vec<KeyValueUpdate>) -> bool {
         if self.live.needs_rewrite() {
-            let wanted = REWRITTEN_RECORDS_MAX.max(2 * changes.len());
+            let records_max = knob!("services.rewritten-records", REWRITTEN_RECORDS_MAX, [2, 10]);
+            let wanted = records_max.max(2 * changes.len());
             // Append large changes separately, because together with the rewritten old records they could exceed the
             // size limit of an append.
             let is_large =
-                changes.iter().map(KeyValueUpdate::bytes).sum::<usize>() >= ROUND_BYTES_MAX;
+                changes.iter().map(KeyValueUpdate::bytes).sum::<usize>() >= round_bytes_max();
             if is_large && !self.append(std::mem::take(&mut changes)).await {
                 return false;
             }
             if !self.add_rewritten_records(&mut changes, wanted).await {
                 return false;
             }
+            coverage_point!("services.shortening-log");
         }
         self.append(changes).await
     }
@@ -464,6 +478,7 @@ impl<S: ServiceStateMachine> ServiceStateMachineRunner<S> {
         let ack = match stored {
             Ok(ack) if ack.base_offset >= self.live.next() => ack,
             Ok(_) | Err(ProduceError::NotLeader { .. } | ProduceError::Stopped { .. }) => {
+                coverage_point!("services.round-not-stored");
                 return false;
             }
             Err(error) => {
@@ -506,7 +521,9 @@ impl<S: ServiceStateMachine> ServiceStateMachineRunner<S> {
             for (offset, record) in records {
                 let key = record.key.unwrap_or_default().0;
                 let is_live = self.live.offset_of(&key[..].into()) == Some(offset);
-                if is_live && !changed.contains(&key) {
+                let is_superseded = is_live && changed.contains(&key);
+                coverage_point!("services.old-record-superseded", is_superseded);
+                if is_live && (!is_superseded || is_injected(InjectedBug::MoveOutdatedRecords)) {
                     let value = self.service.encoded(&key, &record.value.unwrap_or_default().0);
                     bytes += value.as_ref().map_or(0, Bytes::len);
                     changes.push(KeyValueUpdate { key, value });

@@ -2,6 +2,7 @@
 //! whole state of one key, so only the newest record of each key has to be kept.
 
 use bytes::Bytes;
+use duramen_metadata::knob;
 use duramen_model::{Offset, Record, Timestamp};
 use hashbrown::HashTable;
 use std::collections::VecDeque;
@@ -224,7 +225,8 @@ impl<K: Eq + Hash + for<'a> From<&'a [u8]>> LatestOffsetByKey<K> {
     /// be removed.
     pub fn needs_rewrite(&self) -> bool {
         let live = self.by_key.len() as u64;
-        self.next.0 - self.needed_from().0 > live * LOG_PER_LIVE + LOG_SLACK
+        let slack = knob!("services.log-slack", LOG_SLACK, [0, 4, 20]);
+        self.next.0 - self.needed_from().0 > live * LOG_PER_LIVE + slack
     }
 }
 

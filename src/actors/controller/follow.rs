@@ -4,6 +4,7 @@ use super::change::Control;
 use crate::partition::handle::PartitionHandle;
 use duramen_api::partition::{PartitionApi, ReadError};
 use duramen_metadata::cluster::{CatalogueLogReplayer, RecordReplayOutcome, ReplayError};
+use duramen_metadata::{coverage_point, knob};
 use duramen_model::{Offset, Record};
 use std::time::Duration;
 
@@ -57,7 +58,9 @@ pub(super) async fn follow(control: Control) -> ReplayError {
                 tokio::time::sleep(after.max(Duration::from_millis(1))).await;
             }
         }
-        let is_new = replay.next() >= snapshot_proposed_at.plus(SNAPSHOT_AGAIN_AFTER);
+        // This knob shares its name with the snapshot threshold, because neither has an effect without the other.
+        let again_after = knob!("controller.snapshot-commands", SNAPSHOT_AGAIN_AFTER, [4, 10]);
+        let is_new = replay.next() >= snapshot_proposed_at.plus(again_after);
         if replay.next() >= end
             && is_new
             && control.leads()
@@ -65,6 +68,7 @@ pub(super) async fn follow(control: Control) -> ReplayError {
         {
             snapshot_proposed_at = replay.next();
             control.propose_snapshot(record.encode());
+            coverage_point!("controller.snapshot-proposed");
         }
     }
 }

@@ -10,6 +10,7 @@ use duramen_guards::Backoff;
 use duramen_metadata::cluster::{
     Catalogue, Command, DAMAGED_LABEL, NodeReport, NodeState, SLOW_DISK_LABEL,
 };
+use duramen_metadata::coverage_point;
 use duramen_model::{Clock, Disposition, LogThrottle, NodeId, ReplicaId};
 use slog::{Logger, info, warn};
 use std::fmt;
@@ -214,6 +215,7 @@ impl ClusterFormationTask {
         };
         self.host.meet(&members);
         let handle = self.host.plant(ReplicaId::new(node, 1), Formation::Join);
+        coverage_point!("formation.joined-before-saved");
         self.save_membership(&cluster_id, node).await;
         self.control.open(node, handle);
         info!(self.logger, "joined"; "cluster" => cluster_id, "node" => %node,

@@ -13,6 +13,7 @@ use crate::actors::raft::{AppendRejection, AppendResult, FlushOutcome, Persisted
 use crate::diagnosis::explain::SLOW_FLUSH;
 use crate::log::{Appended, Entry, LogError, Synced, Written, producers};
 use crate::raft::HardState;
+use duramen_metadata::coverage_point;
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::{Disposition, Durability, RaftIndex, with_causes};
 use duramen_observe::Wait;
@@ -118,6 +119,7 @@ impl OpenLogWithJobState {
         self.set_wait_reason(Wait::Write);
         if let Some(state) = hard_state {
             self.write_hard_state(state)?;
+            coverage_point!("membership.change-saved", !state.pending.is_empty());
         }
         if let Some(SnapshotToInstall { start, producers, cold, is_copying }) =
             install.map(|install| *install)

@@ -8,6 +8,7 @@ use crate::history::{LogHousekeepingOutcome, LogHousekeepingPlan, RecordRemovalC
 use crate::log::cold::ColdList;
 use crate::log::producers::ProducerTable;
 use crate::log::{LogError, Priority, Removed};
+use duramen_metadata::{coverage_point, knob};
 use duramen_model::{Disposition, Offset, RaftIndex, with_causes};
 use duramen_observe::Wait;
 use slog::{info, warn};
@@ -83,12 +84,14 @@ impl OpenLogWithJobState {
         let deleted = published.deleted_before();
         let mut wanted = self.trim_cold(deleted.max(needed_from).min(committed), removal)?;
         if deleted > self.log.view().start() {
+            coverage_point!("retention.releasing-deleted-records");
             let released = self.log.release(deleted.min(committed));
             self.unless_fatal(released, "deleted records stay on disk")?;
         }
         let start = self.log.view().start();
         let end = self.log.view().next_offset();
-        if needed_from.min(committed) == end && end.0 - start.0 >= UNNEEDED_RECORDS_MIN {
+        let records_min = knob!("retention.unneeded-records", UNNEEDED_RECORDS_MIN, [5, 50]);
+        if needed_from.min(committed) == end && end.0 - start.0 >= records_min {
             let closed = self.log.close_segment();
             self.unless_fatal(closed, "records that no service needs stay on disk")?;
         }

@@ -13,6 +13,7 @@ use crate::partition::published::Phase;
 use crate::raft::RecoveredRaftState;
 use crate::transactions::sequences::ProducerSequenceTracker;
 use duramen_api::partition::ProduceError;
+use duramen_metadata::coverage_point;
 use duramen_supervision::receives;
 use slog::info;
 use std::time::Duration;
@@ -190,6 +191,7 @@ impl RaftActor {
     fn resume_after_full_disk(&mut self, context: &mut actix::Context<Self>) {
         let Some(reason) = self.disk_full_reason.take() else { return };
         self.plan.published.set_space_wait(None);
+        coverage_point!("space.writes-resumed");
         info!(self.env.logger(), "the disk has room again"; "was" => reason);
         // Clearing the cached role makes `publish_role` publish everything again, including that the partition is
         // serving.

@@ -7,6 +7,7 @@
 //! at a time, so a producer waits for at most the current flush and its own.
 
 mod confirm;
+mod events;
 mod full_disk;
 mod handlers;
 mod members;
@@ -53,6 +54,8 @@ use crate::raft::{
 use crate::transactions::sequences::ProducerSequenceTracker;
 use actix::prelude::*;
 use duramen_api::leadership::ElectionPermit;
+use duramen_metadata::coverage_point;
+use duramen_metadata::raft_events::RaftEvent;
 use duramen_model::{Disposition, Durability, RaftIndex, ReplicaId, Term};
 use duramen_observe::{Mail, Wait};
 use duramen_supervision::{ActorEnv, ActorRef, ChildSpec, Receives};
@@ -309,6 +312,7 @@ impl RaftActor {
     /// Prepares the snapshot install that resets this replica's log to where the leader's log starts.
     fn reset_log(&mut self, start: LogStartAfterSnapshot) -> SnapshotToInstall {
         let LogStartAfterSnapshot { index, term, state, .. } = start;
+        self.report_event(RaftEvent::Committed { index });
         self.resets.begin(index, std::mem::take(&mut self.sequences));
         self.forget_from(RaftIndex(0));
         self.tail.borrow_mut().clear();
@@ -366,6 +370,7 @@ impl RaftActor {
             hard_state: hard_state.clone(),
             snapshot_index,
         });
+        self.report_writes(&entries);
         let traces = self.proposals.spans();
         let hard_state = hard_state.map(|state| *state);
         self.send_to_log(Append { number, hard_state, install, entries, traces });
@@ -373,6 +378,7 @@ impl RaftActor {
 
     /// Publishes all entries up to `index` and then acknowledges them, so that every acknowledged record can be read.
     fn commit(&mut self, index: RaftIndex) {
+        self.report_event(RaftEvent::Committed { index });
         self.applied = index;
         self.plan.published.set_committed_index(index);
         self.apply_producers(index);
@@ -403,6 +409,9 @@ impl RaftActor {
     /// Handles a completed append.
     fn on_append_persisted(&mut self, number: u64, result: AppendResult) {
         let AppendResult { durability, entries } = result;
+        if durability < Durability::Fsync {
+            self.report_event(RaftEvent::StoredWithoutSync);
+        }
         self.proposals.tracer.persisted();
         // A later Raft step may have replaced some or all of these entries while they were being written.
         let replaced = self.writes.first().unwrap_or(RaftIndex(u64::MAX));
@@ -416,6 +425,7 @@ impl RaftActor {
             // The state machine never reports a snapshot's entries as committed, and there may be no later entry to
             // commit, so the committed index is advanced here.
             self.applied = self.applied.max(index);
+            coverage_point!("raft.snapshot-installed");
             self.plan.published.set_committed_index(self.applied);
             self.respond_to_reads();
         }
@@ -473,6 +483,7 @@ impl RaftActor {
         self.plan.published.set_phase(Phase::Full { reason: reason.clone() });
         self.disk_full_reason = Some(reason);
         self.send_to_log(AwaitSpace { needed_bytes });
+        coverage_point!("space.append-rejected");
         // If the group has other members, one of them can lead, and this replica continues as a follower without the
         // rejected entries.
         self.needs_rebuild = self.is_alone();

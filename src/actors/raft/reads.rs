@@ -3,6 +3,7 @@
 
 use crate::raft::ReadIndexResult;
 use duramen_api::partition::ReadError;
+use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::{Offset, RaftIndex};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -53,6 +54,8 @@ impl PendingReadQueue {
 
     /// Records a confirmation of leadership, and gives its read index to the waiting reads that it covers.
     pub fn record_confirmation(&mut self, ReadIndexResult { read, index }: ReadIndexResult) {
+        let read =
+            if is_injected(InjectedBug::ConfirmByEarlierRound) { self.last_id } else { read };
         for (_, waiting) in self.waiting.range_mut(..=read) {
             waiting.read_index.get_or_insert(index);
         }

@@ -4,6 +4,8 @@ use super::{ProposalOutcomes, RaftActor};
 use crate::partition::published::{Phase, ReplicaView};
 use crate::raft::{Membership, PartitionRaft, Role};
 use duramen_api::partition::{LeaderHint, ProduceError, ReplicaProgress, ReplicaRole};
+use duramen_metadata::coverage_point;
+use duramen_metadata::raft_events::RaftEvent;
 use duramen_model::{Offset, ReplicaId, Term};
 use slog::{debug, info};
 use std::sync::Arc;
@@ -81,6 +83,11 @@ impl RaftActor {
         }
         if role == Role::Leader && !(was_leader && self.published_role.term == term) {
             self.sequences.become_leader(raft.last());
+            self.report_event(RaftEvent::Elected);
+            coverage_point!(
+                "raft.elected-with-uncommitted-entries",
+                raft.last() > raft.commit().next()
+            );
         }
         if self.published_role.role != Some(role) || self.published_role.leader != leader {
             debug!(self.env.logger(), "role or leader changed"; "role" => ?role, "term" => term.0,

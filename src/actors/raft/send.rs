@@ -4,6 +4,7 @@
 use super::RaftActor;
 use crate::log::producers::snapshot_state;
 use crate::partition::peers::Outgoing;
+use duramen_metadata::coverage_point;
 use duramen_model::{PeerKind, PeerMessage};
 
 /// The maximum number of ticks that a leadership transfer waits for entries to be committed. The limit ensures that
@@ -26,6 +27,10 @@ impl RaftActor {
                     self.hand_over.as_ref().map_or(self.ticks, |deferred| deferred.since_tick);
                 self.hand_over = Some(Box::new(DeferredLeadershipTransfer { message, since_tick }));
             } else {
+                coverage_point!(
+                    "raft.vote-granted-after-failover",
+                    message.kind == PeerKind::VoteAnswer && !message.reject && message.term.0 > 1
+                );
                 self.post(message);
             }
         }
@@ -39,6 +44,7 @@ impl RaftActor {
         };
         if let Some(deferred) = self.hand_over.take_if(is_due) {
             self.post(deferred.message);
+            coverage_point!("raft.leadership-handed-over");
         }
     }
 
@@ -52,6 +58,7 @@ impl RaftActor {
     }
 
     fn post(&mut self, message: PeerMessage) {
+        self.report_vote(&message);
         let to = message.to;
         if self.attach_payloads(message).is_some_and(|outgoing| !self.plan.post.post_one(outgoing))
             && let Some(raft) = &mut self.raft

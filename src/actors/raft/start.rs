@@ -5,6 +5,7 @@ use super::writes::BufferedRaftStorageWrites;
 use super::{RaftActor, RaftPlan};
 use crate::raft::{PartitionRaft, RaftConfig, RaftError, RecoveredRaftState, Role};
 use duramen_api::conditions::NodeImpairment;
+use duramen_metadata::raft_events::RaftEvent;
 use duramen_model::RaftIndex;
 use slog::{Drain, Level, LevelFilter, Logger, o};
 use std::rc::Rc;
@@ -49,6 +50,7 @@ impl RaftActor {
         let is_well = self.condition_of(*me).handicap() == NodeImpairment::None;
         let begins = is_new && is_well && founders.first() == Some(me);
         let mut raft = PartitionRaft::start(config, founders, recovered, sizes, &logger)?;
+        let commit = raft.commit();
         self.plan.leadership.starts_at(*group, raft.term());
         if raft.membership().is_alone(*me) {
             raft.campaign()?;
@@ -59,6 +61,7 @@ impl RaftActor {
             raft.campaign_at_next_tick();
         }
         self.raft = Some(raft);
+        self.report_event(RaftEvent::Started { commit });
         self.drive();
         Ok(())
     }

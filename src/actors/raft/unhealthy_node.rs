@@ -7,6 +7,7 @@
 use super::{ConditionsChanged, RaftActor};
 use crate::raft::{Membership, ReplicaProgress, Role};
 use duramen_api::conditions::NodeSelfReportedHealth;
+use duramen_metadata::coverage_point;
 use duramen_model::{GroupId, RaftIndex, ReplicaId};
 use duramen_supervision::receives;
 use slog::info;
@@ -139,6 +140,7 @@ impl RaftActor {
         } else {
             info!(self.env.logger(), "transferring leadership"; "to" => %successor,
                 "to_node" => self.plan.name_of(successor.node()), "reason" => "node is unhealthy");
+            coverage_point!("sick.leader-hands-over");
             raft.transfer(successor);
         }
     }

@@ -9,6 +9,7 @@ use crate::tiering::{
 };
 use bytes::Bytes;
 use duramen_api::partition::PartitionApi;
+use duramen_metadata::coverage_point;
 use duramen_model::{Offset, with_causes};
 use std::ops::Range;
 use std::sync::Arc;
@@ -63,12 +64,14 @@ impl StoreRequestExecutor<'_> {
             }
             ObjectStoreRequest::StartAt(start) => {
                 self.put_empty(&start_name(start)).await?;
+                coverage_point!("tiering.start-stored");
                 ObjectStoreResponse::Started(start)
             }
             ObjectStoreRequest::Delete(names) => {
                 for name in &names {
                     request(REQUEST_TIMEOUT, Box::pin(self.node.store.delete(&self.key(name))))
                         .await?;
+                    coverage_point!("tiering.object-deleted");
                 }
                 ObjectStoreResponse::Deleted(names)
             }
@@ -164,6 +167,7 @@ impl StoreRequestExecutor<'_> {
         let Some((object, bytes)) = made else { return Ok(ObjectStoreResponse::Searched(end)) };
         let key = self.key(&object.name());
         request(LONG_REQUEST_TIMEOUT, Box::pin(self.node.store.put(&key, bytes))).await?;
+        coverage_point!("tiering.object-uploaded");
         self.tier.uploaded_bytes.fetch_add(object.bytes, Ordering::Relaxed);
         Ok(ObjectStoreResponse::Uploaded(object))
     }

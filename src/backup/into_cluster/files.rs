@@ -6,6 +6,7 @@ use crate::backup::error::interrupted;
 use crate::backup::{BackupError, Partition, StoredFile, load};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::cluster::Topic;
+use duramen_metadata::{coverage_point, knob};
 use std::collections::BTreeSet;
 use tokio::time::Instant;
 
@@ -62,15 +63,17 @@ async fn upload(
     file: &StoredFile,
 ) -> Result<(), BackupError> {
     let mut rest = load(run.store, of, file).await?;
+    let part_bytes = knob!("restore.part-bytes", PART_BYTES, [1 << 10, 16 << 10]);
     let mut position = 0;
     while !rest.is_empty() {
-        let part = rest.split_to(PART_BYTES.min(rest.len()));
+        let part = rest.split_to(part_bytes.min(rest.len()));
         let partition = of.partition;
         let file = file.name.clone();
         let is_last = rest.is_empty();
         let request = pb::UploadPartRequest { topic_id, partition, file, position, part, is_last };
         position += request.part.len() as u64;
         node.call(async |mut it| it.upload_part(request).await).await?;
+        coverage_point!("restore.file-partly-uploaded", !is_last);
     }
     Ok(())
 }

@@ -17,6 +17,7 @@ use committed_offsets::OffsetsToRestore;
 use duramen_client::ClientOptions;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::cluster::{Catalogue, Topic};
+use duramen_metadata::coverage_point;
 use duramen_model::{Term, TopicName};
 use duramen_store::Store;
 use futures_util::{StreamExt, stream};
@@ -298,6 +299,7 @@ impl ClusterRestoreRun<'_> {
         }
         let nodes = self.nodes.reachable(&state).await;
         self.committed_offsets.store(&nodes, &self.ids, &self.last_progress_at).await?;
+        coverage_point!("restore.offsets-stored");
         let finish = pb::FinishRestoreRequest { topic_ids: self.ids.clone() };
         let node = self.nodes.current_node()?;
         node.call(async |mut it| it.finish_restore(finish).await).await.map_err(make_retriable)?;

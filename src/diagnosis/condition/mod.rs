@@ -15,6 +15,8 @@ use crate::tree::task::{self, TracedTaskStep};
 use duramen_api::conditions::{NodeHealthTable, NodeImpairment, NodeSelfReportedHealth};
 use duramen_api::control::ControlApi;
 use duramen_api::partition::PartitionState;
+use duramen_metadata::coverage_point;
+use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::{GroupId, NodeId};
 use duramen_observe::alerts::Cause;
 use duramen_supervision::{ActorPath, State, Supervisor, TreeHandle};
@@ -85,7 +87,11 @@ impl NodeConditionMonitor {
             rounds.tick().await;
             now += MEASURE_INTERVAL;
             let handicap_before = condition.handicap();
-            let pending_rounds = u32::try_from(self.pending_writes.next_round());
+            let pending_rounds = if is_injected(InjectedBug::IgnoreStalledDisk) {
+                Ok(0)
+            } else {
+                u32::try_from(self.pending_writes.next_round())
+            };
             let disk = detector.observe(MEASURE_INTERVAL * pending_rounds.unwrap_or(u32::MAX), now);
             condition.is_disk_stalled = disk.is_stalled;
             condition.is_disk_delayed = disk.is_delayed;
@@ -101,6 +107,7 @@ impl NodeConditionMonitor {
             condition.is_on_probation = probation.observe(is_unhealthy, now);
             self.conditions().set_own(self.control.node(), condition.clone());
             if condition.handicap() != handicap_before {
+                coverage_point!("sick.probation-begun", condition.is_on_probation);
                 self.log_change(condition.handicap(), probation.length());
             }
             self.announce_changes(&mut announced);

@@ -6,6 +6,7 @@ use super::{SYNC_BYTES, corrupt, read_failed, remove, write_error};
 use crate::log::disk::DiskFile;
 use crate::log::{LogError, ReadMode};
 use bytes::Bytes;
+use duramen_metadata::coverage_point;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -156,6 +157,7 @@ impl IncomingColdFile {
             remove(disk, &self.path)?;
             return Err(error);
         }
+        coverage_point!("cold.copy-verified");
         let _changing = self.store.directory_lock.lock();
         self.store.rename_into_place(&self.path, &self.file)
     }

@@ -12,6 +12,7 @@ use crate::log::commit_log::{sync_failed, write_failed};
 use crate::log::disk::Disk;
 use crate::log::{LogError, Priority, ReadMode, ReadOutcome, SpaceAccount};
 use arc_swap::ArcSwap;
+use duramen_metadata::coverage_point;
 use duramen_model::{Offset, Timestamp};
 use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
@@ -129,6 +130,7 @@ impl ColdFileStore {
         let added = added.filter(|added| !old.list.files.contains(&added.file));
         if let Some(added) = &added {
             self.rename_into_place(&added.temporary.path, &added.file)?;
+            coverage_point!("cold.renamed-before-listed");
         }
         let priority = if added.is_none() { Priority::Freeing } else { Priority::Records };
         let written =
@@ -139,6 +141,7 @@ impl ColdFileStore {
             remove(disk, &self.directory.join(added.file.name()))?;
         }
         written?;
+        coverage_point!("cold.list-replaced");
         let new = self.publish(list, &old.files);
         for gone in old.files.iter().filter(|listed| find(&new.files, &listed.file).is_none()) {
             remove(disk, &gone.path)?;
@@ -186,6 +189,7 @@ impl ColdFileStore {
             // Make the list durable before removing files. After a process crash it may still be unsynced, so a power
             // cut could bring back the previous list, which may need these files.
             self.sync_directory()?;
+            coverage_point!("cold.unlisted-files-found");
         }
         unlisted.iter().try_for_each(|name| remove(disk, &self.directory.join(name)))
     }

@@ -10,6 +10,7 @@ use crate::log::batch::BatchHeader;
 use crate::log::disk::{Disk, DiskFile};
 use crate::log::space::SpaceAccount;
 use bytes::BufMut;
+use duramen_metadata::knob;
 use duramen_model::{Offset, Timestamp};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -117,7 +118,8 @@ impl ColdFileWriter {
         self.next = header.next_offset();
         self.records += u64::from(header.record_count);
         self.block_newest = self.block_newest.max(header.newest());
-        if (self.pending.len() - self.block_at) as u64 >= self.block_bytes(BLOCK_BYTES) {
+        let block_bytes_max = knob!("cold.block-bytes", BLOCK_BYTES, [128, 2 << 10]);
+        if (self.pending.len() - self.block_at) as u64 >= self.block_bytes(block_bytes_max) {
             self.close_block();
         }
         self.write_if_due()

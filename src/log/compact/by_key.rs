@@ -9,6 +9,7 @@ use crate::log::LogError;
 use crate::log::batch::{BatchHeader, DecompressedBatch, RawRecord};
 use crate::log::cold::{ColdFile, ColdFileStore, ColdList};
 use bytes::Bytes;
+use duramen_metadata::coverage_point;
 use duramen_model::{Offset, Timestamp};
 use std::ops::Range;
 
@@ -54,6 +55,7 @@ impl KeyCompactionState {
                 return Ok(true);
             }
             if !map.admit(header) {
+                coverage_point!("compaction.key-map-full");
                 return Ok(false);
             }
             let unpacked = DecompressedBatch::new(header, batch);
@@ -146,6 +148,7 @@ impl KeyCompactionState {
             }));
         }
         list.compact_to(self.dirty.end, tombstones_at);
+        coverage_point!("compaction.tombstones-expired", self.expire_before > list.expired_before);
         list.expire_before(self.expire_before);
         Ok(None)
     }

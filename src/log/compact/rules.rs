@@ -1,6 +1,7 @@
 //! The settings and limits of compaction.
 
 use crate::log::cold::ColdWriterLimits;
+use duramen_metadata::knob;
 use std::time::Duration;
 
 /// The way in which compaction treats records. Every mode drops the batches of aborted transactions, and all
@@ -54,8 +55,8 @@ impl TopicCompactionRules {
             lag_max: None,
             tombstone_retention: Duration::from_secs(24 * 60 * 60),
             retention_age_max: None,
-            map_bytes_max: 64 << 20,
-            file_bytes_max: 256 << 20,
+            map_bytes_max: knob!("compaction.key-map-bytes", 64 << 20, [128, 512]),
+            file_bytes_max: knob!("compaction.file-bytes", 256 << 20, [1 << 10, 16 << 10]),
             reserve_free_bytes: 64 << 20,
         }
     }

@@ -7,6 +7,7 @@ use super::writer::{Journal, JournalWriterState};
 use super::{FOLDER, LogKey, file_path};
 use crate::log::LogError;
 use crate::log::commit_log::{sync_failed, write_failed};
+use duramen_metadata::coverage_point;
 use std::time::Duration;
 
 impl Journal {
@@ -75,6 +76,7 @@ impl Journal {
         // Always rewrite the `JOURNAL` list before removing files. If an earlier write of the list failed half-way, the
         // list on disk may name files that the list in memory does not.
         self.write_list(&listed, salt)?;
+        coverage_point!("journal.unlisted-before-erase");
         self.state.lock().contents.files = kept;
         for path in slots_in(to_erase).map(|slot| file_path(&self.data_dir, slot)) {
             let failed = |source| write_failed("removal", &path, source);

@@ -7,6 +7,7 @@ use super::writer::JournalSyncedFlag;
 use super::{Journal, JournalFiles, LogKey};
 use crate::log::control::{InjectedLogBug, is_injected};
 use crate::log::{Entry, Log, LogError, Priority, Recovered, Synced, stable};
+use duramen_metadata::coverage_point;
 use duramen_model::{RaftIndex, Term};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -225,6 +226,7 @@ impl Log {
                 }
             }
         }
+        coverage_point!("journal.replayed-before-sync", !missing.is_empty());
         self.sync().map(drop)
     }
 

@@ -19,6 +19,7 @@ pub use files::JournalFiles;
 pub(super) use member::PerLogJournalHandle;
 pub use writer::{Journal, JournalStatus, JournalTrouble};
 
+use duramen_metadata::knob;
 use duramen_model::{GroupId, ReplicaId};
 use std::path::{Path, PathBuf};
 
@@ -59,7 +60,7 @@ pub struct JournalOptions {
 
 impl JournalOptions {
     fn file_bytes(&self) -> u64 {
-        self.bytes_max / FILES_MAX as u64
+        knob!("journal.file-bytes", self.bytes_max / FILES_MAX as u64, [16 << 10, 64 << 10])
     }
 }
 

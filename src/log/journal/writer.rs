@@ -12,6 +12,7 @@ use crate::log::control::{InjectedLogBug, is_injected};
 use crate::log::disk::Disk;
 use crate::log::error::is_full;
 use crate::log::{Entry, LogError, Priority, SpaceAccount, zeros};
+use duramen_metadata::{coverage_point, knob};
 use duramen_model::{RaftIndex, with_causes};
 use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
@@ -248,7 +249,7 @@ impl Journal {
             due = state.pins.take_due();
             if let Err(trouble) = &outcome {
                 writer.current = None;
-                state.paused_for = PAUSE_APPENDS;
+                state.paused_for = knob!("journal.pause-appends", PAUSE_APPENDS, [2, 16]);
                 if let JournalTrouble::AllNeeded(holders) = trouble {
                     due.extend(holders);
                 }
@@ -315,6 +316,7 @@ impl Journal {
         let is_free = |slot: &usize| files.iter().all(|file| file.listed.slot != *slot);
         let Some(slot) = (0..FILES_MAX).find(is_free) else {
             let oldest = 1 << files[0].listed.slot;
+            coverage_point!("journal.all-files-needed");
             return Err(JournalTrouble::AllNeeded(
                 self.state.lock().pins.holding(oldest).collect(),
             ));
@@ -351,6 +353,7 @@ impl Journal {
         files.push(open.clone());
         self.state.lock().ages.write(slot);
         self.write_list(&files, salt).map_err(to_journal_failure)?;
+        coverage_point!("journal.file-reused", is_reused);
         if let Some(last) = files.last_mut() {
             last.listed.end_bytes = Some(0);
         }

@@ -1,6 +1,7 @@
 //! The offsets of aborted transactions, as an immutable value that is cheap to copy and to extend.
 
 use crate::log::batch::BatchHeader;
+use duramen_metadata::{coverage_point, knob};
 use duramen_model::Offset;
 use std::fmt;
 use std::ops::Range;
@@ -81,7 +82,8 @@ impl Aborted {
     /// Adds an aborted transaction. Its abort marker must have a higher offset than all those added before.
     pub(super) fn push(&mut self, range: AbortedTransactionRange) {
         let blocks = Arc::make_mut(self.blocks.get_or_insert_default());
-        match blocks.last_mut().filter(|last| last.ranges.len() < BLOCK_RANGES) {
+        let ranges_max = knob!("producers.aborted-block-ranges", BLOCK_RANGES, [1, 3]);
+        match blocks.last_mut().filter(|last| last.ranges.len() < ranges_max) {
             Some(last) => {
                 last.first = last.first.min(range.first);
                 Arc::make_mut(&mut last.ranges).push(range);
@@ -105,6 +107,7 @@ impl Aborted {
         }
         self.len = blocks.iter().map(|block| block.ranges.len()).sum();
         self.blocks = Some(Arc::new(blocks));
+        coverage_point!("producers.aborted-ranges-dropped");
         true
     }
 

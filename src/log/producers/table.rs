@@ -2,6 +2,8 @@
 
 use super::transactions::PartitionTransactionTable;
 use crate::log::batch::{BatchFacts, sequence_after};
+use duramen_metadata::injected::{InjectedBug, is_injected};
+use duramen_metadata::{coverage_point, knob};
 use duramen_model::{Offset, Timestamp};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -77,7 +79,7 @@ pub struct ProducerTable {
 
 impl Default for ProducerTable {
     fn default() -> Self {
-        Self::new(PRODUCERS_MAX)
+        Self::new(knob!("producers.table-size", PRODUCERS_MAX, [4, 8]))
     }
 }
 
@@ -133,6 +135,7 @@ impl ProducerTable {
         let stored = producer.recent_batches.iter().rev().find(is_same);
         match stored {
             Some(kept) if batch.epoch == producer.epoch => {
+                coverage_point!("producers.older-batch-repeated", kept != producer.newest());
                 Verdict::Duplicate { base_offset: kept.base_offset }
             }
             _ => Verdict::OutOfOrder { expected },
@@ -161,7 +164,9 @@ impl ProducerTable {
         if producer.epoch != batch.epoch {
             *producer = fresh();
         }
-        if producer.recent_batches.len() == BATCHES_KEPT {
+        let batches_kept =
+            if is_injected(InjectedBug::RememberFourBatches) { 4 } else { BATCHES_KEPT };
+        if producer.recent_batches.len() == batches_kept {
             producer.recent_batches.pop_front();
         }
         producer.recent_batches.push_back(kept);
@@ -172,6 +177,7 @@ impl ProducerTable {
             && let Some((_, longest_unused)) = self.by_last_offset.pop_first()
         {
             self.producers.remove(&longest_unused);
+            coverage_point!("producers.evicted");
         }
     }
 }

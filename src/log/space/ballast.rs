@@ -8,6 +8,7 @@ use crate::log::LogError;
 use crate::log::commit_log::write_failed;
 use crate::log::disk::Disk;
 use crate::log::error::is_full;
+use duramen_metadata::coverage_point;
 use parking_lot::Mutex;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -72,6 +73,7 @@ impl BallastFile {
             return false;
         }
         self.bytes.store(rest_bytes, Ordering::Release);
+        coverage_point!("space.ballast-shrunk");
         // Sync, because some file systems reuse freed blocks only once the truncation is durable. An error is ignored,
         // since the caller's retry shows whether the space is available.
         let _ = file.sync_data();

@@ -14,6 +14,7 @@ use super::entry::{Appended, Entry};
 use super::error::{LogError, is_full};
 use super::roll::BLOCK_BYTES;
 use ballast::BallastFile;
+use duramen_metadata::injected::{InjectedBug, is_injected};
 use parking_lot::Mutex;
 use std::error::Error;
 use std::io;
@@ -144,6 +145,9 @@ impl SpaceAccount {
     /// any existing file. [`SpaceAccount::maintain`] creates or resizes it.
     #[must_use]
     pub fn with_ballast(self, bytes: u64) -> Self {
+        if is_injected(InjectedBug::NoDiskReserve) {
+            return self;
+        }
         let ballast = BallastFile::open(Arc::clone(&self.disk), &self.directory, bytes);
         Self { ballast: Some(ballast), ..self }
     }
@@ -264,6 +268,7 @@ impl SpaceAccount {
         match priority {
             Priority::Optional => reserve.saturating_add(reserve.min(OPTIONAL_MARGIN_BYTES)),
             Priority::Records => reserve,
+            _ if is_injected(InjectedBug::NoDiskReserve) => reserve,
             Priority::Upkeep => (reserve / 2).min(UPKEEP_FLOOR_BYTES),
             Priority::Commit => (reserve / 4).min(FREEING_BYTES),
             Priority::Freeing => 0,

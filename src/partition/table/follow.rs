@@ -6,6 +6,7 @@ use crate::actors::task::TracedTaskStep;
 use crate::partition::handle::PartitionHandle;
 use duramen_api::partition::{Isolation, PartitionApi, ReadError};
 use duramen_guards::Backoff;
+use duramen_metadata::{coverage_point, knob};
 use duramen_model::Offset;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -142,6 +143,7 @@ async fn step(
             }
         });
     }
+    coverage_point!("tables.index-partly-built", !is_stable);
     Ok(if is_stable && is_at_end { IndexCatchUpStatus::AtEnd } else { IndexCatchUpStatus::Behind })
 }
 
@@ -155,7 +157,8 @@ async fn read(
     isolation: Isolation,
     from: Offset,
 ) -> Result<Offset, ReadError> {
-    let chunk = partition.read_advancing(from, READ_BYTES, isolation).await?;
+    let bytes_max = knob!("tables.index-read-bytes", READ_BYTES, [256, 4 << 10]);
+    let chunk = partition.read_advancing(from, bytes_max, isolation).await?;
     let table = Arc::clone(table);
     let end = chunk.next;
     let add = move |batches: &_| {

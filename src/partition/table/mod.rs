@@ -10,6 +10,7 @@ pub(crate) use follow::follow;
 pub(crate) use index::{KeyHash, KeyLookupResult};
 pub use memory::IndexMemory;
 
+use duramen_metadata::coverage_point;
 use duramen_model::{Offset, partition_of_key};
 use index::{KeyIndex, RecordToIndex, StableOrUnstableSection};
 use parking_lot::RwLock;
@@ -174,6 +175,7 @@ impl Table {
 
     /// Discards the index, for example because the replica's records are being replaced by those of its leader.
     pub(crate) fn discard(&self) {
+        coverage_point!("tables.index-discarded", self.status().keys > 0);
         self.replace(|old| match &old.state {
             no_room @ IndexState::NoRoom { .. } => no_room.clone(),
             _ => IndexState::Building,

@@ -5,6 +5,7 @@
 use super::drain::{GracefulShutdownSignal, GracefulShutdownTrigger};
 use super::handshake::PortTlsConfig;
 use duramen_guards::tls::Generation;
+use duramen_metadata::coverage_point;
 use duramen_model::{Caller, Timestamp};
 use rustls::pki_types::CertificateDer;
 use slog::{Logger, info, warn};
@@ -48,6 +49,7 @@ impl ConnectionCertificateWatcher {
             closed = self.wait_for_close_reason(drain) => closed,
         };
         connection.abort();
+        coverage_point!("certificates.connection-closed");
         let Self { peer, caller, logger, .. } = self;
         match closed {
             TlsCloseReason::CertificateRejected(reason) => {

@@ -8,6 +8,8 @@
 use super::catalogue::{Catalogue, Topic, TopicSettings};
 use super::command::{Command, Rejection};
 use crate::access::AUDIT_TOPIC;
+use crate::coverage_point;
+use crate::injected::{InjectedBug, is_injected};
 use duramen_model::TopicName;
 
 // Only the internal topics of the following services can have their replication factor changed.
@@ -38,6 +40,9 @@ impl Catalogue {
     /// Returns the replication factor that the internal topics for consumer groups and transactions need. This is the
     /// highest factor of any user topic, and at least [`INTERNAL_REPLICATION_MIN`].
     pub fn shared_replication_factor(&self) -> u32 {
+        if is_injected(InjectedBug::ThreeInternalReplicas) {
+            return INTERNAL_REPLICATION_MIN;
+        }
         let of_users = self.topics.iter().filter(|(name, topic)| {
             topic.internal().is_none()
                 && name.as_str() != AUDIT_TOPIC
@@ -54,6 +59,7 @@ impl Catalogue {
             .topics
             .iter()
             .find(|(name, topic)| topic.replication_factor < needed && is_shared(name, topic))?;
+        coverage_point!("controller.internal-replication-raised");
         Some(Command::AlterTopic {
             name: name.clone(),
             partitions: None,

@@ -5,6 +5,7 @@ use super::command::{Outcome, Rejection};
 use super::record::{CatalogueRecord, CatalogueRecordDecodeError};
 use super::users::Users;
 use crate::access::{ANYONE, Action};
+use crate::{coverage_point, knob};
 use duramen_model::{Disposition, Offset};
 
 /// The number of commands after which a new snapshot of the catalogue is written.
@@ -167,6 +168,7 @@ impl CatalogueLogReplayer {
                 return Err(ReplayError::Diverged { offset });
             }
             (CatalogueRecord::Snapshot { catalogue, users, .. }, _) => {
+                coverage_point!("controller.started-from-snapshot", self.catalogue.is_none());
                 self.users = users;
                 self.catalogue = Some(catalogue);
                 self.snapshot_offset = Some(offset);
@@ -182,7 +184,8 @@ impl CatalogueLogReplayer {
     /// Returns a snapshot record if enough commands have been applied since the last snapshot.
     pub fn snapshot_due(&self) -> Option<CatalogueRecord> {
         let catalogue = self.catalogue.as_ref()?;
-        let is_due = self.commands >= SNAPSHOT_COMMANDS || self.bytes >= SNAPSHOT_BYTES;
+        let commands_max = knob!("controller.snapshot-commands", SNAPSHOT_COMMANDS, [8, 30]);
+        let is_due = self.commands >= commands_max || self.bytes >= SNAPSHOT_BYTES;
         is_due.then(|| CatalogueRecord::Snapshot {
             catalogue: catalogue.clone(),
             users: self.users.clone(),

@@ -8,6 +8,7 @@ use duramen_api::groups::{
     GROUP_BYTES_MAX, GroupError, GroupResponse, JoinGroupOutcome, JoinedMember,
     MemberDepartureReason, SESSION_TIMEOUT_MIN, SyncGroupOutcome, SyncGroupParams,
 };
+use duramen_metadata::coverage_point;
 use duramen_model::Payload;
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
@@ -28,6 +29,7 @@ impl ConsumerGroupWithOffsets {
                 if let Some(PendingJoinOrSync::ToSync(ticket)) = member.pending_request {
                     member.pending_request = None;
                     member.renew(since);
+                    coverage_point!("groups.sync-interrupted");
                     step.respond(ticket, Err(GroupError::RebalanceInProgress));
                 }
             }
@@ -78,6 +80,7 @@ impl ConsumerGroupWithOffsets {
         let members_before = self.members.len();
         self.members.retain(|_, member| member.has_joined() || member.instance.is_some());
         if self.members.len() < members_before {
+            coverage_point!("groups.member-missed-rebalance");
             self.last_exit = Some(MemberDepartureReason::TimedOut);
         }
         let joined = self.members.iter().find(|(_, member)| member.has_joined());

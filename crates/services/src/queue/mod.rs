@@ -47,6 +47,7 @@ use duramen_api::queue::{
     PeekReadyMessagesRequest, PeekReadyMessagesResponse, QueueError, QueueStatus,
     TimeOrderedUniqueId,
 };
+use duramen_metadata::{coverage_point, knob};
 use duramen_model::{Chance, Timestamp};
 use outbox::JobResultOutbox;
 use polls::{LongPoll, PendingLongPolls};
@@ -154,6 +155,7 @@ impl QueueShard {
         let first = self.allocate_ready_times(now, messages.len());
         // The keys and values of all messages share one allocation.
         let mut buffer = BytesMut::with_capacity(messages.iter().map(estimated_record_bytes).sum());
+        let backlog_max = knob!("queue.cached-backlog", BACKLOG_KEPT_MAX, [0, 2]);
         let enqueued = messages.into_iter().zip(first..).map(|(message, ready)| {
             let same = self.messages.find_unique(&message.queue, &message.unique_key);
             if let Some(same) = same {
@@ -168,7 +170,7 @@ impl QueueShard {
             buffer.reserve(bytes);
             stored.encode_raw(&mut buffer);
             let stored = buffer.split().freeze();
-            if at.is_some_and(|at| self.messages.backlog(at) <= BACKLOG_KEPT_MAX) {
+            if at.is_some_and(|at| self.messages.backlog(at) <= backlog_max) {
                 self.recent.add(id, stored.clone());
             }
             step.changes.push(KeyValueUpdate { key, value: Some(stored) });
@@ -502,6 +504,7 @@ impl ServiceStateMachine for QueueShard {
         let now = micros(moment.wall);
         let mut step = StateChangesAndResponses::default();
         if let QueueShardResponse::Leased(leased) = response {
+            coverage_point!("queue.undelivered-lease-undone", !leased.is_empty());
             let ids = leased.into_iter().map(|leased| leased.id.xid).collect();
             self.release(ids, now, &mut step);
         }

@@ -14,6 +14,7 @@ use super::stored::{JobResultProducerState, StoredJobResult, StoredMessage};
 use crate::state_machine::KeyValueUpdate;
 use bytes::{BufMut, Bytes, BytesMut};
 use duramen_api::queue::{JobResultRecord, MessageId, RESULT_BYTES_MAX, TimeOrderedUniqueId};
+use duramen_metadata::coverage_point;
 use duramen_model::Timestamp;
 use prost::Message;
 use std::collections::{BTreeMap, HashMap};
@@ -238,6 +239,7 @@ impl JobResultOutbox {
         progress: &JobResultDeliveryReport,
         changes: &mut Vec<KeyValueUpdate>,
     ) {
+        coverage_point!("queue.results-appended", !progress.appended.is_empty());
         let appended = progress.appended.iter().filter(|id| self.remove(**id));
         changes.extend(appended.map(|id| removal(*id)));
         let target = progress.target;

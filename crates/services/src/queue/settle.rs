@@ -10,6 +10,7 @@ use crate::state_machine::StateChangesAndResponses;
 use duramen_api::queue::{
     LeasedMessageAction, QueueError, SettleMessageRequest, TimeOrderedUniqueId,
 };
+use duramen_metadata::coverage_point;
 use duramen_model::Timestamp;
 use std::collections::HashSet;
 
@@ -45,7 +46,10 @@ impl QueueShard {
                             }
                         }
                     }
-                    _ if !is_held => return false,
+                    _ if !is_held => {
+                        coverage_point!("queue.lease-no-longer-held");
+                        return false;
+                    }
                     LeasedMessageAction::Release => released.push(id.xid),
                     LeasedMessageAction::Return(delay) if delay.is_zero() => {
                         returned.push(id.xid);
@@ -102,6 +106,7 @@ impl QueueShard {
     /// Requeues a message that a worker has returned, as the event record `note` describes. `index` is the message's
     /// position in that record. Both leaders and followers use this function.
     pub(super) fn return_message(&mut self, at: u32, note: &StoredDeliveryEvent, index: usize) {
+        coverage_point!("queue.job-returned");
         let error = note.errors.get(index).map_or("", String::as_str);
         self.messages.fail(at, StoredDeliveryFailure::returned(note.returned, error));
         let state = if note.is_ready { State::Ready } else { State::Delayed };

@@ -12,6 +12,7 @@ use super::unique::DeduplicationKeyIndex;
 use duramen_api::queue::{
     ANSWER_BYTES_MAX, DEAD_SUFFIX, MessageStatus, PeekReadyMessagesResponse, TimeOrderedUniqueId,
 };
+use duramen_metadata::coverage_point;
 use duramen_model::Timestamp;
 use hashbrown::HashTable;
 use slab::Slab;
@@ -233,6 +234,7 @@ impl QueueShardMessages {
         if self.get(at).has_attempts_left() || self.is_dead(at) {
             return self.set(at, state, time);
         }
+        coverage_point!("queue.job-dead-lettered");
         self.transfer(at, &format!("{}{DEAD_SUFFIX}", self.queue_of(at)), time);
     }
 

@@ -5,6 +5,7 @@ use super::stored::{MessageEventKind, StoredDeliveryState as State};
 use super::{QueueShard, QueueShardResponse, STEP_MESSAGES_MAX};
 use crate::state_machine::StateChangesAndResponses;
 use duramen_api::queue::{BulkQueueAction, DEAD_SUFFIX, QueueError, QueueMessageRef};
+use duramen_metadata::coverage_point;
 use duramen_model::released_texts::{HAS_LEASED_MESSAGE, MESSAGE};
 
 /// The maximum number of slab indexes that one step of a purge or redrive scans. All queues share the slab, so a scan
@@ -106,6 +107,7 @@ impl QueueShard {
         now: i64,
         step: &mut StateChangesAndResponses<QueueShardResponse>,
     ) {
+        coverage_point!("queue.dead-letters-redriven", !places.is_empty());
         let first = self.allocate_ready_times(now, places.len());
         let ids = places.iter().map(|at| self.messages.get(*at).id);
         store_event(MessageEventKind::Redriven, first, ids, source, step);

@@ -10,6 +10,7 @@ use duramen_api::transactions::{
     TransactionDescription, TransactionError, TransactionParticipant, TransactionPhase,
 };
 use duramen_metadata::injected::{InjectedBug, is_injected};
+use duramen_metadata::{coverage_point, knob};
 use duramen_model::Timestamp;
 use duramen_model::batch::Marker;
 use std::collections::BTreeSet;
@@ -118,6 +119,7 @@ impl TransactionalIdState {
             _ => self.bump_epoch(fresh_producer_id),
         }
         self.is_replaced = self.phase == TransactionPhase::Open;
+        coverage_point!("transactions.aborted-by-new-producer", self.is_replaced);
         self.phase =
             if self.is_replaced { TransactionPhase::Aborting } else { TransactionPhase::Empty };
         self.previous = current;
@@ -290,9 +292,10 @@ impl TransactionalIdState {
         if self.phase == TransactionPhase::Open {
             self.marker_producer = raised;
         }
-        let has_high_number =
-            self.marker_producer.id == raised.id && self.number >= NUMBER_RENEWED_FROM;
+        let renewed_from = knob!("transactions.number-renewed-from", NUMBER_RENEWED_FROM, [3, 10]);
+        let has_high_number = self.marker_producer.id == raised.id && self.number >= renewed_from;
         let is_used_up = raised.epoch == i16::MAX || has_high_number;
+        coverage_point!("transactions.producer-id-renewed", is_used_up);
         self.previous = Some(self.producer);
         self.producer = if is_used_up {
             ProducerIdAndEpoch { id: fresh_producer_id, epoch: 0 }

@@ -29,6 +29,7 @@ use duramen_api::transactions::{
     TransactionError, TransactionFilter, TransactionParticipant, TransactionPhase,
     TransactionRequest, TxnCoordinatorResponse,
 };
+use duramen_metadata::coverage_point;
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::batch::Marker;
 use duramen_model::{Chance, Timestamp};
@@ -406,6 +407,7 @@ impl ServiceStateMachine for TransactionCoordinatorState {
             let fresh = self.fresh_producer_id();
             let Some(entry) = self.entries.get_mut(&id) else { continue };
             if entry.phase == TransactionPhase::Open && entry.abort(None, fresh).is_ok() {
+                coverage_point!("transactions.timed-out");
                 self.outcomes.timed_out.add(1);
             }
             let change = entry.change(&id, now.wall);

@@ -7,6 +7,7 @@
 use super::listing::FetchPartitionList;
 use super::request::{FetchRequest, NO_SESSION, OPENING_EPOCH, TopicNameOrId};
 use crate::kafka::errors::Code;
+use duramen_metadata::{coverage_point, knob};
 use duramen_observe::metrics::{FetchMetrics, Metrics};
 use parking_lot::Mutex;
 use std::hash::{BuildHasher, RandomState};
@@ -85,7 +86,8 @@ struct FetchSession {
 
 impl FetchSessionCache {
     pub fn new(metrics: Arc<Metrics>) -> Self {
-        Self::with_capacity(CACHED_PARTITIONS_MAX, metrics)
+        let partitions = knob!("fetch.cached-partitions", CACHED_PARTITIONS_MAX, [2, 8]);
+        Self::with_capacity(partitions, metrics)
     }
 
     pub(super) fn with_capacity(partitions: usize, metrics: Arc<Metrics>) -> Self {
@@ -120,9 +122,11 @@ impl FetchSessionCache {
             connections.next_eviction = Some(now + EVICTION_INTERVAL);
             connections.idle.iter().filter_map(Weak::upgrade).collect()
         };
+        let idle_max = knob!("fetch.session-idle", IDLE_MAX, [Duration::from_millis(200)]);
         let evict =
-            |idle: &Arc<IdleFetchSlot>| idle.lock().take_if(|(_, used)| *used + IDLE_MAX <= now);
+            |idle: &Arc<IdleFetchSlot>| idle.lock().take_if(|(_, used)| *used + idle_max <= now);
         let evicted = idle.iter().filter_map(evict).count();
+        coverage_point!("fetch.session-evicted", evicted > 0);
         self.metrics().evictions.add(evicted as u64);
         evicted > 0
     }
@@ -218,6 +222,7 @@ impl ConnectionFetchSessionCache {
             return Ok(self.begin_full(cache, request, principal, now));
         }
         let begun = self.begin_incremental(cache, request, principal, now);
+        coverage_point!("fetch.incremental-fetch-rejected", begun.is_err());
         begun.inspect_err(|_| cache.metrics().session_errors.one())
     }
 
@@ -242,7 +247,8 @@ impl ConnectionFetchSessionCache {
                 idle.take()
             }
         };
-        if count < (if opens { 1 } else { CACHED_PARTITIONS_MIN }) || has_long_name(request) {
+        let partitions_min = knob!("fetch.cached-partitions-min", CACHED_PARTITIONS_MIN, [1, 2]);
+        if count < (if opens { 1 } else { partitions_min }) || has_long_name(request) {
             return KafkaFetchState::for_one_request(request);
         }
         // Do not reuse the cached partition list if most of its slots would be empty, so that its memory is released.

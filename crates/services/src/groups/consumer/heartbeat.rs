@@ -14,6 +14,7 @@ use duramen_api::groups::{
     GroupClientPermissions, GroupError, GroupResponse, LeavingMember, MEMBER_TEXT_BYTES_MAX,
     MEMBERS_MAX,
 };
+use duramen_metadata::coverage_point;
 use std::time::Duration;
 
 /// The number of heartbeats per session timeout.
@@ -141,6 +142,10 @@ impl ConsumerGroupState {
         if heartbeat.epoch > JOINS && (member.is_paused || !is_current) {
             return Err(ConsumerGroupError::FencedEpoch);
         }
+        coverage_point!(
+            "groups.heartbeat-with-previous-epoch",
+            heartbeat.epoch > JOINS && heartbeat.epoch != member.epoch
+        );
         Ok(Some(heartbeat.member.clone()))
     }
 

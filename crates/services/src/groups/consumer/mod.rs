@@ -37,6 +37,7 @@ use duramen_api::groups::assigned::{ConsumerGroupError, TopicIdPartitionSet};
 use duramen_api::groups::{
     CommittedOffset, GroupError, GroupMemberIdentity, GroupState, TopicPartition,
 };
+use duramen_metadata::coverage_point;
 use duramen_model::TopicId;
 use member::ConsumerMemberState;
 use std::collections::BTreeMap;
@@ -108,7 +109,10 @@ impl ConsumerGroupState {
             known.is_some_and(|(member, id)| member.holds_since((id, at.partition), by.generation))
         };
         match self.check_epoch(by) {
-            Err(ConsumerGroupError::StaleEpoch) if offsets.iter().all(is_kept) => Ok(()),
+            Err(ConsumerGroupError::StaleEpoch) if offsets.iter().all(is_kept) => {
+                coverage_point!("groups.stale-commit-for-kept-partitions");
+                Ok(())
+            }
             checked => checked,
         }
     }

@@ -14,6 +14,8 @@ use duramen_api::groups::share::{
     AckError, AcquiredRecordRange, ShareAckKind, ShareAcknowledgement, ShareFetchId,
     ShareGroupConfig, ShareOffsetRange,
 };
+use duramen_metadata::coverage_point;
+use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::TopicName;
 use std::sync::Arc;
 use std::time::Duration;
@@ -175,6 +177,7 @@ impl PartitionDeliveryState {
             run.lock.is_none() && run.delivery_count >= at.config.deliveries_max
         };
         for run in self.in_flight.extract_if(.., is_spent) {
+            coverage_point!("shares.delivery-limit-reached");
             self.dropped += run.len();
             self.dropped_at = Some(at.now);
             self.is_changed = true;
@@ -272,7 +275,10 @@ impl PartitionDeliveryState {
         for run in self.in_flight[first..].iter().take_while(|run| run.offsets.start < offsets.end)
         {
             let holder = run.lock.as_ref().map(|lock| &*lock.by);
-            let is_own = holder.is_some_and(|it| it.member == by.member && it.stamp < by.stamp);
+            let is_foreign = holder.is_some_and(|it| it.member != by.member);
+            coverage_point!("shares.ack-for-foreign-lock", is_foreign);
+            let is_accepted_member = !is_foreign || is_injected(InjectedBug::AckForeignLock);
+            let is_own = is_accepted_member && holder.is_some_and(|it| it.stamp < by.stamp);
             if !is_own || run.offsets.start > covered && !may_be_settled {
                 return Err(AckError::NotLocked);
             }
@@ -295,6 +301,7 @@ impl PartitionDeliveryState {
     pub fn undo_deliveries(&mut self, from: u64, by: &ShareFetchId) {
         let first = self.split(from);
         for run in self.in_flight[first..].iter_mut().filter(|run| run.is_of_request(by)) {
+            coverage_point!("shares.delivery-undone");
             run.delivery_count = run.delivery_count.saturating_sub(1);
             run.lock = None;
             self.is_changed = true;
@@ -344,6 +351,7 @@ impl PartitionDeliveryState {
             let suspect_max = run.suspect_max(at.config);
             if run.lock.is_none() && (is_first || suspect_max.is_none()) {
                 let taken = run.len().min(end - start).min(*left).min(suspect_max.unwrap_or(*left));
+                coverage_point!("shares.suspect-records-isolated", suspect_max.is_some());
                 self.split(start + taken);
                 let run = &mut self.in_flight[index];
                 self.redelivered += if run.delivery_count > 0 { taken } else { 0 };

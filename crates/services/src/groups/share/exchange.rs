@@ -11,6 +11,7 @@ use duramen_api::groups::share::{
     PartitionAckAndAcquireRequest, PartitionAcquireOutcome, RelayedShareResponse, ShareFetchId,
     ShareOffsetReset, WaitForRecordsRequest,
 };
+use duramen_metadata::coverage_point;
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::TopicId;
 use std::collections::BTreeMap;
@@ -53,6 +54,7 @@ impl ShareGroupState {
             .iter()
             .filter_map(|it| self.partitions.get(&(it.topic, it.partition)));
         let is_repeated = { known }.any(|known| !known.locked_by(&by).is_empty());
+        coverage_point!("shares.acquire-repeated", is_repeated && request.records_max > 0);
         let wanted = if is_repeated { 0 } else { u64::from(request.records_max) };
         let mut left = wanted;
         let mut partitions = Vec::with_capacity(request.partitions.len());

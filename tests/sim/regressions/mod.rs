@@ -1,12 +1,21 @@
 //! Faults that the swarm has found, each as a short script. A seed of the swarm holds only for one build; these hold for
 //! all. `cargo test` runs them. The rules that always hold, such as that nothing is quarantined, apply here too.
 
+mod availability;
+mod operations;
+pub mod outages;
+mod power_cuts;
+mod records;
+mod services;
+mod stale_nodes;
+pub mod stalls;
+
 use crate::cluster::{ANSWER_MAX, Cluster, connect, machine_of, rpc_address};
 use crate::faults::{isolate, until};
 use crate::node::{self, Excuse, Port};
 use crate::rights::client_options;
 use crate::workloads::Step;
-use crate::{connection, outages, power_cuts, read, stale_nodes, stalls, story};
+use crate::{connection, read, story};
 use bytes::Bytes;
 use duramen::log::batch::BatchBuilder;
 use duramen::model::{Clock, Record, SystemClock};
@@ -31,7 +40,7 @@ pub struct Regression {
     pub script: fn(&Cluster, u32) -> Step<'_>,
 }
 
-pub static ALL: &[Regression] = &[
+static GENERAL: &[Regression] = &[
     Regression {
         name: "outage-of-a-majority",
         nodes: 3,
@@ -208,8 +217,12 @@ pub static ALL: &[Regression] = &[
     },
 ];
 
+pub fn all() -> impl Iterator<Item = &'static Regression> {
+    [GENERAL, availability::ALL, operations::ALL, records::ALL, services::ALL].into_iter().flatten()
+}
+
 pub fn find(name: &str) -> Option<&'static Regression> {
-    ALL.iter().find(|regression| regression.name == name)
+    all().find(|regression| regression.name == name)
 }
 
 pub const TOPIC: &str = "orders";

@@ -1,10 +1,12 @@
 //! The faults. They overlap freely: only one in a seed destroys what was synced, so the cluster must survive all.
 
+pub mod decay;
+
 use crate::cluster::Cluster;
 use crate::node::Excuse;
 use crate::plan::{pick, up_to};
 use crate::settings_changes::change_all_topics;
-use crate::{decay, story};
+use crate::story;
 use duramen::supervision;
 use duramen::testing::Chance;
 use duramen::wire::pb::duramen::v1 as pb;

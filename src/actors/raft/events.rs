@@ -1,0 +1,65 @@
+//! Reports a replica's writes, commits, votes and elections to the simulation, which checks that replicas agree.
+//! Outside the simulation, these functions do nothing.
+
+use super::RaftActor;
+use crate::log::{Entry, EntryPayload};
+use duramen_metadata::raft_events::{self, RaftEvent, ReplicaLogState};
+use duramen_model::{PeerKind, PeerMessage, RaftIndex, ReplicaId, Term};
+
+impl RaftActor {
+    pub(super) fn report_event(&self, event: RaftEvent) {
+        if !raft_events::is_observed() {
+            return;
+        }
+        let Some(raft) = &self.raft else { return };
+        let terms = raft.terms();
+        // Term 0 stands for an unknown term.
+        let term_at = |index: RaftIndex| terms.term(index).filter(|term| *term != Term(0));
+        // Replicas that join the controller or the first topic are not told the founder.
+        let founder = self.plan.founders.first().copied().unwrap_or(ReplicaId::FIRST);
+        let log = ReplicaLogState {
+            founder,
+            term: raft.term(),
+            first_index: terms.first(),
+            term_at: &term_at,
+        };
+        raft_events::report(self.plan.group, self.plan.me, log, event);
+    }
+
+    pub(super) fn report_writes(&self, entries: &[Entry]) {
+        if !raft_events::is_observed() {
+            return;
+        }
+        for entry in entries {
+            let checksum = checksum(&entry.payload);
+            self.report_event(RaftEvent::Writing {
+                index: entry.index,
+                term: entry.term,
+                checksum,
+            });
+        }
+    }
+
+    /// Reports the vote that an outgoing message carries, if any.
+    pub(super) fn report_vote(&self, message: &PeerMessage) {
+        let candidate = match message.kind {
+            PeerKind::Vote => message.from,
+            PeerKind::VoteAnswer if !message.reject => message.to,
+            _ => return,
+        };
+        self.report_event(RaftEvent::Voted { term: message.term, candidate });
+    }
+}
+
+/// Returns a checksum that is the same whether the payload came from the leader's memory or from its log. The batches'
+/// own checksums have that property, because they exclude the offset and the leader epoch, which the log fills in.
+fn checksum(payload: &EntryPayload) -> u32 {
+    match payload {
+        EntryPayload::Internal(bytes) => crc32c::crc32c(bytes),
+        EntryPayload::Data(groups) => {
+            let batches = groups.iter().flat_map(|group| group.batches());
+            batches
+                .fold(0, |sum, (header, _)| crc32c::crc32c_append(sum, &header.crc.to_be_bytes()))
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! Decides which of the product's knobs a seed shrinks. `duramen_metadata::knobs` explains knobs.
+//!
+//! A knob's value depends only on the seed and the knob's name, so adding a knob does not change the others.
+
+use crate::options::Options;
+use crate::plan::{chance_for, pick};
+use crate::story;
+use std::collections::BTreeSet;
+use std::sync::{Mutex, OnceLock};
+
+/// The name by which `--without` drops all knobs.
+pub const ALL_KNOBS: &str = "knobs";
+
+struct KnobPlan {
+    seed: u64,
+    /// The probability that a knob is shrunk.
+    percent: u64,
+    dropped: Vec<String>,
+}
+
+static PLAN: OnceLock<KnobPlan> = OnceLock::new();
+static ANNOUNCED: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
+
+/// Shrinks this seed's knobs in all nodes of the process.
+pub fn install(seed: u64, options: &Options) {
+    if options.without.iter().any(|part| part == ALL_KNOBS) {
+        return;
+    }
+    let percent = pick(&mut chance_for(seed, ALL_KNOBS), &[0, 25, 50, 50, 90]);
+    PLAN.get_or_init(|| KnobPlan { seed, percent, dropped: options.without.clone() });
+    duramen_metadata::knobs::set_chooser(choose);
+}
+
+/// Returns whether this seed shrinks the knob. A workload can use this to send the load that reaches the small limit.
+pub fn is_shrunk(name: &str) -> bool {
+    PLAN.get().is_some_and(|plan| {
+        chance_for(plan.seed, name).below(100) < plan.percent
+            && !plan.dropped.iter().any(|part| part == name)
+    })
+}
+
+/// Returns the index of the knob's small value, or `None` if this seed does not shrink the knob.
+pub fn choose(name: &'static str, values: usize) -> Option<usize> {
+    if !is_shrunk(name) {
+        return None;
+    }
+    let index = chance_for(!PLAN.get()?.seed, name).below(values as u64) as usize;
+    if ANNOUNCED.lock().unwrap().insert(name) {
+        story::say(format_args!("knob {name} has its small value {} of {values}", index + 1));
+    }
+    Some(index)
+}

@@ -1,0 +1,5 @@
+//! Regression scripts for lasting and partial faults.
+
+use super::Regression;
+
+pub static ALL: &[Regression] = &[];

@@ -1,0 +1,5 @@
+//! Regression scripts for operators' actions.
+
+use super::Regression;
+
+pub static ALL: &[Regression] = &[];

@@ -1,0 +1,5 @@
+//! Regression scripts for records, transactions and backups.
+
+use super::Regression;
+
+pub static ALL: &[Regression] = &[];
