@@ -146,6 +146,17 @@ impl Machine {
         with_kernel_mut(|kernel| kernel.machine(self).disk_fault = fault);
     }
 
+    /// Limits the size of the machine's disk so that `bytes` are free now. Files then use up that space as they grow,
+    /// and return it when they shrink or are removed. `None` lifts the limit.
+    pub fn set_free_space(self, bytes: Option<u64>) {
+        with_kernel_mut(|kernel| kernel.set_free_space(self, bytes));
+    }
+
+    /// Adds `delay` to the latency of each packet that this machine sends to `other` from now on.
+    pub fn set_link_delay(self, other: Self, delay: Duration) {
+        with_kernel_mut(|kernel| kernel.machine(self).link_delays[other.number()] = delay);
+    }
+
     /// Cuts or restores the link from this machine to `other`, in this direction only. While it is cut, TCP data is
     /// delayed and datagrams are lost.
     pub fn set_cut(self, other: Self, is_cut: bool) {

@@ -79,20 +79,22 @@ unsafe fn disk_error(number: i64, [a, b, c, d, ..]: SyscallArguments) -> Option<
         return Some(libc::EIO);
     }
     // SAFETY: the `iovec` array and the path are the arguments that the program passed to this call, so they are valid.
-    let needs_room = || unsafe {
+    let growth = || unsafe {
+        let vector_bytes = || gather(b, i64::from(c as c_int)).len() as i64;
+        let is_new = || real_syscall(libc::SYS_faccessat, [a, b, 0, 0, 0, 0]) < 0;
         match number {
-            libc::SYS_write | libc::SYS_writev => true,
-            libc::SYS_pwrite64 => d + c > length_of(a),
-            libc::SYS_pwritev => d + gather(b, i64::from(c as c_int)).len() as i64 > length_of(a),
-            libc::SYS_fallocate => c + d > length_of(a),
-            libc::SYS_openat if c as c_int & libc::O_CREAT == 0 => false,
-            libc::SYS_openat | libc::SYS_mkdirat => {
-                real_syscall(libc::SYS_faccessat, [a, b, 0, 0, 0, 0]) < 0
-            }
-            _ => false,
+            // Writes without a position are assumed to append.
+            SYS_write => length_of(a)..length_of(a) + c,
+            SYS_writev => length_of(a)..length_of(a) + vector_bytes(),
+            SYS_pwrite64 | libc::SYS_fallocate => length_of(a)..c + d,
+            SYS_pwritev => length_of(a)..d + vector_bytes(),
+            libc::SYS_openat if c as c_int & libc::O_CREAT == 0 => 0..0,
+            // A new name needs a free block.
+            libc::SYS_openat | libc::SYS_mkdirat if is_new() => 0..1,
+            _ => 0..0,
         }
     };
-    (files::is_full() && needs_room()).then_some(libc::ENOSPC)
+    files::space::lacks_room(growth).then_some(libc::ENOSPC)
 }
 
 fn length_of(descriptor: i64) -> i64 {

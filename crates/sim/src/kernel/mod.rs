@@ -51,9 +51,13 @@ pub(crate) struct SimulatedMachineState {
     pub(crate) is_disk_stalled: bool,
     pub(crate) disk_delay_max: Duration,
     pub(crate) disk_fault: Option<files::SimulatedDiskFault>,
+    /// The size of the disk in blocks, or `None` if it never fills up.
+    pub(crate) disk_blocks: Option<u64>,
     pub(crate) clock_offset_ns: i64,
     /// Whether this machine's packets to each other machine are blocked.
     pub(crate) is_cut_from: [bool; Machine::COUNT],
+    /// The additional latency of this machine's packets to each other machine.
+    pub(crate) link_delays: [Duration; Machine::COUNT],
 }
 
 impl SimulatedMachineState {

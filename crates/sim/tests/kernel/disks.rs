@@ -168,3 +168,20 @@ fn a_sync_that_fails_makes_nothing_durable() {
         assert_eq!(text("file").as_deref(), Some("old"));
     });
 }
+
+#[test]
+fn removing_a_file_makes_room_on_a_disk_of_limited_size() {
+    simulate(|| {
+        run(|| write_durably("old", &[1; 8192]));
+        MACHINE.set_free_space(Some(4096));
+        run(|| {
+            let write = || fs::write(path("new"), [2; 12_288]);
+            assert_eq!(write().unwrap_err().kind(), std::io::ErrorKind::StorageFull);
+            fs::remove_file(path("old")).unwrap();
+            write().unwrap();
+            assert!(fs::write(path("more"), "x").is_err());
+        });
+        MACHINE.set_free_space(None);
+        run(|| write_durably("more", b"x"));
+    });
+}

@@ -189,3 +189,16 @@ fn a_delayed_request_arrives_after_its_sender_has_lost_the_connection() {
         assert_eq!(server.join().unwrap(), Ok(b"x".to_vec()));
     });
 }
+
+#[test]
+fn a_slow_link_delays_one_direction() {
+    simulate(|| {
+        start_echo_server();
+        let mut stream = connect();
+        SERVER.set_link_delay(Machine::TEST, millis(300));
+        let sent_at = elapsed();
+        stream.write_all(b"b").unwrap();
+        assert_eq!(read(&stream), Ok(b"b".to_vec()));
+        assert!((millis(300)..millis(310)).contains(&(elapsed() - sent_at)));
+    });
+}

@@ -20,6 +20,14 @@ pub(super) struct SimulatedFileContent {
 }
 
 impl SimulatedFileContent {
+    /// Returns the length that programs see, which includes the unsynced changes.
+    pub(super) fn visible_length(&self) -> usize {
+        self.unsynced.iter().fold(self.length, |length, edit| match edit {
+            UnsyncedFileEdit::Write { at, bytes } => length.max(at + bytes.len()),
+            UnsyncedFileEdit::Resize(length) => *length,
+        })
+    }
+
     pub(super) fn sync(&mut self) {
         for edit in std::mem::take(&mut self.unsynced) {
             match edit {

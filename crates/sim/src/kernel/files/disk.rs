@@ -60,6 +60,12 @@ impl SimulatedDisk {
         self.names.get(entry).copied()
     }
 
+    /// Returns the length of each file that has a name.
+    pub(super) fn file_lengths(&self) -> impl Iterator<Item = usize> {
+        let files = self.names.values().filter_map(|inode| self.contents[inode.0].as_ref());
+        files.map(SimulatedFileContent::visible_length)
+    }
+
     pub(super) fn create(&mut self, entry: DirectoryEntryKey, is_directory: bool) -> Inode {
         let inode = Inode(self.contents.len());
         self.contents.push((!is_directory).then(SimulatedFileContent::default));

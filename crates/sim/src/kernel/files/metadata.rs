@@ -6,7 +6,7 @@ use crate::kernel::time::WALL_START;
 use std::ffi::CStr;
 
 const HIDDEN: [&str; 2] = ["/proc", "/sys"];
-const BLOCK_BYTES: i64 = 4096;
+const BLOCK_BYTES: i64 = super::space::BLOCK_BYTES as i64;
 const BLOCKS: u64 = 1 << 26;
 
 /// Translates a simulated path into a real one, by mapping [`ROOT`] to the real working directory. Returns `None` if
@@ -42,9 +42,9 @@ pub(crate) fn normalize_statx(status: &mut libc::statx) {
     status.stx_blocks = status.stx_size.div_ceil(512);
 }
 
-/// Normalises a `statfs` result: every disk is an ext4 file system that is either half empty or full.
+/// Normalises a `statfs` result: every disk is an ext4 file system that is half empty, unless a test has filled it.
 pub(crate) fn normalize_statfs(space: &mut libc::statfs) {
-    let free = if super::is_full() { 0 } else { BLOCKS / 2 };
+    let free = super::space::free_blocks().unwrap_or(BLOCKS / 2);
     space.f_type = libc::EXT4_SUPER_MAGIC;
     space.f_bsize = BLOCK_BYTES;
     space.f_frsize = BLOCK_BYTES;

@@ -6,6 +6,7 @@
 mod content;
 mod disk;
 pub(crate) mod metadata;
+pub(crate) mod space;
 
 use super::call::SyscallDeadline;
 use super::rng::KernelRng;
@@ -270,13 +271,6 @@ pub(crate) fn is_failing() -> bool {
     with(|kernel| match kernel.machine(kernel.threads.machine()).disk_fault {
         Some(SimulatedDiskFault::Failing { one_in }) => kernel.rng.one_in(one_in),
         Some(SimulatedDiskFault::Full) | None => false,
-    })
-}
-
-/// Returns whether the disk is full on the simulated machine that the current thread belongs to.
-pub(crate) fn is_full() -> bool {
-    with(|kernel| {
-        kernel.machine(kernel.threads.machine()).disk_fault == Some(SimulatedDiskFault::Full)
     })
 }
 

@@ -41,7 +41,7 @@ impl Kernel {
         if self.reaches(sender, machine) && !self.rng.one_in(self.timing.datagram_loss_one_in) {
             let datagram =
                 Datagram { from: self.net.source(id, to), to, machine, bytes: bytes.to_vec() };
-            let at = self.arrival_time();
+            let at = self.arrival_time(sender, machine);
             self.schedule_network_event(at, NetworkEvent::Datagram(datagram));
         }
         bytes.len() as i64

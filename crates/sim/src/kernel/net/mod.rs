@@ -260,8 +260,9 @@ impl Kernel {
         self.timeline.schedule(at, ScheduledKernelEvent::Network(event));
     }
 
-    fn arrival_time(&mut self) -> Duration {
-        self.timeline.now + LATENCY_MIN + self.rng.up_to(self.timing.latency_max)
+    fn arrival_time(&mut self, from: Machine, to: Machine) -> Duration {
+        let delay = self.machine(from).link_delays[to.number()];
+        self.timeline.now + LATENCY_MIN + delay + self.rng.up_to(self.timing.latency_max)
     }
 
     fn reaches(&self, from: Machine, to: Machine) -> bool {

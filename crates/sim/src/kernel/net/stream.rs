@@ -71,6 +71,15 @@ impl TcpState {
 }
 
 impl SimulatedNetwork {
+    /// Returns the machine at the other end of a connection, which need not be established yet.
+    fn remote_machine(&self, id: SocketId) -> Machine {
+        let socket = &self[id];
+        match socket.stream.peer {
+            Some(peer) => self[peer].machine,
+            None => destination(socket.machine, socket.remote).unwrap_or(socket.machine),
+        }
+    }
+
     pub(super) fn link(&mut self, one: SocketId, other: SocketId) {
         self[one].stream.peer = Some(other);
         self[other].stream.peer = Some(one);
@@ -188,7 +197,7 @@ impl Kernel {
     }
 
     fn queue_packet(&mut self, id: SocketId, packet: SimulatedTcpPacket) {
-        let at = self.arrival_time();
+        let at = self.arrival_time(self.net[id].machine, self.net.remote_machine(id));
         if self.net[id].stream.outbox.is_empty() {
             self.schedule_network_event(at, NetworkEvent::Deliver(id));
         }
@@ -199,8 +208,7 @@ impl Kernel {
     pub(super) fn deliver(&mut self, id: SocketId) {
         let near = self.net[id].machine;
         let peer = self.net[id].stream.peer;
-        let far = destination(near, self.net[id].remote).unwrap_or(near);
-        let far = peer.map_or(far, |peer| self.net[peer].machine);
+        let far = self.net.remote_machine(id);
         // A connection that is not established yet needs the link to work in both directions for its handshake.
         let is_open = self.reaches(near, far) && (peer.is_some() || self.reaches(far, near));
         let is_open = is_open && !self.net[id].stream.is_held;
