@@ -1,5 +1,8 @@
 //! The nodes of a seed, as faults and workloads see them. All of these are tasks of one thread.
 
+use crate::excuses::Excuses;
+use crate::faults::history::FaultHistory;
+use crate::faults::network::LinkCuts;
 use crate::node::{self, Excuse, Port, Process};
 use crate::plan::{Shape, pick, up_to};
 use crate::rights::{APPLICATION_RULE, STALE_AFTER, client_options};
@@ -13,9 +16,9 @@ use duramen_sim::Machine;
 use duramen_store::{Faults, Location, Store};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::rc::{Rc, Weak};
+use std::rc::Rc;
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 use tokio::time::{sleep, timeout};
 
 /// How long a client waits for one answer.
@@ -45,13 +48,22 @@ pub struct Cluster {
     /// The paths of the actors that do the workloads' background work. Panics and hangs hit them more often.
     pub busy_actors: RefCell<Vec<&'static str>>,
     /// The store of tiered topics.
-    tier: Faults,
+    pub tier: (Store, Faults),
+    pub history: FaultHistory,
+    pub cuts: LinkCuts,
+    /// Held while nodes are added or removed, replicas move, or a replica is damaged, until the cluster is whole again.
+    pub topology: Mutex<()>,
+    /// The factor by which the clients' long pauses are stretched.
+    pub slowdown: Cell<u32>,
+    /// No client's pause ends before this time.
+    silent_until: Cell<Duration>,
+    has_few_replicas: Cell<bool>,
     filter: LogFilter,
     /// The nodes that the operator wants to run, by number from 1.
     members: RefCell<BTreeMap<usize, Member>>,
     added: Cell<usize>,
     turn: Cell<usize>,
-    excuses: RefCell<Vec<(usize, Weak<Excuse>)>>,
+    excuses: Excuses,
     pauses_to_skip: Cell<u32>,
     chance: RefCell<Chance>,
 }
@@ -64,7 +76,13 @@ impl Cluster {
             beginnings: watch::Sender::new(0),
             wake: watch::Sender::new(()),
             backups: Store::in_memory(),
-            tier: Store::in_memory().1,
+            tier: Store::in_memory(),
+            history: FaultHistory::default(),
+            cuts: LinkCuts::default(),
+            topology: Mutex::new(()),
+            slowdown: Cell::new(1),
+            silent_until: Cell::default(),
+            has_few_replicas: Cell::new(false),
             restored,
             busy_actors: RefCell::default(),
             filter,
@@ -80,7 +98,7 @@ impl Cluster {
     fn settings(&self, number: usize, others: &[usize]) -> Settings {
         let mut settings = node::settings(number, self.shape.settings(), others);
         settings.store.url =
-            self.shape.has_store.then(|| Location::parse(&self.tier.url()).unwrap());
+            self.shape.has_store.then(|| Location::parse(&self.tier.1.url()).unwrap());
         settings
     }
 
@@ -90,35 +108,37 @@ impl Cluster {
     }
 
     pub fn set_stores_away(&self, is_away: bool) {
-        [&self.tier, &self.backups.1].iter().for_each(|store| store.set_away(is_away));
+        [&self.tier.1, &self.backups.1].iter().for_each(|store| store.set_away(is_away));
     }
 
     pub fn set_tier_away(&self, is_away: bool) {
-        self.tier.set_away(is_away);
+        self.tier.1.set_away(is_away);
     }
 
     /// Lets all requests to the store of tiered topics hang, or continue.
     pub fn set_tier_hanging(&self, is_hanging: bool) {
-        self.tier.hold(is_hanging);
+        self.tier.1.hold(is_hanging);
     }
 
-    /// Excuses the node's present process for its life, and those that start before the result is dropped.
+    /// Excuses failures of the node until shortly after the result is dropped.
     pub fn excuse(&self, node: usize, excuse: Excuse) -> Rc<Excuse> {
         if let Some(process) = self.process(node) {
             let mut state = process.state();
             state.excuse = excuse.max(state.excuse);
         }
-        let excuse = Rc::new(excuse);
-        self.excuses.borrow_mut().push((node, Rc::downgrade(&excuse)));
-        excuse
+        self.excuses.grant(node, excuse)
     }
 
-    /// Restarts the nodes that need it, as a service manager or an operator does. Never returns.
+    /// Restarts the nodes that need it, as a service manager does, and lets excuses expire. Never returns.
     pub async fn supervise(&self) {
         loop {
             sleep(RESTART_INTERVAL).await;
             for node in self.nodes() {
-                if self.process(node).is_some_and(|process| process.state().needs_restart) {
+                let remaining_excuse = self.excuses.tick(node, &self.history);
+                let Some(process) = self.process(node) else { continue };
+                let excuse = process.state().excuse;
+                process.state().excuse = excuse.min(remaining_excuse);
+                if process.state().needs_restart {
                     self.hold(node);
                     self.release(node);
                 }
@@ -159,10 +179,7 @@ impl Cluster {
         member.holds -= 1;
         if member.holds == 0 {
             story::say(format!("n{node} starts"));
-            let excuses = self.excuses.borrow();
-            let own =
-                excuses.iter().filter(|(of, _)| *of == node).filter_map(|(_, it)| it.upgrade());
-            let excuse = own.map(|excuse| *excuse).max().unwrap_or_default();
+            let excuse = self.excuses.of_new_process(node);
             member.process =
                 Some(Process::start(node, member.settings.clone(), self.filter, excuse));
             self.beginnings.send_replace(node);
@@ -179,7 +196,29 @@ impl Cluster {
 
     /// Whether a partition may have had only one replica.
     pub fn may_lack_replicas(&self) -> bool {
-        self.shape.nodes == 1 || self.shape.changes_members
+        self.shape.nodes == 1 || self.shape.changes_members || self.has_few_replicas.get()
+    }
+
+    /// Notes that some topic may have fewer than three replicas from now on.
+    pub fn note_few_replicas(&self) {
+        self.has_few_replicas.set(true);
+    }
+
+    /// Returns whether every partition is meant to survive the loss of a node.
+    pub fn is_redundant(&self) -> bool {
+        self.shape.nodes >= 3 && !self.may_lack_replicas()
+    }
+
+    /// Changes the settings with which the node starts next.
+    pub fn edit_settings(&self, node: usize, edit: impl FnOnce(&mut Settings)) {
+        if let Some(member) = self.members.borrow_mut().get_mut(&node) {
+            edit(&mut member.settings);
+        }
+    }
+
+    /// Returns all nodes except the given ones.
+    pub fn nodes_except(&self, excluded: &[usize]) -> Vec<usize> {
+        self.nodes().into_iter().filter(|node| !excluded.contains(node)).collect()
     }
 
     pub fn any_node(&self) -> usize {
@@ -233,9 +272,18 @@ impl Cluster {
             self.pauses_to_skip.set(left);
             return sleep(Duration::from_millis(1)).await;
         }
-        let max_ms = if chance.below(4) == 0 { 2500 } else { 20 };
+        let max_ms = if chance.below(4) == 0 { 2500 * u64::from(self.slowdown.get()) } else { 20 };
         let time = up_to(chance, Duration::from_millis(max_ms));
         let _ = timeout(time, self.wake.subscribe().changed()).await;
+        if let Some(silence) = self.silent_until.get().checked_sub(duramen_sim::elapsed()) {
+            sleep(silence).await;
+        }
+    }
+
+    /// Keeps the clients from beginning new requests for this long.
+    pub fn silence(&self, time: Duration) {
+        self.pauses_to_skip.set(0);
+        self.silent_until.set(duramen_sim::elapsed() + time);
     }
 
     /// Has the clients send a burst now.
@@ -278,14 +326,20 @@ impl Cluster {
     }
 
     pub async fn create_topic(&self, name: &str, partitions: u32, settings: &[(&str, &str)]) {
+        self.create_replicated_topic(name, partitions, 3, settings).await;
+    }
+
+    pub async fn create_replicated_topic(
+        &self,
+        name: &str,
+        partitions: u32,
+        replication_factor: u32,
+        settings: &[(&str, &str)],
+    ) {
         let values = settings.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect();
         let settings = Some(pb::TopicSettings { values });
-        let request = pb::CreateTopicRequest {
-            name: name.into(),
-            partitions,
-            replication_factor: 3,
-            settings,
-        };
+        let request =
+            pb::CreateTopicRequest { name: name.into(), partitions, replication_factor, settings };
         let create = async |mut admin: Admin| {
             self.beginnings.send_replace(self.any_node());
             unless_it_exists(admin.create_topic(request.clone()).await)
@@ -308,6 +362,22 @@ impl Cluster {
         self.administer("a topic is deleted", delete).await;
         story::say(format!("topic {name} is deleted"));
         attempts.get() == 1
+    }
+
+    /// Waits until no node reports a partition with a missing or moving replica. Replicas may still lag or lack a leader.
+    pub async fn until_replicated(&self) {
+        let attempt = async || {
+            let nodes = self.nodes();
+            for &node in &nodes {
+                let status = status(node).await?;
+                if status.controller_leader == 0 {
+                    return Err(format!("the catalogue of n{node} may be stale"));
+                }
+                check_replicas(&status, nodes.len())?;
+            }
+            Ok(())
+        };
+        self.retry("all partitions have their replicas", attempt).await;
     }
 
     /// Waits until every node reports a healthy cluster of just these nodes, in which no replica is missing or moving.
@@ -372,6 +442,10 @@ fn check_whole(status: &pb::ClusterStatus, nodes: usize) -> Result<(), String> {
             members.iter().map(|it| (&it.name, &it.state, it.controller_voter, &it.progress));
         return Err(format!("the members are {:?}", states.collect::<Vec<_>>()));
     }
+    check_replicas(status, nodes)
+}
+
+fn check_replicas(status: &pb::ClusterStatus, nodes: usize) -> Result<(), String> {
     for topic in &status.topics {
         let wanted = nodes.min(topic.replication_factor as usize);
         for pb::PartitionPlacement { partition, replicas, .. } in &topic.partitions {

@@ -2,7 +2,7 @@
 
 use crate::node::{self, Port};
 use crate::rights::client_options;
-use crate::{connection, story};
+use crate::{availability, connection, faults, story};
 
 /// Each with the beginning of a metric's line. They are read at the end, so they miss what a node did before a restart.
 const METRICS: [(&str, &str); 7] = [
@@ -24,7 +24,8 @@ const LINES: [(&str, &str); 4] = [
 ];
 
 pub fn names() -> impl Iterator<Item = &'static str> {
-    METRICS.into_iter().chain(LINES).map(|(name, _)| name).chain([crate::faults::decay::REPAIRS])
+    let of_nodes = METRICS.into_iter().chain(LINES).map(|(name, _)| name);
+    of_nodes.chain(faults::COUNTERS).chain(availability::COUNTERS)
 }
 
 pub fn count_line(message: &str) {

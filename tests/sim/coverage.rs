@@ -11,15 +11,15 @@ use tokio::sync::oneshot;
 
 /// Precedes the name of a point in the story, when the seed reaches it for the first time.
 pub const REACHED: &str = " reached point ";
-/// A random breakpoint ignores a point that the run has passed more often than this, so that it favours rare points.
-const RARE_HITS_MAX: u64 = 6;
-const RANDOM_STOP_ONE_IN: u64 = 6;
+/// A random breakpoint watches one in this many points, so that frequent points do not crowd out the rare ones.
+const WATCHED_ONE_IN: u64 = 12;
 
 /// Selects the coverage point at which a node stops.
 #[derive(Debug, Clone)]
 pub enum PointSelector {
     Named(String),
-    /// Any rare point, as decided by this seed.
+    AnyOf(&'static [&'static str]),
+    /// One of a few points, which this seed chooses.
     Random(u64),
 }
 
@@ -81,8 +81,10 @@ fn take_breakpoint(point: &str, hits: u64) -> Option<Breakpoint> {
     breakpoints.retain(|breakpoint| !breakpoint.stopped_at.is_closed());
     let index = breakpoints.iter().position(|breakpoint| match &breakpoint.selector {
         PointSelector::Named(name) => name == point,
+        PointSelector::AnyOf(names) => names.contains(&point),
         PointSelector::Random(seed) => {
-            hits <= RARE_HITS_MAX && chance_for(seed ^ hits, point).below(RANDOM_STOP_ONE_IN) == 0
+            chance_for(*seed, point).below(WATCHED_ONE_IN) == 0
+                && chance_for(seed ^ hits, point).coin()
         }
     })?;
     Some(breakpoints.remove(index))

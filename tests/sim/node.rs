@@ -2,7 +2,7 @@
 
 use crate::story::{self, LogFilter};
 use duramen::node::Node;
-use duramen::ops::settings::{KafkaAddr, Settings};
+use duramen::ops::settings::{KafkaAddr, Settings, Value};
 use duramen::supervision::{self, ActorPath, TreeStatus};
 use duramen::testing::Chance;
 use duramen_sim::Machine;
@@ -16,6 +16,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a fault waits for its actor to have a request, and how often it checks.
 const REQUEST_WAIT_MAX: Duration = Duration::from_millis(500);
 const REQUEST_POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+/// By this time, an actor on the control thread has received its fault.
+const FAULT_DELIVERY: Duration = Duration::from_millis(5);
+
+/// The reason for a quarantine that the test has ordered.
+pub const QUARANTINED_BY_TEST: &str = "taken out of service by the simulation";
 
 #[derive(Debug, Clone, Copy)]
 pub enum Port {
@@ -38,6 +44,7 @@ pub fn settings(number: usize, common: Settings, others: &[usize]) -> Settings {
     let name = format!("n{number}");
     let machine = Machine::new(number);
     crate::rights::configure(&name, machine, &mut settings);
+    settings.node.labels = Value::read(&format!("rack=rack-{number}")).unwrap();
     settings.node.name = Some(name);
     settings.data_dir = machine.directory().join("data");
     settings.rpc.addr = address(number, Port::Rpc);
@@ -73,6 +80,10 @@ pub struct State {
     pub has_stopped: bool,
     /// For an actor with this text in its path, which the seed chooses.
     pub fault: Option<(supervision::Fault, &'static str, u64)>,
+    /// A fault is being injected. If it hangs the control thread, this stays set until that thread continues.
+    pub is_injecting: bool,
+    /// Whether the Kafka listener is to be out of service.
+    pub is_kafka_quarantined: bool,
     pub excuse: Excuse,
     /// One of its threads was made to hang.
     pub has_hung: bool,
@@ -90,6 +101,10 @@ impl Process {
         process
     }
 
+    pub fn is_same(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+
     pub fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap()
     }
@@ -100,11 +115,19 @@ impl Process {
             Err(error) => return self.end("every node starts", format!("n{number}: {error}")),
         };
         let obey = async {
+            let mut is_kafka_quarantined = false;
             while !self.state().must_stop {
                 tokio::time::sleep(POLL_INTERVAL).await;
                 let fault = self.state().fault.take();
                 if let Some((fault, text, seed)) = fault {
+                    self.state().is_injecting = true;
                     inject(&node, number, (fault, text), &mut Chance::new(seed)).await;
+                    tokio::time::sleep(FAULT_DELIVERY).await;
+                    self.state().is_injecting = false;
+                }
+                if self.state().is_kafka_quarantined != is_kafka_quarantined {
+                    is_kafka_quarantined = !is_kafka_quarantined;
+                    set_kafka_quarantined(&node, is_kafka_quarantined).await;
                 }
             }
         };
@@ -125,22 +148,35 @@ impl Process {
     }
 }
 
+fn actor_paths(status: TreeStatus) -> Vec<ActorPath> {
+    let own = (status.kind == supervision::Kind::Actor).then_some(status.path);
+    own.into_iter().chain(status.children.into_iter().flat_map(actor_paths)).collect()
+}
+
+async fn set_kafka_quarantined(node: &Node, is_quarantined: bool) {
+    let paths = actor_paths(node.tree().status());
+    let path = paths.iter().find(|path| path.as_str() == "node/frontends/kafka").unwrap();
+    if is_quarantined {
+        node.tree().quarantine(path, QUARANTINED_BY_TEST).await.unwrap();
+    } else {
+        node.tree().release(path).await.unwrap();
+    }
+}
+
 async fn inject(
     node: &Node,
     number: usize,
     (fault, text): (supervision::Fault, &str),
     chance: &mut Chance,
 ) {
-    fn add_actors(status: TreeStatus, paths: &mut Vec<ActorPath>) {
-        paths.extend((status.kind == supervision::Kind::Actor).then_some(status.path));
-        status.children.into_iter().for_each(|child| add_actors(child, paths));
-    }
-    let mut paths = Vec::new();
-    add_actors(node.tree().status(), &mut paths);
+    let mut paths = actor_paths(node.tree().status());
     paths.retain(|path| path.to_string().contains(text));
     // Partitions have most of the actors.
     if text.is_empty() && chance.coin() {
         paths.retain(|path| !path.to_string().contains("partitions/"));
+    }
+    if paths.is_empty() {
+        return;
     }
     let path = crate::plan::pick(chance, &Vec::from_iter(&paths));
     // The compactor and tiering are idle most of the time, and their crashes matter most during a request.

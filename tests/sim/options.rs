@@ -1,5 +1,6 @@
 //! The command line. The process of a seed gets the options that shape its run.
 
+use crate::availability::LastingFaultKind;
 use crate::faults::FaultKind;
 use crate::workloads;
 use duramen_metadata::injected::InjectedBug;
@@ -20,6 +21,7 @@ Without options it runs the scripts of regressions/, and those of bugs.rs also w
   --workload NAME   gives every seed this workload, or several: backups,groups
   --alone           ... and no other, on three nodes without TLS
   --faults LIST     draws only these kinds of fault: Kill,SlowDisk
+  --lasting KIND    gives every seed this lasting fault, and a cluster that suits it: StalledDisk
   --actions LIST    draws only these actions of an operator
   --nodes N         gives every seed a cluster of this size
   --aim POINT       adds a crash or a network cut at this coverage point
@@ -28,7 +30,7 @@ Without options it runs the scripts of regressions/, and those of bugs.rs also w
   --bugs [LIST]     runs the test of each bug in bugs.rs, or of these, until it finds the bug (default: --seeds 1-200)
 with --seed:
   --shrink          drops faults and workloads while the same rule breaks
-  --without LIST    drops these, by number and name: 0,3,members,knobs
+  --without LIST    drops these, by number and name: 0,3,members,lasting,knobs
   --log LEVEL       adds the nodes' lines of this level: info, debug
   --from SECONDS    ... only from this simulated time on
   --keep            keeps the machines' directories";
@@ -49,6 +51,7 @@ pub struct Options {
     pub is_alone: bool,
     /// The kinds that the seeds draw from; if empty, each seed chooses some.
     pub faults: Vec<FaultKind>,
+    pub lasting: Option<LastingFaultKind>,
     /// The names of the actions that the operator draws from; if absent, each seed chooses some.
     pub actions: Option<String>,
     pub nodes: Option<usize>,
@@ -84,8 +87,12 @@ impl Options {
                 "--workload" => options.workload = Some(workload(value()?)?),
                 "--alone" => options.is_alone = true,
                 "--faults" => {
-                    options.faults = value()?.split(',').map(fault).collect::<Result<_, _>>()?
+                    options.faults = value()?
+                        .split(',')
+                        .map(|name| variant(name, &FaultKind::ALL))
+                        .collect::<Result<_, _>>()?
                 }
+                "--lasting" => options.lasting = Some(variant(&value()?, &LastingFaultKind::ALL)?),
                 "--actions" => options.actions = Some(value()?),
                 "--nodes" => options.nodes = Some(parse(&value()?)?),
                 "--aim" => options.aim = Some(value()?),
@@ -118,9 +125,11 @@ impl Options {
         let kinds: Vec<_> = self.faults.iter().map(|kind| format!("{kind:?}")).collect();
         let faults = (!kinds.is_empty()).then(|| kinds.join(","));
         let nodes = self.nodes.map(|nodes| nodes.to_string());
+        let lasting = self.lasting.map(|kind| format!("{kind:?}"));
         let all = [
             ("--workload", &self.workload),
             ("--faults", &faults),
+            ("--lasting", &lasting),
             ("--actions", &self.actions),
             ("--nodes", &nodes),
             ("--aim", &self.aim),
@@ -155,9 +164,9 @@ fn bug(name: &str) -> Result<InjectedBug, String> {
     all.clone().find(|bug| bug.name() == name).ok_or(format!("the bugs are {names:?}"))
 }
 
-fn fault(name: &str) -> Result<FaultKind, String> {
-    let found = FaultKind::ALL.into_iter().find(|kind| format!("{kind:?}") == name);
-    found.ok_or(format!("the kinds of fault are {:?}", FaultKind::ALL))
+fn variant<T: Copy + std::fmt::Debug>(name: &str, all: &[T]) -> Result<T, String> {
+    let found = all.iter().copied().find(|kind| format!("{kind:?}") == name);
+    found.ok_or(format!("the kinds are {all:?}"))
 }
 
 fn workload(list: String) -> Result<String, String> {

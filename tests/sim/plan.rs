@@ -1,6 +1,8 @@
 //! What a seed stands for. It is drawn before the run, so that dropping one part leaves the others as they are.
 
-use crate::faults::{Aim, Fault, FaultKind};
+use crate::availability::{LastingFault, LastingFaultKind};
+use crate::faults::aimed::PointFault;
+use crate::faults::{self, Fault, FaultKind};
 use crate::operator::OperatorPlan;
 use crate::options::Options;
 use crate::workloads::{self, Kind};
@@ -10,13 +12,8 @@ use duramen_sim::LatencyAndFaultConfig;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
-/// For how many seconds new faults begin, and how many. Short seeds try more shapes for the same processor time.
-const LENGTHS: [(u64, u64); 4] = [(3, 3), (3, 5), (6, 5), (15, 8)];
-/// An earlier fault, unless it is aimed, would find no node.
-const FIRST_FAULT: Duration = Duration::from_millis(1);
-
-/// As many as a node's first start has.
-const RENAMES_MAX: u64 = 8;
+/// The name by which `--without` drops the lasting fault.
+const LASTING: &str = "lasting";
 
 /// The cluster at its start.
 #[derive(Debug, Clone, Copy)]
@@ -29,6 +26,12 @@ pub struct Shape {
     pub changes_members: bool,
     /// For tiering.
     pub has_store: bool,
+    /// The default for new topics and namespaces.
+    pub replication_factor: u32,
+    has_small_ballast: bool,
+    /// Shortens the timers of the journal, the background check and the detection of stalled disks.
+    has_short_timers: bool,
+    segment_age: Option<Duration>,
     segment_bytes: u64,
     journal_bytes: u64,
     replicator_messages: u32,
@@ -40,9 +43,10 @@ pub struct Plan {
     /// Each with a seed of its own.
     pub workloads: Vec<(&'static Kind, u64)>,
     pub faults: Vec<Fault>,
+    pub point_faults: Vec<PointFault>,
+    /// Begins after all of `faults` and the operator's actions have ended.
+    pub lasting: Option<LastingFault>,
     pub operator: OperatorPlan,
-    /// The node that stays cut off while the others must make progress.
-    pub outcast: Option<usize>,
 }
 
 pub fn pick<T: Copy>(chance: &mut Chance, choices: &[T]) -> T {
@@ -66,29 +70,42 @@ impl Plan {
         let chance = &mut Chance::new(!seed);
         let (shape, workloads) = draw_workloads(chance, options);
         let changes_members = workloads::changes_members(&workloads);
-        let shape = Shape { changes_members, ..shape };
-        let mut faults = draw_faults(chance, changes_members, &options.faults);
+        let mut shape = Shape { changes_members, ..shape };
+        let mut faults = faults::draw(chance, changes_members, &options.faults);
         // The cluster promises to survive damage only while it has two other replicas.
         let mut may_decay = shape.nodes >= 3 && !changes_members;
         faults.retain(|it| it.kind != FaultKind::Decay || std::mem::take(&mut may_decay));
         let operator = OperatorPlan::draw(seed, &shape, &workloads, options);
+        let mut point_faults = PointFault::draw_all(seed, options);
+        let mut lasting = LastingFault::draw(seed, &shape, &workloads, options);
+        let mut timing = draw_timing(chance);
         if operator.is_fault_free {
             faults.clear();
+            point_faults.clear();
+            timing.stall_one_in = 0;
+            timing.datagram_loss_one_in = 0;
         }
-        let timing = draw_timing(chance);
-        let outcast = 1 + chance.below(shape.nodes as u64) as usize;
+        match lasting.map(|fault| fault.kind) {
+            Some(LastingFaultKind::TwoNodesLost) => shape.replication_factor = 5,
+            Some(LastingFaultKind::FullDisk | LastingFaultKind::FullCluster) => {
+                shape.has_small_ballast = false
+            }
+            _ => {}
+        }
         let is_kept = |part: &str| !options.without.iter().any(|dropped| dropped == part);
         faults.retain(|fault| is_kept(&fault.number.to_string()));
+        point_faults.retain(|aimed| is_kept(&aimed.fault.number.to_string()));
+        lasting.take_if(|_| !is_kept(LASTING));
         let seeded = workloads.into_iter().map(|kind| (kind, chance.next_u64()));
         let workloads = seeded.filter(|(kind, _)| is_kept(kind.name)).collect();
-        // While members change, a group may have fewer than three voters, and need each of them.
-        let outcast = (shape.nodes >= 3 && !changes_members).then_some(outcast);
-        Self { shape, timing, workloads, faults, operator, outcast }
+        Self { shape, timing, workloads, faults, point_faults, lasting, operator }
     }
 
     /// Returns the names by which `--without` drops the parts of this plan.
     pub fn parts(&self) -> Vec<String> {
         let mut parts: Vec<_> = self.faults.iter().rev().map(|it| it.number.to_string()).collect();
+        parts.extend(self.point_faults.iter().map(|aimed| aimed.fault.number.to_string()));
+        parts.extend(self.lasting.map(|_| LASTING.to_owned()));
         parts.extend(self.operator.parts());
         parts.extend(self.workloads.iter().map(|(kind, _)| kind.name.to_owned()));
         parts.push(crate::knobs::ALL_KNOBS.to_owned());
@@ -113,6 +130,11 @@ fn draw_workloads(chance: &mut Chance, options: &Options) -> (Shape, Vec<&'stati
             // The workload `access` needs TLS.
             shape.is_secure = !drawn.iter().all(|kind| (kind.fits)(&shape));
         }
+        if let Some(lasting) = options.lasting {
+            shape.nodes = shape.nodes.max(lasting.nodes_min());
+            shape.has_store |= lasting == LastingFaultKind::StoreOutage;
+            others.retain(|kind| kind.name != workloads::MEMBERS);
+        }
         shape.nodes = options.nodes.unwrap_or(shape.nodes);
         others.retain(|kind| (kind.fits)(&shape));
         while drawn.len() < count {
@@ -135,6 +157,10 @@ impl Shape {
             is_secure: false,
             changes_members: false,
             has_store: false,
+            replication_factor: 3,
+            has_small_ballast: true,
+            has_short_timers: false,
+            segment_age: None,
             segment_bytes,
             journal_bytes,
             replicator_messages: 4096,
@@ -148,6 +174,11 @@ impl Shape {
             is_secure: chance.coin(),
             changes_members: false,
             has_store: chance.coin(),
+            replication_factor: 3,
+            has_small_ballast: chance.coin(),
+            has_short_timers: chance.below(3) == 0,
+            segment_age: (chance.below(3) == 0)
+                .then(|| Duration::from_secs(pick(chance, &[1, 2, 5]))),
             segment_bytes: pick(chance, &[64 << 10, 64 << 10, 1 << 20]),
             journal_bytes: pick(chance, &[0, 1 << 20, 1 << 20, 4 << 20]),
             replicator_messages: pick(chance, &[16, 4096]),
@@ -158,7 +189,16 @@ impl Shape {
     pub fn settings(&self) -> Settings {
         let mut settings = Settings::default();
         settings.node.shards = Some(self.shards);
-        settings.node.ballast_bytes = ByteSize(64 << 10);
+        settings.cluster.replication_factor = self.replication_factor;
+        if self.has_small_ballast {
+            settings.node.ballast_bytes = ByteSize(64 << 10);
+        }
+        if self.has_short_timers {
+            settings.log.journal_age_max = Duration::from_secs(3);
+            settings.check.interval = Some(Duration::from_secs(10));
+            settings.cluster.disk_stall_after = Duration::from_secs(2);
+        }
+        settings.log.segment_age_max = self.segment_age;
         settings.log.segment_bytes_max = ByteSize(self.segment_bytes);
         settings.log.journal_bytes = ByteSize(self.journal_bytes);
         settings.replicator.queue_messages_max = self.replicator_messages;
@@ -178,41 +218,4 @@ fn draw_timing(chance: &mut Chance) -> LatencyAndFaultConfig {
         split_one_in: pick(chance, &[0, 10]),
         ..LatencyAndFaultConfig::default()
     }
-}
-
-/// Unless kinds are `wanted`, about half of them are left out, so that the others happen often enough to meet.
-fn draw_faults(chance: &mut Chance, at_founding: bool, wanted: &[FaultKind]) -> Vec<Fault> {
-    let mut kinds = wanted.to_vec();
-    if kinds.is_empty() {
-        kinds.extend(FaultKind::ALL.into_iter().filter(|_| chance.coin()));
-        kinds.push(pick(chance, &FaultKind::CRASHES));
-    }
-    let crashes: Vec<_> =
-        kinds.iter().copied().filter(|it| FaultKind::CRASHES.contains(it)).collect();
-    let (seconds, count) = pick(chance, &LENGTHS);
-    let early = if at_founding && !crashes.is_empty() { chance.below(4) } else { 0 };
-    let draw = |number| {
-        let is_aimed = !crashes.is_empty() && (number < early || chance.coin());
-        let steps_max = pick(chance, &[6, 20, 60]);
-        let lasts_max = pick(chance, &[100, 1500, 6000]);
-        Fault {
-            number,
-            at: if number < early {
-                Duration::ZERO
-            } else {
-                FIRST_FAULT + up_to(chance, Duration::from_secs(seconds))
-            },
-            kind: pick(chance, if is_aimed { &crashes } else { &kinds }),
-            aim: is_aimed.then(|| {
-                if chance.coin() {
-                    Aim::AtSyncOrRename(1 + chance.below(steps_max) as u32)
-                } else {
-                    Aim::AfterRename(1 + chance.below(RENAMES_MAX) as u32)
-                }
-            }),
-            lasts: up_to(chance, Duration::from_millis(lasts_max)),
-            seed: chance.next_u64(),
-        }
-    };
-    (0..early + count).map(draw).collect()
 }

@@ -1,4 +1,4 @@
-//! The course of one seed: founding, faults under load, healing in two steps, and the final checks.
+//! The course of one seed: founding, faults under load, a lasting fault or an isolated node, and the final checks.
 
 use crate::cluster::Cluster;
 use crate::options::Options;
@@ -15,8 +15,10 @@ use tokio::time::sleep;
 
 /// How long progress may take once a majority is healed, and once everything is.
 const MAJORITY_PATIENCE: Duration = Duration::from_secs(60);
-const PATIENCE: Duration = Duration::from_secs(120);
+pub const PATIENCE: Duration = Duration::from_secs(120);
 const SCRIPT_PATIENCE: Duration = Duration::from_secs(480);
+/// Faults stay aimed at coverage points for this long after the last healing, while nodes catch up.
+const REJOIN_TIME: Duration = Duration::from_millis(700);
 const START_GAP_MAX: Duration = Duration::from_millis(600);
 
 /// Returns whether all rules held.
@@ -100,7 +102,8 @@ async fn run(plan: &Plan, cluster: &Rc<Cluster>, mut chance: Chance) {
         all(|workload| workload.load()).await;
         std::future::pending::<()>().await;
     };
-    let trial = async {
+    let (disarm, is_disarmed) = tokio::sync::watch::channel(false);
+    let planned_faults = async {
         if !plan.shape.changes_members {
             within(PATIENCE, "a new cluster serves", until_prepared()).await;
         }
@@ -109,22 +112,33 @@ async fn run(plan: &Plan, cluster: &Rc<Cluster>, mut chance: Chance) {
             plan.operator.run(cluster).await;
         };
         tokio::join!(
-            within(PATIENCE, "the operator ends each fault", faults::inject(cluster, &plan.faults)),
+            within(
+                SCRIPT_PATIENCE,
+                "the operator ends each fault",
+                faults::inject(cluster, &plan.faults)
+            ),
             within(SCRIPT_PATIENCE, "the operator's actions complete", operate),
         );
-        if let Some(node) = plan.outcast {
-            // Until a repaired replica has its vote, its group needs both others. So does a topic that was restored
-            // while a node was down.
-            let has_decay = plan.faults.iter().any(|fault| fault.kind == faults::FaultKind::Decay);
-            if has_decay || names.contains(&crate::workloads::RESTORES) {
-                within(PATIENCE, "a repaired cluster becomes whole", cluster.until_whole()).await;
-            }
-            story::say(format!("all is healed, but n{node} is cut off"));
-            faults::isolate(cluster, node, true);
+        let progress = || -> Step<'_> {
             let progress = all(|workload| workload.progress());
-            within(MAJORITY_PATIENCE, "a majority makes progress", progress).await;
-            faults::isolate(cluster, node, false);
+            Box::pin(within(MAJORITY_PATIENCE, "a majority makes progress", progress))
+        };
+        match &plan.lasting {
+            Some(lasting) => lasting.run(cluster, progress()).await,
+            None if cluster.is_redundant() => cut_off_one_node(plan, cluster, progress()).await,
+            None => {}
         }
+        sleep(REJOIN_TIME).await;
+        disarm.send_replace(true);
+    };
+    let point_faults = join_all(plan.point_faults.iter().map(async |aimed| {
+        if !plan.shape.changes_members && !aimed.is_armed_from_start() {
+            until_prepared().await;
+        }
+        aimed.run(cluster, is_disarmed.clone()).await;
+    }));
+    let trial = async {
+        tokio::join!(planned_faults, point_faults);
         story::say("all is healed");
         let progress = async {
             until_prepared().await;
@@ -137,6 +151,19 @@ async fn run(plan: &Plan, cluster: &Rc<Cluster>, mut chance: Chance) {
     tokio::select! { biased; () = trial => {}, () = load => {} }
     story::say("the load has ended");
     check(cluster, &workloads).await;
+}
+
+/// Isolates a node until the workloads have made progress without it.
+async fn cut_off_one_node(plan: &Plan, cluster: &Cluster, progress: Step<'_>) {
+    // A topic that was restored while a node was down needs both of its replicas until it has a third.
+    if plan.workloads.iter().any(|(kind, _)| kind.name == crate::workloads::RESTORES) {
+        within(PATIENCE, "a restored topic gets all its replicas", cluster.until_replicated())
+            .await;
+    }
+    let node = cluster.any_node();
+    story::say(format!("all is healed, but n{node} is cut off"));
+    let _cut = cluster.cuts.cut(faults::network::links_of(cluster, node));
+    progress.await;
 }
 
 async fn check(cluster: &Cluster, workloads: &[Box<dyn Workload>]) {
@@ -166,5 +193,5 @@ pub async fn within<T>(patience: Duration, rule: &str, work: impl Future<Output 
         story::broken(rule, format!("not within {patience:?}; waiting for {}", Waiting::all()));
         std::future::pending().await
     };
-    tokio::select! { found = work => found, never = alarm => never }
+    tokio::select! { biased; found = work => found, never = alarm => never }
 }

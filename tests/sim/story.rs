@@ -2,7 +2,7 @@
 //! None of it changes the run.
 
 use crate::faults::INJECTED;
-use crate::node::{Excuse, Process};
+use crate::node::{Excuse, Process, QUARANTINED_BY_TEST};
 use duramen_sim::{elapsed, unobserved};
 use slog::{KV, Level};
 use std::cell::RefCell;
@@ -63,28 +63,38 @@ pub fn print_counters() {
     }
 }
 
-thread_local!(static WAITING: RefCell<BTreeMap<String, String>> = RefCell::default());
+thread_local! {
+    /// The name and last error of each live [`Waiting`], by its id.
+    static WAITING: RefCell<BTreeMap<u64, (String, String)>> = RefCell::default();
+}
 
-/// Something that a client tries again and again. If the run stands still, its last error is part of the story.
-pub struct Waiting(String);
+/// An operation that a client keeps retrying. If the run times out, the operation's last error is part of the story.
+pub struct Waiting {
+    id: u64,
+}
 
 impl Waiting {
     pub fn new(what: String) -> Self {
-        Self(what)
+        WAITING.with_borrow_mut(|all| {
+            let id = all.keys().next_back().map_or(0, |last| last + 1);
+            all.insert(id, (what, "no response yet".into()));
+            Self { id }
+        })
     }
 
     pub fn note(&self, error: String) {
-        WAITING.with_borrow_mut(|all| all.insert(self.0.clone(), error));
+        WAITING.with_borrow_mut(|all| all.get_mut(&self.id).unwrap().1 = error);
     }
 
+    /// Describes all pending operations, oldest first.
     pub fn all() -> String {
-        WAITING.with_borrow(|all| format!("{all:?}"))
+        WAITING.with_borrow(|all| format!("{:?}", all.values()))
     }
 }
 
 impl Drop for Waiting {
     fn drop(&mut self) {
-        WAITING.with_borrow_mut(|all| all.remove(&self.0));
+        WAITING.with_borrow_mut(|all| all.remove(&self.id));
     }
 }
 
@@ -110,6 +120,7 @@ impl NodeLog {
         let excuse = self.process.state().excuse;
         let detail = || format!("n{}{fields}", self.node);
         match message {
+            QUARANTINED if fields.contains(QUARANTINED_BY_TEST) => {}
             DIED if fields.contains("panicked") && !fields.contains(INJECTED) => {
                 broken("nothing panics", detail());
             }

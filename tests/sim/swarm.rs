@@ -3,11 +3,13 @@
 pub mod agreement;
 #[path = "../harness/arguments.rs"]
 pub mod arguments;
+pub mod availability;
 pub mod bugs;
 pub mod cluster;
 pub mod connection;
 pub mod counters;
 pub mod coverage;
+pub mod excuses;
 pub mod faults;
 pub mod kafka;
 pub mod knobs;

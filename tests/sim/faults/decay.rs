@@ -1,5 +1,6 @@
 //! A disk that decays, and the operator who repairs the replica as `docs/runbooks.md` says.
 
+use super::Impairment;
 use crate::cluster::Cluster;
 use crate::node::Excuse;
 use crate::plan::pick;
@@ -23,6 +24,10 @@ pub async fn decay_and_repair(
     lasts: Duration,
     chance: &mut Chance,
 ) {
+    let _topology = cluster.topology.lock().await;
+    if !cluster.is_redundant() || !cluster.nodes().contains(&node) {
+        return;
+    }
     let topic = pick(chance, &TOPICS);
     let directory = Machine::new(node).directory().join(format!("data/partitions/{topic}/0"));
     let segments = closed_segments(&directory);
@@ -33,6 +38,7 @@ pub async fn decay_and_repair(
     let seed = chance.next_u64();
     story::say(format!("a bit of {} changes", file.display()));
     let _excused = cluster.excuse(node, Excuse::Damage);
+    let _recorded = cluster.history.begin(node, Impairment::FileDamaged);
     cluster.hold(node);
     // A further kill may end the thread, which then never finishes.
     Machine::new(node).spawn(move || drop(flip_bit(&file, seed)));
@@ -41,6 +47,8 @@ pub async fn decay_and_repair(
     cluster
         .retry("the damaged replica is repaired", async || repair(cluster, node, topic).await)
         .await;
+    // Until the new replica has its vote, its group needs both others.
+    cluster.until_whole().await;
 }
 
 /// Damage at the end of the last one could not be told from a write that a power cut has torn.

@@ -1,16 +1,25 @@
-//! The faults. They overlap freely: only one in a seed destroys what was synced, so the cluster must survive all.
+//! The short faults. They overlap freely: only one in a seed destroys what was synced, so the cluster must survive all.
 
-pub mod decay;
+pub mod aimed;
+mod compound;
+mod decay;
+mod draw;
+pub mod history;
+pub mod network;
+
+pub use draw::draw;
+pub use history::Impairment;
+pub use network::isolate;
 
 use crate::cluster::Cluster;
 use crate::node::Excuse;
 use crate::plan::{pick, up_to};
-use crate::settings_changes::change_all_topics;
 use crate::story;
 use duramen::supervision;
 use duramen::testing::Chance;
 use duramen::wire::pb::duramen::v1 as pb;
-use duramen_sim::{Machine, PowerCutDataLoss, SimulatedDiskFault};
+use duramen_sim::{Machine, PowerCutDataLoss, SimulatedDiskFault, elapsed};
+use network::{links, links_of};
 use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
@@ -19,13 +28,18 @@ use tokio::time::{sleep, timeout};
 const AIM_MAX: Duration = Duration::from_secs(2);
 /// A service manager kills a node that takes longer to stop.
 const STOP_MAX: Duration = Duration::from_secs(10);
-const CLOCK_JUMP_MS_MAX: i64 = 60_000;
 /// The text of a panic that was injected.
 pub const INJECTED: &str = "injected by the simulation";
 /// Hangs last so much longer than other faults, so that some exceed `supervision.hang_after` or
 /// `cluster.disk_stall_after`.
 const HANG_FACTOR: u32 = 4;
 const DISK_DELAY_MAX: Duration = Duration::from_millis(800);
+const LINK_DELAYS_MS: [u64; 4] = [30, 100, 200, 600];
+const LOST_RESPONSES_MAX: Duration = Duration::from_millis(500);
+/// The free space of a disk that another program has filled: none, or a part of the node's reserve of 16 MiB.
+pub const FULL_DISK_FREE_BYTES: [u64; 3] = [0, 6 << 20, 12 << 20];
+
+pub const COUNTERS: [&str; 2] = [decay::REPAIRS, aimed::HITS];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FaultKind {
@@ -37,6 +51,10 @@ pub enum FaultKind {
     Isolation,
     /// Each direction of each link is cut or not.
     RandomCuts,
+    /// The links to a node, or from it, have a high latency.
+    SlowLinks,
+    /// A node handles its clients' requests, but their connections break before the responses arrive.
+    LostResponses,
     Reset,
     SlowDisk,
     /// All syncs hang.
@@ -53,13 +71,17 @@ pub enum FaultKind {
     StoresAway,
     /// Rejected commands fill the controller's log, so that a node that is behind needs a snapshot.
     CatalogueSnapshot,
-    /// An operator changes a setting of each topic.
-    SettingsChange,
+    /// A majority is killed before it has synced, restarts, and then loses power.
+    KillThenPowerCut,
+    /// A node is isolated under load, and its disk is full when it rejoins.
+    RejoinWithFullDisk,
+    /// Several nodes are isolated in turn, so that their logs diverge in several terms.
+    RollingIsolation,
 }
 
 impl FaultKind {
     pub const CRASHES: [Self; 3] = [Self::Kill, Self::PowerCut, Self::PowerCutOfAll];
-    pub const ALL: [Self; 19] = [
+    pub const ALL: [Self; 23] = [
         Self::Kill,
         Self::PowerCut,
         Self::PowerCutOfAll,
@@ -67,6 +89,8 @@ impl FaultKind {
         Self::Pause,
         Self::Isolation,
         Self::RandomCuts,
+        Self::SlowLinks,
+        Self::LostResponses,
         Self::Reset,
         Self::SlowDisk,
         Self::StalledDisk,
@@ -78,7 +102,9 @@ impl FaultKind {
         Self::Hang,
         Self::StoresAway,
         Self::CatalogueSnapshot,
-        Self::SettingsChange,
+        Self::KillThenPowerCut,
+        Self::RejoinWithFullDisk,
+        Self::RollingIsolation,
     ];
 }
 
@@ -107,24 +133,6 @@ pub async fn inject(cluster: &Cluster, faults: &[Fault]) {
     futures_util::future::join_all(faults.iter().map(|fault| fault.play(cluster, &aiming))).await;
 }
 
-/// Cuts a node off from all others, or ends that. Clients still reach it.
-pub fn isolate(cluster: &Cluster, node: usize, is_cut: bool) {
-    set_cuts(&links_of(cluster, node), is_cut);
-}
-
-fn links_of(cluster: &Cluster, node: usize) -> Vec<(usize, usize)> {
-    links(cluster).filter(|(from, to)| *from == node || *to == node).collect()
-}
-
-fn links(cluster: &Cluster) -> impl Iterator<Item = (usize, usize)> {
-    let from = |from| cluster.nodes().into_iter().map(move |to| (from, to));
-    cluster.nodes().into_iter().flat_map(from).filter(|(from, to)| from != to)
-}
-
-fn set_cuts(links: &[(usize, usize)], is_cut: bool) {
-    links.iter().for_each(|(from, to)| Machine::new(*from).set_cut(Machine::new(*to), is_cut));
-}
-
 pub async fn until(patience: Duration, holds: impl Fn() -> bool) -> bool {
     let wait = async {
         while !holds() {
@@ -150,6 +158,7 @@ impl Fault {
             Err(_) => pick(chance, &cluster.nodes()),
         };
         let machine = Machine::new(node);
+        let paused = cluster.history.begin(node, Impairment::Paused);
         match aim {
             Aim::AtSyncOrRename(count) => machine.pause_at_disk_step(count),
             Aim::AfterRename(count) => machine.pause_after_rename(count),
@@ -158,6 +167,7 @@ impl Fault {
             story::say(format!("n{node} stands still {aim:?}"));
             story::count("faults that hit their step", 1);
         }
+        drop(paused);
         drop(turn);
         self.hit(cluster, node, chance).await;
     }
@@ -181,47 +191,73 @@ impl Fault {
                 until(STOP_MAX, || process.state().has_stopped).await;
                 self.keep_down(cluster, &[node]).await;
             }
-            FaultKind::Pause => self.during(cluster, || machine.pause(), || machine.resume()).await,
-            FaultKind::Isolation | FaultKind::RandomCuts => {
-                let cut: Vec<_> = match kind {
-                    FaultKind::Isolation => links_of(cluster, node),
-                    _ => links(cluster).filter(|_| chance.coin()).collect(),
-                };
-                story::say(format!("cut are {cut:?}"));
-                self.during(cluster, || set_cuts(&cut, true), || set_cuts(&cut, false)).await;
+            FaultKind::Pause => {
+                let _recorded = cluster.history.begin(node, Impairment::Paused);
+                self.during(cluster, || machine.pause(), || machine.resume()).await;
+            }
+            FaultKind::Isolation => self.cut_links(cluster, links_of(cluster, node)).await,
+            FaultKind::RandomCuts => {
+                self.cut_links(cluster, links(cluster).filter(|_| chance.coin()).collect()).await;
+            }
+            FaultKind::SlowLinks => self.slow_links(cluster, node, chance).await,
+            FaultKind::LostResponses => {
+                let shorter = Self { lasts: LOST_RESPONSES_MAX.min(*lasts), ..self.clone() };
+                shorter.cut_links(cluster, vec![(node, Machine::TEST.number())]).await;
+                machine.reset_connections();
             }
             FaultKind::Reset => machine.reset_connections(),
             FaultKind::SlowDisk => {
+                let _recorded = cluster.history.begin(node, Impairment::DiskSlow);
                 let set = |delay| move || machine.set_disk_delay(delay);
                 self.during(cluster, set(up_to(chance, DISK_DELAY_MAX)), set(Duration::ZERO)).await;
             }
             FaultKind::StalledDisk => {
+                let _recorded = cluster.history.begin(node, Impairment::DiskSlow);
                 let longer = Self { lasts: *lasts * HANG_FACTOR, ..self.clone() };
                 let set = |is_stalled| move || machine.set_disk_stalled(is_stalled);
                 longer.during(cluster, set(true), set(false)).await;
             }
-            FaultKind::FullDisk => self.trouble_disk(cluster, node, SimulatedDiskFault::Full).await,
+            FaultKind::FullDisk => self.fill_disk(cluster, node, chance).await,
             FaultKind::FailingDisk => {
+                let _recorded = cluster.history.begin(node, Impairment::DiskFailing);
+                let _excused = cluster.excuse(node, Excuse::Quarantines);
                 let one_in = pick(chance, &[1, 5, 50]);
-                self.trouble_disk(cluster, node, SimulatedDiskFault::Failing { one_in }).await;
+                self.set_disk_fault(cluster, node, SimulatedDiskFault::Failing { one_in }).await;
             }
             FaultKind::Decay => decay::decay_and_repair(cluster, node, *lasts, chance).await,
             FaultKind::Panic | FaultKind::Hang => self.hit_actor(cluster, node, chance).await,
             FaultKind::StoresAway => {
+                let _recorded = cluster.history.begin_everywhere(Impairment::StoresAway);
                 let set = |is_away| move || cluster.set_stores_away(is_away);
                 self.during(cluster, set(true), set(false)).await;
             }
             FaultKind::CatalogueSnapshot => drop(timeout(STOP_MAX, fill_catalogue(cluster)).await),
-            FaultKind::SettingsChange => {
-                drop(timeout(STOP_MAX, change_all_topics(cluster, chance)).await)
-            }
             FaultKind::ClockJump => {
-                let offset_ms =
-                    chance.below(2 * CLOCK_JUMP_MS_MAX as u64) as i64 - CLOCK_JUMP_MS_MAX;
                 let set = |offset_ms| move || machine.set_clock_offset(offset_ms);
-                self.during(cluster, set(offset_ms), set(0)).await;
+                self.during(cluster, set(cluster.history.draw_clock_offset(chance)), set(0)).await;
             }
+            FaultKind::KillThenPowerCut => self.kill_then_cut_power(cluster, node, chance).await,
+            FaultKind::RejoinWithFullDisk => {
+                self.rejoin_with_full_disk(cluster, node, chance).await
+            }
+            FaultKind::RollingIsolation => compound::isolate_in_turn(cluster, chance).await,
         }
+    }
+
+    async fn cut_links(&self, cluster: &Cluster, links: Vec<network::Link>) {
+        story::say(format!("the links {links:?} are cut"));
+        let cut = cluster.cuts.cut(links);
+        self.during(cluster, || {}, || drop(cut)).await;
+    }
+
+    async fn slow_links(&self, cluster: &Cluster, node: usize, chance: &mut Chance) {
+        let is_outgoing = chance.below(3) == 0;
+        let mut links = links_of(cluster, node);
+        links.retain(|(from, _)| (*from == node) == is_outgoing);
+        let delay = Duration::from_millis(pick(chance, &LINK_DELAYS_MS));
+        network::set_delay(&links, delay);
+        self.during(cluster, || cluster.hurry(), || network::set_delay(&links, Duration::ZERO))
+            .await;
     }
 
     async fn cut_power(&self, cluster: &Cluster, nodes: &[usize], chance: &mut Chance) {
@@ -236,12 +272,20 @@ impl Fault {
         self.during(cluster, hold, || nodes.iter().for_each(|node| cluster.release(*node))).await;
     }
 
-    async fn trouble_disk(&self, cluster: &Cluster, node: usize, trouble: SimulatedDiskFault) {
-        let excuse =
-            if trouble == SimulatedDiskFault::Full { Excuse::Crashes } else { Excuse::Quarantines };
-        let _excused = cluster.excuse(node, excuse);
-        let set = |trouble| move || Machine::new(node).set_disk_fault(trouble);
-        self.during(cluster, set(Some(trouble)), set(None)).await;
+    async fn fill_disk(&self, cluster: &Cluster, node: usize, chance: &mut Chance) {
+        let _recorded = cluster.history.begin(node, Impairment::DiskFull);
+        let _excused = cluster.excuse(node, Excuse::Crashes);
+        if chance.coin() {
+            // Another program takes all space that the node frees.
+            return self.set_disk_fault(cluster, node, SimulatedDiskFault::Full).await;
+        }
+        let set = |bytes| move || Machine::new(node).set_free_space(bytes);
+        self.during(cluster, set(Some(pick(chance, &FULL_DISK_FREE_BYTES))), set(None)).await;
+    }
+
+    async fn set_disk_fault(&self, cluster: &Cluster, node: usize, fault: SimulatedDiskFault) {
+        let set = |fault| move || Machine::new(node).set_disk_fault(fault);
+        self.during(cluster, set(Some(fault)), set(None)).await;
     }
 
     async fn hit_actor(&self, cluster: &Cluster, node: usize, chance: &mut Chance) {
@@ -258,9 +302,22 @@ impl Fault {
         let path =
             if !busy_actors.is_empty() && chance.coin() { pick(chance, &busy_actors) } else { "" };
         process.state().fault = Some((fault, path, self.seed));
+        let _recorded =
+            (!lasts.is_zero()).then(|| cluster.history.begin(node, Impairment::ThreadHung));
         until(AIM_MAX, || process.state().fault.is_none()).await;
         process.state().fault = None;
-        until(lasts, || cluster.process(node).is_none()).await;
+
+        // The control thread injects the fault, so the injection takes as long as the hang if that thread is the one hit.
+        let began = elapsed();
+        let has_exited = || cluster.process(node).is_none_or(|current| !current.is_same(&process));
+        let control_thread_hang = cluster.history.begin(node, Impairment::ControlThreadHung);
+        until(lasts + STOP_MAX, || !process.state().is_injecting || has_exited()).await;
+        if !lasts.is_zero() && (elapsed() - began >= lasts / 2 || has_exited()) {
+            drop(control_thread_hang);
+        } else {
+            control_thread_hang.retract();
+            until(lasts, has_exited).await;
+        }
     }
 
     /// Clients have requests under way at both ends.
