@@ -1,11 +1,9 @@
 //! An operator changes the settings of topics. Clients must not notice.
 
 use crate::cluster::{Cluster, connect, machine_of};
-use crate::plan::pick;
 use crate::regressions::{TOPIC, append, batch};
 use crate::rights::client_options;
 use crate::story;
-use duramen::testing::Chance;
 use duramen::wire::client::{Admin, Target};
 use duramen::wire::pb::duramen::v1 as pb;
 use std::time::Duration;
@@ -14,18 +12,14 @@ use tokio::time::sleep;
 type Change = (&'static str, &'static str);
 
 /// Changes that leave the expectations of every workload as they are.
-const HARMLESS: &[Change] = &[
-    ("segment.jitter.ms", "5"),
+pub const HARMLESS: &[Change] =
+    &[("segment.jitter.ms", "5"), ("segment_age_max", "2s"), ("plugin_deadline", "3s")];
+
+/// Changes that affect which records are accepted or kept, or make them less safe.
+const DRASTIC: &[Change] = &[
     ("max.message.bytes", "100000000"),
     ("min.cleanable.dirty.ratio", "0.01"),
-    ("min.cleanable.dirty.ratio", "0.02"),
-    ("segment_age_max", "2s"),
     ("segment_bytes_max", "128KiB"),
-    ("plugin_deadline", "3s"),
-];
-
-/// Changes that may remove records, or make them less safe.
-const DRASTIC: &[Change] = &[
     ("durability", "os"),
     ("durability", "fsync"),
     ("retention_bytes", "64KiB"),
@@ -39,21 +33,10 @@ const DRASTIC: &[Change] = &[
 const RECORDS_PER_CHANGE: u64 = 5;
 const RECORD_INTERVAL: Duration = Duration::from_millis(20);
 
-fn request(topic: &str, change: Change) -> pb::AlterTopicRequest {
+pub fn request(topic: &str, change: (&str, &str)) -> pb::AlterTopicRequest {
     let values = [(change.0.to_owned(), change.1.to_owned())].into();
     let settings = Some(pb::TopicSettings { values });
     pb::AlterTopicRequest { name: topic.into(), settings, ..Default::default() }
-}
-
-/// The event of the swarm: tries one change on each topic. Internal topics reject it.
-pub async fn change_all_topics(cluster: &Cluster, chance: &mut Chance) {
-    let Ok(mut admin) = cluster.admin().await else { return };
-    let Ok(listed) = admin.list_topics(pb::ListTopicsRequest::default()).await else { return };
-    for topic in listed.topics {
-        if admin.alter_topic(request(&topic.name, pick(chance, HARMLESS))).await.is_ok() {
-            story::count("topics with changed settings", 1);
-        }
-    }
 }
 
 /// A producer that never retries gets each record acknowledged at the next offset, and the term stays.

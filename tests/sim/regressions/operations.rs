@@ -1,5 +1,115 @@
-//! Regression scripts for operators' actions.
+//! Regression scripts for operators' actions and access control.
 
 use super::Regression;
+use crate::cluster::{Cluster, connect};
+use crate::faults::{INJECTED, isolate};
+use crate::node::{self, Excuse, Port};
+use crate::rights::{self, STALE_AFTER, application_options, client_options};
+use crate::{connection, story};
+use duramen::supervision::Fault;
+use duramen::wire::pb::duramen::v1 as pb;
+use duramen_sim::Machine;
+use futures_util::future::join_all;
+use std::time::Duration;
+use tokio::time::sleep;
 
-pub static ALL: &[Regression] = &[];
+pub static ALL: &[Regression] = &[
+    Regression {
+        name: "schema-before-the-bootstrap",
+        nodes: 0,
+        seeds: 1..=1,
+        script: |cluster, _| Box::pin(schema_before_the_bootstrap(cluster)),
+    },
+    Regression {
+        name: "stale-policy-after-a-pause",
+        nodes: 0,
+        seeds: 1..=1,
+        script: |cluster, _| Box::pin(stale_policy_after_a_pause(cluster)),
+    },
+    Regression {
+        name: "stale-policy-after-a-panic",
+        nodes: 0,
+        seeds: 1..=1,
+        script: |cluster, _| Box::pin(stale_policy_after_a_panic(cluster)),
+    },
+];
+
+/// The node that the scripts cut off from the others.
+const ISOLATED: usize = 3;
+
+/// A new node's controller has a leader before its catalogue has a protocol. The registry mistook that for an old
+/// cluster, and rejected schemas with an error that clients do not retry.
+async fn schema_before_the_bootstrap(cluster: &Cluster) {
+    const SYNC_TIME: Duration = Duration::from_millis(50);
+    const REQUESTS: u32 = 160;
+    Machine::new(1).set_disk_delay(SYNC_TIME);
+    let node = cluster.add(|_| {});
+    // Some request arrives during each sync of the node's start.
+    let register = async |number: u32| {
+        sleep(SYNC_TIME / 2 * number).await;
+        let stream =
+            connection::open(node::address(node, Port::Http), &client_options()).await.ok()?;
+        connection::http(stream, "POST /subjects/early/versions", r#"{"schema":"\"int\""}"#)
+            .await
+            .ok()
+    };
+    let responses: Vec<_> =
+        join_all((0..REQUESTS).map(register)).await.into_iter().flatten().collect();
+    for (status, body) in &responses {
+        if ![200, 429, 503, 504].contains(status) || body.contains("upgrade") {
+            story::broken("an early schema can be retried", format!("{status}: {body}"));
+        }
+    }
+    assert!(matches!(responses.last(), Some((200, _))), "the requests outlast the start");
+}
+
+async fn start_secure_cluster(cluster: &Cluster) {
+    rights::secure();
+    for _ in 0..3 {
+        cluster.add(|_| {});
+    }
+    cluster.until_whole().await;
+    let change = Some(pb::change_access_request::Change::Add(rights::APPLICATION_RULE.into()));
+    let mut admin = connect(ISOLATED, client_options()).await.unwrap().admin();
+    admin.change_access(pb::ChangeAccessRequest { change }).await.unwrap();
+    assert!(is_served().await);
+}
+
+/// Returns whether the isolated node serves a request that needs an ACL, but no other node.
+async fn is_served() -> bool {
+    connect(ISOLATED, application_options()).await.unwrap().describe("log").await.is_ok()
+}
+
+async fn expect_stale_policy(cluster: &Cluster) {
+    const POLL_INTERVAL: Duration = Duration::from_millis(100);
+    for _ in 0..20 {
+        sleep(POLL_INTERVAL).await;
+        if is_served().await {
+            story::broken("an isolated node stops trusting its policy", "it serves a client");
+        }
+    }
+    isolate(cluster, ISOLATED, false);
+    let attempt = async || is_served().await.then_some(()).ok_or("not yet".into());
+    cluster.retry("the node trusts its policy again", attempt).await;
+}
+
+/// If a policy expired between two attempts to confirm it, the node kept using it until the next attempt had failed.
+async fn stale_policy_after_a_pause(cluster: &Cluster) {
+    start_secure_cluster(cluster).await;
+    Machine::new(ISOLATED).pause();
+    isolate(cluster, ISOLATED, true);
+    sleep(STALE_AFTER).await;
+    Machine::new(ISOLATED).resume();
+    expect_stale_policy(cluster).await;
+}
+
+/// A restart of the task that applies the policy made an expired policy count as confirmed.
+async fn stale_policy_after_a_panic(cluster: &Cluster) {
+    start_secure_cluster(cluster).await;
+    isolate(cluster, ISOLATED, true);
+    sleep(2 * STALE_AFTER).await;
+    let _excuse = cluster.excuse(ISOLATED, Excuse::Crashes);
+    let process = cluster.process(ISOLATED).unwrap();
+    process.state().fault = Some((Fault::Panic(INJECTED.into()), "node/access", 0));
+    expect_stale_policy(cluster).await;
+}

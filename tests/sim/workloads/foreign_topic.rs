@@ -28,7 +28,7 @@ pub async fn back_up(cluster: &Cluster) -> (Store, Manifest) {
         (format!("POST /subjects/{TOPIC}-value/versions"), json!({"schema": SCHEMA})),
     ];
     for (request, body) in requests {
-        let attempt = async || send(MACHINE, &request, &body.to_string(), true).await;
+        let attempt = async || send(MACHINE, &request, &body.to_string()).await;
         let response = cluster.retry("the other cluster registers a schema", attempt).await;
         assert!(response["error_code"].is_null(), "{request}: {response}");
     }
@@ -68,7 +68,7 @@ async fn append() -> Result<(), String> {
 /// Once a client sees the topic, its subject must have the record's schema.
 pub async fn check_schema(cluster: &Cluster) {
     let request = format!("GET /subjects/{TOPIC}-value/versions/latest");
-    let attempt = async || send(cluster.next_node(), &request, "", true).await;
+    let attempt = async || send(cluster.next_node(), &request, "").await;
     let found = cluster.retry("the restored schema is read", attempt).await;
     if found["id"] != SCHEMA_ID || found["schema"] != SCHEMA {
         story::broken("a restored topic has its schemas", found);

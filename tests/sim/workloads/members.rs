@@ -4,10 +4,10 @@
 use super::{Kind, MEMBERS, Step, Workload};
 use crate::cluster::{self, Cluster};
 use crate::node::Port;
+use crate::operator::nodes;
 use crate::plan::{pick, up_to};
 use crate::story;
 use duramen::testing::Chance;
-use duramen::wire::client::{Admin, ClientError};
 use duramen::wire::pb::duramen::v1 as pb;
 use std::cell::Cell;
 use std::rc::Rc;
@@ -86,8 +86,7 @@ impl Workload for Members {
 
 impl Members {
     async fn join(&self) {
-        let node = self.cluster.add(|_| {});
-        self.until_state(node, "active").await;
+        nodes::join(&self.cluster).await;
         story::count(JOINS, 1);
     }
 
@@ -99,21 +98,19 @@ impl Members {
             wrong.set_port(Port::Closed as u16);
             settings.cluster.advertise_rpc = Some(wrong.into());
         });
-        self.until_state(node, "active").await;
+        nodes::until_state(&self.cluster, node, "active").await;
         self.cluster.create_topic(&format!("beside-n{node}"), 1, &[]).await;
         self.cluster.retire(node);
         let request = pb::RemoveNodeRequest { node: format!("n{node}"), force: false };
-        self.take_out(node, async |mut admin| admin.remove_node(request.clone()).await).await;
+        nodes::take_out(&self.cluster, node, async |mut admin| {
+            admin.remove_node(request.clone()).await
+        })
+        .await;
         story::count(FAILED_JOINS, 1);
     }
 
     async fn leave(&self, node: usize) {
-        self.cluster.until_whole().await;
-        story::say(format!("n{node} is asked to leave"));
-        self.cluster.beginnings.send_replace(node);
-        let request = pb::LeaveNodeRequest { node: format!("n{node}") };
-        self.take_out(node, async |mut admin| admin.leave_node(request.clone()).await).await;
-        self.cluster.retire(node);
+        nodes::decommission(&self.cluster, node).await;
         story::count(LEAVES, 1);
     }
 
@@ -124,43 +121,10 @@ impl Members {
         self.join().await;
         let request =
             pb::ReplaceNodeRequest { dead: format!("n{node}"), replacement: String::new() };
-        self.take_out(node, async |mut admin| admin.replace_node(request.clone()).await).await;
+        nodes::take_out(&self.cluster, node, async |mut admin| {
+            admin.replace_node(request.clone()).await
+        })
+        .await;
         story::count(REPLACEMENTS, 1);
     }
-
-    /// Repeats a command until the node is no longer active, and waits until it is removed.
-    async fn take_out<T>(
-        &self,
-        node: usize,
-        command: impl AsyncFn(Admin) -> Result<T, ClientError>,
-    ) {
-        let attempt = async |mut admin: Admin| {
-            let status = admin.cluster_status(pb::ClusterStatusRequest {}).await?;
-            match state_of(&status, node) {
-                Some("leaving" | "removed") => Ok(()),
-                _ => command(admin).await.map(drop),
-            }
-        };
-        self.cluster.administer(&format!("n{node} is taken out"), attempt).await;
-        self.until_state(node, "removed").await;
-    }
-
-    async fn until_state(&self, node: usize, wanted: &str) {
-        let attempt = async || {
-            let status = cluster::status(self.cluster.next_node()).await?;
-            let state = state_of(&status, node);
-            if state == Some(wanted) {
-                Ok(())
-            } else {
-                Err(format!("{state:?}; {:?}", status.troubles))
-            }
-        };
-        let what = format!("n{node} is {wanted}");
-        self.cluster.retry(&what, attempt).await;
-        story::say(what);
-    }
-}
-
-fn state_of(status: &pb::ClusterStatus, node: usize) -> Option<&str> {
-    status.nodes.iter().find(|it| it.name == format!("n{node}")).map(|it| it.state.as_str())
 }

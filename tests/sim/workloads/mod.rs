@@ -46,6 +46,7 @@ pub static ALL: &[Kind] = &[
 
 /// Shows on small histories that the larger checks can fail.
 pub fn prove() {
+    access::prove();
     crate::checker::prove();
     kafka::prove();
     keys::prove();
@@ -71,6 +72,8 @@ pub struct Restored {
     pub node: usize,
     /// When the backup began. It must have all that was acknowledged by then.
     pub began: Duration,
+    /// When the backup was complete. It has nothing that was sent later.
+    pub ended: Duration,
     pub lowered_positions: Vec<LoweredPosition>,
 }
 

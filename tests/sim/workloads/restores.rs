@@ -3,17 +3,18 @@
 
 use super::{Kind, Step, Workload, foreign_topic};
 use crate::cluster::{ANSWER_MAX, Cluster, connect, machine_of, rpc_address};
+use crate::operator::tracked_topic::{delete_records, random_text, read_values};
 use crate::plan::up_to;
 use crate::rights::client_options;
-use crate::{kafka, read, story};
+use crate::{kafka, story};
 use bytes::Bytes;
 use duramen::backup::{
     self, BackupError, ClusterBackupOptions, ClusterRestoreOptions, Manifest, ProgressReporter,
 };
-use duramen::log::batch::{self, BatchBuilder, BatchLimits};
+use duramen::log::batch::BatchBuilder;
 use duramen::model::{Clock, Record, SystemClock, TopicName};
 use duramen::testing::Chance;
-use duramen::wire::client::{Admin, ClientError, Consistency, FetchOptions, Target};
+use duramen::wire::client::{Admin, ClientError, Target};
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen_store::Store;
 use std::cell::{Cell, OnceCell, RefCell};
@@ -50,7 +51,12 @@ const TOPIC: &str = "comes-back";
 const GROUP: &str = "of-restored-topics";
 const PARTITIONS: u32 = 2;
 const RECORDS: u32 = 12;
-const POSITION: i64 = 3;
+/// Large enough for a partition's file to be uploaded in several parts, if the seed shrinks them.
+const VALUE_BYTES: usize = 8_000;
+const COMMITTED_OFFSET: i64 = 3;
+/// The records of partition 0 before this offset are deleted before the backup.
+const START_OFFSET: u64 = 2;
+const SETTING: (&str, &str) = ("delete.retention.ms", "123456");
 const ABANDON_AFTER_MAX: Duration = Duration::from_millis(1500);
 const LOOK_INTERVAL: Duration = Duration::from_millis(150);
 
@@ -73,13 +79,17 @@ impl Workload for Restores {
             let cluster = &self.cluster;
             drop(self.foreign_backup.set(foreign_topic::back_up(cluster).await));
             cluster.admit_application().await;
-            cluster.create_topic(TOPIC, PARTITIONS, &[]).await;
+            cluster.create_topic(TOPIC, PARTITIONS, &[SETTING]).await;
             self.name.replace(TOPIC.into());
+            let chance = &mut Chance::new(!self.seed);
             for number in 0..RECORDS {
-                self.append(TOPIC, number % PARTITIONS, number.to_string().into()).await;
+                let value = random_text(chance, VALUE_BYTES);
+                self.append(TOPIC, number % PARTITIONS, value.into()).await;
             }
+            delete_records(cluster, TOPIC, 0, START_OFFSET).await;
+            self.stored.borrow_mut().retain(|key, _| *key >= (0, START_OFFSET));
             let mut client = kafka::Client::new(cluster);
-            client.commit(GROUP, (-1, ""), (TOPIC, 1), POSITION).await.unwrap();
+            client.commit(GROUP, (-1, ""), (TOPIC, 1), COMMITTED_OFFSET).await.unwrap();
             while self.backup.get().is_none() {
                 let source = ClusterBackupOptions {
                     addresses: self.addresses(),
@@ -147,16 +157,27 @@ impl Workload for Restores {
             let status = self.cluster.until_whole().await;
             let name = self.name.borrow().clone();
             let topic = status.topics.iter().find(|topic| topic.name == name).unwrap();
+            let setting = topic.settings.as_ref().and_then(|it| it.values.get(SETTING.0));
+            if setting.is_none_or(|value| value != SETTING.1)
+                || topic.partitions.len() != PARTITIONS as usize
+                || topic.replication_factor < 3
+            {
+                story::broken(
+                    "a restored topic keeps its shape and settings",
+                    format!("{topic:?}"),
+                );
+            }
             for placement in &topic.partitions {
                 // It must come after the restored records.
                 self.append(&name, placement.partition, "new".into()).await;
                 for replica in &placement.replicas {
                     let node = machine_of(&status, replica.node);
-                    let attempt = async || self.judge(node, &name, placement.partition).await;
+                    let attempt =
+                        async || self.check_records(node, &name, placement.partition).await;
                     self.cluster.retry("the restored topic is read", attempt).await;
                 }
             }
-            self.judge_position(&name).await;
+            self.check_committed_offset(&name).await;
         })
     }
 }
@@ -250,41 +271,31 @@ impl Restores {
     /// Once a node shows the topic, all of it must be there.
     async fn until_visible(&self, name: &str, old_id: u32) {
         self.until_shown(name, old_id).await;
-        self.judge_position(name).await;
+        self.check_committed_offset(name).await;
         for partition in 0..PARTITIONS {
-            let attempt = async || self.judge(self.cluster.next_node(), name, partition).await;
+            let attempt =
+                async || self.check_records(self.cluster.next_node(), name, partition).await;
             self.cluster.retry("the restored topic is read", attempt).await;
         }
     }
 
-    async fn judge_position(&self, name: &str) {
+    async fn check_committed_offset(&self, name: &str) {
         let found = kafka::Client::new(&self.cluster).position(GROUP, (name, 1), false).await;
-        if !matches!(found, Ok((POSITION, _))) {
-            story::broken(WHOLE, format!("the position in {name} is {found:?}"));
+        if !matches!(found, Ok((COMMITTED_OFFSET, _))) {
+            story::broken(WHOLE, format!("the committed offset in {name} is {found:?}"));
         }
     }
 
     /// A linearizable read must have each acknowledged record at its offset.
-    async fn judge(&self, node: usize, name: &str, partition: u32) -> Result<(), String> {
-        let mut client = connect(node, client_options()).await?;
-        let target = Target { topic: name.into(), partition };
-        let options = FetchOptions { consistency: Consistency::Linearizable, ..read::from_start() };
-        let failed = |error: ClientError| format!("n{node}: {error}");
-        let mut chunks = client.fetch(&target, options).await.map_err(failed)?;
-        let mut found = BTreeMap::new();
-        while let Some(chunk) = chunks.next().await.map_err(failed)? {
-            let records = batch::records(chunk.batches, BatchLimits::default()).map(Result::unwrap);
-            found.extend(records.map(|(offset, record)| (offset.0, record.value.unwrap().0)));
+    async fn check_records(&self, node: usize, name: &str, partition: u32) -> Result<(), String> {
+        let found = read_values(node, name, partition).await?;
+        if partition == 0 && found.range(..START_OFFSET).next().is_some() {
+            story::broken("deleted records are not restored", format!("n{node}, {name}/0"));
         }
         let stored = self.stored.borrow();
         let mut own = stored.range((partition, 0)..(partition + 1, 0));
-        if let Some(((_, offset), value)) =
-            own.find(|((_, at), value)| found.get(at) != Some(value))
-        {
-            story::broken(
-                WHOLE,
-                format!("n{node} lacks {value:?} at {offset} of {name}/{partition}"),
-            );
+        if let Some(((_, offset), _)) = own.find(|((_, at), value)| found.get(at) != Some(value)) {
+            story::broken(WHOLE, format!("n{node} lacks offset {offset} of {name}/{partition}"));
         }
         Ok(())
     }

@@ -1,15 +1,16 @@
 //! Producers that register a new schema for each record. No id means two schemas, no node denies an id that was given,
 //! and each restored record has its schema.
 
+use super::access::{NEVER_DENIED, oldest_policy_time};
 use super::{Kind, Restored, Step, Workload};
 use crate::cluster::{ANSWER_MAX, Cluster, connect};
 use crate::node::{self, Port};
-use crate::rights::{application_options, client_options};
+use crate::rights::{STALE_AFTER, application_options, client_options};
 use crate::{connection, story};
 use duramen::log::batch::BatchBuilder;
 use duramen::model::{Record, Timestamp};
 use duramen::testing::Chance;
-use duramen::wire::client::Target;
+use duramen::wire::client::{ClientOptions, Target};
 use duramen_sim::elapsed;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
@@ -25,8 +26,13 @@ pub const KIND: Kind = Kind {
     needs_fixed_members: false,
     counters: &[REGISTERED, DELETED, RESTORED],
     create: |cluster, mut chance| {
-        let (given, served_at) = Default::default();
-        Box::new(Schemas { cluster, seed: chance.next_u64(), given, served_at })
+        Box::new(Schemas {
+            cluster,
+            seed: chance.next_u64(),
+            given: RefCell::default(),
+            served_at: Cell::default(),
+            admitted_at: Cell::default(),
+        })
     },
 };
 
@@ -34,6 +40,7 @@ const REGISTERED: &str = "schemas registered";
 const DELETED: &str = "schemas deleted for good";
 const RESTORED: &str = "restored records with their schema";
 const TOPIC: &str = "typed";
+const FORBIDDEN: u16 = 403;
 const PRODUCERS: u64 = 2;
 const DELETE_ONE_IN: u64 = 5;
 
@@ -50,12 +57,15 @@ struct Schemas {
     given: RefCell<BTreeMap<u64, Given>>,
     /// When the last registration began that has succeeded.
     served_at: Cell<Duration>,
+    /// When the application's ACL was acknowledged.
+    admitted_at: Cell<Duration>,
 }
 
 impl Workload for Schemas {
     fn prepare(&self) -> Step<'_> {
         Box::pin(async {
             self.cluster.admit_application().await;
+            self.admitted_at.set(elapsed().saturating_sub(STALE_AFTER));
             self.cluster.create_topic(TOPIC, 1, &[]).await;
         })
     }
@@ -101,38 +111,60 @@ impl Workload for Schemas {
     }
 }
 
-/// The answer, unless it is one to retry.
-pub(super) async fn send(
+/// Sends a request as the administrator. Returns an error if the request should be retried.
+pub(super) async fn send(node: usize, request: &str, body: &str) -> Result<Value, String> {
+    let (status, body) = exchange(node, &client_options(), request, body).await?;
+    parse(node, status, &body)
+}
+
+async fn exchange(
     node: usize,
+    options: &ClientOptions,
     request: &str,
     body: &str,
-    as_admin: bool,
-) -> Result<Value, String> {
-    let options = if as_admin { client_options() } else { application_options() };
-    let sent = async {
-        connection::http(
-            connection::open(node::address(node, Port::Http), &options).await?,
-            request,
-            body,
-        )
-        .await
+) -> Result<(u16, String), String> {
+    let exchange = async {
+        let connection = connection::open(node::address(node, Port::Http), options).await?;
+        connection::http(connection, request, body).await
     };
-    let answered = timeout(ANSWER_MAX, sent).await.map_err(|_| format!("n{node}: no answer"))?;
-    match answered.map_err(|error| format!("n{node}: {error}"))? {
-        // A node may go by an old policy for a while.
-        (403 | 429 | 503 | 504, body) => Err(format!("n{node}: {body}")),
-        (_, body) => {
-            serde_json::from_str(&body).map_err(|_| format!("n{node}: the answer broke off"))
-        }
+    let response =
+        timeout(ANSWER_MAX, exchange).await.map_err(|_| format!("n{node}: no response"))?;
+    response.map_err(|error| format!("n{node}: {error}"))
+}
+
+fn parse(node: usize, status: u16, body: &str) -> Result<Value, String> {
+    if status == FORBIDDEN {
+        story::broken(NEVER_DENIED, format!("n{node}: {body}"));
+    }
+    match status {
+        FORBIDDEN | 429 | 503 | 504 => Err(format!("n{node}: {body}")),
+        _ => serde_json::from_str(body).map_err(|_| format!("n{node}: the response is truncated")),
     }
 }
 
-fn name_in(answer: &Value) -> Option<String> {
-    let schema: Value = serde_json::from_str(answer["schema"].as_str()?).ok()?;
+fn name_in(response: &Value) -> Option<String> {
+    let schema: Value = serde_json::from_str(response["schema"].as_str()?).ok()?;
     schema["name"].as_str().map(str::to_owned)
 }
 
 impl Schemas {
+    /// Like [`send`], as a client whose permissions come from an ACL.
+    async fn send_as_application(
+        &self,
+        node: usize,
+        request: &str,
+        body: &str,
+    ) -> Result<Value, String> {
+        let began = elapsed();
+        let (status, body) = exchange(node, &application_options(), request, body).await?;
+        if status == FORBIDDEN
+            && oldest_policy_time(&self.cluster, node, began) < self.admitted_at.get()
+        {
+            return Err(format!("n{node} does not have the ACL yet"));
+        }
+        parse(node, status, &body)
+    }
+
     async fn produce(&self, producer: u64) {
         let chance = &mut Chance::new(self.seed ^ producer);
         let any = || self.cluster.any_node();
@@ -153,15 +185,17 @@ impl Schemas {
             if !is_deleted {
                 self.append(id, &name).await;
             }
-            if let Ok(found) = send(any(), &format!("GET /schemas/ids/{id}"), "", false).await
+            if let Ok(found) =
+                self.send_as_application(any(), &format!("GET /schemas/ids/{id}"), "").await
                 && name_in(&found).as_ref() != Some(&name)
             {
                 story::broken("no node denies an id", format!("{id} of {name}: {found}"));
             }
             if is_deleted {
                 for query in ["", "?permanent=true"] {
-                    let _ =
-                        send(any(), &format!("DELETE /subjects/{name}{query}"), "", false).await;
+                    let _ = self
+                        .send_as_application(any(), &format!("DELETE /subjects/{name}{query}"), "")
+                        .await;
                 }
                 story::count(DELETED, 1);
             }
@@ -173,12 +207,9 @@ impl Schemas {
         let body = json!({"schema": json!({"type": "fixed", "name": name, "size": 1}).to_string()})
             .to_string();
         let request = format!("POST /subjects/{subject}/versions");
-        let as_admin = subject != name;
-        let answer = self
-            .cluster
-            .retry("a schema is registered", async || send(node(), &request, &body, as_admin).await)
-            .await;
-        answer["id"].as_u64().unwrap_or_else(|| panic!("{name}: {answer}"))
+        let attempt = async || self.send_as_application(node(), &request, &body).await;
+        let response = self.cluster.retry("a schema is registered", attempt).await;
+        response["id"].as_u64().unwrap_or_else(|| panic!("{name}: {response}"))
     }
 
     /// One attempt: the check needs no particular record.
@@ -201,7 +232,7 @@ impl Schemas {
             let request = format!("GET /v1/topics/{TOPIC}/records?offset={next}");
             let page = self
                 .cluster
-                .retry("the records are read", async || send(node, &request, "", true).await)
+                .retry("the records are read", async || send(node, &request, "").await)
                 .await;
             // The backup may be older than the topic.
             let Some(records) = page["records"].as_array().filter(|it| !it.is_empty()) else {
@@ -221,7 +252,7 @@ impl Schemas {
             let request = format!("GET /schemas?deleted=true&offset={}", all.len());
             let page = self
                 .cluster
-                .retry("the schemas are listed", async || send(node(), &request, "", true).await)
+                .retry("the schemas are listed", async || send(node(), &request, "").await)
                 .await;
             match page.as_array().unwrap_or_else(|| panic!("{page}"))[..] {
                 [] => return all.into_iter().collect(),

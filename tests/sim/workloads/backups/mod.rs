@@ -1,0 +1,289 @@
+//! Chains of incremental backups under faults and load. Some backups are killed, fail or are deleted, and all others
+//! must stay intact. Some are restored on new machines, where every workload checks them.
+//!
+//! Between two backups, the workload reshapes a topic of its own, so it knows exactly what each backup must contain.
+
+mod store_checks;
+
+use super::{Kind, Restored, Step, Workload};
+use crate::cluster::{Cluster, rpc_address};
+use crate::operator::tracked_topic::{TopicModel, TrackedTopic};
+use crate::plan::{chance_for, pick, up_to};
+use crate::rights::{self, client_options};
+use crate::story::{self, Waiting};
+use duramen::backup::restore::restore;
+use duramen::backup::{
+    self, ClusterBackupOptions, LatestBackupDownloader, ProgressReporter, VerifyDepth,
+};
+use duramen::testing::Chance;
+use duramen_sim::{Machine, PowerCutDataLoss, elapsed};
+use duramen_store::Store;
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+pub const KIND: Kind = Kind {
+    name: "backups",
+    fits: |_| true,
+    needs_fixed_members: false,
+    counters: &[TAKEN, UNFINISHED, DELETED, RESTORED],
+    create: |cluster, mut chance| {
+        Box::new(Backups {
+            cluster,
+            seed: chance.next_u64(),
+            topic: TrackedTopic::new("backups"),
+            kept: RefCell::default(),
+            served_at: Cell::default(),
+        })
+    },
+};
+
+const TAKEN: &str = "backups taken";
+const UNFINISHED: &str = "backups failed or abandoned";
+const DELETED: &str = "backups deleted";
+const RESTORED: &str = "backups restored";
+const PAUSE_MAX: Duration = Duration::from_secs(3);
+/// Some seeds begin with this many backups in a row, so that a chain gets long enough for its files to be merged.
+const RAPID_ROUNDS: u32 = 8;
+/// About the duration of a backup. Kills and concurrent deletions happen within this time.
+const BACKUP_TIME: Duration = Duration::from_millis(300);
+/// The first few writes of a backup are its lease and the index, and later ones its files and its manifest.
+const FAILING_WRITE_MAX: u64 = 12;
+const FULL_ONE_IN: u64 = 8;
+/// The machines of the restored nodes.
+const MACHINES: std::ops::Range<usize> = 10..16;
+
+struct Backups {
+    cluster: Rc<Cluster>,
+    seed: u64,
+    topic: TrackedTopic,
+    /// The backups that have succeeded and were not deleted, oldest first.
+    kept: RefCell<Vec<Backup>>,
+    /// When the last successful backup began.
+    served_at: Cell<Duration>,
+}
+
+#[derive(Clone)]
+struct Backup {
+    name: String,
+    began: Duration,
+    ended: Duration,
+    topic: TopicModel,
+}
+
+impl Workload for Backups {
+    fn prepare(&self) -> Step<'_> {
+        Box::pin(async {
+            self.topic.create(&self.cluster, &mut chance_for(self.seed, "topic")).await
+        })
+    }
+
+    fn load(&self) -> Step<'_> {
+        Box::pin(async {
+            let chance = &mut Chance::new(self.seed);
+            let rapid_rounds = pick(chance, &[0, RAPID_ROUNDS]);
+            let standby = Store::in_memory().0;
+            let mut downloader = LatestBackupDownloader::open(standby.clone()).await.unwrap();
+            let waiting = Waiting::new("a backup".into());
+            let mut has_failed = false;
+            for round in 0.. {
+                if round >= rapid_rounds {
+                    sleep(up_to(chance, PAUSE_MAX)).await;
+                    self.cluster.pause(chance).await;
+                }
+                Box::pin(self.change_topic(chance)).await;
+                // Sabotage must not keep backups from making progress.
+                let result = if has_failed {
+                    self.take(false).await
+                } else {
+                    self.take_with_sabotage(chance).await
+                };
+                has_failed = result.is_err();
+                if let Err(error) = result {
+                    story::say(format!("the backup fails: {error}"));
+                    story::count(UNFINISHED, 1);
+                    waiting.note(error);
+                }
+                if chance.below(3) == 0 {
+                    // No backup is running, so every lease counts as expired.
+                    let _ = backup::collect(self.store(), Duration::ZERO).await;
+                }
+                self.verify_kept(VerifyDepth::Sizes).await;
+                store_checks::update_standby(&mut downloader, self.store(), &standby).await;
+            }
+        })
+    }
+
+    fn progress(&self) -> Step<'_> {
+        self.cluster.served_after_now("a backup succeeds", &self.served_at)
+    }
+
+    fn check(&self) -> Step<'_> {
+        Box::pin(async {
+            let chance = &mut chance_for(self.seed, "check");
+            self.cluster.backups.1.fail_change(0);
+            store_checks::check_surplus(self.store(), chance).await;
+            while self.kept.borrow().len() > MACHINES.len() {
+                let index = chance.below(self.kept.borrow().len() as u64 - 1);
+                self.delete(index as usize).await;
+            }
+            store_checks::collect_all_garbage(self.store()).await;
+            self.verify_kept(VerifyDepth::Contents).await;
+            store_checks::check_damage_is_found(self.store(), chance).await;
+            // The restored nodes must know by themselves that access control is on.
+            rights::leave_enforcement_to_catalogue();
+            let kept = self.kept.borrow().clone();
+            for (node, backup) in MACHINES.zip(&kept) {
+                self.restore(node, backup).await;
+            }
+        })
+    }
+
+    fn check_restored<'a>(&'a self, restored: &'a Restored) -> Step<'a> {
+        Box::pin(async {
+            let model = self.kept.borrow()[restored.node - MACHINES.start].topic.clone();
+            model.verify(&self.cluster, &|| restored.node).await;
+            let topic = TrackedTopic::from(model);
+            let chance = &mut Chance::new(self.seed);
+            let produce = async || topic.produce_to_all(restored.node, chance).await;
+            self.cluster.retry("a restored node stores new records", produce).await;
+        })
+    }
+}
+
+impl Backups {
+    fn store(&self) -> &Store {
+        &self.cluster.backups.0
+    }
+
+    async fn change_topic(&self, chance: &mut Chance) {
+        let cluster = &*self.cluster;
+        for _ in 0..=chance.below(3) {
+            if self.topic.produce_to_all(cluster.any_node(), chance).await.is_err() {
+                // Take the backup while the fault lasts.
+                return;
+            }
+        }
+        match chance.below(16) {
+            0..=2 => self.topic.delete_records(cluster, chance).await,
+            3 | 4 => self.topic.change_size_limit(cluster, chance).await,
+            5 => self.topic.add_partition(cluster).await,
+            6 => self.topic.recreate(cluster, chance).await,
+            _ => {}
+        }
+    }
+
+    /// Takes a backup that may be killed, meet a failing write, or overlap with the deletion of an earlier backup.
+    async fn take_with_sabotage(&self, chance: &mut Chance) -> Result<(), String> {
+        let take = Box::pin(self.take(chance.below(FULL_ONE_IN) == 0));
+        let delay_max = BACKUP_TIME / pick(chance, &[1, 10]);
+        let delay = up_to(chance, delay_max);
+        let earlier = self.kept.borrow().len();
+        match chance.below(12) {
+            0 => timeout(delay, take).await.unwrap_or(Err("it is killed".into())),
+            1 => tokio::select! {
+                result = take => result,
+                () = self.until_upload() => Err("it is killed after an upload".into()),
+            },
+            2 | 3 => {
+                self.cluster.backups.1.fail_change(1 + chance.below(FAILING_WRITE_MAX));
+                let result = take.await;
+                self.cluster.backups.1.fail_change(0);
+                result
+            }
+            4..=6 if earlier > 0 => {
+                let prune = async {
+                    let _ = timeout(delay, self.until_upload()).await;
+                    // The newest backup is the one on which the running backup builds.
+                    self.delete(pick(chance, &[0, earlier - 1])).await;
+                    let _ = backup::collect(self.store(), backup::LEASE).await;
+                };
+                tokio::join!(take, prune).0
+            }
+            _ => take.await,
+        }
+    }
+
+    /// Waits until the store has another data file.
+    async fn until_upload(&self) {
+        let count =
+            async || self.store().list(store_checks::DATA).await.map_or(0, |files| files.len());
+        let before = count().await;
+        let began = elapsed();
+        while count().await <= before {
+            sleep(Duration::from_millis(1) + (elapsed() - began) / 50).await;
+        }
+    }
+
+    async fn take(&self, is_full: bool) -> Result<(), String> {
+        let cluster = &self.cluster;
+        let began = elapsed();
+        let progress = ProgressReporter::default();
+        let addresses = cluster.nodes().into_iter().map(rpc_address).collect();
+        let source = ClusterBackupOptions { addresses, options: client_options(), is_full };
+        story::say(if is_full { "a full backup begins" } else { "a backup begins" });
+        cluster.beginnings.send_replace(cluster.any_node());
+        cluster.hurry();
+        let manifest = Box::pin(backup::create(self.store(), &source, &progress)).await;
+        let manifest = manifest.map_err(|error| error.to_string())?;
+        story::say(format!("it is stored as {}", manifest.name));
+        story::count(TAKEN, 1);
+        let mut kept = self.kept.borrow_mut();
+        let is_kept = |name: &str| kept.iter().any(|backup| backup.name == name);
+        if is_full && manifest.files().any(|(_, file)| is_kept(&file.backup)) {
+            story::broken("a full backup shares no file", &manifest.name);
+        }
+        kept.push(Backup {
+            name: manifest.name,
+            began,
+            ended: elapsed(),
+            topic: self.topic.model(),
+        });
+        self.served_at.set(began);
+        Ok(())
+    }
+
+    async fn delete(&self, index: usize) {
+        let name = self.kept.borrow_mut().remove(index).name;
+        story::say(format!("{name} is deleted"));
+        if backup::delete(self.store(), std::slice::from_ref(&name)).await.is_ok() {
+            story::count(DELETED, 1);
+            if backup::open(self.store(), Some(&name)).await.is_ok() {
+                story::broken("a deleted backup is gone", name);
+            }
+        }
+    }
+
+    async fn verify_kept(&self, depth: VerifyDepth) {
+        let names: Vec<_> = self.kept.borrow().iter().map(|backup| backup.name.clone()).collect();
+        for name in names {
+            store_checks::verify(self.store(), &name, depth).await;
+        }
+    }
+
+    /// Restores a backup, and starts the node after a power cut, which the restored files must survive.
+    async fn restore(&self, node: usize, source: &Backup) {
+        story::say(format!("{} is restored as n{node}", source.name));
+        let machine = Machine::new(node);
+        let store = self.store().clone();
+        let manifest = backup::open(&store, Some(&source.name)).await.unwrap();
+        let runtime = tokio::runtime::Handle::current();
+        let path = machine.directory().join("data");
+        let restoring =
+            machine.spawn(move || restore((&store, &runtime), manifest, &[], &path, &|_, _| {}));
+        while !restoring.is_finished() {
+            sleep(Duration::from_millis(50)).await;
+        }
+        let lowered_positions = match restoring.join().unwrap() {
+            Ok(restored) => restored.lowered_positions,
+            Err(error) => return story::broken("a backup can be restored", error),
+        };
+        machine.cut_power(PowerCutDataLoss::Lost);
+        self.cluster.start_alone(node);
+        let restored =
+            Restored { node, began: source.began, ended: source.ended, lowered_positions };
+        self.cluster.restored.borrow_mut().push(restored);
+        story::count(RESTORED, 1);
+    }
+}
