@@ -9,6 +9,7 @@ mod groups;
 mod kafka;
 mod keys;
 mod members;
+mod queue;
 mod records;
 mod restores;
 mod schemas;
@@ -41,6 +42,7 @@ pub static ALL: &[Kind] = &[
     schemas::KIND,
     shares::KIND,
     keys::KIND,
+    queue::KIND,
     restores::KIND,
 ];
 
@@ -50,6 +52,7 @@ pub fn prove() {
     crate::checker::prove();
     kafka::prove();
     keys::prove();
+    queue::prove();
     shares::prove();
     transactions::prove();
 }
@@ -66,6 +69,20 @@ pub struct Kind {
 }
 
 pub type Step<'a> = LocalBoxFuture<'a, ()>;
+
+/// The outcome of a check. An error has the broken rule, and the details.
+pub type CheckResult = Result<(), (&'static str, String)>;
+
+fn ensure(holds: bool, rule: &'static str, detail: impl FnOnce() -> String) -> CheckResult {
+    if holds { Ok(()) } else { Err((rule, detail())) }
+}
+
+/// Fails the run if the check has failed.
+fn report(result: CheckResult) {
+    if let Err((rule, detail)) = result {
+        crate::story::broken(rule, detail);
+    }
+}
 
 /// A cluster of one node, restored from a backup.
 pub struct Restored {
