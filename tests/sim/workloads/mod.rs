@@ -14,6 +14,7 @@ mod records;
 mod restores;
 mod schemas;
 mod shares;
+mod single_transaction;
 mod topics;
 mod transactions;
 
@@ -50,6 +51,7 @@ pub static ALL: &[Kind] = &[
 pub fn prove() {
     access::prove();
     crate::checker::prove();
+    groups::prove();
     kafka::prove();
     keys::prove();
     queue::prove();

@@ -1,19 +1,29 @@
-//! A consumer's side of the two protocols of groups.
+//! A consumer's side of the two group protocols. It checks that the coordinator does not remove it without a reason.
 
-use super::{PARTITIONS, TOPIC};
+use super::{TOPIC, assignor};
 use crate::kafka::{Answered, Client, Target, group_id, subscription, topic_name};
-use crate::story;
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use crate::plan::{pick, up_to};
+use crate::workloads::{ensure, report};
+use duramen::testing::Chance;
+use duramen_sim::elapsed;
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 use kafka_protocol::messages::*;
+use std::collections::BTreeSet;
 use std::time::Duration;
+use tokio::time::sleep;
 
 /// Shorter than the longest pause of a member. The nodes' `kafka.group_session_timeout` is the same.
-const SESSION_MS: i32 = 2000;
-const REBALANCE_MS: i32 = 3000;
+const SESSION_TIMEOUT: Duration = Duration::from_secs(2);
+const REJOIN_PAUSE: Duration = Duration::from_millis(10);
+/// How long the leader of a classic group may take to compute the assignments.
+const ASSIGNING_MAX: Duration = Duration::from_millis(400);
+const IGNORE_RESPONSE_ONE_IN: u64 = 6;
+/// The epochs with which a KIP-848 member leaves for good, or until its instance restarts.
+const LEAVE_EPOCH: i32 = -1;
+const STATIC_LEAVE_EPOCH: i32 = -2;
 /// A join waits for the other members.
-const ANSWER_MAX: Duration = Duration::from_secs(4);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Protocol {
@@ -31,132 +41,211 @@ impl Protocol {
     }
 }
 
-pub struct Member {
-    pub protocol: Protocol,
-    pub client: Client,
-    pub id: String,
-    /// Or the generation. Zero while it is no member.
-    pub epoch: i32,
-    owned: Vec<TopicPartitions>,
-    /// From which it makes its ids, in the newer protocol.
-    number: u64,
+#[derive(Clone, Copy)]
+pub struct MemberOptions {
+    protocol: Protocol,
+    rebalance_timeout: Duration,
+    /// The assignor of the KIP-848 protocol.
+    assignor: &'static str,
 }
 
-/// Whether the error says that a member's epoch is over.
+impl MemberOptions {
+    pub fn draw(protocol: Protocol, chance: &mut Chance) -> Self {
+        let rebalance_timeout = Duration::from_millis(pick(chance, &[700, 3000]));
+        Self { protocol, rebalance_timeout, assignor: pick(chance, &["uniform", "range"]) }
+    }
+}
+
+pub struct Member {
+    options: MemberOptions,
+    pub client: Client,
+    chance: Chance,
+    pub id: String,
+    /// Set for a static member.
+    pub instance: Option<String>,
+    /// In the classic protocol, the generation. Zero while it is no member.
+    pub epoch: i32,
+    owned: Vec<TopicPartitions>,
+    /// None of its timeouts can expire before this time.
+    safe_until: Duration,
+    /// A request to join or leave got no response, and can change its membership at any time.
+    pub has_stray_request: bool,
+}
+
+/// Returns whether the error means that a member has to join again.
 pub fn is_fenced(code: Code) -> bool {
-    use Code::{
-        FencedMemberEpoch, IllegalGeneration, RebalanceInProgress, StaleMemberEpoch,
-        UnknownMemberId,
-    };
     matches!(
         code,
-        FencedMemberEpoch
-            | IllegalGeneration
-            | RebalanceInProgress
-            | StaleMemberEpoch
-            | UnknownMemberId
+        Code::FencedInstanceId
+            | Code::FencedMemberEpoch
+            | Code::IllegalGeneration
+            | Code::RebalanceInProgress
+            | Code::StaleMemberEpoch
+            | Code::UnknownMemberId
     )
 }
 
 impl Member {
-    pub fn new(protocol: Protocol, mut client: Client, number: u64) -> Self {
-        client.timeout_min = ANSWER_MAX;
-        Self { protocol, client, id: String::new(), epoch: 0, owned: Vec::new(), number }
+    pub fn new(options: MemberOptions, mut client: Client, seed: u64) -> Self {
+        client.timeout_min = RESPONSE_TIMEOUT;
+        let mut chance = Chance::new(seed);
+        Self {
+            options,
+            client,
+            instance: (chance.below(3) == 0).then(|| format!("instance-{seed:x}")),
+            chance,
+            id: String::new(),
+            epoch: 0,
+            owned: Vec::new(),
+            safe_until: Duration::ZERO,
+            has_stray_request: false,
+        }
+    }
+
+    pub fn protocol(&self) -> Protocol {
+        self.options.protocol
     }
 
     fn coordinator(&self) -> Target {
-        Target::Group(self.protocol.group().into())
+        Target::Group(self.protocol().group().into())
     }
 
-    /// Sends a heartbeat, or joins.
-    pub async fn poll(&mut self) {
-        loop {
-            let polled = match self.protocol {
-                Protocol::Classic if self.epoch == 0 => self.join().await,
-                Protocol::Classic => self.beat_classic().await,
-                Protocol::Consumer => self.beat(self.epoch).await,
-            };
-            let Err(code) = polled else { break };
-            if !is_fenced(code) {
-                story::broken("no client is denied", format!("{}: {code}", self.id));
-            }
-            self.epoch = 0;
-            self.owned = Vec::new();
-            if code == Code::UnknownMemberId {
-                self.id.clear();
-            }
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    }
-
-    pub fn owned(&self) -> Vec<usize> {
+    pub fn partitions(&self) -> BTreeSet<usize> {
         self.owned.iter().flat_map(|topic| &topic.partitions).map(|it| *it as usize).collect()
     }
 
-    /// It may have been removed already.
-    pub async fn leave(&mut self) {
-        let _ = match self.protocol {
-            Protocol::Consumer => self.beat(-1).await,
-            Protocol::Classic => {
-                let request = LeaveGroupRequest::default()
-                    .with_group_id(group_id(self.protocol.group()))
-                    .with_member_id(self.id.clone().into());
-                self.client
-                    .ask(&self.coordinator(), (2, request), |it| it.error_code)
-                    .await
-                    .map(drop)
-            }
-        };
-        self.id = String::new();
-        self.epoch = 0;
-        self.owned = Vec::new();
+    /// Returns whether nothing can have removed it from the group since its last poll.
+    pub fn must_be_member(&self) -> bool {
+        self.epoch > 0 && !self.has_stray_request && elapsed() < self.safe_until
     }
 
-    async fn beat(&mut self, epoch: i32) -> Answered {
+    /// Sends a heartbeat, and joins if necessary. Returns whether it has joined.
+    pub async fn poll(&mut self) -> bool {
+        loop {
+            let is_joining = self.epoch == 0;
+            let before = self.partitions();
+            let sent_at = elapsed();
+            self.client.has_lost = false;
+            let outcome = match self.protocol() {
+                Protocol::Classic if is_joining => self.join_classic().await,
+                Protocol::Classic => self.heartbeat_classic().await,
+                Protocol::Consumer => self.heartbeat(self.epoch).await,
+            };
+            self.has_stray_request |= is_joining && self.client.has_lost;
+            if let Err(code) = outcome {
+                self.handle_refusal(code).await;
+                continue;
+            }
+            // The timeout for revoked partitions may have been started by a late copy of an earlier heartbeat.
+            if before.is_subset(&self.partitions()) {
+                self.safe_until = sent_at + SESSION_TIMEOUT.min(self.options.rebalance_timeout);
+            }
+            return is_joining;
+        }
+    }
+
+    async fn handle_refusal(&mut self, code: Code) {
+        let detail = || format!("{} in epoch {}: {code}", self.id, self.epoch);
+        if code == Code::UnreleasedInstanceId {
+            return sleep(SESSION_TIMEOUT / 4).await;
+        }
+        report(ensure(is_fenced(code), "no client is denied", detail));
+        let is_explained = match code {
+            Code::RebalanceInProgress | Code::IllegalGeneration => true,
+            Code::FencedMemberEpoch => self.has_stray_request,
+            _ => !self.must_be_member(),
+        };
+        report(ensure(is_explained, "a member stays until one of its timeouts expires", detail));
+        self.epoch = 0;
+        self.owned.clear();
+        if matches!(code, Code::UnknownMemberId | Code::FencedInstanceId) {
+            self.restart();
+        }
+        sleep(REJOIN_PAUSE).await;
+    }
+
+    /// Forgets its membership without telling the coordinator.
+    pub fn restart(&mut self) {
+        self.epoch = 0;
+        self.owned.clear();
+        // KIP-848 clients choose their ids, and may use one again.
+        if self.protocol() == Protocol::Classic || self.chance.coin() {
+            self.id.clear();
+            self.has_stray_request &= self.instance.is_some();
+        }
+    }
+
+    /// Ignores a refusal, because the member may have been removed already.
+    pub async fn leave(&mut self) {
+        self.client.has_lost = false;
+        match (self.protocol(), self.instance.is_some()) {
+            (Protocol::Consumer, false) => _ = self.heartbeat(LEAVE_EPOCH).await,
+            (Protocol::Consumer, true) => _ = self.heartbeat(STATIC_LEAVE_EPOCH).await,
+            (Protocol::Classic, false) => {
+                let request = LeaveGroupRequest::default()
+                    .with_group_id(group_id(self.protocol().group()))
+                    .with_member_id(self.id.clone().into());
+                _ = self.client.ask(&self.coordinator(), (2, request), |it| it.error_code).await;
+            }
+            // Its next instance replaces it.
+            (Protocol::Classic, true) => {}
+        }
+        self.has_stray_request |= self.client.has_lost;
+        self.restart();
+    }
+
+    async fn heartbeat(&mut self, epoch: i32) -> Answered {
         if self.id.is_empty() {
-            self.number = self.number.wrapping_add(1);
-            self.id = format!("member-{:x}", self.number);
+            self.id = format!("member-{:x}", self.chance.next_u64());
         }
         let request = ConsumerGroupHeartbeatRequest::default()
-            .with_group_id(group_id(self.protocol.group()))
+            .with_group_id(group_id(self.protocol().group()))
             .with_member_id(self.id.clone().into())
+            .with_instance_id(self.instance.clone().map(Into::into))
             .with_member_epoch(epoch)
-            .with_rebalance_timeout_ms(REBALANCE_MS)
+            .with_rebalance_timeout_ms(self.options.rebalance_timeout.as_millis() as i32)
+            .with_server_assignor(Some(self.options.assignor.into()))
             .with_subscribed_topic_names(Some(vec![topic_name(TOPIC)]))
             .with_topic_partitions(Some(self.owned.clone()));
-        let answer = self.client.ask(&self.coordinator(), (1, request), |it| it.error_code).await?;
-        self.epoch = answer.member_epoch;
-        if let Some(assignment) = answer.assignment {
-            let owned = assignment.topic_partitions.into_iter().map(|one| {
+        let target = self.coordinator();
+        if epoch > 0 && self.chance.below(IGNORE_RESPONSE_ONE_IN) == 0 {
+            self.client.ask(&target, (1, request.clone()), |it| it.error_code).await?;
+        }
+        let response = self.client.ask(&target, (1, request), |it| it.error_code).await?;
+        self.epoch = response.member_epoch;
+        if let Some(assignment) = response.assignment {
+            let owned = assignment.topic_partitions.into_iter().map(|topic| {
                 TopicPartitions::default()
-                    .with_topic_id(one.topic_id)
-                    .with_partitions(one.partitions)
+                    .with_topic_id(topic.topic_id)
+                    .with_partitions(topic.partitions)
             });
             self.owned = owned.collect();
         }
         Ok(())
     }
 
-    async fn beat_classic(&mut self) -> Answered {
+    async fn heartbeat_classic(&mut self) -> Answered {
         let request = HeartbeatRequest::default()
-            .with_group_id(group_id(self.protocol.group()))
+            .with_group_id(group_id(self.protocol().group()))
             .with_generation_id(self.epoch)
+            .with_group_instance_id(self.instance.clone().map(Into::into))
             .with_member_id(self.id.clone().into());
         self.client.ask(&self.coordinator(), (3, request), |it| it.error_code).await.map(drop)
     }
 
-    async fn join(&mut self) -> Answered {
-        let group = group_id(self.protocol.group());
+    async fn join_classic(&mut self) -> Answered {
+        let group = group_id(self.protocol().group());
         let target = self.coordinator();
-        let protocol = join_group_request::JoinGroupRequestProtocol::default();
+        let protocol = join_group_request::JoinGroupRequestProtocol::default()
+            .with_name("range".into())
+            .with_metadata(subscription(TOPIC));
         let request = JoinGroupRequest::default()
             .with_group_id(group.clone())
-            .with_session_timeout_ms(SESSION_MS)
-            .with_rebalance_timeout_ms(REBALANCE_MS)
+            .with_group_instance_id(self.instance.clone().map(Into::into))
+            .with_session_timeout_ms(SESSION_TIMEOUT.as_millis() as i32)
+            .with_rebalance_timeout_ms(self.options.rebalance_timeout.as_millis() as i32)
             .with_protocol_type("consumer".into())
-            .with_protocols(vec![
-                protocol.with_name("range".into()).with_metadata(subscription(TOPIC)),
-            ]);
+            .with_protocols(vec![protocol]);
         let joined = loop {
             let request = (5, request.clone().with_member_id(self.id.clone().into()));
             let code_of = |it: &JoinGroupResponse| match it.error_code {
@@ -169,45 +258,19 @@ impl Member {
                 break joined;
             }
         };
+        if !joined.members.is_empty() && self.chance.coin() {
+            sleep(up_to(&mut self.chance, ASSIGNING_MAX)).await;
+        }
         let request = SyncGroupRequest::default()
             .with_group_id(group)
+            .with_group_instance_id(self.instance.clone().map(Into::into))
             .with_generation_id(joined.generation_id)
-            .with_assignments(assign(&joined))
+            .with_assignments(assignor::assign(&joined))
             .with_member_id(joined.member_id);
         let synced = self.client.ask(&target, (3, request), |it| it.error_code).await?;
         self.epoch = joined.generation_id;
-        self.owned = vec![TopicPartitions::default().with_partitions(assigned(synced.assignment))];
+        let partitions = assignor::decode(synced.assignment, self.epoch);
+        self.owned = vec![TopicPartitions::default().with_partitions(partitions)];
         Ok(())
     }
-}
-
-/// Only the group's leader is told the members. Each generation moves the partitions.
-fn assign(joined: &JoinGroupResponse) -> Vec<sync_group_request::SyncGroupRequestAssignment> {
-    let count = joined.members.len();
-    let assignment = |(place, member): (usize, &join_group_response::JoinGroupResponseMember)| {
-        let owned =
-            (0..PARTITIONS).filter(|at| (at + joined.generation_id as usize) % count == place);
-        let owned: Vec<_> = owned.collect();
-        // An assignment begins as a subscription does.
-        let mut bytes = BytesMut::from(&subscription(TOPIC)[..assignment_head()]);
-        bytes.put_i32(owned.len() as i32);
-        owned.iter().for_each(|index| bytes.put_i32(*index as i32));
-        bytes.put_i32(-1);
-        let assignment = sync_group_request::SyncGroupRequestAssignment::default();
-        assignment.with_member_id(member.member_id.clone()).with_assignment(bytes.freeze())
-    };
-    joined.members.iter().enumerate().map(assignment).collect()
-}
-
-fn assigned(mut assignment: Bytes) -> Vec<i32> {
-    if assignment.is_empty() {
-        return Vec::new();
-    }
-    assignment.advance(assignment_head());
-    (0..assignment.get_i32()).map(|_| assignment.get_i32()).collect()
-}
-
-/// The bytes of the version, the number of topics, and the topic's name.
-const fn assignment_head() -> usize {
-    2 + 4 + 2 + TOPIC.len()
 }

@@ -1,22 +1,31 @@
-//! Consumer groups of both protocols. No partition has two owners in one generation, a member that was replaced cannot commit,
-//! and no confirmed position is lost. Each member appends a record to its partition and commits the position behind it,
-//! so a backup must have no position beyond an end.
+//! Consumer groups of both protocols, with dynamic and static members. No partition has two owners, a member that was
+//! replaced cannot commit, and no acknowledged commit is lost. A member appends a record to each of its partitions and
+//! commits the offsets behind them, so a backup must have no committed offset beyond an end.
 
+mod assignor;
+mod deletion;
+mod history;
 mod member;
+mod offsets;
+mod steady;
 
-use super::{Kind, Restored, Step, Workload};
+pub use history::prove;
+
+use super::{Kind, Restored, Step, Workload, ensure, report};
 use crate::cluster::Cluster;
 use crate::kafka::{Answered, Client};
+use crate::plan::{chance_for, pick};
 use crate::story;
+use deletion::Deletions;
 use duramen::log::batch::BatchBuilder;
 use duramen::model::{Clock, Record, SystemClock};
 use duramen::testing::Chance;
 use duramen_sim::elapsed;
-use futures_util::future::join_all;
-use kafka_protocol::error::ResponseError as Code;
-use member::{Member, Protocol};
-use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use futures_util::future::{join_all, join3};
+use history::{Assignment, GroupHistory, ONE_OWNER};
+use member::Protocol::{self, Classic, Consumer};
+use member::{Member, MemberOptions};
+use std::cell::{RefCell, RefMut};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -24,201 +33,257 @@ pub const KIND: Kind = Kind {
     name: "groups",
     fits: |_| true,
     needs_fixed_members: false,
-    counters: &[MOVED, FENCED],
+    counters: &[FENCED, ZOMBIE_COMMITS, deletion::DELETIONS],
     create: |cluster, mut chance| {
-        Box::new(Groups { cluster, seed: chance.next_u64(), partitions: RefCell::default() })
+        Box::new(Groups {
+            cluster,
+            seed: chance.next_u64(),
+            protocols: pick(&mut chance, &PROTOCOL_CHOICES),
+            histories: Default::default(),
+            deletions: Deletions::default(),
+        })
     },
 };
 
-const MOVED: &str = "partitions moved between members";
 const FENCED: &str = "commits of members rejected";
-const ONE_OWNER: &str = "a partition has one owner";
+const ZOMBIE_COMMITS: &str = "commits for partitions that have moved to another member";
+
 const TOPIC: &str = "shared";
+/// The partitions that members process.
 const PARTITIONS: usize = 2;
-const MEMBERS: usize = 2;
-const PROTOCOLS: [Protocol; 2] = [Protocol::Classic, Protocol::Consumer];
-const LEAVE_ONE_IN: u64 = 12;
+/// One more partition has a constant offset. It keeps a group without members alive, so that its epochs never restart.
+const ALL_PARTITIONS: usize = PARTITIONS + 1;
+const PROTOCOL_CHOICES: [&[Protocol]; 3] = [&[Classic], &[Consumer], &[Classic, Consumer]];
+/// A zombie uses one of so many assignments that were outdated last.
+const ZOMBIE_CHOICES: usize = 3;
 
 struct Groups {
     cluster: Rc<Cluster>,
     seed: u64,
-    partitions: RefCell<BTreeMap<(Protocol, usize), Partition>>,
-}
-
-/// What the members of one group have seen of a partition.
-#[derive(Default)]
-struct Partition {
-    owners: Vec<Owner>,
-    /// Each with the time of its confirmation.
-    confirmed: Vec<(Duration, i64)>,
-    /// The positions of commits that may arrive at any later time.
-    unanswered: BTreeSet<i64>,
-}
-
-struct Owner {
-    id: String,
-    epoch: i32,
-    asked_at: Duration,
+    /// Each has one group.
+    protocols: &'static [Protocol],
+    histories: [RefCell<GroupHistory>; 2],
+    deletions: Deletions,
 }
 
 impl Workload for Groups {
-    /// With a position a group outlives its members, so its epochs never begin anew.
     fn prepare(&self) -> Step<'_> {
         Box::pin(async {
             self.cluster.admit_application().await;
-            self.cluster.create_topic(TOPIC, PARTITIONS as u32 + 1, &[]).await;
+            self.cluster.create_topic(TOPIC, ALL_PARTITIONS as u32, &[]).await;
             let mut client = Client::new(&self.cluster);
-            for protocol in PROTOCOLS {
+            for protocol in self.protocols {
                 client.commit(protocol.group(), (-1, ""), (TOPIC, PARTITIONS), 0).await.unwrap();
             }
         })
     }
 
     fn load(&self) -> Step<'_> {
-        let mut seeds = Chance::new(self.seed);
-        let members = PROTOCOLS.into_iter().flat_map(|protocol| [protocol; MEMBERS]);
-        let members = members.map(|protocol| self.consume(protocol, Chance::new(seeds.next_u64())));
-        let members = join_all(members.collect::<Vec<_>>());
-        Box::pin(async { drop(members.await) })
+        Box::pin(async {
+            let mut chance = Chance::new(self.seed);
+            let members_per_group = if self.protocols.len() == 1 { 3 } else { 2 };
+            let mut members = Vec::new();
+            for protocol in self.protocols {
+                let options = MemberOptions::draw(*protocol, &mut chance);
+                for _ in 0..members_per_group {
+                    members.push(self.consume(options, Chance::new(chance.next_u64())));
+                }
+            }
+            let zombie = self.commit_as_zombie(chance_for(self.seed, "zombie"));
+            join3(join_all(members), zombie, self.deletions.run(&self.cluster, chance)).await;
+        })
     }
 
     fn progress(&self) -> Step<'_> {
         let since = elapsed();
         let attempt = async move || {
-            let partitions = self.partitions.borrow();
-            let is_served = |key: &(Protocol, usize)| {
-                let last = partitions.get(key).and_then(|partition| partition.confirmed.last());
-                last.is_some_and(|(at, _)| *at > since)
-            };
-            keys().find(|key| !is_served(key)).map_or(Ok(()), |key| Err(format!("{key:?}")))
+            for protocol in self.protocols {
+                for partition in 0..PARTITIONS {
+                    let last =
+                        self.history(*protocol).commits(partition).acknowledged.last().copied();
+                    if last.is_none_or(|(at, _)| at <= since) {
+                        return Err(format!("partition {partition} of {}", protocol.group()));
+                    }
+                }
+            }
+            Ok(())
         };
         Box::pin(self.cluster.retry("each partition of each group is committed", attempt))
     }
 
     fn check(&self) -> Step<'_> {
-        Box::pin(self.check_positions(Client::new(&self.cluster), elapsed()))
+        Box::pin(async {
+            self.check_all_offsets(Client::new(&self.cluster), elapsed()).await;
+            let checks = self.protocols.iter().map(|protocol| {
+                steady::check(&self.cluster, *protocol, chance_for(self.seed, protocol.group()))
+            });
+            join_all(checks).await;
+        })
     }
 
     fn check_restored<'a>(&'a self, restored: &'a Restored) -> Step<'a> {
         if let Some(lowered) =
             restored.lowered_positions.iter().find(|it| it.topic.as_str() == TOPIC)
         {
-            story::broken("no position is ahead of the records", format!("{lowered:?}"));
+            story::broken("no committed offset is ahead of the records", format!("{lowered:?}"));
         }
         let node = restored.node;
-        Box::pin(self.check_positions(Client::through(move || node), restored.began))
+        Box::pin(self.check_all_offsets(Client::through(move || node), restored.began))
     }
-}
-
-fn keys() -> impl Iterator<Item = (Protocol, usize)> {
-    PROTOCOLS.into_iter().flat_map(|protocol| (0..PARTITIONS).map(move |index| (protocol, index)))
 }
 
 impl Groups {
-    fn partition<T>(&self, key: (Protocol, usize), work: impl FnOnce(&mut Partition) -> T) -> T {
-        work(self.partitions.borrow_mut().entry(key).or_default())
+    fn history(&self, protocol: Protocol) -> RefMut<'_, GroupHistory> {
+        self.histories[protocol as usize].borrow_mut()
     }
 
-    /// A member that sometimes leaves, and sometimes pauses for longer than its session.
-    async fn consume(&self, protocol: Protocol, mut chance: Chance) {
-        let mut member = Member::new(protocol, Client::new(&self.cluster), chance.next_u64());
+    /// Runs a member that sometimes leaves, crashes, or pauses for longer than its timeouts.
+    async fn consume(&self, options: MemberOptions, mut chance: Chance) {
+        let mut member = Member::new(options, Client::new(&self.cluster), chance.next_u64());
+        let mut previous = Assignment::default();
+        let mut current = Assignment::default();
+        // The assignment whose revoked partitions the next heartbeat releases.
+        let mut unreleased = Assignment::default();
         loop {
-            let asked_at = elapsed();
-            let before = (member.epoch, member.owned());
-            member.poll().await;
-            let owned_at = elapsed();
-            let owned = member.owned();
-            // An answer that changes nothing may come from a coordinator that was replaced.
-            let is_new = |index: &&usize| !before.1.contains(index) || before.0 != member.epoch;
-            owned
-                .iter()
-                .filter(is_new)
-                .for_each(|index| self.note_owner(&member, *index, asked_at));
-            self.cluster.pause(&mut chance).await;
-            let owned: Vec<_> = owned.into_iter().filter(|index| *index < PARTITIONS).collect();
-            if !owned.is_empty() {
-                let index = crate::plan::pick(&mut chance, &owned);
-                match self.process(&mut member, index, owned_at).await {
-                    Ok(()) => {}
-                    Err(code) if member::is_fenced(code) => story::count(FENCED, 1),
-                    Err(code) => {
-                        story::broken("no client is denied", format!("{}: {code}", member.id))
-                    }
+            let new = self.poll(&mut member, &current, &unreleased).await;
+            unreleased = Assignment::default();
+            if let Some((new, has_joined)) = new {
+                previous = std::mem::replace(&mut current, new);
+                if !has_joined {
+                    unreleased = previous.clone();
                 }
             }
-            if chance.below(LEAVE_ONE_IN) == 0 {
-                member.leave().await;
-                self.cluster.pause(&mut chance).await;
+            self.cluster.pause(&mut chance).await;
+            // An asynchronous commit can be overtaken by a heartbeat.
+            if chance.below(5) == 0 {
+                let partitions = &previous.partitions & &current.partitions;
+                self.process(&mut member, &Assignment { partitions, ..previous.clone() }).await;
+            } else {
+                self.process(&mut member, &current).await;
             }
-        }
-    }
-
-    /// Notes a partition that a member has got by a request which began at that time.
-    fn note_owner(&self, member: &Member, index: usize, asked_at: Duration) {
-        let Member { protocol, id, epoch, .. } = member;
-        self.partition((*protocol, index), |Partition { owners, .. }| {
-            story::count(MOVED, owners.last().is_some_and(|last| last.id != *id).into());
-            // In the newer protocol each member counts its own epochs.
-            let is_rival =
-                |it: &&Owner| *protocol == Protocol::Classic && it.epoch == *epoch && it.id != *id;
-            if let Some(other) = owners.iter().find(is_rival) {
-                story::broken(
-                    ONE_OWNER,
-                    format!("{index} in generation {epoch}: {} and {id}", other.id),
-                );
+            match chance.below(40) {
+                0..=3 => member.leave().await,
+                4 => member.restart(),
+                _ => continue,
             }
-            owners.push(Owner { id: id.clone(), epoch: *epoch, asked_at });
-        });
-    }
-
-    /// If another member has got the partition since `owned_at`, the commit must fail.
-    async fn process(&self, member: &mut Member, index: usize, owned_at: Duration) -> Answered<()> {
-        let key = (member.protocol, index);
-        let Member { client, id, epoch, .. } = member;
-        self.check_position(client, key, elapsed()).await;
-        let mut batch = BatchBuilder::new();
-        batch.push(&Record::of_value("done", SystemClock::new().wall())).unwrap();
-        let position = 1 + client.produce(9, (TOPIC, index), batch, None).await?;
-        let successor = self.partition(key, |partition| {
-            partition.unanswered.insert(position);
-            let is_later = |it: &&Owner| it.asked_at > owned_at && it.id != *id;
-            partition.owners.iter().find(is_later).map(|owner| owner.id.clone())
-        });
-        client.has_lost = false;
-        let committed: Result<(), Code> =
-            client.commit(key.0.group(), (*epoch, id), (TOPIC, index), position).await;
-        self.partition(key, |partition| {
-            partition.confirmed.extend(committed.is_ok().then_some((elapsed(), position)));
-            partition.unanswered.retain(|it| client.has_lost || *it != position);
-        });
-        if let (Ok(()), Some(successor)) = (committed, successor) {
-            let detail =
-                format!("{id} has committed {key:?} in epoch {epoch}, after {successor} got it");
-            story::broken(ONE_OWNER, detail);
-        }
-        committed
-    }
-
-    async fn check_positions(&self, mut client: Client, since: Duration) {
-        for key in keys() {
-            self.check_position(&mut client, key, since).await;
+            self.cluster.pause(&mut chance).await;
         }
     }
 
-    /// The position must be no older than the last one that was confirmed before `since`.
-    async fn check_position(&self, client: &mut Client, key: (Protocol, usize), since: Duration) {
-        let found = match client.position(key.0.group(), (TOPIC, key.1), false).await {
-            Ok((found, _)) => found,
-            Err(code) => return story::broken("no client is denied", format!("{key:?}: {code}")),
+    /// Returns the member's assignment if that is new, and whether the member has joined to get it.
+    async fn poll(
+        &self,
+        member: &mut Member,
+        current: &Assignment,
+        unreleased: &Assignment,
+    ) -> Option<(Assignment, bool)> {
+        let protocol = member.protocol();
+        let requested_at = elapsed();
+        let rival =
+            [current, unreleased].iter().find_map(|held| self.history(protocol).successor_of(held));
+        let has_joined = member.poll().await;
+        report(ensure(
+            rival.is_none() || has_joined || member.has_stray_request,
+            ONE_OWNER,
+            || format!("{rival:?}, while a member had {current:?} and {unreleased:?}"),
+        ));
+        let partitions = member.partitions();
+        if !has_joined && member.epoch == current.epoch && partitions == current.partitions {
+            return None;
+        }
+        let new = Assignment {
+            member: member.id.clone(),
+            instance: member.instance.clone(),
+            epoch: member.epoch,
+            partitions,
+            requested_at,
+            received_at: elapsed(),
         };
-        self.partition(key, |Partition { confirmed, unanswered, .. }| {
-            let due = confirmed.iter().rfind(|(at, _)| *at < since).map_or(-1, |(_, it)| *it);
-            if found < due && !unanswered.contains(&found) {
-                story::broken(
-                    "a confirmed position stays",
-                    format!("{key:?} is at {found}, not {due}"),
-                );
+        report(self.history(protocol).assigned(protocol, &new));
+        Some((new, has_joined))
+    }
+
+    /// Appends a record to each partition of the assignment, and commits all offsets in one request.
+    async fn process(&self, member: &mut Member, assignment: &Assignment) {
+        let protocol = member.protocol();
+        let client = &mut member.client;
+        let mut sender = assignment.clone();
+        sender.partitions.retain(|partition| *partition < PARTITIONS);
+        if sender.partitions.is_empty() {
+            return;
+        }
+        self.check_offsets(client, protocol, elapsed()).await;
+        let mut offsets = Vec::new();
+        for &partition in &sender.partitions {
+            let mut batch = BatchBuilder::new();
+            batch.push(&Record::of_value("done", SystemClock::new().wall())).unwrap();
+            let offset = 1 + client.produce(9, (TOPIC, partition), batch, None).await.unwrap();
+            offsets.push((partition, offset));
+            self.history(protocol).commits(partition).sent.insert(offset);
+            self.history(protocol).commits(partition).in_flight.insert(offset);
+        }
+        client.has_lost = false;
+        let outcome = self.commit(client, protocol, &sender, &offsets).await;
+        story::count(FENCED, outcome.is_err().into());
+        let mut history = self.history(protocol);
+        for (partition, offset) in offsets {
+            let commits = history.commits(partition);
+            if outcome.is_ok() {
+                commits.acknowledged.push((elapsed(), offset));
             }
+            if !client.has_lost {
+                commits.in_flight.remove(&offset);
+            }
+        }
+    }
+
+    /// Keeps trying to rewind the groups with outdated assignments.
+    async fn commit_as_zombie(&self, mut chance: Chance) {
+        let mut client = Client::new(&self.cluster);
+        loop {
+            self.cluster.pause(&mut chance).await;
+            let protocol = pick(&mut chance, self.protocols);
+            let age = chance.below(ZOMBIE_CHOICES as u64) as usize;
+            let Some(sender) = self.history(protocol).outdated().nth(age).cloned() else {
+                continue;
+            };
+            let offsets: Vec<_> =
+                sender.partitions.iter().map(|partition| (*partition, 0)).collect();
+            let outcome = self.commit(&mut client, protocol, &sender, &offsets).await;
+            story::count(ZOMBIE_COMMITS, outcome.is_err().into());
+        }
+    }
+
+    /// The commit must fail if another member has received one of the sender's partitions.
+    async fn commit(
+        &self,
+        client: &mut Client,
+        protocol: Protocol,
+        sender: &Assignment,
+        offsets: &[(usize, i64)],
+    ) -> Answered {
+        let successor = self.history(protocol).successor_of(sender);
+        let outcome = offsets::commit(client, protocol.group(), sender, offsets).await;
+        let detail = || format!("a commit of {sender:?} returned {outcome:?}, after {successor:?}");
+        report(match outcome {
+            Ok(()) => ensure(successor.is_none(), ONE_OWNER, detail),
+            Err(code) => ensure(member::is_fenced(code), "no client is denied", detail),
         });
+        outcome
+    }
+
+    async fn check_all_offsets(&self, mut client: Client, since: Duration) {
+        for protocol in self.protocols {
+            self.check_offsets(&mut client, *protocol, since).await;
+        }
+        self.deletions.check(&mut client, since).await;
+    }
+
+    /// The group must have all commits that were acknowledged before `since`.
+    async fn check_offsets(&self, client: &mut Client, protocol: Protocol, since: Duration) {
+        let offsets = offsets::fetch(client, protocol.group()).await;
+        for (partition, offset) in offsets.into_iter().enumerate() {
+            report(self.history(protocol).check_offset(partition, offset, since));
+        }
     }
 }

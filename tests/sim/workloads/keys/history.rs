@@ -1,6 +1,7 @@
 //! What the clients of a table have seen, and whether that is linearizable. Offsets give the order of a key's writes,
 //! so no order has to be searched for.
 
+use crate::workloads::CheckResult;
 use std::time::Duration;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -11,13 +12,31 @@ pub enum Fate {
     Void,
 }
 
+/// What a conditional write requires of its key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Precondition {
+    Absent,
+    Present,
+    AtOffset(u64),
+}
+
+impl Precondition {
+    /// `current` is the offset of the key's value, if it has one.
+    pub fn holds(self, current: Option<u64>) -> bool {
+        match self {
+            Self::Absent => current.is_none(),
+            Self::Present => current.is_some(),
+            Self::AtOffset(offset) => current == Some(offset),
+        }
+    }
+}
+
 /// Its place in the history is its value.
 #[derive(Debug, Clone)]
 pub struct Write {
     pub key: u64,
     pub is_tombstone: bool,
-    /// The offset that its condition names; `Some(None)`: the key must be absent.
-    pub expected: Option<Option<u64>>,
+    pub expected: Option<Precondition>,
     pub fate: Fate,
     pub offset: Option<u64>,
     /// In a transaction: when the commit was asked for.
@@ -43,15 +62,13 @@ pub struct History {
     pub reads: Vec<Read>,
 }
 
-pub type Violation = (&'static str, String);
-
 const NEVER_WRITTEN: &str = "an aborted or rejected value is never read";
 const STALE: &str = "a read by key sees all that was acknowledged or read before";
 const RETURNED: &str = "a deleted key never returns";
 const UNMET: &str = "a write is stored only if its condition holds";
 
 impl History {
-    pub fn check(mut self) -> Result<(), Violation> {
+    pub fn check(mut self) -> CheckResult {
         for read in &self.reads {
             let Some(write) = read.value.map(|value| &mut self.writes[value]) else { continue };
             let is_same =
@@ -87,7 +104,7 @@ impl History {
         deletes.any(|it| it.began <= by && it.offset.is_none_or(|offset| between.contains(&offset)))
     }
 
-    fn check_read(&self, read: &Read) -> Result<(), Violation> {
+    fn check_read(&self, read: &Read) -> CheckResult {
         let known = self.known(read.key, read.began);
         let broken = |rule| Err((rule, format!("{read:?}, after {known:?}")));
         let Some(offset) = read.offset else {
@@ -112,7 +129,7 @@ impl History {
         if self.reads.iter().any(was_gone) { broken(RETURNED) } else { Ok(()) }
     }
 
-    fn check_condition(&self, write: &Write) -> Result<(), Violation> {
+    fn check_condition(&self, write: &Write) -> CheckResult {
         let (Fate::Stored, Some(offset), Some(expected)) =
             (write.fate, write.offset, write.expected)
         else {
@@ -121,9 +138,18 @@ impl History {
         let before =
             self.stored(write.key).filter(|(at, _)| *at < offset).max_by_key(|(at, _)| *at);
         let holds = match (expected, before) {
+            (Precondition::Present, _) => {
+                let may_have_created = |it: &Write| {
+                    it.key == write.key && !it.is_tombstone && it.fate == Fate::Unknown
+                };
+                before.is_some_and(|(_, it)| !it.is_tombstone)
+                    || self.writes.iter().any(may_have_created)
+            }
             (_, None) => true,
-            (Some(expected), Some((at, _))) => at <= expected,
-            (None, Some((at, _))) => self.may_be_deleted(write.key, at..offset, write.ended),
+            (Precondition::AtOffset(expected), Some((at, _))) => at <= expected,
+            (Precondition::Absent, Some((at, _))) => {
+                self.may_be_deleted(write.key, at..offset, write.ended)
+            }
         };
         if holds { Ok(()) } else { Err((UNMET, format!("{write:?}, after {before:?}"))) }
     }
@@ -149,10 +175,10 @@ pub fn prove() {
         ended: at(time + 1),
     };
     let writes = vec![
-        write(0, false, Some(None)),
-        write(1, false, Some(Some(0))),
+        write(0, false, Some(Precondition::Absent)),
+        write(1, false, Some(Precondition::AtOffset(0))),
         write(2, true, None),
-        write(3, false, Some(None)),
+        write(3, false, Some(Precondition::Absent)),
     ];
     let sound = History {
         writes,
@@ -173,6 +199,7 @@ pub fn prove() {
         it.reads.push(read(27, Some(1)));
     };
     assert_eq!(broken(&unacknowledged), Some(RETURNED));
-    assert_eq!(broken(&|it| it.writes[3].expected = Some(Some(1))), Some(UNMET));
-    assert_eq!(broken(&|it| it.writes[1].expected = Some(None)), Some(UNMET));
+    assert_eq!(broken(&|it| it.writes[3].expected = Some(Precondition::AtOffset(1))), Some(UNMET));
+    assert_eq!(broken(&|it| it.writes[3].expected = Some(Precondition::Present)), Some(UNMET));
+    assert_eq!(broken(&|it| it.writes[1].expected = Some(Precondition::Absent)), Some(UNMET));
 }

@@ -3,11 +3,12 @@
 
 mod history;
 mod recreation;
+mod refusals;
 mod transactions;
 
 pub use history::prove;
 
-use super::{Kind, Restored, Step, Workload};
+use super::{Kind, Restored, Step, Workload, ensure, report};
 use crate::cluster::{ANSWER_MAX, Cluster, connect, rpc_address};
 use crate::plan::{pick, up_to};
 use crate::rights::client_options;
@@ -22,10 +23,12 @@ use duramen_sim::elapsed;
 use futures_util::StreamExt;
 use futures_util::future::{join, join_all, join5};
 use futures_util::stream::FuturesUnordered;
-use history::{Fate, History, Read, Write};
-use pb::put_key_request::Condition::{IfAbsent, IfVersion};
+use history::{Fate, History, Precondition, Read, Write};
+use pb::put_key_request::Condition::{self as WireCondition, IfAbsent, IfVersion};
 use recreation::{RECREATED, Recreation};
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -43,6 +46,7 @@ pub const KIND: Kind = Kind {
             history: RefCell::default(),
             served_at: Cell::default(),
             written: watch::Sender::default(),
+            first_versions: RefCell::default(),
             recreation: Recreation::default(),
         })
     },
@@ -59,6 +63,7 @@ const CLIENTS: u64 = 3;
 /// Two keys are in use at a time. They move on, so that a key that was deleted stays so.
 const WRITES_PER_KEY: u64 = 25;
 const PASS_ONE_IN: u64 = 15;
+const REPEAT_ONE_IN: usize = 10;
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 
 struct Table {
@@ -69,6 +74,8 @@ struct Table {
     served_at: Cell<Duration>,
     /// The key of the last acknowledged write.
     written: watch::Sender<u64>,
+    /// The first version of each key that a client has read.
+    first_versions: RefCell<BTreeMap<u64, String>>,
     recreation: Recreation,
 }
 
@@ -126,11 +133,11 @@ impl Workload for Table {
             for node in self.cluster.nodes() {
                 let reads = self.read_all(node).await;
                 self.history.borrow_mut().reads.extend(reads);
+                self.until_replicas_agree(node).await;
             }
             story::count(READ, self.history.borrow().reads.len() as u64);
-            if let Err((rule, detail)) = self.history.borrow().clone().check() {
-                story::broken(rule, detail);
-            }
+            report(self.history.borrow().clone().check());
+            refusals::check(&self.cluster).await;
         })
     }
 
@@ -163,7 +170,7 @@ impl Table {
         &self,
         key: u64,
         is_tombstone: bool,
-        expected: Option<Option<u64>>,
+        expected: Option<Precondition>,
     ) -> (usize, Option<Bytes>) {
         let writes = &mut self.history.borrow_mut().writes;
         let fate = Fate::Unknown;
@@ -202,7 +209,7 @@ impl Table {
             }
             Ok(Written::Conflict { current }) => {
                 let offset = current.as_deref().and_then(offset_in);
-                if write.expected.is_none_or(|expected| expected == offset) {
+                if write.expected.is_none_or(|expected| expected.holds(offset)) {
                     story::broken(
                         "a conflict has a cause",
                         format!("{write:?} has met {current:?}"),
@@ -273,22 +280,23 @@ impl Table {
         let is_old = chance.below(4) == 0;
         let key =
             if is_old { chance.below(self.first_hot_key() + 1) } else { self.hot_key(chance) };
-        let Ok(mut found) = read(client, key..key + 1).await else { return false };
+        let is_stale = chance.below(6) == 0;
+        let Ok(mut found) = read_keys(client, key..key + 1, is_stale).await else { return false };
         let (read, version) = found.remove(0);
         self.history.borrow_mut().reads.push(read);
         if is_old {
             return true;
         }
-        let version = (chance.below(5) > 0).then_some(version);
+        let condition = self.pick_condition(key, version, chance);
         // Two writes with the same condition, the second while the first may be in flight.
         let is_tombstone = chance.below(4) == 0;
         let delay = up_to(chance, Duration::from_millis(10));
         let rival = async {
             sleep(delay).await;
-            self.write(client, key, false, version.clone()).await
+            self.write(client, key, false, condition.clone()).await
         };
         let (is_answered, _) =
-            join(self.write(client, key, is_tombstone, version.clone()), rival).await;
+            join(self.write(client, key, is_tombstone, condition.clone()), rival).await;
         if chance.below(PASS_ONE_IN) == 0 {
             self.cluster.beginnings.send_replace(node);
             let _ =
@@ -297,22 +305,53 @@ impl Table {
         is_answered
     }
 
-    /// `version`: the condition, if there is one. It is empty for an absent key.
+    /// `version` is the one that the client has just read. It is empty for an absent key.
+    fn pick_condition(
+        &self,
+        key: u64,
+        version: String,
+        chance: &mut Chance,
+    ) -> Option<WireCondition> {
+        let mut first_versions = self.first_versions.borrow_mut();
+        if !version.is_empty() {
+            first_versions.entry(key).or_insert_with(|| version.clone());
+        }
+        match chance.below(10) {
+            0 => None,
+            1 | 2 => Some(IfAbsent(chance.coin())),
+            3 => first_versions.get(&key).cloned().map(IfVersion),
+            _ if version.is_empty() => Some(IfAbsent(true)),
+            _ => Some(IfVersion(version)),
+        }
+    }
+
+    /// Returns whether the node has responded.
     async fn write(
         &self,
         client: &Client,
         key: u64,
         is_tombstone: bool,
-        version: Option<String>,
+        condition: Option<WireCondition>,
     ) -> bool {
-        let (number, value) =
-            self.begin_write(key, is_tombstone, version.as_deref().map(offset_in));
+        let expected = condition.as_ref().map(|condition| match condition {
+            IfAbsent(true) => Precondition::Absent,
+            IfAbsent(false) => Precondition::Present,
+            IfVersion(version) => Precondition::AtOffset(offset_in(version).unwrap()),
+        });
+        let (number, value) = self.begin_write(key, is_tombstone, expected);
         let record = Some(pb::Record { key: Some(key_bytes(key)), value, ..Default::default() });
-        let condition = version
-            .map(|version| if version.is_empty() { IfAbsent(true) } else { IfVersion(version) });
-        let request =
-            pb::PutKeyRequest { topic: TOPIC.into(), record, condition, ..Default::default() };
-        let outcome = client.keys().put_key(request).await.map(|it| {
+        // A partition that has evicted a producer cannot recognise its retry.
+        let is_repeated = number.is_multiple_of(REPEAT_ONE_IN)
+            && !crate::knobs::is_shrunk("producers.table-size");
+        let producer_id = is_repeated.then(|| (Chance::new(number as u64).next_u64() >> 1) as i64);
+        let request = pb::PutKeyRequest {
+            topic: TOPIC.into(),
+            record,
+            condition,
+            producer_id,
+            ..Default::default()
+        };
+        let outcome = client.keys().put_key(request.clone()).await.map(|it| {
             if it.stored {
                 Written::Stored {
                     version: None,
@@ -324,6 +363,15 @@ impl Table {
             }
         });
         self.end_write(number, &outcome, false);
+        if is_repeated
+            && let Ok(Written::Stored { offset, .. }) = &outcome
+            && let Ok(again) = client.keys().put_key(request).await
+        {
+            let is_same = again.stored && again.offset == offset.0;
+            report(ensure(is_same, "a repeated write gets its original response", || {
+                format!("{again:?}, after {offset:?}")
+            }));
+        }
         outcome.is_ok()
     }
 
@@ -348,8 +396,10 @@ impl Table {
             self.cluster.pause(chance).await;
             let key = self.hot_key(chance);
             let Ok(entry) = table.get(key_bytes(key)).await else { continue };
-            let (number, value) =
-                self.begin_write(key, false, Some(entry.as_ref().map(|it| it.offset.0)));
+            let expected = entry
+                .as_ref()
+                .map_or(Precondition::Absent, |it| Precondition::AtOffset(it.offset.0));
+            let (number, value) = self.begin_write(key, false, Some(expected));
             let is_absent = entry.is_none();
             let condition = entry.map_or(Condition::Absent, |it| Condition::Version(it.version));
             self.end_write(
@@ -358,6 +408,21 @@ impl Table {
                 is_absent,
             );
         }
+    }
+
+    /// Waits until stale reads at this node are current. They use the indexes of followers, which serve no other request.
+    async fn until_replicas_agree(&self, node: usize) {
+        let attempt = async || {
+            let client = connect(node, client_options()).await?;
+            let keys = 0..self.first_hot_key() + 2;
+            let current = read(&client, keys.clone()).await.map_err(|error| error.to_string())?;
+            let stale = read_keys(&client, keys, true).await.map_err(|error| error.to_string())?;
+            match stale.iter().zip(&current).find(|(stale, current)| stale.1 != current.1) {
+                Some((stale, current)) => Err(format!("n{node} has {stale:?}, not {current:?}")),
+                None => Ok(()),
+            }
+        };
+        self.cluster.retry("the replicas of a table agree", attempt).await;
     }
 
     async fn read_all(&self, node: usize) -> Vec<Read> {
@@ -376,15 +441,22 @@ impl Table {
     }
 }
 
-/// Each read with the version that it has found.
-async fn read(
+async fn read(client: &Client, keys: Range<u64>) -> Result<Vec<(Read, String)>, ClientError> {
+    read_keys(client, keys, false).await
+}
+
+/// Returns each read with the version that it has found.
+async fn read_keys(
     client: &Client,
-    keys: std::ops::Range<u64>,
+    keys: Range<u64>,
+    is_stale: bool,
 ) -> Result<Vec<(Read, String)>, ClientError> {
-    let began = elapsed();
+    // A stale read may return any earlier state, as if it had begun with the run.
+    let began = if is_stale { Duration::ZERO } else { elapsed() };
     let request = pb::GetKeysRequest {
         topic: TOPIC.into(),
         keys: keys.clone().map(key_bytes).collect(),
+        stale: is_stale,
         ..Default::default()
     };
     let states = client.keys().get_keys(request).await?.keys;

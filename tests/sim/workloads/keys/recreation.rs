@@ -14,7 +14,7 @@ use duramen::wire::client::{Admin, Client};
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen_sim::elapsed;
 use futures_util::future::join_all;
-use pb::put_key_request::Condition::IfAbsent;
+use pb::put_key_request::Condition::{self, IfAbsent, IfVersion};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,13 +24,17 @@ pub const RECREATED: &str = "tables created again";
 const TOPIC: &str = "recreated-table";
 const KEYS: u64 = 4;
 /// A table with one replica may be on a node that is down, so its writes are given up after this time.
-const FILL_MAX: Duration = Duration::from_secs(4);
+const FILL_MAX: Duration = Duration::from_secs(3);
+/// A replicated table needs an election if its first replica is on such a node.
+const REPLICATED_FILL_MAX: Duration = Duration::from_secs(15);
 /// Longer than any pause, so that a paused node finds the request when it resumes.
 const PROBE_MAX: Duration = Duration::from_secs(7);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
-const ROUND_PAUSE: Duration = Duration::from_secs(1);
+/// How long a table with one replica waits for a fault to cut off its node.
+const UNREPLICATED_LIFETIME: Duration = Duration::from_secs(2);
 
 const DELETED_TABLE: &str = "no node serves a table whose successor has acknowledged a write";
+const OUTDATED_VERSION: &str = "a version of a deleted table matches no key of its successor";
 const FALSE_ABSENCE: &str = "no node reports a stored key of a recreated table as absent";
 
 #[derive(Default)]
@@ -39,6 +43,8 @@ pub struct Recreation {
     pub served_at: Cell<Duration>,
     /// The highest topic id in any response.
     newest_id: Cell<u32>,
+    /// The version of the first key in an earlier table.
+    outdated_version: RefCell<Option<String>>,
     /// Connections stay open between rounds, because a paused node accepts no new ones.
     clients: RefCell<BTreeMap<usize, Client>>,
 }
@@ -49,32 +55,60 @@ fn topic_id_in(version: &str) -> u32 {
 }
 
 impl Recreation {
-    /// Never returns.
+    /// Alternates between one replica and three. Only a table with one replica keeps working on a node that is cut off,
+    /// and only a successor with three is sure to work without that node. Never returns.
     pub async fn run(&self, cluster: &Cluster, mut chance: Chance) {
-        loop {
+        // A node that is replaced takes its only replica with it, and the cluster would never be whole again.
+        let factors: &[u32] = if cluster.shape.changes_members { &[3] } else { &[1, 3] };
+        for &replicas in factors.iter().cycle() {
             let began = elapsed();
-            create(cluster, &mut chance).await;
-            if let Ok(ids) = timeout(FILL_MAX, self.fill(cluster)).await {
-                self.probe_all_nodes(cluster, &ids).await;
+            create(cluster, pick(&mut chance, &[1, 2, 4]), replicas).await;
+            let fill_max = if replicas == 1 { FILL_MAX } else { REPLICATED_FILL_MAX };
+            if let Ok(ids) = timeout(fill_max, self.fill(cluster)).await {
                 story::count(RECREATED, 1);
                 self.served_at.set(began);
+                let outdated =
+                    timeout(ANSWER_MAX, self.put_with_outdated_version(cluster.any_node()));
+                let _ = tokio::join!(self.probe_all_nodes(cluster, &ids), outdated);
+                if replicas == factors[0] {
+                    sleep(UNREPLICATED_LIFETIME).await;
+                }
+                cluster.pause(&mut chance).await;
             }
-            sleep(ROUND_PAUSE).await;
-            cluster.pause(&mut chance).await;
             cluster.delete_topic(TOPIC).await;
         }
     }
 
-    /// Stores every key. Returns the id of the table that has each.
+    /// Stores every key, and tries the nodes in turn. Returns the id of the table that has each key.
     async fn fill(&self, cluster: &Cluster) -> Vec<u32> {
-        let store = async |key| loop {
-            let attempt = timeout(ANSWER_MAX / 3, self.put(cluster.any_node(), key)).await;
-            if let Ok(Some(id)) = attempt {
-                return id;
+        let store = async |key| {
+            let mut turn = key as usize;
+            loop {
+                let nodes = cluster.nodes();
+                let attempt = self.put(nodes[turn % nodes.len()], key);
+                if let Ok(Some(id)) = timeout(ANSWER_MAX / 3, attempt).await {
+                    return id;
+                }
+                turn += 1;
+                sleep(RETRY_PAUSE).await;
             }
-            sleep(RETRY_PAUSE).await;
         };
         join_all((0..KEYS).map(store)).await
+    }
+
+    /// The key often has the same partition and offset as in the earlier table.
+    async fn put_with_outdated_version(&self, node: usize) -> Option<()> {
+        let outdated = self.outdated_version.take();
+        let condition = outdated.clone().map_or(IfAbsent(true), IfVersion);
+        let response = self.put_if(node, 0, condition).await?;
+        if let Some(outdated) = outdated
+            && response.stored
+            && topic_id_in(&outdated) != topic_id_in(&response.version)
+        {
+            story::broken(OUTDATED_VERSION, format!("{outdated} has become {}", response.version));
+        }
+        self.outdated_version.replace(Some(response.version).filter(|it| !it.is_empty()));
+        Some(())
     }
 
     /// Reads all keys and writes one at every node. `ids` has the table that stored each key before this call.
@@ -104,16 +138,25 @@ impl Recreation {
     /// Stores a key unless it exists. Returns the id of the table that has it.
     async fn put(&self, node: usize, key: u64) -> Option<u32> {
         let known_id = self.newest_id.get();
+        let response = self.put_if(node, key, IfAbsent(true)).await?;
+        Some(self.check_version(node, &response.version, known_id))
+    }
+
+    async fn put_if(
+        &self,
+        node: usize,
+        key: u64,
+        condition: Condition,
+    ) -> Option<pb::PutKeyResponse> {
         let record =
             pb::Record { key: Some(key_bytes(key)), value: Some("v".into()), ..Default::default() };
         let request = pb::PutKeyRequest {
             topic: TOPIC.into(),
             record: Some(record),
-            condition: Some(IfAbsent(true)),
+            condition: Some(condition),
             ..Default::default()
         };
-        let response = self.client(node).await?.keys().put_key(request).await.ok()?;
-        Some(self.check_version(node, &response.version, known_id))
+        self.client(node).await?.keys().put_key(request).await.ok()
     }
 
     async fn absent_keys(&self, node: usize) -> Option<Vec<usize>> {
@@ -155,15 +198,13 @@ impl Recreation {
     }
 }
 
-async fn create(cluster: &Cluster, chance: &mut Chance) {
-    // A node that is replaced takes its only replica with it, and the cluster would never be whole again.
-    let replicas: &[u32] = if cluster.shape.changes_members { &[3] } else { &[1, 1, 3] };
+async fn create(cluster: &Cluster, partitions: u32, replication_factor: u32) {
     let values = [("cleanup", "compact"), ("key_index", "true")];
     let values = values.map(|(key, value)| (key.into(), value.into())).into();
     let request = pb::CreateTopicRequest {
         name: TOPIC.into(),
-        partitions: pick(chance, &[1, 2, 4]),
-        replication_factor: pick(chance, replicas),
+        partitions,
+        replication_factor,
         settings: Some(pb::TopicSettings { values }),
     };
     let create =

@@ -1,8 +1,10 @@
 //! A member of the share group, with a session for one partition at a time.
 
-use super::history::{Delivery, Place};
+use super::history::{Delivery, LOCK, Place};
 use crate::kafka::{Client, Connection, Target, frame_of, group_id, response_in, topic_name};
 use crate::story;
+use crate::workloads::{ensure, report};
+use bytes::Bytes;
 use duramen::log::batch;
 use duramen_sim::elapsed;
 use kafka_protocol::error::ResponseError as Code;
@@ -15,10 +17,13 @@ use uuid::Uuid;
 pub const ACCEPT: i8 = 1;
 pub const RELEASE: i8 = 2;
 pub const REJECT: i8 = 3;
+pub const RENEW: i8 = 4;
 
-const ANSWER_MAX: Duration = Duration::from_secs(8);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
 const HEARTBEAT: Duration = Duration::from_millis(500);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// Nodes ignore this hint. Its bytes mark the place at which version 2 of `ShareFetch` has more fields.
+const BATCH_SIZE: i32 = 0x7ead_beef;
 
 /// A share group, and the topic that it reads.
 #[derive(Clone, Copy)]
@@ -35,6 +40,9 @@ pub struct Member {
     beat_at: Option<Duration>,
     topic: Uuid,
     session: Option<Session>,
+    pub bytes_max: i32,
+    /// How many deliveries of a record its failed and slow fetches may have used up.
+    pub hidden_deliveries: u32,
 }
 
 struct Session {
@@ -43,10 +51,16 @@ struct Session {
     epoch: i32,
 }
 
-/// The answer to a fetch, in a session that was open when it came.
+/// The response to a fetch, in a session that was open when it came.
 pub struct Fetched {
-    pub is_acked: bool,
+    pub ack_error: Option<Code>,
     pub records: Vec<(Place, Delivery)>,
+}
+
+impl Fetched {
+    pub fn is_acked(&self) -> bool {
+        self.ack_error.is_none()
+    }
 }
 
 impl Member {
@@ -59,6 +73,8 @@ impl Member {
             beat_at: None,
             topic: Uuid::nil(),
             session: None,
+            bytes_max: 200,
+            hidden_deliveries: 0,
         }
     }
 
@@ -77,10 +93,10 @@ impl Member {
                 })
                 .await
             {
-                Ok(answer) => {
-                    self.epoch = answer.member_epoch;
+                Ok(response) => {
+                    self.epoch = response.member_epoch;
                     self.beat_at = Some(elapsed());
-                    match answer.assignment.iter().flat_map(|it| &it.topic_partitions).next() {
+                    match response.assignment.iter().flat_map(|it| &it.topic_partitions).next() {
                         Some(assigned) => self.topic = assigned.topic_id,
                         None => sleep(RETRY_PAUSE).await,
                     }
@@ -92,6 +108,18 @@ impl Member {
                 }
             }
         }
+    }
+
+    pub fn has_session(&self) -> bool {
+        self.session.is_some()
+    }
+
+    /// Continues as a new member. A late fetch of the old member would release the locks of its newer sessions.
+    fn change_id(&mut self) {
+        let name = self.id.split('@').next().unwrap();
+        self.id = format!("{name}@{}", elapsed().as_millis());
+        self.epoch = 0;
+        self.beat_at = None;
     }
 
     /// Ends its session by closing the connection.
@@ -129,35 +157,59 @@ impl Member {
                     .client
                     .node_of(&Target::Partition(self.subscription.topic, partition))
                     .await;
-                let connection = timeout(ANSWER_MAX, Connection::open(node)).await.ok()??;
+                let connection = timeout(RESPONSE_TIMEOUT, Connection::open(node)).await.ok()??;
                 Session { connection, partition, epoch: 0 }
             }
         };
-        let frame = frame_of(1, &self.request(&session, acks, count));
-        let asked_at = elapsed();
-        let answer = timeout(ANSWER_MAX, session.connection.exchange(&frame)).await.ok()?.ok()?;
-        let answer =
-            Some(response_in::<ShareFetchRequest>(1, answer)).filter(|it| it.error_code == 0)?;
-        let part = answer.responses.first().map(|it| it.partitions[0].clone()).unwrap_or_default();
-        let batches = batch::batches(&part.records.unwrap_or_default()).map(|it| it.unwrap().0);
-        let sent: Vec<_> = batches.map(|it| it.base_offset.0..it.next_offset().0).collect();
-        let mut records = Vec::new();
-        for range in part.acquired_records {
-            for offset in range.first_offset..=range.last_offset {
-                if !sent.iter().any(|batch| batch.contains(&offset.cast_unsigned())) {
-                    story::broken(
-                        "a locked record is sent",
-                        format!("{offset} is not in {sent:?}"),
-                    );
-                }
-                let delivery =
-                    Delivery { count: range.delivery_count, asked_at, answered_at: elapsed() };
-                records.push(((session.partition, offset), delivery));
+        let mut frame = frame_of(1, &self.request(&session, acks, count));
+        if acks.iter().any(|(_, kind)| *kind == RENEW) {
+            frame = as_renewal(&frame);
+        }
+        let requested_at = elapsed();
+        let outcome = timeout(RESPONSE_TIMEOUT, session.connection.exchange(&frame)).await;
+        self.hidden_deliveries += (elapsed() - requested_at).div_duration_f64(LOCK) as u32;
+        let Ok(Ok(response)) = outcome else {
+            self.hidden_deliveries += 1;
+            if outcome.is_err() || session.epoch == 0 {
+                self.change_id();
             }
+            return None;
+        };
+        let response =
+            Some(response_in::<ShareFetchRequest>(1, response)).filter(|it| it.error_code == 0)?;
+        let data =
+            response.responses.first().map(|it| it.partitions[0].clone()).unwrap_or_default();
+        self.check_batches(&data);
+        let mut records = Vec::new();
+        for range in data.acquired_records {
+            let delivery = Delivery {
+                count: range.delivery_count,
+                requested_at,
+                received_at: elapsed(),
+                locked_until: requested_at + LOCK,
+            };
+            let offsets = range.first_offset..=range.last_offset;
+            records.extend(offsets.map(|offset| ((session.partition, offset), delivery)));
         }
         session.epoch += 1;
-        self.session = (part.error_code == 0).then_some(session);
-        Some(Fetched { is_acked: part.acknowledge_error_code == 0, records })
+        self.session = (data.error_code == 0).then_some(session);
+        Some(Fetched { ack_error: Code::try_from_code(data.acknowledge_error_code), records })
+    }
+
+    fn check_batches(&self, data: &share_fetch_response::PartitionData) {
+        let bytes = data.records.clone().unwrap_or_default();
+        let headers = batch::batches(&bytes).map(|it| it.unwrap().0).filter(|it| !it.is_control());
+        let sent: Vec<_> = headers.map(|it| it.base_offset.0..it.next_offset().0).collect();
+        let fits = sent.len() == 1 || bytes.len() <= self.bytes_max as usize;
+        report(ensure(fits, "only a single batch exceeds a share fetch's limit", || {
+            format!("{sent:?} have {} bytes", bytes.len())
+        }));
+        for offset in data.acquired_records.iter().flat_map(|it| it.first_offset..=it.last_offset) {
+            let is_sent = sent.iter().any(|batch| batch.contains(&offset.cast_unsigned()));
+            report(ensure(is_sent, "a locked record is sent", || {
+                format!("{offset} is not in {sent:?}")
+            }));
+        }
     }
 
     fn request(&self, session: &Session, acks: &[(i64, i8)], count: i32) -> impl Request + use<> {
@@ -176,7 +228,8 @@ impl Member {
             .with_member_id(Some(self.id.clone().into()))
             .with_share_session_epoch(session.epoch)
             .with_max_wait_ms(300)
-            .with_max_bytes(200)
+            .with_max_bytes(self.bytes_max)
+            .with_batch_size(BATCH_SIZE)
             .with_max_records(count)
             .with_topics(vec![topic.with_partitions(vec![partition])])
     }
@@ -191,7 +244,22 @@ impl Member {
             .with_topics(Some(vec![topic.with_partitions(vec![partition as i32])]));
         let request = DescribeShareGroupOffsetsRequest::default().with_groups(vec![group]);
         let target = Target::Group(self.subscription.group.into());
-        let answer = self.client.ask(&target, (0, request), |it| it.groups[0].error_code).await;
-        answer.unwrap().groups[0].topics[0].partitions[0].start_offset
+        let response = self.client.ask(&target, (0, request), |it| it.groups[0].error_code).await;
+        response.unwrap().groups[0].topics[0].partitions[0].start_offset
     }
+}
+
+/// Converts a `ShareFetch` into one of version 2 that renews locks, which `kafka-protocol` cannot encode. The responses of
+/// both versions have the same format.
+fn as_renewal(frame: &[u8]) -> Bytes {
+    const ACQUIRE_MODE_AND_IS_RENEW_ACK: [u8; 2] = [0, 1];
+    let marker = BATCH_SIZE.to_be_bytes();
+    let start = frame.windows(marker.len()).position(|bytes| bytes == marker).unwrap();
+    let (head, tail) = frame.split_at(start + marker.len());
+    let mut frame = [head, &ACQUIRE_MODE_AND_IS_RENEW_ACK, tail].concat();
+    // A frame begins with its length, the API key and the version.
+    let length = frame.len() as u32 - 4;
+    frame[..4].copy_from_slice(&length.to_be_bytes());
+    frame[6..8].copy_from_slice(&2_i16.to_be_bytes());
+    frame.into()
 }

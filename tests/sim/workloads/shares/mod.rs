@@ -1,54 +1,68 @@
-//! A share group whose members accept, reject and release records, let locks end, and lose their connections. No record
-//! is lost, none that was settled returns, none is locked by two members, and counts of deliveries only rise.
+//! A share group with several workers. No record is lost, none that was settled or aborted is delivered, none is locked by
+//! two members, and delivery counts rise up to their limit.
 //! In a cluster with a store the topic is tiered, and a second group reads a backlog while the store is down.
 
 mod history;
+mod limits;
 mod member;
 mod outage;
+mod worker;
 
 pub use history::prove;
 
-use super::{Kind, Restored, Step, Workload};
+use super::single_transaction::SingleTransaction;
+use super::{Kind, Restored, Step, Workload, report};
 use crate::cluster::Cluster;
-use crate::kafka::{Client, Target};
+use crate::kafka::{Answered, Client, Target};
+use crate::plan::{chance_for, pick};
 use crate::story::{self, Waiting};
 use duramen::log::batch::BatchBuilder;
 use duramen::model::{Clock, Record, SystemClock};
 use duramen::testing::Chance;
 use duramen_sim::elapsed;
 use futures_util::future::{join, join_all};
-use history::{Delivery, History, LOCK, Place, Verdict};
+use history::{History, Place};
 use kafka_protocol::messages::{IncrementalAlterConfigsRequest, incremental_alter_configs_request};
-use member::{ACCEPT, Fetched, Member, REJECT, RELEASE, Subscription};
+use member::{ACCEPT, Member, Subscription};
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::time::sleep;
+use worker::Worker;
 
 pub const KIND: Kind = Kind {
     name: "shares",
     fits: |_| true,
     needs_fixed_members: false,
-    counters: &[SETTLED, AGAIN, LATE, outage::FETCHES],
+    counters: &[
+        worker::SETTLED,
+        worker::REDELIVERED,
+        worker::REFUSED,
+        worker::RENEWED,
+        worker::INTRUSIONS,
+        limits::CHECKED,
+        outage::FETCHES,
+    ],
     create: |cluster, mut chance| {
-        let (history, served_at) = Default::default();
-        Box::new(Shares { cluster, seed: chance.next_u64(), history, served_at })
+        Box::new(Shares {
+            cluster,
+            seed: chance.next_u64(),
+            is_transactional: chance.below(3) == 0,
+            history: RefCell::new(History::new(pick(&mut chance, &DELIVERY_LIMITS))),
+            served_at: Cell::default(),
+        })
     },
 };
-
-const SETTLED: &str = "shared records settled";
-const AGAIN: &str = "shared records delivered again";
-const LATE: &str = "acknowledgements of shared records rejected";
 
 const TOPIC: &str = "work";
 const WORKERS: Subscription = Subscription { group: "workers", topic: TOPIC };
 /// Nearly all records leave the disks, so that members read from the store.
 const TIERED: &[(&str, &str)] = &[("local_retention_bytes", "1KiB")];
 const PARTITIONS: usize = 2;
-const MEMBERS: u64 = 3;
+const MEMBERS: [&str; 3] = ["m0", "m1", "m2"];
+/// Mostly high, because a lost record can be told from a dropped one only far below the limit.
+const DELIVERY_LIMITS: [i16; 6] = [2, 3, 25, 25, 25, 25];
 const GROUP_RESOURCE: i8 = 32;
-/// No record comes near the limit of deliveries, so one that is dropped counts as lost.
 const SETTINGS: [(&str, &str); 5] = [
     ("share.auto.offset.reset", "earliest"),
     ("share.delivery.count.limit", "25"),
@@ -60,22 +74,38 @@ const SETTINGS: [(&str, &str); 5] = [
 struct Shares {
     cluster: Rc<Cluster>,
     seed: u64,
+    /// Half of the records are written in transactions, and the group reads only committed ones.
+    is_transactional: bool,
     history: RefCell<History>,
     /// When the last acknowledgement was sent that has succeeded.
     served_at: Cell<Duration>,
 }
 
-fn judge(verdict: Verdict) {
-    verdict.unwrap_or_else(|(rule, how)| story::broken(rule, how));
+fn job() -> Record {
+    Record::of_value("job", SystemClock::new().wall())
 }
 
-async fn configure(cluster: &Rc<Cluster>, subscription: Subscription) {
+/// Appends a batch of records, and returns its offset.
+async fn produce(client: &mut Client, partition: usize, count: usize) -> i64 {
+    let mut batch = BatchBuilder::new();
+    (0..count).for_each(|_| batch.push(&job()).unwrap());
+    client.produce(9, (TOPIC, partition), batch, None).await.unwrap()
+}
+
+/// Gives a group the common [`SETTINGS`], except for those in `overrides`.
+async fn configure(
+    cluster: &Rc<Cluster>,
+    subscription: Subscription,
+    overrides: &[(&'static str, String)],
+) {
     use incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
-    let configs = SETTINGS.map(|(name, value)| {
+    let mut settings = BTreeMap::from(SETTINGS.map(|(name, value)| (name, value.to_owned())));
+    settings.extend(overrides.iter().cloned());
+    let configs = settings.into_iter().map(|(name, value)| {
         AlterableConfig::default().with_name(name.into()).with_value(Some(value.into()))
     });
     let group = AlterConfigsResource::default().with_resource_type(GROUP_RESOURCE);
-    let group = group.with_resource_name(subscription.group.into()).with_configs(configs.into());
+    let group = group.with_resource_name(subscription.group.into()).with_configs(configs.collect());
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![group]);
     let any = Target::Partition(subscription.topic, 0);
     Client::new(cluster).ask(&any, (1, request), |it| it.responses[0].error_code).await.unwrap();
@@ -88,7 +118,12 @@ impl Workload for Shares {
             let has_store = self.cluster.shape.has_store;
             let settings = if has_store { TIERED } else { &[] };
             self.cluster.create_topic(TOPIC, PARTITIONS as u32, settings).await;
-            configure(&self.cluster, WORKERS).await;
+            let limit = self.history.borrow().delivery_limit;
+            let mut overrides = vec![("share.delivery.count.limit", limit.to_string())];
+            if self.is_transactional {
+                overrides.push(("share.isolation.level", "read_committed".into()));
+            }
+            configure(&self.cluster, WORKERS, &overrides).await;
             if has_store {
                 outage::prepare(&self.cluster).await;
             }
@@ -96,7 +131,7 @@ impl Workload for Shares {
     }
 
     fn load(&self) -> Step<'_> {
-        let members = join_all((0..MEMBERS).map(|number| self.work(number)));
+        let members = join_all(MEMBERS.map(|name| Worker::new(self, name).run()));
         Box::pin(async { drop(join(self.produce(), members).await) })
     }
 
@@ -107,6 +142,7 @@ impl Workload for Shares {
     fn check(&self) -> Step<'_> {
         Box::pin(async {
             self.check_rest(Client::new(&self.cluster), elapsed()).await;
+            limits::check(&self.cluster, chance_for(self.seed, "limits")).await;
             if self.cluster.shape.has_store {
                 outage::check(&self.cluster).await;
             }
@@ -125,60 +161,37 @@ impl Shares {
         let mut client = Client::new(&self.cluster);
         loop {
             let partition = chance.below(PARTITIONS as u64) as usize;
-            let count = 1 + chance.below(3);
-            let mut batch = BatchBuilder::new();
-            let record = Record::of_value("job", SystemClock::new().wall());
-            (0..count).for_each(|_| batch.push(&record).unwrap());
-            let first = client.produce(9, (TOPIC, partition), batch, None).await.unwrap();
-            for offset in first..first + count as i64 {
+            let count = 1 + chance.below(3) as usize;
+            let first = if self.is_transactional && chance.coin() {
+                self.transact(&mut client, partition, count, &mut chance).await.unwrap_or(None)
+            } else {
+                Some(produce(&mut client, partition, count).await)
+            };
+            for offset in first.map_or(0..0, |first| first..first + count as i64) {
                 self.history.borrow_mut().record((partition, offset)).produced_at = Some(elapsed());
             }
             self.cluster.pause(&mut chance).await;
         }
     }
 
-    async fn work(&self, number: u64) {
-        let mut chance = Chance::new(self.seed ^ (number + 1));
-        let mut member = Member::new(Client::new(&self.cluster), WORKERS, format!("m{number}"));
-        let mut held: Vec<(Place, Delivery)> = Vec::new();
-        loop {
-            let kind = |chance: &mut Chance| {
-                [ACCEPT, ACCEPT, ACCEPT, REJECT, RELEASE][chance.below(5) as usize]
-            };
-            let acks: Vec<_> = held.iter().map(|(at, _)| (at.1, kind(&mut chance))).collect();
-            let settles =
-                || held.iter().zip(&acks).filter(|(_, ack)| ack.1 != RELEASE).map(|it| it.0.0);
-            settles().for_each(|at| self.history.borrow_mut().record(at).may_be_settled = true);
-            let partition = chance.below(PARTITIONS as u64) as usize;
-            let sent_at = elapsed();
-            let fetched = member.fetch(partition, &acks, 1 + chance.below(5) as i32).await;
-            let Some(Fetched { is_acked, records }) = fetched else {
-                held.clear();
-                continue;
-            };
-            for (at, delivery) in &held {
-                judge(self.history.borrow_mut().held(*at, *delivery, sent_at));
-            }
-            for at in settles().filter(|_| is_acked) {
-                self.history.borrow_mut().record(at).settled_at.get_or_insert(elapsed());
-                self.served_at.set(sent_at);
-                story::count(SETTLED, 1);
-            }
-            story::count(LATE, (!is_acked).into());
-            for (at, delivery) in &records {
-                story::count(AGAIN, (delivery.count > 1).into());
-                judge(self.history.borrow_mut().delivered(*at, *delivery));
-            }
-            held = records;
-            match chance.below(20) {
-                0 if !held.is_empty() => sleep(LOCK + LOCK / 4).await,
-                1 | 2 => {
-                    member.disconnect();
-                    held.clear();
-                }
-                _ => self.cluster.pause(&mut chance).await,
-            }
+    /// Writes records in a transaction. Returns their first offset, unless it has aborted them.
+    async fn transact(
+        &self,
+        client: &mut Client,
+        partition: usize,
+        count: usize,
+        chance: &mut Chance,
+    ) -> Answered<Option<i64>> {
+        let transaction =
+            SingleTransaction::write(client, TOPIC, partition, &vec![job(); count]).await?;
+        self.cluster.pause(chance).await;
+        let first = transaction.offset;
+        let is_commit = chance.coin();
+        for offset in first..first + count as i64 {
+            report(self.history.borrow_mut().ending_transaction((partition, offset), is_commit));
         }
+        transaction.end(client, is_commit).await?;
+        Ok(is_commit.then_some(first))
     }
 
     /// A new member accepts all that is left of the records which were produced before `since`.
@@ -188,7 +201,7 @@ impl Shares {
         let mut got = BTreeSet::new();
         for partition in 0..PARTITIONS {
             let is_last = |(at, it): &(&Place, &_)| at.0 == partition && is_due(it);
-            let last = self.history.borrow().0.iter().rfind(is_last).map(|(at, _)| at.1);
+            let last = self.history.borrow().records.iter().rfind(is_last).map(|(at, _)| at.1);
             let mut acks = Vec::new();
             let waiting = Waiting::new("the share group's rest".to_owned());
             while let Some(last) = last {
@@ -207,10 +220,11 @@ impl Shares {
             }
             member.disconnect();
         }
-        for (at, record) in &self.history.borrow().0 {
+        let history = self.history.borrow();
+        for (at, record) in &history.records {
             if got.contains(at) && record.settled_at.is_some_and(|at| at < since) {
                 story::broken("a settled record does not return", format!("{at:?}: {record:?}"));
-            } else if is_due(record) && !record.may_be_settled && !got.contains(at) {
+            } else if is_due(record) && !history.may_be_gone(*at) && !got.contains(at) {
                 story::broken("no shared record is lost", format!("{at:?}: {record:?}"));
             }
         }

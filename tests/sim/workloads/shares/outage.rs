@@ -23,7 +23,7 @@ const RECORD_BYTES: usize = 2000;
 
 pub async fn prepare(cluster: &Rc<Cluster>) {
     cluster.create_topic(BACKLOG.topic, 1, TIERED).await;
-    configure(cluster, BACKLOG).await;
+    configure(cluster, BACKLOG, &[]).await;
     let mut client = Client::new(cluster);
     let record = Record::of_value(vec![b'x'; RECORD_BYTES], SystemClock::new().wall());
     for _ in 0..RECORDS {
