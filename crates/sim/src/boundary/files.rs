@@ -84,10 +84,10 @@ unsafe fn disk_error(number: i64, [a, b, c, d, ..]: SyscallArguments) -> Option<
         let is_new = || real_syscall(libc::SYS_faccessat, [a, b, 0, 0, 0, 0]) < 0;
         match number {
             // Writes without a position are assumed to append.
-            SYS_write => length_of(a)..length_of(a) + c,
-            SYS_writev => length_of(a)..length_of(a) + vector_bytes(),
-            SYS_pwrite64 | libc::SYS_fallocate => length_of(a)..c + d,
-            SYS_pwritev => length_of(a)..d + vector_bytes(),
+            libc::SYS_write => length_of(a)..length_of(a) + c,
+            libc::SYS_writev => length_of(a)..length_of(a) + vector_bytes(),
+            libc::SYS_pwrite64 | libc::SYS_fallocate => length_of(a)..c + d,
+            libc::SYS_pwritev => length_of(a)..d + vector_bytes(),
             libc::SYS_openat if c as c_int & libc::O_CREAT == 0 => 0..0,
             // A new name needs a free block.
             libc::SYS_openat | libc::SYS_mkdirat if is_new() => 0..1,
