@@ -55,6 +55,7 @@ pub struct Cluster {
     pub topology: Mutex<()>,
     /// The factor by which the clients' long pauses are stretched.
     pub slowdown: Cell<u32>,
+    is_load_suspended: watch::Sender<bool>,
     /// No client's pause ends before this time.
     silent_until: Cell<Duration>,
     has_few_replicas: Cell<bool>,
@@ -81,6 +82,7 @@ impl Cluster {
             cuts: LinkCuts::default(),
             topology: Mutex::new(()),
             slowdown: Cell::new(1),
+            is_load_suspended: watch::Sender::new(false),
             silent_until: Cell::default(),
             has_few_replicas: Cell::new(false),
             restored,
@@ -278,6 +280,28 @@ impl Cluster {
         if let Some(silence) = self.silent_until.get().checked_sub(duramen_sim::elapsed()) {
             sleep(silence).await;
         }
+    }
+
+    /// Runs the workloads' clients, except while they are suspended.
+    pub async fn run_load(&self, load: impl Future<Output = ()>) {
+        let mut load = std::pin::pin!(load);
+        let mut is_suspended = self.is_load_suspended.subscribe();
+        loop {
+            tokio::select! {
+                biased;
+                _ = is_suspended.wait_for(|is_suspended| *is_suspended) => {}
+                () = &mut load => return,
+            }
+            let _ = is_suspended.wait_for(|is_suspended| !*is_suspended).await;
+        }
+    }
+
+    /// Suspends the workloads' clients wherever they are, as if their processes were paused, so that time passes cheaply.
+    pub async fn suspend_load(&self, time: Duration) {
+        story::say(format!("the clients are suspended for {time:.1?}"));
+        self.is_load_suspended.send_replace(true);
+        sleep(time).await;
+        self.is_load_suspended.send_replace(false);
     }
 
     /// Keeps the clients from beginning new requests for this long.

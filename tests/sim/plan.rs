@@ -14,6 +14,8 @@ use std::time::Duration;
 
 /// The name by which `--without` drops the lasting fault.
 const LASTING: &str = "lasting";
+const FAULTS_BEFORE_LASTING: Duration = Duration::from_secs(3);
+const WORKLOADS_WITH_LASTING: usize = 2;
 
 /// The cluster at its start.
 #[derive(Debug, Clone, Copy)]
@@ -68,7 +70,7 @@ impl Plan {
     pub fn draw(seed: u64, options: &Options) -> Self {
         // The kernel draws from `seed` itself.
         let chance = &mut Chance::new(!seed);
-        let (shape, workloads) = draw_workloads(chance, options);
+        let (shape, mut workloads) = draw_workloads(chance, options);
         let changes_members = workloads::changes_members(&workloads);
         let mut shape = Shape { changes_members, ..shape };
         let mut faults = faults::draw(chance, changes_members, &options.faults);
@@ -84,6 +86,12 @@ impl Plan {
             point_faults.clear();
             timing.stall_one_in = 0;
             timing.datagram_loss_one_in = 0;
+        }
+        if lasting.is_some() {
+            // These seeds spend their CPU time on the lasting fault.
+            faults.retain(|fault| fault.at + fault.lasts < FAULTS_BEFORE_LASTING);
+            let wanted = options.workload.as_ref().map_or(0, |list| list.split(',').count());
+            workloads.truncate(wanted.max(WORKLOADS_WITH_LASTING));
         }
         match lasting.map(|fault| fault.kind) {
             Some(LastingFaultKind::TwoNodesLost) => shape.replication_factor = 5,

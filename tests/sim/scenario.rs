@@ -99,7 +99,7 @@ async fn run(plan: &Plan, cluster: &Rc<Cluster>, mut chance: Chance) {
         }
         story::say("the load begins");
         prepared.send_replace(true);
-        all(|workload| workload.load()).await;
+        cluster.run_load(all(|workload| workload.load())).await;
         std::future::pending::<()>().await;
     };
     let (disarm, is_disarmed) = tokio::sync::watch::channel(false);

@@ -85,7 +85,7 @@ async fn prepare(cluster: &Cluster) {
     for _ in 0..RECORDS {
         cluster.retry("a record is stored", async || produce(cluster, LARGE_TOPIC).await).await;
     }
-    sleep(HOUSEKEEPING_TIME).await;
+    cluster.suspend_load(HOUSEKEEPING_TIME).await;
     cluster.until_whole().await;
 }
 

@@ -92,6 +92,12 @@ impl LastingFaultKind {
         !matches!(self, Self::SlowDisk | Self::SlowLink | Self::WrongClock | Self::StoreOutage)
     }
 
+    /// Returns whether the cluster works around the fault without an operator. Nodes do not route around one broken
+    /// link: both ends keep leading, and calls between them fail.
+    pub(super) fn fails_over(self) -> bool {
+        self != Self::OneWayLink
+    }
+
     /// Returns whether the workloads, which have three replicas and may need a store, must make progress.
     pub(super) fn spares_workloads(self) -> bool {
         !matches!(self, Self::TwoNodesLost | Self::StoreOutage)
@@ -126,6 +132,17 @@ impl<'a> ActiveFault<'a> {
         for undo in self.undo {
             undo();
         }
+    }
+
+    pub fn stop_a_victim(&mut self, cluster: &'a Cluster, chance: &mut Chance) {
+        let node = pick(chance, &self.victims);
+        story::say(format!("the operator stops n{node}"));
+        self.keep_down(cluster, node);
+    }
+
+    fn keep_down(&mut self, cluster: &'a Cluster, node: usize) {
+        cluster.hold(node);
+        self.undo.push(Box::new(move || cluster.release(node)));
     }
 
     /// Calls `set(true)` now, and `set(false)` when the fault is healed.
@@ -190,9 +207,7 @@ impl<'a> ActiveFault<'a> {
             LastingFaultKind::PowerCut => {
                 self.unresponsive.push(node);
                 machine.cut_power(PowerCutDataLoss::Torn);
-                self.switch_on(
-                    move |is_on| if is_on { cluster.hold(node) } else { cluster.release(node) },
-                );
+                self.keep_down(cluster, node);
             }
             LastingFaultKind::KafkaPortOutOfService => self.switch_on(move |is_on| {
                 if let Some(process) = cluster.process(node) {

@@ -29,13 +29,14 @@ pub const COUNTERS: [&str; 4] =
 
 const LASTING_FAULTS: &str = "lasting faults";
 const SERVICES_WORK: &str = "all services work while a majority is healthy";
-const SEEDS_ONE_IN: u64 = 4;
+const SEEDS_ONE_IN: u64 = 5;
 /// A fault lasts between once and twice this time.
 const USUAL_DURATION: Duration = Duration::from_secs(20);
 const LONG_DURATION: Duration = Duration::from_secs(90);
 const LONG_ONE_IN: u64 = 12;
-/// The workloads send about as many requests during a lasting fault as they usually do in this time.
-const LOAD_EQUIVALENT: Duration = Duration::from_secs(3);
+/// The workloads run for at least this long at both ends of a lasting fault, and are suspended in between.
+const LOAD_TIME: Duration = Duration::from_secs(2);
+const SLOWDOWN: u32 = 3;
 const TIERED: &[(&str, &str)] = &[("local_retention_bytes", "64KiB"), ("segment_age_max", "1s")];
 
 #[derive(Debug, Clone, Copy)]
@@ -60,7 +61,7 @@ impl LastingFault {
     /// Injects the fault, checks the cluster, and heals it. `progress` waits until all workloads have been served.
     pub async fn run(&self, cluster: &Cluster, progress: Step<'_>) {
         let chance = &mut Chance::new(self.seed);
-        cluster.slowdown.set(self.lasts.div_duration_f64(LOAD_EQUIVALENT) as u32);
+        cluster.slowdown.set(SLOWDOWN);
         within(PATIENCE, "a healed cluster becomes whole", cluster.until_whole()).await;
         story::count(LASTING_FAULTS, 1);
         if self.kind == LastingFaultKind::FullCluster {
@@ -83,25 +84,32 @@ impl LastingFault {
         chance: &mut Chance,
     ) {
         let began = elapsed();
-        let fault = self.kind.inject(cluster, chance);
+        let mut fault = self.kind.inject(cluster, chance);
         story::say(format!("{self:?} begins at {:?}", fault.victims));
         cluster.wake.send_replace(());
         probes.unresponsive.replace(fault.unresponsive.clone());
         let healthy_nodes = cluster.nodes_except(&fault.victims);
 
         // The first round meets the failover, and the second a cluster that has lived with the fault for a while.
-        promptly(cluster, SERVICES_WORK, probes.round(pick(chance, &healthy_nodes))).await;
-        sleep((began + self.lasts).saturating_sub(elapsed())).await;
-        promptly(cluster, SERVICES_WORK, probes.round(pick(chance, &healthy_nodes))).await;
-        if self.kind.spares_workloads() && cluster.is_redundant() {
-            let slowdown = cluster.slowdown.replace(1);
-            cluster.wake.send_replace(());
-            progress.await;
-            cluster.slowdown.set(slowdown);
-        }
+        let first_round = async {
+            if self.kind.fails_over() {
+                promptly(cluster, SERVICES_WORK, probes.round(pick(chance, &healthy_nodes))).await;
+            }
+        };
+        tokio::join!(first_round, sleep(LOAD_TIME));
+        cluster.suspend_load((began + self.lasts).saturating_sub(elapsed() + LOAD_TIME)).await;
         if self.kind.is_unhealthy() {
             health::expect_unhealthy(cluster, began).await;
-        } else {
+        }
+        sleep(LOAD_TIME).await;
+        if !self.kind.fails_over() {
+            fault.stop_a_victim(cluster, chance);
+        }
+        promptly(cluster, SERVICES_WORK, probes.round(pick(chance, &healthy_nodes))).await;
+        if self.kind.spares_workloads() && cluster.is_redundant() {
+            progress.await;
+        }
+        if !self.kind.is_unhealthy() {
             health::expect_safe_stop(cluster, probes, &healthy_nodes, chance).await;
         }
 

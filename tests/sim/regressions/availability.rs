@@ -16,10 +16,10 @@ pub static ALL: &[Regression] = &[Regression {
     script: |cluster, _| Box::pin(deposed_leader_with_a_full_disk(cluster)),
 }];
 
-/// A deposed leader cannot store the new term, while the entry that replaces its own is already buffered. It must not
-/// mistake the entry on its disk for the new one.
+/// A deposed leader's append is rejected while the entry that replaces an earlier one is already buffered. The replica
+/// must not mistake the entry on its disk for the new one.
 async fn deposed_leader_with_a_full_disk(cluster: &Cluster) {
-    cluster.create_topic(TOPIC, 1, &[]).await;
+    cluster.create_topic(TOPIC, 1, &[("segment_bytes_max", "64KiB")]).await;
     let leader = leader_of(cluster, TOPIC).await;
     let other = leader % 3 + 1;
     let machine = Machine::new(leader);
@@ -27,11 +27,20 @@ async fn deposed_leader_with_a_full_disk(cluster: &Cluster) {
     let mut client = connect(leader, client_options()).await.unwrap();
     isolate(cluster, leader, true);
     let target = Target::topic(TOPIC);
-    timeout(Duration::from_millis(100), client.produce_once(&target, batch(10))).await.unwrap_err();
+    let mut produce = async || {
+        let request = client.produce_once(&target, batch(40_000));
+        timeout(Duration::from_millis(100), request).await.unwrap_err();
+    };
+    produce().await;
+    // The second record needs a new segment, so the disk stalls before that record is written.
+    machine.set_disk_stalled(true);
+    produce().await;
     sleep(Duration::from_millis(1200)).await;
+    isolate(cluster, leader, false);
+    sleep(Duration::from_millis(1500)).await;
 
     machine.set_disk_fault(Some(SimulatedDiskFault::Full));
-    isolate(cluster, leader, false);
+    machine.set_disk_stalled(false);
     sleep(Duration::from_secs(1)).await;
     machine.set_disk_fault(None);
     let end = append(cluster, other, 0, 10).await;
