@@ -29,6 +29,7 @@ impl QueueShard {
         let mut returned = Vec::new();
         let mut errors = Vec::new();
         let mut released = Vec::new();
+        let mut dead_letter_queues = Vec::new();
         let done = settled.iter().map(
             |SettleMessageRequest { id, attempt, action: verdict, produce, error }| {
                 let Some(at) = self.messages.find(id.xid) else { return false };
@@ -63,6 +64,9 @@ impl QueueShard {
                         };
                         self.return_message(at, &note, 0);
                         store_note(note, [id.xid], step);
+                        if self.messages.get(at).state == State::Ready {
+                            dead_letter_queues.push(self.messages.queue_of(at));
+                        }
                     }
                     LeasedMessageAction::Extend(lease) => {
                         let until = after(now, *lease);
@@ -82,6 +86,7 @@ impl QueueShard {
             self.release(released, now, step);
         }
         self.requeue_now(returned, return_note(now, errors), now, step);
+        dead_letter_queues.iter().for_each(|queue| self.deliver_to_waiters(queue, now, step));
         Ok(done)
     }
 
@@ -110,7 +115,11 @@ impl QueueShard {
         let error = note.errors.get(index).map_or("", String::as_str);
         self.messages.fail(at, StoredDeliveryFailure::returned(note.returned, error));
         let state = if note.is_ready { State::Ready } else { State::Delayed };
-        self.messages.requeue_or_dead_letter(at, state, note.at + index as i64);
+        // A dead letter is ready at once, so the delay must not push it back in the delivery order.
+        let skips_delay =
+            !note.is_ready && note.returned != 0 && self.messages.is_on_last_attempt(at);
+        let time = if skips_delay { note.returned } else { note.at };
+        self.messages.requeue_or_dead_letter(at, state, time + index as i64);
     }
 
     /// Makes messages ready again immediately, and delivers them to waiting requests.

@@ -228,10 +228,15 @@ impl QueueShardMessages {
         self.transfer(at, queue, time);
     }
 
+    /// Returns whether the message becomes a dead letter if its current delivery fails.
+    pub fn is_on_last_attempt(&self, at: u32) -> bool {
+        !self.get(at).has_attempts_left() && !self.is_dead(at)
+    }
+
     /// Puts back a message after a failed delivery: into its queue, or into the dead-letter queue if it has no attempts
     /// left. The attempt limit does not apply within a dead-letter queue.
     pub fn requeue_or_dead_letter(&mut self, at: u32, state: State, time: i64) {
-        if self.get(at).has_attempts_left() || self.is_dead(at) {
+        if !self.is_on_last_attempt(at) {
             return self.set(at, state, time);
         }
         coverage_point!("queue.job-dead-lettered");
