@@ -31,7 +31,7 @@ impl WorkQueueService {
             match stored {
                 // A message in a newer version's format is skipped, and its lease simply expires.
                 Some(stored) => deliveries.extend(message.delivery(stored)),
-                None => undelivered.push(message.id.xid),
+                None => undelivered.push(message),
             }
         }
         let is_unread = !undelivered.is_empty();

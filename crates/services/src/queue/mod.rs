@@ -432,8 +432,8 @@ impl ServiceStateMachine for QueueShard {
             QueueShardRequest::Settle(settled) => {
                 QueueShardResponse::Settled(self.settle(&settled, now, &mut step))
             }
-            QueueShardRequest::Undelivered(ids) => {
-                self.release(ids, now, &mut step);
+            QueueShardRequest::Undelivered(leases) => {
+                self.release_undelivered(&leases, now, &mut step);
                 QueueShardResponse::Noted
             }
             QueueShardRequest::Queues => QueueShardResponse::Queues(self.queues(now)),
@@ -505,8 +505,7 @@ impl ServiceStateMachine for QueueShard {
         let mut step = StateChangesAndResponses::default();
         if let QueueShardResponse::Leased(leased) = response {
             coverage_point!("queue.undelivered-lease-undone", !leased.is_empty());
-            let ids = leased.into_iter().map(|leased| leased.id.xid).collect();
-            self.release(ids, now, &mut step);
+            self.release_undelivered(&leased, now, &mut step);
         }
         step
     }

@@ -7,7 +7,7 @@ use duramen_api::queue::{
     BulkQueueAction, EnqueueOutcome, LeaseMessagesRequest, LeasedQueueMessage,
     ListDelayedOrLeasedRequest, MessageId, MessageListingCursor, MessageStatus, NewMessage,
     PeekReadyMessagesRequest, PeekReadyMessagesResponse, QueueError, QueueMessageRef, QueueStatus,
-    SettleMessageRequest, TimeOrderedUniqueId,
+    SettleMessageRequest,
 };
 use duramen_model::{Payload, Timestamp};
 use prost::Message;
@@ -31,7 +31,7 @@ pub enum QueueShardRequest {
     /// [`QueueShardResponse::Settled`].
     Settle(Vec<SettleMessageRequest>),
     /// Releases messages that were leased but could not be delivered. The response is [`QueueShardResponse::Noted`].
-    Undelivered(Vec<TimeOrderedUniqueId>),
+    Undelivered(Vec<MessageLeasedFromShard>),
     /// Lists the shard's queues. The response is [`QueueShardResponse::Queues`].
     Queues,
     /// Lists the partitions to which job results still have to be appended. The response is

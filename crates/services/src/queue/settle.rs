@@ -5,7 +5,7 @@ use super::failures::truncate_middle;
 use super::stored::{
     MessageEventKind, StoredDeliveryEvent, StoredDeliveryFailure, StoredDeliveryState as State,
 };
-use super::{QueueShard, QueueShardResponse, after};
+use super::{MessageLeasedFromShard, QueueShard, QueueShardResponse, after};
 use crate::state_machine::StateChangesAndResponses;
 use duramen_api::queue::{
     LeasedMessageAction, QueueError, SettleMessageRequest, TimeOrderedUniqueId,
@@ -90,8 +90,26 @@ impl QueueShard {
         Ok(done)
     }
 
+    /// Undoes leases whose messages have not reached their worker. Skips the leases that have ended meanwhile, because
+    /// another worker may hold their messages by now.
+    pub(super) fn release_undelivered(
+        &mut self,
+        leases: &[MessageLeasedFromShard],
+        now: i64,
+        step: &mut StateChangesAndResponses<QueueShardResponse>,
+    ) {
+        let is_current = |lease: &&MessageLeasedFromShard| {
+            self.messages.find(lease.id.xid).is_some_and(|at| {
+                self.messages.get(at).attempts == lease.attempt
+                    && self.messages.status(at).lease_ends == lease.status.lease_ends
+            })
+        };
+        let ids = leases.iter().filter(is_current).map(|lease| lease.id.xid).collect();
+        self.release(ids, now, step);
+    }
+
     /// Makes leased messages available for delivery again, without counting their last delivery as an attempt.
-    pub(super) fn release(
+    fn release(
         &mut self,
         ids: Vec<TimeOrderedUniqueId>,
         now: i64,

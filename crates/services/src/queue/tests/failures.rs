@@ -222,3 +222,19 @@ proptest::proptest! {
         assert_eq!(short == error, error.len() <= max);
     }
 }
+
+#[test]
+fn undoing_an_expired_lease_keeps_the_lease_of_the_next_worker() {
+    let mut world = QueueShardHarness::new();
+    world.add(message("mail", "hello"));
+    let expired = world.lease("mail", 1);
+    world.now += seconds(3600);
+    let current = world.lease("mail", 1);
+    assert_eq!(current[0].attempt, 2);
+
+    world.ask(QueueShardRequest::Undelivered(expired));
+    assert!(world.lease("mail", 1).is_empty());
+
+    world.ask(QueueShardRequest::Undelivered(current));
+    assert_eq!(world.lease("mail", 1)[0].attempt, 2);
+}
