@@ -18,7 +18,7 @@ const SESSION_TIMEOUT: Duration = Duration::from_secs(2);
 const REJOIN_PAUSE: Duration = Duration::from_millis(10);
 /// How long the leader of a classic group may take to compute the assignments.
 const ASSIGNING_MAX: Duration = Duration::from_millis(400);
-const IGNORE_RESPONSE_ONE_IN: u64 = 6;
+const IGNORE_RESPONSE_ONE_IN: u64 = 4;
 /// The epochs with which a KIP-848 member leaves for good, or until its instance restarts.
 const LEAVE_EPOCH: i32 = -1;
 const STATIC_LEAVE_EPOCH: i32 = -2;

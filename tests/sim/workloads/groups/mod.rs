@@ -54,6 +54,7 @@ const PARTITIONS: usize = 2;
 /// One more partition has a constant offset. It keeps a group without members alive, so that its epochs never restart.
 const ALL_PARTITIONS: usize = PARTITIONS + 1;
 const PROTOCOL_CHOICES: [&[Protocol]; 3] = [&[Classic], &[Consumer], &[Classic, Consumer]];
+const POLL_INTERVAL: Duration = Duration::from_millis(60);
 /// A zombie uses one of so many assignments that were outdated last.
 const ZOMBIE_CHOICES: usize = 3;
 
@@ -153,17 +154,23 @@ impl Groups {
                     unreleased = previous.clone();
                 }
             }
-            self.cluster.pause(&mut chance).await;
+            // Long pauses hold up the rebalances of all members.
+            if chance.coin() {
+                self.cluster.pause(&mut chance).await;
+            } else {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
             // An asynchronous commit can be overtaken by a heartbeat.
-            if chance.below(5) == 0 {
+            let overtaken_one_in = if unreleased.partitions.is_empty() { 8 } else { 2 };
+            if chance.below(overtaken_one_in) == 0 {
                 let partitions = &previous.partitions & &current.partitions;
                 self.process(&mut member, &Assignment { partitions, ..previous.clone() }).await;
             } else {
                 self.process(&mut member, &current).await;
             }
-            match chance.below(40) {
-                0..=3 => member.leave().await,
-                4 => member.restart(),
+            match chance.below(60) {
+                0..=4 => member.leave().await,
+                5 => member.restart(),
                 _ => continue,
             }
             self.cluster.pause(&mut chance).await;

@@ -3,6 +3,7 @@
 
 mod client;
 mod episode;
+mod long_polls;
 mod model;
 mod pool;
 mod results;
@@ -130,6 +131,7 @@ impl Workload for WorkQueue {
             self.expect_job(self.cluster.any_node(), self.parked_job.get().unwrap(), true).await;
             let results = self.cluster.retry("the results", async || self.check_results().await);
             within(RESULT_DELAY_MAX, "each finished job has its result", results).await;
+            long_polls::check(&self.cluster).await;
         })
     }
 

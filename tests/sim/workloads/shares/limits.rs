@@ -4,12 +4,14 @@ use super::history::{FOREIGN_LOCK, LOCK};
 use super::member::{ACCEPT, Fetched, Member, RELEASE, Subscription};
 use super::{TOPIC, configure, produce};
 use crate::cluster::Cluster;
-use crate::kafka::Client;
+use crate::kafka::{Answered, Client, Target, group_id, topic_name};
 use crate::plan::pick;
 use crate::story::{self, Waiting};
 use crate::workloads::{ensure, report};
 use duramen::testing::Chance;
 use duramen_sim::elapsed;
+use kafka_protocol::error::ResponseError as Code;
+use kafka_protocol::messages::alter_share_group_offsets_request::*;
 use std::rc::Rc;
 
 pub const CHECKED: &str = "limits of a share group checked";
@@ -60,8 +62,28 @@ pub async fn check(cluster: &Rc<Cluster>, mut chance: Chance) -> Option<()> {
     report(ensure(records.len() <= LOCKS_MAX, "a share group keeps its limit of locks", || {
         format!("{} records are locked", records.len())
     }));
+    let began = elapsed();
+    let outcome = rewind(client).await;
+    let is_refused = outcome == Err(Code::NonEmptyGroup) || elapsed() > began + LOCK;
+    report(ensure(is_refused, "a share group with members is not rewound", || {
+        format!("{outcome:?}")
+    }));
+    member.skip_session_epoch();
+    let is_served = member.fetch(PARTITION, &[], 0).await.is_some();
+    report(ensure(!is_served, "a share session refuses a wrong epoch", || EXAMINERS.group.into()));
     story::count(CHECKED, 1);
     Some(())
+}
+
+async fn rewind(client: &mut Client) -> Answered {
+    let topic = AlterShareGroupOffsetsRequestTopic::default()
+        .with_topic_name(topic_name(TOPIC))
+        .with_partitions(vec![AlterShareGroupOffsetsRequestPartition::default()]);
+    let request = AlterShareGroupOffsetsRequest::default()
+        .with_group_id(group_id(EXAMINERS.group))
+        .with_topics(vec![topic]);
+    let target = Target::Group(EXAMINERS.group.into());
+    client.ask(&target, (0, request), |it| it.error_code).await.map(drop)
 }
 
 /// Returns `None` if the session has ended, or if the request took so long that locks may expire.

@@ -114,6 +114,10 @@ impl Member {
         self.session.is_some()
     }
 
+    pub fn skip_session_epoch(&mut self) {
+        self.session.as_mut().unwrap().epoch += 1;
+    }
+
     /// Continues as a new member. A late fetch of the old member would release the locks of its newer sessions.
     fn change_id(&mut self) {
         let name = self.id.split('@').next().unwrap();
