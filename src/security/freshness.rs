@@ -5,6 +5,7 @@ use duramen_api::control::ControlApi;
 use duramen_metadata::cluster::Catalogue;
 use duramen_metadata::coverage_point;
 use duramen_model::Clock;
+use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -15,12 +16,17 @@ const CONFIRMATIONS_PER_PERIOD: u32 = 3;
 /// The delay before retrying a failed attempt to confirm that the catalogue is current.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
+/// The monotonic time from which the catalogue's age is counted, or `None` while staleness does not matter. It outlives
+/// the monitor's task, so that a restart of that task does not count as a confirmation.
+pub(crate) type LastConfirmation = Arc<Mutex<Option<Duration>>>;
+
 /// Checks whether the catalogue is still current.
 pub(crate) struct CatalogueFreshnessMonitor<F> {
     /// How long the catalogue counts as current after the controller's leader has confirmed it.
     pub stale_after: Duration,
     /// Returns whether staleness matters for the given catalogue. While it does not, no confirmation is requested.
     pub must_be_current: F,
+    pub last_confirmation: LastConfirmation,
     pub control: Arc<dyn ControlApi>,
     pub clock: Arc<dyn Clock>,
 }
@@ -30,32 +36,40 @@ impl<F: Fn(&Catalogue) -> bool> CatalogueFreshnessMonitor<F> {
     /// once `stale_after` has passed since the last successful confirmation was requested.
     pub async fn watch(self, staleness: watch::Sender<bool>) {
         let mut catalogues = self.control.watch();
-        let mut sure = self.clock.monotonic();
         loop {
             if !(self.must_be_current)(&catalogues.borrow_and_update()) {
-                staleness.send_if_modified(std::mem::take);
+                *self.last_confirmation.lock() = None;
+                self.publish(&staleness);
                 if catalogues.changed().await.is_err() {
                     return;
                 }
-                sure = self.clock.monotonic();
                 continue;
             }
             let requested_at = self.clock.monotonic();
-            let left = self.stale_after.saturating_sub(requested_at.saturating_sub(sure));
-            let confirm_timeout = if left.is_zero() { self.stale_after } else { left };
+            self.last_confirmation.lock().get_or_insert(requested_at);
+            let confirm_timeout = self.publish(&staleness);
             let response = tokio::time::timeout(confirm_timeout, self.control.confirm()).await;
-            let is_sure = matches!(response, Ok(Ok(())));
-            if is_sure {
-                sure = requested_at;
+            let mut pause = RETRY_DELAY;
+            if matches!(response, Ok(Ok(()))) {
+                *self.last_confirmation.lock() = Some(requested_at);
+                // Count from the request, so that a slow confirmation leaves time for the next.
+                let took = self.clock.monotonic().saturating_sub(requested_at);
+                pause = (self.stale_after / CONFIRMATIONS_PER_PERIOD).saturating_sub(took);
             }
-            let is_stale = self.clock.monotonic().saturating_sub(sure) >= self.stale_after;
-            coverage_point!("access.policy-became-stale", is_stale && !*staleness.borrow());
-            staleness
-                .send_if_modified(|staleness| std::mem::replace(staleness, is_stale) != is_stale);
-            let pause =
-                if is_sure { self.stale_after / CONFIRMATIONS_PER_PERIOD } else { RETRY_DELAY };
-            tokio::time::sleep(pause).await;
+            let wait_max = self.publish(&staleness);
+            tokio::time::sleep(pause.min(wait_max)).await;
         }
+    }
+
+    /// Publishes whether the catalogue may be stale. Returns how long the caller may wait before it must call again,
+    /// so that no wait outlasts the moment at which the catalogue becomes stale.
+    fn publish(&self, staleness: &watch::Sender<bool>) -> Duration {
+        let confirmed_at = *self.last_confirmation.lock();
+        let age = confirmed_at.map(|at| self.clock.monotonic().saturating_sub(at));
+        let is_stale = age.is_some_and(|age| age >= self.stale_after);
+        coverage_point!("access.policy-became-stale", is_stale && !*staleness.borrow());
+        staleness.send_if_modified(|staleness| std::mem::replace(staleness, is_stale) != is_stale);
+        if is_stale { self.stale_after } else { self.stale_after - age.unwrap_or_default() }
     }
 }
 
@@ -147,6 +161,7 @@ mod tests {
         let freshness = CatalogueFreshnessMonitor {
             stale_after: STALE_AFTER,
             must_be_current: |catalogue: &Catalogue| catalogue.access.is_on,
+            last_confirmation: LastConfirmation::default(),
             control: Arc::clone(&leader) as Arc<dyn ControlApi>,
             clock: Arc::clone(&leader.clock) as Arc<dyn Clock>,
         };

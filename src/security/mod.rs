@@ -32,7 +32,7 @@ use duramen_ops::audit::AuditLog;
 use duramen_ops::data_dir::{DataDir, sync_directory};
 use duramen_ops::settings::{AccessSettings, ClientCertificates, Settings};
 use duramen_supervision::Supervisor;
-use freshness::CatalogueFreshnessMonitor;
+use freshness::{CatalogueFreshnessMonitor, LastConfirmation};
 use slog::{Logger, error, info, warn};
 use std::fs;
 use std::io;
@@ -146,16 +146,23 @@ impl AccessControlManager {
         control: Arc<dyn ControlApi>,
         quotas: ClientQuotaEnforcer,
     ) {
+        let last_confirmation = LastConfirmation::default();
         // Mark the task as vital, so that the node exits if it keeps crashing. Without the task, the node would keep
         // granting permissions that have been revoked.
         task::spawn(&root.vital(), "access", move || {
             let (sender, doubts) = watch::channel(false);
             let follow = self.clone().follow(Arc::clone(&control), quotas.clone(), doubts);
-            let doubt = self.clone().watch_staleness(Arc::clone(&control), sender);
+            let doubt = self.clone().watch_staleness(
+                Arc::clone(&control),
+                Arc::clone(&last_confirmation),
+                sender,
+            );
             async {
                 tokio::select! {
-                    () = follow => {}
+                    // After a restart, staleness must be known before the policy is applied.
+                    biased;
                     () = doubt => {}
+                    () = follow => {}
                 }
             }
         });
@@ -185,14 +192,25 @@ impl AccessControlManager {
 
     /// While access control is on, publishes through `sender` whether this node's catalogue, and therefore its access
     /// policy, may be out of date. Does nothing if `access.stale_after` is not set.
-    async fn watch_staleness(self, control: Arc<dyn ControlApi>, sender: watch::Sender<bool>) {
+    async fn watch_staleness(
+        self,
+        control: Arc<dyn ControlApi>,
+        last_confirmation: LastConfirmation,
+        sender: watch::Sender<bool>,
+    ) {
         let clock = Arc::clone(&self.clock);
         match self.settings.stale_after {
             Some(stale_after) => {
                 let matters = |catalogue: &Catalogue| self.is_on(catalogue);
-                CatalogueFreshnessMonitor { stale_after, must_be_current: matters, control, clock }
-                    .watch(sender)
-                    .await;
+                CatalogueFreshnessMonitor {
+                    stale_after,
+                    must_be_current: matters,
+                    last_confirmation,
+                    control,
+                    clock,
+                }
+                .watch(sender)
+                .await;
             }
             None => std::future::pending().await,
         }
