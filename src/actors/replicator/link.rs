@@ -23,10 +23,12 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout_at};
 
 /// The minimum interval between log messages about dropped messages.
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
+/// How often a link checks whether this node's certificates were replaced.
+const CERTIFICATE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) struct PeerLink {
     pub peer: NodeId,
@@ -41,6 +43,8 @@ pub(super) struct PeerLink {
 enum DisconnectReason {
     /// The peer's address has changed, or the peer has left the cluster.
     Moved,
+    /// The certificates of either node were replaced. The peer is alive, so this must not start an election.
+    CertificatesReplaced,
     /// The peer rejects this node.
     Rejected(String),
     /// The peer reports that this node was removed from the cluster.
@@ -146,9 +150,10 @@ impl PeerLink {
             };
             self.outbox.open();
             let mut accepted_frames = 0;
-            let disconnect = match self.connect(&place, &mut loader, &mut accepted_frames).await {
-                Ok(never) => match never {},
-                Err(disconnect) => disconnect,
+            let disconnect = tokio::select! {
+                biased;
+                () = self.until_certificates_change() => DisconnectReason::CertificatesReplaced,
+                Err(disconnect) = self.connect(&place, &mut loader, &mut accepted_frames) => disconnect,
             };
             self.outbox.close();
             loader.clear();
@@ -156,6 +161,7 @@ impl PeerLink {
                 waits.attempts = 0;
             }
             let (reason, wait) = match disconnect {
+                DisconnectReason::CertificatesReplaced => continue,
                 DisconnectReason::Moved => ("its address changed".to_owned(), Duration::ZERO),
                 DisconnectReason::Rejected(reason) => (reason, parts.options.backoff.max),
                 DisconnectReason::Removed(reason) => {
@@ -178,6 +184,24 @@ impl PeerLink {
                     }
                 }
             }
+        }
+    }
+
+    /// Waits until this node has reloaded its TLS files. The link then reconnects, because the peer would abort the old
+    /// connection when the old certificate expires or its CA is removed.
+    async fn until_certificates_change(&self) {
+        let Some(tls) = &self.parts.tls else { return std::future::pending().await };
+        let config = tls.config();
+        while Arc::ptr_eq(&config, &tls.config()) {
+            sleep(CERTIFICATE_POLL_INTERVAL).await;
+        }
+    }
+
+    /// Interprets the end of the stream without an error, by which a peer with TLS asks for a new connection.
+    fn closed_by_peer(&self) -> DisconnectReason {
+        match self.parts.tls {
+            Some(_) => DisconnectReason::CertificatesReplaced,
+            None => DisconnectReason::Broken("the peer closed the stream".into()),
         }
     }
 
@@ -241,9 +265,7 @@ impl PeerLink {
                 !queue.ready.is_empty() || queue.is_report_due || !queue.commits.is_empty();
             tokio::select! {
                 notice = notices.next() => {
-                    let Some(count) = notice? else {
-                        return Err(DisconnectReason::Broken("the peer closed the stream".into()));
-                    };
+                    let Some(count) = notice? else { return Err(self.closed_by_peer()) };
                     *accepted_frames = count.min(sent);
                     silence.as_mut().reset(Instant::now() + options.silence_max);
                 }
@@ -261,9 +283,11 @@ impl PeerLink {
                 permit = frames.reserve(), if has_work => {
                     let Ok(permit) = permit else {
                         // The gRPC call has ended. Wait for its final status, which says why.
-                        let last = tokio::time::timeout(options.connect_timeout, notices.next());
-                        if let Ok(notice) = last.await {
-                            notice?;
+                        let deadline = Instant::now() + options.connect_timeout;
+                        while let Ok(notice) = timeout_at(deadline, notices.next()).await {
+                            if notice?.is_none() {
+                                return Err(self.closed_by_peer());
+                            }
                         }
                         return Err(DisconnectReason::Broken("the peer closed the stream".into()));
                     };

@@ -8,13 +8,14 @@ mod certificates;
 pub mod nodes;
 pub mod tracked_topic;
 
+pub use actions::Action;
+
 use crate::cluster::Cluster;
 use crate::faults::Impairment;
 use crate::options::Options;
 use crate::plan::{Shape, chance_for, up_to};
 use crate::story;
 use crate::workloads::Kind;
-use actions::Action;
 use duramen::testing::Chance;
 use duramen::wire::client::{Admin, ClientError};
 use std::cell::Cell;
@@ -54,7 +55,11 @@ impl OperatorPlan {
             None => Action::ALL.to_vec(),
         };
         candidates.retain(|action| action.fits(shape, workloads));
-        let needs_faults = !options.faults.is_empty() || options.aim.is_some();
+        let is_idle = options.is_alone && options.actions.is_none();
+        let needs_faults = !options.faults.is_empty()
+            || options.aim.is_some()
+            || options.lasting.is_some()
+            || is_idle;
         let one_in = if options.actions.is_some() { 2 } else { FAULT_FREE_ONE_IN };
         let is_fault_free = chance.below(one_in) == 0
             && !needs_faults
@@ -64,7 +69,7 @@ impl OperatorPlan {
         if is_fault_free {
             candidates.retain(|action| action.is_routine());
             count = ACTIONS_MAX as usize;
-        } else if options.actions.is_none() && (options.is_alone || chance.coin()) {
+        } else if is_idle || options.actions.is_none() && chance.coin() {
             count = 0;
         }
         let mut actions = Vec::new();
@@ -73,6 +78,11 @@ impl OperatorPlan {
         }
         actions.retain(|action| !options.without.contains(&action.name()));
         Self { is_fault_free, actions, seed }
+    }
+
+    /// Returns a plan for a script, in which these actions must go unnoticed.
+    pub fn without_faults(actions: Vec<Action>, seed: u64) -> Self {
+        Self { is_fault_free: true, actions, seed }
     }
 
     /// Returns the names by which `--without` drops the actions.

@@ -4,6 +4,7 @@ use super::Regression;
 use crate::cluster::{Cluster, connect};
 use crate::faults::{INJECTED, isolate};
 use crate::node::{self, Excuse, Port};
+use crate::operator::{Action, OperatorPlan};
 use crate::rights::{self, STALE_AFTER, application_options, client_options};
 use crate::{connection, story};
 use duramen::supervision::Fault;
@@ -31,6 +32,12 @@ pub static ALL: &[Regression] = &[
         nodes: 0,
         seeds: 1..=1,
         script: |cluster, _| Box::pin(stale_policy_after_a_panic(cluster)),
+    },
+    Regression {
+        name: "certificates-are-replaced",
+        nodes: 0,
+        seeds: 1..=1,
+        script: |cluster, seed| Box::pin(certificates_are_replaced(cluster, seed)),
     },
 ];
 
@@ -112,4 +119,11 @@ async fn stale_policy_after_a_panic(cluster: &Cluster) {
     let process = cluster.process(ISOLATED).unwrap();
     process.state().fault = Some((Fault::Panic(INJECTED.into()), "node/access", 0));
     expect_stale_policy(cluster).await;
+}
+
+/// Nodes aborted each other's streams after a change of certificates. That caused elections, and failed forwarded writes.
+async fn certificates_are_replaced(cluster: &Cluster, seed: u32) {
+    start_secure_cluster(cluster).await;
+    let actions = vec![Action::RenewCertificates, Action::RotateCa];
+    OperatorPlan::without_faults(actions, seed.into()).run(cluster).await;
 }

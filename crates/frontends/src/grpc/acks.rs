@@ -7,6 +7,8 @@
 use super::pauses::{PartitionsInProduceBackoff, TooManyPartitionsInBackoff};
 use crate::calls::{CallMethodAndTraceContext, RequestMetricsRecorder};
 use crate::net::drain::{GracefulShutdownPoller, GracefulShutdownSignal};
+use crate::peers::connection_pool::is_forwarded;
+use crate::peers::renewal::{ReconnectSignal, reconnect_status};
 use crate::refusal::Refusal;
 use duramen_api::partition::{Ack, PendingAck, ProduceError};
 use duramen_observe::Begun;
@@ -81,6 +83,8 @@ pub struct ProduceResponseStream<D: ProduceStreamProtocol> {
     outstanding_max: usize,
     pauses: PartitionsInProduceBackoff,
     drain: GracefulShutdownPoller,
+    /// Set if another node forwards these requests over TLS.
+    reconnect: Option<GracefulShutdownPoller>,
     calls: Arc<RequestMetricsRecorder>,
     /// The gRPC method and the trace context for each request's metrics and traces.
     labels: CallMethodAndTraceContext,
@@ -96,6 +100,11 @@ impl<D: ProduceStreamProtocol> ProduceResponseStream<D> {
         calls: &Arc<RequestMetricsRecorder>,
     ) -> Self {
         let labels = call.extensions().get().copied().unwrap_or_default();
+        let reconnect = if is_forwarded(call.metadata().as_ref()) {
+            ReconnectSignal::of(call.extensions()).map(GracefulShutdownSignal::poller)
+        } else {
+            None
+        };
         Self {
             protocol,
             requests: call.into_inner(),
@@ -105,6 +114,7 @@ impl<D: ProduceStreamProtocol> ProduceResponseStream<D> {
             outstanding_max: outstanding_max.max(1),
             pauses: PartitionsInProduceBackoff::default(),
             drain: drain.clone().poller(),
+            reconnect,
             calls: Arc::clone(calls),
             labels,
         }
@@ -124,6 +134,10 @@ impl<D: ProduceStreamProtocol> ProduceResponseStream<D> {
             }
             if self.drain.poll_begun(cx) {
                 self.input = RequestStreamState::Ended(Some(Refusal::draining().into()));
+                return;
+            }
+            if self.reconnect.as_mut().is_some_and(|reconnect| reconnect.poll_begun(cx)) {
+                self.input = RequestStreamState::Ended(Some(reconnect_status()));
                 return;
             }
             match Pin::new(&mut self.requests).poll_next(cx) {

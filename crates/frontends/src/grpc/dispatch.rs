@@ -20,6 +20,7 @@ use crate::net::request_body::{
     BodyMemoryBudget, MessageSizeLimit, RequestBody, RequestBodyReadError,
 };
 use crate::peers::connection_pool::is_forwarded;
+use crate::peers::renewal::ReconnectSignal;
 use crate::refusal::Refusal;
 use duramen_client::wire::pb::duramen::v1::log_server as duramen;
 use duramen_client::wire::pb::log::v1::log_server as log_v1;
@@ -116,6 +117,8 @@ pub struct GrpcDispatcher {
     client: Option<ConnectedClient>,
     /// Set if this connection was accepted beyond the client connection limit, and so is reserved for other nodes.
     reserved: Option<ReservedForPeers>,
+    /// Set if the client's certificate proves that it is another node.
+    reconnect: Option<ReconnectSignal>,
     /// Relays calls that are addressed to another node. `None` if the node has no cluster.
     relay: Option<Arc<GrpcCallForwarder>>,
 }
@@ -171,6 +174,7 @@ impl GrpcDispatcher {
             call_limits,
             client,
             reserved,
+            reconnect: None,
             relay,
         }
     }
@@ -194,6 +198,12 @@ impl GrpcDispatcher {
             call_limits: self.limits.for_connection(),
             ..self.clone()
         }
+    }
+
+    /// Sets the signal that tells another node's streams to move to a new connection.
+    #[must_use]
+    pub(super) fn with_reconnect_signal(self, reconnect: Option<ReconnectSignal>) -> Self {
+        Self { reconnect, ..self }
     }
 
     /// Returns the names of all services.
@@ -277,6 +287,9 @@ impl GrpcDispatcher {
         if let Some(client) = &self.client {
             call.extensions_mut().insert(client.caller.clone());
             call.extensions_mut().insert(client.clone());
+        }
+        if let Some(reconnect) = &self.reconnect {
+            call.extensions_mut().insert(reconnect.clone());
         }
         let open = self.begin_call(&mut call);
         let mut replying = GrpcResponseFuture {

@@ -6,6 +6,7 @@
 use super::{ConnectedClient, GrpcResponseStream, GrpcResult};
 use crate::net::authenticator::{CachedPermissions, CallerAuthorizer, RequiredAccess};
 use crate::net::drain::GracefulShutdownSignal;
+use crate::peers::renewal::ReconnectSignal;
 use crate::refusal::Refusal;
 use crate::storage::compaction::CompactionApi;
 use crate::storage::integrity::IntegrityApi;
@@ -25,6 +26,7 @@ use duramen_client::wire::peer::{
 };
 use duramen_metadata::cluster::{NodeReport, Rejection, RejectionKind};
 use duramen_model::{Caller, Clock, GroupId, NodeId, Offset, ReplicaId, Term, TopicId, TopicName};
+use futures_util::future::OptionFuture;
 use parking_lot::Mutex;
 use pb::peer_server::{Peer, PeerServer};
 use slog::{Logger, debug, info, warn};
@@ -292,6 +294,8 @@ pub(super) struct DrainablePeerService {
 struct InboundPeerFrameStream {
     service: PeerService,
     drain: GracefulShutdownSignal,
+    /// Set if the connection uses TLS.
+    reconnect: Option<GracefulShutdownSignal>,
     /// The peer's cached permissions, which are checked again whenever the access policy changes.
     permissions: CachedPermissions,
     frames: Streaming<pb::PeerFrame>,
@@ -306,13 +310,14 @@ struct InboundPeerFrameStream {
 
 impl InboundPeerFrameStream {
     /// Receives frames until an acknowledgement is due, and returns the acknowledgement. Returns `None` when the peer
-    /// has closed its stream.
+    /// has closed its stream, or should continue on a new connection.
     async fn next(&mut self) -> Result<Option<pb::PeerNotice>, Status> {
         loop {
             // A removed node receives no more catalogue records, so it learns of its removal from this error.
             if self.service.deps.addresses.standing(self.from) == MemberState::Removed {
                 return Err(removed_node_status(&self.service.name(self.from)));
             }
+            let reconnect = self.reconnect.clone().map(GracefulShutdownSignal::begun);
             let frame = tokio::select! {
                 biased;
                 () = self.permissions.wait_for_change() => {
@@ -326,6 +331,7 @@ impl InboundPeerFrameStream {
                 }
                 () = self.changes.next() => continue,
                 () = self.drain.clone().begun() => return Err(shutting_down_status()),
+                Some(()) = OptionFuture::from(reconnect) => return Ok(None),
                 frame = self.frames.message() => frame?,
             };
             let Some(frame) = frame else { return Ok(None) };
@@ -391,6 +397,7 @@ impl Peer for DrainablePeerService {
         let exchange = InboundPeerFrameStream {
             service,
             drain,
+            reconnect: ReconnectSignal::of(&extensions),
             permissions,
             frames,
             changes,

@@ -25,6 +25,7 @@ use crate::net::drain::GracefulShutdownSignal;
 use crate::net::listener::{AcceptedConnection, Listener};
 use crate::net::request_body::{BodyMemoryBudget, MessageSizeLimit};
 use crate::net::stream::MaybeTlsStream;
+use crate::peers::renewal::ReconnectSignal;
 use duramen_api::queue::QueueApi;
 use duramen_client::wire::pb;
 use duramen_client::wire::pb::duramen::v1::groups_server::GroupsServer;
@@ -205,7 +206,10 @@ impl GrpcFrontend {
                 let idle = IdleConnectionTimer::new(slot.clone(), limits.idle_max, limits.grace);
                 let client = ConnectedClient { peer, caller, invalid_requests, slot };
                 let reserved = is_kept.then(ReservedForPeers::default);
-                let dispatch = dispatch.for_connection(client.clone(), reserved.clone());
+                let reconnect = client.is_node().then(|| ReconnectSignal(drain.clone()));
+                let dispatch = dispatch
+                    .for_connection(client.clone(), reserved.clone())
+                    .with_reconnect_signal(reconnect);
                 let limits = Arc::clone(&limits);
                 let logger = backend.logger.clone();
                 let metrics = Arc::clone(&metrics);

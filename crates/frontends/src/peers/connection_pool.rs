@@ -3,6 +3,7 @@
 //! node limits the number of calls per connection, and forwarded dequeues are long polls, so the pool opens as many
 //! connections as the open calls need.
 
+use super::renewal::CertificateVersion;
 use crate::net::per_thread::PerThread;
 use crate::refusal::Refusal;
 use duramen_client::ClientError;
@@ -85,6 +86,8 @@ pub struct PeerConnectionPool(Arc<PeerPoolState>);
 #[derive(Debug)]
 struct PeerPoolState {
     channels: PerThread<Mutex<BTreeMap<String, Vec<Connection>>>>,
+    /// The certificates with which each thread's connections were opened.
+    certificates: PerThread<Mutex<CertificateVersion>>,
     tls: Option<ClientTls>,
     proof: PeerProof,
     calls_per_connection: usize,
@@ -100,6 +103,7 @@ impl PeerConnectionPool {
         let calls_per_connection = (streams_max / 2).clamp(1, CALLS_PER_CONNECTION_MAX) as usize;
         Self(Arc::new(PeerPoolState {
             channels: PerThread::default(),
+            certificates: PerThread::default(),
             tls,
             proof,
             calls_per_connection,
@@ -186,9 +190,21 @@ impl PeerConnectionPool {
         request
     }
 
+    pub(super) fn certificates(&self) -> CertificateVersion {
+        CertificateVersion::current(self.0.tls.as_ref())
+    }
+
     fn connection_with_room(&self, address: &str) -> Connection {
         let channels = self.0.channels.get();
         let mut channels = channels.lock();
+        let certificates = self.0.certificates.get();
+        let mut certificates = certificates.lock();
+        let current = self.certificates();
+        if *certificates != current {
+            // Open calls keep their connections until they complete.
+            channels.clear();
+            *certificates = current;
+        }
         let has_room =
             |known: &&Connection| Arc::strong_count(known) <= self.0.calls_per_connection;
         if let Some(known) = channels.get(address).and_then(|all| all.iter().find(has_room)) {

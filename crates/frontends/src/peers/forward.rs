@@ -3,6 +3,7 @@
 //! order.
 
 use super::connection_pool::{CONNECT_MAX, PeerConnectionPool};
+use super::renewal::RECONNECT_CODE;
 use crate::net::per_thread::PerThread;
 use crate::refusal::produce_error;
 use duramen_api::partition::{Ack, AckSender, LeaderHint, PendingAck, ProduceError};
@@ -61,7 +62,7 @@ struct QueuedForwardRequest {
     request: pb::ProduceRequest,
     ack_sender: AckSender,
     partition: String,
-    permit: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl ProduceForwarder {
@@ -105,8 +106,12 @@ impl ProduceForwarder {
             return Err(ProduceError::Overloaded { message, retry_after: RETRY_AFTER });
         };
         let (ack_sender, pending) = PendingAck::channel();
-        let mut job =
-            QueuedForwardRequest { request, ack_sender, partition: partition.to_owned(), permit };
+        let mut job = QueuedForwardRequest {
+            request,
+            ack_sender,
+            partition: partition.to_owned(),
+            _permit: permit,
+        };
         let streams = self.0.streams.get();
         let mut streams = streams.lock();
         if let Some(stream) =
@@ -137,53 +142,92 @@ async fn run_stream(
     mut jobs: mpsc::UnboundedReceiver<QueuedForwardRequest>,
     inner: Arc<ProduceForwarderState>,
 ) {
-    let mut ended = "the connection is closed".to_owned();
-    let opened = tokio::time::timeout(CONNECT_MAX, open(&address, &inner)).await;
-    match opened.unwrap_or_else(|_| Err("it does not respond".into())) {
-        Err(reason) => ended = reason,
-        Ok((outgoing, mut responses)) => {
-            // Dropping this queue completes the remaining requests with an unknown outcome.
-            let mut outstanding: VecDeque<(AckSender, OwnedSemaphorePermit)> = VecDeque::new();
-            let mut limit = pin!(sleep(IDLE_MAX));
-            loop {
-                tokio::select! {
-                    job = jobs.recv(), if outstanding.len() < OUTSTANDING_MAX => {
-                        let Some(QueuedForwardRequest { request, ack_sender: answer, permit, .. }) = job else { break };
-                        // The channel is never full, because it has room for all outstanding requests.
-                        if outgoing.try_send(request).is_err() {
-                            break;
-                        }
-                        if outstanding.is_empty() {
-                            limit.as_mut().reset(Instant::now() + RESPONSE_TIMEOUT);
-                        }
-                        outstanding.push_back((answer, permit));
-                    }
-                    response = responses.message() => match response {
-                        Ok(Some(response)) => {
-                            let Some((answer, _permit)) = outstanding.pop_front() else { break };
-                            answer.send(outcome(response));
-                            let time = if outstanding.is_empty() { IDLE_MAX } else { RESPONSE_TIMEOUT };
-                            limit.as_mut().reset(Instant::now() + time);
-                        }
-                        Ok(None) => break,
-                        Err(status) => {
-                            ended = status.message().to_owned();
-                            break;
-                        }
-                    },
-                    () = &mut limit => break,
-                }
-            }
+    let mut unsent = VecDeque::new();
+    let ended = loop {
+        if let Err(reason) = forward_on_connection(&address, &inner, &mut jobs, &mut unsent).await {
+            break reason;
         }
-    }
+    };
     // Close the queue, so that the next request opens a new connection, and fail the requests that were never sent.
     jobs.close();
-    while let Some(QueuedForwardRequest { ack_sender: answer, partition, .. }) = jobs.recv().await {
+    while let Some(job) = next_job(&mut jobs, &mut unsent).await {
+        let QueuedForwardRequest { ack_sender, partition, .. } = job;
         let message = format!(
             "{name}, which leads {partition}, cannot be reached ({ended}); nothing was stored"
         );
-        answer.send(Err(ProduceError::Restarting { message, retry_after: RETRY_AFTER }));
+        ack_sender.send(Err(ProduceError::Restarting { message, retry_after: RETRY_AFTER }));
     }
+}
+
+async fn next_job(
+    jobs: &mut mpsc::UnboundedReceiver<QueuedForwardRequest>,
+    unsent: &mut VecDeque<QueuedForwardRequest>,
+) -> Option<QueuedForwardRequest> {
+    match unsent.pop_front() {
+        Some(job) => Some(job),
+        None => jobs.recv().await,
+    }
+}
+
+/// Opens a connection, and forwards the requests in `unsent` and then those in `jobs`. Returns `Ok` if a new connection
+/// should take over because either node's certificates were replaced. Requests that the leader is known not to have
+/// read are left in `unsent`.
+async fn forward_on_connection(
+    address: &str,
+    inner: &ProduceForwarderState,
+    jobs: &mut mpsc::UnboundedReceiver<QueuedForwardRequest>,
+    unsent: &mut VecDeque<QueuedForwardRequest>,
+) -> Result<(), String> {
+    const CLOSED: &str = "the connection is closed";
+    let certificates = inner.links.certificates();
+    let opened = tokio::time::timeout(CONNECT_MAX, open(address, inner)).await;
+    let (outgoing, mut responses) = opened.unwrap_or_else(|_| Err("it does not respond".into()))?;
+    // Dropping this queue completes the remaining requests with an unknown outcome.
+    let mut outstanding: VecDeque<QueuedForwardRequest> = VecDeque::new();
+    let mut limit = pin!(sleep(IDLE_MAX));
+    let mut is_sending = true;
+    let mut backoff_until = Instant::now();
+    // A stream that the leader has closed is read to its end, because its status decides whether to reconnect.
+    while is_sending || !outstanding.is_empty() || outgoing.is_closed() {
+        tokio::select! {
+            job = next_job(jobs, unsent), if is_sending && outstanding.len() < OUTSTANDING_MAX => {
+                let job = job.ok_or(CLOSED)?;
+                // The channel is never full, because it has room for all outstanding requests.
+                is_sending = inner.links.certificates() == certificates
+                    && outgoing.try_send(job.request.clone()).is_ok();
+                if !is_sending {
+                    unsent.push_front(job);
+                    continue;
+                }
+                if outstanding.is_empty() {
+                    limit.as_mut().reset(Instant::now() + RESPONSE_TIMEOUT);
+                }
+                outstanding.push_back(job);
+            }
+            response = responses.message() => match response {
+                Ok(response) => {
+                    let response = response.ok_or(CLOSED)?;
+                    if let Some(error) = &response.error {
+                        let backoff = Duration::from_millis(error.retry_after_ms.into());
+                        backoff_until = backoff_until.max(Instant::now() + backoff);
+                    }
+                    outstanding.pop_front().ok_or(CLOSED)?.ack_sender.send(outcome(response));
+                    let time = if outstanding.is_empty() { IDLE_MAX } else { RESPONSE_TIMEOUT };
+                    limit.as_mut().reset(Instant::now() + time);
+                }
+                Err(status) if status.code() == RECONNECT_CODE => {
+                    outstanding.append(unsent);
+                    *unsent = outstanding;
+                    break;
+                }
+                Err(status) => return Err(status.message().to_owned()),
+            },
+            () = &mut limit => return Err(CLOSED.into()),
+        }
+    }
+    // After a retriable rejection, the leader rejects the partition's later requests on the same stream. On a new
+    // stream they would overtake the rejected request.
+    if Instant::now() < backoff_until { Err(CLOSED.into()) } else { Ok(()) }
 }
 
 type OpenProduceStream = (mpsc::Sender<pb::ProduceRequest>, Streaming<pb::ProduceResponse>);

@@ -3,6 +3,7 @@
 
 pub mod connection_pool;
 pub mod forward;
+pub(crate) mod renewal;
 
 use crate::peers::connection_pool::PeerConnectionPool;
 use std::time::Duration;

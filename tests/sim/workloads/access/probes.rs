@@ -255,7 +255,7 @@ fn cluster_administration() -> Vec<Probe> {
         grpc("Admin/DeleteUser", needs("admin"), pb::DeleteUserRequest { name: ABSENT.into() }),
         grpc("Admin/TransferLeader", needs("admin"), transfer),
         grpc("Transactions/AbortTransaction", needs("admin"), abort),
-        grpc("Observe/GetLogLevels", needs("observe"), ()),
+        grpc("Observe/Alerts", needs("observe"), ()),
         grpc("Log/Describe", needs("observe"), pb::DescribeRequest { topic: "_audit".into() }),
         Probe { requirement: Requirement::Impossible, ..produce("_audit") },
     ]
