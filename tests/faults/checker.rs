@@ -1,6 +1,6 @@
 //! Pure checks of what must hold after a run. `prove` shows that they detect each kind of violation.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// An acknowledged record: its producer, its number there, and the partition and offset in the acknowledgement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,6 +24,12 @@ pub struct Ledger {
     pub is_shared: bool,
     /// Acknowledgements and reads, in the order in which they happened.
     pub history: Vec<Event>,
+    /// The records that readers got while the load ran. Like acknowledged ones, they must stay at their offsets.
+    pub seen: Vec<Acked>,
+    /// The producer and number of each record that its producer gave up on. It may be stored behind its successors.
+    pub abandoned: BTreeSet<(u32, u64)>,
+    /// The size of the values that retention must leave in each replica. With `None`, no record may be removed.
+    pub retained_bytes_min: Option<usize>,
 }
 
 /// An acknowledgement or a read. Its place in the history says when it happened.
@@ -101,6 +107,15 @@ pub fn check(ledger: &Ledger, copies: &BTreeMap<u32, Vec<Copy>>) -> Vec<String> 
             wrong.push(format!("partition {partition}: no replica could be read"));
             continue;
         };
+        for copy in copies.iter().filter(|copy| copy.start > 0) {
+            let bytes: usize = copy.values.iter().map(Vec::len).sum();
+            if ledger.retained_bytes_min.is_none_or(|bytes_min| bytes < bytes_min) {
+                let Copy { node, start, .. } = copy;
+                wrong.push(format!(
+                    "partition {partition}: {node} starts at {start}, and keeps only {bytes} bytes"
+                ));
+            }
+        }
         for other in &copies[1..] {
             let ends = |copy: &Copy| copy.start + copy.values.len() as u64;
             if ends(other) != ends(first) {
@@ -126,7 +141,7 @@ pub fn check(ledger: &Ledger, copies: &BTreeMap<u32, Vec<Copy>>) -> Vec<String> 
     }
     let mut places: HashMap<(u32, u64), Vec<(u32, u64)>> = HashMap::new();
     for (partition, copies) in copies {
-        let Some(copy) = copies.first() else { continue };
+        let Some(copy) = longest(copies) else { continue };
         let mut last: HashMap<u32, u64> = HashMap::new();
         for (offset, value) in (copy.start..).zip(&copy.values) {
             let Some((run, producer, number)) = read(value) else {
@@ -143,7 +158,8 @@ pub fn check(ledger: &Ledger, copies: &BTreeMap<u32, Vec<Copy>>) -> Vec<String> 
                 wrong
                     .push(format!("{partition}@{offset}: record {producer}/{number} was not sent"));
             }
-            if let Some(before) = last.insert(producer, number)
+            if !ledger.abandoned.contains(&(producer, number))
+                && let Some(before) = last.insert(producer, number)
                 && before > number
             {
                 let order = format!("{producer}/{number} lies behind {producer}/{before}");
@@ -157,11 +173,17 @@ pub fn check(ledger: &Ledger, copies: &BTreeMap<u32, Vec<Copy>>) -> Vec<String> 
             wrong.push(format!("record {producer}/{number} is stored {} times", found.len()));
         }
     }
-    for acked in &ledger.acked {
+    let mut by_offset = HashMap::new();
+    for acked in ledger.acked.iter().chain(&ledger.seen) {
         let Acked { producer, number, partition, offset } = *acked;
+        if let Some(other) =
+            by_offset.insert((partition, offset), acked).filter(|other| *other != acked)
+        {
+            wrong.push(format!("two records at one offset: {other:?} and {acked:?}"));
+        }
         let is_below = copies
             .get(&partition)
-            .and_then(|copies| copies.first())
+            .and_then(|copies| longest(copies))
             .is_some_and(|copy| offset < copy.start);
         match places.get(&(producer, number)) {
             None if is_below => {} // retention took it
@@ -176,6 +198,11 @@ pub fn check(ledger: &Ledger, copies: &BTreeMap<u32, Vec<Copy>>) -> Vec<String> 
     }
     wrong.extend(linearizable(&ledger.history));
     wrong
+}
+
+/// Returns the replica from which retention has removed the least.
+fn longest(copies: &[Copy]) -> Option<&Copy> {
+    copies.iter().min_by_key(|copy| copy.start)
 }
 
 /// Whether each partition holds its part of the file, line by line, and nothing else.
@@ -243,6 +270,15 @@ pub fn prove() {
     let mut other_bytes = sound.to_vec();
     other_bytes[1].digest += 1;
     assert!(judged(other_bytes).contains("hold other bytes"));
+
+    let shortened = BTreeMap::from([(0, vec![Copy { start: 2, ..copy("n1", &[2]) }])]);
+    let mut ledger = ledger;
+    for (retained_bytes_min, violations) in [(None, 1), (Some(100), 1), (Some(1), 0)] {
+        ledger.retained_bytes_min = retained_bytes_min;
+        assert_eq!(check(&ledger, &shortened).len(), violations);
+    }
+    ledger.seen.push(acked(1, 0));
+    assert!(check(&ledger, &shortened)[0].contains("two records at one offset"));
     prove_linearizable();
     prove_as_it_was();
 }

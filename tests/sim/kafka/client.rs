@@ -1,7 +1,7 @@
 //! One process's connections to the Kafka port. It finds nodes and repeats requests as real clients do, and can hold
 //! a request back as a slow network would.
 
-use super::{Connection, frame_of, group_id, node_at, response_in, topic_name};
+use super::{Connection, frame_of, group_id, node_at, requests, response_in, topic_name};
 use crate::cluster::Cluster;
 use crate::story::Waiting;
 use bytes::Bytes;
@@ -131,6 +131,35 @@ impl Client {
         }
     }
 
+    /// Sends a request once. Returns the node and its response, or `None` if the response is lost.
+    pub async fn try_once<Q: Request>(
+        &mut self,
+        target: &Target,
+        version: i16,
+        request: &Q,
+    ) -> Option<(usize, Q::Response)> {
+        let node = self.node_of(target).await;
+        let response = self.exchange(node, &frame_of(version, request)).await;
+        if response.is_none() {
+            self.routes.remove(target);
+        }
+        Some((node, response_in::<Q>(version, response?)))
+    }
+
+    /// Deletes the records before an offset, and returns the partition's new start offset.
+    pub async fn delete_records(
+        &mut self,
+        topic: &'static str,
+        index: usize,
+        before: i64,
+    ) -> Answered<i64> {
+        let target = Target::Partition(topic, index);
+        let request = requests::delete_records(topic, index, before);
+        let response =
+            self.ask(&target, (2, request), |it| it.topics[0].partitions[0].error_code).await?;
+        Ok(response.topics[0].partitions[0].low_watermark)
+    }
+
     /// Returns the offset of the batch.
     pub async fn produce(
         &mut self,
@@ -139,11 +168,7 @@ impl Client {
         mut batch: BatchBuilder,
         id: Option<TransactionalId>,
     ) -> Answered<i64> {
-        let part = produce_request::PartitionProduceData::default().with_index(index as i32);
-        let part = part.with_records(batch.finish().map(|batch| batch.into_bytes()));
-        let of = produce_request::TopicProduceData::default().with_name(topic_name(topic));
-        let request = ProduceRequest::default().with_acks(-1).with_timeout_ms(30_000);
-        let request = request.with_topic_data(vec![of.with_partition_data(vec![part])]);
+        let request = requests::produce(topic, index, batch.finish().unwrap().into_bytes());
         let target = Target::Partition(topic, index);
         let request = request.with_transactional_id(id);
         let asked = self.ask(&target, (version, request), |it| {

@@ -1,6 +1,7 @@
 //! Kafka's protocol, for the workloads that speak it.
 
 mod client;
+pub mod requests;
 
 pub use client::{Answered, Client, Reaction, Target};
 
@@ -23,10 +24,21 @@ impl Connection {
     }
 
     pub async fn exchange(&mut self, frame: &[u8]) -> io::Result<Bytes> {
+        self.send(frame).await?;
+        self.receive().await
+    }
+
+    /// Sends a request without waiting for its response.
+    pub async fn send(&mut self, frame: &[u8]) -> io::Result<()> {
         self.0.write_all(frame).await?;
-        let mut answer = vec![0; self.0.read_u32().await? as usize];
-        self.0.read_exact(&mut answer).await?;
-        Ok(answer.into())
+        self.0.flush().await
+    }
+
+    /// Reads the response to the oldest request in flight.
+    pub async fn receive(&mut self) -> io::Result<Bytes> {
+        let mut response = vec![0; self.0.read_u32().await? as usize];
+        self.0.read_exact(&mut response).await?;
+        Ok(response.into())
     }
 }
 

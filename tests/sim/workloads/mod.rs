@@ -9,6 +9,7 @@ mod groups;
 mod kafka;
 mod keys;
 mod members;
+mod pipelines;
 mod queue;
 mod records;
 mod restores;
@@ -32,6 +33,7 @@ pub const RESTORES: &str = "restores";
 pub static ALL: &[Kind] = &[
     records::KIND,
     records::TIERED,
+    pipelines::KIND,
     members::KIND,
     access::KIND,
     kafka::KIND,
@@ -52,6 +54,8 @@ pub fn prove() {
     access::prove();
     crate::checker::prove();
     groups::prove();
+    compaction::prove();
+    pipelines::prove();
     kafka::prove();
     keys::prove();
     queue::prove();

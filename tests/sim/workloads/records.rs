@@ -1,22 +1,25 @@
 //! Records by gRPC. Acknowledged ones stay at their offsets, once and in order; rejected ones are absent; no
-//! linearizable read is stale; replicas are equal.
+//! linearizable read is stale; no reader gets a record that is later replaced; replicas are equal.
 
 use super::{Kind, Restored, Step, Workload};
 use crate::checker::{self, Acked, Copy, Event, Ledger};
 use crate::cluster::{ANSWER_MAX, Cluster, connect, rpc_address};
+use crate::faults::Impairment;
 use crate::plan::pick;
 use crate::rights::client_options;
 use crate::{read, story};
 use bytes::Bytes;
-use duramen::log::batch::BatchBuilder;
+use duramen::log::batch::{self, BatchBuilder, BatchLimits};
 use duramen::model::{Record, Timestamp};
 use duramen::testing::Chance;
 use duramen::wire::client::{
-    Client, ClusterClient, ClusterOptions, Partitioning, ProducerOptions, Target,
+    Client, ClientError, ClusterClient, ClusterOptions, FetchOptions, Partitioning, Position,
+    ProducerOptions, Target,
 };
 use duramen::wire::pb::duramen::v1 as pb;
+use duramen_sim::elapsed;
 use futures_util::future::join_all;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
@@ -51,10 +54,22 @@ const READS: &str = "linearizable reads";
 const BATCH_RECORDS: u64 = 3;
 type TopicSettings = &'static [(&'static str, &'static str)];
 const RETENTION: TopicSettings = &[("segment_bytes_max", "64KiB"), ("retention_bytes", "128KiB")];
+/// Retention leaves at least its limit minus one segment.
+const RETAINED_BYTES_MIN: usize = 64 << 10;
+/// An upper bound for the bytes that a log needs for a record, in addition to its value.
+const RECORD_OVERHEAD_BYTES: usize = 80;
+/// An upper bound for the size of Raft's own entries in a log.
+const LOG_OVERHEAD_BYTES: usize = 4 << 10;
 const TIERING: TopicSettings =
     &[("segment_bytes_max", "64KiB"), ("local_retention_bytes", "64KiB")];
 /// Longer than all faults and the time for progress together, so an idempotent producer never gives up.
 const DEADLINE: Duration = Duration::from_secs(600);
+/// How many batches an idempotent producer sends without waiting.
+const BURSTS: [usize; 8] = [1, 1, 1, 1, 1, 1, 1, 5];
+/// How long a disk may count as full after it has room again. A replica notices that at its next housekeeping run, which
+/// another fault can delay, and then has to inform its leader.
+const DISK_FULL_GRACE: Duration = Duration::from_secs(30);
+const PAUSES_PER_STREAM: usize = 8;
 
 struct Records {
     cluster: Rc<Cluster>,
@@ -68,6 +83,8 @@ struct Records {
     acknowledged_at: RefCell<Vec<Duration>>,
     /// By producer and number.
     rejected: RefCell<BTreeSet<(u32, u64)>>,
+    /// The size of the batches whose outcome is unknown.
+    unresolved_bytes: Cell<usize>,
 }
 
 /// A batch that has been sent.
@@ -76,6 +93,7 @@ struct Sent {
     producer: u32,
     first: u64,
     partition: u32,
+    bytes: usize,
 }
 
 impl Workload for Records {
@@ -93,6 +111,7 @@ impl Workload for Records {
         for place in 0..self.cluster.shape.nodes {
             clients.push(Box::pin(self.stay_with_node(place, chance())));
         }
+        clients.push(Box::pin(self.follow_replicas(chance())));
         Box::pin(async move { drop(join_all(clients).await) })
     }
 
@@ -124,8 +143,9 @@ impl Workload for Records {
                     self.cluster.retry(&what, async || self.replicas(partition).await).await,
                 );
             }
+            self.ledger.borrow_mut().retained_bytes_min = self.retained_bytes_min(&copies);
             self.judge("records are kept", &self.ledger.borrow(), &copies);
-            let stored = copies.values().flat_map(|copies| &copies[0].values);
+            let stored = copies.values().flatten().flat_map(|copy| &copy.values);
             let mut stored = stored.filter_map(|value| checker::read(value));
             if let Some((_, producer, number)) =
                 stored.find(|it| self.rejected.borrow().contains(&(it.1, it.2)))
@@ -153,9 +173,15 @@ impl Workload for Records {
                 copies.insert(partition, vec![self.cluster.retry("a backup is read", read).await]);
             }
             let due = self.acknowledged_at.borrow().partition_point(|at| *at < restored.began);
-            let Ledger { acked, sent, .. } = &*self.ledger.borrow();
-            let ledger =
-                Ledger { acked: acked[..due].into(), sent: sent.clone(), ..Ledger::default() };
+            let Ledger { acked, sent, abandoned, .. } = &*self.ledger.borrow();
+            let ledger = Ledger {
+                acked: acked[..due].into(),
+                sent: sent.clone(),
+                abandoned: abandoned.clone(),
+                // Retention may have counted batches that were committed only after the backup.
+                retained_bytes_min: (self.settings == RETENTION).then_some(0),
+                ..Ledger::default()
+            };
             self.judge("a backup has the records", &ledger, &copies);
         })
     }
@@ -181,15 +207,20 @@ impl Records {
             ledger,
             acknowledged_at,
             rejected,
+            unresolved_bytes: Cell::new(0),
         })
     }
 
+    /// Returns the size of the values that retention must have left. It also counts batches that are never committed.
+    fn retained_bytes_min(&self, copies: &BTreeMap<u32, Vec<Copy>>) -> Option<usize> {
+        let records = copies.values().flatten().map(|copy| copy.values.len()).max()?;
+        let other_bytes =
+            records * RECORD_OVERHEAD_BYTES + LOG_OVERHEAD_BYTES + self.unresolved_bytes.get();
+        (self.settings == RETENTION).then(|| RETAINED_BYTES_MIN.saturating_sub(other_bytes))
+    }
+
     fn judge(&self, rule: &str, ledger: &Ledger, copies: &BTreeMap<u32, Vec<Copy>>) {
-        let mut wrong = checker::check(ledger, copies);
-        let shortened =
-            copies.values().flatten().filter(|it| it.start > 0 && self.settings != RETENTION);
-        wrong.extend(shortened.map(|copy| format!("{} starts at {}", copy.node, copy.start)));
-        if let Some(wrong) = wrong.first() {
+        if let Some(wrong) = checker::check(ledger, copies).first() {
             story::broken(rule, format!("{}: {wrong}", self.topic));
         }
     }
@@ -208,16 +239,34 @@ impl Records {
             );
             builder.push(&Record::of_value(value, Timestamp(1))).unwrap();
         }
-        (Sent { producer, first, partition }, builder.finish().unwrap().into_bytes())
+        let batch = builder.finish().unwrap().into_bytes();
+        self.unresolved_bytes.update(|bytes| bytes + batch.len());
+        (Sent { producer, first, partition, bytes: batch.len() }, batch)
     }
 
-    fn note_acknowledged(&self, Sent { producer, first, partition }: Sent, offset: u64) {
+    fn note_acknowledged(&self, sent: Sent, offset: u64) {
+        let Sent { producer, first, partition, .. } = sent;
+        self.unresolved_bytes.update(|bytes| bytes - sent.bytes);
         let mut ledger = self.ledger.borrow_mut();
         let acked = |at| Acked { producer, number: first + at, partition, offset: offset + at };
         ledger.acked.extend((0..BATCH_RECORDS).map(acked));
-        self.acknowledged_at.borrow_mut().resize(ledger.acked.len(), duramen_sim::elapsed());
+        self.acknowledged_at.borrow_mut().resize(ledger.acked.len(), elapsed());
         ledger.history.push(Event::Acked { partition, end: offset + BATCH_RECORDS });
         story::count(ACKNOWLEDGED, BATCH_RECORDS);
+    }
+
+    fn note_failed(&self, sent: Sent, error: &ClientError) {
+        if error.is_definite() {
+            self.unresolved_bytes.update(|bytes| bytes - sent.bytes);
+            self.rejected.borrow_mut().insert((sent.producer, sent.first));
+            story::count(REJECTED, BATCH_RECORDS);
+        } else {
+            let numbers = sent.first..sent.first + BATCH_RECORDS;
+            self.ledger
+                .borrow_mut()
+                .abandoned
+                .extend(numbers.map(|number| (sent.producer, number)));
+        }
     }
 
     /// A number that no producer has had.
@@ -249,14 +298,30 @@ impl Records {
             let mut producer = client.producer(self.topic, options);
             // A client that knows only nodes that have left would find no other.
             while self.cluster.nodes() == members {
-                let (sent, batch) = self.next_batch(partition, partition, &mut chance);
-                let stored =
-                    async { producer.send(Partitioning::Partition(partition), batch).await?.await };
-                match stored.await {
-                    Ok(stored) => self.note_acknowledged(sent, stored.ack.base_offset.0),
-                    // The next batch has another producer id.
-                    Err(error) if self.may_reject(&error.to_string()) => {}
-                    Err(error) => return story::broken("an idempotent producer is served", error),
+                let sent_at = elapsed();
+                let mut in_flight = Vec::new();
+                for _ in 0..pick(&mut chance, &BURSTS) {
+                    let (sent, batch) = self.next_batch(partition, partition, &mut chance);
+                    in_flight.push((
+                        sent,
+                        producer.send(Partitioning::Partition(partition), batch).await,
+                    ));
+                }
+                // A failed batch can take the later ones with it.
+                let mut has_failed = false;
+                for (sent, receipt) in in_flight {
+                    match async { receipt?.await }.await {
+                        Ok(stored) => self.note_acknowledged(sent, stored.ack.base_offset.0),
+                        Err(error)
+                            if has_failed || self.may_reject(&error.to_string(), sent_at) =>
+                        {
+                            has_failed = true;
+                            self.note_failed(sent, &error);
+                        }
+                        Err(error) => {
+                            return story::broken("an idempotent producer is served", error);
+                        }
+                    }
                 }
                 self.cluster.pause(&mut chance).await;
             }
@@ -265,10 +330,57 @@ impl Records {
 
     /// A leader whose disk is full rejects what it has accepted before it steps down. When the node of a partition's only
     /// replica says that it stops, the client does not wait for its return.
-    fn may_reject(&self, error: &str) -> bool {
-        error.contains("disk full")
+    fn may_reject(&self, error: &str, sent_at: Duration) -> bool {
+        let history = &self.cluster.history;
+        let was_full = history.affected_any(
+            Impairment::DiskFull,
+            sent_at.saturating_sub(DISK_FULL_GRACE)..=elapsed(),
+        );
+        let has_failed = history.affected_any(Impairment::DiskFailing, Duration::ZERO..=elapsed());
+        error.contains("disk full") && was_full
             || error.contains("the node is stopping") && self.cluster.shape.nodes == 1
-            || error.contains("is quarantined") && self.cluster.may_lack_replicas()
+            || error.contains("is quarantined") && has_failed && self.cluster.may_lack_replicas()
+    }
+
+    /// Follows the end of one replica after another, and so gets each record as soon as that replica exposes it.
+    async fn follow_replicas(&self, mut chance: Chance) {
+        loop {
+            let node = pick(&mut chance, &self.cluster.nodes());
+            let partition = chance.below(self.partitions.into()) as u32;
+            let wait = async {
+                for _ in 0..PAUSES_PER_STREAM {
+                    self.cluster.pause(&mut chance).await;
+                }
+            };
+            tokio::select! { biased; () = wait => {}, _ = self.follow(node, partition) => {} }
+            self.cluster.pause(&mut chance).await;
+        }
+    }
+
+    async fn follow(&self, node: usize, partition: u32) -> Option<()> {
+        let mut client = connect(node, client_options()).await.ok()?;
+        let target = Target { topic: self.topic.into(), partition };
+        let options = FetchOptions {
+            position: Position::BeforeEnd(BATCH_RECORDS + 1),
+            follow: true,
+            ..read::from_start()
+        };
+        let mut chunks = client.fetch(&target, options).await.ok()?;
+        loop {
+            let chunk = chunks.next().await.ok()??;
+            for (offset, record) in
+                batch::records(chunk.batches, BatchLimits::default()).map(Result::unwrap)
+            {
+                let (_, producer, number) =
+                    checker::read(&record.value.unwrap()).expect("a record of this workload");
+                self.ledger.borrow_mut().seen.push(Acked {
+                    producer,
+                    number,
+                    partition,
+                    offset: offset.0,
+                });
+            }
+        }
     }
 
     /// Writes and reads at one node, whatever has become of it, and repeats nothing.
@@ -294,10 +406,7 @@ impl Records {
             let target = Target { topic: self.topic.into(), partition };
             match timeout(ANSWER_MAX, client.produce_once(&target, batch)).await {
                 Ok(Ok(ack)) => self.note_acknowledged(sent, ack.base_offset.0),
-                Ok(Err(error)) if error.is_definite() => {
-                    self.rejected.borrow_mut().insert((producer, sent.first));
-                    story::count(REJECTED, BATCH_RECORDS);
-                }
+                Ok(Err(error)) if error.is_definite() => self.note_failed(sent, &error),
                 // The batch may be stored at any later time, also behind its successors.
                 _ => {
                     producer = self.new_producer();

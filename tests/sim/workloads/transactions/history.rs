@@ -1,6 +1,6 @@
 //! What workers did, what readers saw, and what the topics hold in the end.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 /// Partitions of the topic that the workers write.
@@ -84,9 +84,30 @@ pub struct History {
     pub denials: Vec<String>,
     /// When each commit was confirmed, by transaction.
     pub confirmed_at: BTreeMap<usize, std::time::Duration>,
+    /// The transactional ids with a lost `InitProducerId` request, which can fence their producer at any time.
+    pub ids_with_lost_init: BTreeSet<String>,
+    /// The offset in each partition before which the reader has requested to delete the records.
+    pub deleted_before: [i64; OUTPUTS],
 }
 
 impl History {
+    /// Returns the newest record in a partition whose commit was confirmed.
+    pub fn last_committed(&self, partition: usize) -> Option<Output> {
+        let is_committed =
+            |output: &Output| self.transactions[output.transaction].commit == Commit::Confirmed;
+        self.stored
+            .iter()
+            .map(|(_, output)| *output)
+            .rfind(|output| output.partition() == partition && is_committed(output))
+    }
+
+    /// Returns the committed records that were deleted from a partition. All of them had been read.
+    pub fn deleted_records(&self, partition: usize) -> Records {
+        let reads = self.reads.iter().filter(|read| read.partition == partition);
+        let records: BTreeSet<_> = reads.flat_map(|read| &read.records).copied().collect();
+        records.into_iter().filter(|(offset, _)| *offset < self.deleted_before[partition]).collect()
+    }
+
     /// The end of a worker's confirmed commits.
     pub fn confirmed(&self, worker: usize) -> i64 {
         let all = self.transactions.iter().rev();

@@ -7,16 +7,17 @@ mod history;
 mod processor;
 mod proof;
 mod reader;
+mod refusals;
 mod scripts;
 mod worker;
 
 pub use proof::prove;
 
 use super::{Kind, Restored, Step, Workload};
-use crate::cluster::Cluster;
+use crate::cluster::{ANSWER_MAX, Cluster, machine_of};
 use crate::kafka::{Answered, Client};
 use crate::plan::pick;
-use crate::story;
+use crate::{knobs, story};
 use duramen::testing::Chance;
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen_sim::elapsed;
@@ -26,6 +27,7 @@ use scripts::Script;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
+use tokio::time::timeout;
 use worker::Worker;
 
 pub const KIND: Kind = Kind {
@@ -41,23 +43,37 @@ pub const KIND: Kind = Kind {
         };
         let (history, served_at, must_stop, stopped) = Default::default();
         let seed = chance.next_u64();
-        Box::new(Transactions { cluster, seed, settings, history, served_at, must_stop, stopped })
+        let deletes_records = chance.below(3) == 0;
+        Box::new(Transactions {
+            cluster,
+            seed,
+            settings,
+            deletes_records,
+            history,
+            served_at,
+            must_stop,
+            stopped,
+        })
     },
 };
 
 /// One for each protocol.
 const WORKERS: usize = 2;
 type TopicSettings = &'static [(&'static str, &'static str)];
-/// Each output has a key of its own, so a pass removes only what was aborted.
+/// Each committed output has a key of its own, so compaction removes only what was aborted.
 const COMPACTED: TopicSettings = &[("cleanup", "compact")];
 const TIERED: TopicSettings = &[("segment_bytes_max", "64KiB"), ("local_retention_bytes", "64KiB")];
-const PASS_ONE_IN: u64 = 10;
+const COMPACTION_ONE_IN: u64 = 10;
+const DELETION_ONE_IN: u64 = 5;
+const REPLICA_READ_ONE_IN: u64 = 4;
+const SCRIPTS_PER_WORKER: usize = 4;
 
 struct Transactions {
     cluster: Rc<Cluster>,
     seed: u64,
     /// Of the output.
     settings: TopicSettings,
+    deletes_records: bool,
     history: Rc<RefCell<History>>,
     /// When each worker's last committed transaction began.
     served_at: [Cell<Duration>; WORKERS],
@@ -105,8 +121,9 @@ impl Workload for Transactions {
 
     fn check(&self) -> Step<'_> {
         Box::pin(async {
-            let mut reader = Reader::new(Client::new(&self.cluster));
+            let mut reader = Reader::new(Client::new(&self.cluster), &self.history.borrow());
             if expect(reader.catch_up(&self.history, &mut Chance::new(self.seed)).await).is_some() {
+                self.read_all_replicas().await;
                 let history = self.history.borrow().clone();
                 self.judge(reader, history, "").await;
             }
@@ -115,17 +132,19 @@ impl Workload for Transactions {
 
     /// A commit that was confirmed after the backup began may be missing, but not in part.
     fn check_restored<'a>(&'a self, restored: &'a Restored) -> Step<'a> {
-        let History { mut transactions, confirmed_at, .. } = self.history.borrow().clone();
+        let History { mut transactions, confirmed_at, deleted_before, .. } =
+            self.history.borrow().clone();
+        if deleted_before != [0; OUTPUTS] {
+            // Deletions leave partial transactions, which cannot be told from those of a torn backup.
+            return Box::pin(async {});
+        }
         for (number, _) in confirmed_at.into_iter().filter(|(_, at)| *at >= restored.began) {
             transactions[number].commit = Commit::Unknown;
         }
         let node = restored.node;
-        let reader = Reader::new(Client::through(move || node));
-        Box::pin(self.judge(
-            reader,
-            History { transactions, ..History::default() },
-            "in a backup, ",
-        ))
+        let history = History { transactions, ..History::default() };
+        let reader = Reader::new(Client::through(move || node), &history);
+        Box::pin(self.judge(reader, history, "in a backup, "))
     }
 }
 
@@ -136,7 +155,7 @@ fn expect<T>(answered: Answered<T>) -> Option<T> {
 impl Transactions {
     /// Each seed plays only some of the scripts, and those often. It ends with a commit.
     async fn work(&self, mut worker: Worker) {
-        let scripts = [(); 3].map(|()| pick(&mut worker.chance, &Script::ALL));
+        let scripts = [(); SCRIPTS_PER_WORKER].map(|()| pick(&mut worker.chance, &Script::ALL));
         loop {
             let began = elapsed();
             let must_stop = self.must_stop.get();
@@ -155,32 +174,82 @@ impl Transactions {
 
     /// Reads records and positions, in turn.
     async fn watch(&self, mut chance: Chance) -> Answered {
-        let mut reader = Reader::new(Client::new(&self.cluster));
+        let mut reader = Reader::new(Client::new(&self.cluster), &self.history.borrow());
         for turn in 0.. {
-            reader.read_on(&self.history, turn % OUTPUTS).await?;
+            let partition = turn % OUTPUTS;
+            reader.read_on(&self.history, partition).await?;
+            if chance.below(REPLICA_READ_ONE_IN) == 0 {
+                let node = pick(&mut chance, &self.cluster.nodes());
+                let from = reader.earlier_offset(&self.history.borrow(), partition, &mut chance);
+                if let Ok(Ok(read)) =
+                    timeout(ANSWER_MAX, reader::read_replica(node, partition, from)).await
+                {
+                    self.history.borrow_mut().reads.push(read);
+                }
+            }
+            if self.deletes_records && chance.below(DELETION_ONE_IN) == 0 {
+                reader.delete_consumed(&self.history, partition, &mut chance).await?;
+            }
             reader::position(&mut reader.client, &self.history, turn % WORKERS, false).await?;
-            if self.settings == COMPACTED && chance.below(PASS_ONE_IN) == 0 {
+            if self.settings == COMPACTED && chance.below(COMPACTION_ONE_IN) == 0 {
                 let request = pb::CompactTopicRequest { name: OUTPUT.into() };
                 let pass =
                     async { self.cluster.admin().await.ok()?.compact_topic(request).await.ok() };
-                let _ = tokio::time::timeout(crate::cluster::ANSWER_MAX, pass).await;
+                let _ = timeout(ANSWER_MAX, pass).await;
             }
             self.cluster.pause(&mut chance).await;
         }
         Ok(())
     }
 
+    /// Each replica has its own list of open and aborted transactions, which it restores after a restart or a snapshot.
+    async fn read_all_replicas(&self) {
+        let status = self.cluster.until_whole().await;
+        let topic = status.topics.iter().find(|topic| topic.name == OUTPUT).unwrap();
+        for (partition, placement) in topic.partitions[..OUTPUTS].iter().enumerate() {
+            let start = self.history.borrow().deleted_before[partition];
+            let end = self
+                .history
+                .borrow()
+                .reads
+                .iter()
+                .filter(|read| read.partition == partition)
+                .map(|read| read.offsets.end)
+                .max();
+            for replica in &placement.replicas {
+                let node = machine_of(&status, replica.node);
+                let attempt = async || {
+                    let read = reader::read_replica(node, partition, start).await?;
+                    if Some(read.offsets.end) < end {
+                        return Err(format!(
+                            "n{node} has {:?} of {OUTPUT}/{partition}",
+                            read.offsets
+                        ));
+                    }
+                    Ok(read)
+                };
+                let read = self
+                    .cluster
+                    .retry("each replica's stable offset reaches the end", attempt)
+                    .await;
+                self.history.borrow_mut().reads.push(read);
+            }
+        }
+    }
+
     async fn judge(&self, mut reader: Reader, history: History, place: &str) {
         let history = RefCell::new(history);
         let Some(mut run) = expect(read(&mut reader, &history).await) else { return };
         run.history = history.into_inner();
-        if !self.settings.is_empty() {
-            // Passes and uploads leave out what was aborted.
-            let committed = |(_, output): &(i64, history::Output)| {
-                run.logs[output.partition()].committed.iter().any(|(_, it)| it == output)
-            };
-            run.history.stored.retain(committed);
-        }
+        // Compaction and uploads leave out aborted records.
+        let keeps_aborted =
+            self.settings.is_empty() && !knobs::is_shrunk("transactions.aborted-purge-threshold");
+        let deleted_before = run.history.deleted_before;
+        run.history.stored.retain(|(offset, output)| {
+            let partition = output.partition();
+            let is_committed = run.logs[partition].committed.iter().any(|(_, it)| it == output);
+            is_committed || keeps_aborted && *offset >= deleted_before[partition]
+        });
         for (rule, found) in checks::check(&run).0 {
             story::broken(&format!("{place}{rule}"), &found[0]);
         }
@@ -191,7 +260,7 @@ impl Transactions {
 async fn read(reader: &mut Reader, history: &RefCell<History>) -> Answered<Run> {
     let mut run = Run::default();
     for partition in 0..OUTPUTS {
-        run.logs.push(reader.log(partition).await?);
+        run.logs.push(reader.log(history, partition).await?);
     }
     for worker in 0..WORKERS {
         run.positions.push(reader::position(&mut reader.client, history, worker, false).await?);

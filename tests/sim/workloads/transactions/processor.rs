@@ -43,7 +43,9 @@ pub struct Processor {
     pub id: String,
     pub timeout_ms: i32,
     pub producer_id: i64,
-    epoch: i16,
+    pub epoch: i16,
+    /// Whether its records get the keys of committed ones. It then aborts, so compaction must keep the older records.
+    pub reuses_keys: bool,
     sequences: [i32; OUTPUTS],
     /// Its generation and id in the group.
     member: (i32, String),
@@ -69,6 +71,7 @@ impl Processor {
             timeout_ms: SESSION_MS,
             producer_id: -1,
             epoch: -1,
+            reuses_keys: false,
             sequences: [0; OUTPUTS],
             member: (-1, String::new()),
             position: 0,
@@ -103,8 +106,13 @@ impl Processor {
             .with_producer_id(self.producer_id.into())
             .with_producer_epoch(self.epoch);
         self.client.has_lost = false;
-        let answer = self.client.ask(&self.coordinator(), (4, request), |it| it.error_code).await?;
-        self.set_producer(answer.producer_id, answer.producer_epoch);
+        let response =
+            self.client.ask(&self.coordinator(), (4, request), |it| it.error_code).await?;
+        // A request that names the current epoch takes effect only once.
+        if self.producer_id < 0 && (self.client.has_lost || self.client.held.is_some()) {
+            self.history.borrow_mut().ids_with_lost_init.insert(self.id.clone());
+        }
+        self.set_producer(response.producer_id, response.producer_epoch);
         Ok(())
     }
 
@@ -199,19 +207,28 @@ impl Processor {
     }
 
     pub async fn write(&mut self, output: Output) -> Answered {
-        let index = output.partition();
         if !self.is_new {
-            self.add_partition(index).await?;
+            self.add_partition(output.partition()).await?;
         }
-        let batch = BatchBuilder::new();
-        let mut batch = batch
-            .with_producer(self.producer_id, self.epoch, self.sequences[index])
-            .transactional();
-        let key = Some(format!("{:KEY_BYTES$}", output.text()).into_bytes().into());
+        self.produce(output, true).await
+    }
+
+    /// Sends only the `Produce` request for a record.
+    pub async fn produce(&mut self, output: Output, is_transactional: bool) -> Answered {
+        let index = output.partition();
+        let mut batch =
+            BatchBuilder::new().with_producer(self.producer_id, self.epoch, self.sequences[index]);
+        if is_transactional {
+            batch = batch.transactional();
+        }
+        let reused =
+            if self.reuses_keys { self.history.borrow().last_committed(index) } else { None };
+        let key =
+            Some(format!("{:KEY_BYTES$}", reused.unwrap_or(output).text()).into_bytes().into());
         batch.push(&Record { key, ..record(output.text()) }).unwrap();
         let version = self.version(9, 12);
-        let name = self.name();
-        let offset = self.client.produce(version, (OUTPUT, index), batch, Some(name)).await?;
+        let name = is_transactional.then(|| self.name());
+        let offset = self.client.produce(version, (OUTPUT, index), batch, name).await?;
         self.sequences[index] += 1;
         self.history.borrow_mut().stored.push((offset, output));
         Ok(())
@@ -271,25 +288,30 @@ impl Processor {
         Ok(open)
     }
 
+    /// Sends `EndTxn`, and changes neither the history nor the processor.
+    pub async fn send_end(&mut self, is_commit: bool) -> Answered<EndTxnResponse> {
+        let request = EndTxnRequest::default()
+            .with_transactional_id(self.name())
+            .with_producer_id(self.producer_id.into())
+            .with_producer_epoch(self.epoch);
+        let request = (self.version(3, 5), request.with_committed(is_commit));
+        self.client.ask(&self.coordinator(), request, |it| it.error_code).await
+    }
+
     pub async fn end(&mut self, open: &Open, is_commit: bool) -> Answered {
         let history = Rc::clone(&self.history);
         let note = |commit| history.borrow_mut().transactions[open.number].commit = commit;
         if is_commit {
             note(Commit::Unknown);
         }
-        let request = EndTxnRequest::default()
-            .with_transactional_id(self.name())
-            .with_producer_id(self.producer_id.into())
-            .with_producer_epoch(self.epoch);
-        let request = (self.version(3, 5), request.with_committed(is_commit));
-        let answer = self.client.ask(&self.coordinator(), request, |it| it.error_code).await?;
+        let response = self.send_end(is_commit).await?;
         if is_commit {
             note(Commit::Confirmed);
             history.borrow_mut().confirmed_at.insert(open.number, duramen_sim::elapsed());
             self.position = open.inputs.end;
         }
         if self.is_new {
-            self.set_producer(answer.producer_id, answer.producer_epoch);
+            self.set_producer(response.producer_id, response.producer_epoch);
         } else if self.client.has_lost {
             // In the older protocol, lost records and positions could join the next transaction.
             self.init().await?;

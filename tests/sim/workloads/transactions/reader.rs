@@ -1,12 +1,14 @@
 //! Reads records and positions over the Kafka port, and records what it saw.
 
 use super::history::{History, Log, OUTPUTS, Output, Position, Read};
-use crate::kafka::{Answered, Client, Target, topic_name};
+use crate::cluster::connect;
+use crate::kafka::requests::{self, LATEST};
+use crate::kafka::{Answered, Client, Target};
+use crate::rights::client_options;
 use duramen::log::batch::{self, BatchLimits};
+use duramen::model::Offset;
 use duramen::testing::Chance;
-use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use kafka_protocol::messages::{FetchRequest, ListOffsetsRequest};
+use duramen::wire::client::{self as grpc, ClientError, FetchOptions};
 use std::cell::RefCell;
 use std::time::Duration;
 
@@ -15,8 +17,6 @@ pub const INPUT: &str = "input";
 pub const OUTPUT: &str = "output";
 /// Small, so that reads begin and end inside transactions.
 const FETCH_BYTES_MAX: i32 = 10 << 10;
-/// Stands for the end of a partition in `ListOffsets`.
-const LATEST: i64 = -1;
 pub const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Kafka's isolation levels.
@@ -37,10 +37,7 @@ pub async fn fetch(
     from: i64,
     isolation: Isolation,
 ) -> Answered<(Vec<(i64, String)>, i64)> {
-    let partition = FetchPartition::default().with_partition(index as i32).with_fetch_offset(from);
-    let partitions = vec![partition.with_partition_max_bytes(FETCH_BYTES_MAX)];
-    let of = FetchTopic::default().with_topic(topic_name(topic)).with_partitions(partitions);
-    let request = FetchRequest::default().with_max_bytes(FETCH_BYTES_MAX).with_topics(vec![of]);
+    let request = requests::fetch(topic, index, from, FETCH_BYTES_MAX);
     let request = (11, request.with_isolation_level(isolation as i8));
     let target = Target::Partition(topic, index);
     let answer =
@@ -66,6 +63,28 @@ pub async fn fetch(
     Ok((values, next))
 }
 
+/// Reads a node's own replica over gRPC, from an offset up to its last stable offset.
+pub async fn read_replica(node: usize, partition: usize, from: i64) -> Result<Read, String> {
+    let mut client = connect(node, client_options()).await?;
+    let failed = |error: ClientError| format!("n{node}: {error}");
+    let target = grpc::Target { topic: OUTPUT.into(), partition: partition as u32 };
+    let position = grpc::Position::Offset(Offset(from as u64));
+    let options = FetchOptions { position, ..crate::read::from_start() };
+    let mut chunks = client.fetch(&target, options).await.map_err(failed)?;
+    let mut read = Read { partition, offsets: from..from, records: Vec::new() };
+    while let Some(chunk) = chunks.next().await.map_err(failed)? {
+        read.offsets.end = chunk.next.0 as i64;
+        for (offset, record) in
+            batch::records(chunk.batches, BatchLimits::default()).map(Result::unwrap)
+        {
+            let output = Output::parse(&String::from_utf8_lossy(&record.value.unwrap()));
+            read.records.push((offset.0 as i64, output.expect("the record of a worker")));
+        }
+    }
+    read.records.retain(|(offset, _)| *offset >= from);
+    Ok(read)
+}
+
 /// Asks for the position of a worker's group.
 pub async fn position(
     client: &mut Client,
@@ -89,8 +108,27 @@ pub struct Reader {
 }
 
 impl Reader {
-    pub fn new(client: Client) -> Self {
-        Self { client, next: [0; OUTPUTS] }
+    /// Creates a reader that starts after the deleted records.
+    pub fn new(client: Client, history: &History) -> Self {
+        Self { client, next: history.deleted_before }
+    }
+
+    /// Returns an offset that the reader has reached, and that is not deleted.
+    pub fn earlier_offset(&self, history: &History, partition: usize, chance: &mut Chance) -> i64 {
+        let start = history.deleted_before[partition];
+        start + chance.below((self.next[partition] - start + 1) as u64) as i64
+    }
+
+    /// Deletes records that the reader has consumed, as Kafka Streams does. The new start may be inside a transaction.
+    pub async fn delete_consumed(
+        &mut self,
+        history: &RefCell<History>,
+        partition: usize,
+        chance: &mut Chance,
+    ) -> Answered {
+        let before = self.earlier_offset(&history.borrow(), partition, chance);
+        history.borrow_mut().deleted_before[partition] = before;
+        self.client.delete_records(OUTPUT, partition, before).await.map(drop)
     }
 
     async fn read(&mut self, partition: usize, from: i64, isolation: Isolation) -> Answered<Read> {
@@ -127,7 +165,7 @@ impl Reader {
                     tokio::time::sleep(LOOK_INTERVAL).await;
                 }
             }
-            let from = chance.below(end as u64 + 1) as i64;
+            let from = self.earlier_offset(&history.borrow(), partition, chance);
             let read = self.read(partition, from, Isolation::Committed).await?;
             history.borrow_mut().reads.push(read);
         }
@@ -135,28 +173,25 @@ impl Reader {
     }
 
     async fn end(&mut self, index: usize, isolation: Isolation) -> Answered<i64> {
-        let partition = ListOffsetsPartition::default().with_partition_index(index as i32);
-        let of = ListOffsetsTopic::default().with_name(topic_name(OUTPUT));
-        let request = ListOffsetsRequest::default()
-            .with_replica_id((-1).into())
-            .with_isolation_level(isolation as i8)
-            .with_topics(vec![of.with_partitions(vec![partition.with_timestamp(LATEST)])]);
+        let request =
+            requests::list_offsets(OUTPUT, index, LATEST).with_isolation_level(isolation as i8);
         let target = Target::Partition(OUTPUT, index);
         let asked =
             self.client.ask(&target, (5, request), |it| it.topics[0].partitions[0].error_code);
         Ok(asked.await?.topics[0].partitions[0].offset)
     }
 
-    /// Reads a partition from its start, at both isolation levels.
-    pub async fn log(&mut self, partition: usize) -> Answered<Log> {
+    /// Reads a partition from its start, at both isolation levels. Earlier reads supply the deleted records.
+    pub async fn log(&mut self, history: &RefCell<History>, partition: usize) -> Answered<Log> {
         let end = self.end(partition, Isolation::Uncommitted).await?;
         let stable = self.end(partition, Isolation::Committed).await?;
-        let mut log = Log { stable, end, ..Log::default() };
+        let deleted = history.borrow().deleted_records(partition);
+        let mut log = Log { stable, end, committed: deleted.clone(), all: deleted };
         for (records, until, isolation) in [
             (&mut log.committed, stable, Isolation::Committed),
             (&mut log.all, end.max(stable), Isolation::Uncommitted),
         ] {
-            let mut next = 0;
+            let mut next = history.borrow().deleted_before[partition];
             while next < until {
                 let read = self.read(partition, next, isolation).await?;
                 if read.offsets.is_empty() {

@@ -4,15 +4,16 @@ use super::history::OUTPUTS;
 use super::processor::Processor;
 use super::reader::OUTPUT;
 use super::worker::Worker;
-use crate::kafka::{Answered, Reaction, Target};
-use duramen_sim::{DelayedTrafficDirection, InjectedTcpDelayGuard};
+use crate::kafka::{Answered, Client, Reaction, Target};
+use crate::plan::pick;
+use duramen_sim::{DelayedTrafficDirection, InjectedTcpDelayGuard, elapsed};
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::ApiKey;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// The timeout of a transaction that is abandoned.
-const SHORT_TIMEOUT_MS: i32 = 700;
+/// The timeouts of abandoned transactions. The longer one leaves time for a failover of the coordinator.
+const SHORT_TIMEOUTS_MS: [i32; 2] = [700, 2500];
 /// How long a node gets to act on a late call.
 const EFFECT_WITHIN: Duration = Duration::from_millis(100);
 
@@ -34,13 +35,21 @@ pub enum Script {
     Handover,
     /// A processor stops until its transaction has timed out.
     Timeout,
+    /// Another process, which knows the producer id and epoch, commits the transaction.
+    CommitElsewhere,
+    /// An operator aborts the transaction, and the processor then tries to commit it.
+    OperatorAbort,
+    /// A processor writes records that are not part of its open transaction.
+    WriteOutside,
+    /// A processor aborts a transaction that it has committed, or the reverse.
+    OppositeEnd,
 }
 
 /// The processor that goes on.
-type Ended = Answered<Option<Processor>>;
+pub type Ended = Answered<Option<Processor>>;
 
 impl Script {
-    pub const ALL: [(&str, Self); 14] = [
+    pub const ALL: [(&str, Self); 18] = [
         ("late marker", Self::LateMarker),
         ("late enlisting", Self::LateEnlisting),
         ("zombie", Self::Zombie),
@@ -55,6 +64,10 @@ impl Script {
         ("late InitProducerId", Self::Late(ApiKey::InitProducerId)),
         ("late AddPartitionsToTxn", Self::Late(ApiKey::AddPartitionsToTxn)),
         ("late AddOffsetsToTxn", Self::Late(ApiKey::AddOffsetsToTxn)),
+        ("commit by another process", Self::CommitElsewhere),
+        ("abort by an operator", Self::OperatorAbort),
+        ("write outside the transaction", Self::WriteOutside),
+        ("opposite EndTxn", Self::OppositeEnd),
     ];
 
     /// Each counts how often its script has taken effect.
@@ -93,6 +106,10 @@ impl Worker {
                 Script::ZombieMember => self.zombie_member(processor).await,
                 Script::Handover => self.handover(processor).await,
                 Script::Timeout => self.time_out().await,
+                Script::CommitElsewhere => self.commit_elsewhere(processor).await,
+                Script::OperatorAbort => self.operator_abort(processor).await,
+                Script::WriteOutside => self.write_outside(processor).await,
+                Script::OppositeEnd => self.opposite_end(processor).await,
             }
         };
         let ended = ended.await;
@@ -248,8 +265,7 @@ impl Worker {
 
     /// A processor with another id that has taken the place of this one in the group.
     async fn replace_in_group(&mut self, processor: &Processor) -> Answered<Processor> {
-        self.predecessor = Some(processor.id.clone());
-        self.change_id();
+        self.retire_id(processor);
         let mut successor = self.successor();
         successor.init().await?;
         successor.join().await.map(|()| successor)
@@ -281,11 +297,23 @@ impl Worker {
         successor.end(&open, true).await.map(|()| Some(successor))
     }
 
+    async fn commit_elsewhere(&mut self, mut processor: Processor) -> Ended {
+        let open = processor.prepare(OUTPUTS, self.script).await?;
+        let has_lost = processor.client.has_lost;
+        processor.client = Client::new(&self.cluster);
+        processor.client.has_lost = has_lost;
+        self.cluster.pause(&mut self.chance).await;
+        processor.end(&open, true).await?;
+        self.note_effect();
+        Ok(Some(processor))
+    }
+
     /// No request ends the transaction: the successor has another id, and waits for the position.
     async fn time_out(&mut self) -> Ended {
         let mut sleeper = self.successor();
-        sleeper.timeout_ms = SHORT_TIMEOUT_MS;
+        sleeper.timeout_ms = pick(&mut self.chance, &SHORT_TIMEOUTS_MS);
         sleeper.start().await?;
+        let began = elapsed();
         let prepared = sleeper.prepare(2, self.script).await;
         // Under faults the time is over before the position is set, and the sleeper gets the error.
         self.note_effect();
@@ -294,6 +322,11 @@ impl Worker {
         }
         let stale = prepared?;
         let successor = self.take_processor().await?;
+        let age_max = elapsed() - began + 2 * self.cluster.history.clock_error_max();
+        if age_max.as_millis() < sleeper.timeout_ms as u128 && !self.may_be_fenced(&sleeper.id) {
+            let detail = format!("that of {} has ended after {age_max:?}", sleeper.id);
+            crate::story::broken("a transaction stays open until its timeout", detail);
+        }
         self.note_fenced(&stale);
         sleeper.end(&stale, true).await.unwrap_or_else(|code| self.note_error(code));
         Ok(Some(successor))

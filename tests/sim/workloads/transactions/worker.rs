@@ -4,15 +4,18 @@ use super::history::{History, OUTPUTS};
 use super::processor::{Open, Processor};
 use crate::cluster::Cluster;
 use crate::kafka::{Answered, Client};
+use crate::knobs;
+use crate::plan::pick;
 use duramen::testing::Chance;
 use kafka_protocol::error::ResponseError as Code;
 use std::cell::RefCell;
 use std::rc::Rc;
 
-/// What a processor may be answered once it has a successor, its transaction has timed out, or a request came late.
-const FENCED: [Code; 6] = [
-    Code::ProducerFenced,
-    Code::InvalidProducerEpoch,
+/// The numbers of records in an ordinary transaction.
+const TRANSACTION_SIZES: [usize; 6] = [1, 1, 2, OUTPUTS, OUTPUTS, 2 * OUTPUTS + 1];
+
+/// The errors of a processor whose place in the group was taken by a successor, or by a late request of its own.
+const REPLACED_IN_GROUP: [Code; 4] = [
     Code::FencedInstanceId,
     Code::UnknownMemberId,
     Code::IllegalGeneration,
@@ -26,7 +29,7 @@ pub struct Worker {
     pub turn: Rc<tokio::sync::Mutex<()>>,
     /// The name of what it does now.
     pub script: &'static str,
-    cluster: Rc<Cluster>,
+    pub cluster: Rc<Cluster>,
     history: Rc<RefCell<History>>,
     processor: Option<Processor>,
     /// How many transactional ids it has had before the present one.
@@ -54,12 +57,22 @@ impl Worker {
 
     /// A new processor with the present transactional id.
     pub fn successor(&self) -> Processor {
-        self.with_id(format!("worker-{}-{}", self.number, self.ids))
+        self.with_id(self.current_id())
+    }
+
+    fn current_id(&self) -> String {
+        format!("worker-{}-{}", self.number, self.ids)
     }
 
     /// Gives the next processors another transactional id, so that only the group fences the earlier ones.
     pub fn change_id(&mut self) {
         self.ids += 1;
+    }
+
+    /// Like [`Self::change_id`], and aborts the processor's transaction if it is still open at the end of the script.
+    pub fn retire_id(&mut self, processor: &Processor) {
+        self.predecessor = Some(processor.id.clone());
+        self.change_id();
     }
 
     /// The running processor, or a new one that has started.
@@ -82,10 +95,20 @@ impl Worker {
     }
 
     pub fn note_error(&self, code: Code) {
-        if !FENCED.contains(&code) {
-            let denial = format!("worker {}, {}: {code}", self.number, self.script);
-            self.history.borrow_mut().denials.push(denial);
+        if !is_fencing(code) && !REPLACED_IN_GROUP.contains(&code) {
+            self.note_denial(code);
         }
+    }
+
+    fn note_denial(&self, code: Code) {
+        let denial = format!("worker {}, {}: {code}", self.number, self.script);
+        crate::story::say(&denial);
+        self.history.borrow_mut().denials.push(denial);
+    }
+
+    /// Returns whether a late request can fence the producer with this transactional id.
+    pub fn may_be_fenced(&self, id: &str) -> bool {
+        self.history.borrow().ids_with_lost_init.contains(id)
     }
 
     /// Counts that the script has done what it is for.
@@ -100,16 +123,37 @@ impl Worker {
     /// An ordinary transaction, in some of the partitions. Returns whether it was committed.
     pub async fn transact(&mut self) -> bool {
         self.script = "ordinary";
-        let count = 1 + self.chance.below(OUTPUTS as u64) as usize;
-        let is_commit = self.chance.below(5) > 0;
+        let count = pick(&mut self.chance, &TRANSACTION_SIZES);
+        let is_commit = self.chance.below(4) > 0;
         let ended = async {
             let mut processor = self.take_processor().await?;
+            processor.reuses_keys = !is_commit;
             let open = processor.prepare(count, self.script).await?;
+            processor.reuses_keys = false;
+            if self.chance.below(3) == 0 {
+                // Faults, compaction and uploads must also meet open transactions.
+                self.cluster.pause(&mut self.chance).await;
+            }
             processor.end(&open, is_commit).await.map(|()| Some(processor))
         };
         let ended = ended.await;
+        if let Err(code) = ended
+            && is_fencing(code)
+            && !self.may_be_fenced(&self.current_id())
+        {
+            self.note_denial(code);
+        }
         let is_committed = is_commit && ended.is_ok();
         self.go_on(ended).await;
         is_committed
+    }
+}
+
+/// Returns whether an error means that the transactional id has a newer epoch or producer id.
+fn is_fencing(code: Code) -> bool {
+    match code {
+        Code::ProducerFenced | Code::InvalidProducerEpoch => true,
+        Code::InvalidProducerIdMapping => knobs::is_shrunk("transactions.number-renewed-from"),
+        _ => false,
     }
 }
