@@ -105,6 +105,8 @@ async fn delete_before(
         let found = session.app.topics.partition(name.as_str(), *number);
         matches!(found, Ok(LocalOrRemotePartition::Here(here)) if here.start_offset() >= *at)
     };
-    wait_until(|| before.iter().all(is_deleted)).await;
+    if !wait_until(|| before.iter().all(is_deleted)).await {
+        return Err((Code::RequestTimedOut, "this node has not applied the deletion yet".into()));
+    }
     Ok(())
 }
