@@ -164,18 +164,19 @@ impl LogAndColdFileReader<'_> {
         }
     }
 
-    /// Finds the first record below `range.end` whose timestamp is `at` or later, and returns `range.end` if there is
+    /// Finds the first record in `range` whose timestamp is `at` or later, and returns `range.end` if there is
     /// none. The result is never below `range.start`. Blocks.
     pub fn find_time(self, at: Timestamp, range: Range<Offset>) -> Result<Offset, LogError> {
         loop {
             let log_start = self.log.start();
             if range.start < log_start
                 && let Some(store) = self.cold.load_full()
-                && let Some(found) = store.find_time(at, range.end.min(log_start))?
+                && let Some(found) =
+                    store.find_time_from(at, range.start, range.end.min(log_start))?
             {
-                return Ok(found.max(range.start));
+                return Ok(found);
             }
-            let found = self.log.find_time(at, range.end)?;
+            let found = self.log.find_time_from(at, range.start, range.end)?;
             // Retry if the log's start offset has changed. Records may have moved to cold files between the two
             // searches, and both searches would have missed them.
             if self.log.start() == log_start {

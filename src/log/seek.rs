@@ -24,17 +24,27 @@ impl LogView {
     /// # Errors
     /// As [`LogView::read`], and [`LogError::Undecodable`].
     pub fn find_time(&self, at: Timestamp, until: Offset) -> Result<Offset, LogError> {
+        self.find_time_from(at, Offset(0), until)
+    }
+
+    /// Like [`LogView::find_time`], but ignores the records below `first`.
+    pub(super) fn find_time_from(
+        &self,
+        at: Timestamp,
+        first: Offset,
+        until: Offset,
+    ) -> Result<Offset, LogError> {
         let segments = self.segments.load();
         for segment in segments.iter() {
             let extent = segment.extent();
-            if extent.next <= self.start() || extent.entries == 0 {
+            if extent.next <= self.start().max(first) || extent.entries == 0 {
                 continue;
             }
             let times = times_of(self.disk.as_ref(), segment, &self.directory)?;
             if times.newest().is_none_or(|newest| newest < at) {
                 continue;
             }
-            let from = segment.base.plus(u64::from(times.search_from(at)));
+            let from = segment.base.plus(u64::from(times.search_from(at))).max(first);
             let end = until.min(extent.next);
             if let Some(found) = self.scan_for_time(from.max(self.start()), end, at)? {
                 return Ok(found);

@@ -109,6 +109,16 @@ impl ColdFileStore {
         self.with_view(&|view| view.find_time(at, until))
     }
 
+    /// Like [`Self::find_time`], but ignores the records below `first`.
+    pub(crate) fn find_time_from(
+        &self,
+        at: Timestamp,
+        first: Offset,
+        until: Offset,
+    ) -> Result<Option<Offset>, LogError> {
+        self.with_view(&|view| view.find_time_from(at, first, until))
+    }
+
     /// Applies `change`: durably replaces the list of cold files, and then removes the files that are no longer listed.
     /// Blocks on disk I/O.
     ///

@@ -94,9 +94,20 @@ impl ColdView {
     /// # Errors
     /// As [`ColdView::read`], and [`LogError::Undecodable`].
     pub fn find_time(&self, at: Timestamp, until: Offset) -> Result<Option<Offset>, LogError> {
-        for listed in self.files_within(self.start(), until).filter(|one| one.file.newest >= at) {
+        self.find_time_from(at, Offset(0), until)
+    }
+
+    /// Like [`ColdView::find_time`], but ignores the records below `first`.
+    pub(super) fn find_time_from(
+        &self,
+        at: Timestamp,
+        first: Offset,
+        until: Offset,
+    ) -> Result<Option<Offset>, LogError> {
+        let first = first.max(self.start());
+        for listed in self.files_within(first, until).filter(|one| one.file.newest >= at) {
             let reader = listed.open(self.disk.as_ref())?;
-            let mut from = reader.skip_older(at, self.start())?;
+            let mut from = reader.skip_older(at, first)?;
             while from < until
                 && let Some(ReadOutcome::Chunk(chunk)) =
                     reader.read(from, until, STEP_BYTES, ReadMode::Blocking)?

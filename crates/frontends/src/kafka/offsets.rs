@@ -148,6 +148,8 @@ impl KafkaSession {
             let end = if is_committed_only { end.min(here.stable_offset()) } else { end };
             let seen = |found: Result<(i64, i64), ReadError>| match found {
                 Ok((_, offset)) if is_committed_only && offset >= end.0 as i64 => Ok(NONE),
+                // Retention or a deletion has overtaken the search. Clients do not retry after "out of range".
+                Err(ReadError::OutOfRange { .. }) => Err(Code::OffsetNotAvailable),
                 found => found.map_err(|error| read_error_code(&error)),
             };
             match at {
@@ -184,7 +186,10 @@ fn latest_tiered(partition: &Partition) -> Result<(i64, i64), ReadError> {
 /// Finds the first record at or after a time. As in Kafka, the result may be a transaction marker or an aborted record.
 /// A consumer that starts at such an offset receives the next record that is visible to it.
 async fn first_at_or_after(partition: &Partition, at: Timestamp) -> Result<(i64, i64), ReadError> {
-    first_from(partition, partition.find_time(at).await?).await
+    // A search without a match returns the high watermark, where a record with any timestamp may be appended meanwhile.
+    let end = partition.high_watermark();
+    let found = partition.find_time(at).await?;
+    if found >= end { Ok(NONE) } else { first_from(partition, found).await }
 }
 
 /// Returns the timestamp and offset of the first record or transaction marker at or after `from`.
