@@ -211,13 +211,6 @@ impl Cluster {
         self.shape.nodes >= 3 && !self.may_lack_replicas()
     }
 
-    /// Changes the settings with which the node starts next.
-    pub fn edit_settings(&self, node: usize, edit: impl FnOnce(&mut Settings)) {
-        if let Some(member) = self.members.borrow_mut().get_mut(&node) {
-            edit(&mut member.settings);
-        }
-    }
-
     /// Returns all nodes except the given ones.
     pub fn nodes_except(&self, excluded: &[usize]) -> Vec<usize> {
         self.nodes().into_iter().filter(|node| !excluded.contains(node)).collect()

@@ -85,8 +85,6 @@ pub struct State {
     /// Whether the Kafka listener is to be out of service.
     pub is_kafka_quarantined: bool,
     pub excuse: Excuse,
-    /// One of its threads was made to hang.
-    pub has_hung: bool,
     /// For a reason that is excused.
     pub needs_restart: bool,
 }

@@ -297,7 +297,6 @@ impl Fault {
             _ => (supervision::Fault::Panic(INJECTED.into()), Duration::ZERO),
         };
         let _excused = cluster.excuse(node, Excuse::Crashes);
-        process.state().has_hung |= self.kind == FaultKind::Hang;
         let busy_actors = cluster.busy_actors.borrow().clone();
         let path =
             if !busy_actors.is_empty() && chance.coin() { pick(chance, &busy_actors) } else { "" };

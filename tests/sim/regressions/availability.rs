@@ -1,20 +1,29 @@
 //! Regression scripts for lasting and partial faults.
 
 use super::{Regression, TOPIC, append, batch, expect_end, leader_of};
-use crate::cluster::{Cluster, connect};
-use crate::faults::isolate;
-use crate::rights::client_options;
+use crate::cluster::{ANSWER_MAX, Cluster, connect};
+use crate::counters::count_metrics;
+use crate::rights::{self, client_options};
+use crate::scenario::within;
 use duramen::wire::client::Target;
 use duramen_sim::{Machine, SimulatedDiskFault};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-pub static ALL: &[Regression] = &[Regression {
-    name: "deposed-leader-with-a-full-disk",
-    nodes: 3,
-    seeds: 1..=3,
-    script: |cluster, _| Box::pin(deposed_leader_with_a_full_disk(cluster)),
-}];
+pub static ALL: &[Regression] = &[
+    Regression {
+        name: "deposed-leader-with-a-full-disk",
+        nodes: 3,
+        seeds: 1..=3,
+        script: |cluster, _| Box::pin(deposed_leader_with_a_full_disk(cluster)),
+    },
+    Regression {
+        name: "disk-stalls-under-the-audit-log",
+        nodes: 0,
+        seeds: 1..=1,
+        script: |cluster, _| Box::pin(disk_stalls_under_the_audit_log(cluster)),
+    },
+];
 
 /// A deposed leader's append is rejected while the entry that replaces an earlier one is already buffered. The replica
 /// must not mistake the entry on its disk for the new one.
@@ -25,7 +34,9 @@ async fn deposed_leader_with_a_full_disk(cluster: &Cluster) {
     let machine = Machine::new(leader);
     append(cluster, leader, 0, 10).await;
     let mut client = connect(leader, client_options()).await.unwrap();
-    isolate(cluster, leader, true);
+    // The leader still receives, so that its successor's first append reaches it.
+    let followers = cluster.nodes_except(&[leader]);
+    let cut = cluster.cuts.cut(followers.into_iter().map(|to| (leader, to)).collect());
     let target = Target::topic(TOPIC);
     let mut produce = async || {
         let request = client.produce_once(&target, batch(40_000));
@@ -36,13 +47,33 @@ async fn deposed_leader_with_a_full_disk(cluster: &Cluster) {
     machine.set_disk_stalled(true);
     produce().await;
     sleep(Duration::from_millis(1200)).await;
-    isolate(cluster, leader, false);
-    sleep(Duration::from_millis(1500)).await;
 
     machine.set_disk_fault(Some(SimulatedDiskFault::Full));
     machine.set_disk_stalled(false);
     sleep(Duration::from_secs(1)).await;
     machine.set_disk_fault(None);
+    drop(cut);
     let end = append(cluster, other, 0, 10).await;
     expect_end(cluster, leader, 0, end).await;
+}
+
+/// Copying the audit log to its topic includes a sync. That must not block the control thread, which detects stalled
+/// disks and serves HTTP.
+async fn disk_stalls_under_the_audit_log(cluster: &Cluster) {
+    rights::secure();
+    cluster.add(|_| {});
+    cluster.create_topic(TOPIC, 1, &[]).await;
+    sleep(Duration::from_secs(2)).await;
+    // The second denial is logged while the copier pauses after the first.
+    for name in ["eve", "mallory"] {
+        let mut client = connect(1, rights::options_of(name)).await.unwrap();
+        client.produce_once(&Target::topic(TOPIC), batch(10)).await.unwrap_err();
+        sleep(Duration::from_millis(130)).await;
+    }
+    Machine::new(1).set_disk_stalled(true);
+    sleep(Duration::from_secs(1)).await;
+    within(ANSWER_MAX, "the control thread never waits for the disk", count_metrics(1))
+        .await
+        .unwrap();
+    Machine::new(1).set_disk_stalled(false);
 }
