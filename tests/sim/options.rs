@@ -24,7 +24,7 @@ Without options it runs the scripts of regressions/, and those of bugs.rs also w
   --lasting KIND    gives every seed this lasting fault, and a cluster that suits it: StalledDisk
   --actions LIST    draws only these actions of an operator
   --nodes N         gives every seed a cluster of this size
-  --aim POINT       adds a crash or a network cut at this coverage point
+  --aim POINT       adds a crash, a network cut or a disk fault at this coverage point
   --regression NAME runs this script of regressions/ instead of a drawn plan
   --bug NAME        injects a bug of crates/metadata/src/injected.rs, and stops at the first seed that fails
   --bugs [LIST]     runs the test of each bug in bugs.rs, or of these, until it finds the bug (default: --seeds 1-200)

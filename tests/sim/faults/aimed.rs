@@ -15,13 +15,15 @@ use tokio::time::sleep;
 pub const HITS: &str = "faults that hit a coverage point";
 /// The numbers of these faults, for `--without`, begin above those of all other faults.
 const FIRST_NUMBER: u64 = 100;
-const KINDS: [FaultKind; 6] = [
+const KINDS: [FaultKind; 8] = [
     FaultKind::Kill,
     FaultKind::Kill,
     FaultKind::PowerCut,
     FaultKind::PowerCut,
     FaultKind::PowerCutOfAll,
     FaultKind::Isolation,
+    FaultKind::StalledDisk,
+    FaultKind::FailingDisk,
 ];
 /// The upper limits for the time between reaching the point and the fault.
 const DELAYS_MS: [u64; 5] = [0, 0, 0, 10, 100];

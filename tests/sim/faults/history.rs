@@ -20,7 +20,7 @@ pub enum Impairment {
     ThreadHung,
     ControlThreadHung,
     StoresAway,
-    /// The node has crashed, or is isolated, because it reached a coverage point.
+    /// A fault has hit the node because it reached a coverage point.
     HitAtPoint,
 }
 
