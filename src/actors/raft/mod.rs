@@ -358,12 +358,10 @@ impl RaftActor {
         if self.in_flight_append.is_some() || self.writes.is_empty() {
             return;
         }
+        // The append first truncates the log, so the entries that it replaces are lost even if it fails.
+        self.last_persisted = self.writes.unchanged_until(self.last_persisted);
         let BufferedRaftStorageWrites { step_number: number, hard_state, install, entries, .. } =
             std::mem::take(&mut self.writes);
-        if let Some(first) = entries.first() {
-            // The append first truncates the log at this index, so the entries from there on are lost even if it fails.
-            self.last_persisted = self.last_persisted.min(RaftIndex(first.index.0 - 1));
-        }
         let snapshot_index = install.as_ref().map(|install| install.start.index);
         self.in_flight_append = Some(InFlightAppend {
             step_number: number,
@@ -467,6 +465,9 @@ impl RaftActor {
         let outcomes = self.proposals.fail_in_flight(&in_flight);
         self.record_outcomes(outcomes);
         self.persisted_entries.clear();
+        // The buffered entries are discarded too, but the state machine already has their terms. It must forget the
+        // entries that they were to replace, or it would take those for their replacements.
+        self.last_persisted = self.writes.unchanged_until(self.last_persisted);
         self.sequences = self.resets.undo().unwrap_or_else(|| std::mem::take(&mut self.sequences));
         self.sequences.forget_in_flight();
         self.sequences.forget_from(self.last_persisted.next());

@@ -18,6 +18,8 @@ pub struct BufferedRaftStorageWrites {
     /// The highest commit index that the hard state may carry. The hard state is written before the entries, so after a
     /// crash the log may still have old entries above this index.
     commit_max: Option<RaftIndex>,
+    /// The index just before the lowest entry that was added, even if a snapshot has since superseded that entry.
+    last_unchanged: Option<RaftIndex>,
 }
 
 impl BufferedRaftStorageWrites {
@@ -33,6 +35,7 @@ impl BufferedRaftStorageWrites {
         // If this step resets the log, the commit index in its hard state is also valid for the old log.
         let before_reset = install.as_ref().and(hard_state.as_ref()).map(|state| state.commit);
         let before_entries = entries.first().map(|first| RaftIndex(first.index.0 - 1));
+        self.last_unchanged = self.last_unchanged.into_iter().chain(before_entries).min();
         self.commit_max =
             [self.commit_max, before_reset, before_entries].into_iter().flatten().min();
         self.hard_state = hard_state.map(Box::new).or(self.hard_state.take());
@@ -47,6 +50,11 @@ impl BufferedRaftStorageWrites {
             self.entries.retain(|entry| entry.index < first.index);
         }
         self.entries.extend(entries);
+    }
+
+    /// Returns how far a log that ends at `last` still matches the state machine, which already has the buffered entries.
+    pub fn unchanged_until(&self, last: RaftIndex) -> RaftIndex {
+        self.last_unchanged.map_or(last, |unchanged| unchanged.min(last))
     }
 
     /// Whether there is nothing to write.
@@ -133,5 +141,7 @@ mod tests {
         assert_eq!((writes.step_number, writes.first()), (2, Some(RaftIndex(5))));
         writes.add(3, None, None, entries(3, 4..5));
         assert_eq!(shown(&writes), [(4, 3)]);
+        assert_eq!(writes.unchanged_until(RaftIndex(9)), RaftIndex(3));
+        assert_eq!(writes.unchanged_until(RaftIndex(2)), RaftIndex(2));
     }
 }

@@ -14,7 +14,7 @@ pub static ALL: &[Regression] = &[
     Regression {
         name: "deposed-leader-with-a-full-disk",
         nodes: 3,
-        seeds: 1..=3,
+        seeds: 1..=6,
         script: |cluster, _| Box::pin(deposed_leader_with_a_full_disk(cluster)),
     },
     Regression {
