@@ -2,6 +2,7 @@
 //! node's disk can forge the node's files, but not the copies on other nodes. After a crash, a line may be copied
 //! twice. Readers can recognise such a duplicate by its line number.
 
+use crate::actors::task::blocking;
 use crate::tree::task;
 use duramen_api::control::ControlApi;
 use duramen_api::topics::TopicError;
@@ -91,9 +92,16 @@ impl AuditLogCopier {
 
     /// Copies the next lines of the audit log to the audit topic. Returns `false` if there are no new lines.
     async fn copy(&self, me: NodeId, tail: &mut Option<AuditLogTailer>) -> Result<bool, String> {
-        let directory = self.audit.directory();
-        let tail = tail.get_or_insert_with(|| self.audit.tail(last_copied_line(directory)));
-        let lines = tail.read(COPY_BYTES).map_err(|error| error.to_string())?;
+        // Use the files on a blocking thread, because the control thread must stay responsive to detect a hung disk.
+        let audit = self.audit.clone();
+        let reader = tail.take();
+        let read = blocking(move || {
+            let mut reader =
+                reader.unwrap_or_else(|| audit.tail(last_copied_line(audit.directory())));
+            reader.read(COPY_BYTES).map(|lines| (reader, lines))
+        });
+        let (reader, lines) = read.await.map_err(|error| error.to_string())?;
+        *tail = Some(reader);
         let Some(last) = lines.last().map(|(number, _)| *number) else {
             return Ok(false);
         };
@@ -111,7 +119,8 @@ impl AuditLogCopier {
             }
             Err(error) => return Err(with_causes(&error)),
         };
-        set_copied(directory, last).map_err(|error| error.to_string())?;
+        let directory = self.audit.directory().to_owned();
+        blocking(move || set_copied(&directory, last)).await.map_err(|error| error.to_string())?;
         Ok(true)
     }
 
