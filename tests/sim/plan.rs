@@ -26,6 +26,8 @@ pub struct Shape {
     pub is_secure: bool,
     /// If so, faults begin with the founding. Otherwise they wait until the workloads are prepared.
     pub changes_members: bool,
+    /// No fault may hit while the operator acts, so workloads must not inject their own.
+    pub is_fault_free: bool,
     /// For tiering.
     pub has_store: bool,
     /// The default for new topics and namespaces.
@@ -82,6 +84,7 @@ impl Plan {
         let mut lasting = LastingFault::draw(seed, &shape, &workloads, options);
         let mut timing = draw_timing(chance);
         if operator.is_fault_free {
+            shape.is_fault_free = true;
             faults.clear();
             point_faults.clear();
             timing.stall_one_in = 0;
@@ -164,6 +167,7 @@ impl Shape {
             shards: 1,
             is_secure: false,
             changes_members: false,
+            is_fault_free: false,
             has_store: false,
             replication_factor: 3,
             has_small_ballast: true,
@@ -181,6 +185,7 @@ impl Shape {
             shards: pick(chance, &[1, 3]),
             is_secure: chance.coin(),
             changes_members: false,
+            is_fault_free: false,
             has_store: chance.coin(),
             replication_factor: 3,
             has_small_ballast: chance.coin(),
