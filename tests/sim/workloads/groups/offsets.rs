@@ -11,8 +11,9 @@ pub fn outsider() -> Assignment {
     Assignment { epoch: -1, ..Assignment::default() }
 }
 
+/// Long enough for a commit of two partitions to fill a round whose size is shrunk.
 fn metadata_of(offset: i64) -> String {
-    format!("at {offset}")
+    format!("at {offset:064}")
 }
 
 /// Commits an offset for each listed partition, with the member id and epoch of `sender`.

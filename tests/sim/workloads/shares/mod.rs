@@ -19,7 +19,7 @@ use crate::story::{self, Waiting};
 use duramen::log::batch::BatchBuilder;
 use duramen::model::{Clock, Record, SystemClock};
 use duramen::testing::Chance;
-use duramen_sim::elapsed;
+use duramen_sim::{Machine, elapsed};
 use futures_util::future::{join, join_all};
 use history::{History, Place};
 use kafka_protocol::messages::{IncrementalAlterConfigsRequest, incremental_alter_configs_request};
@@ -28,6 +28,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
+use tokio::time::{sleep, timeout};
 use worker::Worker;
 
 pub const KIND: Kind = Kind {
@@ -62,6 +63,9 @@ const PARTITIONS: usize = 2;
 const MEMBERS: [&str; 3] = ["m0", "m1", "m2"];
 /// Mostly high, because a lost record can be told from a dropped one only far below the limit.
 const DELIVERY_LIMITS: [i16; 6] = [2, 3, 25, 25, 25, 25];
+/// Some seeds interrupt fetches for this long at the beginning of the load, with these pauses.
+const RESET_PERIOD: Duration = Duration::from_secs(2);
+const RESET_PAUSE: Duration = Duration::from_millis(400);
 const GROUP_RESOURCE: i8 = 32;
 const SETTINGS: [(&str, &str); 5] = [
     ("share.auto.offset.reset", "earliest"),
@@ -90,6 +94,15 @@ async fn produce(client: &mut Client, partition: usize, count: usize) -> i64 {
     let mut batch = BatchBuilder::new();
     (0..count).for_each(|_| batch.push(&job()).unwrap());
     client.produce(9, (TOPIC, partition), batch, None).await.unwrap()
+}
+
+/// Resets the coordinator's connections while it stores the locks of the records that were just produced. The partition's
+/// leader then repeats its request.
+async fn interrupt_fetches(client: &mut Client) {
+    let coordinator = client.node_of(&Target::Group(WORKERS.group.into())).await;
+    sleep(Duration::from_millis(1)).await;
+    story::say(format!("the connections of the share coordinator n{coordinator} are reset"));
+    Machine::new(coordinator).reset_connections();
 }
 
 /// Gives a group the common [`SETTINGS`], except for those in `overrides`.
@@ -159,6 +172,8 @@ impl Shares {
     async fn produce(&self) {
         let mut chance = Chance::new(self.seed);
         let mut client = Client::new(&self.cluster);
+        let has_resets = chance.coin() && !self.cluster.shape.is_fault_free;
+        let resets_until = if has_resets { elapsed() + RESET_PERIOD } else { Duration::ZERO };
         loop {
             let partition = chance.below(PARTITIONS as u64) as usize;
             let count = 1 + chance.below(3) as usize;
@@ -169,6 +184,10 @@ impl Shares {
             };
             for offset in first.map_or(0..0, |first| first..first + count as i64) {
                 self.history.borrow_mut().record((partition, offset)).produced_at = Some(elapsed());
+            }
+            if elapsed() < resets_until {
+                let _ = timeout(RESET_PAUSE, interrupt_fetches(&mut client)).await;
+                sleep(RESET_PAUSE).await;
             }
             self.cluster.pause(&mut chance).await;
         }
