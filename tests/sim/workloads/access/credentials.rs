@@ -7,7 +7,7 @@ use crate::operator::{apply_change, unless_it_is_gone};
 use crate::{rights, story};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use duramen::model::{Clock, SystemClock};
+use duramen::model::{Clock, SystemClock, Timestamp};
 use duramen::testing::Chance;
 use duramen::wire::client::Admin;
 use duramen::wire::pb::duramen::v1 as pb;
@@ -60,17 +60,6 @@ impl Credential {
         }
     }
 
-    /// Returns the SASL mechanism and message for Kafka's port.
-    pub fn sasl(&self) -> Option<(&'static str, String)> {
-        match &self.proof {
-            Proof::Certificate => None,
-            Proof::Password(password) => Some(("PLAIN", format!("\0{}\0{password}", self.subject))),
-            Proof::Token(token) => {
-                Some(("OAUTHBEARER", format!("n,,\u{1}auth=Bearer {token}\u{1}\u{1}")))
-            }
-        }
-    }
-
     /// Records the current time for an event, unless it has happened before.
     fn record(&self, event: fn(&mut Lifetime) -> &mut Option<Duration>) {
         let mut lifetime = self.lifetime.get();
@@ -111,9 +100,10 @@ impl Credentials {
             certificate_holder: Credential::certificate(first),
             user: if has_user { password(FIRST_PASSWORD) } else { Credential::certificate(second) },
             next_password: (has_user && chance.coin()).then(|| password(SECOND_PASSWORD)),
-            token_holder: match chance.below(3) {
+            token_holder: match chance.below(6) {
                 0 => Credential::certificate(third),
-                1 => issue_token(third, Some(SHORT_VALIDITY)),
+                1 => issue_invalid_token(third, chance),
+                2 | 3 => issue_token(third, Some(SHORT_VALIDITY)),
                 _ => issue_token(third, None),
             },
         }
@@ -180,4 +170,18 @@ fn issue_token(subject: &'static str, validity: Option<Duration>) -> Rc<Credenti
         ..Lifetime::ALWAYS
     };
     Credential::new(subject, Proof::Token(token), lifetime)
+}
+
+/// Issues a correctly signed token that has the wrong issuer or audience, or is not valid yet.
+fn issue_invalid_token(subject: &'static str, chance: &mut Chance) -> Rc<Credential> {
+    let mut claims = RequiredTokenClaims::default();
+    let mut issued_at = SystemClock::new().wall();
+    match chance.below(3) {
+        0 => claims.issuer.push_str("-other"),
+        1 => claims.audience.push_str("-other"),
+        _ => issued_at = Timestamp(issued_at.0 + LONG_VALIDITY.as_millis() as i64),
+    }
+    let token =
+        new_token(&install_signing_key(), subject, &claims, issued_at, LONG_VALIDITY).unwrap();
+    Credential::new(subject, Proof::Token(token), Lifetime::default())
 }

@@ -2,16 +2,18 @@
 
 use super::model::{Requirement, Resource};
 use super::probes::{Decision, Probe, Request};
-use super::{ABSENT, GROUP};
-use crate::kafka::{frame_of, group_id, response_in, subscription, topic_name};
+use super::{ABSENT, GROUP, OTHER_TOPIC, TOPIC};
+use crate::kafka::{Client, Target, frame_of, group_id, response_in, subscription, topic_name};
 use duramen::log::batch::BatchBuilder;
 use duramen::model::{Record, Timestamp};
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::{self, StrBytes};
+use uuid::Uuid;
 
 /// A transactional id that no ACL matches, so that it belongs to its first user.
 pub const OWNED_ID: &str = "owned-by-root";
+const SHARE_GROUP: &str = "guarded-shares";
 const TIMEOUT_MS: i32 = 6_000;
 /// Kafka's code for topics, among the resources of both settings and ACLs.
 const TOPIC_RESOURCE: i8 = 2;
@@ -55,6 +57,11 @@ fn text(text: &str) -> StrBytes {
     text.to_owned().into()
 }
 
+/// Returns the topic that a request names before the one under test. Its permissions must not matter.
+fn companion_of(topic: &str) -> TopicName {
+    topic_name(if topic == TOPIC { OTHER_TOPIC } else { TOPIC })
+}
+
 pub fn produce(topic: &'static str) -> Probe {
     let mut record = Record::of_value("probe", Timestamp(1));
     record.key.clone_from(&record.value);
@@ -68,9 +75,9 @@ pub fn produce(topic: &'static str) -> Probe {
     let request = ProduceRequest::default()
         .with_acks(-1)
         .with_timeout_ms(TIMEOUT_MS)
-        .with_topic_data(vec![data]);
+        .with_topic_data(vec![data.clone().with_name(companion_of(topic)), data]);
     probe(9, request, Requirement::topic("produce", topic), |it| {
-        decision(it.responses[0].partition_responses[0].error_code)
+        decision(it.responses[1].partition_responses[0].error_code)
     })
 }
 
@@ -79,9 +86,10 @@ pub fn fetch(topic: &'static str) -> Probe {
     let wanted = fetch_request::FetchTopic::default()
         .with_topic(topic_name(topic))
         .with_partitions(vec![partition]);
-    let request = FetchRequest::default().with_topics(vec![wanted]);
+    let request = FetchRequest::default()
+        .with_topics(vec![wanted.clone().with_topic(companion_of(topic)), wanted]);
     probe(11, request, Requirement::topic("consume", topic), |it| {
-        decision(it.responses.first()?.partitions[0].error_code)
+        decision(it.responses.get(1)?.partitions[0].error_code)
     })
 }
 
@@ -230,13 +238,40 @@ pub fn groups(topic: &'static str, subject: &str) -> Vec<Probe> {
         .with_topic_partitions(Some(Vec::new()));
     probes.push(probe(1, request, needs("consume", group), |it| decision(it.error_code)));
 
-    let group = "guarded-shares";
+    let group = SHARE_GROUP;
     let request = ShareGroupHeartbeatRequest::default()
         .with_group_id(group_id(group))
         .with_member_id(text(subject))
         .with_subscribed_topic_names(Some(vec![topic_name(topic)]));
     probes.push(probe(1, request, needs("consume", group), |it| decision(it.error_code)));
     probes
+}
+
+pub fn share_fetch(topic: &'static str, topic_id: Uuid, subject: &str) -> Probe {
+    let wanted = share_fetch_request::FetchTopic::default()
+        .with_topic_id(topic_id)
+        .with_partitions(vec![Default::default()]);
+    let request = ShareFetchRequest::default()
+        .with_group_id(Some(group_id(SHARE_GROUP)))
+        .with_member_id(Some(text(subject)))
+        .with_batch_size(1)
+        .with_max_records(1)
+        .with_topics(vec![wanted]);
+    let requirement =
+        Requirement::group("consume", SHARE_GROUP).and(Requirement::topic("consume", topic));
+    probe(1, request, requirement, |it| {
+        decision(it.responses.first().map_or(it.error_code, |topic| topic.partitions[0].error_code))
+    })
+}
+
+/// Looks up the id by which Kafka's clients know a topic.
+pub async fn topic_id(client: &mut Client, topic: &'static str) -> Uuid {
+    let wanted =
+        metadata_request::MetadataRequestTopic::default().with_name(Some(topic_name(topic)));
+    let request = MetadataRequest::default().with_topics(Some(vec![wanted]));
+    let target = Target::Partition(topic, 0);
+    let response = client.ask(&target, (12, request), |it| it.topics[0].error_code).await;
+    response.unwrap().topics[0].topic_id
 }
 
 pub fn init_producer(id: &str, requirement: Requirement) -> Probe {

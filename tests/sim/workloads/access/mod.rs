@@ -97,6 +97,8 @@ struct Access {
     root: Session,
     /// The id of a job that the probes finish.
     job_id: OnceCell<String>,
+    /// Kafka's id of the topic that share groups read.
+    topic_id: OnceCell<uuid::Uuid>,
 }
 
 /// Returns the time of the oldest policy that a node may have applied to a request that was sent at `sent`.
@@ -126,6 +128,12 @@ impl Workload for Access {
             }
             Box::pin(self.create_resources()).await;
             sleep(PROPAGATION_TIME).await;
+            if self.features.groups {
+                let client = &mut kafka::Client::new(&self.cluster);
+                self.topic_id
+                    .set(kafka_probes::topic_id(client, self.features.topic).await)
+                    .unwrap();
+            }
         })
     }
 
@@ -223,6 +231,7 @@ impl Access {
             sessions,
             root: Session::new(Credential::certificate("root")),
             job_id: OnceCell::new(),
+            topic_id: OnceCell::new(),
         }
     }
 
@@ -283,6 +292,13 @@ impl Access {
 
     fn probes(&self, session: &Session) -> Vec<Probe> {
         let mut probes = probes::all(session.credential.subject, self.features);
+        if let Some(id) = self.topic_id.get() {
+            probes.push(kafka_probes::share_fetch(
+                self.features.topic,
+                *id,
+                session.credential.subject,
+            ));
+        }
         if let Some(id) = self.job_id.get() {
             probes.extend(probes::settlements(id, self.features.topic));
         }

@@ -11,8 +11,11 @@ use crate::rights::{application_options, options_of};
 use bytes::Bytes;
 use duramen::wire::client::ClientOptions;
 use duramen::wire::pb::duramen::v1 as pb;
+use duramen_metadata::access::scram::{Scram, ScramClient};
 use duramen_sim::elapsed;
-use kafka_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
+use kafka_protocol::messages::{
+    SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
+};
 use prost::Message;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -152,7 +155,7 @@ impl Session {
             None => {
                 let address = node::address(node, Port::Kafka);
                 let mut stream = connection::open(address, &self.options).await.ok()?;
-                if !self.authenticate(&mut stream).await? {
+                if !self.authenticate(node, &mut stream).await? {
                     return Some(false);
                 }
                 stream
@@ -163,13 +166,27 @@ impl Session {
         decode(response)
     }
 
-    async fn authenticate(&self, stream: &mut Box<dyn Stream>) -> Decision {
-        let Some((mechanism, message)) = self.credential.sasl() else { return Some(true) };
-        let handshake = SaslHandshakeRequest::default().with_mechanism(mechanism.to_owned().into());
-        connection::kafka(stream, &frame_of(1, &handshake)).await.ok()?;
-        let request = SaslAuthenticateRequest::default().with_auth_bytes(message.into());
-        let response = connection::kafka(stream, &frame_of(1, &request)).await.ok()?;
-        kafka_probes::decision(response_in::<SaslAuthenticateRequest>(1, response).error_code)
+    /// A user signs in with SCRAM at every second node.
+    async fn authenticate(&self, node: usize, stream: &mut Box<dyn Stream>) -> Decision {
+        let subject = self.credential.subject;
+        let response = match &self.credential.proof {
+            Proof::Certificate => return Some(true),
+            Proof::Token(token) => {
+                begin_sasl(stream, "OAUTHBEARER", format!("n,,\u{1}auth=Bearer {token}\u{1}\u{1}"))
+                    .await?
+            }
+            Proof::Password(password) if node.is_multiple_of(2) => {
+                let (client, first) = ScramClient::begin(Scram::Sha256, subject, "nonce".into());
+                let challenge = begin_sasl(stream, Scram::Sha256.name(), first).await?.auth_bytes;
+                let (proof, _) =
+                    client.prove(password, &String::from_utf8_lossy(&challenge)).ok()?;
+                send_sasl(stream, proof).await?
+            }
+            Proof::Password(password) => {
+                begin_sasl(stream, "PLAIN", format!("\0{subject}\0{password}")).await?
+            }
+        };
+        kafka_probes::decision(response.error_code)
     }
 
     async fn produce_on_stream(&self, node: usize) -> Decision {
@@ -249,4 +266,23 @@ impl Session {
             }
         }
     }
+}
+
+async fn begin_sasl(
+    stream: &mut Box<dyn Stream>,
+    mechanism: &str,
+    message: String,
+) -> Option<SaslAuthenticateResponse> {
+    let handshake = SaslHandshakeRequest::default().with_mechanism(mechanism.to_owned().into());
+    connection::kafka(stream, &frame_of(1, &handshake)).await.ok()?;
+    send_sasl(stream, message).await
+}
+
+async fn send_sasl(
+    stream: &mut Box<dyn Stream>,
+    message: String,
+) -> Option<SaslAuthenticateResponse> {
+    let request = SaslAuthenticateRequest::default().with_auth_bytes(message.into());
+    let response = connection::kafka(stream, &frame_of(1, &request)).await.ok()?;
+    Some(response_in::<SaslAuthenticateRequest>(1, response))
 }
