@@ -13,7 +13,7 @@ use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::{FetchRequest, FetchResponse};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -25,6 +25,7 @@ const READABLE: &str = "a record is readable before it is acknowledged";
 const VERSION: i16 = 12;
 const BYTE_LIMITS: [i32; 4] = [1, 10 << 10, 40 << 10, 1 << 20];
 const FETCHES_PER_CONNECTION: usize = 8;
+const IDLE_CONNECTIONS_MAX: usize = 8;
 /// The session epoch of a fetch that wants no session.
 const NO_SESSION_EPOCH: i32 = -1;
 
@@ -63,23 +64,30 @@ impl<'a> Consumer<'a> {
     }
 
     pub async fn run(mut self) {
+        // The sessions of idle connections fill a small cache, so that the node has to evict some.
+        let idle_max =
+            if knobs::is_shrunk("fetch.session-idle") { IDLE_CONNECTIONS_MAX } else { 0 };
+        let mut idle = VecDeque::new();
         loop {
-            self.use_one_connection().await;
+            if let Some(mut state) = self.connect().await {
+                self.use_connection(&mut state).await;
+                idle.push_front(state);
+                idle.truncate(idle_max);
+            }
             self.workload.cluster.pause(&mut self.chance).await;
         }
     }
 
-    async fn use_one_connection(&mut self) -> Option<()> {
-        let mut state = self.connect().await?;
+    async fn use_connection(&mut self, state: &mut FetchConnection) -> Option<()> {
         for _ in 0..FETCHES_PER_CONNECTION {
             self.seek();
-            self.fetch(&mut state).await?;
+            self.fetch(state).await?;
             if state.high_watermarks.is_empty() {
                 return None;
             }
             self.workload.cluster.pause(&mut self.chance).await;
         }
-        self.fetch_with_wrong_epoch(&mut state).await
+        self.fetch_with_wrong_epoch(state).await
     }
 
     async fn connect(&mut self) -> Option<FetchConnection> {
