@@ -111,8 +111,7 @@ impl LocalRecordReader<'_> {
     }
 }
 
-/// A reader of a replica's local records that always uses the current cold files. It accesses them only for offsets
-/// below the log's start offset.
+/// A reader of a replica's local records that always uses the current cold files.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct LogAndColdFileReader<'l> {
     pub log: &'l LogView,
@@ -145,8 +144,8 @@ impl LogAndColdFileReader<'_> {
         max_bytes: usize,
         mode: ReadMode,
     ) -> Result<ReadOutcome, LogOrColdFileReadError> {
-        let log_start = self.log.start();
-        if from >= log_start {
+        let cold_end = self.log.start().max(self.compacted_end(from));
+        if from >= cold_end {
             return self.log.read_within(from, until, max_bytes, mode).map_err(
                 |error| match error {
                     LogError::OffsetOutOfRange { .. } if from < self.log.start() => {
@@ -157,11 +156,23 @@ impl LogAndColdFileReader<'_> {
             );
         }
         let store = self.cold.load_full().ok_or(LogOrColdFileReadError::Gap)?;
-        let until = until.min(log_start);
+        let until = until.min(cold_end);
         match store.read(from, until, max_bytes, mode).map_err(LogOrColdFileReadError::Cold)? {
             ReadOutcome::AtEnd if from < until => Err(LogOrColdFileReadError::Gap),
             outcome => Ok(outcome),
         }
+    }
+
+    /// Returns the end of the cold files if they hold the compacted form of `offset`, and otherwise zero.
+    ///
+    /// Compacted segments stay in the log until the next housekeeping run, which a restart or a backup can delay. They
+    /// must not be read, because other replicas may already have removed the tombstones for their old values.
+    fn compacted_end(self, offset: Offset) -> Offset {
+        let Some(view) = self.cold.load().as_ref().map(|store| store.view()) else {
+            return Offset(0);
+        };
+        let list = view.list();
+        if (list.start..list.compacted).contains(&offset) { list.end } else { Offset(0) }
     }
 
     /// Finds the first record in `range` whose timestamp is `at` or later, and returns `range.end` if there is

@@ -38,6 +38,8 @@ pub struct FullRead {
 pub struct Guarantees {
     pub min_lag: Duration,
     pub tombstone_retention: Duration,
+    /// The longest time that compaction can take to replace a file. A tombstone's retention starts before that.
+    pub rewrite_time_max: Duration,
 }
 
 pub fn check(
@@ -67,11 +69,14 @@ pub fn check(
             if write.record.value.is_some() || offset + 1 == read.written_end {
                 return Err((LAST_VALUE, missing()));
             }
-            let needed_at = last_read_of_older_value(reads, offset, write).max(write.sent_at);
-            if read.ended < needed_at + guarantees.tombstone_retention {
+            let retention = guarantees.tombstone_retention;
+            let after_value = last_read_of_older_value(reads, offset, write)
+                + retention.saturating_sub(guarantees.rewrite_time_max);
+            let kept_until = after_value.max(write.sent_at + retention);
+            if read.ended < kept_until {
                 return Err((
                     TOMBSTONE_KEPT,
-                    format!("{}, but it was needed at {needed_at:?}", missing()),
+                    format!("{}, but must keep it until {kept_until:?}", missing()),
                 ));
             }
         }

@@ -9,6 +9,7 @@ pub use proof::prove;
 use super::pipelines::CODECS;
 use super::{Kind, Restored, Step, Workload};
 use crate::cluster::{ANSWER_MAX, Cluster, connect, machine_of};
+use crate::faults::Impairment;
 use crate::plan::{chance_for, pick};
 use crate::rights::client_options;
 use crate::story::{self, Waiting};
@@ -48,6 +49,10 @@ const DAY_MS: u64 = 86_400_000;
 const ROUNDING: Duration = Duration::from_millis(2);
 /// The time that a requested compaction run gets before its result is read.
 const COMPACTION_TIME: Duration = Duration::from_millis(500);
+/// How long compaction can take to replace a file, unless one of [`DELAYS`] affects it.
+const REWRITE_TIME_MAX: Duration = Duration::from_secs(1);
+const DELAYS: [Impairment; 4] =
+    [Impairment::DiskSlow, Impairment::Paused, Impairment::ThreadHung, Impairment::HitAtPoint];
 
 struct Compaction {
     cluster: Rc<Cluster>,
@@ -138,6 +143,7 @@ impl Compaction {
         let settings = Guarantees {
             min_lag: Duration::from_millis(pick(&mut chance, &[0, 0, 0, 2000])),
             tombstone_retention: Duration::from_millis(pick(&mut chance, &[0, 1000, 3000, DAY_MS])),
+            rewrite_time_max: REWRITE_TIME_MAX,
         };
         Self {
             cluster,
@@ -288,7 +294,15 @@ impl Compaction {
     fn judge(&self, reads: &[FullRead]) {
         // A clock can be behind when a period starts, and ahead when it ends.
         let clock_error = 2 * self.cluster.history.clock_error_max() + ROUNDING;
+        let was_delayed = DELAYS
+            .into_iter()
+            .any(|delay| self.cluster.history.affected_any(delay, Duration::ZERO..=elapsed()));
         let guarantees = Guarantees {
+            rewrite_time_max: if was_delayed {
+                Duration::MAX
+            } else {
+                self.settings.rewrite_time_max
+            },
             min_lag: self.settings.min_lag.saturating_sub(clock_error),
             tombstone_retention: self.settings.tombstone_retention.saturating_sub(clock_error),
         };

@@ -9,8 +9,11 @@ use std::time::Duration;
 /// The keys and values, all of which are written at time zero.
 const WRITES: [(&str, Option<&str>); 5] =
     [("a", Some("1")), ("b", Some("2")), ("a", Some("3")), ("b", None), ("c", None)];
-const GUARANTEES: Guarantees =
-    Guarantees { min_lag: Duration::from_secs(2), tombstone_retention: Duration::from_secs(10) };
+const GUARANTEES: Guarantees = Guarantees {
+    min_lag: Duration::from_secs(2),
+    tombstone_retention: Duration::from_secs(10),
+    rewrite_time_max: Duration::from_secs(1),
+};
 
 pub fn prove() {
     assert_eq!(
