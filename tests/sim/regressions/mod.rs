@@ -176,8 +176,8 @@ static GENERAL: &[Regression] = &[
     Regression {
         name: "power-cut-of-a-joining-node",
         nodes: 1,
-        seeds: 1..=8,
-        script: |cluster, renames| Box::pin(power_cuts::of_a_joining_node(cluster, renames)),
+        seeds: 1..=16,
+        script: |cluster, seed| Box::pin(power_cuts::of_a_joining_node(cluster, seed)),
     },
     Regression {
         name: "power-cut-of-busy-partitions",

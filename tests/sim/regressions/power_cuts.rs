@@ -11,12 +11,18 @@ use tokio::time::timeout;
 /// Shorter than the limits of all scripts, because `cargo test` waits this long for each bug that prevents a recovery.
 const RECOVERY_MAX: Duration = Duration::from_secs(30);
 
-/// A node loses power after the given number of renames of its first start. It must join without an operator.
-pub async fn of_a_joining_node(cluster: &Cluster, renames: u32) {
+/// A node loses power during its first start, and must join without an operator. Each rename has two seeds: the first
+/// cuts the power before the rename is synced, and the second at the next disk step.
+pub async fn of_a_joining_node(cluster: &Cluster, seed: u32) {
     let machine = Machine::new(2);
     cluster.add(|_| {});
-    machine.pause_after_rename(renames);
+    machine.pause_after_rename(seed.div_ceil(2));
     until(ANSWER_MAX, || machine.is_paused()).await;
+    if seed.is_multiple_of(2) {
+        machine.resume();
+        machine.pause_at_disk_step(1);
+        until(ANSWER_MAX, || machine.is_paused()).await;
+    }
     machine.cut_power(PowerCutDataLoss::Lost);
     restart(cluster, 2);
     timeout(RECOVERY_MAX, cluster.until_whole()).await.expect("the node joins");
