@@ -16,6 +16,8 @@ const SAME_ENTRIES: &str = "replicas commit the same entry at each index";
 const WRITTEN_ENTRIES: &str = "a replica commits only entries that it has written";
 const ONE_LEADER: &str = "a term has at most one leader";
 const ONE_VOTE: &str = "a replica votes once in a term";
+const DURABLE_VOTE: &str = "a restarted replica has the term of its last vote";
+const DURABLE_ENTRIES: &str = "a restarted replica has the entries that it has applied";
 const COMPLETE_LEADER: &str = "a leader has all entries that were committed in earlier terms";
 
 /// From this machine on, each node is a cluster of its own, such as a restored backup. These nodes are not checked:
@@ -27,6 +29,11 @@ static GROUPS: Mutex<BTreeMap<(GroupId, ReplicaId), GroupHistory>> = Mutex::new(
 
 pub fn install() {
     raft_events::observe(on_event);
+}
+
+/// Forgets all groups, because the next node founds a new cluster that reuses their ids.
+pub fn forget_cluster() {
+    unobserved(|| GROUPS.lock().unwrap().clear());
 }
 
 fn on_event(group: GroupId, replica: ReplicaId, log: ReplicaLogState<'_>, event: RaftEvent) {
@@ -65,7 +72,27 @@ struct ReplicaHistory {
     votes: BTreeMap<Term, ReplicaId>,
     /// The newest committed entry that was checked since the replica last started.
     checked_index: RaftIndex,
+    /// The newest entry that the replica has both written and applied.
+    applied_index: RaftIndex,
     has_skipped_sync: bool,
+}
+
+impl ReplicaHistory {
+    /// Finds a missing sync after the power cut of one node, although the other replicas would make up for the loss.
+    fn check_recovered(&self, log: ReplicaLogState<'_>) -> Result<(), Violation> {
+        if let Some(voted_in) = self.votes.keys().next_back().filter(|term| **term > log.term) {
+            let detail = format!("it voted in term {voted_in}, and starts in {}", log.term);
+            return Err(Violation { rule: DURABLE_VOTE, detail });
+        }
+        let index = self.applied_index;
+        if !self.has_skipped_sync && index >= log.first_index && (log.term_at)(index).is_none() {
+            return Err(Violation {
+                rule: DURABLE_ENTRIES,
+                detail: format!("entry {index} is gone"),
+            });
+        }
+        Ok(())
+    }
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -94,6 +121,7 @@ impl GroupHistory {
         let history = self.replicas.entry(replica).or_default();
         match event {
             RaftEvent::Started { commit } => {
+                history.check_recovered(log)?;
                 history.checked_index = RaftIndex(0);
                 self.may_have_lost_entries |= history.has_skipped_sync;
                 self.check_commit(replica, log, commit)?;
@@ -136,6 +164,9 @@ impl GroupHistory {
             if index >= log.first_index && written.is_some() && checksum.is_none() {
                 let detail = format!("entry {index} has term {term}, but it wrote {written:?}");
                 return Err(Violation { rule: WRITTEN_ENTRIES, detail });
+            }
+            if index >= log.first_index && checksum.is_some() {
+                history.applied_index = history.applied_index.max(index);
             }
             let entry = CommittedEntry { term, checksum, reported_in: log.term };
             let known = self.committed.entry(index).or_insert(entry);
@@ -208,6 +239,9 @@ fn prove_commits() {
     assert_eq!(after_commit(&[(leader, start)]), None);
     assert_eq!(after_commit(&[(leader, write(2, 8)), (leader, start)]), Some(SAME_ENTRIES));
 
+    let shortened = ExampleReplica { terms: &[1], ..leader };
+    assert_eq!(after_commit(&[(shortened, start)]), Some(DURABLE_ENTRIES));
+
     let unsynced = (leader, RaftEvent::StoredWithoutSync);
     assert_eq!(after_commit(&[unsynced, (diverged, commit)]), Some(SAME_ENTRIES));
     assert_eq!(after_commit(&[unsynced, (leader, start), (diverged, commit)]), None);
@@ -220,6 +254,7 @@ fn prove_elections() {
     let restart = (first, RaftEvent::Started { commit: RaftIndex(0) });
     assert_eq!(first_broken_rule(&[vote(2, 2), vote(2, 2), vote(3, 1)]), None);
     assert_eq!(first_broken_rule(&[vote(2, 2), restart, vote(2, 1)]), Some(ONE_VOTE));
+    assert_eq!(first_broken_rule(&[vote(4, 2), restart]), Some(DURABLE_VOTE));
 
     let elect = |next: ExampleReplica| {
         let commit = RaftEvent::Committed { index: RaftIndex(2) };

@@ -164,6 +164,9 @@ impl Cluster {
         story::say(format!("n{node} is gone, with its disk"));
         self.members.borrow_mut().remove(&node);
         Machine::new(node).wipe();
+        if self.nodes().is_empty() {
+            crate::agreement::forget_cluster();
+        }
     }
 
     /// Kills a node, and keeps it down until each such call has had its [`Cluster::release`].
