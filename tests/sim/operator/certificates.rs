@@ -41,6 +41,7 @@ pub async fn rotate_ca(cluster: &Cluster) {
 
     rights::set_node_issuer(Ca::New);
     cluster.nodes().into_iter().for_each(rights::renew);
+    sleep(RELOAD_TIME).await;
     let client = rights::options_from(Ca::New, "early-adopter", &[Ca::New]);
     connect_to_all(cluster, &client, "every node presents its new certificate").await;
 
