@@ -19,6 +19,7 @@ use kafka_protocol::messages::delete_records_request::{
 };
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::error::Error;
 use tokio::time::timeout;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
@@ -226,7 +227,14 @@ impl TrackedTopic {
             None => connection::grpc(node, &client_options()).await.map_err(Status::unavailable)?,
         };
         let mut client = pb::log_client::LogClient::new(channel.clone());
-        let response = client.produce_once(request).await?.into_inner();
+        let mut response = client.produce_once(request.clone()).await;
+        // A request that meets the node's GOAWAY is cancelled before it is sent. gRPC allows a transparent retry then,
+        // which tonic leaves to its caller.
+        if response.as_ref().is_err_and(|it| it.code() == Code::Cancelled && it.source().is_some())
+        {
+            response = client.produce_once(request).await;
+        }
+        let response = response?.into_inner();
         self.channels.borrow_mut().insert(node, channel);
         match response.error {
             Some(error) => Err(Status::new(error.code.into(), error.message)),
