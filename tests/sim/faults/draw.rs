@@ -11,6 +11,7 @@ const LONG_SEED: (u64, u64) = (50, 16);
 const LONG_SEED_ONE_IN: u64 = 25;
 /// An earlier fault, unless it is aimed, would find no node.
 const FIRST_FAULT: Duration = Duration::from_millis(1);
+const SLOW_LINKS_TIME: Duration = Duration::from_secs(4);
 const AIMED_ONE_IN: u64 = 5;
 /// The number of renames in a node's first start.
 const RENAMES_MAX: u64 = 8;
@@ -53,7 +54,19 @@ pub fn draw(chance: &mut Chance, at_founding: bool, wanted: &[FaultKind]) -> Vec
             seed: chance.next_u64(),
         }
     };
-    (0..early + count).map(draw_one).collect()
+    let mut faults: Vec<Fault> = (0..early + count).map(draw_one).collect();
+    // Slow links widen races between nodes without stopping the load, so half of the seeds have them in addition.
+    if wanted.is_empty() && chance.coin() {
+        faults.push(Fault {
+            number: early + count,
+            at: FIRST_FAULT,
+            kind: FaultKind::SlowLinks,
+            aim: None,
+            lasts: SLOW_LINKS_TIME,
+            seed: chance.next_u64(),
+        });
+    }
+    faults
 }
 
 fn draw_aim(chance: &mut Chance) -> Aim {
@@ -66,12 +79,14 @@ fn draw_aim(chance: &mut Chance) -> Aim {
 }
 
 pub(super) fn draw_duration(chance: &mut Chance, kind: FaultKind) -> Duration {
-    use FaultKind::{Isolation, Pause, RandomCuts, SlowLinks, StoresAway};
+    use FaultKind::{Isolation, Pause, RandomCuts, SlowLinks, StalledDisk, StoresAway};
     let max_ms = pick(chance, &[100, 1500, 6000]);
     let duration = up_to(chance, Duration::from_millis(max_ms));
     match kind {
         // These faults only cause a delay unless they outlast a timeout.
-        Isolation | RandomCuts | Pause | SlowLinks | StoresAway => ELECTION_TIMEOUT + duration,
+        Isolation | RandomCuts | Pause | SlowLinks | StalledDisk | StoresAway => {
+            ELECTION_TIMEOUT + duration
+        }
         _ => duration,
     }
 }
