@@ -66,8 +66,8 @@ const TIERING: TopicSettings =
 const DEADLINE: Duration = Duration::from_secs(600);
 /// How many batches an idempotent producer sends without waiting.
 const BURSTS: [usize; 8] = [1, 1, 1, 1, 1, 1, 1, 5];
-/// How long a disk may count as full after it has room again. A replica notices that at its next housekeeping run, which
-/// another fault can delay, and then has to inform its leader.
+/// How long a disk may count as full after it has room again. A replica notices that at its next housekeeping run,
+/// which another fault can delay, and then has to inform its leader.
 const DISK_FULL_GRACE: Duration = Duration::from_secs(30);
 const PAUSES_PER_STREAM: usize = 8;
 
@@ -328,8 +328,8 @@ impl Records {
         }
     }
 
-    /// A leader whose disk is full rejects what it has accepted before it steps down. When the node of a partition's only
-    /// replica says that it stops, the client does not wait for its return.
+    /// A leader whose disk is full rejects what it has accepted before it steps down. When the node of a partition's
+    /// only replica says that it stops, the client does not wait for its return.
     fn may_reject(&self, error: &str, sent_at: Duration) -> bool {
         let history = &self.cluster.history;
         let was_full = history.affected_any(

@@ -1,7 +1,7 @@
 //! Checks full reads of a compacted partition against the records that were written to it.
 //!
-//! The partition has a single idempotent producer, so each record's offset is known before it is sent. Every record that
-//! a read lacks must therefore have a reason to be gone.
+//! The partition has a single idempotent producer, so each record's offset is known before it is sent. Every record
+//! that a read lacks must therefore have a reason to be gone.
 
 use duramen::model::Record;
 use std::collections::BTreeMap;

@@ -1,5 +1,5 @@
-//! Checks a tiered partition's objects in the store. This also notices a wrong deletion while the replicas still have the
-//! records on their disks or in their caches.
+//! Checks a tiered partition's objects in the store. This also notices a wrong deletion while the replicas still have
+//! the records on their disks or in their caches.
 
 use super::features::now_ms;
 use super::{Partition, Pipelines};

@@ -199,8 +199,8 @@ impl<'a> Producer<'a> {
         }
     }
 
-    /// Fills the producer table with new producers, just short of evicting this one. They never retry, because an evicted
-    /// producer's retry may be stored twice.
+    /// Fills the producer table with new producers, just short of evicting this one. They never retry, because an
+    /// evicted producer's retry may be stored twice.
     async fn send_as_other_producers(&mut self) {
         let mut batches = Vec::new();
         for _ in 0..self.other_producers_max {
