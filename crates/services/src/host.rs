@@ -431,12 +431,13 @@ impl<S: ServiceStateMachine> ServiceStateMachineRunner<S> {
             return false;
         }
         let stores = !changes.is_empty();
-        self.store(changes).await && (stores || !needs_confirmation || self.is_current(term).await)
+        self.store(term, changes).await
+            && (stores || !needs_confirmation || self.is_current(term).await)
     }
 
     /// Stores `changes` in the log, and returns whether that succeeded. If the log has grown long, also appends the
     /// oldest live records again, so that the beginning of the log can be deleted.
-    async fn store(&mut self, mut changes: Vec<KeyValueUpdate>) -> bool {
+    async fn store(&mut self, term: Term, mut changes: Vec<KeyValueUpdate>) -> bool {
         if self.live.needs_rewrite() {
             let records_max = knob!("services.rewritten-records", REWRITTEN_RECORDS_MAX, [2, 10]);
             let wanted = records_max.max(2 * changes.len());
@@ -444,7 +445,7 @@ impl<S: ServiceStateMachine> ServiceStateMachineRunner<S> {
             // size limit of an append.
             let is_large =
                 changes.iter().map(KeyValueUpdate::bytes).sum::<usize>() >= round_bytes_max();
-            if is_large && !self.append(std::mem::take(&mut changes)).await {
+            if is_large && !self.append(term, std::mem::take(&mut changes)).await {
                 return false;
             }
             if !self.add_rewritten_records(&mut changes, wanted).await {
@@ -452,12 +453,16 @@ impl<S: ServiceStateMachine> ServiceStateMachineRunner<S> {
             }
             coverage_point!("services.shortening-log");
         }
-        self.append(changes).await
+        self.append(term, changes).await
     }
 
-    async fn append(&mut self, changes: Vec<KeyValueUpdate>) -> bool {
+    async fn append(&mut self, term: Term, changes: Vec<KeyValueUpdate>) -> bool {
         if changes.is_empty() {
             return true;
+        }
+        // Another leader may have changed the same keys while this round was reading old records.
+        if self.partition.leads() != Some(term) {
+            return false;
         }
         let at = self.clock.wall();
         let records = changes.iter().map(|change| change.record(at)).collect();
