@@ -144,7 +144,7 @@ impl LogAndColdFileReader<'_> {
         max_bytes: usize,
         mode: ReadMode,
     ) -> Result<ReadOutcome, LogOrColdFileReadError> {
-        let cold_end = self.log.start().max(self.compacted_end(from));
+        let cold_end = self.cold_end(from);
         if from >= cold_end {
             return self.log.read_within(from, until, max_bytes, mode).map_err(
                 |error| match error {
@@ -163,6 +163,11 @@ impl LogAndColdFileReader<'_> {
         }
     }
 
+    /// Returns the offset at which a read that starts at `from` switches from the cold files to the log.
+    fn cold_end(self, from: Offset) -> Offset {
+        self.log.start().max(self.compacted_end(from))
+    }
+
     /// Returns the end of the cold files if they hold the compacted form of `offset`, and otherwise zero.
     ///
     /// Compacted segments stay in the log until the next housekeeping run, which a restart or a backup can delay. They
@@ -179,18 +184,18 @@ impl LogAndColdFileReader<'_> {
     /// none. The result is never below `range.start`. Blocks.
     pub fn find_time(self, at: Timestamp, range: Range<Offset>) -> Result<Offset, LogError> {
         loop {
-            let log_start = self.log.start();
-            if range.start < log_start
+            let cold_end = self.cold_end(range.start);
+            if range.start < cold_end
                 && let Some(store) = self.cold.load_full()
                 && let Some(found) =
-                    store.find_time_from(at, range.start, range.end.min(log_start))?
+                    store.find_time_from(at, range.start, range.end.min(cold_end))?
             {
                 return Ok(found);
             }
-            let found = self.log.find_time_from(at, range.start, range.end)?;
-            // Retry if the log's start offset has changed. Records may have moved to cold files between the two
+            let found = self.log.find_time_from(at, range.start.max(cold_end), range.end)?;
+            // Retry if the boundary has changed. Records may have moved to cold files between the two
             // searches, and both searches would have missed them.
-            if self.log.start() == log_start {
+            if self.cold_end(range.start) == cold_end {
                 return Ok(found.max(range.start));
             }
         }

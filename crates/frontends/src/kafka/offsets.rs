@@ -188,8 +188,19 @@ fn latest_tiered(partition: &Partition) -> Result<(i64, i64), ReadError> {
 async fn first_at_or_after(partition: &Partition, at: Timestamp) -> Result<(i64, i64), ReadError> {
     // A search without a match returns the high watermark, where a record with any timestamp may be appended meanwhile.
     let end = partition.high_watermark();
-    let found = partition.find_time(at).await?;
-    if found >= end { Ok(NONE) } else { first_from(partition, found).await }
+    let mut previous = None;
+    loop {
+        let found = partition.find_time(at).await?;
+        if found >= end {
+            return Ok(NONE);
+        }
+        // If compaction has removed the match meanwhile, the next record may be older. Search again in that case.
+        let (timestamp, offset) = first_from(partition, found).await?;
+        if timestamp >= at.0 || previous == Some(found) {
+            return Ok((timestamp, offset));
+        }
+        previous = Some(found);
+    }
 }
 
 /// Returns the timestamp and offset of the first record or transaction marker at or after `from`.
