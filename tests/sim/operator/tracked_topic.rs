@@ -305,13 +305,15 @@ pub fn random_text(chance: &mut Chance, bytes: usize) -> String {
 /// Deletes a partition's records before `start`. Returns `false` if an earlier attempt may still take effect.
 pub async fn delete_records(cluster: &Cluster, topic: &str, partition: u32, start: u64) -> bool {
     const VERSION: i16 = 1;
+    const TIMEOUT_MS: i32 = 1_000;
     story::say(format!("the records before {start} of {topic}/{partition} are deleted"));
     let partition = DeleteRecordsPartition::default()
         .with_partition_index(partition as i32)
         .with_offset(start as i64);
     let topic =
         DeleteRecordsTopic::default().with_name(topic_name(topic)).with_partitions(vec![partition]);
-    let frame = frame_of(VERSION, &DeleteRecordsRequest::default().with_topics(vec![topic]));
+    let request = DeleteRecordsRequest::default().with_timeout_ms(TIMEOUT_MS);
+    let frame = frame_of(VERSION, &request.with_topics(vec![topic]));
     let mut possible_deletions = 0;
     let mut turn = 0;
     let attempt = async || {

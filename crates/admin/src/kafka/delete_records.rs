@@ -1,6 +1,6 @@
 //! `DeleteRecords`: deletes the records before a given offset. Only the partition's leader accepts this request.
 
-use super::topics::check_may_change;
+use super::topics::{Deadline, check_may_change, deadline_of};
 use duramen_api::partition::{Partition, PartitionApi};
 use duramen_api::topics::LocalOrRemotePartition;
 use duramen_frontends::cluster::wait_until;
@@ -27,9 +27,10 @@ pub async fn handle_delete_records(
     session: &mut KafkaSession,
     request: DeleteRecordsRequest,
 ) -> DeleteRecordsResponse {
+    let deadline = deadline_of(session, request.timeout_ms);
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
-        let partitions = delete_in(session, &topic).await;
+        let partitions = delete_in(session, &topic, deadline).await;
         let partitions = topic.partitions.iter().zip(partitions).map(|(partition, deleted)| {
             let (code, start) = match deleted {
                 Ok(start) => (OK, start.0 as i64),
@@ -51,6 +52,7 @@ pub async fn handle_delete_records(
 async fn delete_in(
     session: &KafkaSession,
     request: &DeleteRecordsTopic,
+    deadline: Deadline,
 ) -> Vec<Result<Offset, Code>> {
     let topic = match check_may_change(session, Action::Delete, &request.name) {
         Ok(topic) => topic,
@@ -62,8 +64,11 @@ async fn delete_in(
     }
     let before: BTreeMap<u32, Offset> =
         found.iter().flatten().map(|(n, at, _)| (*n, *at)).collect();
-    let deleted =
-        if before.is_empty() { Ok(()) } else { delete_before(session, topic, before).await };
+    let deleted = if before.is_empty() {
+        Ok(())
+    } else {
+        delete_before(session, topic, before, deadline).await
+    };
     let left = found.into_iter().map(|found| {
         let (_, _, here) = found?;
         deleted.as_ref().map(|()| here.start_offset()).map_err(|(code, _)| *code)
@@ -97,6 +102,7 @@ async fn delete_before(
     session: &KafkaSession,
     name: TopicName,
     before: BTreeMap<u32, Offset>,
+    deadline: Deadline,
 ) -> Result<(), KafkaError> {
     let command = Command::DeleteRecords { name: name.clone(), before: before.clone() };
     let deleted = session.change(command).await;
@@ -105,8 +111,11 @@ async fn delete_before(
         let found = session.app.topics.partition(name.as_str(), *number);
         matches!(found, Ok(LocalOrRemotePartition::Here(here)) if here.start_offset() >= *at)
     };
-    if !wait_until(|| before.iter().all(is_deleted)).await {
-        return Err((Code::RequestTimedOut, "this node has not applied the deletion yet".into()));
+    while !wait_until(|| before.iter().all(is_deleted)).await {
+        if deadline.time_remaining().is_zero() {
+            let message = "this node has not applied the deletion yet";
+            return Err((Code::RequestTimedOut, message.into()));
+        }
     }
     Ok(())
 }
