@@ -272,8 +272,12 @@ impl Partitions {
         let dropped = self.drop_replicas(unlisted, &placements).await;
         // Raise the data directory's format version at this point. Dropping replicas has just made room on a full disk,
         // and no setting that older releases would ignore has been recorded yet.
-        if catalogue.protocol >= CLEANUP_SINCE {
-            self.0.data_dir.raise_format(FORMAT_VERSION)?;
+        let needs_format = |it: &Catalogue| it.is_founded() && it.protocol >= CLEANUP_SINCE;
+        if needs_format(catalogue) {
+            if !before.is_some_and(needs_format) {
+                let data_dir = Arc::clone(&self.0.data_dir);
+                blocking(move || data_dir.raise_format(FORMAT_VERSION)).await?;
+            }
             self.0.context.io_pool.journal().inspect(|journal| journal.allow());
         }
         if catalogue.protocol >= duramen_model::COLD_FILES_SINCE {

@@ -256,7 +256,7 @@ impl AccessControlManager {
                 }
                 // Update the `ACCESS` file before the policy takes effect, so that the node knows whether access
                 // control is on even if it restarts right afterwards.
-                if is_current && let Err(error) = set_mark(&self.directory, is_on) {
+                if is_current && let Err(error) = self.update_marker(is_on).await {
                     warn!(self.logger, "cannot save for the next start whether access control is \
                         on"; "file" => %self.directory.join(ACCESS_MARKER_FILE).display(), "error" => %error);
                 }
@@ -284,6 +284,16 @@ impl AccessControlManager {
                 () = self.wait_for_next_check(state, is_current) => {}
             }
         }
+    }
+
+    /// Updates the marker file on a blocking thread, because the control thread must stay responsive to detect a hung
+    /// disk.
+    async fn update_marker(&self, is_on: bool) -> io::Result<()> {
+        if is_on == self.directory.join(ACCESS_MARKER_FILE).exists() {
+            return Ok(());
+        }
+        let directory = self.directory.clone();
+        task::blocking(move || set_mark(&directory, is_on)).await
     }
 
     async fn wait_for_next_check(&self, state: AccessPolicyStatus, is_current: bool) {
