@@ -98,8 +98,22 @@ impl PartitionRouter {
         forward_for: Option<&str>,
         client: Option<&CallerAuthorizer>,
     ) -> Result<PendingAck, RoutedAppendError> {
+        self.append_with_id(topic, None, partition, what, forward_for, client)
+    }
+
+    /// Appends like [`PartitionRouter::append`]. If the records are forwarded, the leader checks `topic_id`, which
+    /// defaults to the id in this node's catalogue.
+    pub(crate) fn append_with_id(
+        &self,
+        topic: &str,
+        topic_id: Option<u32>,
+        partition: u32,
+        what: AppendPayload,
+        forward_for: Option<&str>,
+        client: Option<&CallerAuthorizer>,
+    ) -> Result<PendingAck, RoutedAppendError> {
         self.quotas.admit_write(client, || what.len_bytes())?;
-        self.append_admitted(topic, partition, what, forward_for, client)
+        self.propose_or_forward(topic, topic_id, partition, what, forward_for, client)
     }
 
     /// Appends like [`PartitionRouter::append`], but without charging the client's quota. Use it for each partition of
@@ -110,6 +124,18 @@ impl PartitionRouter {
     pub fn append_admitted(
         &self,
         topic: &str,
+        partition: u32,
+        what: AppendPayload,
+        forward_for: Option<&str>,
+        client: Option<&CallerAuthorizer>,
+    ) -> Result<PendingAck, RoutedAppendError> {
+        self.propose_or_forward(topic, None, partition, what, forward_for, client)
+    }
+
+    fn propose_or_forward(
+        &self,
+        topic: &str,
+        topic_id: Option<u32>,
         partition: u32,
         what: AppendPayload,
         forward_for: Option<&str>,
@@ -131,7 +157,8 @@ impl PartitionRouter {
         match (&self.forwarder, leader, forward_for) {
             (Some(forwarder), Some(leader), Some(auth)) => {
                 let name = format!("{topic}/{partition}");
-                let topic_id = self.topics.keyed_topic(topic).map_or(0, |known| known.id);
+                let topic_id = topic_id
+                    .unwrap_or_else(|| self.topics.keyed_topic(topic).map_or(0, |known| known.id));
                 let request = request(topic, topic_id, partition, what, auth);
                 Ok(forwarder.forward(
                     &leader,

@@ -4,10 +4,12 @@ use super::Regression;
 use crate::cluster::{Cluster, connect};
 use crate::faults::{INJECTED, isolate};
 use crate::node::{self, Excuse, Port};
+use crate::operator::tracked_topic::TrackedTopic;
 use crate::operator::{Action, OperatorPlan};
 use crate::rights::{self, STALE_AFTER, application_options, client_options};
 use crate::{connection, story};
 use duramen::supervision::Fault;
+use duramen::testing::Chance;
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen_sim::Machine;
 use futures_util::future::join_all;
@@ -38,6 +40,12 @@ pub static ALL: &[Regression] = &[
         nodes: 0,
         seeds: 1..=1,
         script: |cluster, seed| Box::pin(certificates_are_replaced(cluster, seed)),
+    },
+    Regression {
+        name: "write-to-a-deleted-topic",
+        nodes: 3,
+        seeds: 1..=1,
+        script: |cluster, seed| Box::pin(write_to_a_deleted_topic(cluster, seed)),
     },
 ];
 
@@ -119,6 +127,23 @@ async fn stale_policy_after_a_panic(cluster: &Cluster) {
     let process = cluster.process(ISOLATED).unwrap();
     process.state().fault = Some((Fault::Panic(INJECTED.into()), "node/access", 0));
     expect_stale_policy(cluster).await;
+}
+
+/// A node without a replica replaced the topic id in a write that it forwarded, so a later topic of that name stored it.
+async fn write_to_a_deleted_topic(cluster: &Cluster, seed: u32) {
+    let chance = &mut Chance::new(seed.into());
+    let topic = TrackedTopic::new("script");
+    topic.create(cluster, chance).await;
+    cluster.delete_topic(&topic.name()).await;
+    cluster.create_replicated_topic(&topic.name(), 3, 1, &[]).await;
+    cluster.until_whole().await;
+    // Give all nodes time to learn the new leaders.
+    sleep(Duration::from_secs(2)).await;
+    for node in cluster.nodes().repeat(3) {
+        if topic.produce(node, chance).await.is_ok() {
+            story::broken("a write to a deleted topic fails", format!("n{node} accepts it"));
+        }
+    }
 }
 
 /// Nodes aborted each other's streams after a change of certificates. That caused elections, and failed forwarded writes.

@@ -370,8 +370,9 @@ impl GrpcProduceHandler {
         let auth = permissions.check_for(&request.on_behalf_of, Action::Produce, &request.topic)?;
         let topic = request.topic;
         let partition = request.partition;
-        if request.topic_id != 0 {
-            partition_by_id(&self.route.topics, &topic, request.topic_id, partition)?;
+        let topic_id = (request.topic_id != 0).then_some(request.topic_id);
+        if let Some(id) = topic_id {
+            partition_by_id(&self.route.topics, &topic, id, partition)?;
         }
         let what = match (request.records.is_empty(), request.batch.is_empty()) {
             (false, true) => {
@@ -392,8 +393,9 @@ impl GrpcProduceHandler {
         };
         let may_forward = !is_forwarded && !request.no_forward;
         let forward_for = may_forward.then_some(&*auth);
+        let client = permissions.client();
         let pending =
-            self.route.append(&topic, partition, what, forward_for, permissions.client())?;
+            self.route.append_with_id(&topic, topic_id, partition, what, forward_for, client)?;
         if is_audited {
             permissions
                 .auth()
