@@ -1,6 +1,6 @@
 //! Draws the short faults of a seed.
 
-use super::{Aim, Fault, FaultKind};
+use super::{Aim, Fault, FaultKind, HANG_FACTOR};
 use crate::plan::{pick, up_to};
 use duramen::testing::Chance;
 use std::time::Duration;
@@ -17,6 +17,8 @@ const AIMED_ONE_IN: u64 = 5;
 const RENAMES_MAX: u64 = 8;
 /// Followers start an election after at most this time.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
+/// Long enough for the watchdog to replace the thread.
+const LONG_HANG: Duration = Duration::from_secs(15);
 /// Each seed has one of these kinds, with twice the weight of the others.
 const FAVOURED: [FaultKind; 5] = [
     FaultKind::Isolation,
@@ -87,6 +89,7 @@ pub(super) fn draw_duration(chance: &mut Chance, kind: FaultKind) -> Duration {
         Isolation | RandomCuts | Pause | SlowLinks | StalledDisk | StoresAway => {
             ELECTION_TIMEOUT + duration
         }
+        FaultKind::Hang if chance.coin() => duration.max(LONG_HANG / HANG_FACTOR),
         _ => duration,
     }
 }
