@@ -28,13 +28,15 @@ pub async fn decay_and_repair(
     if !cluster.is_redundant() || !cluster.nodes().contains(&node) {
         return;
     }
-    let topic = pick(chance, &TOPICS);
-    let directory = Machine::new(node).directory().join(format!("data/partitions/{topic}/0"));
-    let segments = closed_segments(&directory);
+    let mut segments = Vec::new();
+    for topic in TOPICS {
+        let directory = Machine::new(node).directory().join(format!("data/partitions/{topic}/0"));
+        segments.extend(closed_segments(&directory).into_iter().map(|file| (topic, file)));
+    }
     if segments.is_empty() {
         return;
     }
-    let file = pick(chance, &Vec::from_iter(&segments)).clone();
+    let (topic, file) = pick(chance, &Vec::from_iter(&segments)).clone();
     let seed = chance.next_u64();
     story::say(format!("a bit of {} changes", file.display()));
     let _excused = cluster.excuse(node, Excuse::Damage);
