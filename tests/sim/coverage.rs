@@ -90,11 +90,11 @@ fn take_breakpoint(point: &str, hits: u64) -> Option<Breakpoint> {
     Some(breakpoints.remove(index))
 }
 
-/// Returns the names of all coverage points in the product's source.
+/// Returns the names of all coverage points in the product's source. Cargo runs tests in the package's directory.
 pub fn declared_points() -> BTreeSet<String> {
     let mut points = BTreeSet::new();
     for folder in ["src", "crates"] {
-        collect_points(&Path::new(env!("CARGO_MANIFEST_DIR")).join(folder), &mut points);
+        collect_points(Path::new(folder), &mut points);
     }
     assert!(!points.is_empty(), "found no coverage point in the source");
     points
