@@ -40,7 +40,7 @@ bench *ARGS:
 
 # The micro-benchmarks of the cores.
 bench-cores:
-    cargo bench --bench '*'
+    cargo bench -p duramen-benches
 
 # A fuzz target (CONTRIBUTING.md) for so many seconds; without a name the list of them.
 fuzz TARGET="--list" SECONDS="60":

@@ -22,5 +22,5 @@ printed=$(cd "$work/program" && cargo run -- "$rpc")
 [ "$printed" = "0: hello" ] || fail "the client's program printed: $printed"
 ! grep -E '^name = "(actix|raft|casbin|memberlist|object_store)"' "$work/program/Cargo.lock" || fail "the client depends on the server"
 
-cargo package --workspace --exclude duramen-sim --exclude duramen-protogen --locked
+cargo package --workspace --exclude duramen-sim --exclude duramen-protogen --exclude duramen-benches --locked
 echo "crates: ok"
