@@ -1,4 +1,4 @@
-//! Small histories that show that each check can fail, and that it accepts what is allowed.
+//! Runs each check on small histories, to show that it rejects invalid ones and accepts valid ones.
 
 use super::checks::{
     AS_SENT, FullRead, Guarantees, LAST_VALUE, MIN_LAG, TOMBSTONE_KEPT, Write, check,

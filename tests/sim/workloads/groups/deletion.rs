@@ -1,5 +1,5 @@
-//! Groups without members, which an operator deletes or removes an offset from. What was deleted must not return after a
-//! failover, and the rest must stay.
+//! An operator deletes empty groups, or single committed offsets of them. Deleted groups and offsets must not return
+//! after a failover, and all other offsets must stay.
 
 use super::{PARTITIONS, offsets};
 use crate::cluster::Cluster;

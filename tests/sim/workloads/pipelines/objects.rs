@@ -16,7 +16,7 @@ struct StoredOffsets {
 }
 
 impl Pipelines {
-    /// Waits until the leader has applied retention and all deletions to the store, and checks what is left.
+    /// Waits until the leader has applied retention and all deletions to the store, and checks the remaining objects.
     pub(super) async fn check_objects(&self, partition: &Partition, topic_prefix: &str) {
         let prefix = format!("{topic_prefix}/{}", partition.index);
         let clock_ms = now_ms();

@@ -1,4 +1,4 @@
-//! Small histories that show that each check of the model can fail, and that it accepts what is allowed.
+//! Runs each check on small histories, to show that it rejects invalid ones and accepts valid ones.
 
 use super::features::{Retention, SEGMENT_BYTES};
 use super::model::{

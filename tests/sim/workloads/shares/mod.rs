@@ -61,7 +61,7 @@ const WORKERS: Subscription = Subscription { group: "workers", topic: TOPIC };
 const TIERED: &[(&str, &str)] = &[("local_retention_bytes", "1KiB")];
 const PARTITIONS: usize = 2;
 const MEMBERS: [&str; 3] = ["m0", "m1", "m2"];
-/// Mostly high, because a lost record can be told from a dropped one only far below the limit.
+/// Most seeds get a high limit, because near the limit a lost record looks like one that was rightly dropped.
 const DELIVERY_LIMITS: [i16; 6] = [2, 3, 25, 25, 25, 25];
 /// Some seeds interrupt fetches for this long at the beginning of the load, with these pauses.
 const RESET_PERIOD: Duration = Duration::from_secs(2);

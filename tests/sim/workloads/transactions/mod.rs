@@ -60,7 +60,7 @@ pub const KIND: Kind = Kind {
 /// One for each protocol.
 const WORKERS: usize = 2;
 type TopicSettings = &'static [(&'static str, &'static str)];
-/// Each committed output has a key of its own, so compaction removes only what was aborted.
+/// Each committed output has a key of its own, so compaction removes only aborted records.
 const COMPACTED: TopicSettings = &[("cleanup", "compact")];
 const TIERED: TopicSettings = &[("segment_bytes_max", "64KiB"), ("local_retention_bytes", "64KiB")];
 const COMPACTION_ONE_IN: u64 = 10;
