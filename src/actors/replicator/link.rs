@@ -23,12 +23,10 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 /// The minimum interval between log messages about dropped messages.
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
-/// How often a link checks whether this node's certificates were replaced.
-const CERTIFICATE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) struct PeerLink {
     pub peer: NodeId,
@@ -149,6 +147,7 @@ impl PeerLink {
                 continue;
             };
             self.outbox.open();
+            let started_at = Instant::now();
             let mut accepted_frames = 0;
             let disconnect = tokio::select! {
                 biased;
@@ -161,7 +160,11 @@ impl PeerLink {
                 waits.attempts = 0;
             }
             let (reason, wait) = match disconnect {
-                DisconnectReason::CertificatesReplaced => continue,
+                DisconnectReason::CertificatesReplaced => {
+                    // Reconnect before followers miss their heartbeats, but do not spin if the peer ends every stream.
+                    sleep_until(started_at + parts.options.backoff.min).await;
+                    continue;
+                }
                 DisconnectReason::Moved => ("its address changed".to_owned(), Duration::ZERO),
                 DisconnectReason::Rejected(reason) => (reason, parts.options.backoff.max),
                 DisconnectReason::Removed(reason) => {
@@ -190,10 +193,9 @@ impl PeerLink {
     /// Waits until this node has reloaded its TLS files. The link then reconnects, because the peer would abort the old
     /// connection when the old certificate expires or its CA is removed.
     async fn until_certificates_change(&self) {
-        let Some(tls) = &self.parts.tls else { return std::future::pending().await };
-        let config = tls.config();
-        while Arc::ptr_eq(&config, &tls.config()) {
-            sleep(CERTIFICATE_POLL_INTERVAL).await;
+        match &self.parts.tls {
+            Some(tls) => tls.until_renewed().await,
+            None => std::future::pending().await,
         }
     }
 

@@ -479,6 +479,18 @@ impl ClientTls {
         self.config.load_full()
     }
 
+    /// Waits until the node next replaces its credentials. Never returns for a fixed configuration.
+    #[doc(hidden)]
+    pub async fn until_renewed(&self) {
+        if let Some(mut updates) = self.credential_updates.clone() {
+            updates.mark_unchanged();
+            if updates.changed().await.is_ok() {
+                return;
+            }
+        }
+        std::future::pending().await
+    }
+
     /// Watches the certificate chain `presented` of a connected server. The returned future resolves, with the reason, when
     /// the certificate expires, or when this node's reloaded files revoke it or no longer trust its CA.
     ///
