@@ -48,7 +48,7 @@ pub use LogThrottle as Seldom;
 
 /// The newest cluster protocol version that this release supports. The version covers the catalogue's records and the
 /// messages between replicas.
-pub const PROTOCOL: u32 = 15;
+pub const PROTOCOL: u32 = 16;
 /// The first cluster protocol version with cold files: the immutable files into which compacted and fixed-length
 /// topics rewrite their closed segments.
 pub const COLD_FILES_SINCE: u32 = 8;
@@ -72,6 +72,8 @@ pub const TABLES_SINCE: u32 = 14;
 pub const QUOTAS_SINCE: u32 = 14;
 /// The first cluster protocol version in which topics can be restored into the running cluster.
 pub const RESTORES_SINCE: u32 = 15;
+/// The first cluster protocol version in which a deletion of records carries the id of its topic.
+pub const DELETE_RECORDS_BY_ID_SINCE: u32 = 16;
 /// The oldest cluster protocol version that this release still supports.
 pub const PROTOCOL_MIN: u32 = 1;
 

@@ -302,7 +302,8 @@ pub fn random_text(chance: &mut Chance, bytes: usize) -> String {
     text
 }
 
-/// Deletes a partition's records before `start`. Returns `false` if an earlier attempt may still take effect.
+/// Deletes a partition's records before `start`. Returns `false` if an attempt got no response. Kafka's request
+/// has no topic id, so that attempt may still arrive, and would then apply to any topic with this name.
 pub async fn delete_records(cluster: &Cluster, topic: &str, partition: u32, start: u64) -> bool {
     const VERSION: i16 = 1;
     const TIMEOUT_MS: i32 = 1_000;
@@ -314,7 +315,7 @@ pub async fn delete_records(cluster: &Cluster, topic: &str, partition: u32, star
         DeleteRecordsTopic::default().with_name(topic_name(topic)).with_partitions(vec![partition]);
     let request = DeleteRecordsRequest::default().with_timeout_ms(TIMEOUT_MS);
     let frame = frame_of(VERSION, &request.with_topics(vec![topic]));
-    let mut possible_deletions = 0;
+    let mut unanswered = 0;
     let mut turn = 0;
     let attempt = async || {
         let nodes = cluster.nodes();
@@ -324,19 +325,20 @@ pub async fn delete_records(cluster: &Cluster, topic: &str, partition: u32, star
             let Ok(mut stream) = connection::open(address, &client_options()).await else {
                 continue;
             };
-            possible_deletions += 1;
+            unanswered += 1;
             let Ok(response) = connection::kafka(&mut stream, &frame).await else { continue };
+            unanswered -= 1;
             let response = response_in::<DeleteRecordsRequest>(VERSION, response);
             match ResponseError::try_from_code(response.topics[0].partitions[0].error_code) {
                 None => return Ok(()),
-                Some(ResponseError::NotLeaderOrFollower) => possible_deletions -= 1,
+                Some(ResponseError::NotLeaderOrFollower) => {}
                 Some(error) => return Err(format!("{address}: {error}")),
             }
         }
         Err("no node leads the partition".to_owned())
     };
     cluster.retry("records are deleted", attempt).await;
-    possible_deletions == 1
+    unanswered == 0
 }
 
 async fn describe(node: usize, name: &str) -> Result<pb::TopicDescription, String> {

@@ -1,14 +1,19 @@
 //! Regression scripts for records and transactions.
 
-use super::{Regression, admin, restart, until_paused};
+use super::{Regression, admin, isolate, restart, until_paused};
 use crate::cluster::{ANSWER_MAX, Cluster, rpc_address};
-use crate::kafka::{Client, Target, requests};
-use crate::{read, story};
+use crate::kafka::{Client, Target, frame_of, requests, response_in};
+use crate::node::{self, Port};
+use crate::rights::client_options;
+use crate::{connection, read, story};
 use duramen::log::batch::BatchBuilder;
 use duramen::model::{Record, Timestamp};
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen_sim::Machine;
-use tokio::time::timeout;
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::DeleteRecordsRequest;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
 
 pub static ALL: &[Regression] = &[
     Regression {
@@ -16,6 +21,12 @@ pub static ALL: &[Regression] = &[
         nodes: 1,
         seeds: 1..=1,
         script: |cluster, _| Box::pin(lookup_by_time_after_a_deletion(cluster)),
+    },
+    Regression {
+        name: "deletion-at-the-leader-of-a-deleted-topic",
+        nodes: 3,
+        seeds: 1..=2,
+        script: |cluster, _| Box::pin(deletion_at_the_leader_of_a_deleted_topic(cluster)),
     },
     Regression {
         name: "kill-before-compacted-segments-are-removed",
@@ -51,6 +62,47 @@ async fn lookup_by_time_after_a_deletion(cluster: &Cluster) {
             );
         }
     }
+}
+
+/// An isolated node still leads the only replica of a deleted topic. Its deletion must not hit the topic's successor.
+async fn deletion_at_the_leader_of_a_deleted_topic(cluster: &Cluster) {
+    const VERSION: i16 = 1;
+    const ELECTION_TIME: Duration = Duration::from_secs(5);
+    const DELIVERY_TIME: Duration = Duration::from_millis(200);
+    let produce = async |client: &mut Client| {
+        let mut batch = BatchBuilder::new();
+        batch.push(&Record::of_value("value", Timestamp(1))).unwrap();
+        client.produce(9, (TOPIC, 0), batch, None).await.unwrap();
+    };
+    cluster.create_replicated_topic(TOPIC, 1, 1, &[]).await;
+    let mut client = Client::through(|| 1);
+    produce(&mut client).await;
+    let stale = client.node_of(&Target::Partition(TOPIC, 0)).await;
+    let other = cluster.nodes_except(&[stale])[0];
+    isolate(cluster, stale, true);
+    sleep(ELECTION_TIME).await;
+
+    let mut operator = admin(other).await;
+    operator.delete_topic(pb::DeleteTopicRequest { name: TOPIC.into() }).await.unwrap();
+    let create = pb::CreateTopicRequest { name: TOPIC.into(), ..Default::default() };
+    operator.create_topic(create).await.unwrap();
+    produce(&mut Client::through(move || other)).await;
+
+    let address = node::address(stale, Port::Kafka);
+    let mut stream = connection::open(address, &client_options()).await.unwrap();
+    let frame = frame_of(VERSION, &requests::delete_records(TOPIC, 0, 1));
+    let heal = async {
+        sleep(DELIVERY_TIME).await;
+        isolate(cluster, stale, false);
+    };
+    let (response, ()) = tokio::join!(connection::kafka(&mut stream, &frame), heal);
+    cluster.until_whole().await;
+    if read::read(&rpc_address(other), TOPIC, 0).await.unwrap().start != 0 {
+        story::broken("a recreated topic keeps its records", "offset 0 is deleted");
+    }
+    let response = response_in::<DeleteRecordsRequest>(VERSION, response.unwrap());
+    let error = ResponseError::try_from_code(response.topics[0].partitions[0].error_code);
+    assert_eq!(error, Some(ResponseError::UnknownTopicOrPartition), "the controller rejects it");
 }
 
 /// A replica that reports a value as removed must not serve it, because the other replicas then drop its tombstone.

@@ -1,15 +1,16 @@
 //! `DeleteRecords`: deletes the records before a given offset. Only the partition's leader accepts this request.
 
 use super::topics::{Deadline, check_may_change, deadline_of};
+use duramen_api::current_topic::{FreshlyResolvedTopic, ResolveTopicError, partition_by_id};
 use duramen_api::partition::{Partition, PartitionApi};
 use duramen_api::topics::LocalOrRemotePartition;
 use duramen_frontends::cluster::wait_until;
 use duramen_frontends::kafka::admin::{
-    Code, KafkaError, KafkaSession, OK, control_error_code, read_error_code, topic_error_code,
+    Code, KafkaSession, OK, control_error_code, read_error_code, topic_error_code,
 };
 use duramen_metadata::access::Action;
 use duramen_metadata::cluster::Command;
-use duramen_model::{Offset, TopicName};
+use duramen_model::{DELETE_RECORDS_BY_ID_SINCE, Offset, TopicId, TopicName};
 use kafka_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
 };
@@ -58,20 +59,22 @@ async fn delete_in(
         Ok(topic) => topic,
         Err((code, _)) => return vec![Err(code); request.partitions.len()],
     };
+    // No replica has the topic id 0, so the lookups below fail if the topic is unknown.
+    let id = TopicId(session.app.topics.keyed_topic(topic.as_str()).map_or(0, |known| known.id));
     let mut found = Vec::with_capacity(request.partitions.len());
     for partition in &request.partitions {
-        found.push(resolve_delete_offset(session, &topic, partition).await);
+        found.push(resolve_delete_offset(session, &topic, id, partition).await);
     }
     let before: BTreeMap<u32, Offset> =
         found.iter().flatten().map(|(n, at, _)| (*n, *at)).collect();
     let deleted = if before.is_empty() {
         Ok(())
     } else {
-        delete_before(session, topic, before, deadline).await
+        delete_before(session, topic, id, before, deadline).await
     };
     let left = found.into_iter().map(|found| {
         let (_, _, here) = found?;
-        deleted.as_ref().map(|()| here.start_offset()).map_err(|(code, _)| *code)
+        deleted.map(|()| here.start_offset())
     });
     left.collect()
 }
@@ -80,12 +83,13 @@ async fn delete_in(
 async fn resolve_delete_offset(
     session: &KafkaSession,
     topic: &TopicName,
+    id: TopicId,
     request: &DeleteRecordsPartition,
 ) -> Result<(u32, Offset, Partition), Code> {
     let number =
         u32::try_from(request.partition_index).map_err(|_| Code::UnknownTopicOrPartition)?;
-    let found = session.app.topics.partition(topic.as_str(), number);
-    let here = match found.map_err(|error| topic_error_code(&error))? {
+    let found = partition_by_id(&session.app.topics, topic.as_str(), id.0, number);
+    let here = match found.map_err(|error| resolve_error_code(&error))? {
         LocalOrRemotePartition::Here(here) if here.leads().is_some() => here,
         _ => return Err(Code::NotLeaderOrFollower),
     };
@@ -101,21 +105,54 @@ async fn resolve_delete_offset(
 async fn delete_before(
     session: &KafkaSession,
     name: TopicName,
+    id: TopicId,
     before: BTreeMap<u32, Offset>,
     deadline: Deadline,
-) -> Result<(), KafkaError> {
-    let command = Command::DeleteRecords { name: name.clone(), before: before.clone() };
-    let deleted = session.change(command).await;
-    deleted.map_err(|error| (control_error_code(&error), error.to_string()))?;
+) -> Result<(), Code> {
+    let command = deletion_command(session, name.clone(), id, before.clone()).await?;
+    session.change(command).await.map_err(|error| control_error_code(&error))?;
     let is_deleted = |(number, at): (&u32, &Offset)| {
-        let found = session.app.topics.partition(name.as_str(), *number);
+        let found = partition_by_id(&session.app.topics, name.as_str(), id.0, *number);
         matches!(found, Ok(LocalOrRemotePartition::Here(here)) if here.start_offset() >= *at)
     };
     while !wait_until(|| before.iter().all(is_deleted)).await {
         if deadline.time_remaining().is_zero() {
-            let message = "this node has not applied the deletion yet";
-            return Err((Code::RequestTimedOut, message.into()));
+            return Err(Code::RequestTimedOut);
         }
     }
     Ok(())
+}
+
+/// Builds the command in the safest form that the cluster's protocol supports.
+///
+/// Older protocols cannot carry the topic's id, so it is checked here instead. That detects a stale catalogue, but not
+/// a recreation between the check and the command's commit.
+async fn deletion_command(
+    session: &KafkaSession,
+    name: TopicName,
+    id: TopicId,
+    before: BTreeMap<u32, Offset>,
+) -> Result<Command, Code> {
+    let supports_id = || session.app.control.catalogue().protocol >= DELETE_RECORDS_BY_ID_SINCE;
+    if !supports_id() {
+        let current = FreshlyResolvedTopic::confirm(&session.app.topics, name.as_str()).await;
+        if current.map_err(|error| resolve_error_code(&error))?.layout().id != id.0 {
+            return Err(Code::UnknownTopicOrPartition);
+        }
+    }
+    // The confirmation may have revealed that the upgrade is finished.
+    if supports_id() {
+        Ok(Command::DeleteRecordsById { name, id, before })
+    } else {
+        Ok(Command::DeleteRecords { name, before })
+    }
+}
+
+fn resolve_error_code(error: &ResolveTopicError) -> Code {
+    match error {
+        ResolveTopicError::Topic(error) => topic_error_code(error),
+        ResolveTopicError::Unconfirmed { .. }
+        | ResolveTopicError::NotCaughtUp { .. }
+        | ResolveTopicError::Recreated { .. } => Code::NotLeaderOrFollower,
+    }
 }

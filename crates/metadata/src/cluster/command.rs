@@ -69,10 +69,20 @@ pub enum Command {
         /// The topic's name.
         name: TopicName,
     },
-    /// Deletes the records before a given offset in each of the listed partitions.
+    /// Deletes the records before a given offset in each of the listed partitions, in whichever topic has the name
+    /// when the command is applied. Use [`Command::DeleteRecordsById`] if the cluster's protocol supports it.
     DeleteRecords {
         /// The topic's name.
         name: TopicName,
+        /// The first offset to keep, by partition.
+        before: BTreeMap<u32, Offset>,
+    },
+    /// Like [`Command::DeleteRecords`], but is rejected if the topic has been deleted and created again.
+    DeleteRecordsById {
+        /// The topic's name.
+        name: TopicName,
+        /// The id of the topic that the offsets refer to.
+        id: TopicId,
         /// The first offset to keep, by partition.
         before: BTreeMap<u32, Offset>,
     },
@@ -225,9 +235,9 @@ impl Command {
             Self::AlterTopic { name, .. }
             | Self::AddPartitionsOn { name, .. }
             | Self::ResizeNamespace { name, .. } => Some((Action::Alter, name.as_str())),
-            Self::DeleteTopic { name } | Self::DeleteRecords { name, .. } => {
-                Some((Action::Delete, name.as_str()))
-            }
+            Self::DeleteTopic { name }
+            | Self::DeleteRecords { name, .. }
+            | Self::DeleteRecordsById { name, .. } => Some((Action::Delete, name.as_str())),
             Self::AddReplica { .. }
             | Self::DropReplica { .. }
             | Self::PreferLeader { .. }
@@ -251,6 +261,7 @@ impl Command {
             Self::CreateTopicOn { .. } | Self::AddPartitionsOn { .. } => NAMED_NODES_SINCE,
             Self::Restore(_) => duramen_model::RESTORES_SINCE,
             Self::DeleteRecords { .. } => DELETE_RECORDS_SINCE,
+            Self::DeleteRecordsById { .. } => duramen_model::DELETE_RECORDS_BY_ID_SINCE,
             Self::ResizeNamespace { .. } | Self::RetireShard { .. } => SHARDS_SINCE,
             Self::Access(AccessChange::Add(policy) | AccessChange::Load(policy))
                 if policy.has_acls() =>

@@ -76,6 +76,9 @@ impl Catalogue {
             }
             Command::DeleteTopic { name } => self.delete_topic(name),
             Command::DeleteRecords { name, before } => self.delete_records(name, before),
+            Command::DeleteRecordsById { name, id, before } => {
+                self.delete_records_by_id(name, *id, before)
+            }
             Command::ResizeNamespace { name, shards } => {
                 self.resize_namespace(name, *shards, absent)
             }
@@ -105,7 +108,8 @@ impl Catalogue {
             }
             Command::AlterTopic { name, .. }
             | Command::AddPartitionsOn { name, .. }
-            | Command::DeleteRecords { name, .. } => {
+            | Command::DeleteRecords { name, .. }
+            | Command::DeleteRecordsById { name, .. } => {
                 self.check_not_restoring(name, RejectionKind::NotNow)
             }
             _ => Ok(()),

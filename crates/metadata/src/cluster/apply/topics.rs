@@ -103,6 +103,20 @@ impl Catalogue {
         self.topics.remove(name).map(|_| Outcome::Done).ok_or_else(|| unknown_topic(name))
     }
 
+    pub(super) fn delete_records_by_id(
+        &mut self,
+        name: &TopicName,
+        id: TopicId,
+        before: &BTreeMap<u32, Offset>,
+    ) -> ApplyResult {
+        if self.topics.get(name).is_some_and(|topic| topic.id != id) {
+            return Err(not_found(format!(
+                "the topic {name} was deleted and created again: no records were deleted"
+            )));
+        }
+        self.delete_records(name, before)
+    }
+
     pub(super) fn delete_records(
         &mut self,
         name: &TopicName,

@@ -497,3 +497,25 @@ fn deleted_records_stay_deleted_whatever_else_happens_to_the_partition() {
     catalogue.apply(&report).unwrap();
     assert_eq!(start(&catalogue, 1), Offset(7), "the leader's report changes only the members");
 }
+
+#[test]
+fn a_late_deletion_of_records_spares_a_recreated_topic() {
+    let mut catalogue = founded();
+    catalogue.apply(&create("a", 1, 1)).unwrap();
+    let delete = Command::DeleteRecordsById {
+        name: topic("a"),
+        id: catalogue.topics[&topic("a")].id,
+        before: [(0, Offset(7))].into(),
+    };
+    let start = |catalogue: &Catalogue| catalogue.topics[&topic("a")].partitions[0].start;
+    catalogue.protocol = duramen_model::DELETE_RECORDS_BY_ID_SINCE - 1;
+    assert_eq!(rejected(&mut catalogue, &delete).0, RejectionKind::NotNow);
+    catalogue.protocol = PROTOCOL;
+    catalogue.apply(&delete).unwrap();
+    assert_eq!(start(&catalogue), Offset(7));
+
+    catalogue.apply(&Command::DeleteTopic { name: topic("a") }).unwrap();
+    catalogue.apply(&create("a", 1, 1)).unwrap();
+    assert_eq!(rejected(&mut catalogue, &delete).0, RejectionKind::NotFound);
+    assert_eq!(start(&catalogue), Offset(0));
+}
