@@ -111,7 +111,7 @@ impl AuditLogCopier {
             ..Record::of_value(line.into_bytes(), now)
         };
         let records = AppendPayload::Records(lines.into_iter().map(record).collect());
-        match self.route.append(AUDIT_TOPIC, 0, records, Some(""), None) {
+        match self.route.append(AUDIT_TOPIC, None, 0, records, Some(""), None) {
             Ok(pending) => pending.await.map_err(|error| error.to_string())?,
             Err(RoutedAppendError::Topic(TopicError::UnknownTopic { .. })) => {
                 self.make_topic().await?;

@@ -86,24 +86,12 @@ pub enum RoutedReadError {
 impl PartitionRouter {
     /// Starts an append without waiting for it, and charges it to the quota of `client`. If another node leads the
     /// partition, the records are forwarded there on behalf of the client named in `forward_for`. If `forward_for` is
-    /// `None`, such an append is rejected instead.
+    /// `None`, such an append is rejected instead. The leader checks a forwarded append against `topic_id`, which
+    /// defaults to the id in this node's catalogue.
     ///
     /// # Errors
     /// Returns a [`RoutedAppendError`] if the append is rejected. No record is stored in that case.
     pub fn append(
-        &self,
-        topic: &str,
-        partition: u32,
-        what: AppendPayload,
-        forward_for: Option<&str>,
-        client: Option<&CallerAuthorizer>,
-    ) -> Result<PendingAck, RoutedAppendError> {
-        self.append_with_id(topic, None, partition, what, forward_for, client)
-    }
-
-    /// Appends like [`PartitionRouter::append`]. If the records are forwarded, the leader checks `topic_id`, which
-    /// defaults to the id in this node's catalogue.
-    pub(crate) fn append_with_id(
         &self,
         topic: &str,
         topic_id: Option<u32>,
@@ -113,7 +101,7 @@ impl PartitionRouter {
         client: Option<&CallerAuthorizer>,
     ) -> Result<PendingAck, RoutedAppendError> {
         self.quotas.admit_write(client, || what.len_bytes())?;
-        self.propose_or_forward(topic, topic_id, partition, what, forward_for, client)
+        self.append_admitted(topic, topic_id, partition, what, forward_for, client)
     }
 
     /// Appends like [`PartitionRouter::append`], but without charging the client's quota. Use it for each partition of
@@ -122,17 +110,6 @@ impl PartitionRouter {
     /// # Errors
     /// Returns a [`RoutedAppendError`] if the append is rejected. No record is stored in that case.
     pub fn append_admitted(
-        &self,
-        topic: &str,
-        partition: u32,
-        what: AppendPayload,
-        forward_for: Option<&str>,
-        client: Option<&CallerAuthorizer>,
-    ) -> Result<PendingAck, RoutedAppendError> {
-        self.propose_or_forward(topic, None, partition, what, forward_for, client)
-    }
-
-    fn propose_or_forward(
         &self,
         topic: &str,
         topic_id: Option<u32>,

@@ -309,7 +309,14 @@ impl JobResultAppender {
         let what =
             AppendPayload::Batches(batch.ok_or(JobResultAppendError::TooLarge)?.into_bytes());
         let forward_for = Some(produce.on_behalf_of.as_str());
-        Ok(self.results.route.append(topic.as_str(), produce.partition, what, forward_for, None)?)
+        Ok(self.results.route.append(
+            topic.as_str(),
+            None,
+            produce.partition,
+            what,
+            forward_for,
+            None,
+        )?)
     }
 
     fn topic(&self) -> Result<TopicName, JobResultAppendError> {

@@ -101,15 +101,10 @@ impl ColdFileStore {
         self.with_view(&|view| view.read(from, until, max_bytes, mode))
     }
 
-    /// Searches the replica's current cold files for a record by timestamp. See [`ColdView::find_time`].
+    /// Searches the replica's current cold files for a record by timestamp. See [`ColdView::find_time_from`].
     ///
     /// # Errors
-    /// As [`ColdView::find_time`].
-    pub fn find_time(&self, at: Timestamp, until: Offset) -> Result<Option<Offset>, LogError> {
-        self.with_view(&|view| view.find_time(at, until))
-    }
-
-    /// Like [`Self::find_time`], but ignores the records below `first`.
+    /// As [`ColdView::find_time_from`].
     pub(crate) fn find_time_from(
         &self,
         at: Timestamp,

@@ -89,15 +89,10 @@ impl ColdView {
         Ok(hole(from, until))
     }
 
-    /// Returns the offset of the first record below `until` whose timestamp is `at` or later. Blocks.
+    /// Returns the offset of the first record in `first..until` whose timestamp is `at` or later. Blocks.
     ///
     /// # Errors
     /// As [`ColdView::read`], and [`LogError::Undecodable`].
-    pub fn find_time(&self, at: Timestamp, until: Offset) -> Result<Option<Offset>, LogError> {
-        self.find_time_from(at, Offset(0), until)
-    }
-
-    /// Like [`ColdView::find_time`], but ignores the records below `first`.
     pub(super) fn find_time_from(
         &self,
         at: Timestamp,

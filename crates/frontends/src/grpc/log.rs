@@ -394,8 +394,7 @@ impl GrpcProduceHandler {
         let may_forward = !is_forwarded && !request.no_forward;
         let forward_for = may_forward.then_some(&*auth);
         let client = permissions.client();
-        let pending =
-            self.route.append_with_id(&topic, topic_id, partition, what, forward_for, client)?;
+        let pending = self.route.append(&topic, topic_id, partition, what, forward_for, client)?;
         if is_audited {
             permissions
                 .auth()

@@ -58,7 +58,7 @@ fn propose(
         permissions.check_for("", Action::Produce, FIRST_TOPIC).map_err(denial_to_rejection)?;
     let what = AppendPayload::Records(vec![record]);
     let forward_for = (!is_forwarded).then_some(&*auth);
-    let appended = route.append(FIRST_TOPIC, 0, what, forward_for, permissions.client());
+    let appended = route.append(FIRST_TOPIC, None, 0, what, forward_for, permissions.client());
     appended.map_err(|error| match error {
         RoutedAppendError::Produce(error) => produce_rejection(error.into()),
         other => other.into(),

@@ -113,7 +113,7 @@ async fn produce(
     let proposed = {
         let _for_it = app.calls.enter(call);
         let what = AppendPayload::Records(vec![record]);
-        app.route.append(FIRST_TOPIC, 0, what, Some(auth.name()), Some(auth))
+        app.route.append(FIRST_TOPIC, None, 0, what, Some(auth.name()), Some(auth))
     };
     let pending = proposed.map_err(|error| match error {
         RoutedAppendError::Quota(error) => temporary_error_response(error),

@@ -79,7 +79,8 @@ pub async fn append(
         let _for_it = app.calls.enter(call);
         let propose = |(partition, (places, records))| {
             let what = AppendPayload::Records(records);
-            let pending = route.append_admitted(topic, partition, what, forward_for, Some(auth));
+            let pending =
+                route.append_admitted(topic, None, partition, what, forward_for, Some(auth));
             (partition, places, pending)
         };
         split.into_iter().map(propose).collect()

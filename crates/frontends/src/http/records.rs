@@ -172,6 +172,7 @@ pub async fn append(
         let _for_it = app.calls.enter(call);
         app.route.append(
             &topic,
+            None,
             partition,
             AppendPayload::Records(records),
             forward_for,

@@ -39,7 +39,11 @@ fn a_read_at_any_offset_begins_with_the_next_batch_and_a_time_finds_its_record()
         for at in (NOW.0..NOW.0 + 6).map(Timestamp) {
             let first = records.iter().find(|(_, record)| record.timestamp >= at);
             let expected = first.map(|(offset, _)| *offset);
-            assert_eq!(replica.cold.find_time(at, end).unwrap(), expected, "seed {seed}");
+            assert_eq!(
+                replica.cold.find_time_from(at, Offset(0), end).unwrap(),
+                expected,
+                "seed {seed}"
+            );
         }
     }
 }

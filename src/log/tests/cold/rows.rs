@@ -57,7 +57,7 @@ fn every_offset_and_time_reads_as_in_an_ordinary_log_at_the_edges_of_blocks_and_
             }
         }
         for at in (NOW.0..NOW.0 + 2 * per_block as i64 + 10).map(Timestamp) {
-            let found = fixed.cold.find_time(at, end).unwrap().unwrap_or(end);
+            let found = fixed.cold.find_time_from(at, Offset(0), end).unwrap().unwrap_or(end);
             assert_eq!(found, ordinary.log.view().find_time(at, end).unwrap(), "at {at}");
         }
     }
