@@ -272,9 +272,8 @@ impl Partitions {
         let dropped = self.drop_replicas(unlisted, &placements).await;
         // Raise the data directory's format version at this point. Dropping replicas has just made room on a full disk,
         // and no setting that older releases would ignore has been recorded yet.
-        let needs_format = |it: &Catalogue| it.is_founded() && it.protocol >= CLEANUP_SINCE;
-        if needs_format(catalogue) {
-            if !before.is_some_and(needs_format) {
+        if catalogue.protocol >= CLEANUP_SINCE {
+            if !self.0.data_dir.has_format(FORMAT_VERSION) {
                 let data_dir = Arc::clone(&self.0.data_dir);
                 blocking(move || data_dir.raise_format(FORMAT_VERSION)).await?;
             }

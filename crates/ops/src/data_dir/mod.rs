@@ -127,7 +127,7 @@ impl DataDir {
             node_id,
             replica_file: Mutex::new(replicas::CachedReplicaListFile::open(path, cluster.get())),
             cluster,
-            version: Mutex::default(),
+            version: Mutex::new(read_version(path)?),
             _lock: lock,
         };
         // A node that was killed leaves `ports.json` behind, and the ports in it do not belong to this process.
@@ -144,16 +144,19 @@ impl DataDir {
         &self.node_id
     }
 
+    /// Returns whether the format version is at least `wanted`. Never blocks, and may return `false` while another
+    /// thread uses the version.
+    #[doc(hidden)]
+    pub fn has_format(&self, wanted: u32) -> bool {
+        self.version.try_lock().is_some_and(|known| *known >= wanted)
+    }
+
     /// Raises the format version to `wanted`, which locks out binaries that cannot read that format. Never lowers the
-    /// version. Blocks on disk I/O, unless the version is already known to be high enough.
+    /// version. Blocks on disk I/O, unless the version is already high enough.
     pub fn raise_format(&self, wanted: u32) -> Result<(), DataDirError> {
         let mut known = self.version.lock();
         if *known < wanted {
-            let file = self.path.join(VERSION);
-            let text = read_small(&file).map_err(|source| DataDirError::at(file, source))?;
-            if text.and_then(|text| text.trim().parse::<u32>().ok()) < Some(wanted) {
-                write_version(&self.path, wanted)?;
-            }
+            write_version(&self.path, wanted)?;
             *known = wanted;
         }
         Ok(())
@@ -246,6 +249,13 @@ pub fn read_cluster_and_replicas(path: &Path) -> Result<(Option<Cluster>, Replic
     let known = cluster::read_cluster_identity(path)?;
     let replicas = replicas::read_assigned_replicas(path, known.as_ref())?;
     Ok((known, replicas))
+}
+
+/// Returns the format version, or 0 if the directory has none.
+fn read_version(path: &Path) -> Result<u32, DataDirError> {
+    let file = path.join(VERSION);
+    let text = read_small(&file).map_err(|source| DataDirError::at(file, source))?;
+    Ok(text.and_then(|text| text.trim().parse().ok()).unwrap_or(0))
 }
 
 fn write_version(path: &Path, version: u32) -> Result<(), DataDirError> {
