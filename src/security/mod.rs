@@ -38,6 +38,7 @@ use std::fs;
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -49,6 +50,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const POLL_INTERVAL_WHILE_DENYING: Duration = Duration::from_millis(10);
 /// How often the node checks whether its catalogue has become current, while it makes clients wait for that.
 const POLL_INTERVAL_WHILE_WAITING: Duration = Duration::from_millis(1);
+/// How long the node waits for the marker file to be synced before it enforces access control anyway.
+const MARKER_WAIT_MAX: Duration = Duration::from_millis(500);
 /// The name of the marker file that exists in the data directory while access control is on.
 pub(crate) const ACCESS_MARKER_FILE: &str = "ACCESS";
 
@@ -225,6 +228,7 @@ impl AccessControlManager {
         let mut catalogues = control.watch();
         let mut known = None;
         let mut known_users = None;
+        let mut saved_is_on = None;
         loop {
             // Read `is_current` before the catalogue. In the other order, a stale catalogue could be taken for current.
             let has_caught_up = control.is_current();
@@ -256,9 +260,17 @@ impl AccessControlManager {
                 }
                 // Update the `ACCESS` file before the policy takes effect, so that the node knows whether access
                 // control is on even if it restarts right afterwards.
-                if is_current && let Err(error) = self.update_marker(is_on).await {
-                    warn!(self.logger, "cannot save for the next start whether access control is \
-                        on"; "file" => %self.directory.join(ACCESS_MARKER_FILE).display(), "error" => %error);
+                if is_current && saved_is_on != Some(is_on) {
+                    let mut update = pin!(self.update_marker(is_on));
+                    let is_saved = tokio::select! {
+                        is_saved = &mut update => is_saved,
+                        () = tokio::time::sleep(MARKER_WAIT_MAX), if is_on => {
+                            // A stalled disk must not leave the node open to everyone.
+                            self.apply(state, &catalogue, &*control);
+                            update.await
+                        }
+                    };
+                    saved_is_on = is_saved.then_some(is_on);
                 }
                 self.apply(state, &catalogue, &*control);
                 let is_open_start = known
@@ -287,13 +299,15 @@ impl AccessControlManager {
     }
 
     /// Updates the marker file on a blocking thread, because the control thread must stay responsive to detect a hung
-    /// disk.
-    async fn update_marker(&self, is_on: bool) -> io::Result<()> {
-        if is_on == self.directory.join(ACCESS_MARKER_FILE).exists() {
-            return Ok(());
-        }
+    /// disk. Returns whether the update succeeded.
+    async fn update_marker(&self, is_on: bool) -> bool {
         let directory = self.directory.clone();
-        task::blocking(move || set_mark(&directory, is_on)).await
+        let saved = task::blocking(move || set_mark(&directory, is_on)).await;
+        if let Err(error) = &saved {
+            warn!(self.logger, "cannot save for the next start whether access control is on";
+                "file" => %self.directory.join(ACCESS_MARKER_FILE).display(), "error" => %error);
+        }
+        saved.is_ok()
     }
 
     async fn wait_for_next_check(&self, state: AccessPolicyStatus, is_current: bool) {
