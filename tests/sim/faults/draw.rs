@@ -90,6 +90,7 @@ pub(super) fn draw_duration(chance: &mut Chance, kind: FaultKind) -> Duration {
             ELECTION_TIMEOUT + duration
         }
         FaultKind::Hang if chance.coin() => duration.max(LONG_HANG / HANG_FACTOR),
+        FaultKind::ShardHang => LONG_HANG + duration,
         _ => duration,
     }
 }

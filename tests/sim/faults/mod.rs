@@ -67,6 +67,8 @@ pub enum FaultKind {
     Panic,
     /// Of one actor's thread.
     Hang,
+    /// An actor of a partition blocks its shard thread until the watchdog has replaced that thread.
+    ShardHang,
     /// Those of tiering and of backups.
     StoresAway,
     /// Rejected commands fill the controller's log, so that a node that is behind needs a snapshot.
@@ -81,7 +83,7 @@ pub enum FaultKind {
 
 impl FaultKind {
     pub const CRASHES: [Self; 3] = [Self::Kill, Self::PowerCut, Self::PowerCutOfAll];
-    pub const ALL: [Self; 23] = [
+    pub const ALL: [Self; 24] = [
         Self::Kill,
         Self::PowerCut,
         Self::PowerCutOfAll,
@@ -100,6 +102,7 @@ impl FaultKind {
         Self::ClockJump,
         Self::Panic,
         Self::Hang,
+        Self::ShardHang,
         Self::StoresAway,
         Self::CatalogueSnapshot,
         Self::KillThenPowerCut,
@@ -225,7 +228,9 @@ impl Fault {
                 self.set_disk_fault(cluster, node, SimulatedDiskFault::Failing { one_in }).await;
             }
             FaultKind::Decay => decay::decay_and_repair(cluster, node, *lasts, chance).await,
-            FaultKind::Panic | FaultKind::Hang => self.hit_actor(cluster, node, chance).await,
+            FaultKind::Panic | FaultKind::Hang | FaultKind::ShardHang => {
+                self.hit_actor(cluster, node, chance).await
+            }
             FaultKind::StoresAway => {
                 let _recorded = cluster.history.begin_everywhere(Impairment::StoresAway);
                 let set = |is_away| move || cluster.set_stores_away(is_away);
@@ -294,12 +299,18 @@ impl Fault {
             FaultKind::Hang => {
                 (supervision::Fault::Hang(self.lasts * HANG_FACTOR), self.lasts * HANG_FACTOR)
             }
+            FaultKind::ShardHang => (supervision::Fault::Hang(self.lasts), self.lasts),
             _ => (supervision::Fault::Panic(INJECTED.into()), Duration::ZERO),
         };
         let _excused = cluster.excuse(node, Excuse::Crashes);
         let busy_actors = cluster.busy_actors.borrow().clone();
-        let path =
-            if !busy_actors.is_empty() && chance.coin() { pick(chance, &busy_actors) } else { "" };
+        let path = if self.kind == FaultKind::ShardHang {
+            "partitions/"
+        } else if !busy_actors.is_empty() && chance.coin() {
+            pick(chance, &busy_actors)
+        } else {
+            ""
+        };
         process.state().fault = Some((fault, path, self.seed));
         let _recorded =
             (!lasts.is_zero()).then(|| cluster.history.begin(node, Impairment::ThreadHung));
