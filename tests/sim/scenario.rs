@@ -27,6 +27,7 @@ pub fn play(seed: u64, options: &Options) -> bool {
     options.bug.into_iter().for_each(duramen_metadata::injected::inject);
     let regression = options.regression.as_deref().and_then(regressions::find);
     agreement::install();
+    duramen_services::replay_check::enable();
     coverage::install();
     if regression.is_none() {
         knobs::install(seed, options);

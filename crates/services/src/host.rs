@@ -7,6 +7,7 @@
 //! Requests, and rounds that store something, appear as messages in the flight recorder of the actor that runs the
 //! service, so that `duramen tap` shows them.
 
+use super::replay_check::ReplayCheck;
 use super::state_machine::{
     KeyValueUpdate, LatestOffsetByKey, MonotonicAndWallTime, PendingRequestId, ServiceStateMachine,
     StateChangesAndResponses,
@@ -169,10 +170,11 @@ pub async fn run<S: ServiceStateMachine>(
             clock: Arc::clone(&clock),
             recorder: requests.1.clone(),
             round: None,
+            replay_check: ReplayCheck::default(),
         };
         match replica.follow(&mut requests, first.take()).await {
             FollowerLoopExitReason::ToLead(term, request) => {
-                replica.lead(term, request, &mut requests).await;
+                replica.lead(term, request, &mut requests, &create).await;
                 // Without this pause, a persistent failure such as a full disk would make every request trigger a
                 // replay of the log.
                 tokio::time::sleep(RETRY_AFTER).await;
@@ -216,6 +218,7 @@ struct ServiceStateMachineRunner<S: ServiceStateMachine> {
     /// Identifies the current round in the flight recorder, so that its completion can be recorded. It is set only if
     /// the round stored changes and its responses have not been sent yet.
     round: Option<Receipt>,
+    replay_check: ReplayCheck,
 }
 
 impl<S: ServiceStateMachine> ServiceStateMachineRunner<S> {
@@ -313,6 +316,8 @@ impl<S: ServiceStateMachine> ServiceStateMachineRunner<S> {
         let value = record.value;
         self.service.apply(&key, value.as_deref());
         self.live.track_record(offset, &key, value.is_none());
+        let change = KeyValueUpdate { key, value: value.map(|value| value.0) };
+        self.replay_check.track_record(offset, &change);
     }
 
     /// Serves requests in rounds until this replica loses leadership or a round cannot be stored. Requests without a
@@ -322,6 +327,7 @@ impl<S: ServiceStateMachine> ServiceStateMachineRunner<S> {
         term: Term,
         first: ServiceReplicaRequest<S>,
         requests: &mut ServiceRequestReceiver<S>,
+        create: &impl Fn() -> S,
     ) {
         coverage_point!(
             "services.leading-from-shortened-log",
@@ -375,6 +381,7 @@ impl<S: ServiceStateMachine> ServiceStateMachineRunner<S> {
             if !self.finish(term, changes, needs_confirmation).await {
                 return;
             }
+            self.replay_check.after_round(&self.service, create, self.live.needed_from(), now);
             round = StateChangesAndResponses::default();
             for sender in waiting.send_responses(responses, self.round.take()) {
                 round.add(self.service.undo_undelivered(sender, self.now()));
@@ -493,11 +500,9 @@ impl<S: ServiceStateMachine> ServiceStateMachineRunner<S> {
         };
         self.partition.service_failed(None);
         for (number, change) in (0..).zip(&changes) {
-            self.live.track_record(
-                ack.base_offset.plus(number),
-                &change.key,
-                change.value.is_none(),
-            );
+            let offset = ack.base_offset.plus(number);
+            self.replay_check.track_record(offset, change);
+            self.live.track_record(offset, &change.key, change.value.is_none());
         }
         self.partition.release_before(self.live.needed_from());
         true

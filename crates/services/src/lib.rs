@@ -8,6 +8,7 @@ pub mod directory;
 pub mod groups;
 pub mod host;
 pub mod queue;
+pub mod replay_check;
 pub mod schemas;
 pub mod state_machine;
 pub mod transactions;

@@ -69,6 +69,14 @@ pub trait ServiceStateMachine: Send + Sync + 'static {
     /// in the log (sessions, waiting requests) starts afresh.
     fn become_leader(&mut self, now: MonotonicAndWallTime);
 
+    /// Panics unless `successor`, which has applied this leader's records and become the leader, has all the state that
+    /// must survive a failover. Only tests call this; see [`crate::replay_check`].
+    fn assert_restored_by(&self, _successor: Self)
+    where
+        Self: Sized,
+    {
+    }
+
     /// Handles a request. The service may defer the response until it handles a later request or timer.
     fn handle(
         &mut self,

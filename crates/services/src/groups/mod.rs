@@ -25,6 +25,7 @@ mod names;
 mod pending;
 mod permission;
 mod rebalance;
+mod replay_check;
 mod restored;
 mod restoring;
 mod share;
@@ -383,6 +384,10 @@ impl ServiceStateMachine for GroupCoordinatorState {
                 group.offsets.get(&partition).map(stored::encode_offset)
             }
         }
+    }
+
+    fn assert_restored_by(&self, successor: Self) {
+        replay_check::compare(self, &successor);
     }
 
     fn become_leader(&mut self, now: MonotonicAndWallTime) {

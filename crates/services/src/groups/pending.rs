@@ -7,6 +7,7 @@ use super::group::ConsumerGroupWithOffsets;
 use super::permission::check_consume_all;
 use super::step::GroupEventInputsAndEffects;
 use super::{GroupCoordinatorState, stored};
+use crate::replay_check::assert_restored;
 use bytes::{Buf, BufMut, Bytes};
 use duramen_api::groups::{
     CallerPermissions, CommitGroupOffsetsRequest, GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupError,
@@ -175,6 +176,10 @@ impl PendingTransactionOffsets {
             }
         }
         changed.iter().for_each(|key| self.store(key, step));
+    }
+
+    pub fn assert_restored_by(&self, successor: &Self) {
+        assert_restored!(self, successor, [open, ended]);
     }
 
     pub fn next_due(&self) -> Option<Duration> {

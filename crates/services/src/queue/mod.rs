@@ -18,6 +18,7 @@ mod lane;
 mod outbox;
 mod polls;
 mod recent;
+mod replay_check;
 mod request;
 mod settle;
 mod size;
@@ -379,6 +380,10 @@ impl ServiceStateMachine for QueueShard {
         *head =
             self.messages.head(self.messages.find(TimeOrderedUniqueId::from(key))?, head.enqueued);
         Some(message.encode_to_vec().into())
+    }
+
+    fn assert_restored_by(&self, successor: Self) {
+        replay_check::compare(self, successor);
     }
 
     fn become_leader(&mut self, now: MonotonicAndWallTime) {

@@ -103,7 +103,7 @@ pub enum JobResultRejectionCause {
     Fenced,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, PartialEq)]
 pub(super) struct JobResultOutbox {
     sequences: HashMap<ResultPartition, JobResultProducerState>,
     results: BTreeMap<(ResultPartition, u64), (TimeOrderedUniqueId, StoredJobResult)>,

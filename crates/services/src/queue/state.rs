@@ -123,6 +123,11 @@ impl QueueShardMessages {
         &self.messages[at as usize]
     }
 
+    /// Iterates over all messages, with their slab indexes.
+    pub fn iter(&self) -> impl Iterator<Item = (u32, &InMemoryMessageState)> {
+        self.messages.iter().map(|(at, message)| (at as u32, message))
+    }
+
     pub fn find(&self, id: TimeOrderedUniqueId) -> Option<u32> {
         let is_it = |at: &u32| self.messages[*at as usize].id == id;
         self.by_id.find(self.hasher.hash_one(id), is_it).copied()

@@ -13,6 +13,7 @@
 //! new coordinator delivers the markers again, and the participants ignore the duplicates.
 
 mod entry;
+mod replay_check;
 mod stored;
 #[cfg(test)]
 mod tests;
@@ -350,6 +351,10 @@ impl ServiceStateMachine for TransactionCoordinatorState {
     fn encoded(&self, key: &[u8], _: &Bytes) -> Option<Bytes> {
         let entry = stored::read_key(key).and_then(|id| self.entries.get(id));
         entry.map(stored::encode_entry).or_else(|| self.unreadable.get(key).cloned())
+    }
+
+    fn assert_restored_by(&self, successor: Self) {
+        replay_check::compare(self, successor);
     }
 
     fn become_leader(&mut self, now: MonotonicAndWallTime) {

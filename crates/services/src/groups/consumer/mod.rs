@@ -20,6 +20,7 @@ mod member;
 mod pattern;
 mod permission;
 mod reconcile;
+mod replay_check;
 mod serve;
 mod stored;
 mod subscription;

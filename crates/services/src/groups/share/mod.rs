@@ -14,6 +14,7 @@ mod admin;
 mod deliveries;
 mod exchange;
 mod members;
+mod replay_check;
 mod serve;
 mod stored;
 
