@@ -7,6 +7,7 @@
 //! Readers and the single writer share the index without a lock. The writer publishes a slot by incrementing `count`.
 
 use super::index::partition_point;
+use duramen_metadata::knob;
 use duramen_model::Timestamp;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering};
@@ -37,11 +38,12 @@ pub(super) struct TimeIndex {
 impl TimeIndex {
     /// Creates an empty time index, sized for a segment of about `segment_bytes` bytes.
     pub fn new(segment_bytes: u64) -> Self {
+        let step_bytes_min = knob!("log.time-index-step-bytes", STEP_BYTES_MIN, [256, 8 << 10]);
         Self {
             chunks: Default::default(),
             count: AtomicUsize::new(0),
             max: AtomicI64::new(i64::MIN),
-            step_bytes: (segment_bytes / SLOTS as u64).max(STEP_BYTES_MIN),
+            step_bytes: (segment_bytes / SLOTS as u64).max(step_bytes_min),
             noted_bytes: AtomicU64::new(0),
         }
     }

@@ -76,6 +76,10 @@ impl Plan {
         let changes_members = workloads::changes_members(&workloads);
         let mut shape = Shape { changes_members, ..shape };
         let mut faults = faults::draw(chance, changes_members, &options.faults);
+        let tests_tiering = workloads.iter().any(|kind| kind.name == workloads::TIERING);
+        if tests_tiering && options.faults.is_empty() && chance.coin() {
+            faults.push(faults::draw_store_fault(chance, faults.len() as u64));
+        }
         // The cluster promises to survive damage only while it has two other replicas.
         let mut may_decay = shape.nodes >= 3 && !changes_members;
         faults.retain(|it| it.kind != FaultKind::Decay || std::mem::take(&mut may_decay));

@@ -12,6 +12,7 @@ use crate::tiering::{
 };
 use bytes::Bytes;
 use duramen_api::partition::ReadError;
+use duramen_metadata::knob;
 use duramen_model::with_causes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -92,7 +93,8 @@ impl TieringActorDeps {
             Some(index) => index,
             None => Arc::new(self.fetch_index(key, load.object).await?),
         };
-        let part = index.part(load.offset(&index), PART_BYTES);
+        let part_bytes = knob!("tiering.part-bytes", PART_BYTES, [8 << 10, 24 << 10]);
+        let part = index.part(load.offset(&index), part_bytes);
         let reader = index.reader(&part, self.fetch_range(key, part.bytes.clone()).await?);
         Ok(CachedObjectRange { index, part, reader })
     }

@@ -5,6 +5,7 @@ use super::table::{self, ColdFileBlockMetadata};
 use super::writer::BLOCK_BYTES;
 use crate::log::LogError;
 use crate::log::batch::BatchHeader;
+use duramen_metadata::knob;
 use duramen_model::{Offset, Timestamp};
 
 /// Encodes stored batches, in the order of their offsets, into a cold file. The header at the start of the file and the
@@ -55,6 +56,7 @@ impl ColdFileEncoder {
     /// [`LogError::Undecodable`] if a batch header is invalid. [`LogError::Corrupt`] if a batch is truncated, or begins
     /// before [`ColdFileEncoder::next`].
     pub fn push(&mut self, mut batches: &[u8]) -> Result<(), LogError> {
+        let block_bytes_max = knob!("objects.block-bytes", BLOCK_BYTES, [128, 12 << 10]);
         while !batches.is_empty() {
             let header = BatchHeader::parse(batches)
                 .map_err(|source| LogError::Undecodable { offset: self.next, source })?;
@@ -70,7 +72,7 @@ impl ColdFileEncoder {
             batches = rest;
             self.records += u64::from(header.record_count);
             self.block_newest = self.block_newest.max(header.newest());
-            if (self.bytes.len() - self.block_at) as u64 >= BLOCK_BYTES {
+            if (self.bytes.len() - self.block_at) as u64 >= block_bytes_max {
                 self.close_block();
             }
         }

@@ -69,7 +69,7 @@ impl LastingFaultKind {
         if shape.nodes >= Self::TwoNodesLost.nodes_min() && chance.coin() {
             return Self::TwoNodesLost;
         }
-        if workloads.iter().any(|kind| kind.name == "tiering") && chance.coin() {
+        if workloads.iter().any(|kind| kind.name == crate::workloads::TIERING) && chance.coin() {
             return Self::StoreOutage;
         }
         let mut kinds = Self::ALL.to_vec();

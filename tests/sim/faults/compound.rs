@@ -18,6 +18,8 @@ const WRITE_TIME: Duration = Duration::from_millis(60);
 const RECOVERY_TIME: Duration = Duration::from_millis(900);
 /// The time in which a majority usually elects new leaders.
 const FAILOVER_TIME: Duration = Duration::from_millis(1500);
+/// The time in which a leader begins to upload a segment that was closed.
+const UPLOAD_DELAY: Duration = Duration::from_millis(600);
 const ISOLATIONS: usize = 3;
 
 impl Fault {
@@ -75,6 +77,31 @@ impl Fault {
         let longer = Self { lasts: self.lasts + RECOVERY_TIME, ..self.clone() };
         longer.fill_disk(cluster, node, chance).await;
     }
+
+    /// The node has to recover logs that it has just truncated or reset, and to which it has appended since.
+    pub(super) async fn rejoin_then_cut_power(
+        &self,
+        cluster: &Cluster,
+        node: usize,
+        chance: &mut Chance,
+    ) {
+        isolate_under_load(cluster, node, FAILOVER_TIME + self.lasts).await;
+        cluster.wake.send_replace(());
+        sleep(up_to(chance, RECOVERY_TIME)).await;
+        story::say(format!("n{node} loses power"));
+        let brief = Self { lasts: Duration::ZERO, ..self.clone() };
+        brief.cut_power(cluster, &[node], chance).await;
+    }
+}
+
+/// The node's deposed leaders continue their requests to the store at the same time as their successors.
+pub(super) async fn fail_over_with_hanging_store(cluster: &Cluster, node: usize) {
+    let _recorded = cluster.history.begin_everywhere(Impairment::StoresAway);
+    cluster.set_tier_hanging(true);
+    cluster.wake.send_replace(());
+    sleep(UPLOAD_DELAY).await;
+    isolate_under_load(cluster, node, FAILOVER_TIME).await;
+    cluster.set_tier_hanging(false);
 }
 
 pub(super) async fn isolate_in_turn(cluster: &Cluster, chance: &mut Chance) {

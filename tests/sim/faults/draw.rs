@@ -20,13 +20,16 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 /// Long enough for the watchdog to replace the thread.
 const LONG_HANG: Duration = Duration::from_secs(15);
 /// Each seed has one of these kinds, with twice the weight of the others.
-const FAVOURED: [FaultKind; 5] = [
+const FAVOURED: [FaultKind; 6] = [
     FaultKind::Isolation,
     FaultKind::RandomCuts,
     FaultKind::SlowLinks,
     FaultKind::RollingIsolation,
     FaultKind::KillThenPowerCut,
+    FaultKind::RejoinThenPowerCut,
 ];
+/// The latest time at which an additional fault of the object store begins.
+const STORE_FAULT_DELAY_MAX: Duration = Duration::from_secs(3);
 
 /// Draws faults of the `wanted` kinds. If there are none, it draws from about a third of all kinds, so that those happen
 /// often enough to overlap.
@@ -69,6 +72,19 @@ pub fn draw(chance: &mut Chance, at_founding: bool, wanted: &[FaultKind]) -> Vec
         });
     }
     faults
+}
+
+/// Draws an additional fault of the object store, for seeds that test tiering.
+pub fn draw_store_fault(chance: &mut Chance, number: u64) -> Fault {
+    let kind = pick(chance, &[FaultKind::StoresAway, FaultKind::FailoverWithHangingStore]);
+    Fault {
+        number,
+        at: FIRST_FAULT + up_to(chance, STORE_FAULT_DELAY_MAX),
+        kind,
+        aim: None,
+        lasts: draw_duration(chance, kind),
+        seed: chance.next_u64(),
+    }
 }
 
 fn draw_aim(chance: &mut Chance) -> Aim {

@@ -7,7 +7,7 @@ mod draw;
 pub mod history;
 pub mod network;
 
-pub use draw::draw;
+pub use draw::{draw, draw_store_fault};
 pub use history::Impairment;
 pub use network::isolate;
 
@@ -77,13 +77,17 @@ pub enum FaultKind {
     KillThenPowerCut,
     /// A node is isolated under load, and its disk is full when it rejoins.
     RejoinWithFullDisk,
+    /// A node is isolated under load, and loses power soon after it has rejoined.
+    RejoinThenPowerCut,
+    /// Requests to the store of tiered topics hang until other nodes have taken over a node's partitions.
+    FailoverWithHangingStore,
     /// Several nodes are isolated in turn, so that their logs diverge in several terms.
     RollingIsolation,
 }
 
 impl FaultKind {
     pub const CRASHES: [Self; 3] = [Self::Kill, Self::PowerCut, Self::PowerCutOfAll];
-    pub const ALL: [Self; 24] = [
+    pub const ALL: [Self; 26] = [
         Self::Kill,
         Self::PowerCut,
         Self::PowerCutOfAll,
@@ -107,6 +111,8 @@ impl FaultKind {
         Self::CatalogueSnapshot,
         Self::KillThenPowerCut,
         Self::RejoinWithFullDisk,
+        Self::RejoinThenPowerCut,
+        Self::FailoverWithHangingStore,
         Self::RollingIsolation,
     ];
 }
@@ -244,6 +250,12 @@ impl Fault {
             FaultKind::KillThenPowerCut => self.kill_then_cut_power(cluster, node, chance).await,
             FaultKind::RejoinWithFullDisk => {
                 self.rejoin_with_full_disk(cluster, node, chance).await
+            }
+            FaultKind::RejoinThenPowerCut => {
+                self.rejoin_then_cut_power(cluster, node, chance).await
+            }
+            FaultKind::FailoverWithHangingStore => {
+                compound::fail_over_with_hanging_store(cluster, node).await
             }
             FaultKind::RollingIsolation => compound::isolate_in_turn(cluster, chance).await,
         }

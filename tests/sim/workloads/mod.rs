@@ -29,10 +29,11 @@ use std::time::Duration;
 
 pub const MEMBERS: &str = "members";
 pub const RESTORES: &str = "restores";
+pub const TIERING: &str = "tiering";
 
 pub static ALL: &[Kind] = &[
     records::KIND,
-    records::TIERED,
+    pipelines::TIERED,
     pipelines::KIND,
     members::KIND,
     access::KIND,

@@ -30,24 +30,10 @@ pub const KIND: Kind = Kind {
     fits: |_| true,
     needs_fixed_members: false,
     counters: &[ACKNOWLEDGED, REJECTED, READS],
-    create: |cluster, mut chance| {
-        let settings = pick(&mut chance, &[&[][..], &[], RETENTION]);
-        let padding_max = pick(&mut chance, &[100, 4000, 16_000]);
-        Records::create(cluster, ("records", settings), padding_max, chance)
-    },
+    create: Records::create,
 };
 
-/// The same in a tiered topic. The final read gets most records from the store.
-pub const TIERED: Kind = Kind {
-    name: "tiering",
-    fits: |shape| shape.has_store,
-    create: |cluster, chance| {
-        cluster.busy_actors.borrow_mut().push("node/tiering");
-        Records::create(cluster, ("tiered", TIERING), 16_000, chance)
-    },
-    ..KIND
-};
-
+const TOPIC: &str = "records";
 const ACKNOWLEDGED: &str = "records acknowledged";
 const REJECTED: &str = "records rejected";
 const READS: &str = "linearizable reads";
@@ -75,7 +61,6 @@ struct Records {
     cluster: Rc<Cluster>,
     partitions: u32,
     padding_max: u64,
-    topic: &'static str,
     settings: TopicSettings,
     seed: u64,
     ledger: RefCell<Ledger>,
@@ -98,7 +83,7 @@ struct Sent {
 
 impl Workload for Records {
     fn prepare(&self) -> Step<'_> {
-        Box::pin(self.cluster.create_topic(self.topic, self.partitions, self.settings))
+        Box::pin(self.cluster.create_topic(TOPIC, self.partitions, self.settings))
     }
 
     fn load(&self) -> Step<'_> {
@@ -137,7 +122,7 @@ impl Workload for Records {
         Box::pin(async {
             let mut copies = BTreeMap::new();
             for partition in 0..self.partitions {
-                let what = format!("all replicas of {}/{partition} reach its end", self.topic);
+                let what = format!("all replicas of {TOPIC}/{partition} reach its end");
                 copies.insert(
                     partition,
                     self.cluster.retry(&what, async || self.replicas(partition).await).await,
@@ -165,10 +150,8 @@ impl Workload for Records {
             for partition in 0..self.partitions {
                 let read = async || {
                     let mut client = connect(restored.node, client_options()).await?;
-                    read::linearizable_end(&mut client, self.topic, partition)
-                        .await
-                        .ok_or("no end")?;
-                    read::read(&address, self.topic, partition).await.ok_or("no records".into())
+                    read::linearizable_end(&mut client, TOPIC, partition).await.ok_or("no end")?;
+                    read::read(&address, TOPIC, partition).await.ok_or("no records".into())
                 };
                 copies.insert(partition, vec![self.cluster.retry("a backup is read", read).await]);
             }
@@ -188,12 +171,10 @@ impl Workload for Records {
 }
 
 impl Records {
-    fn create(
-        cluster: Rc<Cluster>,
-        (topic, settings): (&'static str, TopicSettings),
-        padding_max: u64,
-        mut chance: Chance,
-    ) -> Box<dyn Workload> {
+    fn create(cluster: Rc<Cluster>, mut chance: Chance) -> Box<dyn Workload> {
+        let is_tiered = cluster.shape.has_store && chance.below(3) == 0;
+        let settings = if is_tiered { TIERING } else { pick(&mut chance, &[&[][..], RETENTION]) };
+        let padding_max = pick(&mut chance, &[100, 4000, 16_000]);
         let partitions = pick(&mut chance, &[1, 2, 4]);
         let seed = chance.next_u64();
         let (ledger, acknowledged_at, rejected) = Default::default();
@@ -201,7 +182,6 @@ impl Records {
             cluster,
             partitions,
             padding_max,
-            topic,
             settings,
             seed,
             ledger,
@@ -221,7 +201,7 @@ impl Records {
 
     fn judge(&self, rule: &str, ledger: &Ledger, copies: &BTreeMap<u32, Vec<Copy>>) {
         if let Some(wrong) = checker::check(ledger, copies).first() {
-            story::broken(rule, format!("{}: {wrong}", self.topic));
+            story::broken(rule, format!("{TOPIC}: {wrong}"));
         }
     }
 
@@ -284,7 +264,7 @@ impl Records {
             let options = ClusterOptions { client: client_options(), ..ClusterOptions::default() };
             let client = ClusterClient::connect(&addresses, options, None).await;
             let client = client.map_err(|error| error.to_string())?;
-            client.describe(self.topic).await.map_err(|error| error.to_string())?;
+            client.describe(TOPIC).await.map_err(|error| error.to_string())?;
             Ok(client)
         };
         loop {
@@ -295,7 +275,7 @@ impl Records {
                 answer_max: ANSWER_MAX,
                 ..Default::default()
             };
-            let mut producer = client.producer(self.topic, options);
+            let mut producer = client.producer(TOPIC, options);
             // A client that knows only nodes that have left would find no other.
             while self.cluster.nodes() == members {
                 let sent_at = elapsed();
@@ -359,7 +339,7 @@ impl Records {
 
     async fn follow(&self, node: usize, partition: u32) -> Option<()> {
         let mut client = connect(node, client_options()).await.ok()?;
-        let target = Target { topic: self.topic.into(), partition };
+        let target = Target { topic: TOPIC.into(), partition };
         let options = FetchOptions {
             position: Position::BeforeEnd(BATCH_RECORDS + 1),
             follow: true,
@@ -403,7 +383,7 @@ impl Records {
                 continue;
             }
             let (sent, batch) = self.next_batch(producer, partition, &mut chance);
-            let target = Target { topic: self.topic.into(), partition };
+            let target = Target { topic: TOPIC.into(), partition };
             match timeout(ANSWER_MAX, client.produce_once(&target, batch)).await {
                 Ok(Ok(ack)) => self.note_acknowledged(sent, ack.base_offset.0),
                 Ok(Err(error)) if error.is_definite() => self.note_failed(sent, &error),
@@ -420,9 +400,8 @@ impl Records {
     async fn read_end(&self, client: &mut Client, partition: u32) -> Option<()> {
         let read = self.ledger.borrow().history.len() as u64;
         self.ledger.borrow_mut().history.push(Event::ReadBegan { read, partition });
-        let end = timeout(ANSWER_MAX, read::linearizable_end(client, self.topic, partition))
-            .await
-            .ok()??;
+        let end =
+            timeout(ANSWER_MAX, read::linearizable_end(client, TOPIC, partition)).await.ok()??;
         self.ledger.borrow_mut().history.push(Event::ReadSaw {
             read,
             end,
@@ -435,16 +414,14 @@ impl Records {
     /// All replicas of a partition, if each has reached its end.
     async fn replicas(&self, partition: u32) -> Result<Vec<Copy>, String> {
         let mut client = connect(self.cluster.next_node(), client_options()).await?;
-        let end =
-            read::linearizable_end(&mut client, self.topic, partition).await.ok_or("no end")?;
+        let end = read::linearizable_end(&mut client, TOPIC, partition).await.ok_or("no end")?;
         let status = client.admin().cluster_status(pb::ClusterStatusRequest {}).await;
         let status = status.map_err(|error| error.to_string())?;
-        let topic =
-            status.topics.iter().find(|topic| topic.name == self.topic).ok_or("no topic")?;
+        let topic = status.topics.iter().find(|topic| topic.name == TOPIC).ok_or("no topic")?;
         let mut copies = Vec::new();
         for replica in &topic.partitions[partition as usize].replicas {
             let node = status.nodes.iter().find(|node| node.id == replica.node).ok_or("no node")?;
-            let copy = read::read(&node.rpc_addr, self.topic, partition).await;
+            let copy = read::read(&node.rpc_addr, TOPIC, partition).await;
             let copy =
                 Copy { node: node.name.clone(), ..copy.ok_or(format!("{} refuses", node.name))? };
             let reached = copy.start + copy.values.len() as u64;

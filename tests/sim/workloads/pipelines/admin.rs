@@ -1,7 +1,7 @@
 //! A client that looks up offsets by time and by leader epoch, deletes records, and turns tiering on.
 
 use super::features::{Storage, TIERING};
-use super::{Partition, Pipelines, REFUSED, TOPIC};
+use super::{Partition, Pipelines, REFUSED};
 use crate::kafka::requests::{self, EARLIEST, LATEST, MAX_TIMESTAMP};
 use crate::kafka::{Client, Target};
 use crate::plan::pick;
@@ -24,7 +24,7 @@ const CURRENT_END: &str = "a leader reports the current end offset";
 const FAR_OFFSET: i64 = 1 << 30;
 /// The latest step at which tiering is turned on.
 const TIERING_STEP_MAX: u64 = 16;
-const FINAL_LOOKUPS: usize = 6;
+const FINAL_LOOKUPS: usize = 12;
 
 pub struct AdminClient<'a> {
     workload: &'a Pipelines,
@@ -83,10 +83,14 @@ impl<'a> AdminClient<'a> {
     async fn enable_tiering(&self) {
         let values = [(TIERING.0.to_owned(), TIERING.1.to_owned())].into();
         let settings = Some(pb::TopicSettings { values });
-        let request = pb::AlterTopicRequest { name: TOPIC.into(), settings, ..Default::default() };
+        let request = pb::AlterTopicRequest {
+            name: self.workload.topic.into(),
+            settings,
+            ..Default::default()
+        };
         let alter = async |mut admin: Admin| admin.alter_topic(request.clone()).await;
         self.workload.cluster.administer("tiering is turned on", alter).await;
-        story::say(format!("{TOPIC} is tiered"));
+        story::say(format!("{} is tiered", self.workload.topic));
     }
 
     /// Deletes up to any offset, which may be in the middle of a batch, or below an earlier deletion.
@@ -94,17 +98,21 @@ impl<'a> AdminClient<'a> {
         let before = {
             let mut model = partition.model.borrow_mut();
             let inside = self.chance.below(model.end as u64) as i64;
-            let before = pick(&mut self.chance, &[inside, inside, inside, model.end]);
+            // Most deletions leave enough records for retention and tiering to work on.
+            let before = pick(
+                &mut self.chance,
+                &[inside / 4, inside / 2, inside / 2, inside, inside, model.end],
+            );
             model.deletion_requested = model.deletion_requested.max(before);
             before
         };
-        let request = requests::delete_records(TOPIC, partition.index, before);
+        let request = requests::delete_records(partition.topic, partition.index, before);
         let (node, response) = self.client.try_once(&target(partition), 2, &request).await?;
         let result = &response.topics[0].partitions[0];
         if !partition.is_success(node, "DeleteRecords", result.error_code) {
             return None;
         }
-        story::say(format!("n{node} has deleted {TOPIC}/{} before {before}", partition.index));
+        story::say(format!("n{node} has deleted {partition} before {before}"));
         story::count(DELETIONS, 1);
         self.workload.observe_start(partition, node, result.low_watermark);
         partition.deletions.borrow_mut().push((elapsed(), before));
@@ -132,7 +140,7 @@ impl<'a> AdminClient<'a> {
             && !self.workload.cluster.may_lack_replicas()
             && self.chance.coin();
         let request = requests::offset_for_leader_epoch(
-            TOPIC,
+            partition.topic,
             partition.index,
             found.leader_epoch - i32::from(is_stale),
         );
@@ -192,7 +200,7 @@ impl<'a> AdminClient<'a> {
         if self.chance.coin() {
             return self.fetch_out_of_range(partition, FAR_OFFSET).await;
         }
-        let request = requests::delete_records(TOPIC, partition.index, FAR_OFFSET);
+        let request = requests::delete_records(partition.topic, partition.index, FAR_OFFSET);
         let (node, response) = self.client.try_once(&target(partition), 2, &request).await?;
         let code = response.topics[0].partitions[0].error_code;
         partition
@@ -201,7 +209,7 @@ impl<'a> AdminClient<'a> {
     }
 
     async fn fetch_out_of_range(&mut self, partition: &Partition, offset: i64) -> Option<()> {
-        let request = requests::fetch(TOPIC, partition.index, offset, 1);
+        let request = requests::fetch(partition.topic, partition.index, offset, 1);
         let (node, response) = self.client.try_once(&target(partition), 12, &request).await?;
         let code = response.responses[0].partitions[0].error_code;
         partition
@@ -215,7 +223,7 @@ impl<'a> AdminClient<'a> {
         partition: &Partition,
         timestamp: i64,
     ) -> Option<(usize, ListOffsetsPartitionResponse)> {
-        let request = requests::list_offsets(TOPIC, partition.index, timestamp);
+        let request = requests::list_offsets(partition.topic, partition.index, timestamp);
         let (node, mut response) = self.client.try_once(&target(partition), 7, &request).await?;
         let found = response.topics[0].partitions.remove(0);
         partition.is_success(node, "ListOffsets", found.error_code).then_some((node, found))
@@ -236,5 +244,5 @@ fn check_end(partition: &Partition, node: usize, end: i64, known_end: i64) {
 }
 
 fn target(partition: &Partition) -> Target {
-    Target::Partition(TOPIC, partition.index)
+    Target::Partition(partition.topic, partition.index)
 }

@@ -1,7 +1,7 @@
 //! A consumer that fetches from one node at a time, usually in a fetch session (KIP-227). It uses small size limits,
 //! seeks into the middle of batches, and reads from followers by naming their rack.
 
-use super::{Partition, Pipelines, SERVED, StartReport, TOPIC};
+use super::{Partition, Pipelines, SERVED, StartReport};
 use crate::cluster::ANSWER_MAX;
 use crate::kafka::{Client, Connection, Target, frame_of, response_in, topic_name};
 use crate::plan::pick;
@@ -39,6 +39,7 @@ pub struct Consumer<'a> {
 
 /// The consumer's state on one connection.
 struct FetchConnection {
+    topic: &'static str,
     node: usize,
     connection: Connection,
     opened_at: Duration,
@@ -106,9 +107,10 @@ impl<'a> Consumer<'a> {
             let neglected =
                 self.workload.partitions.iter().min_by_key(|it| it.consumed_at.get())?;
             self.metadata.forget_routes();
-            self.metadata.node_of(&Target::Partition(TOPIC, neglected.index)).await
+            self.metadata.node_of(&Target::Partition(neglected.topic, neglected.index)).await
         };
         Some(FetchConnection {
+            topic: self.workload.topic,
             node,
             connection: timeout(ANSWER_MAX, Connection::open(node)).await.ok()??,
             opened_at: elapsed(),
@@ -234,7 +236,9 @@ impl FetchConnection {
             let forgotten = session.offsets.keys().filter(|index| !offsets.contains_key(index));
             let forgotten = forgotten.map(|index| *index as i32).collect();
             request.forgotten_topics_data.push(
-                ForgottenTopic::default().with_topic(topic_name(TOPIC)).with_partitions(forgotten),
+                ForgottenTopic::default()
+                    .with_topic(topic_name(self.topic))
+                    .with_partitions(forgotten),
             );
         }
         let partitions = changed.into_iter().map(|(index, offset)| {
@@ -244,7 +248,7 @@ impl FetchConnection {
                 .with_partition_max_bytes(self.partition_bytes_max)
         });
         let topic = FetchTopic::default()
-            .with_topic(topic_name(TOPIC))
+            .with_topic(topic_name(self.topic))
             .with_partitions(partitions.collect());
         request.with_topics(vec![topic])
     }

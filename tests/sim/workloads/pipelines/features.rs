@@ -1,6 +1,6 @@
 //! The features that a seed uses, and the topic settings and records that follow from them.
 
-use crate::plan::{Shape, pick};
+use crate::plan::pick;
 use duramen::log::batch::Compression;
 use duramen::model::{Clock, Header, Record, SystemClock, Timestamp};
 use duramen::testing::Chance;
@@ -43,6 +43,12 @@ pub enum Storage {
     TieredLater,
 }
 
+impl Storage {
+    /// The choices of the workloads `pipelines` and `tiering`. Repetitions are weights.
+    pub const LOCAL: &[Self] = &[Self::Segments, Self::Segments, Self::FixedLength];
+    pub const TIERED: &[Self] = &[Self::Tiered, Self::Tiered, Self::TieredLater];
+}
+
 #[derive(Debug, Clone, Copy)]
 pub struct Features {
     pub partitions: usize,
@@ -55,14 +61,13 @@ pub struct Features {
 }
 
 impl Features {
-    pub fn draw(shape: &Shape, chance: &mut Chance) -> Self {
-        let storage = if shape.has_store && chance.below(3) > 0 {
-            pick(chance, &[Storage::Tiered, Storage::Tiered, Storage::TieredLater])
+    pub fn draw(storages: &[Storage], chance: &mut Chance) -> Self {
+        let storage = pick(chance, storages);
+        // Only closed segments are uploaded, and small values would fill none.
+        let value_sizes: &[usize] = if Storage::TIERED.contains(&storage) {
+            &[1500, 3000, 3000]
         } else {
-            pick(
-                chance,
-                &[Storage::Segments, Storage::Segments, Storage::Segments, Storage::FixedLength],
-            )
+            &[100, 1500, 3000, 3000]
         };
         let by_age = Retention::ByAge { age_ms: pick(chance, &[4000, HOUR_MS, HOUR_MS]) };
         let retention = pick(chance, &[Retention::Unlimited, Retention::BySize, by_age]);
@@ -74,12 +79,12 @@ impl Features {
             retention,
             deletes_records: chance.below(5) < 2,
             compression: if is_compressed { pick(chance, &CODECS) } else { Compression::None },
-            value_bytes: pick(chance, &[100, 1500, 3000, 3000]),
+            value_bytes: pick(chance, value_sizes),
         }
     }
 
     pub fn is_tiered(&self) -> bool {
-        matches!(self.storage, Storage::Tiered | Storage::TieredLater)
+        Storage::TIERED.contains(&self.storage)
     }
 
     pub fn removes_records(&self) -> bool {

@@ -2,7 +2,7 @@
 //!
 //! Each seed draws its `features`. A `producer` for each partition keeps five batches in flight, each `consumer` uses a
 //! fetch session, and the `admin` client looks up offsets and deletes records. Every response is compared with the
-//! partition's `model`, and so are all `replicas` and `objects` at the end.
+//! partition's `model`, and so are the `objects` in the store, and all `replicas` at the end.
 
 mod admin;
 mod consumer;
@@ -25,7 +25,7 @@ use bytes::Bytes;
 use consumer::Consumer;
 use duramen::log::batch::{self, BatchLimits};
 use duramen::testing::Chance;
-use duramen::wire::client::Admin;
+use duramen::wire::client::{Admin, ClientError};
 use duramen::wire::pb::duramen::v1 as pb;
 use features::{Features, Storage, now_ms};
 use futures_util::future::join_all;
@@ -33,6 +33,7 @@ use kafka_protocol::error::ResponseError as Code;
 use model::{AS_SENT, CheckResult, PartitionModel, ensure};
 use producer::Producer;
 use std::cell::{Cell, RefCell};
+use std::fmt;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -47,10 +48,20 @@ pub const KIND: Kind = Kind {
         admin::LOOKUPS,
         admin::DELETIONS,
     ],
-    create: |cluster, chance| Box::new(Pipelines::new(cluster, chance)),
+    create: |cluster, chance| {
+        Box::new(Pipelines::new(cluster, "pipelined", Storage::LOCAL, chance))
+    },
 };
 
-const TOPIC: &str = "pipelined";
+/// The same clients on a tiered topic.
+pub const TIERED: Kind = Kind {
+    name: super::TIERING,
+    fits: |shape| shape.has_store,
+    counters: &[objects::CHECKED],
+    create: |cluster, chance| Box::new(Pipelines::new(cluster, "tiered", Storage::TIERED, chance)),
+    ..KIND
+};
+
 const CONSUMERS: usize = 2;
 const REFUSALS: &str = "invalid Kafka requests refused";
 const SERVED: &str = "a valid request is not refused";
@@ -59,6 +70,9 @@ const CONTIGUOUS: &str = "a read skips no record";
 
 struct Pipelines {
     cluster: Rc<Cluster>,
+    topic: &'static str,
+    /// The common prefix of the topic's objects in the store.
+    store_prefix: RefCell<String>,
     seed: u64,
     features: Features,
     partitions: Vec<Partition>,
@@ -68,6 +82,7 @@ struct Pipelines {
 
 /// The state that the clients of a partition share.
 struct Partition {
+    topic: &'static str,
     index: usize,
     model: RefCell<PartitionModel>,
     acknowledgements: RefCell<Vec<Acknowledgement>>,
@@ -103,16 +118,22 @@ struct StartReport {
 impl Workload for Pipelines {
     fn prepare(&self) -> Step<'_> {
         Box::pin(async {
-            story::say(format!("{TOPIC} has {:?}", self.features));
+            story::say(format!("{} has {:?}", self.topic, self.features));
             self.cluster.admit_application().await;
             let settings = self.features.topic_settings();
             let settings: Vec<_> =
                 settings.iter().map(|(name, value)| (*name, value.as_str())).collect();
-            self.cluster.create_topic(TOPIC, self.partitions.len() as u32, &settings).await;
+            self.cluster.create_topic(self.topic, self.partitions.len() as u32, &settings).await;
             let describe = async |mut admin: Admin| {
-                admin.describe_topic(pb::DescribeTopicRequest { name: TOPIC.into() }).await
+                let topic = admin
+                    .describe_topic(pb::DescribeTopicRequest { name: self.topic.into() })
+                    .await?;
+                let status = admin.cluster_status(pb::ClusterStatusRequest {}).await?;
+                Ok::<_, ClientError>((status.cluster_id, topic))
             };
-            let topic = self.cluster.administer("the new topic is described", describe).await;
+            let (cluster_id, topic) =
+                self.cluster.administer("the new topic is described", describe).await;
+            self.store_prefix.replace(format!("{cluster_id}/{}", topic.id));
             self.first_placement.replace(topic.partitions);
         })
     }
@@ -123,6 +144,9 @@ impl Workload for Pipelines {
         let mut clients: Vec<Step<'_>> = Vec::new();
         for partition in &self.partitions {
             clients.push(Box::pin(Producer::new(self, partition, chance()).run()));
+            if self.features.is_tiered() {
+                clients.push(Box::pin(self.watch_objects(partition)));
+            }
         }
         for _ in 0..CONSUMERS {
             clients.push(Box::pin(Consumer::new(self, chance()).run()));
@@ -148,20 +172,18 @@ impl Workload for Pipelines {
     fn check(&self) -> Step<'_> {
         Box::pin(async {
             let status = self.cluster.until_whole().await;
-            let topic = status.topics.iter().find(|topic| topic.name == TOPIC).unwrap();
+            let topic = status.topics.iter().find(|topic| topic.name == self.topic).unwrap();
             for partition in &self.partitions {
+                let replicas = &topic.partitions[partition.index].replicas;
+                let nodes: Vec<_> =
+                    replicas.iter().map(|replica| machine_of(&status, replica.node)).collect();
                 if self.features.storage == Storage::Tiered {
-                    self.check_objects(partition, &format!("{}/{}", status.cluster_id, topic.id))
-                        .await;
+                    self.check_objects(partition, &nodes).await;
                 }
-                for replica in &topic.partitions[partition.index].replicas {
-                    self.check_replica(
-                        partition,
-                        machine_of(&status, replica.node),
-                        replica.incarnation,
-                    )
-                    .await;
-                }
+                let checks = replicas.iter().zip(nodes).map(|(replica, node)| {
+                    self.check_replica(partition, node, replica.incarnation)
+                });
+                join_all(checks).await;
             }
             AdminClient::new(self, chance_for(self.seed, "check")).look_up_old_records().await;
         })
@@ -177,12 +199,18 @@ impl Workload for Pipelines {
 }
 
 impl Pipelines {
-    fn new(cluster: Rc<Cluster>, mut chance: Chance) -> Self {
-        let features = Features::draw(&cluster.shape, &mut chance);
+    fn new(
+        cluster: Rc<Cluster>,
+        topic: &'static str,
+        storages: &[Storage],
+        mut chance: Chance,
+    ) -> Self {
+        let features = Features::draw(storages, &mut chance);
         if features.is_tiered() {
             cluster.busy_actors.borrow_mut().push("node/tiering");
         }
         let partition = |index| Partition {
+            topic,
             index,
             model: RefCell::new(PartitionModel::new(features.retention)),
             acknowledgements: RefCell::default(),
@@ -194,6 +222,8 @@ impl Pipelines {
         let partitions = (0..features.partitions).map(partition).collect();
         Self {
             cluster,
+            topic,
+            store_prefix: RefCell::default(),
             seed: chance.next_u64(),
             features,
             partitions,
@@ -216,6 +246,12 @@ impl Pipelines {
             node,
             partition.model.borrow_mut().observe_start(start, self.latest_clock_ms()),
         );
+    }
+}
+
+impl fmt::Display for Partition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.topic, self.index)
     }
 }
 
@@ -287,10 +323,7 @@ impl Partition {
 
     fn report(&self, node: usize, result: CheckResult) {
         if let Err(violation) = result {
-            story::broken(
-                violation.rule,
-                format!("{TOPIC}/{} at n{node}: {}", self.index, violation.detail),
-            );
+            story::broken(violation.rule, format!("{self} at n{node}: {}", violation.detail));
         }
     }
 }

@@ -4,7 +4,7 @@
 //! often than faults allow, the producer also resends acknowledged batches, as if their responses had been lost.
 
 use super::features::{HOUR_MS, now_ms};
-use super::{Acknowledgement, Partition, Pipelines, TOPIC};
+use super::{Acknowledgement, Partition, Pipelines};
 use crate::kafka::{Client, Connection, Target, frame_of, requests, response_in};
 use crate::plan::pick;
 use crate::{knobs, story};
@@ -290,8 +290,8 @@ impl<'a> Producer<'a> {
 
     /// Sends each batch in a request of its own, and then reads the responses. Returns those that arrive in time.
     async fn send(&mut self, batches: Vec<Bytes>) -> Vec<ProduceResult> {
-        let index = self.partition.index;
-        let node = self.metadata.node_of(&Target::Partition(TOPIC, index)).await;
+        let Partition { topic, index, .. } = *self.partition;
+        let node = self.metadata.node_of(&Target::Partition(topic, index)).await;
         let existing = self.connection.take().filter(|(connected, _)| *connected == node);
         let mut results = Vec::new();
         let exchange = async {
@@ -300,7 +300,7 @@ impl<'a> Producer<'a> {
                 None => Connection::open(node).await?,
             };
             for batch in &batches {
-                let request = requests::produce(TOPIC, index, batch.clone());
+                let request = requests::produce(topic, index, batch.clone());
                 connection.send(&frame_of(VERSION, &request)).await.ok()?;
             }
             for _ in &batches {

@@ -2,23 +2,35 @@
 
 use super::admin::STAYS_DELETED;
 use super::features::{Storage, now_ms};
-use super::{Partition, Pipelines, TOPIC};
+use super::objects::segment_bases;
+use super::{Partition, Pipelines};
 use crate::cluster::connect;
-use crate::read;
 use crate::rights::client_options;
 use crate::workloads::Restored;
+use crate::{faults, read};
 use duramen::model::Offset;
 use duramen::wire::client::{ClientError, Consistency, FetchOptions, Position, Target};
 use duramen_sim::elapsed;
 use std::ops::Range;
+use std::time::Duration;
 
 const COMPLETE: &str = "a replica has all committed records";
 const START_KEPT: &str = "a replica's start offset never goes back";
 const BACKED_UP: &str = "a backup has the records";
+/// The number of segments that local retention usually leaves of a tiered partition, and the time that it needs.
+const LOCAL_SEGMENTS: usize = 2;
+const LOCAL_RETENTION_TIME: Duration = Duration::from_secs(3);
 
 impl Pipelines {
     pub(super) async fn check_replica(&self, partition: &Partition, node: usize, incarnation: u32) {
         self.wait_for_removal(partition, node).await;
+        if self.features.is_tiered() {
+            // The wait only makes the read get more records from the store, so it may time out.
+            faults::until(LOCAL_RETENTION_TIME, || {
+                segment_bases(partition, node).len() <= LOCAL_SEGMENTS
+            })
+            .await;
+        }
         let end = partition.known_end();
         let offsets = self.read_replica(partition, node).await;
         partition.require(node, offsets.end >= end, COMPLETE, || {
@@ -63,9 +75,7 @@ impl Pipelines {
             }
             Ok(())
         };
-        self.cluster
-            .retry(&format!("old records of {TOPIC}/{} are removed", partition.index), attempt)
-            .await;
+        self.cluster.retry(&format!("old records of {partition} are removed"), attempt).await;
     }
 
     /// Checks every record of a replica, and returns their offsets.
@@ -86,8 +96,7 @@ impl Pipelines {
             }
             Ok(offsets)
         };
-        let offsets =
-            self.cluster.retry(&format!("{TOPIC}/{} is read", partition.index), attempt).await;
+        let offsets = self.cluster.retry(&format!("{partition} is read"), attempt).await;
         self.observe_start(partition, node, offsets.start);
         partition.observe_end(offsets.end);
         offsets
@@ -107,5 +116,5 @@ fn check_start_reports(partition: &Partition, node: usize) {
 }
 
 fn target(partition: &Partition) -> Target {
-    Target { topic: TOPIC.into(), partition: partition.index as u32 }
+    Target { topic: partition.topic.into(), partition: partition.index as u32 }
 }
