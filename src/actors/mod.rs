@@ -23,6 +23,8 @@ macro_rules! mail_named {
 pub(crate) mod compactor;
 pub mod controller;
 pub(crate) mod housekeeping;
+#[doc(hidden)]
+pub mod inspection;
 pub(crate) mod journal;
 pub mod log;
 pub(crate) mod membership;

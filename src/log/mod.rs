@@ -53,6 +53,7 @@ mod buffer;
 mod checkpoint;
 mod chunk;
 mod commit_log;
+mod consistency;
 pub(crate) mod control;
 mod early_roll;
 mod entries;

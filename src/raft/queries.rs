@@ -1,6 +1,7 @@
 //! Read-only queries about a replica.
 
 use super::effects::{ReplicaProgress, Role};
+use super::hard_state::HardState;
 use super::membership::Membership;
 use super::partition::PartitionRaft;
 use super::term_runs::RunLengthEncodedRaftTerms;
@@ -12,6 +13,24 @@ impl PartitionRaft {
     /// Returns the terms of all entries, from which a new state machine can be started on the same log.
     pub fn terms(&self) -> RunLengthEncodedRaftTerms {
         self.storage.0.borrow().terms.clone()
+    }
+
+    /// Returns whether `stored` has the current vote and members, so that a restart would restore them.
+    pub(crate) fn is_saved_in(&self, stored: &HardState) -> bool {
+        let vote = ReplicaId::from_raw(self.engine.raft.vote);
+        let state = self.storage.0.borrow();
+        let current = &state.hard_state;
+        // A restart also learns the term of the last entry from the log.
+        let last_term = state.terms.term(state.terms.last());
+        let has_vote = if stored.term == self.term() {
+            stored.vote == vote
+        } else {
+            vote.is_none() && last_term == Some(self.term())
+        };
+        let has_members = stored.membership == current.membership
+            && stored.membership_index == current.membership_index
+            && stored.pending == current.pending;
+        has_vote && (has_members || self.must_rewrite_hard_state)
     }
 
     pub fn role(&self) -> Role {

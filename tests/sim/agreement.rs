@@ -5,7 +5,7 @@
 //! power cut, even during the cluster's founding, therefore needs no exception. Nor does a topic that is recreated or
 //! restored, or a replica that is repaired, because each gets a new id or a new founder.
 
-use crate::story;
+use crate::{replica_state, story};
 use duramen_metadata::raft_events::{self, RaftEvent, ReplicaLogState};
 use duramen_model::{GroupId, NodeId, RaftIndex, ReplicaId, Term};
 use duramen_sim::{Machine, unobserved};
@@ -22,18 +22,31 @@ const COMPLETE_LEADER: &str = "a leader has all entries that were committed in e
 
 /// From this machine on, each node is a cluster of its own, such as a restored backup. These nodes are not checked:
 /// they reuse the main cluster's ids, and have no peer to disagree with.
-const FIRST_STANDALONE_MACHINE: usize = 10;
+pub const FIRST_STANDALONE_MACHINE: usize = 10;
 
 /// The history of each group, by its id and its founder.
 static GROUPS: Mutex<BTreeMap<(GroupId, ReplicaId), GroupHistory>> = Mutex::new(BTreeMap::new());
 
 pub fn install() {
     raft_events::observe(on_event);
+    replica_state::install();
 }
 
 /// Forgets all groups, because the next node founds a new cluster that reuses their ids.
 pub fn forget_cluster() {
     unobserved(|| GROUPS.lock().unwrap().clear());
+    replica_state::forget_cluster();
+}
+
+/// Returns whether a durability level below `fsync` may have cost the group committed entries.
+pub fn may_have_lost_entries(group: GroupId, founder: ReplicaId) -> bool {
+    unobserved(|| {
+        GROUPS
+            .lock()
+            .unwrap()
+            .get(&(group, founder))
+            .is_some_and(|history| history.may_have_lost_entries)
+    })
 }
 
 fn on_event(group: GroupId, replica: ReplicaId, log: ReplicaLogState<'_>, event: RaftEvent) {
@@ -50,9 +63,9 @@ fn on_event(group: GroupId, replica: ReplicaId, log: ReplicaLogState<'_>, event:
     }
 }
 
-struct Violation {
-    rule: &'static str,
-    detail: String,
+pub struct Violation {
+    pub rule: &'static str,
+    pub detail: String,
 }
 
 #[derive(Default)]

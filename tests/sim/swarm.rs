@@ -18,6 +18,7 @@ pub mod operator;
 pub mod options;
 pub mod plan;
 pub mod regressions;
+pub mod replica_state;
 pub mod rights;
 pub mod runner;
 pub mod scenario;

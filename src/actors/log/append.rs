@@ -9,6 +9,7 @@ use super::pool::PoolThreadHandle;
 use super::rounds::JOURNAL_BYTES_MAX;
 use super::worker::LogWorkerFailure;
 use super::{Append, SnapshotToInstall, bytes_of};
+use crate::actors::inspection::inspect_log;
 use crate::actors::raft::{AppendRejection, AppendResult, FlushOutcome, Persisted};
 use crate::diagnosis::explain::SLOW_FLUSH;
 use crate::log::{Appended, Entry, LogError, Synced, Written, producers};
@@ -129,16 +130,22 @@ impl OpenLogWithJobState {
             self.reset_with_cold(start, &cold, is_copying)?;
             self.publish_installed(&producers, start.offset);
             self.plan.published.commit(start.offset);
+            inspect_log(&self.log);
         }
         let Some(first) = entries.first() else { return Ok(None) };
         if first.index <= self.log.last_index() {
             info!(self.plan.logger, "replacing uncommitted entries";
                 "first" => first.index.0, "last" => self.log.last_index().0);
             self.log.truncate_after(RaftIndex(first.index.0 - 1))?;
+            inspect_log(&self.log);
         }
         let rolls = self.log.count_fitting_entries(entries) < entries.len();
         let _running = rolls.then(|| self.plan.begin_background_work(Work::NewSegment));
-        let appended = self.append_entries(entries)?;
+        let appended = self.append_entries(entries);
+        if rolls || appended.is_err() {
+            inspect_log(&self.log);
+        }
+        let appended = appended?;
         self.plan.metrics.appended_bytes.add(appended.bytes);
         Ok(Some(appended))
     }

@@ -16,6 +16,7 @@ use super::queue::{JobQueuePollResult, LogJobQueue};
 use super::rounds::LogAwaitingJournalSync;
 use super::saved_state::{read_hard_state, recover_producers};
 use super::worker::{LogWorker, LogWorkerFailure};
+use crate::actors::inspection::inspect_log;
 use crate::actors::raft::{LogReady, WaitOver};
 use crate::history::runner::RecordLifecycleTaskDeps;
 use crate::log::{FreeSpaceWaiter, Log, Priority, RESUME_BYTES, Recovered};
@@ -193,6 +194,7 @@ impl OpenLogWithJobState {
         let cold = RecordLifecycleTaskDeps::open(&worker, &fence, &log)?;
         let hard_state = read_hard_state(&plan)?;
         let producers = recover_producers(&plan, &log.view(), &recovered)?;
+        inspect_log(&log);
         drop(fenced);
         info!(plan.logger, "log recovered"; "clean" => recovered.clean,
             "records" => recovered.next_offset.0, "cut_bytes" => recovered.cut_bytes,

@@ -4,6 +4,7 @@ use super::background::Work;
 use super::jobs::{Report, RetentionDone};
 use super::open_log::OpenLogWithJobState;
 use super::worker::LogWorkerFailure;
+use crate::actors::inspection::inspect_log;
 use crate::history::{LogHousekeepingOutcome, LogHousekeepingPlan, RecordRemovalConstraints};
 use crate::log::cold::ColdList;
 use crate::log::producers::ProducerTable;
@@ -57,6 +58,7 @@ impl OpenLogWithJobState {
         if !done.is_held_by_backup {
             self.prepare_compaction(plan, &mut done)?;
         }
+        inspect_log(&self.log);
         let first_index = self.log.first_index();
         self.worker
             .reports

@@ -2,6 +2,7 @@
 //! Outside the simulation, these functions do nothing.
 
 use super::RaftActor;
+use crate::actors::inspection::{ReplicaStateEvent, inspector};
 use crate::log::{Entry, EntryPayload};
 use duramen_metadata::raft_events::{self, RaftEvent, ReplicaLogState};
 use duramen_model::{PeerKind, PeerMessage, RaftIndex, ReplicaId, Term};
@@ -15,15 +16,42 @@ impl RaftActor {
         let terms = raft.terms();
         // Term 0 stands for an unknown term.
         let term_at = |index: RaftIndex| terms.term(index).filter(|term| *term != Term(0));
-        // Replicas that join the controller or the first topic are not told the founder.
-        let founder = self.plan.founders.first().copied().unwrap_or(ReplicaId::FIRST);
         let log = ReplicaLogState {
-            founder,
+            founder: self.founder(),
             term: raft.term(),
             first_index: terms.first(),
             term_at: &term_at,
         };
         raft_events::report(self.plan.group, self.plan.me, log, event);
+    }
+
+    pub(super) fn report_state(&self, event: ReplicaStateEvent<'_>) {
+        if let Some(inspector) = inspector() {
+            inspector.inspect_replica(self.plan.group, self.founder(), self.plan.me, event);
+        }
+    }
+
+    /// Reports the high watermark and the producer table, after entries have been applied.
+    pub(super) fn report_applied(&self) {
+        let (Some(_), Some(view)) = (inspector(), &self.view) else { return };
+        // Until a snapshot is installed, the log does not match the rest of the state.
+        let is_resetting = self.resets.is_pending();
+        let index = self.applied;
+        let end = if is_resetting || view.has_suspect_index() { None } else { view.end_of(index) };
+        let high_watermark = self.plan.published.high_watermark();
+        self.report_state(ReplicaStateEvent::Published { index, end, high_watermark });
+        if !is_resetting {
+            let producers = self.sequences.committed();
+            self.report_state(ReplicaStateEvent::ProducersUpdated {
+                producers,
+                log_start: view.start(),
+            });
+        }
+    }
+
+    fn founder(&self) -> ReplicaId {
+        // Replicas that join the controller or the first topic are not told the founder.
+        self.plan.founders.first().copied().unwrap_or(ReplicaId::FIRST)
     }
 
     pub(super) fn report_writes(&self, entries: &[Entry]) {

@@ -8,6 +8,7 @@ use super::{
     Committed, FromPeer, ListProducers, LogReady, PeerFound, PeerLost, Persisted, Propose,
     RaftActor, ReadIndex, RetentionDue, SpaceReturned, TargetMembersChanged, Transfer, WaitOver,
 };
+use crate::actors::inspection::ReplicaStateEvent;
 use crate::actors::log::{RetentionDone, SaveAndRetain};
 use crate::partition::published::Phase;
 use crate::raft::RecoveredRaftState;
@@ -122,6 +123,11 @@ impl actix::Handler<LogReady> for RaftActor {
 
     fn handle(&mut self, ready: LogReady, context: &mut Self::Context) {
         let LogReady { hard_state, terms, next_offset, producers, view } = ready;
+        self.report_state(ReplicaStateEvent::Recovered {
+            hard_state: hard_state.as_ref(),
+            producers: &producers.table,
+            log_start: view.start(),
+        });
         self.sequences = ProducerSequenceTracker::recovered(producers);
         self.last_persisted = terms.last();
         self.hard_state.clone_from(&hard_state);
@@ -137,6 +143,7 @@ impl actix::Handler<LogReady> for RaftActor {
             self.apply_producers(commit.min(self.last_persisted));
         }
         self.publish_recovered(next_offset);
+        self.report_applied();
         self.finish_handling(result, context);
         self.plan.published.raft_wait().set(self.wait_reason(), &**self.env.clock());
         if !self.proposals.is_empty() {

@@ -10,6 +10,7 @@ mod confirm;
 mod events;
 mod full_disk;
 mod handlers;
+mod invariants;
 mod members;
 mod messages;
 mod plan;
@@ -41,6 +42,7 @@ pub(crate) use messages::{
 pub(crate) use plan::TopicAppendSettings;
 pub use plan::{RaftOptions, RaftPlan};
 
+use super::inspection::ReplicaStateEvent;
 use super::log::{Append, Attach, AwaitSpace, LogActor, SnapshotToInstall, WaitAwhile};
 use super::partition::ProduceError;
 use crate::history::FollowerProgressTracker;
@@ -271,6 +273,7 @@ impl RaftActor {
         // Any payload that is still staged belongs to an entry that the state machine did not accept.
         self.staged_payloads.clear();
         self.flush();
+        self.assert_state_is_persisted();
         self.release_hand_over();
         self.publish_role();
     }
@@ -369,6 +372,9 @@ impl RaftActor {
             snapshot_index,
         });
         self.report_writes(&entries);
+        if let Some(state) = &hard_state {
+            self.report_state(ReplicaStateEvent::WritingHardState(state));
+        }
         let traces = self.proposals.spans();
         let hard_state = hard_state.map(|state| *state);
         self.send_to_log(Append { number, hard_state, install, entries, traces });
@@ -398,6 +404,7 @@ impl RaftActor {
         {
             self.plan.published.commit(end);
         }
+        self.report_applied();
     }
 
     pub(crate) fn record_outcomes(&self, outcomes: ProposalOutcomes) {
@@ -432,6 +439,10 @@ impl RaftActor {
         let staying = staying.inspect(|placed| self.sequences.record_base_offset(placed));
         self.persisted_entries
             .extend(staying.map(|placed| PersistedUncommittedEntry { placed, durability }));
+        self.assert_one_entry_per_index();
+        if let Some(state) = &hard_state {
+            self.report_state(ReplicaStateEvent::HardStatePersisted(state));
+        }
         self.hard_state = hard_state.map(|state| *state).or(self.hard_state.take());
         let Some(raft) = &mut self.raft else { return };
         // Later steps that had nothing to write are as durable as this one.

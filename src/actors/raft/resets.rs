@@ -41,6 +41,11 @@ impl PendingLogResets {
         self.unpersisted.push_back(UnpersistedLogReset { index, old_terms, old_sequences });
     }
 
+    /// Returns whether a reset is not on disk yet.
+    pub fn is_pending(&self) -> bool {
+        !self.unpersisted.is_empty()
+    }
+
     /// Records that an append has written `entries` to disk. If the append first reset the log to a snapshot,
     /// `installed` is that snapshot's index, and the resets up to it are no longer pending.
     pub fn persisted(&mut self, installed: Option<RaftIndex>, entries: &[Placed]) {

@@ -59,6 +59,7 @@ impl RaftActor {
 
     fn post(&mut self, message: PeerMessage) {
         self.report_vote(&message);
+        self.assert_claims_are_durable(&message);
         let to = message.to;
         if self.attach_payloads(message).is_some_and(|outgoing| !self.plan.post.post_one(outgoing))
             && let Some(raft) = &mut self.raft

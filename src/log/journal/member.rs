@@ -6,6 +6,7 @@
 use super::writer::JournalSyncedFlag;
 use super::{Journal, JournalFiles, LogKey};
 use crate::log::control::{InjectedLogBug, is_injected};
+use crate::log::disk::Disk;
 use crate::log::{Entry, Log, LogError, Priority, Recovered, Synced, stable};
 use duramen_metadata::coverage_point;
 use duramen_model::{RaftIndex, Term};
@@ -30,6 +31,11 @@ pub(in crate::log) struct PerLogJournalHandle {
 }
 
 impl PerLogJournalHandle {
+    /// Returns the number of cuts that new copies record.
+    pub fn truncations(&self) -> u64 {
+        self.truncations
+    }
+
     /// Tells the journal that it need no longer keep this log's entries. Call this once the segment is synced.
     pub fn segment_synced(&mut self) {
         if self.staged.take().is_some() {
@@ -59,7 +65,7 @@ impl Log {
         key: LogKey,
         recovered: &mut Recovered,
     ) -> Result<u64, LogError> {
-        let mut truncations = self.read_truncation_count()?;
+        let mut truncations = self.read_truncation_count(self.disk.as_ref())?;
         let before = self.last_index();
         if let Some((copies, has_staged)) = journal.copies_after(key, before)? {
             self.replay(&copies, key, truncations, &mut recovered.terms)?;
@@ -174,17 +180,12 @@ impl Log {
         Ok(())
     }
 
-    fn read_truncation_count(&self) -> Result<u64, LogError> {
+    pub(in crate::log) fn read_truncation_count(&self, disk: &dyn Disk) -> Result<u64, LogError> {
         let path = self.directory.join(CUTS_NAME);
-        let truncations = stable::read_optional(
-            self.disk.as_ref(),
-            &path,
-            CUTS_MAGIC,
-            CUTS_VERSION,
-            |_, content| {
+        let truncations =
+            stable::read_optional(disk, &path, CUTS_MAGIC, CUTS_VERSION, |_, content| {
                 content.try_into().map(u64::from_be_bytes).map_err(|_| "it holds no number".into())
-            },
-        );
+            });
         Ok(truncations?.unwrap_or(0))
     }
 
@@ -252,7 +253,7 @@ impl JournalFiles {
     /// [`LogError::Corrupt`] if the entries do not directly follow the log's end, and the errors of [`Log::append`].
     pub fn replay_into(&self, log: &mut Log, key: LogKey) -> Result<u64, LogError> {
         let before = log.last_index();
-        log.replay(self, key, log.read_truncation_count()?, &mut Vec::new())?;
+        log.replay(self, key, log.read_truncation_count(log.disk.as_ref())?, &mut Vec::new())?;
         Ok(log.last_index().0 - before.0)
     }
 }

@@ -8,6 +8,7 @@
 
 mod aborted;
 mod codec;
+mod comparison;
 mod file;
 mod table;
 mod transactions;

@@ -4,7 +4,7 @@ use super::Impairment;
 use crate::cluster::Cluster;
 use crate::node::Excuse;
 use crate::plan::pick;
-use crate::story;
+use crate::{replica_state, story};
 use duramen::testing::Chance;
 use duramen::wire::client::Admin;
 use duramen::wire::pb::duramen::v1 as pb;
@@ -41,6 +41,7 @@ pub async fn decay_and_repair(
     story::say(format!("a bit of {} changes", file.display()));
     let _excused = cluster.excuse(node, Excuse::Damage);
     let _recorded = cluster.history.begin(node, Impairment::FileDamaged);
+    replica_state::expect_damage();
     cluster.hold(node);
     // A further kill may end the thread, which then never finishes.
     Machine::new(node).spawn(move || drop(flip_bit(&file, seed)));

@@ -1,0 +1,33 @@
+//! Lets the simulation compare the producer tables of different replicas.
+
+use super::ProducerTable;
+use super::aborted::AbortedTransactionRange;
+use duramen_model::Offset;
+
+impl ProducerTable {
+    /// Returns the offset after the last batch that was applied to the table.
+    #[doc(hidden)]
+    pub fn applied_end(&self) -> Offset {
+        self.applied
+    }
+
+    /// Returns whether the tables are equal, except for the parts in which replicas may differ. These are the start
+    /// times of open transactions, and the aborted transactions below `log_start`.
+    #[doc(hidden)]
+    pub fn agrees_with(&self, other: &Self, log_start: Offset) -> bool {
+        self.producers == other.producers
+            && self.by_last_offset == other.by_last_offset
+            && self.transactions.producers == other.transactions.producers
+            && self.transactions.idle == other.transactions.idle
+            && self.open_without_times().eq(other.open_without_times())
+            && self.aborted_from(log_start).eq(other.aborted_from(log_start))
+    }
+
+    fn open_without_times(&self) -> impl Iterator<Item = (i64, i16, Offset)> {
+        self.transactions.open.iter().map(|open| (open.producer_id, open.epoch, open.first_offset))
+    }
+
+    fn aborted_from(&self, start: Offset) -> impl Iterator<Item = &AbortedTransactionRange> {
+        self.transactions.aborted.iter().filter(move |range| range.marker >= start)
+    }
+}
