@@ -4,6 +4,7 @@
 use crate::plan::chance_for;
 use crate::story;
 use duramen_sim::Machine;
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Mutex;
@@ -31,6 +32,17 @@ struct Breakpoint {
 // No thread makes a system call while it holds one of these locks, so none is killed with it.
 static HITS: Mutex<BTreeMap<&'static str, u64>> = Mutex::new(BTreeMap::new());
 static BREAKPOINTS: Mutex<Vec<Breakpoint>> = Mutex::new(Vec::new());
+
+thread_local! {
+    static IS_IGNORING: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Runs product code outside a cluster. The points that it reaches do not count, because no fault can hit them.
+pub fn ignore_during(work: impl FnOnce()) {
+    IS_IGNORING.set(true);
+    work();
+    IS_IGNORING.set(false);
+}
 
 pub fn install() {
     duramen_metadata::coverage::observe(on_point);
@@ -60,6 +72,9 @@ impl Drop for ResumeOnDrop {
 
 /// Runs on the thread that has reached the point.
 fn on_point(point: &'static str) {
+    if IS_IGNORING.get() {
+        return;
+    }
     let machine = Machine::current();
     let hits = *HITS.lock().unwrap().entry(point).and_modify(|hits| *hits += 1).or_insert(1);
     if hits == 1 {

@@ -24,6 +24,7 @@ pub mod runner;
 pub mod scenario;
 pub mod search;
 pub mod settings_changes;
+pub mod state_machines;
 pub mod story;
 pub mod workloads;
 

@@ -3,6 +3,7 @@
 //! restored nodes.
 
 mod credentials;
+mod evaluation;
 mod kafka_probes;
 mod model;
 mod policy;
@@ -20,12 +21,14 @@ use crate::cluster::{Cluster, connect, unless_it_exists};
 use crate::operator::control_thread_stood_still;
 use crate::plan::{chance_for, pick, up_to};
 use crate::rights::{self, STALE_AFTER, client_options};
-use crate::{kafka, story};
+use crate::state_machines::group_permissions::GroupPermissionsRun;
+use crate::{kafka, state_machines, story};
 use credentials::{Credential, Credentials, Proof};
 use duramen::testing::Chance;
 use duramen::wire::client::{Admin, ClientError};
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen_sim::elapsed;
+use evaluation::EvaluationRun;
 use futures_util::future::join_all;
 use model::{Requirement, Window};
 use policy::Policy;
@@ -111,6 +114,8 @@ pub fn oldest_policy_time(cluster: &Cluster, node: usize, sent: Duration) -> Dur
 
 impl Workload for Access {
     fn prepare(&self) -> Step<'_> {
+        state_machines::check::<EvaluationRun>(self.seed);
+        state_machines::check::<GroupPermissionsRun>(self.seed);
         Box::pin(async {
             let cluster = &*self.cluster;
             story::say(format!("access control is tested with {:?}", self.features));

@@ -147,7 +147,7 @@ impl Policy {
     }
 }
 
-fn draw_line(chance: &mut Chance) -> Line {
+pub fn draw_line(chance: &mut Chance) -> Line {
     let subject = match chance.below(16) {
         0 => return Line::Member(pick(chance, &SUBJECTS)),
         1..=3 => ROLE,
@@ -162,7 +162,7 @@ fn draw_line(chance: &mut Chance) -> Line {
     })
 }
 
-fn text(lines: &[Line]) -> String {
+pub fn text(lines: &[Line]) -> String {
     lines.iter().map(Line::to_string).collect::<Vec<_>>().join("\n")
 }
 

@@ -15,7 +15,10 @@ use super::{Kind, Restored, Step, Workload, ensure, report};
 use crate::cluster::Cluster;
 use crate::kafka::{Answered, Client};
 use crate::plan::{chance_for, pick};
-use crate::story;
+use crate::state_machines::classic_group::ClassicGroupRun;
+use crate::state_machines::committed_offsets::CommittedOffsetsRun;
+use crate::state_machines::consumer_group::ConsumerGroupRun;
+use crate::{state_machines, story};
 use deletion::Deletions;
 use duramen::log::batch::BatchBuilder;
 use duramen::model::{Clock, Record, SystemClock};
@@ -69,6 +72,9 @@ struct Groups {
 
 impl Workload for Groups {
     fn prepare(&self) -> Step<'_> {
+        state_machines::check::<ClassicGroupRun>(self.seed);
+        state_machines::check::<ConsumerGroupRun>(self.seed);
+        state_machines::check::<CommittedOffsetsRun>(self.seed);
         Box::pin(async {
             self.cluster.admit_application().await;
             self.cluster.create_topic(TOPIC, ALL_PARTITIONS as u32, &[]).await;

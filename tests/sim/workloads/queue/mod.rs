@@ -7,13 +7,15 @@ mod long_polls;
 mod model;
 mod pool;
 mod results;
+mod state_machine;
 
 use super::{Kind, Restored, Step, Workload, ensure, report};
 use crate::cluster::{Cluster, connect};
 use crate::plan::{chance_for, pick};
 use crate::rights::client_options;
 use crate::scenario::within;
-use crate::{read, story};
+use crate::state_machines::job_results::JobResultsRun;
+use crate::{read, state_machines, story};
 use client::{QueueClient, unless_refused};
 use duramen::log::batch::{self, BatchLimits};
 use duramen::testing::Chance;
@@ -24,6 +26,7 @@ use episode::Episode;
 use futures_util::future::{join, join_all, join4};
 use pool::WorkerPool;
 use results::ResultHistory;
+use state_machine::QueueShardRun;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
@@ -87,6 +90,8 @@ pub fn prove() {
 
 impl Workload for WorkQueue {
     fn prepare(&self) -> Step<'_> {
+        state_machines::check::<QueueShardRun>(self.seed);
+        state_machines::check::<JobResultsRun>(self.seed);
         Box::pin(async {
             self.cluster.create_topic(RESULT_TOPIC, RESULT_PARTITIONS, &[]).await;
             let shards = if self.sharding == Sharding::Double { 2 } else { 1 };

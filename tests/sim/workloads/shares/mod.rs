@@ -15,6 +15,8 @@ use super::{Kind, Restored, Step, Workload, report};
 use crate::cluster::Cluster;
 use crate::kafka::{Answered, Client, Target};
 use crate::plan::{chance_for, pick};
+use crate::state_machines;
+use crate::state_machines::share_group::ShareGroupRun;
 use crate::story::{self, Waiting};
 use duramen::log::batch::BatchBuilder;
 use duramen::model::{Clock, Record, SystemClock};
@@ -126,6 +128,7 @@ async fn configure(
 
 impl Workload for Shares {
     fn prepare(&self) -> Step<'_> {
+        state_machines::check::<ShareGroupRun>(self.seed);
         Box::pin(async {
             self.cluster.admit_application().await;
             let has_store = self.cluster.shape.has_store;
