@@ -87,6 +87,8 @@ pub struct Credentials {
     user: Rc<Credential>,
     /// The user's next password. If there is none, the user is deleted.
     next_password: Option<Rc<Credential>>,
+    /// The user is deleted before it gets its next password.
+    recreates_user: bool,
     token_holder: Rc<Credential>,
 }
 
@@ -100,6 +102,7 @@ impl Credentials {
             certificate_holder: Credential::certificate(first),
             user: if has_user { password(FIRST_PASSWORD) } else { Credential::certificate(second) },
             next_password: (has_user && chance.coin()).then(|| password(SECOND_PASSWORD)),
+            recreates_user: chance.coin(),
             token_holder: match chance.below(6) {
                 0 => Credential::certificate(third),
                 1 => issue_invalid_token(third, chance),
@@ -135,14 +138,17 @@ impl Credentials {
             return;
         }
         self.user.record(|it| &mut it.removal_sent);
-        if let Some(next) = &self.next_password {
-            next.set_password(cluster).await;
-        } else {
+        let mut has_stray_deletion = false;
+        if self.recreates_user || self.next_password.is_none() {
             let request = pb::DeleteUserRequest { name: self.user.subject.into() };
             let delete = async |mut admin: Admin| {
                 unless_it_is_gone(admin.delete_user(request.clone()).await)
             };
-            cluster.administer("a user is deleted", delete).await;
+            let is_final = apply_change(cluster, "a user is deleted", delete).await;
+            has_stray_deletion = !is_final || lifetime.removal_sent.is_some();
+        }
+        if !has_stray_deletion && let Some(next) = &self.next_password {
+            next.set_password(cluster).await;
         }
         self.user.record(|it| &mut it.removal_acknowledged);
         story::say("the first password is no longer valid");

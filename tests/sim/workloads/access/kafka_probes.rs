@@ -58,8 +58,8 @@ fn text(text: &str) -> StrBytes {
 }
 
 /// Returns the topic that a request names before the one under test. Its permissions must not matter.
-fn companion_of(topic: &str) -> TopicName {
-    topic_name(if topic == TOPIC { OTHER_TOPIC } else { TOPIC })
+fn companion_of(topic: &str) -> &'static str {
+    if topic == TOPIC { OTHER_TOPIC } else { TOPIC }
 }
 
 pub fn produce(topic: &'static str) -> Probe {
@@ -75,7 +75,7 @@ pub fn produce(topic: &'static str) -> Probe {
     let request = ProduceRequest::default()
         .with_acks(-1)
         .with_timeout_ms(TIMEOUT_MS)
-        .with_topic_data(vec![data.clone().with_name(companion_of(topic)), data]);
+        .with_topic_data(vec![data.clone().with_name(topic_name(companion_of(topic))), data]);
     probe(9, request, Requirement::topic("produce", topic), |it| {
         decision(it.responses[1].partition_responses[0].error_code)
     })
@@ -87,7 +87,7 @@ pub fn fetch(topic: &'static str) -> Probe {
         .with_topic(topic_name(topic))
         .with_partitions(vec![partition]);
     let request = FetchRequest::default()
-        .with_topics(vec![wanted.clone().with_topic(companion_of(topic)), wanted]);
+        .with_topics(vec![wanted.clone().with_topic(topic_name(companion_of(topic))), wanted]);
     probe(11, request, Requirement::topic("consume", topic), |it| {
         decision(it.responses.get(1)?.partitions[0].error_code)
     })
@@ -101,6 +101,16 @@ pub fn list_offsets(topic: &'static str) -> Probe {
     let request =
         ListOffsetsRequest::default().with_replica_id(BrokerId(-1)).with_topics(vec![wanted]);
     probe(5, request, Requirement::topic("consume", topic), |it| {
+        decision(it.topics[0].partitions[0].error_code)
+    })
+}
+
+pub fn describe_producers(topic: &'static str) -> Probe {
+    let wanted = describe_producers_request::TopicRequest::default()
+        .with_name(topic_name(topic))
+        .with_partition_indexes(vec![0]);
+    let request = DescribeProducersRequest::default().with_topics(vec![wanted]);
+    probe(0, request, Requirement::topic("consume", topic), |it| {
         decision(it.topics[0].partitions[0].error_code)
     })
 }
@@ -247,6 +257,64 @@ pub fn groups(topic: &'static str, subject: &str) -> Vec<Probe> {
     probes
 }
 
+pub fn group_administration(topic: &'static str) -> Vec<Probe> {
+    let needs = |action, group: &str| {
+        Requirement::group(action, group).and(Requirement::topic("consume", topic))
+    };
+    let mut probes = Vec::new();
+
+    // Each node lists only its own groups, so an absence proves nothing.
+    probes.push(probe(
+        4,
+        ListGroupsRequest::default(),
+        Requirement::group("describe", GROUP),
+        |it| it.groups.iter().any(|listed| listed.group_id == group_id(GROUP)).then_some(true),
+    ));
+
+    let wanted = offset_fetch_request::OffsetFetchRequestTopic::default()
+        .with_name(topic_name(topic))
+        .with_partition_indexes(vec![0]);
+    let request = OffsetFetchRequest::default()
+        .with_group_id(group_id(GROUP))
+        .with_topics(Some(vec![wanted]));
+    probes.push(probe(7, request, needs("describe", GROUP), |it| {
+        Some(decision(it.error_code)? && decision(it.topics.first()?.partitions[0].error_code)?)
+    }));
+
+    // The group has no offset in the other topic.
+    let other = companion_of(topic);
+    let wanted = offset_delete_request::OffsetDeleteRequestTopic::default()
+        .with_name(topic_name(other))
+        .with_partitions(vec![Default::default()]);
+    let request =
+        OffsetDeleteRequest::default().with_group_id(group_id(GROUP)).with_topics(vec![wanted]);
+    let requirement = Requirement::group("delete", GROUP).and(Requirement::topic("consume", other));
+    probes.push(probe(0, request, requirement, |it| {
+        Some(decision(it.error_code)? && decision(it.topics.first()?.partitions[0].error_code)?)
+    }));
+
+    let group = "guarded-idle-shares";
+    let wanted = alter_share_group_offsets_request::AlterShareGroupOffsetsRequestTopic::default()
+        .with_topic_name(topic_name(topic))
+        .with_partitions(vec![Default::default()]);
+    let request = AlterShareGroupOffsetsRequest::default()
+        .with_group_id(group_id(group))
+        .with_topics(vec![wanted]);
+    probes.push(probe(0, request, needs("consume", group), |it| {
+        Some(decision(it.error_code)? && decision(it.responses.first()?.partitions[0].error_code)?)
+    }));
+
+    let wanted = delete_share_group_offsets_request::DeleteShareGroupOffsetsRequestTopic::default()
+        .with_topic_name(topic_name(topic));
+    let request = DeleteShareGroupOffsetsRequest::default()
+        .with_group_id(group_id(group))
+        .with_topics(vec![wanted]);
+    probes.push(probe(0, request, needs("delete", group).or_more(), |it| {
+        Some(decision(it.error_code)? && decision(it.responses.first()?.error_code)?)
+    }));
+    probes
+}
+
 pub fn share_fetch(topic: &'static str, topic_id: Uuid, subject: &str) -> Probe {
     let wanted = share_fetch_request::FetchTopic::default()
         .with_topic_id(topic_id)
@@ -323,6 +391,18 @@ pub fn transactions(topic: &'static str, subject: &str) -> Vec<Probe> {
         .with_topics(vec![offsets]);
     probes.push(probe(3, request, uses_group.and(reads), |it| {
         decision_expecting(UNKNOWN_PRODUCER, it.topics[0].partitions[0].error_code)
+    }));
+
+    let foreign_id = TransactionalId(text(OWNED_ID));
+    let request =
+        DescribeTransactionsRequest::default().with_transactional_ids(vec![foreign_id.clone()]);
+    probes.push(probe(0, request, Requirement::cluster("describe"), |it| {
+        decision(it.transaction_states[0].error_code)
+    }));
+
+    let request = EndTxnRequest::default().with_transactional_id(foreign_id);
+    probes.push(probe(5, request, Requirement::Impossible, |it| {
+        decision_expecting(UNKNOWN_PRODUCER, it.error_code)
     }));
 
     let request = EndTxnRequest::default().with_transactional_id(id);

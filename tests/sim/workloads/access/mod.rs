@@ -305,7 +305,7 @@ impl Access {
             ));
         }
         if let Some(id) = self.job_id.get() {
-            probes.extend(probes::settlements(id, self.features.topic));
+            probes.extend(probes::by_job_id(id, self.features.topic));
         }
         probes
     }

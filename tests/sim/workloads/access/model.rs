@@ -138,6 +138,11 @@ impl Requirement {
         Self::Any(vec![self, other])
     }
 
+    /// This is necessary, but a client with it may be denied too.
+    pub fn or_more(self) -> Self {
+        self.and(Self::Impossible.or_less())
+    }
+
     pub fn or_less(self) -> Self {
         Self::Sufficient(Box::new(self))
     }

@@ -74,6 +74,7 @@ pub fn all(subject: &str, features: Features) -> Vec<Probe> {
     if features.groups {
         probes.extend(groups(topic));
         probes.extend(kafka_probes::groups(topic, subject));
+        probes.extend(kafka_probes::group_administration(topic));
     }
     if features.transactions {
         probes.extend(kafka_probes::transactions(topic, subject));
@@ -180,7 +181,7 @@ fn records_and_keys(topic: &'static str) -> Vec<Probe> {
     // Only nodes may act for somebody else, so the name must not add to the client's permissions.
     let as_root =
         pb::ProduceRequest { on_behalf_of: "root".into(), ..produce_request(topic, "probe") };
-    let own_at_most = needs("produce").and(Requirement::Impossible.or_less());
+    let own_at_most = needs("produce").or_more();
     let is_in_metadata = move |response: Bytes| {
         let metadata = pb::MetadataResponse::decode(response).unwrap();
         let is_listed = metadata.topics.iter().any(|listed| listed.name == topic);
@@ -197,6 +198,7 @@ fn records_and_keys(topic: &'static str) -> Vec<Probe> {
         grpc_with("Log/Metadata", Requirement::visible(topic), (), Box::new(is_in_metadata)),
         kafka_probes::metadata(topic),
         kafka_probes::list_offsets(topic),
+        kafka_probes::describe_producers(topic),
         http(&format!("POST /v1/topics/{topic}/records"), needs("produce"), records),
         http(&format!("GET /v1/topics/{topic}/records"), needs("consume"), ""),
         http(&format!("GET /v1/topics/{topic}/keys/key"), needs("consume"), ""),
@@ -295,11 +297,14 @@ fn queue() -> Vec<Probe> {
         ..Default::default()
     };
     let peek = pb::PeekQueueRequest { namespace: NAMESPACE.into(), queue: QUEUE.into(), limit: 1 };
+    let redrive =
+        pb::SweepQueueRequest { namespace: NAMESPACE.into(), queue: format!("{QUEUE}.dead") };
     let purge = pb::SweepQueueRequest { namespace: NAMESPACE.into(), queue: QUEUE.into() };
     vec![
         grpc("Queue/Enqueue", needs("produce"), enqueue_request(QUEUE, "probe")),
         grpc("Queue/Dequeue", needs("consume"), dequeue),
         grpc("Queue/PeekQueue", needs("consume"), peek),
+        grpc("Queue/RedriveQueue", needs("consume"), redrive),
         grpc("Queue/PurgeQueue", needs("consume"), purge),
         grpc(
             "Queue/CreateNamespace",
@@ -321,8 +326,8 @@ fn queue() -> Vec<Probe> {
     ]
 }
 
-/// Returns the probes that finish a job, without and with a result.
-pub fn settlements(job_id: &str, topic: &'static str) -> Vec<Probe> {
+/// Returns the probes that name only a job, and not its namespace.
+pub fn by_job_id(job_id: &str, topic: &'static str) -> Vec<Probe> {
     let settle = |requirement, produce| {
         let verdict = Some(pb::settled_message::Verdict::Done(true));
         let job = pb::SettledMessage { id: job_id.into(), verdict, produce, ..Default::default() };
@@ -335,7 +340,10 @@ pub fn settlements(job_id: &str, topic: &'static str) -> Vec<Probe> {
         key: Some("key".into()),
         value: Some("result".into()),
     };
+    let job = pb::MessageRequest { id: job_id.into(), ..Default::default() };
     vec![
+        grpc("Queue/GetMessage", works.clone(), job.clone()),
+        grpc("Queue/DeleteMessage", works.clone(), job),
         settle(works.clone(), None),
         settle(works.and(Requirement::topic("produce", topic)), Some(result)),
     ]

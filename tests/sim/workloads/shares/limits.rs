@@ -42,6 +42,8 @@ pub async fn check(cluster: &Rc<Cluster>, mut chance: Chance) -> Option<()> {
     }
     report(ensure(start > skipped, "a new share group starts at the end", || start.to_string()));
 
+    check_unsent(client, &mut other).await?;
+
     let offset = produce(client, PARTITION, 1).await;
     receive(&mut member, offset, 1).await?;
     // The other member gets the record once the first lock has expired.
@@ -75,6 +77,16 @@ pub async fn check(cluster: &Rc<Cluster>, mut chance: Chance) -> Option<()> {
     Some(())
 }
 
+/// A record that is locked, but does not fit into the response, has not been delivered.
+async fn check_unsent(client: &mut Client, member: &mut Member) -> Option<()> {
+    member.bytes_max = 1;
+    let offsets = [produce(client, PARTITION, 1).await, produce(client, PARTITION, 1).await];
+    for offset in offsets {
+        receive(member, offset, 1).await?;
+    }
+    fetch(member, &offsets.map(|offset| (offset, ACCEPT)), 0).await.map(drop)
+}
+
 async fn rewind(client: &mut Client) -> Answered {
     let topic = AlterShareGroupOffsetsRequestTopic::default()
         .with_topic_name(topic_name(TOPIC))
@@ -98,7 +110,7 @@ async fn receive(member: &mut Member, offset: i64, count: i16) -> Option<()> {
     let waiting = Waiting::new(DELIVERY_LIMIT.into());
     waiting.note(format!("delivery {count} of {offset} is missing"));
     loop {
-        let records = fetch(member, &[], 1).await?.records;
+        let records = fetch(member, &[], 2).await?.records;
         if let Some((_, delivery)) = records.iter().find(|(at, _)| at.1 == offset) {
             let detail = || format!("delivery {count} of {offset} is {delivery:?}");
             report(ensure(delivery.count == count, "each delivery counts once", detail));

@@ -217,11 +217,16 @@ impl Member {
     }
 
     fn request(&self, session: &Session, acks: &[(i64, i8)], count: i32) -> impl Request + use<> {
-        let acks = acks.iter().map(|(offset, kind)| {
-            let ack = share_fetch_request::AcknowledgementBatch::default();
-            ack.with_first_offset(*offset)
-                .with_last_offset(*offset)
-                .with_acknowledge_types(vec![*kind])
+        // As in real clients, consecutive offsets form one batch, which names their type only once if all have the same.
+        let acks = acks.chunk_by(|first, second| first.0 + 1 == second.0).map(|batch| {
+            let mut kinds: Vec<i8> = batch.iter().map(|(_, kind)| *kind).collect();
+            if kinds.iter().all(|kind| *kind == kinds[0]) {
+                kinds.truncate(1);
+            }
+            share_fetch_request::AcknowledgementBatch::default()
+                .with_first_offset(batch[0].0)
+                .with_last_offset(batch[batch.len() - 1].0)
+                .with_acknowledge_types(kinds)
         });
         let partition = share_fetch_request::FetchPartition::default()
             .with_partition_index(session.partition as i32)
