@@ -63,10 +63,7 @@ impl Log {
         if let Some(checkpoint) = &found.checkpoint {
             expect_equal("the checkpoint", &self.persisted, checkpoint)?;
         }
-        if let Some(member) = &self.journal_membership {
-            let stored = self.read_truncation_count(disk).map_err(|error| error.to_string())?;
-            expect_equal("the number of cuts", member.truncations(), stored)?;
-        }
+        self.compare_with_journal(disk)?;
 
         let segments = self.view.segments.load_full();
         let in_memory: Vec<_> =

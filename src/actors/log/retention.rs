@@ -48,6 +48,7 @@ impl OpenLogWithJobState {
             done.is_held_by_backup = true;
         }
         if self.log.needs_journal() {
+            inspect_log(&self.log);
             // Sync entries that are durable only in the journal, because a checkpoint covers only synced segments.
             self.log.release_copies()?;
         }

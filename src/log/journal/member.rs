@@ -31,11 +31,6 @@ pub(in crate::log) struct PerLogJournalHandle {
 }
 
 impl PerLogJournalHandle {
-    /// Returns the number of cuts that new copies record.
-    pub fn truncations(&self) -> u64 {
-        self.truncations
-    }
-
     /// Tells the journal that it need no longer keep this log's entries. Call this once the segment is synced.
     pub fn segment_synced(&mut self) {
         if self.staged.take().is_some() {
@@ -180,7 +175,38 @@ impl Log {
         Ok(())
     }
 
-    pub(in crate::log) fn read_truncation_count(&self, disk: &dyn Disk) -> Result<u64, LogError> {
+    /// Checks that a replay would restore exactly the entries that are durable only in the journal. This is a part of
+    /// [`Log::compare_with_files`].
+    pub(in crate::log) fn compare_with_journal(&self, disk: &dyn Disk) -> Result<(), String> {
+        let Some(member) = &self.journal_membership else { return Ok(()) };
+        let truncations = self.read_truncation_count(disk).map_err(|error| error.to_string())?;
+        if truncations != member.truncations {
+            return Err(format!(
+                "{} cuts are counted, but {truncations} saved",
+                member.truncations
+            ));
+        }
+        if !self.is_covered() {
+            return Ok(());
+        }
+        let files = JournalFiles::read(disk, &member.journal.data_dir)
+            .map_err(|error| error.to_string())?;
+        let durable = self.durable_index();
+        let locations = files.locations.get(&member.key).into_iter().flatten();
+        let replayed: Vec<u64> = locations
+            .filter(|at| at.truncations >= truncations && at.index > durable)
+            .map(|at| at.index.0)
+            .collect();
+        let unsynced: Vec<u64> = (durable.next().0..=self.last_index().0).collect();
+        if replayed != unsynced {
+            return Err(format!(
+                "the journal has the entries {replayed:?} instead of {unsynced:?}"
+            ));
+        }
+        Ok(())
+    }
+
+    fn read_truncation_count(&self, disk: &dyn Disk) -> Result<u64, LogError> {
         let path = self.directory.join(CUTS_NAME);
         let truncations =
             stable::read_optional(disk, &path, CUTS_MAGIC, CUTS_VERSION, |_, content| {
