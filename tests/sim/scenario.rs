@@ -164,6 +164,8 @@ async fn cut_off_one_node(plan: &Plan, cluster: &Cluster, progress: Step<'_>) {
     let node = cluster.any_node();
     story::say(format!("all is healed, but n{node} is cut off"));
     let _cut = cluster.cuts.cut(faults::network::links_of(cluster, node));
+    // Requests that reach the node before its leaders step down leave entries that it must truncate later.
+    cluster.hurry();
     progress.await;
 }
 

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::{Arc, Weak};
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 use std::{fmt, mem};
 use tokio::sync::watch;
 
@@ -55,6 +55,11 @@ impl Faults {
         self.memory.is_holding.send_replace(is_holding);
     }
 
+    /// Delays each request that begins from now on, before it takes effect.
+    pub fn set_delay(&self, delay: Duration) {
+        self.memory.state.lock().delay = delay;
+    }
+
     /// Returns the number of requests that are currently blocked by `hold`.
     pub fn held(&self) -> u64 {
         self.memory.is_holding.receiver_count() as u64
@@ -98,6 +103,7 @@ struct MemoryBackendState {
     /// The content and the modification time of each object, by key.
     objects: BTreeMap<String, (Bytes, i64)>,
     is_unavailable: bool,
+    delay: Duration,
     changes_to_failure: u64,
     requests: u64,
     bytes_read: u64,
@@ -107,6 +113,10 @@ struct MemoryBackendState {
 impl MemoryBackend {
     async fn begin_request(&self) -> Result<(), BackendError> {
         self.state.lock().requests += 1;
+        let delay = self.state.lock().delay;
+        if !delay.is_zero() {
+            tokio::time::sleep(delay).await;
+        }
         if *self.is_holding.borrow() {
             let _ = self.is_holding.subscribe().wait_for(|is_holding| !is_holding).await;
         }

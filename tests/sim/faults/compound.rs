@@ -20,6 +20,7 @@ const RECOVERY_TIME: Duration = Duration::from_millis(900);
 const FAILOVER_TIME: Duration = Duration::from_millis(1500);
 /// The time in which a leader begins to upload a segment that was closed.
 const UPLOAD_DELAY: Duration = Duration::from_millis(600);
+const STORE_DELAYS_MS: [u64; 3] = [100, 400, 2000];
 const ISOLATIONS: usize = 3;
 
 impl Fault {
@@ -95,13 +96,14 @@ impl Fault {
 }
 
 /// The node's deposed leaders continue their requests to the store at the same time as their successors.
-pub(super) async fn fail_over_with_hanging_store(cluster: &Cluster, node: usize) {
+pub(super) async fn fail_over_with_slow_store(cluster: &Cluster, node: usize, chance: &mut Chance) {
     let _recorded = cluster.history.begin_everywhere(Impairment::StoresAway);
-    cluster.set_tier_hanging(true);
-    cluster.wake.send_replace(());
-    sleep(UPLOAD_DELAY).await;
+    let delay = Duration::from_millis(pick(chance, &STORE_DELAYS_MS));
+    cluster.tier.1.set_delay(delay);
+    cluster.hurry();
+    sleep(UPLOAD_DELAY + delay).await;
     isolate_under_load(cluster, node, FAILOVER_TIME).await;
-    cluster.set_tier_hanging(false);
+    cluster.tier.1.set_delay(Duration::ZERO);
 }
 
 pub(super) async fn isolate_in_turn(cluster: &Cluster, chance: &mut Chance) {
@@ -115,6 +117,6 @@ pub(super) async fn isolate_in_turn(cluster: &Cluster, chance: &mut Chance) {
 async fn isolate_under_load(cluster: &Cluster, node: usize, time: Duration) {
     story::say(format!("n{node} is cut off for {time:?}"));
     let _cut = cluster.cuts.cut(links_of(cluster, node));
-    cluster.wake.send_replace(());
+    cluster.hurry();
     sleep(time).await;
 }

@@ -76,7 +76,7 @@ pub fn draw(chance: &mut Chance, at_founding: bool, wanted: &[FaultKind]) -> Vec
 
 /// Draws an additional fault of the object store, for seeds that test tiering.
 pub fn draw_store_fault(chance: &mut Chance, number: u64) -> Fault {
-    let kind = pick(chance, &[FaultKind::StoresAway, FaultKind::FailoverWithHangingStore]);
+    let kind = pick(chance, &[FaultKind::StoresAway, FaultKind::FailoverWithSlowStore]);
     Fault {
         number,
         at: FIRST_FAULT + up_to(chance, STORE_FAULT_DELAY_MAX),

@@ -79,8 +79,8 @@ pub enum FaultKind {
     RejoinWithFullDisk,
     /// A node is isolated under load, and loses power soon after it has rejoined.
     RejoinThenPowerCut,
-    /// Requests to the store of tiered topics hang until other nodes have taken over a node's partitions.
-    FailoverWithHangingStore,
+    /// The store of tiered topics is slow while other nodes take over a node's partitions.
+    FailoverWithSlowStore,
     /// Several nodes are isolated in turn, so that their logs diverge in several terms.
     RollingIsolation,
 }
@@ -112,7 +112,7 @@ impl FaultKind {
         Self::KillThenPowerCut,
         Self::RejoinWithFullDisk,
         Self::RejoinThenPowerCut,
-        Self::FailoverWithHangingStore,
+        Self::FailoverWithSlowStore,
         Self::RollingIsolation,
     ];
 }
@@ -254,8 +254,8 @@ impl Fault {
             FaultKind::RejoinThenPowerCut => {
                 self.rejoin_then_cut_power(cluster, node, chance).await
             }
-            FaultKind::FailoverWithHangingStore => {
-                compound::fail_over_with_hanging_store(cluster, node).await
+            FaultKind::FailoverWithSlowStore => {
+                compound::fail_over_with_slow_store(cluster, node, chance).await
             }
             FaultKind::RollingIsolation => compound::isolate_in_turn(cluster, chance).await,
         }
