@@ -26,6 +26,7 @@ use duramen_api::schemas;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::refusal::Refusal;
 use duramen_metadata::cluster::{Catalogue, CatalogueRecord, Users};
+use duramen_metadata::knob;
 use duramen_model::{GroupId, Offset, Timestamp, TopicId, with_causes};
 use futures_util::future::{BoxFuture, join};
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -187,7 +188,8 @@ impl BackupRequestHandler {
         }
         let open = cut.open.iter().map(|open| (open.producer_id, Offset(open.first_offset)));
         let open: Vec<_> = open.collect();
-        let max_bytes = if from.next() == end { 1 } else { READ_BYTES };
+        let read_bytes = knob!("backup.read-bytes", READ_BYTES, [16 << 10]);
+        let max_bytes = if from.next() == end { 1 } else { read_bytes };
         let chunk = replica.read_at_cut(from, end, &open, max_bytes).await?;
         // Fail if compaction has advanced past the backup's end offset. This can happen if the node resumed retention,
         // for example for lack of space, or installed a snapshot. The check follows the read to cover a concurrent run.

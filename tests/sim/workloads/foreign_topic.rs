@@ -14,7 +14,7 @@ use duramen_store::Store;
 use serde_json::json;
 
 pub const TOPIC: &str = "foreign";
-/// Its disk is wiped before the workload `backups` uses it.
+/// No other workload uses this machine.
 const MACHINE: usize = 15;
 /// Above all ids that the workload `schemas` gets before the restore.
 const SCHEMA_ID: u32 = 500_001;

@@ -6,6 +6,7 @@ mod backups;
 mod compaction;
 mod foreign_topic;
 mod groups;
+mod interleaving;
 mod kafka;
 mod keys;
 mod members;
@@ -48,6 +49,7 @@ pub static ALL: &[Kind] = &[
     keys::KIND,
     queue::KIND,
     restores::KIND,
+    interleaving::KIND,
 ];
 
 /// Shows on small histories that the larger checks can fail.

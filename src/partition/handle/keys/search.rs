@@ -5,6 +5,7 @@ use super::{KeyValueRequestError, PartitionHandle, RETRY_AFTER, WAIT_MAX};
 use crate::log::batch::{self, BatchError, DecompressedBatch};
 use bytes::Bytes;
 use duramen_api::partition::{Isolation, PartitionApi, ReadError, until_stable};
+use duramen_metadata::knob;
 use duramen_model::Offset;
 use std::collections::HashMap;
 use std::ops::Range;
@@ -78,7 +79,7 @@ impl BackwardKeySearch<'_> {
     }
 
     async fn search_backwards(&mut self, mut end: Offset) -> Result<(), ReadError> {
-        let mut offsets = FIRST_RANGE_OFFSETS;
+        let mut offsets = knob!("keys.first-search-offsets", FIRST_RANGE_OFFSETS, [1, 5]);
         while self.newest.contains(&None) {
             // Unlike `known_start`, this does not fail before the partition's objects are listed, so recent records can
             // be found while the object store is unreachable.
@@ -113,9 +114,10 @@ impl BackwardKeySearch<'_> {
     }
 
     async fn read(&mut self, range: Range<Offset>, isolation: Isolation) -> Result<(), ReadError> {
+        let bytes_max = knob!("keys.search-read-bytes", READ_BYTES, [2 << 10]);
         let mut from = range.start;
         while from < range.end {
-            let chunk = match self.partition.read_advancing(from, READ_BYTES, isolation).await {
+            let chunk = match self.partition.read_advancing(from, bytes_max, isolation).await {
                 // Retention has removed these records meanwhile.
                 Err(ReadError::OutOfRange { start, .. }) if start > from => {
                     from = start;

@@ -1,10 +1,12 @@
 //! Chains of incremental backups under faults and load. Some backups are killed, fail or are deleted, and all others
 //! must stay intact. Some are restored on new machines, where every workload checks them.
 //!
-//! Between two backups, the workload reshapes a topic of its own, so it knows exactly what each backup must contain.
+//! Between two backups, the workload reshapes a topic of its own, and interleaves transactions on three others. So it
+//! knows exactly what each backup must contain.
 
 mod store_checks;
 
+use super::interleaving::{self, Driver, Model, TopicNames};
 use super::{Kind, Restored, Step, Workload};
 use crate::cluster::{Cluster, rpc_address};
 use crate::operator::tracked_topic::{TopicModel, TrackedTopic};
@@ -13,14 +15,17 @@ use crate::rights::{self, client_options};
 use crate::story::{self, Waiting};
 use duramen::backup::restore::restore;
 use duramen::backup::{
-    self, ClusterBackupOptions, LatestBackupDownloader, ProgressReporter, VerifyDepth,
+    self, ClusterBackupOptions, ClusterRestoreOptions, LatestBackupDownloader, ProgressReporter,
+    VerifyDepth,
 };
+use duramen::model::TopicName;
 use duramen::testing::Chance;
 use duramen_sim::{Machine, PowerCutDataLoss, elapsed};
 use duramen_store::Store;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
+use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
 pub const KIND: Kind = Kind {
@@ -30,8 +35,9 @@ pub const KIND: Kind = Kind {
     counters: &[TAKEN, UNFINISHED, DELETED, RESTORED],
     create: |cluster, mut chance| {
         Box::new(Backups {
-            cluster,
             seed: chance.next_u64(),
+            driver: Mutex::new(Driver::new(&cluster, TOPICS, chance)),
+            cluster,
             topic: TrackedTopic::new("backups"),
             kept: RefCell::default(),
             served_at: Cell::default(),
@@ -52,12 +58,17 @@ const BACKUP_TIME: Duration = Duration::from_millis(300);
 const FAILING_WRITE_MAX: u64 = 12;
 const FULL_ONE_IN: u64 = 8;
 /// The machines of the restored nodes.
-const MACHINES: std::ops::Range<usize> = 10..16;
+const MACHINES: std::ops::Range<usize> = 10..14;
+const TOPICS: TopicNames = ["saved", "saved-tiered", "saved-table"];
+/// The names under which [`TOPICS`] are restored into a running cluster.
+const COPIES: TopicNames = ["copied", "copied-tiered", "copied-table"];
+const STEPS_BETWEEN_BACKUPS: [usize; 3] = [3, 10, 25];
 
 struct Backups {
     cluster: Rc<Cluster>,
     seed: u64,
     topic: TrackedTopic,
+    driver: Mutex<Driver>,
     /// The backups that have succeeded and were not deleted, oldest first.
     kept: RefCell<Vec<Backup>>,
     /// When the last successful backup began.
@@ -70,12 +81,14 @@ struct Backup {
     began: Duration,
     ended: Duration,
     topic: TopicModel,
+    interleaved: Model,
 }
 
 impl Workload for Backups {
     fn prepare(&self) -> Step<'_> {
         Box::pin(async {
-            self.topic.create(&self.cluster, &mut chance_for(self.seed, "topic")).await
+            self.topic.create(&self.cluster, &mut chance_for(self.seed, "topic")).await;
+            self.driver.lock().await.prepare().await;
         })
     }
 
@@ -92,7 +105,7 @@ impl Workload for Backups {
                     sleep(up_to(chance, PAUSE_MAX)).await;
                     self.cluster.pause(chance).await;
                 }
-                Box::pin(self.change_topic(chance)).await;
+                Box::pin(self.change_topics(chance)).await;
                 // Sabotage must not keep backups from making progress.
                 let result = if has_failed {
                     self.take(false).await
@@ -142,7 +155,12 @@ impl Workload for Backups {
 
     fn check_restored<'a>(&'a self, restored: &'a Restored) -> Step<'a> {
         Box::pin(async {
-            let model = self.kept.borrow()[restored.node - MACHINES.start].topic.clone();
+            let Backup { name, topic: model, interleaved, .. } =
+                self.kept.borrow()[restored.node - MACHINES.start].clone();
+            interleaving::check_all(&self.cluster, &interleaved, &[restored.node]).await;
+            if self.kept.borrow().last().is_some_and(|newest| newest.name == name) {
+                self.check_restore_into(restored.node, &name, interleaved).await;
+            }
             model.verify(&self.cluster, &|| restored.node).await;
             let topic = TrackedTopic::from(model);
             let chance = &mut Chance::new(self.seed);
@@ -157,7 +175,7 @@ impl Backups {
         &self.cluster.backups.0
     }
 
-    async fn change_topic(&self, chance: &mut Chance) {
+    async fn change_topics(&self, chance: &mut Chance) {
         let cluster = &*self.cluster;
         for _ in 0..=chance.below(3) {
             if self.topic.produce_to_all(cluster.any_node(), chance).await.is_err() {
@@ -165,6 +183,7 @@ impl Backups {
                 return;
             }
         }
+        self.driver.lock().await.take_steps(pick(chance, &STEPS_BETWEEN_BACKUPS)).await;
         match chance.below(16) {
             0..=2 => self.topic.delete_records(cluster, chance).await,
             3 | 4 => self.topic.change_size_limit(cluster, chance).await,
@@ -229,6 +248,9 @@ impl Backups {
         let manifest = manifest.map_err(|error| error.to_string())?;
         story::say(format!("it is stored as {}", manifest.name));
         story::count(TAKEN, 1);
+        let ended = elapsed();
+        let interleaved = self.driver.lock().await.model.restored();
+        interleaving::check_backup(self.store(), &manifest, &interleaved).await;
         let mut kept = self.kept.borrow_mut();
         let is_kept = |name: &str| kept.iter().any(|backup| backup.name == name);
         if is_full && manifest.files().any(|(_, file)| is_kept(&file.backup)) {
@@ -237,7 +259,8 @@ impl Backups {
         kept.push(Backup {
             name: manifest.name,
             began,
-            ended: elapsed(),
+            ended,
+            interleaved,
             topic: self.topic.model(),
         });
         self.served_at.set(began);
@@ -259,6 +282,33 @@ impl Backups {
         let names: Vec<_> = self.kept.borrow().iter().map(|backup| backup.name.clone()).collect();
         for name in names {
             store_checks::verify(self.store(), &name, depth).await;
+        }
+    }
+
+    /// Restores the interleaved topics under other names into a running cluster of one node, and checks them there.
+    async fn check_restore_into(&self, node: usize, name: &str, mut model: Model) {
+        story::say(format!("{TOPICS:?} are restored into n{node}"));
+        let manifest = backup::open(self.store(), Some(name)).await.unwrap();
+        let mut topics = Vec::new();
+        for (log, copy) in model.logs.iter_mut().zip(COPIES) {
+            topics.push((TopicName::new(log.topic).unwrap(), TopicName::new(copy).unwrap()));
+            log.topic = copy;
+        }
+        let target = ClusterRestoreOptions {
+            addresses: vec![rpc_address(node)],
+            options: client_options(),
+            topics,
+            disables_retention: false,
+            restores_offsets: true,
+            restores_schemas: false,
+            retry_timeout: crate::scenario::PATIENCE,
+        };
+        let progress = ProgressReporter::default();
+        match Box::pin(backup::restore_into_cluster(self.store(), &manifest, &target, &progress))
+            .await
+        {
+            Ok(_) => interleaving::check_all(&self.cluster, &model, &[node]).await,
+            Err(error) => story::broken("a backup can be restored", error),
         }
     }
 

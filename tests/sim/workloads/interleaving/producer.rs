@@ -1,0 +1,121 @@
+//! The requests of a producer. It uses the protocol of KIP-890, in which a late request cannot affect a later
+//! transaction.
+
+use super::model::{LOGS, LogModel};
+use super::offsets::metadata_of;
+use crate::kafka::{Answered, Client, Target, group_id, topic_name};
+use duramen::log::batch::{BatchBuilder, Compression};
+use duramen::model::Record;
+use kafka_protocol::messages::*;
+
+/// Longer than any run, so that only requests end transactions.
+const TIMEOUT_MS: i32 = 30 * 60 * 1000;
+/// The version of `EndTxn` that raises the epoch, and an earlier one.
+pub const END_VERSION: i16 = 5;
+pub const OLD_END_VERSION: i16 = 3;
+
+/// A producer in one epoch.
+#[derive(Debug, Clone)]
+pub struct Producer {
+    pub transactional_id: Option<String>,
+    pub id: i64,
+    pub epoch: i16,
+    sequences: [i32; LOGS],
+}
+
+impl Producer {
+    pub fn idempotent(id: i64) -> Self {
+        Self { transactional_id: None, id, epoch: 0, sequences: [0; LOGS] }
+    }
+
+    /// Creates a producer that has yet to call [`Self::init`].
+    pub fn transactional(transactional_id: String) -> Self {
+        Self { transactional_id: Some(transactional_id), id: -1, epoch: -1, sequences: [0; LOGS] }
+    }
+
+    fn name(&self) -> Option<TransactionalId> {
+        self.transactional_id.clone().map(|id| TransactionalId(id.into()))
+    }
+
+    fn coordinator(&self) -> Target {
+        Target::Transaction(self.transactional_id.clone().unwrap())
+    }
+
+    fn in_epoch(&self, id: ProducerId, epoch: i16) -> Self {
+        Self { id: id.0, epoch, sequences: [0; LOGS], ..self.clone() }
+    }
+
+    /// Aborts the open transaction, if any. Returns the producer in its next epoch.
+    pub async fn init(&self, client: &mut Client) -> Answered<Self> {
+        let request = InitProducerIdRequest::default()
+            .with_transactional_id(self.name())
+            .with_transaction_timeout_ms(TIMEOUT_MS)
+            .with_producer_id(self.id.into())
+            .with_producer_epoch(self.epoch);
+        let response = client.ask(&self.coordinator(), (4, request), |it| it.error_code).await?;
+        Ok(self.in_epoch(response.producer_id, response.producer_epoch))
+    }
+
+    /// Commits or aborts. With [`END_VERSION`], it returns the producer in its next epoch.
+    pub async fn end(&self, client: &mut Client, version: i16, is_commit: bool) -> Answered<Self> {
+        let request = EndTxnRequest::default()
+            .with_transactional_id(self.name().unwrap())
+            .with_producer_id(self.id.into())
+            .with_producer_epoch(self.epoch)
+            .with_committed(is_commit);
+        let response =
+            client.ask(&self.coordinator(), (version, request), |it| it.error_code).await?;
+        Ok(self.in_epoch(response.producer_id, response.producer_epoch))
+    }
+
+    /// Writes one batch to the log with this index, and returns its offset.
+    pub async fn write(
+        &mut self,
+        client: &mut Client,
+        index: usize,
+        log: &LogModel,
+        records: &[Record],
+        compression: Compression,
+    ) -> Answered<i64> {
+        let mut batch = BatchBuilder::new().with_compression(compression).with_producer(
+            self.id,
+            self.epoch,
+            self.sequences[index],
+        );
+        if self.transactional_id.is_some() {
+            batch = batch.transactional();
+        }
+        records.iter().for_each(|record| batch.push(record).unwrap());
+        let offset = client.produce(12, (log.topic, log.partition), batch, self.name()).await?;
+        self.sequences[index] += records.len() as i32;
+        Ok(offset)
+    }
+
+    pub async fn commit_offset(
+        &self,
+        client: &mut Client,
+        group: &str,
+        log: &LogModel,
+        offset: i64,
+    ) -> Answered {
+        let partition = txn_offset_commit_request::TxnOffsetCommitRequestPartition::default()
+            .with_partition_index(log.partition as i32)
+            .with_committed_offset(offset)
+            .with_committed_metadata(Some(metadata_of(group).into()));
+        let topic = txn_offset_commit_request::TxnOffsetCommitRequestTopic::default()
+            .with_name(topic_name(log.topic))
+            .with_partitions(vec![partition]);
+        let request = TxnOffsetCommitRequest::default()
+            .with_transactional_id(self.name().unwrap())
+            .with_producer_id(self.id.into())
+            .with_producer_epoch(self.epoch)
+            .with_group_id(group_id(group))
+            .with_generation_id(-1)
+            .with_topics(vec![topic]);
+        let target = Target::Group(group.into());
+        client
+            .ask(&target, (5, request), |it| it.topics[0].partitions[0].error_code)
+            .await
+            .map(drop)
+    }
+}
