@@ -187,6 +187,9 @@ async fn check(cluster: &Cluster, workloads: &[Box<dyn Workload>]) {
         let metrics = cluster.retry("metrics", async || counters::count_metrics(node).await);
         within(PATIENCE, "every node has metrics", metrics).await;
     }
+    for workload in workloads {
+        within(PATIENCE, "a lost cluster is recovered", workload.check_destructively()).await;
+    }
 }
 
 /// Never returns if the time is over.

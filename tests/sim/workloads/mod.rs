@@ -121,6 +121,10 @@ pub trait Workload {
     fn check_restored<'a>(&'a self, _: &'a Restored) -> Step<'a> {
         Box::pin(async {})
     }
+    /// Runs after all other checks, and may destroy the cluster.
+    fn check_destructively(&self) -> Step<'_> {
+        Box::pin(async {})
+    }
 }
 
 pub fn changes_members(kinds: &[&Kind]) -> bool {

@@ -4,16 +4,18 @@
 //! Between two backups, the workload reshapes a topic of its own, and interleaves transactions on three others. So it
 //! knows exactly what each backup must contain.
 
+mod recovery;
 mod store_checks;
 
 use super::interleaving::{self, Driver, Model, TopicNames};
 use super::{Kind, Restored, Step, Workload};
 use crate::cluster::{Cluster, rpc_address};
+use crate::faults::Impairment;
 use crate::operator::tracked_topic::{TopicModel, TrackedTopic};
 use crate::plan::{chance_for, pick, up_to};
 use crate::rights::{self, client_options};
 use crate::story::{self, Waiting};
-use duramen::backup::restore::restore;
+use duramen::backup::restore::{RestoreError, Restored as RestoreSummary, restore};
 use duramen::backup::{
     self, ClusterBackupOptions, ClusterRestoreOptions, LatestBackupDownloader, ProgressReporter,
     VerifyDepth,
@@ -23,6 +25,7 @@ use duramen::testing::Chance;
 use duramen_sim::{Machine, PowerCutDataLoss, elapsed};
 use duramen_store::Store;
 use std::cell::{Cell, RefCell};
+use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -32,7 +35,7 @@ pub const KIND: Kind = Kind {
     name: "backups",
     fits: |_| true,
     needs_fixed_members: false,
-    counters: &[TAKEN, UNFINISHED, DELETED, RESTORED],
+    counters: &[TAKEN, UNFINISHED, DELETED, RESTORED, RECOVERED],
     create: |cluster, mut chance| {
         Box::new(Backups {
             seed: chance.next_u64(),
@@ -41,6 +44,7 @@ pub const KIND: Kind = Kind {
             topic: TrackedTopic::new("backups"),
             kept: RefCell::default(),
             served_at: Cell::default(),
+            is_finishing: Cell::default(),
         })
     },
 };
@@ -49,6 +53,7 @@ const TAKEN: &str = "backups taken";
 const UNFINISHED: &str = "backups failed or abandoned";
 const DELETED: &str = "backups deleted";
 const RESTORED: &str = "backups restored";
+const RECOVERED: &str = "clusters recovered from one node";
 const PAUSE_MAX: Duration = Duration::from_secs(3);
 /// Some seeds begin with this many backups in a row, so that a chain gets long enough for its files to be merged.
 const RAPID_ROUNDS: u32 = 8;
@@ -73,6 +78,7 @@ struct Backups {
     kept: RefCell<Vec<Backup>>,
     /// When the last successful backup began.
     served_at: Cell<Duration>,
+    is_finishing: Cell<bool>,
 }
 
 #[derive(Clone)]
@@ -129,7 +135,17 @@ impl Workload for Backups {
     }
 
     fn progress(&self) -> Step<'_> {
+        // A node that is short of disk space makes backups fail, because it cannot suspend retention.
+        if self.cluster.history.affected_any(Impairment::DiskFull, elapsed()..=elapsed()) {
+            return Box::pin(async {});
+        }
         self.cluster.served_after_now("a backup succeeds", &self.served_at)
+    }
+
+    /// Waits for the driver's current steps, because its model would not know the outcome of an abandoned one.
+    fn finish(&self) -> Step<'_> {
+        self.is_finishing.set(true);
+        Box::pin(async { drop(self.driver.lock().await) })
     }
 
     fn check(&self) -> Step<'_> {
@@ -168,6 +184,16 @@ impl Workload for Backups {
             self.cluster.retry("a restored node stores new records", produce).await;
         })
     }
+
+    fn check_destructively(&self) -> Step<'_> {
+        Box::pin(async {
+            if self.cluster.nodes().len() <= recovery::NODES_MAX
+                && chance_for(self.seed, "recovery").coin()
+            {
+                recovery::check(&self.cluster, &mut *self.driver.lock().await).await;
+            }
+        })
+    }
 }
 
 impl Backups {
@@ -183,7 +209,9 @@ impl Backups {
                 return;
             }
         }
-        self.driver.lock().await.take_steps(pick(chance, &STEPS_BETWEEN_BACKUPS)).await;
+        if !self.is_finishing.get() {
+            self.driver.lock().await.take_steps(pick(chance, &STEPS_BETWEEN_BACKUPS)).await;
+        }
         match chance.below(16) {
             0..=2 => self.topic.delete_records(cluster, chance).await,
             3 | 4 => self.topic.change_size_limit(cluster, chance).await,
@@ -312,28 +340,37 @@ impl Backups {
         }
     }
 
-    /// Restores a backup, and starts the node after a power cut, which the restored files must survive.
     async fn restore(&self, node: usize, source: &Backup) {
         story::say(format!("{} is restored as n{node}", source.name));
-        let machine = Machine::new(node);
         let store = self.store().clone();
         let manifest = backup::open(&store, Some(&source.name)).await.unwrap();
         let runtime = tokio::runtime::Handle::current();
-        let path = machine.directory().join("data");
-        let restoring =
-            machine.spawn(move || restore((&store, &runtime), manifest, &[], &path, &|_, _| {}));
-        while !restoring.is_finished() {
-            sleep(Duration::from_millis(50)).await;
-        }
-        let lowered_positions = match restoring.join().unwrap() {
+        let build = move |path: &Path| restore((&store, &runtime), manifest, &[], path, &|_, _| {});
+        let lowered_positions = match start_restored(&self.cluster, node, build).await {
             Ok(restored) => restored.lowered_positions,
             Err(error) => return story::broken("a backup can be restored", error),
         };
-        machine.cut_power(PowerCutDataLoss::Lost);
-        self.cluster.start_alone(node);
         let restored =
             Restored { node, began: source.began, ended: source.ended, lowered_positions };
         self.cluster.restored.borrow_mut().push(restored);
         story::count(RESTORED, 1);
     }
+}
+
+/// Builds a node's data directory, and starts the node after a power cut, which the new files must survive.
+async fn start_restored(
+    cluster: &Cluster,
+    node: usize,
+    build: impl FnOnce(&Path) -> Result<RestoreSummary, RestoreError> + Send + 'static,
+) -> Result<RestoreSummary, RestoreError> {
+    let machine = Machine::new(node);
+    let path = machine.directory().join("data");
+    let building = machine.spawn(move || build(&path));
+    while !building.is_finished() {
+        sleep(Duration::from_millis(50)).await;
+    }
+    let summary = building.join().unwrap()?;
+    machine.cut_power(PowerCutDataLoss::Lost);
+    cluster.start_alone(node);
+    Ok(summary)
 }
