@@ -3,17 +3,26 @@
 use super::Regression;
 use crate::cluster::{Cluster, connect};
 use crate::rights::client_options;
+use crate::workloads::check_state_machines;
 use duramen::wire::client::Queue;
 use duramen::wire::pb::duramen::v1 as pb;
 use std::time::Duration;
 use tokio::time::sleep;
 
-pub static ALL: &[Regression] = &[Regression {
-    name: "dead-letter-of-a-delayed-return",
-    nodes: 1,
-    seeds: 1..=1,
-    script: |cluster, _| Box::pin(dead_letter_of_a_delayed_return(cluster)),
-}];
+pub static ALL: &[Regression] = &[
+    Regression {
+        name: "dead-letter-of-a-delayed-return",
+        nodes: 1,
+        seeds: 1..=1,
+        script: |cluster, _| Box::pin(dead_letter_of_a_delayed_return(cluster)),
+    },
+    Regression {
+        name: "state-machines",
+        nodes: 0,
+        seeds: 1..=1,
+        script: |_, seed| Box::pin(async move { check_state_machines(seed.into()) }),
+    },
+];
 
 const NAMESPACE: &str = "mail";
 const HOUR_MS: u64 = 3_600_000;

@@ -2,7 +2,8 @@
 //!
 //! Through the network, a client seldom knows exactly when a request took effect, and a seed can afford only a few
 //! hundred requests. Here every outcome is known and a step takes microseconds, so the models are exact, and rare
-//! sequences come up in every seed. Workloads run these checks before their load.
+//! sequences come up in every seed. Workloads run these checks before their load, and the script
+//! `state-machines` runs them alone.
 
 pub mod classic_group;
 pub mod committed_offsets;
@@ -13,6 +14,7 @@ pub mod group_permissions;
 pub mod job_results;
 pub mod share_group;
 mod share_model;
+pub mod transactional_id;
 
 pub use driver::Driver;
 

@@ -127,6 +127,15 @@ pub trait Workload {
     }
 }
 
+/// Runs the checks of [`crate::state_machines`] for all workloads.
+pub fn check_state_machines(seed: u64) {
+    access::check_state_machines(seed);
+    groups::check_state_machines(seed);
+    queue::check_state_machines(seed);
+    shares::check_state_machines(seed);
+    transactions::check_state_machines(seed);
+}
+
 pub fn changes_members(kinds: &[&Kind]) -> bool {
     kinds.iter().any(|kind| kind.name == MEMBERS)
 }

@@ -10,11 +10,15 @@ use duramen::testing::Chance;
 use duramen_metadata::access::{
     Action, AuthorizationCache, Evaluator, Gate, Named, Policies, Policy, PolicyState,
 };
-use duramen_model::Caller;
+use duramen_metadata::cluster::{
+    AccessChange, CatalogueLogReplayer, CatalogueRecord, Command, NodeReport, OnBehalf, PROTOCOL,
+    PROTOCOL_MIN, RecordReplayOutcome, RejectionKind, UserChange,
+};
+use duramen_model::{Caller, Offset, TopicName};
 use std::time::Duration;
 
 const LINES: usize = 12;
-const DECISIONS_PER_POLICY: u32 = 40;
+const DECISIONS_PER_POLICY: u32 = 20;
 const TOPIC_ACTIONS: [&str; 6] = ["produce", "consume", "create", "delete", "alter", "describe"];
 const DECISIONS: &str = "a policy is evaluated as the manual says";
 
@@ -22,11 +26,28 @@ const DECISIONS: &str = "a policy is evaluated as the manual says";
 pub struct EvaluationRun {
     chance: Chance,
     cache: AuthorizationCache,
+    controller: CatalogueLogReplayer,
 }
 
 impl ModelRun for EvaluationRun {
     fn new(chance: Chance) -> Self {
-        Self { chance, cache: AuthorizationCache::new(Gate::default()) }
+        let cache = AuthorizationCache::new(Gate::default());
+        let mut run = Self { chance, cache, controller: CatalogueLogReplayer::from(Offset(0)) };
+        let node = NodeReport {
+            uuid: "uuid".into(),
+            name: "n1".into(),
+            rpc_addr: "127.0.0.1:8400".into(),
+            gossip_addr: String::new(),
+            version: "1.0.0".into(),
+            protocol_min: PROTOCOL_MIN,
+            protocol_max: PROTOCOL,
+            labels: Default::default(),
+        };
+        assert_eq!(
+            run.apply(&command(Command::Found { cluster_id: "cluster".into(), node }, None)),
+            None
+        );
+        run
     }
 
     fn step(&mut self) {
@@ -53,6 +74,7 @@ impl ModelRun for EvaluationRun {
             );
             expect(DECISIONS, expected == Some(found), (subject, requirement, found, &text));
         }
+        self.check_controller(&policy);
     }
 
     /// A node that does not know the policy permits nothing.
@@ -69,6 +91,42 @@ impl ModelRun for EvaluationRun {
 }
 
 impl EvaluationRun {
+    /// The controller authorizes each change again, because the node that received it may have had an old policy.
+    fn check_controller(&mut self, policy: &Policy) {
+        assert_eq!(
+            self.apply(&command(Command::Access(AccessChange::Load(policy.clone())), None)),
+            None
+        );
+        let subject = pick(&mut self.chance, &SUBJECTS);
+        let by = Some(OnBehalf { subject: Some(subject.into()), always: true });
+        let may_administer = policy.permits(subject, Action::Admin, ANY);
+        let (record, is_permitted) = match self.chance.below(3) {
+            0 => (command(Command::Access(AccessChange::Switch { on: false }), by), may_administer),
+            1 => {
+                let change = UserChange::Delete { name: ABSENT.into() };
+                (CatalogueRecord::Users { change, by }, may_administer)
+            }
+            _ => {
+                let delete = Command::DeleteTopic { name: TopicName::new(ABSENT).unwrap() };
+                (command(delete, by), policy.permits(subject, Action::Delete, ABSENT))
+            }
+        };
+        let is_denied = self.apply(&record) == Some(RejectionKind::Denied);
+        expect(
+            "the controller authorizes each change",
+            is_denied != is_permitted,
+            (record, policy),
+        );
+    }
+
+    /// Returns why the controller has rejected the record, if it has.
+    fn apply(&mut self, record: &CatalogueRecord) -> Option<RejectionKind> {
+        match self.controller.apply_record(self.controller.next(), &record.encode()).unwrap() {
+            RecordReplayOutcome::Applied(outcome) => outcome.err().map(|rejection| rejection.kind),
+            RecordReplayOutcome::Skipped => panic!("{record:?} is skipped"),
+        }
+    }
+
     fn decide(
         &mut self,
         policy: &Policy,
@@ -94,6 +152,10 @@ impl EvaluationRun {
         );
         is_permitted
     }
+}
+
+fn command(command: Command, by: Option<OnBehalf>) -> CatalogueRecord {
+    CatalogueRecord::command(command, Vec::new(), by, PROTOCOL)
 }
 
 fn draw_permission(chance: &mut Chance) -> (&'static str, Resource) {

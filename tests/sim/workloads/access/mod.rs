@@ -112,10 +112,14 @@ pub fn oldest_policy_time(cluster: &Cluster, node: usize, sent: Duration) -> Dur
     sent.saturating_sub(PROPAGATION_TIME)
 }
 
+pub fn check_state_machines(seed: u64) {
+    state_machines::check::<EvaluationRun>(seed);
+    state_machines::check::<GroupPermissionsRun>(seed);
+}
+
 impl Workload for Access {
     fn prepare(&self) -> Step<'_> {
-        state_machines::check::<EvaluationRun>(self.seed);
-        state_machines::check::<GroupPermissionsRun>(self.seed);
+        check_state_machines(self.seed);
         Box::pin(async {
             let cluster = &*self.cluster;
             story::say(format!("access control is tested with {:?}", self.features));

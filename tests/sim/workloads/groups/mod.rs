@@ -70,11 +70,15 @@ struct Groups {
     deletions: Deletions,
 }
 
+pub fn check_state_machines(seed: u64) {
+    state_machines::check::<ClassicGroupRun>(seed);
+    state_machines::check::<ConsumerGroupRun>(seed);
+    state_machines::check::<CommittedOffsetsRun>(seed);
+}
+
 impl Workload for Groups {
     fn prepare(&self) -> Step<'_> {
-        state_machines::check::<ClassicGroupRun>(self.seed);
-        state_machines::check::<ConsumerGroupRun>(self.seed);
-        state_machines::check::<CommittedOffsetsRun>(self.seed);
+        check_state_machines(self.seed);
         Box::pin(async {
             self.cluster.admit_application().await;
             self.cluster.create_topic(TOPIC, ALL_PARTITIONS as u32, &[]).await;

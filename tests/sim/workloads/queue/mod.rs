@@ -88,10 +88,14 @@ pub fn prove() {
     results::prove();
 }
 
+pub fn check_state_machines(seed: u64) {
+    state_machines::check::<QueueShardRun>(seed);
+    state_machines::check::<JobResultsRun>(seed);
+}
+
 impl Workload for WorkQueue {
     fn prepare(&self) -> Step<'_> {
-        state_machines::check::<QueueShardRun>(self.seed);
-        state_machines::check::<JobResultsRun>(self.seed);
+        check_state_machines(self.seed);
         Box::pin(async {
             self.cluster.create_topic(RESULT_TOPIC, RESULT_PARTITIONS, &[]).await;
             let shards = if self.sharding == Sharding::Double { 2 } else { 1 };

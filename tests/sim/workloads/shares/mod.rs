@@ -126,9 +126,13 @@ async fn configure(
     Client::new(cluster).ask(&any, (1, request), |it| it.responses[0].error_code).await.unwrap();
 }
 
+pub fn check_state_machines(seed: u64) {
+    state_machines::check::<ShareGroupRun>(seed);
+}
+
 impl Workload for Shares {
     fn prepare(&self) -> Step<'_> {
-        state_machines::check::<ShareGroupRun>(self.seed);
+        check_state_machines(self.seed);
         Box::pin(async {
             self.cluster.admit_application().await;
             let has_store = self.cluster.shape.has_store;

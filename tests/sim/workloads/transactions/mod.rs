@@ -17,7 +17,9 @@ use super::{Kind, Restored, Step, Workload};
 use crate::cluster::{ANSWER_MAX, Cluster, machine_of};
 use crate::kafka::{Answered, Client};
 use crate::plan::pick;
-use crate::{knobs, story};
+use crate::state_machines::committed_offsets::CommittedOffsetsRun;
+use crate::state_machines::transactional_id::TransactionalIdRun;
+use crate::{knobs, state_machines, story};
 use duramen::testing::Chance;
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen_sim::elapsed;
@@ -81,8 +83,14 @@ struct Transactions {
     stopped: Cell<usize>,
 }
 
+pub fn check_state_machines(seed: u64) {
+    state_machines::check::<TransactionalIdRun>(seed);
+    state_machines::check::<CommittedOffsetsRun>(seed);
+}
+
 impl Workload for Transactions {
     fn prepare(&self) -> Step<'_> {
+        check_state_machines(self.seed);
         Box::pin(async {
             self.cluster.admit_application().await;
             self.cluster.create_topic(INPUT, WORKERS as u32, &[]).await;
