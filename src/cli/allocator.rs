@@ -8,9 +8,13 @@ mod here {
     use std::convert::Infallible;
     use std::time::Duration;
 
-    /// The value for glibc's mmap and trim thresholds. Allocations of at least this size return to the system when they
-    /// are freed, and at most this much free memory is kept at the end of the heap. Typical batches are smaller.
-    const RETAINED_BYTES_MAX: libc::c_int = 4 << 20;
+    /// The total free memory that glibc may keep at the ends of its arenas. Under a bulk load, the batches in flight vary
+    /// by tens of MiB. Returning that memory at once would make most of them cause page faults.
+    const RETAINED_BYTES_MAX: libc::c_int = 32 << 20;
+    /// The minimum share of each arena. Typical batches are smaller.
+    const ARENA_RETAINED_BYTES_MIN: libc::c_int = 4 << 20;
+    /// The rate of appends above which the node is about to reuse its free memory, so that trims should be rare.
+    const BUSY_BYTES_PER_SECOND: f64 = (8 << 20) as f64;
     /// The number of CPUs per malloc arena. glibc's default of eight arenas per CPU wastes memory, because a thread
     /// cannot use what is free in another arena. This value gives one arena per shard thread by default, which is
     /// enough.
@@ -31,14 +35,15 @@ mod here {
     /// Configures glibc to retain little freed memory. Must be called before a second thread is started.
     ///
     /// By default glibc raises its thresholds to the largest allocation that was freed, up to 32 MiB, and retains twice
-    /// as much. One burst of large messages would then cost a node memory for as long as it runs. See
+    /// as much in each arena. One burst of large messages would then cost a node memory for as long as it runs. See
     /// `M_MMAP_THRESHOLD` in mallopt(3).
     pub fn keep_little() {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         let arenas = processors.div_ceil(CPUS_PER_ARENA).min(ARENAS_MAX) as libc::c_int;
+        let threshold = (RETAINED_BYTES_MAX / arenas).max(ARENA_RETAINED_BYTES_MIN);
         for (parameter, value) in [
-            (libc::M_MMAP_THRESHOLD, RETAINED_BYTES_MAX),
-            (libc::M_TRIM_THRESHOLD, RETAINED_BYTES_MAX),
+            (libc::M_MMAP_THRESHOLD, threshold),
+            (libc::M_TRIM_THRESHOLD, threshold),
             (libc::M_ARENA_MAX, arenas),
         ] {
             // SAFETY: `mallopt` takes two numbers and sets a parameter of the allocator, under the allocator's
@@ -55,15 +60,18 @@ mod here {
     ///
     /// glibc itself releases memory only from the end of the heap, so each burst of small requests would leave the
     /// process a little larger. A trim takes about 0.1 ms, or a few milliseconds after a burst or with thousands of
-    /// partitions. Trims become less frequent while they release little.
-    pub async fn give_back() -> Infallible {
+    /// partitions. Trims become less frequent while they release little, or while the counter `appended_bytes` rises
+    /// quickly.
+    pub async fn give_back(appended_bytes: impl Fn() -> u64) -> Infallible {
         let Some(least) = resident_bytes() else { return std::future::pending().await };
         let mut interval = CHECK_INTERVAL;
+        let mut last_appended = None;
         loop {
             tokio::time::sleep(interval).await;
             let before = resident_bytes().unwrap_or(0);
             if before <= least + GROWN_BYTES_MIN {
                 interval = CHECK_INTERVAL;
+                last_appended = None;
                 continue;
             }
             // SAFETY: `malloc_trim` takes a number, and returns free pages under
@@ -73,7 +81,12 @@ mod here {
                 libc::malloc_trim(0);
             }
             let released_bytes = before.saturating_sub(resident_bytes().unwrap_or(before));
-            interval = if released_bytes < RELEASED_BYTES_MIN {
+            let appended = appended_bytes();
+            let new_bytes =
+                last_appended.replace(appended).map_or(0, |last| appended.saturating_sub(last));
+            interval = if new_bytes as f64 >= BUSY_BYTES_PER_SECOND * interval.as_secs_f64() {
+                CHECK_INTERVAL_MAX
+            } else if released_bytes < RELEASED_BYTES_MIN {
                 (interval * 2).min(CHECK_INTERVAL_MAX)
             } else {
                 CHECK_INTERVAL
@@ -91,7 +104,7 @@ mod here {
     pub fn keep_little() {}
 
     /// Waits for ever, because only glibc's heap is trimmed.
-    pub async fn give_back() -> Infallible {
+    pub async fn give_back(_: impl Fn() -> u64) -> Infallible {
         std::future::pending().await
     }
 }

@@ -60,7 +60,8 @@ impl PeerMessageInbox for Groups {
 pub struct ReplicatorOptions {
     /// The limits of the peer's outbox.
     pub outbox: OutboxLimits,
-    /// The maximum size of a frame in bytes, unless a single message is larger.
+    /// The maximum size of a frame in bytes, unless a single message is larger. The receiver frees a frame only when all
+    /// its entries are on disk, so larger frames need more memory.
     pub frame_bytes: u64,
     /// The timeout for connecting to the peer, including the wait for the peer to accept the handshake.
     pub connect_timeout: Duration,
@@ -76,7 +77,7 @@ impl Default for ReplicatorOptions {
     fn default() -> Self {
         Self {
             outbox: OutboxLimits { messages_max: 10_000, bytes_max: 64 << 20 },
-            frame_bytes: 4 << 20,
+            frame_bytes: 1 << 20,
             connect_timeout: Duration::from_secs(1),
             silence_max: Duration::from_secs(5),
             proof: PeerProof::default(),

@@ -104,7 +104,7 @@ impl RunningNode<'_> {
         });
         let mut failed = pin!(node.failed());
         let mut watchdog = pin!(notifier.feed_watchdog(async || !node.tree().status().is_empty()));
-        let mut memory_trimmer = pin!(allocator::give_back());
+        let mut memory_trimmer = pin!(allocator::give_back(|| node.partitions().appended_bytes()));
         let mut no_node_to_join =
             pin!(joining::no_node_to_join(node, self.settings.gossip.clone()));
         let mut is_announced = false;

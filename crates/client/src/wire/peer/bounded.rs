@@ -8,8 +8,7 @@ use prost::Message;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use std::marker::PhantomData;
 use tonic::Status;
-use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder};
-use tonic_prost::{ProstCodec, ProstEncoder};
+use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 
 /// The maximum size in bytes of the first frame on a stream between nodes, in which the sender introduces itself.
 const INTRODUCTION_BYTES_MAX: usize = 16 << 10;
@@ -261,15 +260,30 @@ impl<T, U> Default for PeerCodec<T, U> {
 impl<T: Message + 'static, U: SizeLimitedPeerMessage> Codec for PeerCodec<T, U> {
     type Encode = T;
     type Decode = U;
-    type Encoder = ProstEncoder<T>;
+    type Encoder = PeerMessageEncoder<T>;
     type Decoder = BoundedPeerMessageDecoder<U>;
 
     fn encoder(&mut self) -> Self::Encoder {
-        ProstCodec::<T, U>::raw_encoder(BufferSettings::default())
+        PeerMessageEncoder(PhantomData)
     }
 
     fn decoder(&mut self) -> Self::Decoder {
         BoundedPeerMessageDecoder { is_first: true, kind: PhantomData }
+    }
+}
+
+/// The encoder of [`PeerCodec`]. It allocates the whole message first, because growing the buffer field by field would
+/// copy a frame's record batches several times.
+#[derive(Debug)]
+pub struct PeerMessageEncoder<T>(PhantomData<T>);
+
+impl<T: Message> Encoder for PeerMessageEncoder<T> {
+    type Item = T;
+    type Error = Status;
+
+    fn encode(&mut self, message: T, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        buffer.reserve(message.encoded_len());
+        message.encode(buffer).map_err(|error| Status::internal(error.to_string()))
     }
 }
 
