@@ -45,3 +45,11 @@ pub use crate::partition::{gather, groups, handle, peers, published, table};
 pub use duramen_api::{
     addresses, control, leadership, partition, presence, readers, readiness, topics,
 };
+
+/// Lets the other actors of this thread handle the messages that they already have, so that their output can be sent or
+/// synced together. Unlike a timer, this adds almost no delay on an idle thread.
+async fn yield_to_ready_actors() {
+    tokio::task::yield_now().await;
+    // The event loop has now polled its sockets. The second turn handles what has arrived in the meantime.
+    tokio::task::yield_now().await;
+}

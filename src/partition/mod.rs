@@ -5,6 +5,7 @@
 //! indexes a partition's keys, and [`gather`] decides when a flush starts. [`groups`] delivers incoming Raft
 //! messages, and [`peers`] sends outgoing ones.
 
+pub(crate) mod commit_wait;
 pub mod gather;
 pub mod groups;
 pub mod handle;

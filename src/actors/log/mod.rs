@@ -318,7 +318,16 @@ impl Handler<Append> for LogActor {
         if let Some(install) = &mut message.install {
             install.is_copying = is_copying;
         }
-        self.send(LogJob::Append(message));
+        let Some(jobs) = &self.jobs else { return };
+        let wakeup = jobs.send(LogJob::Append(message));
+        // A thread that is woken now would sync the journal for this append alone. Other partitions' appends from the
+        // same request or frame are usually just behind it.
+        if wakeup.is_needed() && self.plan.published.shares_syncs() {
+            context.spawn(fut::wrap_future(async move {
+                super::yield_to_ready_actors().await;
+                drop(wakeup);
+            }));
+        }
     }
 }
 

@@ -53,6 +53,25 @@ impl IoTask {
     }
 }
 
+/// Wakes the thread that the scheduler chose for a new task, if any, when it is dropped. Until then, further tasks queue
+/// up for the same thread. If it is kept for too long, the scheduler's alarm gives the tasks to another thread.
+#[derive(Default)]
+pub(super) struct PendingWakeup(Option<Thread>);
+
+impl PendingWakeup {
+    pub fn is_needed(&self) -> bool {
+        self.0.is_some()
+    }
+}
+
+impl Drop for PendingWakeup {
+    fn drop(&mut self) {
+        if let Some(thread) = &self.0 {
+            thread.unpark();
+        }
+    }
+}
+
 /// A worker thread's handle to the pool, through which it declares that it may block.
 pub(super) struct PoolThreadHandle<'a> {
     pool: &'a Arc<IoPool>,
@@ -132,12 +151,14 @@ impl IoPool {
     ///
     /// # Errors
     /// Fails if the pool has no thread and cannot start one. The task stays queued, and the pool retries later.
-    pub(super) fn submit(self: &Arc<Self>, task: IoTask) -> io::Result<()> {
+    pub(super) fn submit(self: &Arc<Self>, task: IoTask) -> io::Result<PendingWakeup> {
         let priority = task.priority();
         let now = timers::now();
         let mut state = self.state.lock();
-        let action = state.submit(priority, task, now);
-        self.act(state, action)
+        match state.submit(priority, task, now) {
+            WorkerWakeupAction::Wake(thread) => Ok(PendingWakeup(Some(thread))),
+            action => self.act(state, action).map(|()| PendingWakeup::default()),
+        }
     }
 
     /// Adds a log to the journal's next group commit (sync round). Only a thread of the pool calls this.

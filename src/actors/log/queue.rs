@@ -4,7 +4,7 @@
 use super::jobs::{LogJob, QueuedLogJob};
 use super::open_log::OpenLogWithJobState;
 use super::plan::LogPlan;
-use super::pool::{IoPool, IoTask, PoolThreadHandle};
+use super::pool::{IoPool, IoTask, PendingWakeup, PoolThreadHandle};
 use super::scheduler::IoTaskPriority;
 use super::timers::{self, TimerRecipient};
 use duramen_model::Durability;
@@ -162,8 +162,8 @@ impl LogJobQueue {
         self: &Arc<Self>,
         mut state: MutexGuard<'_, LogJobQueueState>,
         is_due: bool,
-    ) -> std::io::Result<()> {
-        let Some(log) = &state.parked else { return Ok(()) };
+    ) -> std::io::Result<PendingWakeup> {
+        let Some(log) = &state.parked else { return Ok(PendingWakeup::default()) };
         let waits_until = state.waits_until();
         if is_due || state.is_closed || !state.jobs.is_empty() && waits_until.is_none() {
             let is_awaited =
@@ -173,7 +173,7 @@ impl LogJobQueue {
                 &mut state.is_scheduled[usize::from(priority == IoTaskPriority::Other)],
                 true,
             ) {
-                return Ok(());
+                return Ok(PendingWakeup::default());
             }
             drop(state);
             return self.io_pool.submit(IoTask::Run { queue: Arc::clone(self), priority });
@@ -184,7 +184,7 @@ impl LogJobQueue {
             drop(state);
             self.io_pool.timers.set(until, TimerRecipient::Log(Arc::downgrade(self)));
         }
-        Ok(())
+        Ok(PendingWakeup::default())
     }
 }
 
@@ -208,17 +208,18 @@ impl LogJobSender {
         }
     }
 
-    pub fn send(&self, job: LogJob) {
+    /// Queues a job. A sleeping pool starts on it when the result is dropped.
+    pub fn send(&self, job: LogJob) -> PendingWakeup {
         let is_counted = self.may_share_syncs && job.has_records();
         let pending_guard = is_counted.then(|| self.queue.io_pool.rounds.count_append());
         let queued = QueuedLogJob::new(job, &self.mailbox, pending_guard);
         let mut state = self.queue.state.lock();
         // A failed log never executes this job. That is harmless, because the failure also stops the log actor.
         state.jobs.push_back(queued);
-        if let Err(error) = self.queue.schedule(state, false) {
+        self.queue.schedule(state, false).unwrap_or_else(|error| {
             // The panic crashes the actor, which restarts with backoff. By then a thread may be available.
             panic!("cannot start a thread for the log: {error}");
-        }
+        })
     }
 }
 

@@ -101,7 +101,7 @@ impl actix::Handler<FromPeer> for RaftActor {
     fn handle(&mut self, FromPeer(message): FromPeer, context: &mut Self::Context) {
         self.receive(message);
         self.finish_handling(Ok(()), context);
-        if !self.proposals.is_empty() {
+        if self.in_flight_append.is_none() && self.has_due_proposals() {
             self.queue_pump(context);
         }
     }
@@ -167,10 +167,10 @@ impl actix::Handler<Persisted> for RaftActor {
             Err(refusal) => self.on_append_rejected(refusal),
         };
         self.finish_handling(result, context);
-        if self.proposals.is_empty() {
-            self.plan.published.raft_wait().set(self.wait_reason(), &**self.env.clock());
-        } else {
+        if self.has_due_proposals() {
             self.queue_pump(context);
+        } else {
+            self.plan.published.raft_wait().set(self.wait_reason(), &**self.env.clock());
         }
     }
 }

@@ -4,7 +4,7 @@
 //!
 //! The path of a proposal: `Propose` → pending → one entry with all pending proposals → `Append` to the log actor, and
 //! to the peers → `Persisted`, and the peers' responses → committed → published → acknowledged. One flush is in flight
-//! at a time, so a producer waits for at most the current flush and its own.
+//! at a time, so a producer waits for the current flush, or on a busy node for its commit, and then for its own.
 
 mod confirm;
 mod events;
@@ -47,6 +47,7 @@ use super::log::{Append, Attach, AwaitSpace, LogActor, SnapshotToInstall, WaitAw
 use super::partition::ProduceError;
 use crate::history::FollowerProgressTracker;
 use crate::log::{Entry, EntryPayload, LogView, Placed, ResetTo};
+use crate::partition::commit_wait::CommitWait;
 use crate::partition::gather::FlushDecision;
 use crate::partition::published::Phase;
 use crate::raft::{
@@ -147,6 +148,7 @@ pub struct RaftActor {
     pump_queued: bool,
     is_linger_requested: bool,
     has_lingered: bool,
+    commit_wait: CommitWait,
 }
 
 impl RaftActor {
@@ -193,6 +195,7 @@ impl RaftActor {
             pump_queued: false,
             is_linger_requested: false,
             has_lingered: false,
+            commit_wait: CommitWait::default(),
         }
     }
 
@@ -214,10 +217,22 @@ impl RaftActor {
         }
     }
 
+    /// Returns whether proposals are pending, and need not wait for the previous entry's commit. That wait has no timer:
+    /// the next proposal, message or tick ends it.
+    fn has_due_proposals(&self) -> bool {
+        if self.proposals.is_empty() {
+            return false;
+        }
+        let may_wait = self.proposals.has_in_flight()
+            && self.proposals.is_worth_gathering()
+            && self.plan.published.shares_syncs();
+        !(may_wait && self.commit_wait.should_wait(self.env.clock().monotonic()))
+    }
+
     /// Combines the pending proposals into a Raft entry, unless a flush is in flight or the entry has to wait.
     fn pump(&mut self) -> Result<(), RaftError> {
-        let Some(raft) = &mut self.raft else { return Ok(()) };
-        if self.in_flight_append.is_some() || self.proposals.is_empty() {
+        let Some(raft) = &self.raft else { return Ok(()) };
+        if self.in_flight_append.is_some() || !self.has_due_proposals() {
             return Ok(());
         }
         if raft.role() != Role::Leader {
@@ -258,6 +273,7 @@ impl RaftActor {
         let index = raft.propose(handle)?;
         self.staged_payloads.insert((index, term), payload);
         self.proposals.add_in_flight(index, requesters);
+        self.commit_wait.proposed(index, self.env.clock().monotonic());
         self.drive();
         Ok(())
     }
@@ -384,6 +400,7 @@ impl RaftActor {
     fn commit(&mut self, index: RaftIndex) {
         self.report_event(RaftEvent::Committed { index });
         self.applied = index;
+        self.commit_wait.committed(index, || self.env.clock().monotonic());
         self.plan.published.set_committed_index(index);
         self.apply_producers(index);
         let mut reached = None;

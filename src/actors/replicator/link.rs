@@ -273,7 +273,7 @@ impl PeerLink {
                 }
                 () = self.outbox.filled(), if !has_work => {
                     // Lets other actors run first, so that their messages join the same frame.
-                    tokio::task::yield_now().await;
+                    crate::actors::yield_to_ready_actors().await;
                     self.drain_outbox(&mut queue, loader);
                 }
                 filled = loader.next(), if queue.ready_bytes < options.frame_bytes => {

@@ -180,6 +180,14 @@ impl ProposalQueue {
         !self.in_flight.is_empty()
     }
 
+    /// Returns whether gathering is enabled, and the pending proposals are small enough to wait for more.
+    pub fn is_worth_gathering(&self) -> bool {
+        let options = &self.plan.options.gather;
+        options.fraction > 0.0
+            && !options.wait_max.is_zero()
+            && self.pending_bytes < options.bytes_enough
+    }
+
     /// Returns the maximum time to wait for more proposals before a Raft entry is built.
     pub fn wait_max(&self) -> Duration {
         self.batching.wait_max()
