@@ -2,6 +2,7 @@
 
 usage: compare.py DURAMEN LOAD JARS [ROUNDS [WORD…]]    WORDs choose loads and brokers by a part of their names.
 With OLD_DURAMEN in the environment, that program is a broker too. With TIMELINE, loads print their longest times.
+The load "stalls" and the broker "kafka-three" take long, so they run only if a WORD selects them.
 """
 
 import json
@@ -14,7 +15,7 @@ import tempfile
 import urllib.request
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from pathlib import Path
 
 from nodes import Cluster, free_port, wait
@@ -34,7 +35,9 @@ LOADS = {
     "steady, 12 partitions": f"{STEADY} -partitions 12",
     "steady, 100 partitions": f"{STEADY} -partitions 100",
     "steady, 1,000 partitions": f"{STEADY} -partitions 1000",
+    "stalls in ten minutes": f"{STEADY} -partitions 12 -duration 10m -probe .",
 }
+ON_REQUEST = ("stalls in ten minutes", "kafka-three")
 # For Java's compiler.
 WARM_UP = (
     "-producers 16 -partitions 4",
@@ -42,20 +45,27 @@ WARM_UP = (
     "-shape bulk -partitions 4",
     "-shape transactions -producers 4 -partitions 4",
 )
+# Three Kafka brokers repeat a load until the last runs are no faster than those before them.
+WARM_WINDOW_RUNS = 4
+WARM_GROWTH_MAX = 1.05
+WARM_RUNS_MAX = 60
 OLD = os.environ.get("OLD_DURAMEN")
-BROKERS = ("one-node", "three-nodes", "kafka-default", "kafka-synced", *(("old-one", "old-three") if OLD else ()))
+OLD_BROKERS = ("old-one", "old-three") if OLD else ()
+BROKERS = ("one-node", "three-nodes", "kafka-default", "kafka-synced", "kafka-three", *OLD_BROKERS)
 # The load's flags for a broker, and what counts the messages between its nodes.
 Started = tuple[str, Callable[[], float]]
 SETTINGS = """
 process.roles=broker,controller
-node.id=1
-controller.quorum.voters=1@127.0.0.1:{controller}
+node.id={node}
+controller.quorum.voters={voters}
 listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}
 advertised.listeners=PLAINTEXT://127.0.0.1:{port}
 controller.listener.names=CONTROLLER
-log.dirs={directory}/logs
-transaction.state.log.replication.factor=1
-transaction.state.log.min.isr=1
+log.dirs={directory}/logs-{node}
+default.replication.factor={count}
+min.insync.replicas={majority}
+transaction.state.log.replication.factor={count}
+transaction.state.log.min.isr={majority}
 """
 
 
@@ -72,32 +82,47 @@ def nodes(duramen: str, directory: Path, count: int) -> Iterator[Started]:
 
 
 @contextmanager
-def kafka(jars: str, directory: Path, syncs: bool) -> Iterator[Started]:
-    port, settings = free_port(), directory / "server.properties"
-    text = SETTINGS.format(port=port, controller=free_port(), directory=directory)
-    settings.write_text(text + ("log.flush.interval.messages=1\n" if syncs else ""))
+def kafka_broker(jars: str, settings: Path) -> Iterator[int]:
+    """Runs one broker, and yields its process id."""
     java = ["java", "-Xmx1g", "-Dorg.slf4j.simpleLogger.defaultLogLevel=error", "-cp", f"{jars}/*"]
     storage = ["kafka.tools.StorageTool", "format", "-t", "MkU3OEVBNTcwNTJENDM2Qg", "-c", str(settings)]
     subprocess.run([*java, *storage], check=True, capture_output=True)
-
-    def listens() -> bool:
-        with socket.socket() as probe:
-            return probe.connect_ex(("127.0.0.1", port)) == 0
-
-    with (directory / "kafka.log").open("w") as log:
+    with settings.with_suffix(".log").open("w") as log:
         process = subprocess.Popen([*java, "kafka.Kafka", str(settings)], stdout=log, stderr=log)
     try:
-        wait("Kafka", 60, listens)
-        yield f"-brokers 127.0.0.1:{port} -pids {process.pid}", lambda: 0
+        yield process.pid
     finally:
         process.kill()
         process.wait()
 
 
+def listens(port: int) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
+@contextmanager
+def kafka(jars: str, directory: Path, count: int, syncs: bool) -> Iterator[Started]:
+    ports = [free_port() for _ in range(count)]
+    controllers = [free_port() for _ in range(count)]
+    voters = ",".join(f"{node}@127.0.0.1:{port}" for node, port in enumerate(controllers))
+    common = {"voters": voters, "directory": directory, "count": count, "majority": count // 2 + 1}
+    with ExitStack() as brokers:
+        pids = []
+        for node in range(count):
+            settings = directory / f"kafka-{node}.properties"
+            text = SETTINGS.format(node=node, port=ports[node], controller=controllers[node], **common)
+            settings.write_text(text + ("log.flush.interval.messages=1\n" if syncs else ""))
+            pids.append(str(brokers.enter_context(kafka_broker(jars, settings))))
+        wait("Kafka", 60 * count, lambda: all(map(listens, ports)))
+        yield f"-brokers 127.0.0.1:{ports[0]} -pids {','.join(pids)}", lambda: 0
+
+
 def start(broker: str, duramen: str, jars: str, directory: Path) -> AbstractContextManager[Started]:
+    count = 3 if "three" in broker else 1
     if broker.startswith("kafka"):
-        return kafka(jars, directory, broker == "kafka-synced")
-    return nodes(OLD if OLD and broker.startswith("old") else duramen, directory, 3 if "three" in broker else 1)
+        return kafka(jars, directory, count, broker == "kafka-synced")
+    return nodes(OLD if OLD and broker.startswith("old") else duramen, directory, count)
 
 
 def measure(load: str, started: Started, flags: str) -> dict[str, float]:
@@ -110,9 +135,22 @@ def measure(load: str, started: Started, flags: str) -> dict[str, float]:
     return figures | ({"messages": sent / records} if sent else {})
 
 
+def warm_up(load: str, started: Started, name: str) -> None:
+    """Repeats a load until its rate is steady. Java's compilers in three brokers take long on few cores."""
+    rates: list[float] = []
+    while len(rates) < WARM_RUNS_MAX:
+        rates.append(measure(load, started, LOADS[name])["rate"])
+        earlier = rates[-2 * WARM_WINDOW_RUNS : -WARM_WINDOW_RUNS]
+        if len(earlier) == WARM_WINDOW_RUNS and sum(rates[-WARM_WINDOW_RUNS:]) <= WARM_GROWTH_MAX * sum(earlier):
+            print(f"warm-up of {name}:", *map(round, rates), file=sys.stderr)
+            return
+    sys.exit(f"Kafka still speeds up after {WARM_RUNS_MAX} runs of {name!r}, so use a machine with more cores")
+
+
 def main(duramen: str, load: str, jars: str, rounds: str = "3", *words: str) -> None:
     def chosen(names: Iterable[str]) -> list[str]:
-        return [name for name in names if any(word in name for word in words)] or list(names)
+        named = [name for name in names if any(word in name for word in words)]
+        return named or [name for name in names if name not in ON_REQUEST]
 
     results: dict[str, dict[str, list[dict[str, float]]]] = defaultdict(lambda: defaultdict(list))
     for broker in chosen(BROKERS) * int(rounds):
@@ -125,6 +163,8 @@ def main(duramen: str, load: str, jars: str, rounds: str = "3", *words: str) -> 
                 for flags in WARM_UP if broker.startswith("kafka") else ():
                     measure(load, started, flags)
                 for name in names:
+                    if broker == "kafka-three":
+                        warm_up(load, started, name)
                     results[name][broker].append(measure(load, started, LOADS[name]))
     for name, by_broker in results.items():
         for broker, runs in by_broker.items():

@@ -35,6 +35,7 @@ var (
 	duration   = flag.Duration("duration", 3*time.Second, "how long records are sent")
 	rate       = flag.Int("rate", 10000, "records a second, in the shape steady")
 	timeline   = flag.Bool("timeline", false, "print the longest time of each quarter of a second to standard error")
+	probeDir   = flag.String("probe", "", "probe the disk in this directory, and list all stalls on standard error")
 
 	topic = fmt.Sprint("load", time.Now().UnixNano())
 	noise = make([]byte, 1<<20)
@@ -202,7 +203,7 @@ func processorSeconds() (seconds float64) {
 func main() {
 	flag.Parse()
 	rand.New(rand.NewSource(1)).Read(noise)
-	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), *duration+2*time.Minute)
 	defer cancel()
 	create(ctx)
 	clients := make([]*kgo.Client, *producers)
@@ -222,6 +223,10 @@ func main() {
 	for _, c := range clients {
 		all.Go(func() { produce(ctx, c, start, &r) })
 	}
+	var machine probe
+	if *probeDir != "" {
+		all.Go(func() { machine.run(start) })
+	}
 	all.Wait()
 	seconds, records := time.Since(start).Seconds(), r.acknowledged.Load()
 	untilRead(records)
@@ -233,6 +238,9 @@ func main() {
 	if slices.Sort(r.millis); len(r.millis) > 0 {
 		figures["p50_ms"], figures["p99_ms"] = r.millis[len(r.millis)/2], r.millis[len(r.millis)*99/100]
 		figures["max_ms"] = r.millis[len(r.millis)-1]
+	}
+	if *probeDir != "" {
+		machine.report(&r)
 	}
 	if *timeline {
 		fmt.Fprintln(os.Stderr, r.longest)
