@@ -4,7 +4,7 @@ use crate::cluster::Cluster;
 use crate::options::Options;
 use crate::plan::{Plan, Shape, up_to};
 use crate::story::{self, LogFilter, Waiting};
-use crate::workloads::{Step, Workload};
+use crate::workloads::{BACKUPS, RESTORES, Step, Workload};
 use crate::{agreement, counters, coverage, faults, knobs, regressions, rights};
 use duramen::testing::Chance;
 use duramen_sim::Machine;
@@ -156,10 +156,9 @@ async fn run(plan: &Plan, cluster: &Rc<Cluster>, mut chance: Chance) {
 
 /// Isolates a node until the workloads have made progress without it.
 async fn cut_off_one_node(plan: &Plan, cluster: &Cluster, progress: Step<'_>) {
-    // A topic that was restored while a node was down needs both of its replicas until it has a third.
-    if plan.workloads.iter().any(|(kind, _)| kind.name == crate::workloads::RESTORES) {
-        within(PATIENCE, "a restored topic gets all its replicas", cluster.until_replicated())
-            .await;
+    // A topic that was created or restored while a node was down needs both of its replicas until it has a third.
+    if plan.workloads.iter().any(|(kind, _)| [BACKUPS, RESTORES].contains(&kind.name)) {
+        within(PATIENCE, "a new topic gets all its replicas", cluster.until_replicated()).await;
     }
     let node = cluster.any_node();
     story::say(format!("all is healed, but n{node} is cut off"));

@@ -28,6 +28,7 @@ use futures_util::future::LocalBoxFuture;
 use std::rc::Rc;
 use std::time::Duration;
 
+pub const BACKUPS: &str = "backups";
 pub const MEMBERS: &str = "members";
 pub const RESTORES: &str = "restores";
 pub const TIERING: &str = "tiering";

@@ -32,7 +32,7 @@ use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
 pub const KIND: Kind = Kind {
-    name: "backups",
+    name: super::BACKUPS,
     fits: |_| true,
     needs_fixed_members: false,
     counters: &[TAKEN, UNFINISHED, DELETED, RESTORED, RECOVERED],
