@@ -40,6 +40,9 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 /// The maximum time that a backup step waits for confirmation by a majority of a Raft group.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(10);
+/// The maximum time that a backup step waits for this node to save a file. A backup is valid without those files, so
+/// one node's stalled disk must not fail it.
+const SAVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The approximate size of one read response.
 const READ_BYTES: usize = 1 << 20;
 /// The time for which a backup still counts as running after its last read, because the backup command may still be
@@ -152,8 +155,12 @@ impl BackupRequestHandler {
 
     async fn record_cut(&self, cut_id: u64) -> pb::NotedCuts {
         let node = Arc::clone(&self.0);
-        let (cuts, saved) =
-            blocking(move || node.cut_history.record(&*node.disk, &node.directory, cut_id)).await;
+        let saving =
+            blocking(move || node.cut_history.record(&*node.disk, &node.directory, cut_id));
+        let Ok((cuts, saved)) = timeout(SAVE_TIMEOUT, saving).await else {
+            // Without earlier cuts, the backup compares all records of the partitions that this node leads.
+            return pb::NotedCuts::default();
+        };
         if let Err(error) = saved {
             warn!(self.0.logger, "the cut of a backup was not saved: after the next start, a backup \
                 compares all records"; "error" => with_causes(&error));
@@ -163,7 +170,7 @@ impl BackupRequestHandler {
 
     async fn finish(&self, taken: Timestamp) {
         let last = Arc::clone(&self.0.last);
-        if let Err(error) = blocking(move || last.record(taken)).await {
+        if let Ok(Err(error)) = timeout(SAVE_TIMEOUT, blocking(move || last.record(taken))).await {
             warn!(self.0.logger, "the time of the last backup is lost at the next start";
                 "error" => with_causes(&error));
         }

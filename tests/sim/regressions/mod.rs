@@ -66,6 +66,12 @@ static GENERAL: &[Regression] = &[
         script: |cluster, seed| Box::pin(stalls::all_disks_stall(cluster, seed)),
     },
     Regression {
+        name: "backup-with-a-stalled-disk",
+        nodes: 3,
+        seeds: 1..=1,
+        script: |cluster, _| Box::pin(stalls::backup_with_a_stalled_disk(cluster)),
+    },
+    Regression {
         name: "rolling-restart",
         nodes: 3,
         seeds: 1..=1,

@@ -2,9 +2,11 @@
 //! in the end.
 
 use crate::availability::{OUTAGE_MAX, Probes};
-use crate::cluster::{Cluster, status};
+use crate::cluster::{Cluster, rpc_address, status};
+use crate::rights::client_options;
 use crate::scenario::within;
 use crate::story;
+use duramen::backup::{self, ClusterBackupOptions, ProgressReporter};
 use duramen_sim::{Machine, PowerCutDataLoss};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -66,6 +68,22 @@ pub async fn all_disks_stall(cluster: &Cluster, seed: u32) {
         let detail = format!("the terms went from {terms_before:?} to {terms_after:?}");
         story::broken("a stall of all disks causes no election", detail);
     }
+}
+
+/// A backup succeeds although one node cannot save that it has taken part.
+pub async fn backup_with_a_stalled_disk(cluster: &Cluster) {
+    let source = ClusterBackupOptions {
+        addresses: vec![rpc_address(1)],
+        options: client_options(),
+        is_full: false,
+    };
+    let progress = ProgressReporter::default();
+    Machine::new(3).set_disk_stalled(true);
+    let creating = Box::pin(backup::create(&cluster.backups.0, &source, &progress));
+    if let Err(error) = within(OUTAGE_MAX, "a backup succeeds", creating).await {
+        story::broken("a backup succeeds", error);
+    }
+    Machine::new(3).set_disk_stalled(false);
 }
 
 /// Returns the term of each group.
