@@ -12,6 +12,7 @@ use super::time_index::TimeIndex;
 use super::{Log, LogView, stable};
 use duramen_model::{RaftIndex, Term, Timestamp};
 use std::fmt::Debug;
+use std::path::Path;
 use std::sync::atomic::Ordering;
 
 /// The number of segments, counted from the log's end, whose frames are read. Older ones were read by earlier checks.
@@ -19,23 +20,28 @@ const SCANNED_SEGMENTS: usize = 2;
 
 impl Log {
     /// Checks that recovery would restore the log's current state if the process were killed now. Reads the files
-    /// through `disk`, and changes nothing. A log that is poisoned or deleted passes.
+    /// through `disk`, at the paths that `translate` returns, and changes nothing. A poisoned log passes.
     ///
     /// # Errors
     /// Returns a description of the first difference.
     #[doc(hidden)]
-    pub fn compare_with_files(&self, disk: &dyn Disk) -> Result<(), String> {
-        if self.is_poisoned() || matches!(disk.exists(&self.directory), Ok(false)) {
+    pub fn compare_with_files(
+        &self,
+        disk: &dyn Disk,
+        translate: fn(&Path) -> &Path,
+    ) -> Result<(), String> {
+        if self.is_poisoned() {
             return Ok(());
         }
-        self.compare_with_recovery(disk)
+        self.compare_with_recovery(disk, translate(&self.directory))
+            .and_then(|()| self.compare_with_journal(disk, translate))
             .map_err(|reason| format!("{}: {reason}", self.directory.display()))
     }
 
-    fn compare_with_recovery(&self, disk: &dyn Disk) -> Result<(), String> {
+    fn compare_with_recovery(&self, disk: &dyn Disk, directory: &Path) -> Result<(), String> {
         let inspector = LogDirectoryInspector {
             disk,
-            directory: &self.directory,
+            directory,
             segment_bytes: self.options.segment_bytes_max,
             now: Timestamp(i64::MAX),
             progress: &mut |_, _| {},
@@ -63,7 +69,6 @@ impl Log {
         if let Some(checkpoint) = &found.checkpoint {
             expect_equal("the checkpoint", &self.persisted, checkpoint)?;
         }
-        self.compare_with_journal(disk)?;
 
         let segments = self.view.segments.load_full();
         let in_memory: Vec<_> =
@@ -72,7 +77,7 @@ impl Log {
             found.segments.iter().map(|it| (it.base, it.first_index, it.extent)).collect();
         expect_equal("the list of segments", in_memory, on_disk)?;
         for (segment, found) in segments.iter().zip(&found.segments).rev().take(SCANNED_SEGMENTS) {
-            self.compare_with_frames(disk, segment, found)
+            self.compare_with_frames(disk, directory, segment, found)
                 .map_err(|reason| format!("segment {}: {reason}", segment.base))?;
         }
         Ok(())
@@ -82,6 +87,7 @@ impl Log {
     fn compare_with_frames(
         &self,
         disk: &dyn Disk,
+        directory: &Path,
         segment: &Segment,
         found: &SegmentRecoveryFindings,
     ) -> Result<(), String> {
@@ -99,7 +105,7 @@ impl Log {
             }
         }
 
-        let path = SegmentFileKind::Time.path(&self.directory, segment.base);
+        let path = SegmentFileKind::Time.path(directory, segment.base);
         let bytes = found.extent.bytes;
         let time_file = stable::read(disk, &path, TIME_MAGIC, TIME_VERSION).ok();
         let saved = time_file.and_then(|(_, content)| TimeIndex::decode(&content, bytes, bytes));

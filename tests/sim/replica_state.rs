@@ -14,6 +14,8 @@ use duramen::raft::{HardState, Membership};
 use duramen_model::{GroupId, Offset, RaftIndex, ReplicaId};
 use duramen_sim::{Machine, unobserved};
 use std::collections::BTreeMap;
+use std::hash::RandomState;
+use std::path::Path;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -50,8 +52,10 @@ impl ReplicaInspector for Inspector {
         if IS_FILE_DAMAGED.load(Ordering::Relaxed) {
             return;
         }
+        // A thread's first hash map draws the keys for all later ones, and must get them from the simulated kernel.
+        let _ = RandomState::new();
         // On the real kernel, no fault hits the reads, and no other thread runs between them.
-        if let Err(difference) = unobserved(|| log.compare_with_files(&RealDisk)) {
+        if let Err(difference) = unobserved(|| log.compare_with_files(&RealDisk, real_path)) {
             story::broken(RECOVERABLE_LOG, difference);
         }
     }
@@ -76,6 +80,11 @@ impl ReplicaInspector for Inspector {
             story::broken(rule, format_args!("n{node}, replica {replica} of {group}: {detail}"));
         }
     }
+}
+
+/// Translates a path for the real kernel, which has the machines' directories in the working directory.
+pub fn real_path(simulated: &Path) -> &Path {
+    simulated.strip_prefix(Machine::TEST.directory().parent().unwrap()).unwrap()
 }
 
 /// Checks that a restart or a snapshot would preserve the producer table.

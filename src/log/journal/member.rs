@@ -10,6 +10,7 @@ use crate::log::disk::Disk;
 use crate::log::{Entry, Log, LogError, Priority, Recovered, Synced, stable};
 use duramen_metadata::coverage_point;
 use duramen_model::{RaftIndex, Term};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -60,7 +61,7 @@ impl Log {
         key: LogKey,
         recovered: &mut Recovered,
     ) -> Result<u64, LogError> {
-        let mut truncations = self.read_truncation_count(self.disk.as_ref())?;
+        let mut truncations = Self::read_truncation_count(self.disk.as_ref(), &self.directory)?;
         let before = self.last_index();
         if let Some((copies, has_staged)) = journal.copies_after(key, before)? {
             self.replay(&copies, key, truncations, &mut recovered.terms)?;
@@ -177,9 +178,14 @@ impl Log {
 
     /// Checks that a replay would restore exactly the entries that are durable only in the journal. This is a part of
     /// [`Log::compare_with_files`].
-    pub(in crate::log) fn compare_with_journal(&self, disk: &dyn Disk) -> Result<(), String> {
+    pub(in crate::log) fn compare_with_journal(
+        &self,
+        disk: &dyn Disk,
+        translate: fn(&Path) -> &Path,
+    ) -> Result<(), String> {
         let Some(member) = &self.journal_membership else { return Ok(()) };
-        let truncations = self.read_truncation_count(disk).map_err(|error| error.to_string())?;
+        let truncations = Self::read_truncation_count(disk, translate(&self.directory))
+            .map_err(|error| error.to_string())?;
         if truncations != member.truncations {
             return Err(format!(
                 "{} cuts are counted, but {truncations} saved",
@@ -189,7 +195,7 @@ impl Log {
         if !self.is_covered() {
             return Ok(());
         }
-        let files = JournalFiles::read(disk, &member.journal.data_dir)
+        let files = JournalFiles::read(disk, translate(&member.journal.data_dir))
             .map_err(|error| error.to_string())?;
         let durable = self.durable_index();
         let locations = files.locations.get(&member.key).into_iter().flatten();
@@ -206,8 +212,8 @@ impl Log {
         Ok(())
     }
 
-    fn read_truncation_count(&self, disk: &dyn Disk) -> Result<u64, LogError> {
-        let path = self.directory.join(CUTS_NAME);
+    fn read_truncation_count(disk: &dyn Disk, directory: &Path) -> Result<u64, LogError> {
+        let path = directory.join(CUTS_NAME);
         let truncations =
             stable::read_optional(disk, &path, CUTS_MAGIC, CUTS_VERSION, |_, content| {
                 content.try_into().map(u64::from_be_bytes).map_err(|_| "it holds no number".into())
@@ -279,7 +285,12 @@ impl JournalFiles {
     /// [`LogError::Corrupt`] if the entries do not directly follow the log's end, and the errors of [`Log::append`].
     pub fn replay_into(&self, log: &mut Log, key: LogKey) -> Result<u64, LogError> {
         let before = log.last_index();
-        log.replay(self, key, log.read_truncation_count(log.disk.as_ref())?, &mut Vec::new())?;
+        log.replay(
+            self,
+            key,
+            Log::read_truncation_count(log.disk.as_ref(), &log.directory)?,
+            &mut Vec::new(),
+        )?;
         Ok(log.last_index().0 - before.0)
     }
 }

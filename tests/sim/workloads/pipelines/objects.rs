@@ -3,6 +3,7 @@
 
 use super::features::now_ms;
 use super::{Partition, Pipelines};
+use crate::replica_state::real_path;
 use crate::story;
 use duramen::log::cold::ColdFileReader;
 use duramen::log::{ReadMode, ReadOutcome};
@@ -153,7 +154,12 @@ pub(super) fn segment_bases(partition: &Partition, node: usize) -> Vec<Offset> {
         file.file_name().to_str()?.strip_suffix(".store")?.parse().ok().map(Offset)
     };
     let mut bases: Vec<_> = unobserved(|| {
-        std::fs::read_dir(directory).into_iter().flatten().flatten().filter_map(base_of).collect()
+        std::fs::read_dir(real_path(&directory))
+            .into_iter()
+            .flatten()
+            .flatten()
+            .filter_map(base_of)
+            .collect()
     });
     bases.sort();
     bases
