@@ -164,6 +164,14 @@ impl Partitions {
         })))
     }
 
+    /// Returns the total bytes that the current replicas have appended, as leaders or followers.
+    #[doc(hidden)]
+    pub fn appended_bytes(&self) -> u64 {
+        let replicas = self.0.registry.all();
+        let started = replicas.iter().filter_map(|(_, _, local)| local.started());
+        started.map(|partition| partition.metrics.appended_bytes.get()).sum()
+    }
+
     /// Creates the first partition of a node that bootstraps a cluster, or adopts the log that a release without
     /// clustering wrote. This function blocks, and is called before any actor runs.
     ///

@@ -135,14 +135,6 @@ impl LocalReplicaRegistry {
         self.0.table.load().iter().flat_map(|(topic, here)| entries(topic, here)).collect()
     }
 
-    /// Returns the total bytes that the current replicas have appended, as leaders or followers.
-    #[doc(hidden)]
-    pub fn appended_bytes(&self) -> u64 {
-        let replicas = self.all();
-        let started = replicas.iter().filter_map(|(_, _, local)| local.started());
-        started.map(|partition| partition.metrics.appended_bytes.get()).sum()
-    }
-
     /// Returns the topics that have a replica on this node.
     pub fn topics(&self) -> Vec<TopicName> {
         self.0.table.load().keys().cloned().collect()
