@@ -60,7 +60,7 @@ impl OpenLogWithJobState {
         let measurement = FlushMeasurement::begin(&self.plan, &entries, traces, queued_at);
         let append = AppendNotYetReportedToRaft { number, measurement, pending_guard };
         let reset_to = install.as_ref().map(|install| install.start.index);
-        let appended = match self.write(hard_state.as_ref(), install, &entries) {
+        let appended = match self.write(hard_state.as_ref(), install, &entries, slot) {
             Ok(Some(appended)) => appended,
             Ok(None) => {
                 let nothing =
@@ -116,6 +116,7 @@ impl OpenLogWithJobState {
         hard_state: Option<&HardState>,
         install: Option<Box<SnapshotToInstall>>,
         entries: &[Entry],
+        slot: &mut PoolThreadHandle<'_>,
     ) -> Result<Option<Appended>, LogError> {
         self.set_wait_reason(Wait::Write);
         if let Some(state) = hard_state {
@@ -140,6 +141,10 @@ impl OpenLogWithJobState {
             inspect_log(&self.log);
         }
         let rolls = self.log.count_fitting_entries(entries) < entries.len();
+        if rolls {
+            // A roll takes several syncs, and the partitions of an evenly loaded topic all roll at about the same time.
+            slot.may_block();
+        }
         let _running = rolls.then(|| self.plan.begin_background_work(Work::NewSegment));
         let appended = self.append_entries(entries);
         if rolls || appended.is_err() {

@@ -45,6 +45,7 @@ use crate::log::{Entry, ResetTo};
 use crate::raft::HardState;
 use actix::prelude::*;
 use arc_swap::ArcSwapOption;
+use duramen_metadata::knob;
 use duramen_model::{Disposition, RaftIndex};
 use duramen_observe::{Mail, MailLoad, TraceContext};
 use duramen_supervision::{ActorEnv, Backoff, ChildSpec, InstanceAddr, Restart, mail, receives};
@@ -58,6 +59,9 @@ use worker::LogWorkerReplyAddrs;
 
 /// The interval at which the actor checks again whether a requested compaction run can start.
 const REQUEST_POLL: Duration = Duration::from_millis(250);
+/// A log that has grown by this much runs its housekeeping without waiting for the periodic reminder. Housekeeping writes
+/// a checkpoint, which limits how much recovery must read after a crash under a bulk load.
+const HOUSEKEEPING_AFTER_BYTES: u64 = 128 << 20;
 
 /// Returns the log actor's restart policy. The actor always restarts after a short backoff, and recovers the log from
 /// disk. If the log's files cannot be trusted, the actor requests quarantine instead; see [`Disposition`].
@@ -165,6 +169,8 @@ pub struct LogActor {
     /// Whether another housekeeping run must start as soon as possible. A request that arrives during a run sets this,
     /// because that run may have missed the change that prompted the request.
     is_retention_due: bool,
+    /// The bytes that were appended since housekeeping was last requested.
+    bytes_since_housekeeping: u64,
     /// The timer for reconsidering a requested compaction run that cannot start yet.
     request_poll: Option<SpawnHandle>,
     /// Set when this actor instance stops, to cancel any compaction run or cold file copy that it has started.
@@ -195,6 +201,7 @@ impl LogActor {
             ready: None,
             is_retaining: false,
             is_retention_due: false,
+            bytes_since_housekeeping: 0,
             request_poll: None,
             is_stopped,
             history,
@@ -206,6 +213,7 @@ impl LogActor {
     /// Only one run is active at a time, so that jobs do not pile up while a disk call hangs. A run also needs an open
     /// log and an attached raft actor, because they publish the state that determines which records may be removed.
     pub(crate) fn run_retention(&mut self) {
+        self.bytes_since_housekeeping = 0;
         let raft = self.raft.load();
         let may_start = !self.is_retaining && self.history.is_open();
         let raft = if may_start { raft.as_ref() } else { None };
@@ -317,6 +325,12 @@ impl Handler<Append> for LogActor {
         let is_copying = self.before_append(message.install.is_some(), context);
         if let Some(install) = &mut message.install {
             install.is_copying = is_copying;
+        }
+        self.bytes_since_housekeeping += bytes_of(&message.entries);
+        if self.bytes_since_housekeeping
+            >= knob!("log.housekeeping-bytes", HOUSEKEEPING_AFTER_BYTES, [256 << 10])
+        {
+            self.run_retention();
         }
         let Some(jobs) = &self.jobs else { return };
         let wakeup = jobs.send(LogJob::Append(message));
