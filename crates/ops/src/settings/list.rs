@@ -245,7 +245,8 @@ settings! {
         /// this fraction of the recent peak of concurrent appends, so that one flush covers more of them. 0 disables
         /// the delay.
         gather_fraction: f64 = 0.9, in 0.0..=1.0;
-        /// Maximum time that a flush waits for more requests (see log.gather_fraction).
+        /// Maximum time that a flush waits for more requests (see log.gather_fraction). While several partitions are
+        /// busy, a leader also gathers small requests until its previous write is replicated. 0 disables both waits.
         gather_wait_max: Duration = ms(1), in ms(0)..=ms(100);
         /// Plugins that validate and transform records before they are stored, applied in this order. Usually set per
         /// topic.
