@@ -13,7 +13,7 @@ use crate::log::disk::Disk;
 use crate::log::{LogError, SpaceAccount, stable};
 use crate::raft::{HARD_STATE_FILE, HARD_STATE_MAGIC, HARD_STATE_VERSION, HardState};
 use crate::replicas::files::{self, ReplicaIdentityFile};
-use duramen_metadata::cluster::Catalogue;
+use duramen_metadata::cluster::{Catalogue, Placement};
 use duramen_model::{GroupId, NodeId, Offset, ReplicaId, Term, TopicId, TopicName};
 use duramen_ops::data_dir::{ReplicaRecord, remove_empty};
 use duramen_ops::settings::Settings;
@@ -125,9 +125,10 @@ impl RestoreStagingArea {
             let Some((topic, partition)): Option<(u32, usize)> = numbers else { continue };
             let hidden = catalogue.restoring().find(|(_, it, _)| it.id.0 == topic);
             let placement = hidden.and_then(|(_, it, _)| it.partitions.get(partition));
-            let is_needed = placement.is_some_and(|it| {
-                !it.is_filled() || it.founders.iter().any(|founder| founder.node() == me)
-            });
+            let is_needed = match placement {
+                Some(placement) => self.is_needed(&name, placement, me)?,
+                None => false,
+            };
             if is_needed || topic > catalogue.last_topic {
                 is_any_kept = true;
                 continue;
@@ -137,6 +138,17 @@ impl RestoreStagingArea {
         }
         self.may_have_any.store(is_any_kept, Relaxed);
         Ok(())
+    }
+
+    /// Returns whether a replica on this node may still start from the upload directory `name`.
+    fn is_needed(&self, name: &str, placement: &Placement, me: NodeId) -> io::Result<bool> {
+        if !placement.is_filled() || placement.founders.iter().any(|founder| founder.node() == me) {
+            return Ok(true);
+        }
+        // A higher term shows that `placement` is outdated: the partition has lost its replicas since, and is being
+        // restored again on this node.
+        let sealed = read_hard_state(&*self.disk, &self.root.join(name))?;
+        Ok(sealed.is_some_and(|sealed| sealed.term > placement.term))
     }
 }
 
@@ -209,7 +221,9 @@ impl LockedPartitionUploadDir<'_> {
         if self.is_sealed()? {
             // The directory is already sealed, but its term may be outdated. The partition's term rises if it was
             // restored on another node in the meantime, and that replica was lost.
-            if let Some(vote) = self.read_hard_state()?.filter(|vote| vote.term < term) {
+            if let Some(vote) =
+                read_hard_state(self.disk(), &self.directory)?.filter(|vote| vote.term < term)
+            {
                 write_vote(self.disk(), &self.directory, ReplicaId::FIRST, term, vote.commit)
                     .map_err(RestoreError::from)?;
             }
@@ -297,7 +311,7 @@ impl LockedPartitionUploadDir<'_> {
         if ReplicaIdentityFile::read(disk, target)? != Some(mark) {
             files::wipe(disk, target)?;
             remove_empty(target);
-            let Some(vote) = self.read_hard_state()? else { return Ok(()) };
+            let Some(vote) = read_hard_state(self.disk(), &self.directory)? else { return Ok(()) };
             write_vote(disk, &self.directory, me, vote.term, vote.commit)
                 .map_err(io::Error::other)?;
             mark.write(disk, &self.directory)?;
@@ -309,15 +323,15 @@ impl LockedPartitionUploadDir<'_> {
         // power cut, and `sweep` would delete the replica's files through it.
         if disk.exists(&self.uploads.root)? { disk.sync_dir(&self.uploads.root) } else { Ok(()) }
     }
+}
 
-    /// Reads the hard state, or returns `None` if it is missing or damaged.
-    fn read_hard_state(&self) -> io::Result<Option<HardState>> {
-        let path = self.directory.join(HARD_STATE_FILE);
-        match stable::read(self.disk(), &path, HARD_STATE_MAGIC, HARD_STATE_VERSION) {
-            Ok((version, bytes)) => Ok(HardState::decode(version, ReplicaId::FIRST, &bytes).ok()),
-            Err(LogError::FileMissing { .. } | LogError::FileDamaged { .. }) => Ok(None),
-            Err(error) => Err(io::Error::other(error)),
-        }
+/// Reads the hard state of an upload directory, or returns `None` if it is missing or damaged.
+fn read_hard_state(disk: &dyn Disk, directory: &Path) -> io::Result<Option<HardState>> {
+    let path = directory.join(HARD_STATE_FILE);
+    match stable::read(disk, &path, HARD_STATE_MAGIC, HARD_STATE_VERSION) {
+        Ok((version, bytes)) => Ok(HardState::decode(version, ReplicaId::FIRST, &bytes).ok()),
+        Err(LogError::FileMissing { .. } | LogError::FileDamaged { .. }) => Ok(None),
+        Err(error) => Err(io::Error::other(error)),
     }
 }
 
@@ -325,6 +339,7 @@ impl LockedPartitionUploadDir<'_> {
 mod tests {
     use super::*;
     use crate::log::disk::RealDisk;
+    use duramen_metadata::cluster::{Replica, ReplicaState};
 
     fn uploads(settings: &Settings) -> RestoreStagingArea {
         let space = SpaceAccount::new(Arc::new(RealDisk), &settings.data_dir, 0);
@@ -346,6 +361,23 @@ mod tests {
     }
 
     #[test]
+    fn a_sealed_upload_stays_while_the_catalogue_shows_an_earlier_attempt() {
+        let directory = tempfile::tempdir().unwrap();
+        let settings = Settings { data_dir: directory.path().into(), ..Settings::default() };
+        let uploads = uploads(&settings);
+        let group = GroupId::partition_of(TopicId(7), 0);
+        let topic = TopicName::new("orders").unwrap();
+        uploads.lock_partition(group).seal(&topic, &[], Offset(0)..Offset(0), Term(1_005)).unwrap();
+        let id = ReplicaId::new(NodeId(2), 9);
+        for (term, stays) in [(5, true), (1_005, false)] {
+            let replicas = vec![Replica { id, state: ReplicaState::Member }];
+            let placement =
+                Placement { replicas, founders: vec![id], term: Term(term), start: Offset(0) };
+            assert_eq!(uploads.is_needed("7-0", &placement, NodeId(1)).unwrap(), stays);
+        }
+    }
+
+    #[test]
     fn a_partition_that_is_sealed_again_takes_a_raised_term() {
         let directory = tempfile::tempdir().unwrap();
         let settings = Settings { data_dir: directory.path().into(), ..Settings::default() };
@@ -354,7 +386,8 @@ mod tests {
         let topic = TopicName::new("orders").unwrap();
         for (asked, stored) in [(5, 5), (1_005, 1_005), (5, 1_005)] {
             partition.seal(&topic, &[], Offset(0)..Offset(0), Term(asked)).unwrap();
-            assert_eq!(partition.read_hard_state().unwrap().unwrap().term, Term(stored));
+            let sealed = read_hard_state(&RealDisk, &partition.directory).unwrap().unwrap();
+            assert_eq!(sealed.term, Term(stored));
         }
     }
 }

@@ -34,6 +34,13 @@ fn done() -> GrpcResult<pb::RestoreStepDone> {
     Ok(Response::new(pb::RestoreStepDone {}))
 }
 
+/// Returns the Raft term of a partition that is waiting for its records. The term rises with each loss of its replicas.
+fn unfilled_term(catalogue: &Catalogue, topic: TopicId, partition: u32) -> Option<Term> {
+    let (_, topic, _) = catalogue.restoring().find(|(_, it, _)| it.id == topic)?;
+    let placement = topic.partitions.get(partition as usize)?;
+    (!placement.is_filled()).then_some(placement.term)
+}
+
 fn describe_restoring_topic(
     catalogue: &Catalogue,
     alive: &BTreeSet<NodeId>,
@@ -109,9 +116,13 @@ impl pb::restores_server::Restores for RestoresService {
         let topic = TopicId(args.topic_id);
         let partition = args.partition;
         let start = Offset(args.deleted_before);
+        let control = &self.admin.view.control;
+        let term = || unfilled_term(&control.catalogue_with_restoring(), topic, partition);
+        let term_before = term();
         let missing = self.admin.backups()?.restores.seal(args).await?;
-        if missing.is_empty() {
-            let control = &self.admin.view.control;
+        // Nothing was sealed if this node saw the partition as filled. It may have lost its replicas by now, so `Fill`
+        // could create a replica without files. The client checks again which partitions are unfilled.
+        if missing.is_empty() && term_before.is_some() && term() == term_before {
             let node = control.node().ok_or_else(|| Refusal::unavailable(CATALOGUE_BEHIND))?;
             let step = Command::Restore(RestoreStep::Fill { topic, partition, node, start });
             // This step gets no audit log entry, because the entries for the start and the end of the restore already
