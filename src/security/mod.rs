@@ -33,6 +33,7 @@ use duramen_ops::data_dir::{DataDir, sync_directory};
 use duramen_ops::settings::{AccessSettings, ClientCertificates, Settings};
 use duramen_supervision::Supervisor;
 use freshness::{CatalogueFreshnessMonitor, LastConfirmation};
+use futures_util::future::{Fuse, FusedFuture, FutureExt};
 use slog::{Logger, error, info, warn};
 use std::fs;
 use std::io;
@@ -229,6 +230,7 @@ impl AccessControlManager {
         let mut known = None;
         let mut known_users = None;
         let mut saved_is_on = None;
+        let mut marker_update = pin!(Fuse::terminated());
         loop {
             // Read `is_current` before the catalogue. In the other order, a stale catalogue could be taken for current.
             let has_caught_up = control.is_current();
@@ -260,17 +262,11 @@ impl AccessControlManager {
                 }
                 // Update the `ACCESS` file before the policy takes effect, so that the node knows whether access
                 // control is on even if it restarts right afterwards.
-                if is_current && saved_is_on != Some(is_on) {
-                    let mut update = pin!(self.update_marker(is_on));
-                    let is_saved = tokio::select! {
-                        is_saved = &mut update => is_saved,
-                        () = tokio::time::sleep(MARKER_WAIT_MAX), if is_on => {
-                            // A stalled disk must not leave the node open to everyone.
-                            self.apply(state, &catalogue, &*control);
-                            update.await
-                        }
-                    };
-                    saved_is_on = is_saved.then_some(is_on);
+                if is_current && saved_is_on != Some(is_on) && marker_update.is_terminated() {
+                    marker_update.set(self.update_marker(is_on).fuse());
+                    // A stalled disk must not freeze the policy, so a slow update continues beside this loop.
+                    let saved = tokio::time::timeout(MARKER_WAIT_MAX, &mut marker_update).await;
+                    saved_is_on = saved.ok().flatten();
                 }
                 self.apply(state, &catalogue, &*control);
                 let is_open_start = known
@@ -293,21 +289,27 @@ impl AccessControlManager {
             tokio::select! {
                 changed = catalogues.changed() => if changed.is_err() { return },
                 changed = doubts.changed() => if changed.is_err() { return },
+                saved = &mut marker_update => {
+                    saved_is_on = saved;
+                    if saved != Some(is_on) {
+                        known = None; // makes the next iteration update the marker again
+                    }
+                }
                 () = self.wait_for_next_check(state, is_current) => {}
             }
         }
     }
 
     /// Updates the marker file on a blocking thread, because the control thread must stay responsive to detect a hung
-    /// disk. Returns whether the update succeeded.
-    async fn update_marker(&self, is_on: bool) -> bool {
+    /// disk. Returns the saved value, or `None` if the update failed.
+    async fn update_marker(&self, is_on: bool) -> Option<bool> {
         let directory = self.directory.clone();
         let saved = task::blocking(move || set_mark(&directory, is_on)).await;
         if let Err(error) = &saved {
             warn!(self.logger, "cannot save for the next start whether access control is on";
                 "file" => %self.directory.join(ACCESS_MARKER_FILE).display(), "error" => %error);
         }
-        saved.is_ok()
+        saved.is_ok().then_some(is_on)
     }
 
     async fn wait_for_next_check(&self, state: AccessPolicyStatus, is_current: bool) {
