@@ -2,7 +2,7 @@
 
 usage: compare.py DURAMEN LOAD JARS [ROUNDS [WORD…]]    WORDs choose loads and brokers by a part of their names.
 With OLD_DURAMEN in the environment, that program is a broker too. With TIMELINE, loads print their longest times.
-The load "stalls" and the broker "kafka-three" take long, so they run only if a WORD selects them.
+The load "stalls" and the broker "kafka-three" take long, so they run only if a WORD is their full name.
 """
 
 import json
@@ -14,7 +14,7 @@ import sys
 import tempfile
 import urllib.request
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from pathlib import Path
 
@@ -35,9 +35,9 @@ LOADS = {
     "steady, 12 partitions": f"{STEADY} -partitions 12",
     "steady, 100 partitions": f"{STEADY} -partitions 100",
     "steady, 1,000 partitions": f"{STEADY} -partitions 1000",
-    "stalls in ten minutes": f"{STEADY} -partitions 12 -duration 10m -probe .",
+    "stalls": f"{STEADY} -partitions 12 -duration 10m -probe .",
 }
-ON_REQUEST = ("stalls in ten minutes", "kafka-three")
+ON_REQUEST = ("stalls", "kafka-three")
 # For Java's compiler.
 WARM_UP = (
     "-producers 16 -partitions 4",
@@ -148,9 +148,10 @@ def warm_up(load: str, started: Started, name: str) -> None:
 
 
 def main(duramen: str, load: str, jars: str, rounds: str = "3", *words: str) -> None:
-    def chosen(names: Iterable[str]) -> list[str]:
-        named = [name for name in names if any(word in name for word in words)]
-        return named or [name for name in names if name not in ON_REQUEST]
+    def chosen(names: Collection[str]) -> list[str]:
+        usual = [name for name in names if name not in ON_REQUEST]
+        requested = [name for name in names if name in ON_REQUEST and name in words]
+        return [name for name in usual if any(word in name for word in words)] + requested or usual
 
     results: dict[str, dict[str, list[dict[str, float]]]] = defaultdict(lambda: defaultdict(list))
     for broker in chosen(BROKERS) * int(rounds):
