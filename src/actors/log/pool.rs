@@ -54,7 +54,7 @@ impl IoTask {
 }
 
 /// Wakes the thread that the scheduler chose for a new task, if any, when it is dropped. Until then, further tasks queue
-/// up for the same thread. If it is kept for too long, the scheduler's alarm gives the tasks to another thread.
+/// up for the same thread. Those tasks set the scheduler's alarm, so a holder that hangs does not block them.
 #[derive(Default)]
 pub(super) struct PendingWakeup(Option<Thread>);
 
