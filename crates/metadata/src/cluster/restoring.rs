@@ -55,9 +55,18 @@ pub enum RestoreStep {
         node: NodeId,
         /// The partition's start offset. Earlier records were deleted.
         start: Offset,
+        /// The partition's term when the node verified its files. If the partition has been filled and lost since, the
+        /// node may have deleted them, and the step has no effect. `None` before protocol 16.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        term: Option<Term>,
     },
     /// Makes the restored topics visible to clients, all at once.
     Finish { topics: Vec<TopicId> },
+}
+
+impl RestoreStep {
+    /// The first cluster protocol version in which [`RestoreStep::Fill`] carries a term.
+    pub const FILL_TERM_SINCE: u32 = 16;
 }
 
 impl TopicSettings {
@@ -140,8 +149,8 @@ impl Catalogue {
             RestoreStep::Begin { name, origin, partitions, replication_factor, settings, term } => {
                 self.begin_restore(name, origin, *partitions, *replication_factor, settings, *term)
             }
-            RestoreStep::Fill { topic, partition, node, start } => {
-                self.fill(*topic, *partition, *node, *start)
+            RestoreStep::Fill { topic, partition, node, start, term } => {
+                self.fill(*topic, *partition, *node, *start, *term)
             }
             RestoreStep::Finish { topics } => self.finish_restore(topics),
         }
@@ -186,6 +195,7 @@ impl Catalogue {
         partition: u32,
         node: NodeId,
         start: Offset,
+        term: Option<Term>,
     ) -> Result<(), Rejection> {
         if self.nodes.get(&node).is_none_or(|known| known.state != NodeState::Active) {
             return Err(not_now(format!("{} accepts no replicas", self.node_name(node))));
@@ -195,7 +205,8 @@ impl Catalogue {
         let is_hidden = topic.settings.restoring().is_some();
         let placement =
             topic.partitions.get_mut(partition as usize).ok_or_else(restore_abandoned)?;
-        if !is_hidden || placement.is_filled() {
+        let is_late = term.is_some_and(|term| term != placement.term);
+        if !is_hidden || placement.is_filled() || is_late {
             return Ok(());
         }
         let exhausted = || not_now("the cluster has run out of ids");

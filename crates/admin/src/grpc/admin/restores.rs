@@ -124,7 +124,9 @@ impl pb::restores_server::Restores for RestoresService {
         // could create a replica without files. The client checks again which partitions are unfilled.
         if missing.is_empty() && term_before.is_some() && term() == term_before {
             let node = control.node().ok_or_else(|| Refusal::unavailable(CATALOGUE_BEHIND))?;
-            let step = Command::Restore(RestoreStep::Fill { topic, partition, node, start });
+            let supports_term = control.catalogue().protocol >= RestoreStep::FILL_TERM_SINCE;
+            let term = if supports_term { term_before } else { None };
+            let step = Command::Restore(RestoreStep::Fill { topic, partition, node, start, term });
             // This step gets no audit log entry, because the entries for the start and the end of the restore already
             // cover all its partitions.
             let filled = async {

@@ -35,6 +35,7 @@ fn a_topic_is_hidden_and_holds_its_name_until_a_majority_has_it() {
             partition: 0,
             node: NodeId(node),
             start: Offset(0),
+            term: None,
         })
     };
     let finish = Command::Restore(RestoreStep::Finish { topics: vec![id] });
@@ -61,8 +62,16 @@ fn a_partition_whose_only_node_is_removed_is_filled_again() {
     let catalogue = &mut world.catalogue;
     catalogue.apply(&begin("one")).unwrap();
     let id = catalogue.topics[&topic("orders")].id;
-    let step = RestoreStep::Fill { topic: id, partition: 0, node: NodeId(2), start: Offset(0) };
-    catalogue.apply(&Command::Restore(step)).unwrap();
+    let fill = |node, term| {
+        Command::Restore(RestoreStep::Fill {
+            topic: id,
+            partition: 0,
+            node,
+            start: Offset(0),
+            term: Some(term),
+        })
+    };
+    catalogue.apply(&fill(NodeId(2), Term(1))).unwrap();
     let voters = catalogue.topics[&topic("orders")].partitions[0].founders.clone();
     let group = GroupId::partition_of(id, 0).raw();
     catalogue
@@ -74,6 +83,12 @@ fn a_partition_whose_only_node_is_removed_is_filled_again() {
     catalogue.apply(&Command::Remove { node: NodeId(2) }).unwrap();
     assert_eq!(catalogue.topics[&topic("orders")].partitions[0].replicas, []);
     assert_eq!(catalogue.fault(), None);
+
+    catalogue.apply(&fill(NodeId(3), Term(1))).unwrap();
+    let placement = catalogue.topics[&topic("orders")].partitions[0].clone();
+    assert!(!placement.is_filled(), "a step from before the loss has no effect");
+    catalogue.apply(&fill(NodeId(3), placement.term)).unwrap();
+    assert!(catalogue.topics[&topic("orders")].partitions[0].is_filled());
 }
 
 #[test]
