@@ -2,7 +2,7 @@
 
 use crate::cluster::Cluster;
 use crate::options::Options;
-use crate::plan::{Plan, Shape, up_to};
+use crate::plan::{Plan, up_to};
 use crate::story::{self, LogFilter, Waiting};
 use crate::workloads::{BACKUPS, RESTORES, Step, Workload};
 use crate::{agreement, counters, coverage, faults, knobs, regressions, rights};
@@ -33,7 +33,7 @@ pub fn play(seed: u64, options: &Options) -> bool {
         knobs::install(seed, options);
     }
     let plan = Plan::draw(seed, options);
-    let shape = regression.map_or(plan.shape, |regression| Shape::plain(regression.nodes));
+    let shape = regression.map_or(plan.shape, regressions::Regression::shape);
     if shape.is_secure {
         rights::secure();
     }

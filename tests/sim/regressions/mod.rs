@@ -9,10 +9,12 @@ mod records;
 mod services;
 mod stale_nodes;
 pub mod stalls;
+mod tiering;
 
 use crate::cluster::{ANSWER_MAX, Cluster, connect, machine_of, rpc_address};
 use crate::faults::{isolate, until};
 use crate::node::{self, Excuse, Port};
+use crate::plan::Shape;
 use crate::rights::client_options;
 use crate::workloads::Step;
 use crate::{connection, read, story};
@@ -38,6 +40,14 @@ pub struct Regression {
     /// A script that aims at a sync or rename takes the seed as its number.
     pub seeds: RangeInclusive<u64>,
     pub script: fn(&Cluster, u32) -> Step<'_>,
+}
+
+impl Regression {
+    pub fn shape(&self) -> Shape {
+        let mut shape = Shape::plain(self.nodes);
+        shape.has_store = tiering::ALL.iter().any(|script| script.name == self.name);
+        shape
+    }
 }
 
 static GENERAL: &[Regression] = &[
@@ -224,7 +234,9 @@ static GENERAL: &[Regression] = &[
 ];
 
 pub fn all() -> impl Iterator<Item = &'static Regression> {
-    [GENERAL, availability::ALL, operations::ALL, records::ALL, services::ALL].into_iter().flatten()
+    [GENERAL, availability::ALL, operations::ALL, records::ALL, services::ALL, tiering::ALL]
+        .into_iter()
+        .flatten()
 }
 
 pub fn find(name: &str) -> Option<&'static Regression> {

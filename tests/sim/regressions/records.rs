@@ -1,13 +1,14 @@
 //! Regression scripts for records and transactions.
 
-use super::{Regression, admin, isolate, restart, until_paused};
-use crate::cluster::{ANSWER_MAX, Cluster, rpc_address};
+use super::{RETENTION_RUNS, Regression, admin, isolate, leader_of, restart, until_paused};
+use crate::cluster::{ANSWER_MAX, Cluster, connect, rpc_address};
 use crate::kafka::{Client, Target, frame_of, requests, response_in};
 use crate::node::{self, Port};
 use crate::rights::client_options;
 use crate::{connection, read, story};
 use duramen::log::batch::BatchBuilder;
-use duramen::model::{Record, Timestamp};
+use duramen::model::{Clock, Record, SystemClock, Timestamp};
+use duramen::wire::client::Admin;
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen_sim::Machine;
 use kafka_protocol::error::ResponseError;
@@ -33,6 +34,12 @@ pub static ALL: &[Regression] = &[
         nodes: 1,
         seeds: 1..=5,
         script: |cluster, seed| Box::pin(kill_before_compacted_segments_are_removed(cluster, seed)),
+    },
+    Regression {
+        name: "retry-after-a-snapshot-and-a-restart",
+        nodes: 3,
+        seeds: 1..=2,
+        script: |cluster, _| Box::pin(retry_after_a_snapshot_and_a_restart(cluster)),
     },
 ];
 
@@ -137,4 +144,42 @@ async fn kill_before_compacted_segments_are_removed(cluster: &Cluster, rename: u
     if is_compacted && replica.start == 0 {
         story::broken("a compacted value is not served", "offset 0 is");
     }
+}
+
+/// A follower knows a producer only from a snapshot. After a restart, it must still recognize that producer's retry.
+async fn retry_after_a_snapshot_and_a_restart(cluster: &Cluster) {
+    const FOLLOWER: usize = 3;
+    const PRODUCER_ID: i64 = 7;
+    let record = Record::of_value("value", SystemClock::new().wall());
+    let produce = async || {
+        let mut batch = BatchBuilder::new().with_producer(PRODUCER_ID, 0, 0);
+        batch.push(&record).unwrap();
+        Client::through(|| 1).produce(9, (TOPIC, 0), batch, None).await
+    };
+    cluster.create_topic(TOPIC, 1, &[("segment_age_max", "1s"), ("retention_age", "1s")]).await;
+    leader_of(cluster, TOPIC).await;
+    cluster.hold(FOLLOWER);
+    let offset = produce().await.unwrap();
+    sleep(2 * RETENTION_RUNS).await;
+    cluster.release(FOLLOWER);
+    let catch_up = async || {
+        let described = connect(FOLLOWER, client_options()).await?.describe(TOPIC).await;
+        let topic = described.map_err(|error| error.to_string())?;
+        let has_caught_up = topic.partitions.iter().any(|it| it.high_watermark > 0);
+        has_caught_up.then_some(()).ok_or("it is behind".to_owned())
+    };
+    cluster.retry("the follower installs a snapshot", catch_up).await;
+    assert!(story::is_logged("the log is reset to where the leader's log begins"));
+    restart(cluster, FOLLOWER);
+
+    while leader_of(cluster, TOPIC).await != FOLLOWER {
+        let request = pb::TransferLeaderRequest {
+            topic: TOPIC.into(),
+            partition: 0,
+            to: format!("n{FOLLOWER}"),
+        };
+        let transfer = async |mut admin: Admin| admin.transfer_leader(request.clone()).await;
+        cluster.administer("the follower becomes the leader", transfer).await;
+    }
+    assert_eq!(produce().await, Ok(offset), "the offset of the retry");
 }

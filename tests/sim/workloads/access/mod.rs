@@ -5,6 +5,7 @@
 mod credentials;
 mod evaluation;
 mod kafka_probes;
+mod logins;
 mod model;
 mod policy;
 mod probes;
@@ -30,6 +31,7 @@ use duramen::wire::pb::duramen::v1 as pb;
 use duramen_sim::elapsed;
 use evaluation::EvaluationRun;
 use futures_util::future::join_all;
+use logins::LoginsRun;
 use model::{Requirement, Window};
 use policy::Policy;
 use probes::{Decision, Probe};
@@ -115,6 +117,7 @@ pub fn oldest_policy_time(cluster: &Cluster, node: usize, sent: Duration) -> Dur
 pub fn check_state_machines(seed: u64) {
     state_machines::check::<EvaluationRun>(seed);
     state_machines::check::<GroupPermissionsRun>(seed);
+    state_machines::check::<LoginsRun>(seed);
 }
 
 impl Workload for Access {
