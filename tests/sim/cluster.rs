@@ -117,7 +117,8 @@ impl Cluster {
         self.tier.1.set_away(is_away);
     }
 
-    /// Lets all requests to the store of tiered topics hang, or continue.
+    /// Lets all requests to the store of tiered topics hang, or continue. No node may be killed in between, because
+    /// waking the request of a killed node panics.
     pub fn set_tier_hanging(&self, is_hanging: bool) {
         self.tier.1.hold(is_hanging);
     }

@@ -10,6 +10,8 @@ use duramen::testing::Chance;
 use duramen_sim::{Machine, PowerCutDataLoss};
 use std::time::Duration;
 
+/// How long each request to a hanging store takes before it fails. This is longer than any service may be unavailable.
+const STORE_HANG: Duration = Duration::from_secs(20);
 /// These delays are too short for a node to count as stalled or unreachable.
 const DISK_DELAYS_MS: [u64; 2] = [50, 200];
 const LINK_DELAYS_MS: [u64; 2] = [50, 200];
@@ -118,7 +120,10 @@ impl LastingFaultKind {
                 if chance.coin() {
                     fault.switch_on(|is_on| cluster.set_stores_away(is_on));
                 } else {
-                    fault.switch_on(|is_on| cluster.set_tier_hanging(is_on));
+                    fault.switch_on(|is_on| {
+                        cluster.tier.1.set_delay(STORE_HANG * u32::from(is_on));
+                        cluster.set_tier_away(is_on);
+                    });
                 }
             }
             _ => fault.hit_node(cluster, self, chance),

@@ -46,6 +46,8 @@ pub struct PartitionModel {
     pub start: i64,
     /// The highest offset that was sent in a `DeleteRecords` request.
     pub deletion_requested: i64,
+    /// Whether two leaders may have uploaded partly the same records, which then count twice towards the size limit.
+    pub may_have_overlaps: bool,
 }
 
 impl PartitionModel {
@@ -57,6 +59,7 @@ impl PartitionModel {
             end: 0,
             start: 0,
             deletion_requested: 0,
+            may_have_overlaps: false,
         }
     }
 
@@ -181,6 +184,7 @@ impl PartitionModel {
         }
         match self.retention {
             Retention::Unlimited => false,
+            Retention::BySize if self.may_have_overlaps => true,
             // The partition exceeded its limit until the last of the segments was removed.
             Retention::BySize => self.bytes_from(start) + SEGMENT_BYTES > RETENTION_BYTES,
             Retention::ByAge { age_ms } => {

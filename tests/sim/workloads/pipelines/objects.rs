@@ -3,6 +3,7 @@
 
 use super::features::now_ms;
 use super::{Partition, Pipelines};
+use crate::faults::Impairment;
 use crate::replica_state::real_path;
 use crate::story;
 use duramen::log::cold::ColdFileReader;
@@ -43,6 +44,10 @@ impl StoredOffsets {
     fn covers(&self, from: Offset, object: &TieredObject) -> bool {
         self.first_missing(from) >= object.end
     }
+
+    fn has_overlap(&self) -> bool {
+        self.objects.windows(2).any(|pair| pair[1].base < pair[0].end)
+    }
 }
 
 impl Pipelines {
@@ -52,7 +57,14 @@ impl Pipelines {
         let mut earlier = StoredOffsets::default();
         loop {
             sleep(LISTING_INTERVAL).await;
+            // While the store is slow, overlapping objects can come and go between two listings.
+            partition.model.borrow_mut().may_have_overlaps |= self.cluster.shape.nodes > 1
+                && self
+                    .cluster
+                    .history
+                    .affected_any(Impairment::StoresAway, Duration::ZERO..=elapsed());
             let Ok(stored) = self.list_objects(&prefix).await else { continue };
+            partition.model.borrow_mut().may_have_overlaps |= stored.has_overlap();
             let is_kept = earlier.objects.iter().all(|object| stored.covers(object.base, object));
             if !is_kept || stored.start < earlier.start {
                 story::broken(KEPT, format!("{prefix} has {stored:?} after {earlier:?}"));
