@@ -80,6 +80,11 @@ impl Plan {
         if tests_tiering && options.faults.is_empty() && chance.coin() {
             faults.push(faults::draw_store_fault(chance, faults.len() as u64));
         }
+        let tests_records = workloads.iter().any(|kind| kind.name == workloads::RECORDS);
+        let decay_chance = &mut chance_for(seed, "decay");
+        if tests_records && options.faults.is_empty() && decay_chance.below(3) != 0 {
+            faults.push(faults::draw_decay(decay_chance, faults.len() as u64));
+        }
         // The cluster promises to survive damage only while it has two other replicas.
         let mut may_decay = shape.nodes >= 3 && !changes_members;
         faults.retain(|it| it.kind != FaultKind::Decay || std::mem::take(&mut may_decay));

@@ -30,6 +30,8 @@ const FAVOURED: [FaultKind; 6] = [
 ];
 /// The latest time at which an additional fault of the object store begins.
 const STORE_FAULT_DELAY_MAX: Duration = Duration::from_secs(3);
+/// The time after which the load has usually closed a segment.
+const DECAY_DELAY: Duration = Duration::from_secs(7);
 
 /// Draws faults of the `wanted` kinds. If there are none, it draws from about a third of all kinds, so that those happen
 /// often enough to overlap.
@@ -85,6 +87,13 @@ pub fn draw_store_fault(chance: &mut Chance, number: u64) -> Fault {
         lasts: draw_duration(chance, kind),
         seed: chance.next_u64(),
     }
+}
+
+/// Draws an additional decay. Most of those that [`draw`] returns find no closed segment, and do nothing.
+pub fn draw_decay(chance: &mut Chance, number: u64) -> Fault {
+    let kind = FaultKind::Decay;
+    let lasts = draw_duration(chance, kind);
+    Fault { number, at: DECAY_DELAY, kind, aim: None, lasts, seed: chance.next_u64() }
 }
 
 fn draw_aim(chance: &mut Chance) -> Aim {

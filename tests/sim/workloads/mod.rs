@@ -30,6 +30,7 @@ use std::time::Duration;
 
 pub const BACKUPS: &str = "backups";
 pub const MEMBERS: &str = "members";
+pub const RECORDS: &str = "records";
 pub const RESTORES: &str = "restores";
 pub const TIERING: &str = "tiering";
 

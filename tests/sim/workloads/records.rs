@@ -26,7 +26,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 pub const KIND: Kind = Kind {
-    name: "records",
+    name: super::RECORDS,
     fits: |_| true,
     needs_fixed_members: false,
     counters: &[ACKNOWLEDGED, REJECTED, READS],
