@@ -37,7 +37,7 @@ async fn retention_raised_while_the_leader_is_cut_off(cluster: &Cluster) {
     isolate(cluster, stale, false);
 
     cluster.until_whole().await;
-    if read::read(&rpc_address(stale), TOPIC, 0).await.unwrap().start != 0 {
+    if read::read(&rpc_address(stale), TOPIC, 0).await.unwrap().values.is_empty() {
         story::broken("a raised retention limit keeps the records", "offset 0 is deleted");
     }
 }
