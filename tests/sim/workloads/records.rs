@@ -153,7 +153,12 @@ impl Workload for Records {
                     read::linearizable_end(&mut client, TOPIC, partition).await.ok_or("no end")?;
                     read::read(&address, TOPIC, partition).await.ok_or("no records".into())
                 };
-                copies.insert(partition, vec![self.cluster.retry("a backup is read", read).await]);
+                let copy: Copy = self.cluster.retry("a backup is read", read).await;
+                if copy.values.is_empty() && self.settings == RETENTION {
+                    // Retention may have removed all committed records, and an empty read does not show the start.
+                    return;
+                }
+                copies.insert(partition, vec![copy]);
             }
             let due = self.acknowledged_at.borrow().partition_point(|at| *at < restored.began);
             let Ledger { acked, sent, abandoned, .. } = &*self.ledger.borrow();
@@ -402,6 +407,11 @@ impl Records {
         self.ledger.borrow_mut().history.push(Event::ReadBegan { read, partition });
         let end =
             timeout(ANSWER_MAX, read::linearizable_end(client, TOPIC, partition)).await.ok()??;
+        // Uncommitted batches count towards the size limit, so retention can remove all committed records. An empty
+        // read does not show the end.
+        if end == 0 && self.settings == RETENTION {
+            return Some(());
+        }
         self.ledger.borrow_mut().history.push(Event::ReadSaw {
             read,
             end,
