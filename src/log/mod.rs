@@ -55,6 +55,7 @@ mod chunk;
 mod commit_log;
 mod consistency;
 pub(crate) mod control;
+mod drop_behind;
 mod early_roll;
 mod entries;
 mod entry;

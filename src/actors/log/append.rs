@@ -12,6 +12,7 @@ use super::{Append, SnapshotToInstall, bytes_of};
 use crate::actors::inspection::inspect_log;
 use crate::actors::raft::{AppendRejection, AppendResult, FlushOutcome, Persisted};
 use crate::diagnosis::explain::SLOW_FLUSH;
+use crate::log::compact::CompactionMode;
 use crate::log::{Appended, Entry, LogError, Synced, Written, producers};
 use crate::raft::HardState;
 use duramen_metadata::coverage_point;
@@ -91,7 +92,19 @@ impl OpenLogWithJobState {
         }
         slot.may_block();
         let receipt = self.log.sync().map(ConfirmedAppendDurability::from);
-        self.finish(append, appended, receipt)
+        let appended_bytes = appended.bytes;
+        self.finish(append, appended, receipt)?;
+        if !is_small && !self.expects_reads() {
+            self.log.drop_behind(appended_bytes);
+        }
+        Ok(())
+    }
+
+    /// Returns whether consumers, peers or compaction are likely to read this replica's new records.
+    fn expects_reads(&self) -> bool {
+        let published = &self.plan.published;
+        let is_compacted = self.config.rules.mode != CompactionMode::DropAborted;
+        published.leads().is_some() || published.readers().count() > 0 || is_compacted
     }
 
     /// Completes the append that was waiting for a journal sync round, and reports its result to the raft actor. This

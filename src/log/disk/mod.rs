@@ -27,6 +27,7 @@ pub(crate) use stall_tracking::{DiskWriteStallTracker, StallTrackingDisk};
 
 use std::fmt;
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -78,6 +79,8 @@ pub trait DiskFile: Send + Sync + fmt::Debug + 'static {
     /// Drops the file's clean pages from the page cache, so that later reads show what the disk holds. After a failed
     /// sync, data that was readable from the cache may then turn out to be missing.
     fn drop_cache(&self) -> io::Result<()>;
+    /// Hints that a range will not be read soon, so that its memory in the page cache can be reused. Changes no data.
+    fn release_cache(&self, _range: Range<u64>) {}
     /// Shortens or lengthens the file.
     fn set_len(&self, len_bytes: u64) -> io::Result<()>;
     /// Allocates disk blocks for the first `len_bytes` bytes, and extends the file if it is shorter

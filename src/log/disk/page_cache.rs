@@ -30,6 +30,18 @@ pub(super) fn evict(_: &File) -> io::Result<()> {
     Ok(())
 }
 
+/// Evicts a range's clean pages from the page cache. A failure is harmless, because they then merely stay cached.
+#[cfg(target_os = "linux")]
+pub(super) fn release(file: &File, range: Range<u64>) {
+    // To the kernel, a length of zero would mean the rest of the file.
+    if let Some(bytes) = std::num::NonZeroU64::new(range.end.saturating_sub(range.start)) {
+        let _ = rustix::fs::fadvise(file, range.start, Some(bytes), rustix::fs::Advice::DontNeed);
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(super) fn release(_: &File, _: Range<u64>) {}
+
 /// Starts to write a range of a file to the device, and does not wait for it. The next sync reports any failure.
 #[cfg(target_os = "linux")]
 pub(super) fn write_back(file: &File, range: Range<u64>) {

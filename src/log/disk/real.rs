@@ -9,6 +9,7 @@ use rustix::fs::{FallocateFlags, OFlags};
 use rustix::io::Errno;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSlice};
+use std::ops::Range;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::Arc;
@@ -164,6 +165,10 @@ impl DiskFile for RealFile {
 
     fn drop_cache(&self) -> io::Result<()> {
         page_cache::evict(&self.file)
+    }
+
+    fn release_cache(&self, range: Range<u64>) {
+        page_cache::release(&self.file, range);
     }
 
     fn set_len(&self, len_bytes: u64) -> io::Result<()> {

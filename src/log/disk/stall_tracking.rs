@@ -3,6 +3,7 @@
 use super::{Disk, DiskFile, Map};
 use parking_lot::Mutex;
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -140,6 +141,10 @@ impl DiskFile for StallTrackingDisk<Arc<dyn DiskFile>> {
 
     fn drop_cache(&self) -> io::Result<()> {
         self.inner.drop_cache()
+    }
+
+    fn release_cache(&self, range: Range<u64>) {
+        self.inner.release_cache(range);
     }
 
     fn set_len(&self, len_bytes: u64) -> io::Result<()> {
