@@ -64,7 +64,7 @@ pub async fn change<E: From<ControlError> + Display>(
     time: Duration,
     late: fn() -> E,
 ) -> Result<Outcome, E> {
-    let what = serde_json::to_string(&command).expect("a command serializes to JSON");
+    let what = command.to_audit_text();
     await_and_audit(auth, what, control.change_for(auth.on_behalf(), command), time, late).await
 }
 

@@ -259,7 +259,7 @@ impl Command {
     pub fn since(&self) -> u32 {
         match self {
             Self::CreateTopicOn { .. } | Self::AddPartitionsOn { .. } => NAMED_NODES_SINCE,
-            Self::Restore(RestoreStep::Fill { term: Some(_), .. }) => RestoreStep::FILL_TERM_SINCE,
+            Self::Restore(RestoreStep::FillAtTerm { .. }) => RestoreStep::FILL_TERM_SINCE,
             Self::Restore(_) => duramen_model::RESTORES_SINCE,
             Self::DeleteRecords { .. } => DELETE_RECORDS_SINCE,
             Self::DeleteRecordsById { .. } => duramen_model::DELETE_RECORDS_BY_ID_SINCE,
@@ -271,6 +271,15 @@ impl Command {
             }
             _ => PROTOCOL_MIN,
         }
+    }
+
+    /// Returns the command as JSON for the audit log, whose format does not depend on the cluster's protocol.
+    pub fn to_audit_text(&self) -> String {
+        if let Self::DeleteRecordsById { name, before, .. } = self {
+            return Self::DeleteRecords { name: name.clone(), before: before.clone() }
+                .to_audit_text();
+        }
+        serde_json::to_string(self).expect("a command serializes to JSON")
     }
 
     /// Returns the Raft group that this command affects, if it affects a single group.

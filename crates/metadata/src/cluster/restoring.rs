@@ -55,17 +55,16 @@ pub enum RestoreStep {
         node: NodeId,
         /// The partition's start offset. Earlier records were deleted.
         start: Offset,
-        /// The partition's term when the node verified its files. If the partition has been filled and lost since, the
-        /// node may have deleted them, and the step has no effect. `None` before protocol 16.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        term: Option<Term>,
     },
+    /// Like [`RestoreStep::Fill`], but has no effect if the partition has been filled and lost since it had `term`. The
+    /// node may have deleted its files in that case.
+    FillAtTerm { topic: TopicId, partition: u32, node: NodeId, start: Offset, term: Term },
     /// Makes the restored topics visible to clients, all at once.
     Finish { topics: Vec<TopicId> },
 }
 
 impl RestoreStep {
-    /// The first cluster protocol version in which [`RestoreStep::Fill`] carries a term.
+    /// The first cluster protocol version with [`RestoreStep::FillAtTerm`].
     pub const FILL_TERM_SINCE: u32 = 16;
 }
 
@@ -149,8 +148,11 @@ impl Catalogue {
             RestoreStep::Begin { name, origin, partitions, replication_factor, settings, term } => {
                 self.begin_restore(name, origin, *partitions, *replication_factor, settings, *term)
             }
-            RestoreStep::Fill { topic, partition, node, start, term } => {
-                self.fill(*topic, *partition, *node, *start, *term)
+            RestoreStep::Fill { topic, partition, node, start } => {
+                self.fill(*topic, *partition, *node, *start, None)
+            }
+            RestoreStep::FillAtTerm { topic, partition, node, start, term } => {
+                self.fill(*topic, *partition, *node, *start, Some(*term))
             }
             RestoreStep::Finish { topics } => self.finish_restore(topics),
         }

@@ -122,11 +122,17 @@ impl pb::restores_server::Restores for RestoresService {
         let missing = self.admin.backups()?.restores.seal(args).await?;
         // Nothing was sealed if this node saw the partition as filled. It may have lost its replicas by now, so `Fill`
         // could create a replica without files. The client checks again which partitions are unfilled.
-        if missing.is_empty() && term_before.is_some() && term() == term_before {
+        if missing.is_empty()
+            && term() == term_before
+            && let Some(term) = term_before
+        {
             let node = control.node().ok_or_else(|| Refusal::unavailable(CATALOGUE_BEHIND))?;
             let supports_term = control.catalogue().protocol >= RestoreStep::FILL_TERM_SINCE;
-            let term = if supports_term { term_before } else { None };
-            let step = Command::Restore(RestoreStep::Fill { topic, partition, node, start, term });
+            let step = Command::Restore(if supports_term {
+                RestoreStep::FillAtTerm { topic, partition, node, start, term }
+            } else {
+                RestoreStep::Fill { topic, partition, node, start }
+            });
             // This step gets no audit log entry, because the entries for the start and the end of the restore already
             // cover all its partitions.
             let filled = async {

@@ -519,3 +519,11 @@ fn a_late_deletion_of_records_spares_a_recreated_topic() {
     assert_eq!(rejected(&mut catalogue, &delete).0, RejectionKind::NotFound);
     assert_eq!(start(&catalogue), Offset(0));
 }
+
+#[test]
+fn a_deletion_by_id_keeps_its_released_name_in_the_audit_log() {
+    let before = [(0, duramen_model::Offset(7))].into();
+    let command =
+        Command::DeleteRecordsById { name: topic("orders"), id: duramen_model::TopicId(2), before };
+    assert_eq!(command.to_audit_text(), r#"{"DeleteRecords":{"name":"orders","before":{"0":7}}}"#);
+}

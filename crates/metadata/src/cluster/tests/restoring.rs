@@ -35,7 +35,6 @@ fn a_topic_is_hidden_and_holds_its_name_until_a_majority_has_it() {
             partition: 0,
             node: NodeId(node),
             start: Offset(0),
-            term: None,
         })
     };
     let finish = Command::Restore(RestoreStep::Finish { topics: vec![id] });
@@ -63,12 +62,12 @@ fn a_partition_whose_only_node_is_removed_is_filled_again() {
     catalogue.apply(&begin("one")).unwrap();
     let id = catalogue.topics[&topic("orders")].id;
     let fill = |node, term| {
-        Command::Restore(RestoreStep::Fill {
+        Command::Restore(RestoreStep::FillAtTerm {
             topic: id,
             partition: 0,
             node,
             start: Offset(0),
-            term: Some(term),
+            term,
         })
     };
     catalogue.apply(&fill(NodeId(2), Term(1))).unwrap();
