@@ -7,7 +7,9 @@ use super::writer::{Journal, JournalWriterState};
 use super::{FOLDER, LogKey, file_path};
 use crate::log::LogError;
 use crate::log::commit_log::{sync_failed, write_failed};
+use crate::log::disk::DiskFile;
 use duramen_metadata::coverage_point;
+use std::sync::Arc;
 use std::time::Duration;
 
 impl Journal {
@@ -26,7 +28,11 @@ impl Journal {
     pub fn erase_expired(&self) -> Result<(), LogError> {
         let mut writer = self.writer.lock();
         let expired = self.state.lock().ages.expired();
-        self.erase(&mut writer, expired)
+        let unlinked = self.erase(&mut writer, expired)?;
+        // Freeing the files' pages and blocks takes tens of milliseconds, during which appends must continue.
+        drop(writer);
+        drop(unlinked);
+        Ok(())
     }
 
     /// Returns the logs that must sync their segments before all expired files can be erased.
@@ -51,12 +57,18 @@ impl Journal {
         let mut writer = self.writer.lock();
         *writer = JournalWriterState::default();
         let written = self.state.lock().ages.written();
-        self.erase(&mut writer, written)
+        self.erase(&mut writer, written).map(drop)
     }
 
     /// Stops writing to the journal files in the bitmask `slots`, and erases those that no log needs. No log can begin
     /// to need a file meanwhile, because that takes a journal write, and the caller holds the `writer` lock.
-    pub(super) fn erase(&self, writer: &mut JournalWriterState, slots: u8) -> Result<(), LogError> {
+    ///
+    /// Returns handles of the removed files. The file system frees their space when these are dropped.
+    pub(super) fn erase(
+        &self,
+        writer: &mut JournalWriterState,
+        slots: u8,
+    ) -> Result<Vec<Arc<dyn DiskFile>>, LogError> {
         writer.current.take_if(|current| slots & 1 << current.open.listed.slot != 0);
         let state = self.state.lock();
         let to_erase = slots & !state.pins.slots();
@@ -64,7 +76,7 @@ impl Journal {
         let salt = state.contents.salt.unwrap_or(0);
         drop(state);
         if to_erase == 0 {
-            return Ok(());
+            return Ok(Vec::new());
         }
         kept.retain(|file| to_erase & 1 << file.listed.slot == 0);
         let mut listed = kept.clone();
@@ -78,15 +90,18 @@ impl Journal {
         self.write_list(&listed, salt)?;
         coverage_point!("journal.unlisted-before-erase");
         self.state.lock().contents.files = kept;
+        let mut unlinked = Vec::new();
         for path in slots_in(to_erase).map(|slot| file_path(&self.data_dir, slot)) {
             let failed = |source| write_failed("removal", &path, source);
             if self.disk.exists(&path).map_err(failed)? {
+                // If the file cannot be opened, its removal is merely slower.
+                unlinked.extend(self.disk.open(&path).ok());
                 self.disk.remove(&path).map_err(failed)?;
             }
         }
         let folder = self.data_dir.join(FOLDER);
         self.disk.sync_dir(&folder).map_err(|source| sync_failed(&folder, source))?;
         self.state.lock().ages.erased(to_erase);
-        Ok(())
+        Ok(unlinked)
     }
 }
