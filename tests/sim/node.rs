@@ -65,8 +65,10 @@ pub enum Excuse {
     Crashes,
     /// Parts may also be taken out of service, until the operator restarts the node.
     Quarantines,
-    /// Its files are damaged, so a restart does not end a quarantine.
+    /// Its files are damaged, so a restart ends only the quarantines that a failing disk has caused.
     Damage,
+    /// Parts may be taken out of service, and stay so until the script restarts the node.
+    Outage,
 }
 
 /// One life of a node. No thread makes a system call while it has the lock, so none is killed with it.

@@ -17,6 +17,8 @@ pub const COUNTED: &str = "counted ";
 /// What a supervisor logs when an actor has crashed, and when it takes a part out of service.
 const DIED: &str = "actor died";
 const QUARANTINED: &str = "quarantined";
+/// Part of the error that a failing disk returns (`EIO`).
+const DISK_ERROR: &str = "(os error 5)";
 
 static IS_BROKEN: AtomicBool = AtomicBool::new(false);
 static LOGGED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
@@ -129,6 +131,9 @@ impl NodeLog {
                 broken("nothing is quarantined", detail())
             }
             QUARANTINED if excuse == Excuse::Quarantines => {
+                self.process.state().needs_restart = true
+            }
+            QUARANTINED if excuse == Excuse::Damage && fields.contains(DISK_ERROR) => {
                 self.process.state().needs_restart = true
             }
             _ => {}

@@ -124,7 +124,7 @@ pub async fn outage(cluster: &Cluster, seed: u32) {
     let hit: Vec<(usize, Outage)> = hit.map(|node| (*node, draw())).collect();
     story::say(format!("the outage begins: {hit:?}"));
     let excused: Vec<_> =
-        hit.iter().map(|(node, _)| cluster.excuse(*node, Excuse::Damage)).collect();
+        hit.iter().map(|(node, _)| cluster.excuse(*node, Excuse::Outage)).collect();
     for (node, outage) in &hit {
         outage.set(cluster, *node, true).await;
     }
