@@ -11,8 +11,9 @@ mod here {
     /// The total free memory that glibc may keep at the ends of its arenas. Under a bulk load, the batches in flight vary
     /// by tens of MiB. Returning that memory at once would make most of them cause page faults.
     const RETAINED_BYTES_MAX: libc::c_int = 32 << 20;
-    /// The minimum share of each arena. Typical batches are smaller.
-    const ARENA_RETAINED_BYTES_MIN: libc::c_int = 4 << 20;
+    /// Allocations of at least this size return to the system when they are freed, so that a burst of huge requests
+    /// cannot fragment the heap. Typical batches and frames are smaller.
+    const LARGE_ALLOCATION_BYTES: libc::c_int = 4 << 20;
     /// The rate of appends above which the node is about to reuse its free memory, so that trims should be rare.
     const BUSY_BYTES_PER_SECOND: f64 = (8 << 20) as f64;
     /// The number of CPUs per malloc arena. glibc's default of eight arenas per CPU wastes memory, because a thread
@@ -40,10 +41,10 @@ mod here {
     pub fn keep_little() {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         let arenas = processors.div_ceil(CPUS_PER_ARENA).min(ARENAS_MAX) as libc::c_int;
-        let threshold = (RETAINED_BYTES_MAX / arenas).max(ARENA_RETAINED_BYTES_MIN);
+        let retained = (RETAINED_BYTES_MAX / arenas).max(LARGE_ALLOCATION_BYTES);
         for (parameter, value) in [
-            (libc::M_MMAP_THRESHOLD, threshold),
-            (libc::M_TRIM_THRESHOLD, threshold),
+            (libc::M_MMAP_THRESHOLD, LARGE_ALLOCATION_BYTES),
+            (libc::M_TRIM_THRESHOLD, retained),
             (libc::M_ARENA_MAX, arenas),
         ] {
             // SAFETY: `mallopt` takes two numbers and sets a parameter of the allocator, under the allocator's
