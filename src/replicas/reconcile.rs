@@ -33,7 +33,9 @@ async fn follow(partitions: Partitions, control: Arc<dyn ControlApi>, logger: Lo
     let mut catalogues = control.watch_with_restoring();
     let mut before: Option<Arc<Catalogue>> = None;
     let history = Arc::clone(&partitions.0.context.history);
+    let targets = partitions.0.context.leadership.target_confirmations();
     let mut is_confirmed = false;
+    let mut served_request = None;
     let mut is_current = false;
     loop {
         catalogues.mark_unchanged();
@@ -60,6 +62,9 @@ async fn follow(partitions: Partitions, control: Arc<dyn ControlApi>, logger: Lo
         if has_settings && std::mem::take(&mut is_confirmed) {
             history.note_current_settings();
         }
+        if has_settings && let Some(request) = served_request.take() {
+            targets.confirm(request);
+        }
         before = (me.is_some() && followed.is_ok()).then_some(catalogue);
         let again = async {
             match &followed {
@@ -75,10 +80,17 @@ async fn follow(partitions: Partitions, control: Arc<dyn ControlApi>, logger: Lo
             history.until_settings_awaited().await;
             until_confirmed(&*control).await;
         };
+        let targets_confirmed = async {
+            targets.until_requested().await;
+            let request = targets.latest_request();
+            until_confirmed(&*control).await;
+            request
+        };
         tokio::select! {
             changed = catalogues.changed() => if changed.is_err() { return },
             () = again => {}
             () = confirmed, if !is_confirmed => is_confirmed = true,
+            request = targets_confirmed, if served_request.is_none() => served_request = Some(request),
         }
     }
 }

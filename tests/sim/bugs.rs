@@ -30,6 +30,7 @@ const FAILOVERS: &[FaultKind] = &[FaultKind::Kill, FaultKind::Isolation, FaultKi
 
 const TESTS: &[(InjectedBug, Test)] = &[
     (PromoteSilentLearners, Script("new-topic-beside-a-wrong-address")),
+    (TargetsNotConfirmed, Script("removed-replica-at-a-leader-that-is-behind")),
     (ClusterBeforeController, Script("power-cut-of-a-joining-node")),
     (ClusterBeforeMembers, Script("power-cut-of-a-joining-node")),
     (DirectoryNotSynced, Script("power-cut-of-a-joining-node")),

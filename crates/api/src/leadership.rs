@@ -3,6 +3,7 @@
 
 use super::conditions::NodeHealthTable;
 use super::names::NodeNameLookup;
+use super::target_confirmations::TargetConfirmations;
 use duramen_model::{Clock, GroupId, Membership, ReplicaId, SystemClock, Term};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
@@ -44,6 +45,7 @@ pub struct Leadership {
     starved_until_ms: AtomicU64,
     names: NodeNameLookup,
     conditions: NodeHealthTable,
+    target_confirmations: TargetConfirmations,
 }
 
 /// A permit to stand for election, which is released when dropped.
@@ -90,6 +92,7 @@ impl Leadership {
             starved_until_ms,
             names,
             conditions,
+            target_confirmations: TargetConfirmations::default(),
         }
     }
 
@@ -97,6 +100,12 @@ impl Leadership {
     #[doc(hidden)]
     pub fn conditions(&self) -> &NodeHealthTable {
         &self.conditions
+    }
+
+    /// Returns the requests of this node's leaders to confirm their target replicas.
+    #[doc(hidden)]
+    pub fn target_confirmations(&self) -> &TargetConfirmations {
+        &self.target_confirmations
     }
 
     /// Returns the lookup that maps node ids to node names.

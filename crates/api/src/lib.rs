@@ -41,6 +41,7 @@ mod record_faults;
 pub mod replicas;
 #[doc(hidden)]
 pub mod schemas;
+pub mod target_confirmations;
 pub mod tiering;
 pub mod topics;
 pub mod transactions;

@@ -49,6 +49,8 @@ declare! {
     DirectoryNotSynced = "directory-not-synced",
     /// A learner that has never responded becomes a voter.
     PromoteSilentLearners = "promote-silent-learners",
+    /// A leader adds voters from a catalogue that may be stale.
+    TargetsNotConfirmed = "targets-not-confirmed",
     /// A joining node writes its `CLUSTER` file before it creates the directory `controller/`.
     ClusterBeforeController = "cluster-before-controller",
     /// A joining node writes its `CLUSTER` file before `members.json`.

@@ -4,6 +4,8 @@
 use super::{PeerFound, PeerLost, RaftActor, TargetMembersChanged, Transfer};
 use crate::raft::MemberStep::{self, AddLearner, AddVoter, Remove};
 use crate::raft::{MembershipReconcileAction, ReplicaProgress as RaftProgress, Role, reconcile};
+use duramen_api::target_confirmations::ConfirmationRequest;
+use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::{GroupId, NodeId, ReplicaId};
 use slog::{debug, info, warn};
 use std::cmp::Reverse;
@@ -93,9 +95,44 @@ impl RaftActor {
         self.condition_of(other).why_not_successor_of(&own, self.plan.group).is_some()
     }
 
+    /// Returns the request to confirm the target replicas that this replica made in the current term, if any.
+    fn target_confirmation_of_term(&self) -> Option<ConfirmationRequest> {
+        let (term, request) = self.target_confirmation?;
+        (self.raft.as_ref()?.term() == term).then_some(request)
+    }
+
+    /// Returns whether the target replicas are at least as new as those on which earlier leaders acted.
+    fn are_targets_confirmed(&self) -> bool {
+        let is_confirmed =
+            |request| self.plan.leadership.target_confirmations().is_confirmed(request);
+        // The controller's leader computes its own targets.
+        self.plan.group == GroupId::CONTROLLER
+            || self.target_confirmation_of_term().is_some_and(is_confirmed)
+            || is_injected(InjectedBug::TargetsNotConfirmed)
+    }
+
+    /// Asks for a confirmation of the target replicas, once in each term.
+    fn request_target_confirmation(&mut self) {
+        if let (Some(raft), None) = (&self.raft, self.target_confirmation_of_term()) {
+            let request = self.plan.leadership.target_confirmations().request();
+            self.target_confirmation = Some((raft.term(), request));
+        }
+    }
+
     /// Carries out the membership change or leadership transfer that [`Self::next_step`] returns, if any.
     pub(super) fn reconcile(&mut self) {
+        // Read this before the targets. In the other order, stale targets could be taken for confirmed.
+        let are_targets_confirmed = self.are_targets_confirmed();
         let step = self.next_step();
+        if let Some(MembershipReconcileAction::Change(change)) = &step
+            && !are_targets_confirmed
+        {
+            self.request_target_confirmation();
+            // Only a new voter has to wait. A learner does not count towards the majority, and can catch up meanwhile.
+            if change.steps.iter().any(|step| matches!(step, AddVoter(_))) {
+                return;
+            }
+        }
         if let Some(MembershipReconcileAction::Transfer(to)) = step
             && !self.may_hand_back(to)
         {

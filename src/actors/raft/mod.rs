@@ -57,6 +57,7 @@ use crate::raft::{
 use crate::transactions::sequences::ProducerSequenceTracker;
 use actix::prelude::*;
 use duramen_api::leadership::ElectionPermit;
+use duramen_api::target_confirmations::ConfirmationRequest;
 use duramen_metadata::coverage_point;
 use duramen_metadata::raft_events::RaftEvent;
 use duramen_model::{Disposition, Durability, RaftIndex, ReplicaId, Term};
@@ -134,6 +135,8 @@ pub struct RaftActor {
     ticks: u64,
     /// The preferred leader, and the tick since which it has been ready to take over. Only a leader sets this.
     successor: Option<(ReplicaId, u64)>,
+    /// The last request to confirm the target replicas, and the term in which this replica made it as the leader.
+    target_confirmation: Option<(Term, ConfirmationRequest)>,
     /// The number of ticks for which the Raft group has been idle with its log ending at `idle_index`.
     idle_ticks: usize,
     idle_index: RaftIndex,
@@ -186,6 +189,7 @@ impl RaftActor {
             last_tick_at: None,
             ticks: 0,
             successor: None,
+            target_confirmation: None,
             idle_ticks: 0,
             idle_index: RaftIndex(0),
             election_permit: None,

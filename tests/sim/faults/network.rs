@@ -67,6 +67,6 @@ pub fn set_delay(links: &[Link], delay: Duration) {
     }
 }
 
-fn set_cut((from, to): Link, is_cut: bool) {
+pub fn set_cut((from, to): Link, is_cut: bool) {
     Machine::new(from).set_cut(Machine::new(to), is_cut);
 }

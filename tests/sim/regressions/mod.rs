@@ -231,6 +231,12 @@ static GENERAL: &[Regression] = &[
         seeds: 1..=1,
         script: |cluster, _| Box::pin(stale_nodes::deleted_table_at_a_node_that_is_behind(cluster)),
     },
+    Regression {
+        name: "removed-replica-at-a-leader-that-is-behind",
+        nodes: 5,
+        seeds: 1..=1,
+        script: |cluster, _| Box::pin(stale_nodes::removed_replica_at_a_stale_leader(cluster)),
+    },
 ];
 
 pub fn all() -> impl Iterator<Item = &'static Regression> {

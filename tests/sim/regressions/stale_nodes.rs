@@ -1,16 +1,18 @@
 //! Scripts in which a node is cut off from the majority, and must not act on its outdated state.
 
-use crate::cluster::{Cluster, connect, is_not_found, unless_it_exists};
-use crate::faults::isolate;
+use crate::cluster::{Cluster, connect, is_not_found, machine_of, status, unless_it_exists};
+use crate::faults::network::{isolate, set_cut};
 use crate::kafka::{Client, Target, topic_name};
-use crate::regressions::{TOPIC, append, leader_of};
+use crate::regressions::{TOPIC, append, leader_of, restart};
 use crate::rights::client_options;
+use crate::story;
 use duramen::wire::client::ClientError;
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen_sim::Machine;
 use kafka_protocol::messages::ListOffsetsRequest;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use std::fmt::Debug;
+use std::time::Duration;
 use tokio::time::sleep;
 use tonic::Code;
 
@@ -121,6 +123,58 @@ pub async fn deleted_table_at_a_node_that_is_behind(cluster: &Cluster) {
     assert_unavailable(client.keys().get_keys(get).await);
     assert_unavailable(client.keys().put_key(put).await);
     isolate(cluster, behind, false);
+}
+
+/// A leader restarts with a catalogue that still lists a replica that it has removed, and reaches only that replica. It
+/// must not make it a voter again, because the replica's node deletes it as soon as it has caught up.
+pub async fn removed_replica_at_a_stale_leader(cluster: &Cluster) {
+    /// Long enough for gossip to declare a node dead.
+    const FAILURE_DETECTION_TIME: Duration = Duration::from_secs(20);
+    /// Long enough to connect, add a learner and promote it.
+    const PROMOTION_TIME: Duration = Duration::from_secs(5);
+
+    cluster.note_few_replicas();
+    cluster.create_replicated_topic(TOPIC, 1, 3, &[]).await;
+    cluster.until_whole().await;
+    // An election saves the commit index, up to which a restarted node applies its catalogue.
+    for node in cluster.nodes() {
+        restart(cluster, node);
+    }
+    cluster.until_whole().await;
+    let removed = replicas_known_to(1).await.unwrap().into_iter().max().unwrap();
+    isolate(cluster, removed, true);
+    sleep(FAILURE_DETECTION_TIME).await;
+
+    let shrink =
+        pb::AlterTopicRequest { name: TOPIC.into(), replication_factor: 1, ..Default::default() };
+    connect(1, client_options()).await.unwrap().admin().alter_topic(shrink).await.unwrap();
+    let last_replica = async || match replicas_known_to(1).await?[..] {
+        [node] => Ok(node),
+        ref several => Err(format!("the replicas are on {several:?}")),
+    };
+    let leader = cluster.retry("one replica is left", last_replica).await;
+
+    isolate(cluster, leader, true);
+    set_cut((leader, removed), false);
+    set_cut((removed, leader), false);
+    story::forget_logged();
+    restart(cluster, leader);
+    story::until_logged("membership change").await;
+    sleep(PROMOTION_TIME).await;
+
+    isolate(cluster, removed, false);
+    isolate(cluster, leader, true);
+    story::until_logged("a replica leaves this node").await;
+    isolate(cluster, leader, false);
+    append(cluster, leader, 0, 10).await;
+}
+
+/// Returns the machines that have a replica of the topic's first partition, according to `node`.
+async fn replicas_known_to(node: usize) -> Result<Vec<usize>, String> {
+    let status = status(node).await?;
+    let topic = status.topics.iter().find(|topic| topic.name == TOPIC).ok_or("it is not listed")?;
+    let replicas = topic.partitions[0].replicas.iter();
+    Ok(replicas.map(|replica| machine_of(&status, replica.node)).collect())
 }
 
 #[track_caller]
