@@ -158,7 +158,8 @@ impl BackupRequestHandler {
         let saving =
             blocking(move || node.cut_history.record(&*node.disk, &node.directory, cut_id));
         let Ok((cuts, saved)) = timeout(SAVE_TIMEOUT, saving).await else {
-            // Without earlier cuts, the backup compares all records of the partitions that this node leads.
+            warn!(self.0.logger, "saving the cut of a backup timed out: the backup compares all records \
+                of the partitions that this node leads"; "timeout" => ?SAVE_TIMEOUT);
             return pb::NotedCuts::default();
         };
         if let Err(error) = saved {
@@ -170,9 +171,16 @@ impl BackupRequestHandler {
 
     async fn finish(&self, taken: Timestamp) {
         let last = Arc::clone(&self.0.last);
-        if let Ok(Err(error)) = timeout(SAVE_TIMEOUT, blocking(move || last.record(taken))).await {
-            warn!(self.0.logger, "the time of the last backup is lost at the next start";
-                "error" => with_causes(&error));
+        match timeout(SAVE_TIMEOUT, blocking(move || last.record(taken))).await {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => {
+                warn!(self.0.logger, "the time of the last backup is lost at the next start";
+                    "error" => with_causes(&error));
+            }
+            Err(_) => {
+                warn!(self.0.logger, "saving the time of the last backup timed out";
+                    "timeout" => ?SAVE_TIMEOUT);
+            }
         }
     }
 
