@@ -6,7 +6,7 @@ use crate::faults::network::LinkCuts;
 use crate::node::{self, Excuse, Port, Process};
 use crate::plan::{Shape, pick, up_to};
 use crate::rights::{APPLICATION_RULE, STALE_AFTER, client_options};
-use crate::story::{self, LogFilter, Waiting};
+use crate::story::{self, LogFilter, PendingOperation};
 use crate::workloads::{Restored, Step};
 use duramen::ops::settings::Settings;
 use duramen::testing::Chance;
@@ -241,7 +241,7 @@ impl Cluster {
         what: &str,
         mut attempt: impl AsyncFnMut() -> Result<T, String>,
     ) -> T {
-        let waiting = Waiting::new(what.into());
+        let waiting = PendingOperation::new(what.into());
         let mut pause = RETRY_PAUSE_MIN;
         loop {
             match timeout(ANSWER_MAX * 2, attempt()).await.unwrap_or(Err("no answer".into())) {

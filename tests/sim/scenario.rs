@@ -3,7 +3,7 @@
 use crate::cluster::Cluster;
 use crate::options::Options;
 use crate::plan::{Plan, up_to};
-use crate::story::{self, LogFilter, Waiting};
+use crate::story::{self, LogFilter, PendingOperation};
 use crate::workloads::{BACKUPS, RESTORES, Step, Workload};
 use crate::{agreement, counters, coverage, faults, knobs, regressions, rights};
 use duramen::testing::Chance;
@@ -195,7 +195,10 @@ async fn check(cluster: &Cluster, workloads: &[Box<dyn Workload>]) {
 pub async fn within<T>(patience: Duration, rule: &str, work: impl Future<Output = T>) -> T {
     let alarm = async {
         sleep(patience).await;
-        story::broken(rule, format!("not within {patience:?}; waiting for {}", Waiting::all()));
+        story::broken(
+            rule,
+            format!("not within {patience:?}; waiting for {}", PendingOperation::all()),
+        );
         std::future::pending().await
     };
     tokio::select! { biased; found = work => found, never = alarm => never }

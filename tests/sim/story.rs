@@ -48,7 +48,7 @@ pub fn is_logged(message: &str) -> bool {
 
 /// Waits until a node has logged this message.
 pub async fn until_logged(message: &str) {
-    let waiting = Waiting::new("a line in the log".into());
+    let waiting = PendingOperation::new("a line in the log".into());
     waiting.note(message.into());
     while !is_logged(message) {
         tokio::time::sleep(std::time::Duration::from_millis(100)).await;
@@ -66,16 +66,16 @@ pub fn print_counters() {
 }
 
 thread_local! {
-    /// The name and last error of each live [`Waiting`], by its id.
+    /// The name and last error of each live [`PendingOperation`], by its id.
     static WAITING: RefCell<BTreeMap<u64, (String, String)>> = RefCell::default();
 }
 
 /// An operation that a client keeps retrying. If the run times out, the operation's last error is part of the story.
-pub struct Waiting {
+pub struct PendingOperation {
     id: u64,
 }
 
-impl Waiting {
+impl PendingOperation {
     pub fn new(what: String) -> Self {
         WAITING.with_borrow_mut(|all| {
             let id = all.keys().next_back().map_or(0, |last| last + 1);
@@ -94,7 +94,7 @@ impl Waiting {
     }
 }
 
-impl Drop for Waiting {
+impl Drop for PendingOperation {
     fn drop(&mut self) {
         WAITING.with_borrow_mut(|all| all.remove(&self.id));
     }

@@ -74,6 +74,8 @@ pub const QUOTAS_SINCE: u32 = 14;
 pub const RESTORES_SINCE: u32 = 15;
 /// The first cluster protocol version in which a deletion of records carries the id of its topic.
 pub const DELETE_RECORDS_BY_ID_SINCE: u32 = 16;
+/// The first cluster protocol version in which the command that fills a restored partition carries a term.
+pub const RESTORE_FILL_TERM_SINCE: u32 = 16;
 /// The oldest cluster protocol version that this release still supports.
 pub const PROTOCOL_MIN: u32 = 1;
 

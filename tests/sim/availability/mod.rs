@@ -132,7 +132,10 @@ async fn promptly<T>(cluster: &Cluster, rule: &str, work: impl Future<Output = T
         if !cluster.history.affected_any(Impairment::HitAtPoint, began..=elapsed()) {
             story::broken(
                 rule,
-                format!("not within {OUTAGE_MAX:?}; waiting for {}", story::Waiting::all()),
+                format!(
+                    "not within {OUTAGE_MAX:?}; waiting for {}",
+                    story::PendingOperation::all()
+                ),
             );
             return std::future::pending().await;
         }

@@ -3,7 +3,7 @@
 
 use super::{Connection, frame_of, group_id, node_at, requests, response_in, topic_name};
 use crate::cluster::Cluster;
-use crate::story::Waiting;
+use crate::story::PendingOperation;
 use bytes::Bytes;
 use duramen::log::batch::BatchBuilder;
 use kafka_protocol::error::ResponseError as Code;
@@ -98,8 +98,10 @@ impl Client {
     ) -> Answered<Q::Response> {
         let frame = frame_of(version, &request);
         let mut pause = RETRY_PAUSE_MIN;
-        let waiting =
-            Waiting::new(format!("{:?} for {target:?}", ApiKey::try_from(Q::KEY).unwrap()));
+        let waiting = PendingOperation::new(format!(
+            "{:?} for {target:?}",
+            ApiKey::try_from(Q::KEY).unwrap()
+        ));
         loop {
             let node = self.node_of(target).await;
             if let Some((_, reaction)) = self.hold.filter(|(key, _)| *key as i16 == Q::KEY)
@@ -235,7 +237,7 @@ impl Client {
         if let Some(node) = self.routes.get(target) {
             return *node;
         }
-        let waiting = Waiting::new(format!("the node of {target:?}"));
+        let waiting = PendingOperation::new(format!("the node of {target:?}"));
         let mut pause = RETRY_PAUSE_MIN;
         loop {
             let asked = (self.next_node)();

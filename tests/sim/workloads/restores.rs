@@ -216,7 +216,7 @@ impl Restores {
         name: &str,
         chance: &mut Chance,
     ) {
-        let waiting = story::Waiting::new(format!("the restore of {name}"));
+        let waiting = story::PendingOperation::new(format!("the restore of {name}"));
         let mut has_run = false;
         loop {
             let target = ClusterRestoreOptions {

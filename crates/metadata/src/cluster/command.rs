@@ -259,7 +259,7 @@ impl Command {
     pub fn since(&self) -> u32 {
         match self {
             Self::CreateTopicOn { .. } | Self::AddPartitionsOn { .. } => NAMED_NODES_SINCE,
-            Self::Restore(RestoreStep::FillAtTerm { .. }) => RestoreStep::FILL_TERM_SINCE,
+            Self::Restore(RestoreStep::FillAtTerm { .. }) => duramen_model::RESTORE_FILL_TERM_SINCE,
             Self::Restore(_) => duramen_model::RESTORES_SINCE,
             Self::DeleteRecords { .. } => DELETE_RECORDS_SINCE,
             Self::DeleteRecordsById { .. } => duramen_model::DELETE_RECORDS_BY_ID_SINCE,

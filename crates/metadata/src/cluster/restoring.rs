@@ -63,11 +63,6 @@ pub enum RestoreStep {
     Finish { topics: Vec<TopicId> },
 }
 
-impl RestoreStep {
-    /// The first cluster protocol version with [`RestoreStep::FillAtTerm`].
-    pub const FILL_TERM_SINCE: u32 = 16;
-}
-
 impl TopicSettings {
     /// Returns the description of the backup from which the topic is being restored, or `None` for any other topic.
     pub fn restoring(&self) -> Option<&str> {

@@ -35,11 +35,11 @@ pub enum Request {
     /// Writes a record on a stream that stays open.
     ProduceStream,
     /// Waits for a new record or job on a stream that stays open.
-    Subscription(Feed),
+    Subscription(SubscriptionKind),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Feed {
+pub enum SubscriptionKind {
     Records,
     Jobs,
 }
@@ -56,7 +56,7 @@ pub fn all(subject: &str, features: Features) -> Vec<Probe> {
         stream(
             "an open fetch stream",
             Requirement::topic("consume", TOPIC),
-            Request::Subscription(Feed::Records),
+            Request::Subscription(SubscriptionKind::Records),
         ),
         kafka_probes::produce(TOPIC),
         kafka_probes::fetch(TOPIC),
@@ -322,7 +322,11 @@ fn queue() -> Vec<Probe> {
             pb::DeleteNamespaceRequest { name: ABSENT.into() },
         ),
         http("POST /queue/stats", needs("consume"), &format!(r#"{{"namespace":"{NAMESPACE}"}}"#)),
-        stream("an open dequeue stream", needs("consume"), Request::Subscription(Feed::Jobs)),
+        stream(
+            "an open dequeue stream",
+            needs("consume"),
+            Request::Subscription(SubscriptionKind::Jobs),
+        ),
     ]
 }
 

@@ -1,7 +1,7 @@
 //! A client that sends probes. Its connections and streams stay open across changes of the policy.
 
 use super::credentials::{Credential, Proof};
-use super::probes::{self, Decision, Feed, Request};
+use super::probes::{self, Decision, Request, SubscriptionKind};
 use super::{NAMESPACE, TOPIC, kafka_probes, raw};
 use crate::cluster::ANSWER_MAX;
 use crate::connection::{self, Stream};
@@ -35,7 +35,7 @@ pub struct Session {
     channels: RefCell<BTreeMap<usize, Channel>>,
     kafka_connections: RefCell<BTreeMap<usize, Box<dyn Stream>>>,
     produce_streams: RefCell<BTreeMap<usize, OpenStream>>,
-    subscriptions: RefCell<BTreeMap<(usize, Feed), OpenStream>>,
+    subscriptions: RefCell<BTreeMap<(usize, SubscriptionKind), OpenStream>>,
 }
 
 struct OpenStream {
@@ -96,7 +96,7 @@ impl Session {
                     _ => None,
                 },
                 Request::ProduceStream => self.produce_on_stream(node).await,
-                Request::Subscription(feed) => self.receive(node, *feed, publisher).await,
+                Request::Subscription(kind) => self.receive(node, *kind, publisher).await,
             }
         };
         timeout(ANSWER_MAX, Box::pin(send)).await.ok()?
@@ -211,22 +211,22 @@ impl Session {
     }
 
     /// Publishes a unique value. The subscription counts as permitted if it delivers that value.
-    async fn receive(&self, node: usize, feed: Feed, publisher: &Self) -> Decision {
+    async fn receive(&self, node: usize, kind: SubscriptionKind, publisher: &Self) -> Decision {
         let queue = format!("{}-at-{node}", self.credential.subject);
-        let cached = self.subscriptions.borrow_mut().remove(&(node, feed));
+        let cached = self.subscriptions.borrow_mut().remove(&(node, kind));
         let mut stream = match cached {
             Some(stream) => stream,
-            None => match self.subscribe(node, feed, &queue).await {
+            None => match self.subscribe(node, kind, &queue).await {
                 Ok(stream) => stream,
                 Err(status) => return probes::decision_of(status.code()),
             },
         };
         let value = format!("published at {:?}", elapsed());
-        let (path, request) = match feed {
-            Feed::Records => {
+        let (path, request) = match kind {
+            SubscriptionKind::Records => {
                 ("/duramen.v1.Log/ProduceOnce", encode(&probes::produce_request(TOPIC, &value)))
             }
-            Feed::Jobs => {
+            SubscriptionKind::Jobs => {
                 ("/duramen.v1.Queue/Enqueue", encode(&probes::enqueue_request(&queue, &value)))
             }
         };
@@ -237,15 +237,20 @@ impl Session {
                 Err(decision) => return decision,
             };
             if String::from_utf8_lossy(&response).contains(&value) {
-                self.subscriptions.borrow_mut().insert((node, feed), stream);
+                self.subscriptions.borrow_mut().insert((node, kind), stream);
                 return Some(true);
             }
         }
     }
 
-    async fn subscribe(&self, node: usize, feed: Feed, queue: &str) -> Result<OpenStream, Status> {
-        match feed {
-            Feed::Records => {
+    async fn subscribe(
+        &self,
+        node: usize,
+        kind: SubscriptionKind,
+        queue: &str,
+    ) -> Result<OpenStream, Status> {
+        match kind {
+            SubscriptionKind::Records => {
                 let position = Some(pb::fetch_request::Position::BeforeEnd(1));
                 let request = pb::FetchRequest {
                     topic: TOPIC.into(),
@@ -255,7 +260,7 @@ impl Session {
                 };
                 self.open(node, "/duramen.v1.Log/Fetch", encode(&request), false).await
             }
-            Feed::Jobs => {
+            SubscriptionKind::Jobs => {
                 let request = pb::DequeueStreamRequest {
                     namespace: NAMESPACE.into(),
                     queue: queue.into(),

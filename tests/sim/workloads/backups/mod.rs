@@ -14,7 +14,7 @@ use crate::faults::Impairment;
 use crate::operator::tracked_topic::{TopicModel, TrackedTopic};
 use crate::plan::{chance_for, pick, up_to};
 use crate::rights::{self, client_options};
-use crate::story::{self, Waiting};
+use crate::story::{self, PendingOperation};
 use duramen::backup::restore::{RestoreError, Restored as RestoreSummary, restore};
 use duramen::backup::{
     self, ClusterBackupOptions, ClusterRestoreOptions, LatestBackupDownloader, ProgressReporter,
@@ -104,7 +104,7 @@ impl Workload for Backups {
             let rapid_rounds = pick(chance, &[0, RAPID_ROUNDS]);
             let standby = Store::in_memory().0;
             let mut downloader = LatestBackupDownloader::open(standby.clone()).await.unwrap();
-            let waiting = Waiting::new("a backup".into());
+            let waiting = PendingOperation::new("a backup".into());
             let mut has_failed = false;
             for round in 0.. {
                 if round >= rapid_rounds {

@@ -12,7 +12,7 @@ use crate::cluster::{ANSWER_MAX, Cluster, connect, machine_of};
 use crate::faults::Impairment;
 use crate::plan::{chance_for, pick};
 use crate::rights::client_options;
-use crate::story::{self, Waiting};
+use crate::story::{self, PendingOperation};
 use bytes::Bytes;
 use checks::{FullRead, Guarantees, Write};
 use duramen::log::batch::{self, BatchBuilder, BatchLimits, Compression};
@@ -160,7 +160,7 @@ impl Compaction {
     /// Sends each batch until it is acknowledged, and moves to another node after an error.
     async fn produce(&self) {
         let chance = &mut chance_for(self.seed, "producer");
-        let waiting = Waiting::new("a write to the compacted topic".into());
+        let waiting = PendingOperation::new("a write to the compacted topic".into());
         let mut batch = self.next_batch(chance);
         loop {
             let node = pick(chance, &self.cluster.nodes());

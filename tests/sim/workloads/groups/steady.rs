@@ -4,7 +4,7 @@ use super::member::{Member, MemberOptions, Protocol};
 use super::{ALL_PARTITIONS, offsets};
 use crate::cluster::Cluster;
 use crate::kafka::Client;
-use crate::story::Waiting;
+use crate::story::PendingOperation;
 use crate::workloads::{ensure, report};
 use duramen::testing::Chance;
 use kafka_protocol::error::ResponseError as Code;
@@ -39,7 +39,8 @@ pub async fn check(cluster: &Rc<Cluster>, protocol: Protocol, mut chance: Chance
 }
 
 async fn until_all_assigned(members: &mut [Member]) {
-    let waiting = Waiting::new("each partition has a member, and each member a partition".into());
+    let waiting =
+        PendingOperation::new("each partition has a member, and each member a partition".into());
     loop {
         let mut all = Vec::new();
         for member in &mut *members {

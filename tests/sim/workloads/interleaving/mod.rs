@@ -34,7 +34,7 @@ pub const KIND: Kind = Kind {
     needs_fixed_members: false,
     counters: &[OVERLAPS, ZOMBIES, OBJECTS],
     create: |cluster, mut chance| {
-        Box::new(Interleaving {
+        Box::new(OverlappingTransactions {
             seed: chance.next_u64(),
             driver: Mutex::new(Driver::new(&cluster, TOPICS, chance)),
             cluster,
@@ -51,7 +51,7 @@ const TOPICS: TopicNames = ["mixed", "mixed-tiered", "mixed-table"];
 const STEPS_PER_READ: usize = 2;
 const READS_PER_PAUSE: usize = 3;
 
-struct Interleaving {
+struct OverlappingTransactions {
     cluster: Rc<Cluster>,
     seed: u64,
     driver: Mutex<Driver>,
@@ -68,7 +68,7 @@ fn draw_from(chance: &mut Chance, range: Range<i64>) -> i64 {
     range.start + chance.below((range.end - range.start) as u64) as i64
 }
 
-impl Workload for Interleaving {
+impl Workload for OverlappingTransactions {
     fn prepare(&self) -> Step<'_> {
         Box::pin(async { self.driver.lock().await.prepare().await })
     }

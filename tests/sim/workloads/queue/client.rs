@@ -2,7 +2,7 @@
 
 use crate::cluster::{ANSWER_MAX, Cluster, connect};
 use crate::rights::client_options;
-use crate::story::Waiting;
+use crate::story::PendingOperation;
 use duramen::wire::client::{ClientError, Queue};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -15,12 +15,12 @@ pub struct QueueClient<'a> {
     cluster: &'a Cluster,
     connection: Option<Queue>,
     retry_pause: Duration,
-    waiting: Waiting,
+    waiting: PendingOperation,
 }
 
 impl<'a> QueueClient<'a> {
     pub fn new(cluster: &'a Cluster) -> Self {
-        let waiting = Waiting::new("a request to the work queue".into());
+        let waiting = PendingOperation::new("a request to the work queue".into());
         Self { cluster, connection: None, retry_pause: RETRY_PAUSE_MIN, waiting }
     }
 

@@ -7,7 +7,7 @@
 
 use super::client::{QueueClient, unless_refused};
 use super::model::{JOB_STATE, Job, QueueModel, TimeBounds};
-use super::{NAMESPACE, Sharding, WorkQueue, job_request};
+use super::{NAMESPACE, ShardCount, WorkQueue, job_request};
 use crate::plan::pick;
 use crate::story;
 use crate::workloads::{ensure, report};
@@ -81,7 +81,7 @@ impl<'a, 'c> Episode<'a, 'c> {
 
     async fn change(&mut self) -> Option<()> {
         // After a resize, a node may not know all shards yet.
-        let sees_all_shards = self.workload.sharding != Sharding::Resized;
+        let sees_all_shards = self.workload.sharding != ShardCount::Resized;
         let jobs = &self.model.jobs;
         let has_leases = jobs.values().any(Job::is_leased);
         match self.chance.below(20) {
@@ -200,7 +200,7 @@ impl<'a, 'c> Episode<'a, 'c> {
         let (pb::DequeueResponse { messages }, at) = self.send(call).await?;
         let ready = self.model.jobs_in(is_dead).filter(|(_, job)| job.is_ready()).count();
         let expected = ready.min(limit as usize);
-        let least = if self.workload.sharding == Sharding::Resized { 0 } else { expected.min(1) };
+        let least = if self.workload.sharding == ShardCount::Resized { 0 } else { expected.min(1) };
         let is_plausible = (least..=expected).contains(&messages.len());
         report(ensure(is_plausible, "a dequeue returns ready jobs up to its limit", || {
             format!("{} instead of {expected}: {messages:?} from {:?}", messages.len(), self.model)
@@ -209,7 +209,7 @@ impl<'a, 'c> Episode<'a, 'c> {
         if messages.len() != expected {
             return None;
         }
-        if self.workload.sharding == Sharding::Single {
+        if self.workload.sharding == ShardCount::Single {
             report(self.model.check_order(is_dead, &messages));
         }
         for job in &messages {

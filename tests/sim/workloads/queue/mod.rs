@@ -37,7 +37,7 @@ pub const KIND: Kind = Kind {
     needs_fixed_members: false,
     counters: &[episode::PREDICTED, episode::RECHECKED, pool::REDELIVERED, RESULTS_READ, RESIZES],
     create: |cluster, mut chance| {
-        use Sharding::{Double, Resized, Single};
+        use ShardCount::{Double, Resized, Single};
         Box::new(WorkQueue {
             cluster,
             seed: chance.next_u64(),
@@ -63,7 +63,7 @@ const RESTORED_LOOKUPS: usize = 10;
 
 /// The number of the namespace's shards.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Sharding {
+enum ShardCount {
     Single,
     Double,
     /// It keeps changing between one and three.
@@ -73,7 +73,7 @@ enum Sharding {
 struct WorkQueue {
     cluster: Rc<Cluster>,
     seed: u64,
-    sharding: Sharding,
+    sharding: ShardCount,
     pool: WorkerPool,
     results: RefCell<ResultHistory>,
     /// When the last successful step of an episode began.
@@ -98,7 +98,7 @@ impl Workload for WorkQueue {
         check_state_machines(self.seed);
         Box::pin(async {
             self.cluster.create_topic(RESULT_TOPIC, RESULT_PARTITIONS, &[]).await;
-            let shards = if self.sharding == Sharding::Double { 2 } else { 1 };
+            let shards = if self.sharding == ShardCount::Double { 2 } else { 1 };
             let mut client = QueueClient::new(&self.cluster);
             while self.parked_job.get().is_none() {
                 if let Some(id) = client.send(async |it| create_namespace(it, shards).await).await {
@@ -171,7 +171,7 @@ impl WorkQueue {
     }
 
     async fn resize(&self, mut chance: Chance) {
-        if self.sharding != Sharding::Resized {
+        if self.sharding != ShardCount::Resized {
             return;
         }
         let mut client = QueueClient::new(&self.cluster);

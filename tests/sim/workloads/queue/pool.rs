@@ -3,7 +3,7 @@
 
 use super::client::QueueClient;
 use super::{NAMESPACE, WorkQueue};
-use crate::story::{self, Waiting};
+use crate::story::{self, PendingOperation};
 use crate::workloads::{ensure, report};
 use duramen::testing::Chance;
 use duramen::wire::client::{ClientError, Queue};
@@ -77,7 +77,7 @@ impl WorkerPool {
     /// Returns once each job that no worker has tried to finish has been delivered again.
     pub async fn drain(&self, workload: &WorkQueue, chance: &mut Chance) {
         let mut client = QueueClient::new(&workload.cluster);
-        let waiting = Waiting::new("the delivery of a job".into());
+        let waiting = PendingOperation::new("the delivery of a job".into());
         let find_pending = || {
             let results = workload.results.borrow();
             self.leases.borrow().keys().find(|id| !results.has_acknowledgement(id)).cloned()

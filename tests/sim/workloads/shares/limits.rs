@@ -6,7 +6,7 @@ use super::{TOPIC, configure, produce};
 use crate::cluster::Cluster;
 use crate::kafka::{Answered, Client, Target, group_id, topic_name};
 use crate::plan::pick;
-use crate::story::{self, Waiting};
+use crate::story::{self, PendingOperation};
 use crate::workloads::{ensure, report};
 use duramen::testing::Chance;
 use duramen_sim::elapsed;
@@ -107,7 +107,7 @@ async fn fetch(member: &mut Member, acks: &[(i64, i8)], count: i32) -> Option<Fe
 
 /// Fetches until the record arrives, which must be its delivery number `count`.
 async fn receive(member: &mut Member, offset: i64, count: i16) -> Option<()> {
-    let waiting = Waiting::new(DELIVERY_LIMIT.into());
+    let waiting = PendingOperation::new(DELIVERY_LIMIT.into());
     waiting.note(format!("delivery {count} of {offset} is missing"));
     loop {
         let records = fetch(member, &[], 2).await?.records;

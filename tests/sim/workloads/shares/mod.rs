@@ -17,7 +17,7 @@ use crate::kafka::{Answered, Client, Target};
 use crate::plan::{chance_for, pick};
 use crate::state_machines;
 use crate::state_machines::share_group::ShareGroupRun;
-use crate::story::{self, Waiting};
+use crate::story::{self, PendingOperation};
 use duramen::log::batch::BatchBuilder;
 use duramen::model::{Clock, Record, SystemClock};
 use duramen::testing::Chance;
@@ -229,7 +229,7 @@ impl Shares {
             let is_last = |(at, it): &(&Place, &_)| at.0 == partition && is_due(it);
             let last = self.history.borrow().records.iter().rfind(is_last).map(|(at, _)| at.1);
             let mut acks = Vec::new();
-            let waiting = Waiting::new("the share group's rest".to_owned());
+            let waiting = PendingOperation::new("the share group's rest".to_owned());
             while let Some(last) = last {
                 let fetched = member.fetch(partition, &acks, 500).await;
                 let records = fetched.map(|it| it.records).unwrap_or_default();

@@ -7,7 +7,7 @@ use super::{TIERED, configure};
 use crate::cluster::{Cluster, connect};
 use crate::kafka::{Client, Target};
 use crate::rights::client_options;
-use crate::story::{self, Waiting};
+use crate::story::{self, PendingOperation};
 use duramen::log::batch::BatchBuilder;
 use duramen::model::{Clock, Record, SystemClock};
 use duramen_sim::elapsed;
@@ -50,7 +50,7 @@ pub async fn check(cluster: &Rc<Cluster>) {
     reader.fetch_for(LOCK).await;
     story::say("the store is back");
     cluster.set_tier_away(false);
-    let waiting = Waiting::new("the backlog in the store".to_owned());
+    let waiting = PendingOperation::new("the backlog in the store".to_owned());
     while !(0..RECORDS).all(|offset| reader.received.contains(&offset)) {
         waiting.note(format!("only {:?} have arrived", reader.received));
         reader.fetch().await;

@@ -153,7 +153,8 @@ impl Reader {
 
     /// Reads all partitions to their present ends. Then reads some old records again, whose leader may have changed.
     pub async fn catch_up(&mut self, history: &RefCell<History>, chance: &mut Chance) -> Answered {
-        let waiting = crate::story::Waiting::new("the stable offsets reach the ends".into());
+        let waiting =
+            crate::story::PendingOperation::new("the stable offsets reach the ends".into());
         for partition in 0..OUTPUTS {
             let end = self.end(partition, Isolation::Uncommitted).await?;
             while self.next[partition] < end {
