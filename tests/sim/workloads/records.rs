@@ -151,13 +151,17 @@ impl Workload for Records {
                 let read = async || {
                     let mut client = connect(restored.node, client_options()).await?;
                     read::linearizable_end(&mut client, TOPIC, partition).await.ok_or("no end")?;
-                    read::read(&address, TOPIC, partition).await.ok_or("no records".into())
+                    let mut copy =
+                        read::read(&address, TOPIC, partition).await.ok_or("no records")?;
+                    if copy.values.is_empty() {
+                        // Retention may have removed all committed records, and an empty read does not show the start.
+                        let topic = client.describe(TOPIC).await.map_err(|it| it.to_string())?;
+                        let described = topic.partitions.iter().find(|it| it.id == partition);
+                        copy.start = described.ok_or("it is not listed")?.start_offset;
+                    }
+                    Ok(copy)
                 };
-                let copy: Copy = self.cluster.retry("a backup is read", read).await;
-                if copy.values.is_empty() && self.settings == RETENTION {
-                    // Retention may have removed all committed records, and an empty read does not show the start.
-                    return;
-                }
+                let copy = self.cluster.retry("a backup is read", read).await;
                 copies.insert(partition, vec![copy]);
             }
             let due = self.acknowledged_at.borrow().partition_point(|at| *at < restored.began);
