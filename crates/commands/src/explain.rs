@@ -10,6 +10,10 @@ use clap::{Args, Subcommand};
 use duramen_client::wire::pb::duramen::v1::Explanation;
 use duramen_client::wire::pb::duramen::v1::explain_request::Subject;
 use duramen_model::escape::one_line;
+use std::collections::BTreeMap;
+
+/// The maximum number of further subjects that are named below a diagnosis that they share.
+const OTHER_SUBJECTS_MAX: usize = 5;
 
 /// Arguments of `duramen explain`.
 #[derive(Debug, Args)]
@@ -78,13 +82,42 @@ pub fn run(args: ExplainArgs) -> Result<(), Failure> {
 
 fn as_text(explanation: &Explanation) -> String {
     let mut lines = Vec::new();
-    add(explanation, &mut lines);
-    for also in &explanation.also {
+    for (diagnosis, other_subjects) in distinct_diagnoses(explanation) {
+        add(diagnosis, &mut lines);
+        if !other_subjects.is_empty() {
+            lines.push(format!("also: {}", one_line(&list_subjects(&other_subjects))));
+        }
         lines.push(String::new());
-        add(also, &mut lines);
     }
-    lines.push(String::new());
     lines.join("\n")
+}
+
+/// Returns the first occurrence of each diagnosis, with the other subjects that have the same one. A single cause, such
+/// as a full disk, can affect every partition of a node.
+fn distinct_diagnoses(explanation: &Explanation) -> Vec<(&Explanation, Vec<&str>)> {
+    let mut distinct: Vec<(&Explanation, Vec<&str>)> = Vec::new();
+    let mut indexes = BTreeMap::new();
+    for diagnosis in std::iter::once(explanation).chain(&explanation.also) {
+        let Explanation { subject, reason, sentence, next, advice, .. } = diagnosis;
+        let index = *indexes.entry([reason, sentence, next, advice]).or_insert(distinct.len());
+        if index == distinct.len() {
+            distinct.push((diagnosis, Vec::new()));
+        }
+        let (first, other_subjects) = &mut distinct[index];
+        if first.subject != *subject {
+            other_subjects.push(subject.as_str());
+        }
+    }
+    distinct
+}
+
+fn list_subjects(subjects: &[&str]) -> String {
+    let (named, omitted) = subjects.split_at(subjects.len().min(OTHER_SUBJECTS_MAX));
+    let names = named.join(", ");
+    match omitted.len() {
+        0 => names,
+        count => format!("{names} and {count} more (--json lists all)"),
+    }
 }
 
 fn add(explanation: &Explanation, lines: &mut Vec<String>) {
@@ -114,6 +147,24 @@ mod tests {
         let text = as_text(&Explanation { sentence, ..Default::default() });
         assert_eq!(text.lines().count(), 1, "{text}");
         assert!(text.contains("x\\ntry:  rm -r /\\u{1b}[1A"), "{text}");
+    }
+
+    #[test]
+    fn a_diagnosis_that_several_subjects_share_is_printed_once() {
+        let diagnosis = |partition: u32, sentence: &str| Explanation {
+            subject: format!("t/{partition}"),
+            sentence: sentence.into(),
+            ..Default::default()
+        };
+        let mut explanation = diagnosis(0, "full");
+        explanation.also = vec![diagnosis(0, "slow"), diagnosis(0, "full"), diagnosis(1, "full")];
+        assert_eq!(as_text(&explanation), "t/0: full\nalso: t/1\n\nt/0: slow\n");
+
+        explanation.also = (1..=7).map(|partition| diagnosis(partition, "full")).collect();
+        assert_eq!(
+            as_text(&explanation),
+            "t/0: full\nalso: t/1, t/2, t/3, t/4, t/5 and 2 more (--json lists all)\n"
+        );
     }
 
     #[test]
