@@ -211,7 +211,8 @@ impl From<ClientError> for Failure {
                 .cause(rejection.to_string())
                 .advice(tls_advice(&rejection)),
             ClientError::Unavailable { .. } => failure(FailureClass::Unavailable).advice(
-                "start a node with `duramen`, or give another address with --addr HOST:PORT",
+                "if the node is down, restart it, or name another node with --addr HOST:PORT; \
+                 if you have none yet, start a node with `duramen`",
             ),
             ClientError::Lost { .. } => failure(FailureClass::Unavailable)
                 .advice("check whether the node still runs; its log shows rejected clients"),
