@@ -71,7 +71,8 @@ struct GroupResetArgs {
     #[arg(long = "topic", value_name = "TOPIC[:N]", value_parser = parse_topic_partition)]
     places: Vec<(String, Option<u32>)>,
     /// The new committed offset: start, end, an offset, @TIME as in `duramen consume`, or -N or +N to move back or
-    /// forward by N records. The result is clamped to the log's offset range.
+    /// forward by N records, counted from the log's start if the group has no committed offset. The result is clamped
+    /// to the log's offset range.
     #[arg(long, value_name = "POSITION", value_parser = reset_target, allow_hyphen_values = true)]
     to: OffsetResetTarget,
     /// Only show what would change.
@@ -334,18 +335,22 @@ async fn resolve_reset_offset(
     to: OffsetResetTarget,
 ) -> Result<Offset, ClientError> {
     let offset_of = async |position| cluster.offset_of(at, position, RETRY_TIMEOUT).await;
-    let wanted = match to {
-        OffsetResetTarget::At(Position::Offset(offset)) => offset.0,
+    let (base, shift) = match to {
+        OffsetResetTarget::At(Position::Offset(offset)) => (Some(offset), 0),
         OffsetResetTarget::At(position) => return offset_of(position).await,
-        // Without a committed offset, the shift is relative to offset 0.
         OffsetResetTarget::By(count) => {
-            let before = before.and_then(|before| u64::try_from(before).ok()).unwrap_or(0);
-            before.saturating_add_signed(count)
+            (before.and_then(|before| u64::try_from(before).ok()).map(Offset), count)
         }
     };
     let start = offset_of(Position::Start).await?;
     let end = offset_of(Position::End).await?;
-    Ok(Offset(wanted.clamp(start.0, end.0.max(start.0))))
+    Ok(shift_within_log(base, shift, start, end))
+}
+
+/// Adds `shift` to `base`, or to the log's start if there is no base, and clamps the result to the log's bounds.
+fn shift_within_log(base: Option<Offset>, shift: i64, start: Offset, end: Offset) -> Offset {
+    let shifted = base.unwrap_or(start).0.saturating_add_signed(shift);
+    Offset(shifted.clamp(start.0, end.0.max(start.0)))
 }
 
 fn reset_as_text(done: &OffsetResetReport) -> String {
@@ -475,6 +480,15 @@ mod tests {
         for wrong in ["", "-", "+x", "soon", "-1.5", "--1"] {
             assert!(reset_target(wrong).is_err(), "{wrong}");
         }
+    }
+
+    #[test]
+    fn a_shift_without_a_committed_offset_counts_from_the_start_of_the_log() {
+        let shifted = |base, shift| shift_within_log(base, shift, Offset(100), Offset(200));
+        assert_eq!(shifted(None, 3), Offset(103));
+        assert_eq!(shifted(None, -3), Offset(100));
+        assert_eq!(shifted(Some(Offset(150)), -3), Offset(147));
+        assert_eq!(shifted(Some(Offset(150)), 70), Offset(200));
     }
 
     #[test]
