@@ -35,6 +35,10 @@ impl IntegrityChecker {
             if has_stable_files(&target) {
                 return Ok(target.files());
             }
+            // Do not wait, because the reset may stay unfinished until an operator releases the replica.
+            if target.state().0 == PartitionState::Quarantined && is_resetting(&target) {
+                return Err("it was quarantined while its log was being reset".into());
+            }
             tokio::time::sleep(pause).await;
         }
         Err("its log is not open".into())
@@ -157,11 +161,11 @@ impl IntegrityChecker {
 
 /// Returns whether the replica's files are stable, meaning that no recovery or reset is changing them.
 fn has_stable_files(target: &ReplicaToCheckForDamage) -> bool {
-    match target.state().0 {
-        PartitionState::Serving => !target
-            .handle
-            .as_ref()
-            .is_some_and(|handle| handle.published().history().is_installing()),
-        state => state == PartitionState::Quarantined,
-    }
+    matches!(target.state().0, PartitionState::Serving | PartitionState::Quarantined)
+        && !is_resetting(target)
+}
+
+/// Returns whether a reset of the log to a snapshot is unfinished. Such a log may list files that it has deleted.
+fn is_resetting(target: &ReplicaToCheckForDamage) -> bool {
+    target.handle.as_ref().is_some_and(|handle| handle.published().history().is_installing())
 }
