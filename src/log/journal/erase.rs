@@ -18,7 +18,7 @@ impl Journal {
     pub fn expire(&self, now: Duration, age_max: Duration) -> bool {
         let mut state = self.state.lock();
         state.ages.expire_older_than(now, age_max);
-        state.ages.expired() != 0
+        state.ages.expired() != 0 || !state.unlinked.is_empty()
     }
 
     /// Stops writing to expired journal files, and erases those that no log needs for recovery. Blocks on disk I/O.
@@ -26,6 +26,7 @@ impl Journal {
     /// # Errors
     /// Fails if the list of journal files cannot be written, or if a file cannot be removed. The next call retries.
     pub fn erase_expired(&self) -> Result<(), LogError> {
+        self.free_unlinked();
         let mut writer = self.writer.lock();
         let expired = self.state.lock().ages.expired();
         let unlinked = self.erase(&mut writer, expired)?;
@@ -33,6 +34,12 @@ impl Journal {
         drop(writer);
         drop(unlinked);
         Ok(())
+    }
+
+    /// Closes the files that group commits have removed. Blocks on disk I/O, but not while it holds the `state` lock.
+    fn free_unlinked(&self) {
+        let unlinked = std::mem::take(&mut self.state.lock().unlinked);
+        drop(unlinked);
     }
 
     /// Returns the logs that must sync their segments before all expired files can be erased.
@@ -56,6 +63,7 @@ impl Journal {
         self.forbid();
         let mut writer = self.writer.lock();
         *writer = JournalWriterState::default();
+        self.free_unlinked();
         let written = self.state.lock().ages.written();
         self.erase(&mut writer, written).map(drop)
     }

@@ -9,7 +9,7 @@ use super::round::{self, COPY_HEADER_BYTES, HEADER_BYTES, JournalWriteHeader};
 use super::{FILES_MAX, FOLDER, JournalOptions, LogKey, file_path};
 use crate::log::commit_log::{sync_failed, write_failed};
 use crate::log::control::{InjectedLogBug, is_injected};
-use crate::log::disk::Disk;
+use crate::log::disk::{Disk, DiskFile};
 use crate::log::error::is_full;
 use crate::log::{Entry, LogError, Priority, SpaceAccount, zeros};
 use duramen_metadata::{coverage_point, knob};
@@ -86,6 +86,9 @@ pub(super) struct JournalSharedState {
     /// The files in the `JOURNAL` list, and the locations of the entries to replay into logs that are not open yet. The
     /// recorded length of the active file includes only synced data.
     pub contents: JournalFiles,
+    /// Handles of the expired files that were removed during a group commit. Closing them frees their space, which is
+    /// slow, so it is left to the next [`Journal::erase_expired`].
+    pub unlinked: Vec<Arc<dyn DiskFile>>,
     /// The number of further appends to reject before the journal is tried again.
     paused_for: u32,
     status: JournalStatus,
@@ -323,7 +326,8 @@ impl Journal {
         };
         // Erase the file if it has expired. Otherwise a busy journal might reuse it forever.
         let expired = self.state.lock().ages.expired();
-        self.erase(writer, expired & 1 << slot).map_err(to_journal_failure)?;
+        let unlinked = self.erase(writer, expired & 1 << slot).map_err(to_journal_failure)?;
+        self.state.lock().unlinked.extend(unlinked);
         let disk = &*self.disk;
         let path = file_path(&self.data_dir, slot);
         let failed = |source| to_journal_failure(write_failed("creation", &path, source));

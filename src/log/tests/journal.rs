@@ -457,6 +457,23 @@ fn a_file_is_erased_at_its_age_unless_a_log_that_is_not_open_needs_it() {
 }
 
 #[test]
+fn an_expired_file_that_an_append_replaces_is_freed_in_the_background() {
+    let mut machine = new_machine();
+    // Four journal syncs fill the first file.
+    (0..4).for_each(|_| machine.round(&[0]).unwrap());
+    assert!(!machine.journal.expire(Duration::ZERO, AGE_MAX));
+    assert!(machine.journal.expire(AGE_MAX, AGE_MAX));
+    machine.log(0).unwrap().release_copies().unwrap();
+
+    machine.round(&[0]).unwrap();
+    assert!(!has_copy(&machine, 4));
+    assert!(machine.journal.expire(AGE_MAX, AGE_MAX), "the removed file is still open");
+    machine.journal.erase_expired().unwrap();
+    assert!(!machine.journal.expire(AGE_MAX, AGE_MAX), "nothing is left to do");
+    machine.after_crash(0, CrashMode::Lost).unwrap();
+}
+
+#[test]
 fn a_busy_journal_erases_its_files_too() {
     let mut machine = new_machine();
     for second in 0..40 {
