@@ -8,8 +8,9 @@ use duramen_model::{RaftIndex, ReplicaId};
 use raft::prelude::{ConfChangeSingle, ConfChangeType, ConfChangeV2, ConfState};
 use std::collections::BTreeSet;
 
-/// The maximum number of members in a Raft group, and of steps in a membership change. Real groups stay far below it.
+/// The maximum number of members in a Raft group, and of steps in a membership change.
 pub(super) const MEMBERS_MAX: usize = 64;
+const _: () = assert!(duramen_metadata::cluster::CLUSTER_NODES_MAX <= MEMBERS_MAX);
 /// The first byte of an encoded membership change, both in the log and in messages between nodes.
 const CHANGE_TAG: u8 = 1;
 

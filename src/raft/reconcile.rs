@@ -23,9 +23,10 @@ pub enum MembershipReconcileAction {
     Transfer(ReplicaId),
 }
 
-/// Returns the next action that the leader `me` should take so that the Raft group's members become `wanted`. The first
-/// replica in `wanted` is the preferred leader. Returns `None` if no action is needed, or if none is safe now.
-/// `progress` is the leader's view of the members, and `last` is the index of its newest entry.
+/// Returns the next action that the leader `me` should take so that the Raft group's voters become `wanted`, and
+/// its learners become `wanted_learners`. The first replica in `wanted` is the preferred leader. Returns `None` if no
+/// action is needed, or if none is safe now. `progress` is the leader's view of the members, and `last` is the index of
+/// its newest entry.
 ///
 /// Missing replicas join as learners, and become voters when they have caught up. Only then are surplus
 /// voters removed, in the same change if possible. Each change leaves a majority of the voters active.
@@ -35,6 +36,7 @@ pub fn reconcile(
     progress: &[ReplicaProgress],
     last: RaftIndex,
     wanted: &[ReplicaId],
+    wanted_learners: &[ReplicaId],
 ) -> Option<MembershipReconcileAction> {
     if membership.is_joint() || wanted.is_empty() {
         return None;
@@ -61,7 +63,7 @@ pub fn reconcile(
         })
     };
     let learner_step = {
-        let goes = membership.learners.difference(&goal).next();
+        let goes = membership.learners.difference(&goal).find(|it| !wanted_learners.contains(it));
         let goes = goes.map(|replica| MemberStep::Remove(*replica));
         goes.or_else(|| {
             let missing = goal.iter().find(|replica| !membership.contains(**replica));
@@ -71,18 +73,27 @@ pub fn reconcile(
     if let Some(step) = learner_step {
         return Some(MembershipReconcileAction::Change(MembershipChange::one(step)));
     }
-    let promoted = membership.learners.iter().filter(|replica| caught_up(**replica));
+    let promoted = membership.learners.intersection(&goal).filter(|replica| caught_up(**replica));
     let promotions: Vec<MemberStep> = promoted.map(|r| MemberStep::AddVoter(*r)).collect();
     let mut surplus: Vec<ReplicaId> =
         membership.voters.difference(&goal).copied().filter(|replica| *replica != me).collect();
     // Inactive voters are removed first.
     surplus.sort_unstable_by_key(|replica| (is_active(*replica), *replica));
     let spare = (membership.voters.len() + promotions.len()).saturating_sub(goal.len());
-    let removals: Vec<MemberStep> =
-        surplus.into_iter().take(spare).map(MemberStep::Remove).collect();
+    let remove_voter = |replica| {
+        if wanted_learners.contains(&replica) {
+            MemberStep::AddLearner(replica)
+        } else {
+            MemberStep::Remove(replica)
+        }
+    };
+    let removals: Vec<MemberStep> = surplus.into_iter().take(spare).map(remove_voter).collect();
     let whole: Vec<MemberStep> = promotions.iter().chain(&removals).copied().collect();
     let single = whole.iter().map(|step| vec![*step]);
     let changes = std::iter::once(whole.clone()).chain([promotions.clone()]).chain(single);
+    let missing_learner = wanted_learners.iter().find(|replica| !membership.contains(**replica));
+    let changes =
+        changes.chain(missing_learner.map(|replica| vec![MemberStep::AddLearner(*replica)]));
     let mut changes =
         changes.filter(|steps| !steps.is_empty()).map(|steps| MembershipChange { steps });
     if let Some(change) = changes.find(is_safe) {

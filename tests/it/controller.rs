@@ -427,6 +427,22 @@ fn a_node_beyond_the_controllers_seven_voters_gets_new_replicas() {
 }
 
 #[test]
+fn a_cluster_of_64_nodes_rejects_a_new_node_but_not_a_member() {
+    let node = TestNode::start();
+    on_control_thread(async move {
+        let first = Member::founder(&node, &Arc::default());
+        first.catalogue_when("founded", Catalogue::is_founded).await;
+        for number in 2..=64 {
+            first.control.join_here(asked(told(number))).await.unwrap();
+        }
+        let error = first.control.join_here(asked(told(65))).await.unwrap_err();
+        assert!(error.to_string().contains("the maximum of 64 nodes"), "{error}");
+        first.control.join_here(asked(told(64))).await.unwrap();
+        first.end().await;
+    });
+}
+
+#[test]
 fn a_record_of_a_newer_program_stops_the_catalogue_and_says_so() {
     let node = TestNode::start();
     on_control_thread(async move {

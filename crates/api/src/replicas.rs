@@ -40,7 +40,8 @@ pub enum Undelivered {
 /// Controls the Raft groups that have a replica on this node. None of the methods waits. If a request is refused, the
 /// caller must retry it or report the failure.
 pub trait ReplicaControl: Send + Sync + fmt::Debug {
-    /// Sets the replicas that the Raft group should have. The first replica in the list is the preferred leader.
+    /// Sets the replicas that the Raft group should have. The first replica in the list is the preferred leader. In the
+    /// controller's group, the replicas after the first seven stay learners.
     ///
     /// # Errors
     /// Returns the reason why the request was refused.

@@ -7,7 +7,7 @@ use duramen_api::control::{ControlApi, ControlError};
 use duramen_api::presence::Seen;
 use duramen_metadata::cluster::{
     BalanceParameters, Balancer, Catalogue, ClusterBalancingMode, Command, GroupReport,
-    NodeLiveness, Placement, Replica, ReplicaState, controller_group, plan_with,
+    NodeLiveness, Placement, Replica, ReplicaState, controller_members, plan_with,
 };
 use duramen_model::{Clock, GroupId, NodeId, ReplicaId, Term};
 use slog::{Logger, debug, info, warn};
@@ -256,7 +256,7 @@ impl ClusterMaintenanceTask {
     fn set_members(&mut self, catalogue: &Catalogue) {
         let known = self.control.parts().leadership.of(GroupId::CONTROLLER);
         let Some(term) = known.map(|known| known.term) else { return };
-        let wanted = (term, controller_group(catalogue));
+        let wanted = (term, controller_members(catalogue));
         if self.desired_members.as_ref() == Some(&wanted) {
             return;
         }

@@ -5,8 +5,8 @@ use bytes::Bytes;
 use duramen_api::control::{Answered, ControlApi, ControlError, Joined, NodeJoinRequest};
 use duramen_client::wire::notes::two_replicas_warning;
 use duramen_metadata::cluster::{
-    CatalogueRecord, Command, ForwardedCommandResponse, NodeState, Outcome, Rejection,
-    RejectionKind,
+    CLUSTER_NODES_MAX, CatalogueRecord, Command, ForwardedCommandResponse, NodeState, Outcome,
+    Rejection, RejectionKind,
 };
 use duramen_model::{NodeId, Offset};
 use slog::{debug, warn};
@@ -228,6 +228,17 @@ impl Control {
                     "the node's directory belongs to another cluster ({}), this one is {}: give it the \
                      --join addresses of its own cluster, or an empty --data-dir",
                     request.cluster_id, catalogue.cluster_id
+                ),
+            }));
+        }
+        // The catalogue cannot enforce this limit, because it must accept the same commands as in earlier releases.
+        let members = catalogue.nodes.values().filter(|node| node.state != NodeState::Removed);
+        if members.filter(|node| node.uuid != request.node.uuid).count() >= CLUSTER_NODES_MAX {
+            return Err(ControlError::Rejected(Rejection {
+                kind: RejectionKind::NotNow,
+                message: format!(
+                    "the cluster already has the maximum of {CLUSTER_NODES_MAX} nodes: make room \
+                     with `duramen node leave NODE`"
                 ),
             }));
         }

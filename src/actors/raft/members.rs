@@ -5,6 +5,7 @@ use super::{PeerFound, PeerLost, RaftActor, TargetMembersChanged, Transfer};
 use crate::raft::MemberStep::{self, AddLearner, AddVoter, Remove};
 use crate::raft::{MembershipReconcileAction, ReplicaProgress as RaftProgress, Role, reconcile};
 use duramen_api::target_confirmations::ConfirmationRequest;
+use duramen_metadata::cluster::CONTROLLER_VOTERS_MAX;
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::{GroupId, NodeId, ReplicaId};
 use slog::{debug, info, warn};
@@ -33,7 +34,9 @@ impl RaftActor {
         let wave = self.plan.group.partition().map_or(0, |(_, number)| number % HAND_BACK_WAVES);
         let least = HAND_BACK_AFTER_ELECTIONS * self.plan.options.election_ticks as u64
             + u64::from(wave) * HAND_BACK_WAVE_TICKS;
-        let is_to_stay = self.plan.wanted.load().contains(&self.plan.me);
+        let targets = self.plan.wanted.load();
+        let (voters, _) = self.voters_and_learners(&targets);
+        let is_to_stay = voters.contains(&self.plan.me);
         let known = self.successor.filter(|(known, _)| *known == to);
         let (_, since) = *self.successor.insert(known.unwrap_or((to, self.ticks)));
         let is_time = !is_to_stay || self.ticks.saturating_sub(since) >= least;
@@ -73,19 +76,32 @@ impl RaftActor {
             return None;
         }
         let target_replicas = self.plan.wanted.load();
+        let (voters, learners) = self.voters_and_learners(&target_replicas);
         let mut progress = raft.progress();
         for member in &mut progress {
             // Treat a replica with a stalled disk as inactive. It responds to heartbeats, but cannot store entries.
             member.is_active =
                 member.is_active && !self.condition_of(member.replica).is_disk_stalled;
         }
-        match reconcile(self.plan.me, &members, &progress, raft.last(), &target_replicas)? {
+        match reconcile(self.plan.me, &members, &progress, raft.last(), voters, learners)? {
             MembershipReconcileAction::Transfer(to)
-                if target_replicas.contains(&self.plan.me) && self.is_worse_leader(to) =>
+                if voters.contains(&self.plan.me) && self.is_worse_leader(to) =>
             {
                 None
             }
             step => Some(step),
+        }
+    }
+
+    /// Splits the target replicas into voters and permanent learners. Only the controller of a large cluster has those.
+    fn voters_and_learners<'t>(
+        &self,
+        targets: &'t [ReplicaId],
+    ) -> (&'t [ReplicaId], &'t [ReplicaId]) {
+        if self.plan.group == GroupId::CONTROLLER {
+            targets.split_at(targets.len().min(CONTROLLER_VOTERS_MAX))
+        } else {
+            (targets, &[])
         }
     }
 

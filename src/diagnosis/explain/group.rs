@@ -4,6 +4,7 @@ use super::partition::SLOW_FLUSH;
 use super::wording::{blank_explanation, format_waiting_count, plural};
 use super::{Explanation, GroupFacts, NodeDiagnosticSnapshot, PartitionFacts, Reason};
 use duramen_api::partition::{ReplicaProgress, ReplicaRole};
+use duramen_metadata::cluster::CONTROLLER_VOTERS_MAX;
 use duramen_model::NodeId;
 use duramen_observe::Wait;
 use std::collections::BTreeMap;
@@ -141,7 +142,9 @@ pub(super) fn spare_replicas(
     facts: &NodeDiagnosticSnapshot,
 ) -> Vec<Explanation> {
     let mut found = Vec::new();
-    if partition_facts.status.role == ReplicaRole::Learner {
+    let are_learners_permanent = partition_facts.is_controller()
+        && partition_facts.group.voters.len() >= CONTROLLER_VOTERS_MAX;
+    if partition_facts.status.role == ReplicaRole::Learner && !are_learners_permanent {
         found.push(Explanation {
             sentence: "this replica is new: it is catching up, and does not vote yet".into(),
             next: "it votes when it has caught up".into(),
@@ -151,7 +154,8 @@ pub(super) fn spare_replicas(
     if partition_facts.status.role != ReplicaRole::Leader {
         return found;
     }
-    for new in partition_facts.status.replicas.iter().filter(|replica| replica.is_learner) {
+    let is_new = |replica: &&ReplicaProgress| replica.is_learner && !are_learners_permanent;
+    for new in partition_facts.status.replicas.iter().filter(is_new) {
         found.push(Explanation {
             sentence: format!(
                 "a new replica is catching up: {}",

@@ -40,7 +40,7 @@ proptest! {
                 needs_snapshot: false,
             };
             let progress: Vec<ReplicaProgress> = membership.members().into_iter().map(progress).collect();
-            match reconcile(me, &membership, &progress, last, &wanted) {
+            match reconcile(me, &membership, &progress, last, &wanted, &[]) {
                 Some(MembershipReconcileAction::Change(change)) => {
                     membership = membership.with_change(&change).expect("a change that fits");
                     prop_assert!(has_majority(&membership.voters, &active), "{:?}", membership);
@@ -83,7 +83,7 @@ fn a_replica_is_replaced_in_one_change_once_the_new_one_has_caught_up() {
     };
     let next = |matched: u64| {
         let progress: Vec<ReplicaProgress> = progress(matched).collect();
-        reconcile(replica(1), &membership, &progress, RaftIndex(1000), &wanted)
+        reconcile(replica(1), &membership, &progress, RaftIndex(1000), &wanted, &[])
     };
     assert_eq!(next(10), None, "the dead one stays until another can take its place");
     let steps = vec![MemberStep::AddVoter(replica(4)), MemberStep::Remove(replica(3))];
@@ -103,7 +103,7 @@ fn a_learner_that_never_answered_gets_no_vote_however_short_the_log_is() {
             is_active: true,
             needs_snapshot: false,
         });
-        reconcile(replica(1), &membership, &progress, RaftIndex(5), &wanted)
+        reconcile(replica(1), &membership, &progress, RaftIndex(5), &wanted, &[])
     };
     assert_eq!(next(0), None);
     let steps = vec![MemberStep::AddVoter(replica(2))];
@@ -126,7 +126,7 @@ fn leadership_goes_back_only_to_one_that_has_everything_and_away_from_one_that_l
             needs_snapshot: false,
         });
         let wanted: Vec<ReplicaId> = wanted.iter().copied().map(replica).collect();
-        reconcile(me, &membership, &progress, last, &wanted)
+        reconcile(me, &membership, &progress, last, &wanted, &[])
     };
     assert_eq!(step(2, &[2, 1, 3]), Some(MembershipReconcileAction::Transfer(other)));
     assert_eq!(step(3, &[2, 1, 3]), None, "it would be waited for");
@@ -135,4 +135,36 @@ fn leadership_goes_back_only_to_one_that_has_everything_and_away_from_one_that_l
         Some(MembershipReconcileAction::Transfer(other)),
         "it is not to stay"
     );
+}
+
+#[test]
+fn wanted_learners_are_added_or_demoted_but_never_promoted() {
+    let last = RaftIndex(5);
+    let voters = [1, 2, 4].map(replica);
+    let learners = [3, 5].map(replica);
+    let mut membership = Membership::of([1, 2, 3].map(replica));
+    let progress = [1, 2, 3, 4, 5].map(|node| ReplicaProgress {
+        replica: replica(node),
+        is_learner: false,
+        matched: last,
+        is_active: true,
+        needs_snapshot: false,
+    });
+    let next = |membership: &Membership| {
+        reconcile(replica(1), membership, &progress, last, &voters, &learners)
+    };
+    for steps in [
+        vec![MemberStep::AddLearner(replica(4))],
+        vec![MemberStep::AddVoter(replica(4)), MemberStep::AddLearner(replica(3))],
+        vec![MemberStep::AddLearner(replica(5))],
+    ] {
+        let change = MembershipChange { steps };
+        assert_eq!(next(&membership), Some(MembershipReconcileAction::Change(change.clone())));
+        membership = membership.with_change(&change).unwrap();
+        if membership.is_joint() {
+            membership = membership.with_change(&MembershipChange::default()).unwrap();
+        }
+    }
+    assert_eq!(membership.learners, BTreeSet::from(learners));
+    assert_eq!(next(&membership), None);
 }

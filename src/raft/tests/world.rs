@@ -366,7 +366,7 @@ impl SimulatedRaftGroup {
             return;
         };
         let members = raft.membership().clone();
-        match reconcile(id, &members, &raft.progress(), raft.last(), &wanted) {
+        match reconcile(id, &members, &raft.progress(), raft.last(), &wanted, &[]) {
             Some(MembershipReconcileAction::Change(change)) => drop(raft.change(&change)),
             Some(MembershipReconcileAction::Transfer(to)) => raft.transfer(to),
             None => {}

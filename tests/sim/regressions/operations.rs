@@ -1,9 +1,10 @@
 //! Regression scripts for operators' actions and access control.
 
-use super::Regression;
+use super::{Regression, TOPIC, append, restart};
 use crate::cluster::{Cluster, connect};
 use crate::faults::{INJECTED, isolate};
 use crate::node::{self, Excuse, Port};
+use crate::operator::nodes::decommission;
 use crate::operator::tracked_topic::TrackedTopic;
 use crate::operator::{Action, OperatorPlan};
 use crate::rights::{self, STALE_AFTER, application_options, client_options};
@@ -46,6 +47,12 @@ pub static ALL: &[Regression] = &[
         nodes: 3,
         seeds: 1..=1,
         script: |cluster, seed| Box::pin(write_to_a_deleted_topic(cluster, seed)),
+    },
+    Regression {
+        name: "more-nodes-than-controller-voters",
+        nodes: 9,
+        seeds: 1..=1,
+        script: |cluster, _| Box::pin(more_nodes_than_controller_voters(cluster)),
     },
 ];
 
@@ -151,4 +158,29 @@ async fn certificates_are_replaced(cluster: &Cluster, seed: u32) {
     start_secure_cluster(cluster).await;
     let actions = vec![Action::RenewCertificates, Action::RotateCa];
     OperatorPlan::without_faults(actions, seed.into()).run(cluster).await;
+}
+
+/// Only the controller's seven voters got the catalogue, so further nodes never served. A leaving voter also lost the
+/// catalogue before it had handed over its replicas.
+async fn more_nodes_than_controller_voters(cluster: &Cluster) {
+    const PARTITIONS: u32 = 9;
+    let count_voters = async || {
+        let status = cluster.until_whole().await;
+        status.nodes.iter().filter(|node| node.controller_voter).count()
+    };
+    cluster.create_topic(TOPIC, PARTITIONS, &[]).await;
+    let mut ends = Vec::new();
+    for (partition, node) in (0..PARTITIONS).zip(cluster.nodes()) {
+        ends.push(append(cluster, node, partition, 10).await);
+    }
+    assert_eq!(count_voters().await, 7);
+
+    decommission(cluster, 1).await;
+    for node in cluster.nodes() {
+        restart(cluster, node);
+    }
+    assert_eq!(count_voters().await, 7);
+    for (partition, end) in (0..).zip(ends) {
+        assert_eq!(append(cluster, 9, partition, 10).await, end + 1);
+    }
 }

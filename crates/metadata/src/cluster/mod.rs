@@ -40,7 +40,10 @@ pub use damage::{DAMAGED_LABEL, damaged_label};
 pub use hidden_settings::{STORE_MARKER_SINCE, is_hidden_setting};
 pub use internal_topics::INTERNAL_REPLICATION_MIN;
 pub use internal_topics::{GROUPS_SERVICE, QUEUE_SERVICE, TRANSACTIONS_SERVICE};
-pub use placement::{NodeLiveness, controller_group, lost_without, next_step, plan, plan_with};
+pub use placement::{
+    CLUSTER_NODES_MAX, CONTROLLER_VOTERS_MAX, NodeLiveness, controller_group, controller_members,
+    lost_without, next_step, plan, plan_with,
+};
 pub use quotas::{
     ANONYMOUS_USER, ByteRates, Flow, QUOTAS_MAX, QuotaChange, RateChange, UserQuotas,
 };

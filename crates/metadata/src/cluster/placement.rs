@@ -11,7 +11,9 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The maximum number of voters in the controller's group. More voters would make the group slower, not safer.
-const CONTROLLER_VOTERS_MAX: usize = 7;
+pub const CONTROLLER_VOTERS_MAX: usize = 7;
+/// The maximum number of nodes in a cluster. All are members of the controller's Raft group, which cannot be larger.
+pub const CLUSTER_NODES_MAX: usize = 64;
 /// The maximum number of new replicas that may be joining their Raft groups at once. Each of them copies a partition
 /// over the network.
 const JOINING_MAX: usize = 64;
@@ -61,16 +63,25 @@ pub fn plan_with(
     steps
 }
 
-/// Returns the desired members of the controller's own Raft group. The list starts with the undamaged replicas whose
+/// Returns the desired voters of the controller's own Raft group. The list starts with the undamaged replicas whose
 /// nodes are staying in the cluster.
 pub fn controller_group(catalogue: &Catalogue) -> Vec<ReplicaId> {
+    let mut members = controller_members(catalogue);
+    members.truncate(CONTROLLER_VOTERS_MAX);
+    members
+}
+
+/// Returns all desired members of the controller's Raft group, starting with those of [`controller_group`]. The others
+/// stay learners. Every node needs a replica, because it reads the catalogue from it.
+pub fn controller_members(catalogue: &Catalogue) -> Vec<ReplicaId> {
     let holds = |id: NodeId| catalogue.hosted_by(id).next().is_some();
     let leaving =
         catalogue.nodes.iter().filter(|(id, node)| node.state == NodeState::Leaving && holds(**id));
     let nodes = catalogue.active_nodes().map(|(id, _)| id).chain(leaving.map(|(id, _)| *id));
     let mut members: Vec<_> =
-        nodes.take(CONTROLLER_VOTERS_MAX).map(|node| ReplicaId::new(node, 1)).collect();
-    members.sort_by_key(|member| catalogue.is_damaged(GroupId::CONTROLLER, *member));
+        nodes.take(CLUSTER_NODES_MAX).map(|node| ReplicaId::new(node, 1)).collect();
+    let voters = members.len().min(CONTROLLER_VOTERS_MAX);
+    members[..voters].sort_by_key(|member| catalogue.is_damaged(GroupId::CONTROLLER, *member));
     members
 }
 
