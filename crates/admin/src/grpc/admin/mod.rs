@@ -330,11 +330,17 @@ impl pb::admin_server::Admin for AdminService {
         if !lost.is_empty() {
             let which = join_names(&lost);
             if !args.force {
+                let advice = if self.is_alive(node) {
+                    format!(
+                        "bring other members back first, or `duramen node leave {}`",
+                        self.view.control.catalogue().node_argument(node)
+                    )
+                } else {
+                    "bring it or other members of these groups back first".to_owned()
+                };
                 return Err(Refusal::failed_precondition(format!(
-                    "without {name} these Raft groups are left without a majority: {which}; bring \
-                     other members back first, or `duramen node leave {}`; --force removes it \
-                     anyway",
-                    self.view.control.catalogue().node_argument(node)
+                    "without {name} these Raft groups are left without a majority: {which}; \
+                     {advice}; --force removes it anyway"
                 ))
                 .into());
             }

@@ -310,6 +310,15 @@ async fn a_node_is_not_removed_where_a_group_needs_it_unless_forced() {
 }
 
 #[tokio::test]
+async fn a_dead_node_is_not_advised_to_leave() {
+    let cluster = AdminServiceFixture::of([Seen::Alive, Seen::Dead, Seen::Dead]);
+    let request = Request::new(pb::RemoveNodeRequest { node: "name-3".into(), force: false });
+    let refused = cluster.service.remove_node(request).await.unwrap_err();
+    assert!(refused.message().contains("bring it or other members"), "{}", refused.message());
+    assert!(!refused.message().contains("node leave"), "{}", refused.message());
+}
+
+#[tokio::test]
 async fn n3_is_the_node_of_that_name_and_number_3_only_where_no_node_was_ever_called_so() {
     let cluster = all_alive();
     let named = |number: u32, name: &str| NodeReport { name: name.into(), ..node_self(number) };
