@@ -1,8 +1,8 @@
 //! The condition of each node that is up: whether its disk, its ports and its replicas work.
 //!
 //! Each node measures its own condition, and sends it to its peers along with the Raft messages. Reporting needs no
-//! disk write, so it works even while a disk hangs. The condition only influences which replica leads. None of Raft's
-//! guarantees depend on it.
+//! disk write, so it works even while a disk hangs. The condition only influences which replica leads, and which
+//! replicas are moved or dropped. None of Raft's guarantees depend on it.
 
 use duramen_model::{GroupId, NodeId};
 use parking_lot::RwLock;

@@ -11,7 +11,7 @@ use duramen_metadata::cluster::{
 };
 use duramen_model::{Clock, GroupId, NodeId, ReplicaId, Term};
 use slog::{Logger, debug, info, warn};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -103,9 +103,9 @@ struct ClusterMaintenanceTask {
     upgrade: PendingProtocolUpgrade,
     /// The desired members that were last set for the controller's Raft group, with the group's term at that time.
     desired_members: Option<(Term, Vec<ReplicaId>)>,
-    /// The catalogue and node liveness for which replica placement last needed no changes. Planning is skipped until
-    /// one of them changes.
-    last_empty_plan_inputs: Option<(Arc<Catalogue>, NodeLiveness)>,
+    /// The catalogue, node liveness and unwritable nodes for which replica placement last needed no changes. Planning
+    /// is skipped until one of them changes.
+    last_empty_plan_inputs: Option<(Arc<Catalogue>, NodeLiveness, BTreeSet<NodeId>)>,
     balancer: Balancer,
     balance: BalanceParameters,
     /// The time at which the nodes were last asked for the usage figures in `balance`.
@@ -128,22 +128,24 @@ impl ClusterMaintenanceTask {
             return;
         }
         let liveness = self.assess_liveness(&catalogue, now, options);
+        let unwritable = self.unwritable_nodes();
         self.set_members(&catalogue);
         let raised =
             self.upgrade.due(catalogue.protocol_to_raise(), now, options.finish_upgrade_after);
         if raised.is_none()
             && !self.balancer.is_due(now)
-            && let Some((known, seen)) = &self.last_empty_plan_inputs
+            && let Some((known, seen, known_unwritable)) = &self.last_empty_plan_inputs
             && Arc::ptr_eq(known, &catalogue)
             && *seen == liveness
+            && *known_unwritable == unwritable
         {
             return;
         }
         self.balance.scope = self.balancer.update(&catalogue, &liveness, now);
-        let mut steps = self.plan_steps(&catalogue, &liveness, now).await;
+        let mut steps = self.plan_steps(&catalogue, &liveness, &unwritable, now).await;
         steps.extend(raised.map(|protocol| Command::RaiseProtocol { protocol }));
         if steps.is_empty() {
-            self.last_empty_plan_inputs = Some((catalogue, liveness));
+            self.last_empty_plan_inputs = Some((catalogue, liveness, unwritable));
             return;
         }
         for step in &steps {
@@ -187,14 +189,17 @@ impl ClusterMaintenanceTask {
         &mut self,
         catalogue: &Catalogue,
         liveness: &NodeLiveness,
+        unwritable: &BTreeSet<NodeId>,
         now: Duration,
     ) -> Vec<Command> {
-        let repairs =
-            plan_with(catalogue, liveness, &ClusterBalancingMode::Nothing.into(), STEPS_MAX);
+        let plan = |catalogue: &Catalogue, balance: &BalanceParameters| {
+            plan_with(catalogue, liveness, unwritable, balance, STEPS_MAX)
+        };
+        let repairs = plan(catalogue, &ClusterBalancingMode::Nothing.into());
         if !repairs.is_empty() || self.balance.scope == ClusterBalancingMode::Nothing {
             return repairs;
         }
-        let moves = plan_with(catalogue, liveness, &self.balance, STEPS_MAX);
+        let moves = plan(catalogue, &self.balance);
         let is_recent = self.measured_at.is_some_and(|at| now.saturating_sub(at) < USAGE_AGE_MAX);
         if moves.is_empty() || is_recent {
             return moves;
@@ -205,7 +210,14 @@ impl ClusterMaintenanceTask {
             self.balance.usage = usage;
         }
         // Plan with the latest catalogue, because it may have changed while the usage statistics were being collected.
-        plan_with(&self.control.catalogue_with_restoring(), liveness, &self.balance, STEPS_MAX)
+        plan(&self.control.catalogue_with_restoring(), &self.balance)
+    }
+
+    /// Returns the nodes that report a full or stalled disk.
+    fn unwritable_nodes(&self) -> BTreeSet<NodeId> {
+        let mut nodes = self.control.parts().leadership.conditions().unwell();
+        nodes.retain(|_, condition| condition.is_disk_full || condition.is_disk_stalled);
+        nodes.into_keys().collect()
     }
 
     fn log_failure(&self, what: &'static str, error: &ControlError) {

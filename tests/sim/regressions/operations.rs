@@ -1,8 +1,8 @@
 //! Regression scripts for operators' actions and access control.
 
-use super::{Regression, TOPIC, append, restart};
+use super::{RETENTION_RUNS, Regression, TOPIC, append, restart};
 use crate::cluster::{Cluster, connect};
-use crate::faults::{INJECTED, isolate};
+use crate::faults::{FULL_DISK_FREE_BYTES, INJECTED, isolate};
 use crate::node::{self, Excuse, Port};
 use crate::operator::nodes::decommission;
 use crate::operator::tracked_topic::TrackedTopic;
@@ -11,6 +11,7 @@ use crate::rights::{self, STALE_AFTER, application_options, client_options};
 use crate::{connection, story};
 use duramen::supervision::Fault;
 use duramen::testing::Chance;
+use duramen::wire::client::Admin;
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen_sim::Machine;
 use futures_util::future::join_all;
@@ -53,6 +54,12 @@ pub static ALL: &[Regression] = &[
         nodes: 9,
         seeds: 1..=1,
         script: |cluster, _| Box::pin(more_nodes_than_controller_voters(cluster)),
+    },
+    Regression {
+        name: "fewer-replicas-with-full-disks",
+        nodes: 5,
+        seeds: 1..=1,
+        script: |cluster, _| Box::pin(fewer_replicas_with_full_disks(cluster)),
     },
 ];
 
@@ -183,4 +190,30 @@ async fn more_nodes_than_controller_voters(cluster: &Cluster) {
     for (partition, end) in (0..).zip(ends) {
         assert_eq!(append(cluster, 9, partition, 10).await, end + 1);
     }
+}
+
+/// Lowering the replication factor dropped healthy replicas and kept those on full disks, which stopped writes.
+async fn fewer_replicas_with_full_disks(cluster: &Cluster) {
+    const PARTITIONS: u32 = 5;
+    let set_free_space = |bytes: Option<u64>| {
+        for node in [2, 3] {
+            Machine::new(node).set_free_space(bytes);
+        }
+    };
+    cluster.create_replicated_topic(TOPIC, PARTITIONS, 5, &[]).await;
+    cluster.until_whole().await;
+    set_free_space(FULL_DISK_FREE_BYTES.last().copied());
+    // Housekeeping measures the free space.
+    sleep(RETENTION_RUNS).await;
+    for replication_factor in [3, 1] {
+        let request =
+            pb::AlterTopicRequest { name: TOPIC.into(), replication_factor, ..Default::default() };
+        let alter = async |mut admin: Admin| admin.alter_topic(request.clone()).await.map(drop);
+        cluster.administer("the replication factor is lowered", alter).await;
+        cluster.until_replicated().await;
+        for partition in 0..PARTITIONS {
+            append(cluster, 1, partition, 10).await;
+        }
+    }
+    set_free_space(None);
 }

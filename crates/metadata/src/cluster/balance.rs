@@ -319,11 +319,17 @@ impl PlacementPlanner<'_> {
         most: NodeId,
         least: NodeId,
     ) -> Option<(PartitionMoveCost, Command)> {
+        // The repair that completes a move drops a replica on an unwritable disk first. If that is the new replica, the
+        // move repeats forever. If it is on a third node, the move may leave the partition in fewer racks.
+        if !self.can_store(least) {
+            return None;
+        }
+        let allows_move = |node: NodeId| node == most || self.can_store(node);
         let is_movable = |topic: &Topic, placement: &Placement| {
             placement.on(most).is_some()
                 && placement.on(least).is_none()
                 && placement.replicas.len() <= topic.replication_factor as usize
-                && placement.replicas.iter().all(|replica| self.is_alive(replica.id.node()))
+                && placement.replicas.iter().all(|replica| allows_move(replica.id.node()))
                 && rack_mates(self.catalogue, placement, least, Some(most))
                     <= rack_mates(self.catalogue, placement, most, None)
         };

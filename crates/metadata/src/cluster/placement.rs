@@ -40,20 +40,23 @@ pub fn next_step(catalogue: &Catalogue, liveness: &NodeLiveness) -> Option<Comma
 
 /// Returns up to `steps_max` consecutive steps towards a balanced placement that can be taken now.
 pub fn plan(catalogue: &Catalogue, liveness: &NodeLiveness, steps_max: usize) -> Vec<Command> {
-    plan_with(catalogue, liveness, &BalanceParameters::from(ClusterBalancingMode::All), steps_max)
+    plan_with(catalogue, liveness, &BTreeSet::new(), &ClusterBalancingMode::All.into(), steps_max)
 }
 
-/// Like [`plan`], with all repairs but only as much balancing as `balance` allows.
+/// Like [`plan`], with all repairs but only as much balancing as `balance` allows. `unwritable` has the nodes whose
+/// disks are full or have stalled.
 pub fn plan_with(
     catalogue: &Catalogue,
     liveness: &NodeLiveness,
+    unwritable: &BTreeSet<NodeId>,
     balance: &BalanceParameters,
     steps_max: usize,
 ) -> Vec<Command> {
     let mut ahead = Cow::Borrowed(catalogue);
     let mut steps = Vec::new();
     while steps.len() < steps_max {
-        let Some(step) = PlacementPlanner::new(&ahead, liveness).next_step(balance) else { break };
+        let planner = PlacementPlanner::new(&ahead, liveness).with_unwritable(unwritable);
+        let Some(step) = planner.next_step(balance) else { break };
         // Do not propose a step that the catalogue rejects, because it would be planned again forever.
         if ahead.to_mut().apply(&step).is_err() {
             break;
@@ -186,12 +189,18 @@ pub(super) fn rack_mates(
 pub(super) struct PlacementPlanner<'a> {
     pub catalogue: &'a Catalogue,
     liveness: &'a NodeLiveness,
+    /// The nodes whose disks are full or have stalled.
+    unwritable: BTreeSet<NodeId>,
     pub loads: NodeLoads,
 }
 
 impl<'a> PlacementPlanner<'a> {
     pub fn new(catalogue: &'a Catalogue, liveness: &'a NodeLiveness) -> Self {
-        Self { catalogue, liveness, loads: NodeLoads::of(catalogue) }
+        Self { catalogue, liveness, unwritable: BTreeSet::new(), loads: NodeLoads::of(catalogue) }
+    }
+
+    pub fn with_unwritable(self, nodes: &BTreeSet<NodeId>) -> Self {
+        Self { unwritable: nodes.clone(), ..self }
     }
 
     pub fn next_step(&self, balance: &BalanceParameters) -> Option<Command> {
@@ -203,6 +212,10 @@ impl<'a> PlacementPlanner<'a> {
 
     pub fn is_alive(&self, node: NodeId) -> bool {
         self.liveness.alive.contains(&node)
+    }
+
+    pub fn can_store(&self, node: NodeId) -> bool {
+        self.is_alive(node) && !self.unwritable.contains(&node)
     }
 
     fn is_active(&self, node: NodeId) -> bool {
@@ -217,6 +230,17 @@ impl<'a> PlacementPlanner<'a> {
             alive += usize::from(self.is_alive(voter.node()));
         }
         all > 0 && alive >= majority(all)
+    }
+
+    /// Returns whether a majority of the partition's voters can store records now, but not without `dropped`.
+    fn is_needed_for_writes(&self, placement: &Placement, dropped: ReplicaId) -> bool {
+        let is_writable = |voters: &[ReplicaId]| {
+            let storing = voters.iter().filter(|voter| self.can_store(voter.node()));
+            storing.count() >= majority(voters.len())
+        };
+        let before = voters(placement);
+        let after: Vec<_> = before.iter().copied().filter(|voter| *voter != dropped).collect();
+        is_writable(&before) && !is_writable(&after)
     }
 
     /// Returns the nodes that can be given a replica now, which are those that are active and alive.
@@ -350,7 +374,8 @@ impl<'a> PlacementPlanner<'a> {
             .min_by_key(|id| (self.leader_penalty(group, *id), self.loads.leaders(id.node()), *id))
     }
 
-    /// Returns a replica on a leaving node that can be dropped, because enough other replicas are able to lead.
+    /// Returns a replica on a leaving node that can be dropped, because enough other replicas are able to lead and
+    /// the partition does not need it to accept writes.
     fn leaving_replica<'p>(
         &self,
         placement: &'p Placement,
@@ -360,15 +385,20 @@ impl<'a> PlacementPlanner<'a> {
         let able = placement.staying().filter(|replica| self.can_lead(replica)).count();
         let is_covered = able >= goal || is_nowhere_free && able >= 1;
         let mut there = placement.staying().filter(|replica| !self.is_active(replica.id.node()));
-        if is_covered { there.next() } else { None }
+        if is_covered {
+            there.find(|replica| !self.is_needed_for_writes(placement, replica.id))
+        } else {
+            None
+        }
     }
 
-    /// Chooses the replica to drop when a partition has more replicas than its replication factor.
+    /// Chooses the replica to drop when a partition has more replicas than its replication factor. Replicas that
+    /// cannot store records go first, so the drop never costs the partition its writable majority.
     fn surplus_replica<'p>(&self, placement: &'p Placement) -> Option<&'p Replica> {
         placement.staying().max_by_key(|replica| {
             let node = replica.id.node();
             let mates = rack_mates(self.catalogue, placement, node, None);
-            (!self.is_alive(node), mates, self.loads.replicas(node), node)
+            (!self.is_alive(node), !self.can_store(node), mates, self.loads.replicas(node), node)
         })
     }
 }

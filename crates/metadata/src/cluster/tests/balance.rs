@@ -35,7 +35,8 @@ impl SimulatedController {
             let CatalogueHarness { catalogue, liveness, .. } = &mut self.world;
             let scope = self.balancer.update(catalogue, liveness, self.now);
             let balance = BalanceParameters { scope, usage: self.usage.clone() };
-            let Some(step) = plan_with(catalogue, liveness, &balance, 1).pop() else {
+            let Some(step) = plan_with(catalogue, liveness, &BTreeSet::new(), &balance, 1).pop()
+            else {
                 return taken;
             };
             catalogue.apply(&step).unwrap();

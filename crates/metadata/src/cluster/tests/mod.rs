@@ -10,6 +10,7 @@ mod internal_topics;
 mod placement;
 mod restoring;
 
+use super::placement::PlacementPlanner;
 use super::*;
 use duramen_model::{GroupId, NodeId, ReplicaId, Term, TopicName};
 use std::collections::{BTreeMap, BTreeSet};
@@ -112,20 +113,30 @@ impl CatalogueHarness {
     /// Applies the planner's steps until it proposes no more, and returns their number. Asserts that the catalogue
     /// accepts each step, and that no step makes a Raft group lose its majority.
     fn converge(&mut self) -> usize {
+        self.converge_with_full_disks(&[])
+    }
+
+    fn converge_with_full_disks(&mut self, nodes: &[u32]) -> usize {
+        let full: BTreeSet<_> = nodes.iter().copied().map(NodeId).collect();
+        let next = |world: &Self| {
+            PlacementPlanner::new(&world.catalogue, &world.liveness)
+                .with_unwritable(&full)
+                .next_step(&ClusterBalancingMode::All.into())
+        };
         for taken in 0..5_000 {
             let mut before = None;
             while before.as_ref() != Some(&self.catalogue) {
                 before = Some(self.catalogue.clone());
                 self.groups_follow();
             }
-            let Some(step) = next_step(&self.catalogue, &self.liveness) else { return taken };
+            let Some(step) = next(self) else { return taken };
             let able: Vec<GroupId> = self.able_groups();
             self.catalogue.apply(&step).unwrap_or_else(|no| panic!("{step:?}: {no}"));
             assert_eq!(self.catalogue.fault(), None, "after {step:?}");
             let after = self.able_groups();
             assert!(able.iter().all(|group| after.contains(group)), "{step:?} cost a majority");
         }
-        panic!("there is no end: {:?}", next_step(&self.catalogue, &self.liveness));
+        panic!("there is no end: {:?}", next(self));
     }
 
     /// Returns the Raft groups that can elect a leader both now and after their leaving replicas have been removed.

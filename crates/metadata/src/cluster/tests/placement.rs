@@ -66,6 +66,57 @@ fn replicas_move_to_a_node_with_a_slow_disk_without_going_round_in_circles() {
     world.assert_whole();
 }
 
+fn set_replication_factor(world: &mut CatalogueHarness, name: &str, factor: u32) {
+    let alter = Command::AlterTopic {
+        name: topic(name),
+        partitions: None,
+        replication_factor: Some(factor),
+        settings: TopicSettings::default(),
+    };
+    world.catalogue.apply(&alter).unwrap();
+}
+
+#[test]
+fn a_lower_replication_factor_drops_the_replicas_on_full_disks() {
+    for factor in [3, 1] {
+        let mut world = CatalogueHarness::of(5);
+        world.catalogue.apply(&create("orders", 10, 5)).unwrap();
+        world.converge();
+        set_replication_factor(&mut world, "orders", factor);
+        world.converge_with_full_disks(&[1, 2]);
+        world.assert_whole();
+        let orders = world.catalogue.partitions().filter(|(group, ..)| *group != GroupId::LOG);
+        for (.., placement) in orders {
+            assert!(nodes_of(placement).is_subset(&[3, 4, 5].into()), "{placement:?}");
+        }
+    }
+}
+
+#[test]
+fn a_leaving_node_keeps_a_replica_that_is_needed_for_writes() {
+    let mut world = CatalogueHarness::of(3);
+    world.converge();
+    world.catalogue.apply(&Command::Leave { node: NodeId(3) }).unwrap();
+    world.converge_with_full_disks(&[1]);
+    assert_eq!(nodes_of(world.catalogue.placement(GroupId::LOG).unwrap()), [1, 2, 3].into());
+    world.converge();
+    world.assert_whole();
+}
+
+#[test]
+fn a_node_leaves_and_a_topic_shrinks_whether_some_or_all_disks_are_full() {
+    for full in [&[1, 2][..], &[1, 2, 3, 4, 5]] {
+        let mut world = CatalogueHarness::of(5);
+        set_replication_factor(&mut world, "log", 5);
+        world.converge();
+        world.catalogue.apply(&Command::Leave { node: NodeId(5) }).unwrap();
+        set_replication_factor(&mut world, "log", 3);
+        world.converge_with_full_disks(full);
+        world.assert_whole();
+        assert_eq!(world.catalogue.nodes[&NodeId(5)].state, NodeState::Removed);
+    }
+}
+
 #[test]
 fn replicas_are_on_different_racks_where_there_are_enough() {
     let mut world = CatalogueHarness::of(0);
