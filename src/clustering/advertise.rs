@@ -71,6 +71,12 @@ pub(crate) fn with_advertised_addresses(
     completed
 }
 
+/// Returns the gRPC address that a node would advertise if it started with these settings. May block on name lookups.
+pub(crate) fn expected_rpc_address(settings: &Settings) -> String {
+    let completed = fill_advertised(settings, settings.rpc.addr, &RealHostNetwork::default());
+    advertised_rpc(&completed, settings.rpc.addr)
+}
+
 /// Returns the address to which other nodes direct Kafka clients of this node.
 fn kafka_address(
     settings: &Settings,

@@ -85,17 +85,21 @@ impl NodeCertificates {
     /// warnings. Blocks briefly on disk I/O.
     ///
     /// Returns the reasons why clients or other nodes would reject this node's server certificate or, if it has one,
-    /// its separate peer certificate.
+    /// its separate peer certificate. If `has_peers` is set, the certificates must also pass the checks of a reload in
+    /// a cluster, which include the node's name and the host of `advertised_rpc`.
     ///
     /// # Errors
     /// See [`NodeCertificates::open`].
     pub fn dry_run(
         settings: &Settings,
+        advertised_rpc: &str,
+        has_peers: bool,
         clock: &Arc<dyn Clock>,
         logger: Logger,
     ) -> Result<Vec<String>, NodeError> {
         let Some(own) = Self::read(settings, clock, logger)? else { return Ok(Vec::new()) };
         let Faults { served, dialed, .. } = own.warn();
+        own.warn_of_missing_host(advertised_rpc);
         let expired = own.tls.expired_authorities(own.clock.wall()).into_iter();
         let expired = expired.filter(|(_, ca)| ca.has_signed_own);
         let expired = expired.map(|(file, ca)| format!("{}: {ca}", file.display()));
@@ -104,7 +108,29 @@ impl NodeCertificates {
         // be a single node, whose certificate only needs to be valid for a server.
         let dialed = dialed.into_iter().filter(|_| settings.tls.peer_cert_file.is_some());
         let dialed = dialed.map(|fault| format!("no other node would accept it: {fault}"));
-        Ok(served.chain(dialed).chain(expired).collect())
+        let mut problems: Vec<String> = served.chain(dialed).chain(expired).collect();
+        // These checks overlap with those above, so they would repeat a problem that is already listed.
+        if has_peers
+            && problems.is_empty()
+            && let Some(identity) = identity_at(settings.node.shown_name(), advertised_rpc)
+            && let Some(rejection) = own.tls.peer_rejection(own.clock.wall(), &identity)
+        {
+            problems.push(rejection.to_string());
+        }
+        Ok(problems)
+    }
+
+    /// Logs a warning if the server certificate lacks the host of `advertised_rpc`. This is not an error, because
+    /// clients may reach a single node under another host name.
+    pub fn warn_of_missing_host(&self, advertised_rpc: &str) {
+        if let Some(identity) = identity_at(self.settings.node.shown_name(), advertised_rpc)
+            && let Some(error) = self.tls.host_mismatch(self.clock.wall(), &identity)
+        {
+            let PeerIdentity { name, host } = identity;
+            warn!(self.logger, "other nodes cannot connect to this one: its certificate lacks its \
+                advertised host"; "error" => %error,
+                "advice" => format!("duramen tls node {name} --host {host}, or --advertise-rpc"));
+        }
     }
 
     fn read(
@@ -216,9 +242,8 @@ impl NodeCertificates {
         let catalogue = catalogue.borrow().clone();
         let members = || catalogue.nodes.values().filter(|node| node.state != NodeState::Removed);
         let own = members().find(|node| node.uuid == *node_id)?;
-        let (host, _) = own.rpc_addr.rsplit_once(':')?;
-        let host = host.trim_matches(['[', ']']).to_owned();
-        (members().count() > 1).then(|| PeerIdentity { name: own.name.clone(), host })
+        let identity = identity_at(own.name.clone(), &own.rpc_addr)?;
+        (members().count() > 1).then_some(identity)
     }
 
     /// Spawns the task that reloads changed certificate files, as a child of `root`.
@@ -297,6 +322,12 @@ fn save_crl(directory: &Path, pem: &str) -> io::Result<()> {
 /// Returns the certificate that this node presents to clients.
 fn client_facing_certificate(now: &Generation) -> Option<Described> {
     now.served().chain().first().map(describe)?.ok()
+}
+
+/// Returns the identity of the node `name` that advertises `rpc_addr`, or `None` if that is not `HOST:PORT`.
+fn identity_at(name: String, rpc_addr: &str) -> Option<PeerIdentity> {
+    let (host, _) = rpc_addr.rsplit_once(':')?;
+    Some(PeerIdentity { name, host: host.trim_matches(['[', ']']).to_owned() })
 }
 
 fn files(settings: &Settings) -> NodeFiles {

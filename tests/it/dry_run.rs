@@ -1,7 +1,7 @@
 // A dry run ends as the real start would, with the same error and exit code, and creates
 // nothing. The tests try each fault with both.
 
-use crate::harness::binary::{run, serve};
+use crate::harness::binary::{Binary, run, serve};
 use std::fs;
 use std::path::Path;
 use std::process::Output;
@@ -90,4 +90,35 @@ fn files_that_a_node_would_start_without_and_deny_are_a_failure() {
     let dry = dry_run(&data, &["--token-keys-file", &keys]);
     assert!(dry.status.success(), "{}", told(&dry));
     assert!(!data.exists());
+}
+
+#[test]
+fn a_certificate_without_the_advertised_host_is_reported() {
+    const WARNING: &str = "its certificate lacks its advertised host";
+    let directory = tempfile::tempdir().unwrap();
+    let tls = directory.path().join("tls").display().to_string();
+    let data = directory.path().join("data");
+    let made = run(&["tls", "init", "--dir", &tls, "--node-name", "n1"], b"");
+    assert!(made.status.success(), "{}", told(&made));
+    let flags = |address: &'static str| {
+        ["--tls-dir", tls.as_str(), "--node-name", "n1", "--peer-addr", address]
+    };
+    let check_member =
+        |address| dry_run(&data, &[&flags(address)[..], &["--join", "127.0.0.1:1"]].concat());
+
+    let valid = check_member("127.0.0.1:1");
+    assert!(valid.status.success() && !told(&valid).contains(WARNING), "{valid:?}");
+    let invalid = check_member("127.0.0.9:1");
+    assert_eq!(invalid.status.code(), Some(78), "{invalid:?}");
+    assert!(failure(&invalid).contains("is not for 127.0.0.9"), "{invalid:?}");
+
+    // A single node only gets a warning, and still starts.
+    let single = flags("127.0.0.9:1");
+    let checked = dry_run(&data, &single);
+    assert!(checked.status.success() && told(&checked).contains(WARNING), "{checked:?}");
+    let log = directory.path().join("log");
+    let _node = Binary::start_logging_to(&data, &single, fs::File::create(&log).unwrap());
+    duramen::testing::until("the node warns", || {
+        fs::read_to_string(&log).unwrap().contains(WARNING)
+    });
 }

@@ -190,7 +190,8 @@ fn dry_run(loaded: &Loaded) -> Result<(), Failure> {
     let denied = denied.map_err(failure::not_started)?;
     if !denied.is_empty() {
         let error = "a node would start, but reject clients or requests";
-        let advice = "check certificates with `duramen tls verify DIR`; correct the access \
+        let advice = "check certificates with `duramen tls verify DIR`, or issue another with \
+                      `duramen tls node NAME --host HOST`; correct the access \
                       control files, or remove their settings from section [access]";
         return Err(Failure::new(FailureClass::Config, error)
             .cause(denied.join("\n"))

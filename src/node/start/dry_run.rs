@@ -1,6 +1,7 @@
 //! A dry run of a node's startup. It reads the same files with the same functions as a real one, but changes nothing.
 
 use super::check_controller_directory;
+use crate::clustering::advertise::expected_rpc_address;
 use crate::log::disk::RealDisk;
 use crate::node::Node;
 use crate::ports::dns;
@@ -8,7 +9,7 @@ use crate::replicas::partition::log_options;
 use crate::security;
 use crate::security::certificates::NodeCertificates;
 use crate::tree::NodeError;
-use duramen_model::{Clock, SystemClock};
+use duramen_model::{Clock, NodeId, SystemClock};
 use duramen_ops::data_dir::{DataDirError, inspect, inspect_ignoring_lock};
 use duramen_ops::settings::Settings;
 use slog::{Logger, o, warn};
@@ -39,8 +40,17 @@ impl Node {
         }
         check_controller_directory(&RealDisk, &settings.data_dir, cluster.as_ref())?;
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
-        let refused =
-            NodeCertificates::dry_run(settings, &clock, logger.new(o!("actor" => "node")))?;
+        // The list of members is in the controller's log, which a dry run does not open. Node 1 bootstrapped the
+        // cluster and may be alone, but every other node has joined one.
+        let has_peers =
+            settings.gossip.joins() || cluster.is_some_and(|cluster| cluster.node != NodeId(1));
+        let refused = NodeCertificates::dry_run(
+            settings,
+            &expected_rpc_address(settings),
+            has_peers,
+            &clock,
+            logger.new(o!("actor" => "node")),
+        )?;
         let denied = security::dry_run(settings, &logger.new(o!("actor" => "node/access")));
         Ok(refused.into_iter().chain(denied).collect())
     }
@@ -51,7 +61,6 @@ impl Node {
 mod tests {
     use super::*;
     use duramen_metadata::access::{SigningKeys, TokenSigningAlgorithm};
-    use duramen_model::NodeId;
     use duramen_ops::data_dir::{Cluster, DataDir};
     use std::fs;
     use std::path::Path;

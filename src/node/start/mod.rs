@@ -591,6 +591,7 @@ impl NodeStartupDeps {
     /// Starts all actors, and logs where the node listens.
     fn start_tree(&self, metrics: &NodeMetrics, control: &dyn ControlApi) -> TreeHandle {
         if let Some(certificates) = self.certificates.clone() {
+            certificates.warn_of_missing_host(&advertised_rpc(&self.settings, self.rpc_addr));
             certificates.spawn(&self.root, self.data_dir.node_id(), control.watch());
         }
         let tree = metrics.tree.get_or_init(|| self.root.start()).clone();

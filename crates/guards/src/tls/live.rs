@@ -235,6 +235,22 @@ impl Tls {
         }
     }
 
+    /// Runs the checks of [`Tls::reload_node`] on the current certificates. Returns the first reason why other nodes,
+    /// which know this node as `identity`, would reject them.
+    #[doc(hidden)]
+    pub fn peer_rejection(&self, now: Timestamp, identity: &PeerIdentity) -> Option<TlsError> {
+        let reasons = self.files.peer_rejection_reasons(&self.now(), now, Some(identity));
+        reasons.into_iter().flatten().next()
+    }
+
+    /// Returns an error if the server certificate is otherwise valid, but lacks the host of `identity`.
+    #[doc(hidden)]
+    pub fn host_mismatch(&self, now: Timestamp, identity: &PeerIdentity) -> Option<TlsError> {
+        let [as_server, _, _, wrong_host] =
+            self.files.peer_rejection_reasons(&self.now(), now, Some(identity));
+        if as_server.is_some() { None } else { wrong_host }
+    }
+
     /// Returns the trusted CA certificates that have expired by `now`, each with the path of its file.
     pub fn expired_authorities(&self, now: Timestamp) -> Vec<(PathBuf, ExpiredAuthority)> {
         let generation = self.now();

@@ -173,7 +173,7 @@ impl NodeFiles {
 
     /// Returns the reasons why peers with the same CAs would reject a node with these credentials. Each check has a
     /// fixed position in the array, so that the results for old and new credentials can be compared check by check.
-    fn peer_rejection_reasons(
+    pub(super) fn peer_rejection_reasons(
         &self,
         generation: &Generation,
         now: Timestamp,
