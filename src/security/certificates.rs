@@ -35,6 +35,8 @@ const SAVED_CRL: &str = "REVOKED";
 pub(crate) struct NodeCertificates {
     pub tls: Arc<Tls>,
     settings: Settings,
+    /// A mirror has no peers, so its certificate needs neither a node's name nor an advertised host.
+    is_mirror: bool,
     clock: Arc<dyn Clock>,
     /// The number of times that changed certificate files were rejected.
     pub failures: Counter,
@@ -63,10 +65,11 @@ impl NodeCertificates {
     /// A file is missing or cannot be used.
     pub fn open(
         settings: &Settings,
+        is_mirror: bool,
         clock: &Arc<dyn Clock>,
         logger: Logger,
     ) -> Result<Option<Arc<Self>>, NodeError> {
-        let own = Self::read(settings, clock, logger)?;
+        let own = Self::read(settings, is_mirror, clock, logger)?;
         Ok(own.inspect(Self::log_status).inspect(Self::report_lost_lists).map(Arc::new))
     }
 
@@ -97,7 +100,7 @@ impl NodeCertificates {
         clock: &Arc<dyn Clock>,
         logger: Logger,
     ) -> Result<Vec<String>, NodeError> {
-        let Some(own) = Self::read(settings, clock, logger)? else { return Ok(Vec::new()) };
+        let Some(own) = Self::read(settings, false, clock, logger)? else { return Ok(Vec::new()) };
         let Faults { served, dialed, .. } = own.warn();
         own.warn_of_missing_host(advertised_rpc);
         let expired = own.tls.expired_authorities(own.clock.wall()).into_iter();
@@ -123,7 +126,8 @@ impl NodeCertificates {
     /// Logs a warning if the server certificate lacks the host of `advertised_rpc`. This is not an error, because
     /// clients may reach a single node under another host name.
     pub fn warn_of_missing_host(&self, advertised_rpc: &str) {
-        if let Some(identity) = identity_at(self.settings.node.shown_name(), advertised_rpc)
+        if !self.is_mirror
+            && let Some(identity) = identity_at(self.settings.node.shown_name(), advertised_rpc)
             && let Some(error) = self.tls.host_mismatch(self.clock.wall(), &identity)
         {
             let PeerIdentity { name, host } = identity;
@@ -135,6 +139,7 @@ impl NodeCertificates {
 
     fn read(
         settings: &Settings,
+        is_mirror: bool,
         clock: &Arc<dyn Clock>,
         logger: Logger,
     ) -> Result<Option<Self>, NodeError> {
@@ -144,6 +149,7 @@ impl NodeCertificates {
         Ok(Some(Self {
             tls: Tls::open_node(files(settings))?,
             settings: settings.clone(),
+            is_mirror,
             clock: Arc::clone(clock),
             failures: Counter::default(),
             problem: Mutex::default(),
@@ -196,7 +202,7 @@ impl NodeCertificates {
         }
         let name = self.settings.node.shown_name();
         let certified_name = now.dialed().identity().peer.clone();
-        if certified_name.as_deref() != Some(name.as_str()) {
+        if !self.is_mirror && certified_name.as_deref() != Some(name.as_str()) {
             warn!(logger, "other nodes will not talk to this one: its certificate does not say \
                 that it is this node"; "node_name" => &name, "certificate_says" => certified_name.as_deref(),
                 "advice" => format!("duramen tls node {name}, or --node-name"));

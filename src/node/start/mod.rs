@@ -209,7 +209,12 @@ impl NodeStartupDeps {
         mirror::check(&data_dir, mirrored)?;
         check_controller_directory(&*surroundings.disk, &settings.data_dir, data_dir.cluster())?;
         let actor_logger = surroundings.logger.new(o!("actor" => "node"));
-        let certificates = NodeCertificates::open(settings, &surroundings.clock, actor_logger)?;
+        let certificates = NodeCertificates::open(
+            settings,
+            mirrored.is_some(),
+            &surroundings.clock,
+            actor_logger,
+        )?;
         let files = Arc::new(OpenFiles::new(open_files::usage));
         let (ports, sockets) = RunningFrontendPorts::open(settings, more, &files)?;
         Ok((Self::new(settings, surroundings, data_dir, certificates, ports, files)?, sockets))
