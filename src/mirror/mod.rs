@@ -65,6 +65,18 @@ impl MirrorPlan {
         format!("this node mirrors {} from {}: produce there", self.topic, self.source()).into()
     }
 
+    /// Returns the error message for a topic that the source does not list. The source hides topics from clients
+    /// without permissions, so a missing ACL looks the same as a missing topic.
+    fn topic_not_visible(&self) -> String {
+        let topic = &self.topic;
+        let source = self.source();
+        format!(
+            "there is no topic {topic} at {source}, or this mirror has no permission to see it: \
+             create it there, or run `duramen acl add USER {topic} describe,consume` there; then \
+             restart this mirror, or run `duramen actor release node/mirror/{topic} --addr MIRROR`"
+        )
+    }
+
     fn source(&self) -> String {
         self.from.join(",")
     }
@@ -285,11 +297,7 @@ impl TopicMirrorTask {
                 if *missed < MISSED_MAX {
                     return Ok(None);
                 }
-                Err(format!(
-                    "there is no topic {} at {}: create it there, or stop this mirror",
-                    self.plan.topic,
-                    self.plan.source()
-                ))
+                Err(self.plan.topic_not_visible())
             }
             Err(GuardedError::Failed(MirrorError::Fatal(reason))) => Err(reason),
             Err(GuardedError::Failed(error)) => {
@@ -531,4 +539,18 @@ fn check_start_offsets_known(
     tiered.find(|tiering| !tiering.start_known).map_or(Ok(()), |unknown| {
         Err(MirrorError::Transient(format!("the source's start is not known: {}", unknown.reason)))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_error_for_an_unlisted_topic_says_how_to_grant_access_and_resume() {
+        let topic = TopicName::new("orders").unwrap();
+        let plan = MirrorPlan { from: vec!["n1:8400".into()], topic, token: Bearer::default() };
+        let message = plan.topic_not_visible();
+        assert!(message.contains("acl add USER orders describe,consume"), "{message}");
+        assert!(message.contains("actor release node/mirror/orders"), "{message}");
+    }
 }
