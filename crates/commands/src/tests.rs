@@ -52,6 +52,22 @@ fn a_topic_is_printed_with_its_settings_and_the_states_of_its_replicas() {
 }
 
 #[test]
+fn unlimited_retention_is_printed_as_none() {
+    for (key, stored, shown) in [
+        ("retention_bytes", "1048576TiB", "none"),
+        ("retention_bytes", "1073741824GiB", "none"),
+        ("retention_bytes", "1TiB", "1TiB"),
+        ("retention_age", "36500d", "none"),
+        ("segment_age_max", "36500d", "36500d"),
+    ] {
+        let settings = Some(TopicSettings { values: [(key.into(), stored.into())].into() });
+        let text =
+            topic::as_text(&TopicDescription { settings, ..topic() }, &NodeNamesById::example());
+        assert!(text.contains(&format!("{key} = {shown}")), "{text}");
+    }
+}
+
+#[test]
 fn a_new_topic_without_a_leader_is_a_temporary_failure() {
     let failure = topic::check_has_leaders(&topic()).unwrap_err();
     assert_eq!(failure.class, FailureClass::Temporary);

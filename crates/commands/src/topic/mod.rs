@@ -316,6 +316,7 @@ pub(crate) fn as_text(topic: &TopicDescription, names: &NodeNamesById) -> String
         let is_idle = settings.is_without_effect(key)
             || key.starts_with("retention_") && !settings.has_retention();
         let note = if is_idle { " (no effect)" } else { "" };
+        let value = if cluster::is_unlimited(key, value) { "none" } else { value.as_str() };
         writeln!(text, "  {key} = {value}{note}").expect("writing to a String cannot fail");
     }
     text += &compact_note(topic).unwrap_or_default();

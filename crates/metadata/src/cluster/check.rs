@@ -67,6 +67,14 @@ const SETTINGS: [(&str, TopicSettingValueType, u32); 9] = [
 pub const UNLIMITED: [(&str, &str); 2] =
     [("retention_age", "36500d"), ("retention_bytes", "1048576TiB")];
 
+/// Returns whether `value` is the [`UNLIMITED`] value of the setting `key`, in any unit.
+pub fn is_unlimited(key: &str, value: &str) -> bool {
+    let units: &[(&str, u64)] = if key == "retention_age" { &AGE_UNITS } else { &SIZE_UNITS };
+    UNLIMITED.iter().any(|&(name, limit)| {
+        name == key && parse_quantity(value, units) == parse_quantity(limit, units)
+    })
+}
+
 const SIZE_UNITS: [(&str, u64); 9] = [
     ("B", 1),
     ("kB", 1_000),

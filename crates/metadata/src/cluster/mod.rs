@@ -32,7 +32,7 @@ pub use catalogue::{
 pub use check::{
     LABELS_MAX, PARTITIONS_MAX, REPLICATION_MAX, UNLIMITED,
     check_replication_factor as check_replication, check_topic_settings as check_settings,
-    is_storable, topic_setting_names,
+    is_storable, is_unlimited, topic_setting_names,
 };
 pub use command::{Command, GroupReport, NodeReport, Outcome, Rejection, RejectionKind};
 pub use compaction::{CompactionSettings, MAY_COMPACT, RECORD_BYTES};
