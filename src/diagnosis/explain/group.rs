@@ -7,6 +7,7 @@ use duramen_api::partition::{ReplicaProgress, ReplicaRole};
 use duramen_metadata::cluster::CONTROLLER_VOTERS_MAX;
 use duramen_model::NodeId;
 use duramen_observe::Wait;
+use duramen_observe::alerts::kinds::NO_MAJORITY;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -69,9 +70,7 @@ pub fn group_problem(
             ),
             since,
             next: "it resumes as soon as a majority is reachable".into(),
-            advice: "start those nodes, or fix the network between them and this one; `duramen \
-                 cluster status` shows all nodes"
-                .into(),
+            advice: no_majority_advice(),
         });
     }
     let lost = leader.map(|leader| format!(" ({} is lost)", name_of(leader))).unwrap_or_default();
@@ -95,6 +94,14 @@ pub fn group_problem(
             advice: String::new(),
         },
     })
+}
+
+pub(super) fn no_majority_advice() -> String {
+    format!(
+        "start the missing nodes, or fix the network between them and this one; `duramen cluster \
+         status` shows all nodes; if they were removed or their disks are gone, see {}",
+        NO_MAJORITY.runbook
+    )
 }
 
 fn has_majority(voters: &BTreeMap<NodeId, bool>) -> bool {

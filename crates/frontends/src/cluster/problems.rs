@@ -86,7 +86,8 @@ impl ClusterView {
     /// Adds a problem for each Raft group that cannot accept writes, and for each under-replicated partition.
     fn add_group_problems(&self, catalogue: &Catalogue, problems: &mut Vec<Symptom>) {
         let voters = catalogue.controller.voters.iter().map(|voter| voter.node());
-        if let Some((kind, reason)) = self.unwritable_reason(GroupId::CONTROLLER, voters.collect())
+        if let Some((kind, reason)) =
+            self.unwritable_reason(catalogue, GroupId::CONTROLLER, &voters.collect())
         {
             let sentence =
                 format!("the controller has {reason}: topics, nodes and access cannot be changed");
@@ -100,10 +101,8 @@ impl ClusterView {
                 let sentence = partition_problem(&name, &what);
                 problems.push(partition_symptom(kind, name, sentence));
             };
-            let replicas = placement.replicas.iter();
-            let voters = replicas.filter(|replica| replica.state != ReplicaState::Joining);
-            let voters = voters.map(|replica| replica.id.node());
-            if let Some((kind, reason)) = self.unwritable_reason(group, voters.collect()) {
+            let voters = voter_nodes(placement);
+            if let Some((kind, reason)) = self.unwritable_reason(catalogue, group, &voters) {
                 add(kind, reason);
             }
             let goal = (topic.replication_factor as usize).min(active);
@@ -118,23 +117,39 @@ impl ClusterView {
     /// there is a leader, because an idle leader may not notice that it has lost its majority.
     fn unwritable_reason(
         &self,
+        catalogue: &Catalogue,
         group: GroupId,
-        voters: BTreeSet<NodeId>,
+        voters: &BTreeSet<NodeId>,
     ) -> Option<(&'static Kind, String)> {
-        let is_lost = |node: &&NodeId| {
-            let is_gone = matches!(self.gossip_state(**node), Some(Seen::Dead | Seen::Left));
-            is_gone || self.peers.misses(**node)
-        };
-        let all = voters.len();
-        let lost = voters.iter().filter(is_lost).count();
-        if all > 0 && all - lost <= all / 2 {
-            let there = all - lost;
+        if let Some(there) = self.reachable_minority(catalogue, voters) {
+            let all = voters.len();
             let reason =
                 format!("no leader that can commit: {there} of its {all} replicas are reachable");
             return Some((&NO_MAJORITY, reason));
         }
         self.leader(group).0.is_none().then(|| (&NO_LEADER, "no leader that is known here".into()))
     }
+
+    /// Returns the number of reachable voters if they are too few for a majority.
+    fn reachable_minority(
+        &self,
+        catalogue: &Catalogue,
+        voters: &BTreeSet<NodeId>,
+    ) -> Option<usize> {
+        let is_lost = |node: NodeId| {
+            // Gossip forgets a removed node, and no connection to it is expected.
+            catalogue.nodes.get(&node).is_some_and(|entry| entry.state == NodeState::Removed)
+                || matches!(self.gossip_state(node), Some(Seen::Dead | Seen::Left))
+                || self.peers.misses(node)
+        };
+        let reachable = voters.iter().filter(|node| !is_lost(**node)).count();
+        (!voters.is_empty() && reachable <= voters.len() / 2).then_some(reachable)
+    }
+}
+
+fn voter_nodes(placement: &Placement) -> BTreeSet<NodeId> {
+    let voters = placement.replicas.iter().filter(|replica| replica.state != ReplicaState::Joining);
+    voters.map(|replica| replica.id.node()).collect()
 }
 
 /// Counts a partition's replicas that are full members of its Raft group and are hosted on active nodes.

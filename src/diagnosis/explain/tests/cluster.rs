@@ -57,6 +57,7 @@ fn a_partition_without_majority_names_the_nodes_that_are_missing() {
             "{explanation:?}"
         );
         assert!(explanation.advice.contains("duramen cluster status"), "{explanation:?}");
+        assert!(explanation.advice.ends_with("#a-majority-is-lost"), "{explanation:?}");
     }
     let explanation = of_node(&of_three(ReplicaRole::Candidate, None, &[]));
     assert_eq!(explanation.since, Some(Duration::from_secs(2)));

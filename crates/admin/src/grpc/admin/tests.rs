@@ -307,6 +307,8 @@ async fn a_node_is_not_removed_where_a_group_needs_it_unless_forced() {
     let forced = cluster.service.remove_node(remove("name-2", true)).await.unwrap().into_inner();
     assert_eq!(forced.warnings.len(), 2, "no majority, and it is there: {:?}", forced.warnings);
     assert_eq!(cluster.control.catalogue().nodes[&NodeId(2)].state, NodeState::Removed);
+    let problems = cluster.status().troubles.join("; ");
+    assert!(problems.contains("log/0 has no leader that can commit: 1 of its 3"), "{problems}");
 }
 
 #[tokio::test]

@@ -33,6 +33,15 @@ fn cannot_reach(status: &pb::ClusterStatus, member: &ClusterMemberEndpoint) -> b
     status.troubles.iter().any(|problem| problem.starts_with(&start))
 }
 
+/// Returns the nodes that were removed, or that the sender of `status` cannot reach. A removed node remains a voter in
+/// each Raft group that lacks the majority to replace it.
+fn lost_nodes(status: &pb::ClusterStatus) -> BTreeSet<u32> {
+    let is_lost = |node: &&pb::NodeStatus| {
+        node.state == "removed" || cannot_reach(status, &ClusterMemberEndpoint::from(*node))
+    };
+    status.nodes.iter().filter(is_lost).map(|node| node.id).collect()
+}
+
 /// Returns whether a problem concerns the reporting node itself, rather than the cluster as that node sees it.
 fn is_about_reporter(problem: &str) -> bool {
     problem.starts_with(THIS_NODE) || problem.contains(HAS_QUARANTINED_REPLICAS)
@@ -79,11 +88,7 @@ impl HealthProblemCollector {
                 self.node_problems.push(problem.sentence.clone());
             }
         }
-        let missed = status
-            .nodes
-            .iter()
-            .filter(|node| cannot_reach(status, &ClusterMemberEndpoint::from(*node)));
-        self.outages.nodes.extend(missed.map(|node| node.id));
+        self.outages.nodes.extend(lost_nodes(status));
         let is_first = self.cluster_problems.is_empty();
         for trouble in &status.troubles {
             if status.node_problems.iter().any(|problem| problem.sentence == *trouble) {

@@ -115,3 +115,16 @@ fn an_error_is_a_trouble_and_what_an_earlier_release_cannot_say_is_a_note() {
     assert_eq!(verdict.notes[0], "n2 (node 2) was not queried: too far");
     assert!(verdict.notes[1].contains("earlier release (n3)"), "{verdict:?}");
 }
+
+#[test]
+fn replicas_on_removed_nodes_count_as_lost() {
+    let mut first = status(1);
+    first.topics = vec![topic("side", &[1, 4, 5])];
+    for node in &mut first.nodes[3..] {
+        node.state = "removed".into();
+        node.controller_voter = false;
+    }
+    let json = judge(&first, well).as_json();
+    assert_eq!(json["failure_tolerance"], 0);
+    assert_eq!(json["limiting_topic"], "side");
+}
