@@ -71,6 +71,8 @@ pub const NO_OTHER_SHARD_READY: &str = "the others have no message ready";
 /// Fragments of the problem descriptions in a cluster's status. Problems are reported as plain text without codes, so
 /// `duramen cluster health` uses these fragments to sort and merge them.
 pub mod health {
+    /// The name of the audit log's topic, which the cluster's status does not mark as internal.
+    pub const AUDIT_TOPIC: &str = "_audit";
     /// The prefix of the note that nodes run different versions. Nodes up to protocol 11 report this as a problem
     /// instead.
     pub const MIXED_VERSIONS: &str = "the nodes run different versions: ";

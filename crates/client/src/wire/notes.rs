@@ -3,7 +3,7 @@
 
 use super::pb::duramen::v1 as pb;
 use duramen_model::released_texts::health::{
-    MIXED_VERSIONS, partition_problem, split_partition_problem,
+    AUDIT_TOPIC, MIXED_VERSIONS, partition_problem, split_partition_problem,
 };
 use std::collections::BTreeMap;
 
@@ -101,8 +101,10 @@ fn mixed_versions(status: &pb::ClusterStatus) -> Option<String> {
 fn too_few_nodes(status: &pb::ClusterStatus) -> Option<String> {
     let nodes = status.nodes.iter().filter(|node| node.state == "active").count();
     // Skip internal topics. The schema registry's topic requests a replica on every possible node, so it would trigger
-    // this note even in a cluster that is large enough.
-    let of_users = status.topics.iter().filter(|topic| !is_internal(topic));
+    // this note even in a cluster that is large enough. Skip the audit log too, because the cluster raises its
+    // replication factor automatically and never lowers it.
+    let of_users =
+        status.topics.iter().filter(|topic| !is_internal(topic) && topic.name != AUDIT_TOPIC);
     let wanted = of_users.map(|topic| topic.replication_factor as usize).max()?;
     (nodes < wanted).then(|| {
         format!(
@@ -116,6 +118,24 @@ fn too_few_nodes(status: &pb::ClusterStatus) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_audit_log_does_not_ask_for_more_nodes() {
+        for (name, has_note) in [("orders", true), (AUDIT_TOPIC, false)] {
+            let node = pb::NodeStatus { state: "active".into(), ..Default::default() };
+            let topic = pb::TopicDescription {
+                name: name.into(),
+                replication_factor: 7,
+                ..Default::default()
+            };
+            let status = pb::ClusterStatus {
+                nodes: vec![node; 5],
+                topics: vec![topic],
+                ..Default::default()
+            };
+            assert_eq!(too_few_nodes(&status).is_some(), has_note, "{name}");
+        }
+    }
 
     #[test]
     fn partitions_with_the_same_trouble_share_a_line() {

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 /// The topic that holds the audit logs of all nodes. Only nodes write to it, and it cannot be deleted while access
 /// control is on.
-pub const AUDIT_TOPIC: &str = "_audit";
+pub const AUDIT_TOPIC: &str = duramen_model::released_texts::health::AUDIT_TOPIC;
 /// The placeholder that the audit log's first line uses as the hash of its previous line.
 const BEGINNING: &str = "";
 
