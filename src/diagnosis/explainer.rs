@@ -132,6 +132,7 @@ impl NodeDiagnosticsCollector {
             (!is_here).then(|| RemotePartitionInfo {
                 name: format!("{name}/{number}"),
                 leader: view.leader(group).0,
+                lacks_majority: view.lacks_majority(&catalogue, placement),
                 nodes: placement.replicas.iter().map(|replica| replica.id.node()).collect(),
             })
         });

@@ -1,6 +1,7 @@
 //! Explains node-wide problems, for example that the node has not joined a cluster, lacks the catalogue or the access
 //! policy, or has reached a port's connection limit.
 
+use super::group::no_majority_advice;
 use super::wording::blank_explanation;
 use super::{
     Explanation, JobResultWriteFailure, NodeDiagnosticSnapshot, PortConnectionUsage, Reason,
@@ -76,7 +77,10 @@ pub(super) fn cluster_problems(facts: &NodeDiagnosticSnapshot) -> Vec<Explanatio
             .map(|one| explain_result_failure(one, facts)),
     );
     found.extend(crate::transactions::explain::explain_undelivered_markers(facts));
-    let leaderless = cluster.remote_partitions.iter().filter(|there| there.leader.is_none());
+    let leaderless = cluster
+        .remote_partitions
+        .iter()
+        .filter(|there| there.leader.is_none() || there.lacks_majority);
     found.extend(leaderless.map(|there| explain_remote_partition(there, facts)));
     found
 }
@@ -135,6 +139,18 @@ pub(super) fn explain_remote_partition(
 ) -> Explanation {
     let cluster = &facts.cluster;
     let path = format!("{}/partitions/{}", facts.tree.path, there.name);
+    let nodes: Vec<_> = there.nodes.iter().map(|node| cluster.name_of(*node)).collect();
+    if there.lacks_majority {
+        return Explanation {
+            sentence: format!(
+                "no majority of its replicas can be reached from here; they are on {}",
+                nodes.join(", ")
+            ),
+            next: "it resumes as soon as a majority is reachable".into(),
+            advice: no_majority_advice(),
+            ..blank_explanation(&path, Reason::NoMajority)
+        };
+    }
     match there.leader {
         Some(leader) => {
             let leader = cluster.name_of(leader);
@@ -148,18 +164,15 @@ pub(super) fn explain_remote_partition(
                 ..blank_explanation(&path, Reason::Elsewhere)
             }
         }
-        None => {
-            let nodes: Vec<_> = there.nodes.iter().map(|node| cluster.name_of(*node)).collect();
-            Explanation {
-                sentence: format!(
-                    "this node knows no reachable leader; its replicas are on {}",
-                    nodes.join(", ")
-                ),
-                next: "requests are refused until a leader is known; clients try again".into(),
-                advice: "check that those nodes are running: duramen cluster status".into(),
-                ..blank_explanation(&path, Reason::NoLeader)
-            }
-        }
+        None => Explanation {
+            sentence: format!(
+                "this node knows no reachable leader; its replicas are on {}",
+                nodes.join(", ")
+            ),
+            next: "requests are refused until a leader is known; clients try again".into(),
+            advice: "check that those nodes are running: duramen cluster status".into(),
+            ..blank_explanation(&path, Reason::NoLeader)
+        },
     }
 }
 

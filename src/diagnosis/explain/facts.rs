@@ -129,6 +129,9 @@ pub struct RemotePartitionInfo {
     pub name: String,
     /// The partition's leader, if it is known and reachable.
     pub leader: Option<NodeId>,
+    /// Whether too few voters are reachable to form a majority. `leader` is then stale, because a node without a
+    /// replica is not told when a leader steps down.
+    pub lacks_majority: bool,
     /// The nodes that host a replica of the partition.
     pub nodes: Vec<NodeId>,
 }

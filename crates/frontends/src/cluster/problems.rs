@@ -130,6 +130,11 @@ impl ClusterView {
         self.leader(group).0.is_none().then(|| (&NO_LEADER, "no leader that is known here".into()))
     }
 
+    /// Returns whether too few of a partition's voters are reachable from this node to form a majority.
+    pub fn lacks_majority(&self, catalogue: &Catalogue, placement: &Placement) -> bool {
+        self.reachable_minority(catalogue, &voter_nodes(placement)).is_some()
+    }
+
     /// Returns the number of reachable voters if they are too few for a majority.
     fn reachable_minority(
         &self,

@@ -214,7 +214,12 @@ fn a_port_without_room_names_the_setting() {
 fn a_partition_of_other_nodes_is_explained_and_counts_if_it_has_no_leader() {
     let mut facts = of_three(ReplicaRole::Follower, Some(2), &[2, 3]);
     let nodes = vec![NodeId(2), NodeId(3)];
-    let there = RemotePartitionInfo { name: "orders/3".into(), leader: Some(NodeId(2)), nodes };
+    let there = RemotePartitionInfo {
+        name: "orders/3".into(),
+        leader: Some(NodeId(2)),
+        lacks_majority: false,
+        nodes,
+    };
     facts.cluster.remote_partitions = vec![there];
     let subject = Subject::Partition("orders/3".into());
     let explanation = explain(&subject, &facts).unwrap();
@@ -270,4 +275,18 @@ fn a_removed_node_gives_no_advice_about_the_peers_of_its_old_replicas() {
         assert_eq!(explanation.reason, Reason::Removed);
         assert!(explanation.also.is_empty(), "{explanation:?}");
     }
+}
+
+#[test]
+fn the_last_known_leader_of_a_remote_partition_does_not_hide_a_lost_majority() {
+    let mut facts = calm();
+    facts.cluster.remote_partitions = vec![RemotePartitionInfo {
+        name: "side/4".into(),
+        leader: Some(NodeId(2)),
+        lacks_majority: true,
+        nodes: (2..=4).map(NodeId).collect(),
+    }];
+    let explanation = explain(&Subject::Partition("side/4".into()), &facts).unwrap();
+    assert_eq!(explanation.reason, Reason::NoMajority);
+    assert_eq!(of_node(&facts).reason, Reason::NoMajority);
 }
