@@ -9,6 +9,7 @@ use super::{
 };
 use duramen_api::control::Joining;
 use duramen_api::presence::Duplicate;
+use duramen_observe::alerts::kinds::NO_MAJORITY;
 
 /// The path of the actor that bootstraps or joins a cluster, relative to the tree's root.
 const FORMATION: &str = "/controller/formation";
@@ -185,6 +186,16 @@ pub(super) fn joining(facts: &NodeDiagnosticSnapshot) -> Option<Explanation> {
             "give --join the gossip addresses of members, and check that they can be reached from \
              here by TCP and UDP"
                 .to_owned(),
+        ),
+        // The catalogue rejects a name in the same words whether or not its owner is already being replaced.
+        [first, ..] if response.contains("`duramen node replace ") => (
+            format!("it is contacting {}", asks.join(", ")),
+            format!(
+                "if you have already run `duramen node replace`, the name becomes free when the \
+                 old node's replicas have moved: `duramen node list --addr {first}` shows those \
+                 that remain; a partition without a majority cannot move, see {}",
+                NO_MAJORITY.runbook
+            ),
         ),
         [first, ..] => (
             format!("it is contacting {}", asks.join(", ")),

@@ -290,3 +290,15 @@ fn the_last_known_leader_of_a_remote_partition_does_not_hide_a_lost_majority() {
     assert_eq!(explanation.reason, Reason::NoMajority);
     assert_eq!(of_node(&facts).reason, Reason::NoMajority);
 }
+
+#[test]
+fn a_wiped_node_says_what_can_delay_its_replacement() {
+    let mut facts = calm();
+    facts.joining = Some(duramen_api::control::Joining {
+        asks: vec!["h:2".into()],
+        since: ago(0),
+        answer: "start it under another --node-name, or `duramen node replace n1`".into(),
+    });
+    let advice = of_node(&facts).advice;
+    assert!(advice.contains("`duramen node list --addr h:2`"), "{advice}");
+}
