@@ -338,7 +338,8 @@ impl AccessControlManager {
             }
             AccessPolicyStatus::Doubtful => PolicyState::Unknown(
                 "it has not heard for too long (access.stale_after) that its policy is the \
-                 cluster's newest: it may be cut off, or the controller has no leader"
+                 cluster's newest: it may be cut off, its disk may have stalled, or the \
+                 controller has no leader"
                     .into(),
             ),
             AccessPolicyStatus::On => {

@@ -42,10 +42,15 @@ pub(super) fn cluster_problems(facts: &NodeDiagnosticSnapshot) -> Vec<Explanatio
         });
     }
     if let Some(reason) = &cluster.policy_problem {
+        let advice = if cluster.waits_for_policy && cluster.is_disk_stalled {
+            "check the disk, which has stalled and so blocks policy updates: iostat -x 1"
+        } else {
+            "duramen explain partition controller"
+        };
         found.push(Explanation {
             sentence: format!("it does not know the access policy, and rejects requests: {reason}"),
             next: "it continues as soon as it has the policy".into(),
-            advice: "duramen explain partition controller".into(),
+            advice: advice.into(),
             ..blank_explanation(&path("/access"), Reason::PolicyUnknown)
         });
     }

@@ -27,10 +27,13 @@ pub fn symptoms(facts: &NodeDiagnosticSnapshot) -> Vec<Symptom> {
         facts.partitions.iter().any(|one| one.is_controller() && leaderless.contains(one.path()));
     for explanation in all {
         let known = partitions.get(explanation.subject.as_str()).copied();
-        // Suppress alerts for problems that only result from a leaderless Raft group. The missing leader raises its own
-        // alert, which links to the right runbook.
+        // Suppress alerts for problems that only result from a leaderless Raft group or a stalled disk. The cause
+        // raises its own alert, which links to the right runbook.
         let is_consequence = match explanation.reason {
-            Reason::PolicyUnknown => facts.cluster.waits_for_policy && lacks_controller,
+            Reason::PolicyUnknown => {
+                facts.cluster.waits_for_policy
+                    && (lacks_controller || facts.cluster.is_disk_stalled)
+            }
             Reason::ServiceFailing => {
                 leaderless.contains(&explanation.subject)
                     && known.and_then(partition::service).is_some_and(|it| it == explanation)

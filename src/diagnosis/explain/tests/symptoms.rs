@@ -121,3 +121,16 @@ fn backups_have_stopped_only_if_there_was_one() {
         assert_eq!(found, vec!["backups_stopped"; count]);
     }
 }
+
+#[test]
+fn a_policy_that_a_stalled_disk_blocks_does_not_page_separately() {
+    let mut facts = calm();
+    facts.cluster.policy_problem = Some("it cannot confirm the policy".into());
+    facts.cluster.waits_for_policy = true;
+    facts.cluster.is_disk_stalled = true;
+    let node = of_node(&facts);
+    for explanation in node.also.iter().chain([&node]) {
+        assert!(explanation.advice.starts_with("check the disk"), "{explanation:?}");
+    }
+    assert_eq!(kinds_with(|all| *all = facts), ["stalled"]);
+}
