@@ -32,7 +32,7 @@ pub fn add_notes(status: &mut pb::ClusterStatus) {
 }
 
 /// Merges problems that differ only in the partition, such as `partition orders/0 has no leader`.
-fn merge_partitions(problems: Vec<String>) -> Vec<String> {
+pub fn merge_partitions(problems: Vec<String>) -> Vec<String> {
     let mut merged = Vec::new();
     let mut partitions: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for description in problems {

@@ -1,6 +1,6 @@
 //! Merges the reports of a cluster's members into one health summary, with one line for each cause.
 
-use super::tolerance::{FailureTolerance, UnavailableReplicas};
+use super::tolerance::{FailureTolerance, UnavailableReplicas, unwritable_partitions};
 use crate::Failure;
 use crate::support::members::{ClusterMemberEndpoint, ClusterMemberQueryResult};
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -66,6 +66,8 @@ struct HealthProblemCollector {
     /// The pairs of node id and cause that are already in `node_problems`.
     reported_causes: BTreeSet<(u32, String)>,
     outages: UnavailableReplicas,
+    /// The nodes whose disk is full or has stalled.
+    failed_disks: BTreeSet<u32>,
     /// The members that report their own problems. Their reports are more recent than what other nodes know about them.
     self_reporting: BTreeSet<u32>,
 }
@@ -81,6 +83,7 @@ impl HealthProblemCollector {
             }
             if problem.all_replicas {
                 self.outages.nodes.insert(problem.node);
+                self.failed_disks.insert(problem.node);
             }
             let replicas = problem.replicas.iter().map(|name| (problem.node, name.clone()));
             self.outages.replicas.extend(replicas);
@@ -146,7 +149,8 @@ impl ClusterHealthSummary {
         }
         let tolerance =
             is_from_member(first).then(|| FailureTolerance::of(first, &reports.outages));
-        let problems = [reports.cluster_problems, reports.node_problems].concat();
+        let unwritable = unwritable_partitions(first, &lost_nodes(first), &reports.failed_disks);
+        let problems = [reports.cluster_problems, reports.node_problems, unwritable].concat();
         Self { problems, notes, tolerance }
     }
 

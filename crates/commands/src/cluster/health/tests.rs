@@ -128,3 +128,21 @@ fn replicas_on_removed_nodes_count_as_lost() {
     assert_eq!(json["failure_tolerance"], 0);
     assert_eq!(json["limiting_topic"], "side");
 }
+
+#[test]
+fn a_partition_is_named_once_a_majority_of_its_disks_is_full() {
+    let problems_with = |full: &[u32]| {
+        let reply = |node: u32| {
+            if !full.contains(&node) {
+                return well(node);
+            }
+            let mut report = with_problem(node, node, "full");
+            report.node_problems[0].all_replicas = true;
+            ClusterMemberQueryResult::Response(report)
+        };
+        judge(&status(1), reply).problems
+    };
+    assert_eq!(problems_with(&[2, 3]), ["n2 is full", "n3 is full"]);
+    let problems = problems_with(&[2, 3, 5]);
+    assert!(problems[3].starts_with("partition orders/0 has no majority"), "{problems:?}");
+}

@@ -1,8 +1,9 @@
 //! Computes how many more nodes a cluster can lose before a partition or the controller loses its majority.
 
-use duramen_client::wire::notes::{CONTROLLER_REPLICA, is_internal};
+use duramen_client::wire::notes::{CONTROLLER_REPLICA, is_internal, merge_partitions};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::access::AUDIT_TOPIC;
+use duramen_model::released_texts::health::partition_problem;
 use std::collections::BTreeSet;
 use std::fmt;
 
@@ -26,6 +27,35 @@ impl UnavailableReplicas {
     }
 }
 
+fn voter_nodes(partition: &pb::PartitionPlacement) -> Vec<u32> {
+    let voters = partition.replicas.iter().filter(|replica| replica.state != "joining");
+    voters.map(|replica| replica.node).collect()
+}
+
+/// Describes the partitions that have a reachable majority, but cannot be written because of the full or stalled disks
+/// on the nodes in `failed_disks`. The nodes themselves report the partitions that have no reachable majority.
+pub fn unwritable_partitions(
+    status: &pb::ClusterStatus,
+    lost_nodes: &BTreeSet<u32>,
+    failed_disks: &BTreeSet<u32>,
+) -> Vec<String> {
+    const PROBLEM: &str = "no majority that can store records, because disks are full or stalled";
+    let mut problems = Vec::new();
+    for topic in &status.topics {
+        for partition in &topic.partitions {
+            let mut voters = voter_nodes(partition);
+            let majority = voters.len() / 2 + 1;
+            voters.retain(|node| !lost_nodes.contains(node));
+            let writable = voters.iter().filter(|node| !failed_disks.contains(*node)).count();
+            if voters.len() >= majority && writable < majority {
+                let name = format!("{}/{}", topic.name, partition.partition);
+                problems.push(partition_problem(&name, PROBLEM));
+            }
+        }
+    }
+    merge_partitions(problems)
+}
+
 /// The number of further node failures that a cluster can tolerate, and the topic that limits this number.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FailureTolerance {
@@ -42,8 +72,7 @@ impl FailureTolerance {
         let of_controller = outages.spare_voters(CONTROLLER_REPLICA, &voters);
         let of_topics = status.topics.iter().filter_map(|topic| {
             let of_partitions = topic.partitions.iter().map(|partition| {
-                let voters = partition.replicas.iter().filter(|replica| replica.state != "joining");
-                let voters: Vec<u32> = voters.map(|replica| replica.node).collect();
+                let voters = voter_nodes(partition);
                 outages.spare_voters(&format!("{}/{}", topic.name, partition.partition), &voters)
             });
             // On a tie, name a user's topic rather than an internal topic or the audit log.
