@@ -148,6 +148,7 @@ impl NodeDiagnosticsCollector {
             is_behind: !(view.control.is_current() && catalogue.is_founded()),
             is_removed: state == Some(NodeState::Removed),
             is_disk_stalled: view.leadership.conditions().is_own_disk_stalled(),
+            is_on_probation: view.leadership.conditions().own().is_on_probation,
             leaving: leaves.map(|me| describe_handover(&catalogue, me)),
             policy_problem: view.gate.rejects_all(),
             waits_for_policy: view.gate.waits_for().is_some(),

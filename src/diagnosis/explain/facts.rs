@@ -52,6 +52,8 @@ pub struct ClusterStateSeenByNode {
     pub is_removed: bool,
     /// Whether any disk write or sync on this node has been pending for at least `cluster.disk_stall_after`.
     pub is_disk_stalled: bool,
+    /// Whether this node has recovered, but has not been healthy for long enough to regain leaderships.
+    pub is_on_probation: bool,
     /// A description of what delays this node's departure, if it is leaving the cluster.
     pub leaving: Option<String>,
     /// The reason that this node cannot check permissions, or `None` if it can.

@@ -2,7 +2,7 @@
 //! its components.
 
 use super::actor::{actor, explain_state, visit_tree};
-use super::cluster::{cluster_problems, explain_remote_partition, removed};
+use super::cluster::{cluster_problems, explain_remote_partition, probation, removed};
 use super::partition::{longest_job, partition, partition_at};
 use super::shards::{unresponsive_shards, with_shard};
 use super::wording::{blank_explanation, format_duration, plural};
@@ -45,7 +45,11 @@ fn explain_subject(subject: &Subject, facts: &NodeDiagnosticSnapshot) -> Option<
         Subject::Partition(name) if facts.cluster.is_removed && is_known(name, facts) => {
             Some(removed(facts))
         }
-        Subject::Node => Some(super::quotas::with_throttled_clients(node(facts), facts)),
+        Subject::Node => {
+            let mut whole = node(facts);
+            whole.also.extend(probation(facts));
+            Some(super::quotas::with_throttled_clients(whole, facts))
+        }
         Subject::Partition(name) => {
             let here = facts.partitions.iter().find(|known| known.name() == name);
             let unstarted = || {

@@ -302,3 +302,15 @@ fn a_wiped_node_says_what_can_delay_its_replacement() {
     let advice = of_node(&facts).advice;
     assert!(advice.contains("`duramen node list --addr h:2`"), "{advice}");
 }
+
+#[test]
+fn probation_is_not_a_problem_and_is_also_shown_beside_one() {
+    let mut facts = calm();
+    facts.cluster.is_on_probation = true;
+    for (is_behind, reason) in [(false, Reason::Serving), (true, Reason::CatalogueBehind)] {
+        facts.cluster.is_behind = is_behind;
+        let node = of_node(&facts);
+        assert_eq!(node.reason, reason);
+        assert!(node.also.iter().any(|also| also.sentence.contains("on probation")), "{node:?}");
+    }
+}
