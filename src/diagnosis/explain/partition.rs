@@ -59,7 +59,7 @@ pub(super) fn partition_at(
         disk(partition_facts, facts),
         slow_replica(partition_facts, facts),
         plugins(partition_facts),
-        service(partition_facts),
+        service(partition_facts, facts),
         overload(partition_facts, facts),
     ];
     let mut found = super::damage::with_damage(
@@ -249,7 +249,10 @@ fn plugins(partition_facts: &PartitionFacts) -> Option<Explanation> {
     })
 }
 
-pub(super) fn service(partition_facts: &PartitionFacts) -> Option<Explanation> {
+pub(super) fn service(
+    partition_facts: &PartitionFacts,
+    facts: &NodeDiagnosticSnapshot,
+) -> Option<Explanation> {
     let series = partition_facts.service_failures.as_ref()?;
     let count = series.count;
     let reason = &series.reason;
@@ -257,7 +260,7 @@ pub(super) fn service(partition_facts: &PartitionFacts) -> Option<Explanation> {
         sentence: format!(
             "its service failed {count} times in a row to read or store its state: {reason}"
         ),
-        since: Some(series.since),
+        since: Some(facts.now.saturating_sub(series.since)),
         next: "it reads its log again, and tries again at the next request".into(),
         advice: "remove the cause; until then, its clients are asked to try again".into(),
         ..blank_explanation(partition_facts.path(), Reason::ServiceFailing)

@@ -36,7 +36,9 @@ pub fn symptoms(facts: &NodeDiagnosticSnapshot) -> Vec<Symptom> {
             }
             Reason::ServiceFailing => {
                 leaderless.contains(&explanation.subject)
-                    && known.and_then(partition::service).is_some_and(|it| it == explanation)
+                    && known
+                        .and_then(|known| partition::service(known, facts))
+                        .is_some_and(|it| it == explanation)
             }
             _ => false,
         };
@@ -99,7 +101,9 @@ fn alert_kind_of(
             }
         }
         Reason::ServiceFailing if is_damage() => return None,
-        Reason::ServiceFailing if is_from(&partition::service) => &kinds::OUT_OF_SERVICE,
+        Reason::ServiceFailing if is_from(&|known| partition::service(known, facts)) => {
+            &kinds::OUT_OF_SERVICE
+        }
         Reason::ServiceFailing if is_from(&tiering::explain::explain_tiering) => &kinds::STORE_AWAY,
         Reason::ServiceFailing => &kinds::DEGRADED,
         Reason::Overloaded => &kinds::OVERLOADED,

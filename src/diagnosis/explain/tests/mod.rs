@@ -5,6 +5,7 @@ mod cluster;
 mod symptoms;
 
 use super::*;
+use crate::diagnosis::service_failures::FailureSeries;
 use duramen_api::partition::{PartitionState, PartitionStatus, ReplicaRole};
 use duramen_api::readers::{ReaderStatus, ReaderWait};
 use duramen_model::{Durability, Offset, Term, Timestamp};
@@ -455,4 +456,14 @@ fn an_idle_follower_says_that_only_the_leader_knows_of_missing_replicas() {
         assert_eq!(idle.reason, Reason::Idle);
         assert_eq!(idle.sentence.contains("only the leader knows"), has_note);
     }
+}
+
+#[test]
+fn a_failing_service_reports_the_time_since_its_first_failure() {
+    let mut facts = calm();
+    facts.partitions[0].service_failures =
+        Some(FailureSeries { count: 3, since: ago(15_000), last: NOW, reason: "full".into() });
+    let explanation = of_partition(&facts);
+    assert_eq!(explanation.reason, Reason::ServiceFailing);
+    assert_eq!(explanation.since, Some(Duration::from_secs(15)));
 }
