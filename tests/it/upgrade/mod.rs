@@ -139,6 +139,8 @@ fn verify_finds_the_directories_of_all_releases_whole() {
         ("0.3.0/cluster", 3),
         ("f550718c/alone", 1),
         ("f550718c/cluster", 3),
+        ("0.4.0/alone", 1),
+        ("0.4.0/cluster", 3),
     ] {
         let fixture = fixture(name);
         for node in 0..nodes {

@@ -147,8 +147,26 @@ fn a_cluster_of_f550718c_opens_whole() {
 }
 
 #[test]
+fn a_node_of_0_4_0_opens_whole() {
+    let fixture = fixture("0.4.0/alone");
+    let node = start_alone("0.4.0", fixture.path());
+    assert_services_are_kept(&node, fixture.path());
+    assert_it_continues(&[node], fixture.path(), 16);
+}
+
+#[test]
+fn a_cluster_of_0_4_0_opens_whole() {
+    let fixture = fixture("0.4.0/cluster");
+    let nodes = start_cluster(fixture.path());
+    assert_services_are_kept(&nodes[1], fixture.path());
+    assert_it_continues(&nodes, fixture.path(), 16);
+}
+
+#[test]
 fn backups_of_the_releases_are_restored_whole() {
-    for name in ["765f2046/alone", "765f2046/cluster", "0.3.0/cluster", "f550718c/cluster"] {
+    for name in
+        ["765f2046/alone", "765f2046/cluster", "0.3.0/cluster", "f550718c/cluster", "0.4.0/cluster"]
+    {
         let fixture = fixture(name);
         let (backup, new) = (fixture.path().join("backup"), fixture.path().join("restored"));
         let (backup, directory) = (backup.to_str().unwrap(), new.to_str().unwrap());
