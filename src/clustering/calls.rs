@@ -79,7 +79,7 @@ impl PeerCalls for ControllerPeerClient {
         Box::pin(async move {
             let (_shared, mut client) = calls.connect(&addr).await?;
             let request = pb::ChangeRequest { cluster_id, from: from.0, command };
-            let response = client.change(request).await.map_err(denied)?;
+            let response = client.change(request).await.map_err(change_denied)?;
             Ok(if response.ask_addr.is_empty() {
                 Answered::Here(response.outcome)
             } else {
@@ -126,6 +126,17 @@ impl PeerCalls for ControllerPeerClient {
 /// Converts an error from before the request was sent. The result is retriable, because the request had no effect.
 fn not_sent(error: ClientError) -> ControlError {
     ControlError::Unavailable { message: with_causes(&error), retry_after: RETRY_AFTER }
+}
+
+/// Converts the failure of a forwarded change. The command's own rejection arrives in a response, so `NOT_FOUND` means
+/// that this node was removed. The client must not get that code, or it would conclude that its topic is gone.
+fn change_denied(error: ClientError) -> ControlError {
+    match denied(error) {
+        ControlError::Rejected(Rejection { kind: RejectionKind::NotFound, message }) => {
+            ControlError::Unavailable { message, retry_after: RETRY_AFTER }
+        }
+        other => other,
+    }
 }
 
 fn denied(error: ClientError) -> ControlError {

@@ -164,6 +164,11 @@ impl Control {
         known.expect("the wait returns only once the replica is set").1
     }
 
+    /// Whether another node has reported that this node was removed from the cluster.
+    pub(super) fn is_removed(&self) -> bool {
+        self.0.is_removed.load(Ordering::Acquire)
+    }
+
     /// Whether this node is the controller's leader.
     pub fn leads(&self) -> bool {
         let known = self.0.parts.leadership.of(GroupId::CONTROLLER);

@@ -71,6 +71,12 @@ impl Control {
                     });
                 }
             }
+            if self.is_removed() {
+                return Err(unavailable(
+                    "this node was removed from the cluster; nothing was changed: send the \
+                     request to another node",
+                ));
+            }
             // Wait until another leader is reported, but check again after a while in any case.
             let _ = tokio::time::timeout(POLL_INTERVAL.min(left), leaders.changed()).await;
             let now = self.parts().clock.monotonic();

@@ -237,6 +237,12 @@ static GENERAL: &[Regression] = &[
         seeds: 1..=1,
         script: |cluster, _| Box::pin(stale_nodes::removed_replica_at_a_stale_leader(cluster)),
     },
+    Regression {
+        name: "deletion-at-a-removed-node",
+        nodes: 4,
+        seeds: 1..=1,
+        script: |cluster, _| Box::pin(stale_nodes::deletion_at_a_removed_node(cluster)),
+    },
 ];
 
 pub fn all() -> impl Iterator<Item = &'static Regression> {

@@ -169,6 +169,20 @@ pub async fn removed_replica_at_a_stale_leader(cluster: &Cluster) {
     append(cluster, leader, 0, 10).await;
 }
 
+/// The controller rejects a removed node with `NOT_FOUND`. That node's client must not be told that the topic is gone.
+pub async fn deletion_at_a_removed_node(cluster: &Cluster) {
+    const REMOVED: usize = 4;
+    cluster.create_topic(TOPIC, 1, &[]).await;
+    cluster.until_whole().await;
+    let mut at_removed = connect(REMOVED, client_options()).await.unwrap().admin();
+    let remove = pb::RemoveNodeRequest { node: format!("n{REMOVED}"), force: false };
+    connect(1, client_options()).await.unwrap().admin().remove_node(remove).await.unwrap();
+    assert_unavailable(
+        at_removed.delete_topic(pb::DeleteTopicRequest { name: TOPIC.into() }).await,
+    );
+    cluster.retire(REMOVED);
+}
+
 /// Returns the machines that have a replica of the topic's first partition, according to `node`.
 async fn replicas_known_to(node: usize) -> Result<Vec<usize>, String> {
     let status = status(node).await?;
