@@ -61,6 +61,12 @@ pub static ALL: &[Regression] = &[
         seeds: 1..=1,
         script: |cluster, _| Box::pin(fewer_replicas_with_full_disks(cluster)),
     },
+    Regression {
+        name: "node-is-replaced-by-a-named-node",
+        nodes: 4,
+        seeds: 1..=1,
+        script: |cluster, _| Box::pin(node_is_replaced_by_a_named_node(cluster)),
+    },
 ];
 
 /// The node that the scripts cut off from the others.
@@ -216,4 +222,23 @@ async fn fewer_replicas_with_full_disks(cluster: &Cluster) {
         }
     }
     set_free_space(None);
+}
+
+/// The command failed if the controller's own repairs had already given one of the replicas to the replacement.
+async fn node_is_replaced_by_a_named_node(cluster: &Cluster) {
+    cluster.create_topic(TOPIC, 24, &[]).await;
+    cluster.until_whole().await;
+    cluster.retire(4);
+    let is_dead = async || {
+        let nodes = crate::cluster::status(1).await?.nodes;
+        let is_dead = nodes.iter().any(|node| node.name == "n4" && node.presence == "dead");
+        is_dead.then_some(()).ok_or("not yet".into())
+    };
+    cluster.retry("n4 counts as dead", is_dead).await;
+    // Slow commits let the repairs overtake the command.
+    for node in cluster.nodes() {
+        Machine::new(node).set_disk_delay(Duration::from_millis(50));
+    }
+    let request = pb::ReplaceNodeRequest { dead: "n4".into(), replacement: "n3".into() };
+    connect(1, client_options()).await.unwrap().admin().replace_node(request).await.unwrap();
 }

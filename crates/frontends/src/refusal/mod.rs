@@ -218,6 +218,11 @@ impl Refusal {
         self.reason == DENIED
     }
 
+    /// Returns whether the request failed because what it would create already exists.
+    pub fn is_already_exists(&self) -> bool {
+        self.code == Code::AlreadyExists
+    }
+
     /// Returns the outcome to record in metrics.
     pub fn outcome(&self) -> Outcome {
         if self.definite { outcome_of(self.code) } else { Outcome::Failed }

@@ -66,7 +66,12 @@ impl AdminService {
             .map(|(group, ..)| group.raw())
             .collect();
         for group in &groups {
-            self.change(caller, Command::AddReplica { group: *group, node: to }).await?;
+            match self.change(caller, Command::AddReplica { group: *group, node: to }).await {
+                Ok(_) => {}
+                // The controller repairs the same partitions, and may have chosen this node first.
+                Err(refusal) if refusal.is_already_exists() => {}
+                Err(refusal) => return Err(refusal),
+            }
         }
         Ok(groups.len())
     }
