@@ -243,6 +243,12 @@ static GENERAL: &[Regression] = &[
         seeds: 1..=1,
         script: |cluster, _| Box::pin(stale_nodes::deletion_at_a_removed_node(cluster)),
     },
+    Regression {
+        name: "description-by-the-last-replica",
+        nodes: 5,
+        seeds: 1..=1,
+        script: |cluster, _| Box::pin(stale_nodes::description_by_the_last_replica(cluster)),
+    },
 ];
 
 pub fn all() -> impl Iterator<Item = &'static Regression> {

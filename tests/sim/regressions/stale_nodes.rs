@@ -1,12 +1,14 @@
 //! Scripts in which a node is cut off from the majority, and must not act on its outdated state.
 
-use crate::cluster::{Cluster, connect, is_not_found, machine_of, status, unless_it_exists};
+use crate::cluster::{
+    Cluster, connect, is_not_found, machine_of, rpc_address, status, unless_it_exists,
+};
 use crate::faults::network::{isolate, set_cut};
 use crate::kafka::{Client, Target, topic_name};
 use crate::regressions::{TOPIC, append, leader_of, restart};
 use crate::rights::client_options;
 use crate::story;
-use duramen::wire::client::ClientError;
+use duramen::wire::client::{ClientError, ClusterClient, ClusterOptions};
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen_sim::Machine;
 use kafka_protocol::messages::ListOffsetsRequest;
@@ -181,6 +183,23 @@ pub async fn deletion_at_a_removed_node(cluster: &Cluster) {
         at_removed.delete_topic(pb::DeleteTopicRequest { name: TOPIC.into() }).await,
     );
     cluster.retire(REMOVED);
+}
+
+/// Only a follower of a partition is left. A client that connects to a node without a replica must still find it.
+pub async fn description_by_the_last_replica(cluster: &Cluster) {
+    cluster.create_replicated_topic(TOPIC, 1, 3, &[]).await;
+    let leader = leader_of(cluster, TOPIC).await;
+    let replicas = replicas_known_to(leader).await.unwrap();
+    let follower = replicas.iter().copied().find(|node| *node != leader).unwrap();
+    for node in [leader, follower] {
+        cluster.hold(node);
+    }
+    let address = rpc_address(cluster.nodes_except(&replicas)[0]);
+    let client = ClusterClient::connect(&[address], ClusterOptions::default(), None).await.unwrap();
+    assert_eq!(client.describe(TOPIC).await.unwrap().partitions.len(), 1);
+    for node in [leader, follower] {
+        cluster.release(node);
+    }
 }
 
 /// Returns the machines that have a replica of the topic's first partition, according to `node`.

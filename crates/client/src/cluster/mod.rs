@@ -32,7 +32,7 @@ use duramen_guards::Breaker;
 use duramen_model::{Clock, Offset, SystemClock};
 use parking_lot::{Mutex, MutexGuard};
 use routes::RoutingTable;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -320,8 +320,35 @@ impl ClusterClient {
             }
         }
         let mut described = merged.expect("the first response was merged");
+        let queried = leaders.into_iter().chain([first.address().to_owned()]).collect();
+        self.describe_missing_partitions(topic, queried, &mut described).await;
         described.partitions.sort_unstable_by_key(|partition| partition.id);
         Ok(described)
+    }
+
+    /// Asks the followers for the partitions that `described` lacks, because a node describes only its own replicas.
+    /// Skips the addresses in `queried`.
+    async fn describe_missing_partitions(
+        &self,
+        topic: &str,
+        mut queried: BTreeSet<String>,
+        described: &mut DescribeResponse,
+    ) {
+        let mut known: BTreeSet<u32> = described.partitions.iter().map(|it| it.id).collect();
+        let count = self.routes().partitions(topic).unwrap_or(0);
+        for partition in 0..count {
+            let replicas = self.routes().replicas(&Target { topic: topic.into(), partition });
+            for address in replicas {
+                if known.contains(&partition) || !queried.insert(address.clone()) {
+                    continue;
+                }
+                let request = async { self.node(&address).await?.describe(topic).await };
+                if let Ok(response) = self.with_node_timeout(&address, request).await {
+                    let new = response.partitions.into_iter().filter(|it| known.insert(it.id));
+                    described.partitions.extend(new);
+                }
+            }
+        }
     }
 
     /// Refreshes the cluster's metadata. Each call queries a different node, because a node that is cut off from the
