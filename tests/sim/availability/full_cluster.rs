@@ -53,11 +53,13 @@ pub async fn fill_and_free(cluster: &Cluster, chance: &mut Chance) {
     within(PATIENCE, "a healed cluster makes progress", prepare(cluster)).await;
     let began = elapsed();
     let _recorded = cluster.history.begin_everywhere(Impairment::DiskFull);
-    set_free_space(cluster, Some(pick(chance, &FULL_DISK_FREE_BYTES)));
+    let free_bytes = pick(chance, &FULL_DISK_FREE_BYTES);
+    set_free_space(cluster, Some(free_bytes));
     cluster.wake.send_replace(());
     sleep(HOUSEKEEPING_TIME).await;
     health::expect_unhealthy(cluster, began).await;
-    promptly(cluster, "a full cluster rejects records", expect_rejection(cluster)).await;
+    promptly(cluster, "a full cluster rejects records", expect_rejection(cluster, free_bytes))
+        .await;
     if chance.coin() {
         for node in cluster.nodes() {
             restart(cluster, node);
@@ -102,10 +104,15 @@ async fn produce(cluster: &Cluster, topic: &str) -> Result<(), String> {
     stored.map(drop).map_err(|error| error.to_string())
 }
 
-async fn expect_rejection(cluster: &Cluster) {
+async fn expect_rejection(cluster: &Cluster, free_bytes: u64) {
     let attempt = async || match produce(cluster, LARGE_TOPIC).await {
         Err(error) if error.contains("disk full") => Ok(()),
-        other => Err(format!("{other:?}")),
+        Err(error) => Err(error),
+        Ok(()) => {
+            // A power cut may have freed space by losing the ballast file, which is not synced. Fill the disks again.
+            set_free_space(cluster, Some(free_bytes));
+            Err("it is stored".into())
+        }
     };
     cluster.retry("a record is rejected", attempt).await;
 }
