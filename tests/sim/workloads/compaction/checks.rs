@@ -48,6 +48,8 @@ pub fn check(
     guarantees: Guarantees,
 ) -> Result<(), Violation> {
     let successors = successors(writes);
+    // Cached by offset, because each search scans all reads.
+    let mut older_value_read_at = vec![None; writes.len()];
     for read in reads {
         let node = read.node;
         for (offset, record) in &read.records {
@@ -70,8 +72,9 @@ pub fn check(
                 return Err((LAST_VALUE, missing()));
             }
             let retention = guarantees.tombstone_retention;
-            let after_value = last_read_of_older_value(reads, offset, write)
-                + retention.saturating_sub(guarantees.rewrite_time_max);
+            let read_at = *older_value_read_at[offset]
+                .get_or_insert_with(|| last_read_of_older_value(reads, offset, write));
+            let after_value = read_at + retention.saturating_sub(guarantees.rewrite_time_max);
             let kept_until = after_value.max(write.sent_at + retention);
             if read.ended < kept_until {
                 return Err((
