@@ -57,9 +57,9 @@ impl PeerCalls for Calls {
         Box::pin(async move { there?.change_here(command).await })
     }
 
-    fn join(&self, addr: String, asked: NodeJoinRequest) -> Answering<Answered<Joined>> {
+    fn join(&self, addr: String, request: NodeJoinRequest) -> Answering<Answered<Joined>> {
         let there = self.0.at(&addr);
-        Box::pin(async move { there?.join_here(asked).await })
+        Box::pin(async move { there?.join_here(request).await })
     }
 }
 
@@ -114,7 +114,7 @@ struct Member {
     tree: TreeHandle,
 }
 
-fn told(number: u32) -> NodeReport {
+fn node_report(number: u32) -> NodeReport {
     NodeReport {
         uuid: format!("uuid-{number}"),
         name: format!("name-{number}"),
@@ -127,7 +127,7 @@ fn told(number: u32) -> NodeReport {
     }
 }
 
-fn asked(node: NodeReport) -> NodeJoinRequest {
+fn join_request(node: NodeReport) -> NodeJoinRequest {
     NodeJoinRequest { node, cluster_id: String::new() }
 }
 
@@ -178,7 +178,7 @@ impl Member {
 
     /// The first node of a cluster, leading its controller.
     fn founder(node: &TestNode, network: &Arc<Network>) -> Self {
-        let member = Self::start(node, network, told(1), false, None);
+        let member = Self::start(node, network, node_report(1), false, None);
         let members = Arc::new(Membership::lone(ReplicaId::FIRST));
         member.leadership.leads_here(GroupId::CONTROLLER, Term(1), ReplicaId::FIRST, members);
         member
@@ -250,7 +250,7 @@ fn a_lone_node_founds_a_cluster_and_finds_it_again_after_a_restart() {
 
         let node = node.stop().start();
         let known = Some(("cluster-1".into(), NodeId(1)));
-        let moved = NodeReport { rpc_addr: "127.0.0.1:77".into(), ..told(1) };
+        let moved = NodeReport { rpc_addr: "127.0.0.1:77".into(), ..node_report(1) };
         let member = Member::start(&node, &network, moved, false, known);
         let after = member.catalogue_when("read again", |c| c.topics.len() == 2).await;
         assert_eq!(after.topics, before.topics);
@@ -281,7 +281,7 @@ fn a_node_joins_gets_replicas_and_changes_the_catalogue_through_the_leader() {
     let node = TestNode::start();
     on_control_thread(async move {
         let network = Arc::new(Network::default());
-        let second = Member::joiner(&node, &network, told(2));
+        let second = Member::joiner(&node, &network, node_report(2));
         let first = Member::founder(&node, &network);
         second.catalogue_when("it knows the catalogue", |c| c.nodes.contains_key(&NodeId(2))).await;
         until_async("it is written down", async || second.home.cluster().is_some()).await;
@@ -326,7 +326,7 @@ fn a_leaving_node_hands_over_and_is_taken_out() {
         let network = Arc::new(Network::default());
         let first = Member::founder(&node, &network);
         first.catalogue_when("founded", Catalogue::is_founded).await;
-        let second = Member::joiner(&node, &network, told(2));
+        let second = Member::joiner(&node, &network, node_report(2));
         first.catalogue_when("it has a replica", |c| c.hosted_by(NodeId(2)).next().is_some()).await;
         first.change(Command::Leave { node: NodeId(2) }).await.unwrap();
         // The group's leader still reports only itself: the other replica never became a voter.
@@ -349,18 +349,25 @@ fn a_node_of_another_cluster_does_not_join() {
         let network = Arc::new(Network::default());
         let first = Member::founder(&node, &network);
         first.catalogue_when("founded", Catalogue::is_founded).await;
-        let refused = async |asked: NodeJoinRequest| {
-            let refused = first.control.join_here(asked).await.unwrap_err();
+        let refused = async |request: NodeJoinRequest| {
+            let refused = first.control.join_here(request).await.unwrap_err();
             let ControlError::Rejected(no) = refused else { panic!("{refused:?}") };
             assert_eq!(no.kind, RejectionKind::Foreign);
             no.message
         };
-        let other = refused(NodeJoinRequest { cluster_id: "other".into(), ..asked(told(2)) }).await;
+        let other =
+            refused(NodeJoinRequest { cluster_id: "other".into(), ..join_request(node_report(2)) })
+                .await;
         assert!(other.contains("belongs to another cluster (other)"), "{other}");
-        let wiped = refused(asked(NodeReport { uuid: "fresh".into(), ..told(1) })).await;
+        let wiped =
+            refused(join_request(NodeReport { uuid: "fresh".into(), ..node_report(1) })).await;
         assert!(wiped.contains("duramen node replace name-1"), "{wiped}");
-        let newer =
-            refused(asked(NodeReport { protocol_min: 2, protocol_max: 2, ..told(2) })).await;
+        let newer = refused(join_request(NodeReport {
+            protocol_min: 2,
+            protocol_max: 2,
+            ..node_report(2)
+        }))
+        .await;
         assert!(newer.contains("speaks protocols 2 to 2, the cluster 1"), "{newer}");
         assert_eq!(first.control.catalogue().nodes.len(), 1);
         first.end().await;
@@ -391,7 +398,7 @@ fn a_member_that_is_silent_gets_nothing_new() {
         let all: Presence = all.into_iter().map(|one| (one.uuid.clone(), one)).collect();
         first.presence.tell(all);
         for number in [2, 3] {
-            first.control.join_here(asked(told(number))).await.unwrap();
+            first.control.join_here(join_request(node_report(number))).await.unwrap();
         }
         // As voters of the controller, both have answered before. Only gossip tells them apart.
         let members = Membership::of([1, 2, 3].map(|node| ReplicaId::new(NodeId(node), 1)));
@@ -414,7 +421,7 @@ fn a_node_beyond_the_controllers_seven_voters_gets_new_replicas() {
         let first = Member::founder(&node, &Arc::default());
         first.catalogue_when("founded", Catalogue::is_founded).await;
         for number in 2..=8 {
-            first.control.join_here(asked(told(number))).await.unwrap();
+            first.control.join_here(join_request(node_report(number))).await.unwrap();
         }
         let members = Membership::of((1..=7).map(|node| ReplicaId::new(NodeId(node), 1)));
         first.leadership.leads_here(GroupId::CONTROLLER, Term(1), ReplicaId::FIRST, members.into());
@@ -433,11 +440,11 @@ fn a_cluster_of_64_nodes_rejects_a_new_node_but_not_a_member() {
         let first = Member::founder(&node, &Arc::default());
         first.catalogue_when("founded", Catalogue::is_founded).await;
         for number in 2..=64 {
-            first.control.join_here(asked(told(number))).await.unwrap();
+            first.control.join_here(join_request(node_report(number))).await.unwrap();
         }
-        let error = first.control.join_here(asked(told(65))).await.unwrap_err();
+        let error = first.control.join_here(join_request(node_report(65))).await.unwrap_err();
         assert!(error.to_string().contains("the maximum of 64 nodes"), "{error}");
-        first.control.join_here(asked(told(64))).await.unwrap();
+        first.control.join_here(join_request(node_report(64))).await.unwrap();
         first.end().await;
     });
 }

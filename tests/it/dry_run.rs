@@ -6,16 +6,16 @@ use std::fs;
 use std::path::Path;
 use std::process::Output;
 
-fn told(output: &Output) -> String {
+fn stderr_of(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
 /// The error message, without the log lines before it.
 fn failure(output: &Output) -> String {
-    let told = told(output);
-    let at = told.lines().position(|line| line.starts_with("error: "));
-    let at = at.unwrap_or_else(|| panic!("no failure: {told}"));
-    told.lines().skip(at).collect::<Vec<_>>().join("\n")
+    let stderr = stderr_of(output);
+    let at = stderr.lines().position(|line| line.starts_with("error: "));
+    let at = at.unwrap_or_else(|| panic!("no failure: {stderr}"));
+    stderr.lines().skip(at).collect::<Vec<_>>().join("\n")
 }
 
 fn dry_run(data: &Path, flags: &[&str]) -> Output {
@@ -40,13 +40,13 @@ fn certificates_keys_and_lists_that_a_start_would_refuse_are_refused() {
     let tls = path("tls");
     let data = directory.path().join("data");
     let made = run(&["tls", "init", "--dir", &tls, "--node-name", "n1"], b"");
-    assert!(made.status.success(), "{}", told(&made));
+    assert!(made.status.success(), "{}", stderr_of(&made));
     let sound = dry_run(&data, &["--tls-dir", &tls, "--node-name", "n1"]);
-    assert!(sound.status.success() && told(&sound).contains("a node can start"), "{sound:?}");
-    assert!(!told(&sound).contains("will not talk"), "{}", told(&sound));
+    assert!(sound.status.success() && stderr_of(&sound).contains("a node can start"), "{sound:?}");
+    assert!(!stderr_of(&sound).contains("will not talk"), "{}", stderr_of(&sound));
     // A dry run succeeds, but prints the warning of a start.
     let other = dry_run(&data, &["--tls-dir", &tls, "--node-name", "n2"]);
-    assert!(other.status.success() && told(&other).contains("will not talk"), "{other:?}");
+    assert!(other.status.success() && stderr_of(&other).contains("will not talk"), "{other:?}");
 
     let nowhere = path("nowhere");
     let refused = both_refuse(&data, &["--tls-dir", &nowhere], 78);
@@ -79,16 +79,16 @@ fn files_that_a_node_would_start_without_and_deny_are_a_failure() {
         (&["--token-keys-file", &keys], "keys.json"),
     ] {
         let dry = dry_run(&data, flags);
-        assert_eq!(dry.status.code(), Some(78), "{}", told(&dry));
+        assert_eq!(dry.status.code(), Some(78), "{}", stderr_of(&dry));
         let refused = failure(&dry);
         assert!(refused.contains("a node would start") && refused.contains(missing), "{refused}");
     }
     let made = run(&["token", "keys", "--new", &path("secret.json")], b"");
-    assert!(made.status.success(), "{}", told(&made));
+    assert!(made.status.success(), "{}", stderr_of(&made));
     fs::write(&keys, run(&["token", "keys", "--public", &path("secret.json")], b"").stdout)
         .unwrap();
     let dry = dry_run(&data, &["--token-keys-file", &keys]);
-    assert!(dry.status.success(), "{}", told(&dry));
+    assert!(dry.status.success(), "{}", stderr_of(&dry));
     assert!(!data.exists());
 }
 
@@ -99,7 +99,7 @@ fn a_certificate_without_the_advertised_host_is_reported() {
     let tls = directory.path().join("tls").display().to_string();
     let data = directory.path().join("data");
     let made = run(&["tls", "init", "--dir", &tls, "--node-name", "n1"], b"");
-    assert!(made.status.success(), "{}", told(&made));
+    assert!(made.status.success(), "{}", stderr_of(&made));
     let flags = |address: &'static str| {
         ["--tls-dir", tls.as_str(), "--node-name", "n1", "--peer-addr", address]
     };
@@ -107,7 +107,7 @@ fn a_certificate_without_the_advertised_host_is_reported() {
         |address| dry_run(&data, &[&flags(address)[..], &["--join", "127.0.0.1:1"]].concat());
 
     let valid = check_member("127.0.0.1:1");
-    assert!(valid.status.success() && !told(&valid).contains(WARNING), "{valid:?}");
+    assert!(valid.status.success() && !stderr_of(&valid).contains(WARNING), "{valid:?}");
     let invalid = check_member("127.0.0.9:1");
     assert_eq!(invalid.status.code(), Some(78), "{invalid:?}");
     assert!(failure(&invalid).contains("is not for 127.0.0.9"), "{invalid:?}");
@@ -115,7 +115,7 @@ fn a_certificate_without_the_advertised_host_is_reported() {
     // A single node only gets a warning, and still starts.
     let single = flags("127.0.0.9:1");
     let checked = dry_run(&data, &single);
-    assert!(checked.status.success() && told(&checked).contains(WARNING), "{checked:?}");
+    assert!(checked.status.success() && stderr_of(&checked).contains(WARNING), "{checked:?}");
     let log = directory.path().join("log");
     let _node = Binary::start_logging_to(&data, &single, fs::File::create(&log).unwrap());
     duramen::testing::until("the node warns", || {

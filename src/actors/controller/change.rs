@@ -234,7 +234,7 @@ impl Control {
     /// Returns the catalogue, with this node marked as removed if a member has reported its removal.
     fn with_own_removal<'a>(&self, catalogue: &'a Catalogue) -> Cow<'a, Catalogue> {
         let mut updated = Cow::Borrowed(catalogue);
-        if self.0.is_removed.load(Ordering::Acquire)
+        if self.is_removed()
             && let Some(me) = self.node()
             && catalogue.nodes.get(&me).is_some_and(|node| node.state != NodeState::Removed)
             && let Some(node) = updated.to_mut().nodes.get_mut(&me)
