@@ -415,7 +415,7 @@ fn a_member_that_is_silent_gets_nothing_new() {
 }
 
 #[test]
-fn a_node_beyond_the_controllers_seven_voters_gets_new_replicas() {
+fn an_eighth_node_that_never_responded_is_no_voter_of_a_new_topic() {
     let node = TestNode::start();
     on_control_thread(async move {
         let first = Member::founder(&node, &Arc::default());
@@ -428,7 +428,12 @@ fn a_node_beyond_the_controllers_seven_voters_gets_new_replicas() {
         first.change(create("orders", 16)).await.unwrap();
         let catalogue = first.control.catalogue();
         let orders = &catalogue.topics[&TopicName::new("orders").unwrap()];
-        assert!(orders.partitions.iter().any(|it| it.on(NodeId(8)).is_some()), "{orders:?}");
+        let has_voter_on = |node| {
+            let mut replicas = orders.partitions.iter().filter_map(|it| it.on(NodeId(node)));
+            replicas.any(|replica| replica.state == ReplicaState::Member)
+        };
+        assert!(has_voter_on(7), "{orders:?}");
+        assert!(!has_voter_on(8), "{orders:?}");
         first.end().await;
     });
 }

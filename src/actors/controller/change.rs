@@ -13,7 +13,7 @@ use duramen_api::partition::{PartitionApi, PendingAck, ProduceError, ReadError};
 use duramen_api::presence::{PresenceBoard, Seen};
 use duramen_metadata::cluster::{
     Catalogue, CatalogueLogReplayer, CatalogueRecord, Command, ForwardedCommandResponse, NodeState,
-    OnBehalf, Outcome, QuotaChange, Rejection, UserChange, Users, controller_group,
+    OnBehalf, Outcome, QuotaChange, Rejection, UserChange, Users, controller_members,
 };
 use duramen_model::{Clock, GroupId, NodeId, Offset, Record, with_causes};
 use parking_lot::Mutex;
@@ -349,6 +349,8 @@ impl Control {
     /// Returns the nodes that should be in the controller's Raft group but have never stored one of its entries. This
     /// includes nodes that are not learners yet. Gossip may report such a node as alive although Raft cannot reach it,
     /// for example if its `--peer-addr` is wrong.
+    ///
+    /// A new leader does not know what the learners have stored, so it lists each of them until that learner responds.
     fn never_replicated_nodes(&self) -> Vec<NodeId> {
         let known = self.0.parts.leadership.of(GroupId::CONTROLLER);
         let Some(members) = known.and_then(|known| known.led_here) else { return Vec::new() };
@@ -359,7 +361,7 @@ impl Control {
             .map(|follower| &follower.replica);
         let replicated = members.voters.iter().chain(&members.outgoing).chain(storing);
         let replicated: Vec<_> = replicated.map(|replica| replica.node()).collect();
-        let nodes = controller_group(&self.catalogue()).into_iter().map(|replica| replica.node());
+        let nodes = controller_members(&self.catalogue()).into_iter().map(|replica| replica.node());
         nodes.filter(|node| !replicated.contains(node)).collect()
     }
 
