@@ -292,7 +292,7 @@ impl<'a> PlacementPlanner<'a> {
         let goal = factor.min(active);
         let good = || placement.staying().filter(|replica| self.is_active(replica.id.node()));
         let has = good().count();
-        let taker = self.loads.choose(self.catalogue, placement, takers, false);
+        let taker = self.node_for_new_replica(placement, takers);
         if has < goal
             && let Some(node) = taker
         {
@@ -343,6 +343,21 @@ impl<'a> PlacementPlanner<'a> {
             return Some(Command::PreferLeader { group: raw, replica });
         }
         Some(Command::DropReplica { group: raw, replica: goes.id })
+    }
+
+    /// Chooses one of `nodes` for an additional replica. A node with a full or stalled disk is the last resort, because
+    /// the replica cannot catch up until that disk works again.
+    fn node_for_new_replica(
+        &self,
+        placement: &Placement,
+        nodes: &BTreeSet<NodeId>,
+    ) -> Option<NodeId> {
+        let best = self.loads.choose(self.catalogue, placement, nodes, false)?;
+        if self.can_store(best) {
+            return Some(best);
+        }
+        let writable = nodes - &self.unwritable;
+        self.loads.choose(self.catalogue, placement, &writable, false).or(Some(best))
     }
 
     fn may_lead(&self, replica: &Replica) -> bool {

@@ -93,6 +93,23 @@ fn a_lower_replication_factor_drops_the_replicas_on_full_disks() {
 }
 
 #[test]
+fn a_new_replica_goes_to_a_full_disk_only_if_no_other_node_is_free() {
+    let nodes =
+        |world: &CatalogueHarness| nodes_of(world.catalogue.placement(GroupId::LOG).unwrap());
+    let mut world = CatalogueHarness::of(5);
+    world.converge_with_full_disks(&[2]);
+    assert_eq!(nodes(&world), [1, 3, 4].into());
+
+    world.catalogue.apply(&Command::Leave { node: NodeId(4) }).unwrap();
+    world.converge_with_full_disks(&[2]);
+    assert_eq!(nodes(&world), [1, 3, 5].into());
+
+    set_replication_factor(&mut world, "log", 4);
+    world.converge_with_full_disks(&[2]);
+    assert_eq!(nodes(&world), [1, 2, 3, 5].into());
+}
+
+#[test]
 fn a_leaving_node_keeps_a_replica_that_is_needed_for_writes() {
     let mut world = CatalogueHarness::of(3);
     world.converge();
