@@ -48,7 +48,12 @@ fn node(pki: &Pki, issuer: &Issuer) -> TestNode {
 /// The refusal that the canary gets, with the action and its object.
 fn lacking(path: &str) -> String {
     let (service, method) = path[1..].split_once('/').unwrap();
-    let of = |action: &str, object: &str| format!("canary not permitted to {action} to {object}");
+    let of = |action: &str, object: &str| match action {
+        "create" | "alter" | "delete" | "describe" => {
+            format!("canary not permitted to {action} {object}")
+        }
+        _ => format!("canary not permitted to {action} to {object}"),
+    };
     match (service, method) {
         ("log.v1.Log", "Produce" | "ProduceStream") => of("produce", "*"),
         ("log.v1.Log", _) => of("consume", "*"),

@@ -53,7 +53,7 @@ fn a_request_from_a_stale_node_is_authorized_by_the_policy_at_its_log_position()
         let refused = create(&mut alice, "a-2");
         assert_eq!(code(&refused), Some(Code::PermissionDenied), "{refused:?}");
         let text = refused.unwrap_err().to_string();
-        assert!(text.contains("alice not permitted to create to a-2"), "{text}");
+        assert!(text.contains("alice not permitted to create a-2"), "{text}");
         // The stale node itself would still permit it.
         let known = catalogue(&cluster, stale);
         assert!(known.access.policy.permits("alice", Action::Create, "a-2"), "{known:?}");

@@ -56,7 +56,8 @@ pub enum Denied {
     Unauthenticated(String),
     /// The caller is known, but lacks the permission.
     #[error(
-        "{subject}{NOT_PERMITTED}{action} to {object}{}",
+        "{subject}{NOT_PERMITTED}{action}{} {object}{}",
+        preposition_after(*action),
         reason.as_ref().map_or_else(String::new, |reason| format!(": {reason}"))
     )]
     Forbidden {
@@ -157,6 +158,14 @@ fn required_permission(action: Action, object: &str) -> Option<(Action, &str)> {
         Action::Consume | Action::Describe | Action::Observe => Some((Action::Observe, ANYONE)),
         Action::Create | Action::Admin | Action::Peer => Some((Action::Admin, ANYONE)),
         Action::Produce | Action::Alter | Action::Delete => None,
+    }
+}
+
+/// Returns the text between an action and its object in a denial. "consume to" is proglog's wording, and must stay.
+fn preposition_after(action: Action) -> &'static str {
+    match action {
+        Action::Create | Action::Alter | Action::Delete | Action::Describe => "",
+        Action::Produce | Action::Consume | Action::Observe | Action::Admin | Action::Peer => " to",
     }
 }
 

@@ -315,6 +315,16 @@ fn the_decision_cache_stores_only_possible_names() {
 }
 
 #[test]
+fn altering_the_audit_topic_is_denied_with_a_reason() {
+    let gate = gate("p, root, *, alter");
+    let denied = gate.check(&caller("root"), Action::Alter, "_audit").unwrap_err();
+    assert_eq!(
+        denied.to_string(),
+        "root not permitted to alter _audit: the audit log is written by nodes only"
+    );
+}
+
+#[test]
 fn a_refusal_repeats_as_much_of_a_name_as_a_topic_may_have() {
     let gate = gate("p, alice, log, produce");
     let message_on = |object: &str| {

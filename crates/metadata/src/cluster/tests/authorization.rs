@@ -58,7 +58,7 @@ fn a_right_counts_until_the_record_that_takes_it() {
     let no = log.fold(create("b-1", 1, 1), by("alice")).unwrap_err();
     assert_eq!(
         (no.kind, &*no.message),
-        (RejectionKind::Denied, "alice not permitted to create to b-1")
+        (RejectionKind::Denied, "alice not permitted to create b-1")
     );
     log.policy("p, root, *, *");
     // The command is denied even though the node that received the request did not know of the policy change.
