@@ -145,7 +145,7 @@ impl Control {
 
     /// Makes one attempt to bring this node's catalogue up to date. Fails with [`ControlError::Unavailable`] if the
     /// controller has no leader.
-    async fn try_catch_up(&self) -> Result<(), ControlError> {
+    pub(super) async fn try_catch_up(&self) -> Result<(), ControlError> {
         let end = self.group().await.read_index().await;
         let end = end.map_err(|error| unavailable(with_causes(&error)))?;
         self.wait_for_applied_offset(end).await

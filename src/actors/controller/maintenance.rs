@@ -9,7 +9,7 @@ use duramen_metadata::cluster::{
     BalanceParameters, Balancer, Catalogue, ClusterBalancingMode, Command, GroupReport,
     NodeLiveness, Placement, Replica, ReplicaState, controller_members, plan_with,
 };
-use duramen_model::{Clock, GroupId, NodeId, ReplicaId, Term};
+use duramen_model::{Clock, GroupId, NodeId, Term};
 use slog::{Logger, debug, info, warn};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -50,6 +50,8 @@ const STEPS_MAX: usize = 64;
 const REPORTS_MAX: usize = 512;
 /// The timeout for one proposal of placement steps.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
+/// The timeout for a new leader's attempt to confirm that its catalogue is current.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout for collecting the partitions' usage statistics. Balancing works without them, but makes worse choices.
 const USAGE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The age at which the partitions' usage statistics count as stale and are collected again.
@@ -67,19 +69,7 @@ pub(super) async fn run(
     let mut leaders = control.parts().leadership.changes();
     let mut presence = control.parts().presence.watch();
     let mut catalogue = control.watch_with_restoring();
-    let unseen_since = BTreeMap::new();
-    let upgrade = PendingProtocolUpgrade::default();
-    let mut maintenance = ClusterMaintenanceTask {
-        control,
-        logger,
-        unseen_since,
-        upgrade,
-        desired_members: None,
-        last_empty_plan_inputs: None,
-        balancer: Balancer::default(),
-        balance: BalanceParameters::default(),
-        measured_at: None,
-    };
+    let mut maintenance = ClusterMaintenanceTask::new(control, logger);
     loop {
         leaders.mark_unchanged();
         presence.mark_unchanged();
@@ -101,8 +91,8 @@ struct ClusterMaintenanceTask {
     /// The members that are not alive according to gossip, each with the monotonic time at which this was first seen.
     unseen_since: BTreeMap<NodeId, Duration>,
     upgrade: PendingProtocolUpgrade,
-    /// The desired members that were last set for the controller's Raft group, with the group's term at that time.
-    desired_members: Option<(Term, Vec<ReplicaId>)>,
+    /// The controller's term in which this node, as its leader, last confirmed that its catalogue is current.
+    confirmed_term: Option<Term>,
     /// The catalogue, node liveness and unwritable nodes for which replica placement last needed no changes. Planning
     /// is skipped until one of them changes.
     last_empty_plan_inputs: Option<(Arc<Catalogue>, NodeLiveness, BTreeSet<NodeId>)>,
@@ -113,6 +103,20 @@ struct ClusterMaintenanceTask {
 }
 
 impl ClusterMaintenanceTask {
+    fn new(control: Control, logger: Logger) -> Self {
+        Self {
+            control,
+            logger,
+            unseen_since: BTreeMap::new(),
+            upgrade: PendingProtocolUpgrade::default(),
+            confirmed_term: None,
+            last_empty_plan_inputs: None,
+            balancer: Balancer::default(),
+            balance: BalanceParameters::default(),
+            measured_at: None,
+        }
+    }
+
     async fn run_round(&mut self, now: Duration, options: &MaintenanceOptions) {
         let catalogue = self.control.catalogue_with_restoring();
         if !catalogue.is_founded() {
@@ -122,14 +126,16 @@ impl ClusterMaintenanceTask {
         if !self.control.leads() {
             self.unseen_since.clear();
             self.upgrade = PendingProtocolUpgrade::default();
-            self.desired_members = None;
+            self.confirmed_term = None;
             self.last_empty_plan_inputs = None;
             self.balancer = Balancer::default();
             return;
         }
+        self.set_members().await;
+        // The catalogue may have changed during the waits above.
+        let catalogue = self.control.catalogue_with_restoring();
         let liveness = self.assess_liveness(&catalogue, now, options);
         let unwritable = self.unwritable_nodes();
-        self.set_members(&catalogue);
         let raised =
             self.upgrade.due(catalogue.protocol_to_raise(), now, options.finish_upgrade_after);
         if raised.is_none()
@@ -264,19 +270,25 @@ impl ClusterMaintenanceTask {
         liveness
     }
 
-    /// Sets the desired members of the controller's Raft group whenever they or the group's term change.
-    fn set_members(&mut self, catalogue: &Catalogue) {
-        let known = self.control.parts().leadership.of(GroupId::CONTROLLER);
-        let Some(term) = known.map(|known| known.term) else { return };
-        let wanted = (term, controller_members(catalogue));
-        if self.desired_members.as_ref() == Some(&wanted) {
-            return;
-        }
-        match self.control.parts().acts.desire(GroupId::CONTROLLER, wanted.1.clone()) {
-            Ok(()) => self.desired_members = Some(wanted),
-            Err(reason) => {
-                debug!(self.logger, "group 0 accepts no members now"; "reason" => reason)
+    fn controller_term(&self) -> Option<Term> {
+        self.control.parts().leadership.of(GroupId::CONTROLLER).map(|known| known.term)
+    }
+
+    /// Sets the desired members of the controller's Raft group. A new leader first catches up with the catalogue, so
+    /// that it does not undo the membership changes of earlier leaders. If that fails, the next round tries again.
+    async fn set_members(&mut self) {
+        let Some(term) = self.controller_term() else { return };
+        if self.confirmed_term != Some(term) {
+            let caught_up =
+                tokio::time::timeout(CONFIRM_TIMEOUT, self.control.try_catch_up()).await;
+            if caught_up != Ok(Ok(())) || self.controller_term() != Some(term) {
+                return;
             }
+            self.confirmed_term = Some(term);
+        }
+        let members = controller_members(&self.control.catalogue_with_restoring());
+        if let Err(reason) = self.control.parts().acts.desire(GroupId::CONTROLLER, members) {
+            debug!(self.logger, "group 0 accepts no members now"; "reason" => reason);
         }
     }
 
@@ -358,6 +370,56 @@ fn changed_group_report(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::actors::controller::{ControlParts, PeerCalls, ReplicaControl};
+    use bytes::Bytes;
+    use duramen_api::control::{Answered, Answering, Joined, NodeJoinRequest};
+    use duramen_api::presence::PresenceBoard;
+    use duramen_model::{ReplicaId, SystemClock};
+    use futures_util::FutureExt;
+
+    /// Fails the test if it is called.
+    #[derive(Debug)]
+    struct NoCalls;
+
+    impl PeerCalls for NoCalls {
+        fn change(&self, _: String, _: String, _: NodeId, _: Bytes) -> Answering<Answered<Bytes>> {
+            panic!("a change was forwarded")
+        }
+
+        fn join(&self, _: String, _: NodeJoinRequest) -> Answering<Answered<Joined>> {
+            panic!("a join was requested")
+        }
+    }
+
+    impl ReplicaControl for NoCalls {
+        fn desire(&self, _: GroupId, members: Vec<ReplicaId>) -> Result<(), String> {
+            panic!("the members were set to {members:?}")
+        }
+
+        fn transfer(&self, _: GroupId, _: Option<ReplicaId>) -> Result<(), String> {
+            panic!("leadership was transferred")
+        }
+    }
+
+    #[tokio::test]
+    async fn a_reelected_leader_sets_no_members_until_it_has_caught_up() {
+        let logger = Logger::root(slog::Discard, slog::o!());
+        // This handle has no replica of the controller's log, so it never catches up.
+        let control = Control::new(ControlParts {
+            leadership: Arc::default(),
+            presence: PresenceBoard::default(),
+            calls: Arc::new(NoCalls),
+            acts: Arc::new(NoCalls),
+            clock: Arc::new(SystemClock::new()),
+            logger: logger.clone(),
+        });
+        let me = ReplicaId::FIRST;
+        let members = Arc::new(Membership::lone(me));
+        control.parts().leadership.leads_here(GroupId::CONTROLLER, Term(3), me, members);
+        let mut maintenance = ClusterMaintenanceTask::new(control, logger);
+        maintenance.confirmed_term = Some(Term(1));
+        assert!(maintenance.set_members().now_or_never().is_none());
+    }
 
     #[test]
     fn new_voters_are_reported_only_after_the_joint_change_has_ended() {

@@ -121,7 +121,7 @@ impl RaftActor {
     fn are_targets_confirmed(&self) -> bool {
         let is_confirmed =
             |request| self.plan.leadership.target_confirmations().is_confirmed(request);
-        // The controller's leader computes its own targets.
+        // The controller's leader has no targets until it has confirmed its catalogue.
         self.plan.group == GroupId::CONTROLLER
             || self.target_confirmation_of_term().is_some_and(is_confirmed)
             || is_injected(InjectedBug::TargetsNotConfirmed)

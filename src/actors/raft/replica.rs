@@ -6,7 +6,7 @@ use crate::raft::{Membership, PartitionRaft, Role};
 use duramen_api::partition::{LeaderHint, ProduceError, ReplicaProgress, ReplicaRole};
 use duramen_metadata::coverage_point;
 use duramen_metadata::raft_events::RaftEvent;
-use duramen_model::{Offset, ReplicaId, Term};
+use duramen_model::{GroupId, Offset, ReplicaId, Term};
 use slog::{debug, info};
 use std::sync::Arc;
 
@@ -83,6 +83,10 @@ impl RaftActor {
         }
         if role == Role::Leader && !(was_leader && self.published_role.term == term) {
             self.sequences.become_leader(raft.last());
+            if self.plan.group == GroupId::CONTROLLER {
+                // These targets date from this node's last term as leader. Cluster maintenance sets current ones.
+                self.plan.wanted.store(Arc::default());
+            }
             self.report_event(RaftEvent::Elected);
             coverage_point!(
                 "raft.elected-with-uncommitted-entries",
