@@ -39,6 +39,23 @@ fn the_topic_of_a_node_that_began_alone_is_spread_with_the_records_it_had() {
 }
 
 #[test]
+fn a_node_beyond_the_controllers_seven_voters_gets_new_replicas() {
+    simulate(|| {
+        let cluster = Cluster::start(8);
+        cluster.until("all nodes have stored an entry of the controller's log", |cluster| {
+            let mut statuses =
+                cluster.nodes().filter_map(|(_, node)| node.cluster().control.status());
+            statuses.any(|status| status.replicas.iter().filter(|it| it.matched.0 > 0).count() == 8)
+        });
+        cluster.create_topic("orders", 8, 1);
+        let catalogue = cluster.node(1).cluster().control.catalogue();
+        let orders = &catalogue.topics["orders"];
+        let mut founders = orders.partitions.iter().flat_map(|it| &it.founders);
+        assert!(founders.any(|replica| replica.node() == NodeId(8)), "{orders:?}");
+    });
+}
+
+#[test]
 fn any_server_lists_all_servers_and_one_leader() {
     simulate(|| {
         let cluster = Cluster::start(3);
