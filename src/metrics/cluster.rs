@@ -2,7 +2,7 @@
 //! under-replicated. Every node reports them, so they remain available while a failed node is down.
 
 use duramen_frontends::cluster::ClusterView;
-use duramen_metadata::cluster::{Catalogue, NodeState, Placement, ReplicaState};
+use duramen_metadata::cluster::{Catalogue, NodeState};
 use duramen_model::{GroupId, NodeId, ReplicaId};
 use duramen_observe::metrics::Snapshot;
 use duramen_observe::metrics::catalogue::{self as of, Family};
@@ -48,23 +48,18 @@ fn read_partitions(
     let mut leaderless = PartitionCountsByTopic::default();
     let mut under_replicated = PartitionCountsByTopic::default();
     for (group, name, topic, placement) in catalogue.partitions() {
-        let reached = voters(placement).filter(|voter| reachable.contains(&voter.node())).count();
+        let reached = placement.voters().filter(|voter| reachable.contains(&voter.node())).count();
         // Also count the reachable voters, because an idle leader does not notice that it has lost its majority.
-        if view.leader(group).0.is_none() || 2 * reached <= voters(placement).count() {
+        if view.leader(group).0.is_none() || 2 * reached <= placement.voters().count() {
             leaderless.add(name.as_str());
         }
-        let working = voters(placement).filter(|voter| works(group, *voter)).count();
+        let working = placement.voters().filter(|voter| works(group, *voter)).count();
         if working < active_nodes.min(topic.replication_factor as usize) {
             under_replicated.add(name.as_str());
         }
     }
     leaderless.read(snapshot, &of::LEADERLESS, &of::TOPIC_LEADERLESS);
     under_replicated.read(snapshot, &of::UNDER_REPLICATED, &of::TOPIC_UNDER_REPLICATED);
-}
-
-fn voters(placement: &Placement) -> impl Iterator<Item = ReplicaId> {
-    let replicas = placement.replicas.iter();
-    replicas.filter(|replica| replica.state != ReplicaState::Joining).map(|replica| replica.id)
 }
 
 /// Partition counts by topic.

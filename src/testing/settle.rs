@@ -4,7 +4,7 @@
 use super::node::{TestNode, flatten_tree};
 use super::wait::eventually;
 use duramen_api::partition::{PartitionApi, PartitionState};
-use duramen_metadata::cluster::{Catalogue, NodeState, PROTOCOL, Placement, ReplicaState, Topic};
+use duramen_metadata::cluster::{Catalogue, NodeState, PROTOCOL, Placement, Topic};
 use duramen_metadata::injected::IS_OWN_TEST_BUILD;
 use duramen_model::{FIRST_TOPIC, GroupId, NodeId, TopicName};
 use duramen_supervision::State;
@@ -103,8 +103,7 @@ fn is_recorded(node: &TestNode, me: NodeId, catalogue: &Catalogue) -> bool {
 }
 
 fn has_majority(placement: &Placement, running: &BTreeSet<NodeId>) -> bool {
-    let voters = placement.replicas.iter().filter(|one| one.state != ReplicaState::Joining);
-    is_majority(&voters.map(|one| one.id.node()).collect::<Vec<_>>(), running)
+    is_majority(&placement.voters().map(|voter| voter.node()).collect::<Vec<_>>(), running)
 }
 
 fn check_partition(

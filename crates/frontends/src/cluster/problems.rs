@@ -4,7 +4,7 @@ use crate::cluster::{ClusterView, gossip_state_name};
 use duramen_api::presence::Seen;
 use duramen_metadata::cluster::{Catalogue, Node, NodeState, Placement, Replica, ReplicaState};
 use duramen_model::released_texts::health::{NOT_THERE, THIS_NODE, partition_problem};
-use duramen_model::{GroupId, NodeId};
+use duramen_model::{GroupId, NodeId, ReplicaId};
 use duramen_observe::alerts::kinds::{
     Kind, NO_LEADER, NO_MAJORITY, NODE_LOST, NOT_READY, TOO_FEW_REPLICAS,
 };
@@ -101,7 +101,7 @@ impl ClusterView {
                 let sentence = partition_problem(&name, &what);
                 problems.push(partition_symptom(kind, name, sentence));
             };
-            let voters = voter_nodes(placement);
+            let voters: BTreeSet<_> = placement.voters().map(ReplicaId::node).collect();
             if let Some((kind, reason)) = self.unwritable_reason(catalogue, group, &voters) {
                 add(kind, reason);
             }
@@ -132,7 +132,8 @@ impl ClusterView {
 
     /// Returns whether too few of a partition's voters are reachable from this node to form a majority.
     pub fn lacks_majority(&self, catalogue: &Catalogue, placement: &Placement) -> bool {
-        self.reachable_minority(catalogue, &voter_nodes(placement)).is_some()
+        self.reachable_minority(catalogue, &placement.voters().map(ReplicaId::node).collect())
+            .is_some()
     }
 
     /// Returns the number of reachable voters if they are too few for a majority.
@@ -150,11 +151,6 @@ impl ClusterView {
         let reachable = voters.iter().filter(|node| !is_lost(**node)).count();
         (!voters.is_empty() && reachable <= voters.len() / 2).then_some(reachable)
     }
-}
-
-fn voter_nodes(placement: &Placement) -> BTreeSet<NodeId> {
-    let voters = placement.replicas.iter().filter(|replica| replica.state != ReplicaState::Joining);
-    voters.map(|replica| replica.id.node()).collect()
 }
 
 /// Counts a partition's replicas that are full members of its Raft group and are hosted on active nodes.

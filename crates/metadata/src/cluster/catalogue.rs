@@ -277,6 +277,12 @@ impl Placement {
         self.replicas.iter().filter(|replica| replica.state != ReplicaState::Leaving)
     }
 
+    /// Returns the replicas that currently count towards a majority. Leaving replicas vote until they are removed.
+    pub fn voters(&self) -> impl Iterator<Item = ReplicaId> {
+        let voters = self.replicas.iter().filter(|replica| replica.state != ReplicaState::Joining);
+        voters.map(|replica| replica.id)
+    }
+
     /// Returns the ids of the group's desired replicas, excluding replicas that are being removed.
     pub fn wanted(&self) -> Vec<ReplicaId> {
         self.staying().map(|replica| replica.id).collect()

@@ -99,18 +99,13 @@ pub fn lost_without(catalogue: &Catalogue, node: NodeId, alive: &BTreeSet<NodeId
     let controller = is_lost(&catalogue.controller.voters).then_some(GroupId::CONTROLLER);
     // Partitions that are being restored do not count, because their records can be copied from the backup again.
     let visible = catalogue.partitions().filter(|(_, _, it, _)| it.settings.restoring().is_none());
-    let partitions = visible.filter(|(.., placement)| is_lost(&voters(placement)));
+    let partitions =
+        visible.filter(|(.., placement)| is_lost(&placement.voters().collect::<Vec<_>>()));
     controller.into_iter().chain(partitions.map(|(group, ..)| group)).collect()
 }
 
 pub(super) fn majority(voters: usize) -> usize {
     voters / 2 + 1
-}
-
-/// Returns the replicas that currently count towards a majority. Leaving replicas vote until they are removed.
-pub(super) fn voters(placement: &Placement) -> Vec<ReplicaId> {
-    let votes = placement.replicas.iter().filter(|r| r.state != ReplicaState::Joining);
-    votes.map(|replica| replica.id).collect()
 }
 
 /// The numbers of replicas and leaders on each node. The placement decisions of this type must never change between
@@ -238,7 +233,7 @@ impl<'a> PlacementPlanner<'a> {
             let storing = voters.iter().filter(|voter| self.can_store(voter.node()));
             storing.count() >= majority(voters.len())
         };
-        let before = voters(placement);
+        let before: Vec<_> = placement.voters().collect();
         let after: Vec<_> = before.iter().copied().filter(|voter| *voter != dropped).collect();
         is_writable(&before) && !is_writable(&after)
     }
@@ -284,7 +279,7 @@ impl<'a> PlacementPlanner<'a> {
         takers: &BTreeSet<NodeId>,
         active: usize,
     ) -> Option<Command> {
-        if !self.has_majority(voters(placement).into_iter()) {
+        if !self.has_majority(placement.voters()) {
             return None;
         }
         let raw = group.raw();

@@ -14,7 +14,7 @@ use super::catalogue::{
 };
 use super::command::{Outcome, Rejection, RejectionKind};
 use super::hidden_settings::STORE_MARKER;
-use super::placement::{majority, voters};
+use super::placement::majority;
 use super::tables::TABLE_PARTITIONS;
 use crate::injected::{InjectedBug, is_injected};
 use duramen_model::{NodeId, Offset, ReplicaId, TERM_STEP, Term, TopicId, TopicName};
@@ -221,7 +221,7 @@ impl Catalogue {
     pub(super) fn unfill_without(&mut self, node: NodeId) {
         let hidden = self.topics.values_mut().filter(|it| it.settings.restoring().is_some());
         for placement in hidden.flat_map(|topic| &mut topic.partitions) {
-            let voters = voters(placement);
+            let voters: Vec<_> = placement.voters().collect();
             let others = voters.iter().filter(|voter| voter.node() != node).count();
             let is_founder = placement.founders.iter().any(|founder| founder.node() == node);
             if others < majority(voters.len()) && (is_founder || others < voters.len()) {
