@@ -337,6 +337,9 @@ impl ClusterClient {
         let mut known: BTreeSet<u32> = described.partitions.iter().map(|it| it.id).collect();
         let count = self.routes().partitions(topic).unwrap_or(0);
         for partition in 0..count {
+            if known.contains(&partition) {
+                continue;
+            }
             let replicas = self.routes().replicas(&Target { topic: topic.into(), partition });
             for address in replicas {
                 if known.contains(&partition) || !queried.insert(address.clone()) {
