@@ -15,8 +15,8 @@ use duramen_client::wire::notes::add_notes;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::access::Gate;
 use duramen_metadata::cluster::{
-    Catalogue, Command, Node, NodeState, Outcome, RejectionKind, Replica, ReplicaState, Topic,
-    controller_group, is_hidden_setting, native_setting_name, restoring_message,
+    Catalogue, Command, Node, NodeState, Outcome, Placement, RejectionKind, Replica, ReplicaState,
+    Topic, controller_group, is_hidden_setting, native_setting_name, restoring_message,
 };
 use duramen_model::released_texts::health::HAS_QUARANTINED_REPLICAS;
 use duramen_model::{GroupId, NodeId, TopicName};
@@ -197,11 +197,25 @@ impl ClusterView {
         Err(ControlError::Unavailable { message, retry_after: CATALOGUE_RETRY_AFTER })
     }
 
+    /// Like [`ClusterView::leader`], but returns no leader for a partition that has lost its majority. The last known
+    /// leader is then stale, because a node without a replica is not told when a leader steps down.
+    fn leader_with_majority(
+        &self,
+        catalogue: &Catalogue,
+        group: GroupId,
+        placement: &Placement,
+    ) -> (Option<NodeId>, u64) {
+        let (leader, term) = self.leader(group);
+        if self.lacks_majority(catalogue, placement) { (None, term) } else { (leader, term) }
+    }
+
     /// Describes a topic.
     pub fn topic(&self, name: &TopicName, topic: &Topic) -> pb::TopicDescription {
+        let catalogue = self.control.catalogue();
         let partitions = (0u32..).zip(&topic.partitions);
         let partitions = partitions.map(|(partition, placement)| {
-            let (leader, term) = self.leader(GroupId::partition_of(topic.id, partition));
+            let group = GroupId::partition_of(topic.id, partition);
+            let (leader, term) = self.leader_with_majority(&catalogue, group, placement);
             pb::PartitionPlacement {
                 partition,
                 leader: leader.map_or(0, |node| node.0),
@@ -231,8 +245,8 @@ impl ClusterView {
         let catalogue = self.control.catalogue();
         let (controller_leader, controller_term) = self.leader(GroupId::CONTROLLER);
         let mut leaders: BTreeMap<NodeId, u32> = BTreeMap::new();
-        for (group, ..) in catalogue.partitions() {
-            if let (Some(node), _) = self.leader(group) {
+        for (group, .., placement) in catalogue.partitions() {
+            if let (Some(node), _) = self.leader_with_majority(&catalogue, group, placement) {
                 *leaders.entry(node).or_default() += 1;
             }
         }

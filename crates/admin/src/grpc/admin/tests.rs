@@ -437,3 +437,14 @@ fn a_lost_connection_is_reported_before_gossip_notices() {
     cluster.missed.0.lock().clear();
     assert!(cluster.status().healthy);
 }
+
+#[test]
+fn a_partition_without_a_majority_is_described_without_a_leader() {
+    let cluster = all_alive();
+    cluster.missed.0.lock().insert(NodeId(2));
+    assert_eq!(cluster.status().topics[0].partitions[0].leader, 1);
+    cluster.missed.0.lock().insert(NodeId(3));
+    let status = cluster.status();
+    assert_eq!(status.topics[0].partitions[0].leader, 0);
+    assert_eq!(status.nodes[0].leaders, 0);
+}
