@@ -5,7 +5,7 @@ use crate::diagnosis::explain::{GroupFacts, RaftGroupProblem, group_problem};
 use crate::partition::handle::PartitionHandle;
 use crate::replicas::LocalReplica;
 use duramen_frontends::cluster::ClusterView;
-use duramen_metadata::cluster::Catalogue;
+use duramen_metadata::cluster::{Catalogue, Placement, ReplicaState};
 use duramen_model::{Clock, GroupId, NodeId, ReplicaId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -25,14 +25,22 @@ pub(crate) struct RaftGroupHealth {
 impl RaftGroupHealth {
     /// Returns the state of a Raft group that has a replica on this node.
     pub fn facts(&self, group: GroupId, replica: &PartitionHandle) -> GroupFacts {
-        let members = Arc::clone(&replica.published().replica().members);
+        let known = replica.published().replica();
+        let members = &known.members;
         let me = self.view.control.node();
         let reached = |voters: &BTreeSet<ReplicaId>| -> BTreeMap<NodeId, bool> {
             let nodes = voters.iter().map(|voter| voter.node());
             nodes.map(|node| (node, Some(node) == me || self.view.peers.reaches(node))).collect()
         };
+        let catalogue_voters = match me {
+            Some(me) if known.leader.is_none() && !members.voters.is_empty() => {
+                let catalogue = self.view.control.catalogue();
+                catalogue.placement(group).and_then(|placement| voters_if_joining(placement, me))
+            }
+            _ => None,
+        };
         GroupFacts {
-            voters: reached(&members.voters),
+            voters: reached(catalogue_voters.as_ref().unwrap_or(&members.voters)),
             outgoing: reached(&members.outgoing),
             leaderless: self.view.leadership.leaderless_since(group),
         }
@@ -57,8 +65,36 @@ impl RaftGroupHealth {
     }
 }
 
+/// Returns the catalogue's voters if the replica on `node` is still joining. Until a leader sends it the log, such a
+/// replica knows only the group's initial voters, which may have been replaced long ago.
+fn voters_if_joining(placement: &Placement, node: NodeId) -> Option<BTreeSet<ReplicaId>> {
+    (placement.on(node)?.state == ReplicaState::Joining).then(|| placement.voters().collect())
+}
+
 /// Returns a node's name, id and address in human-readable form.
 pub(crate) fn name_of(catalogue: &Catalogue, node: NodeId) -> String {
     let known = catalogue.nodes.get(&node);
     known.map_or_else(|| node.named(""), |known| node.named_at(&known.name, &known.rpc_addr))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use duramen_metadata::cluster::Replica;
+
+    #[test]
+    fn only_a_joining_replica_takes_its_voters_from_the_catalogue() {
+        let id = |node| ReplicaId::new(NodeId(node), 1);
+        let placement = Placement {
+            replicas: vec![
+                Replica { id: id(4), state: ReplicaState::Member },
+                Replica { id: id(5), state: ReplicaState::Leaving },
+                Replica { id: id(6), state: ReplicaState::Joining },
+            ],
+            founders: vec![id(1), id(2), id(3)],
+            ..Placement::default()
+        };
+        assert_eq!(voters_if_joining(&placement, NodeId(6)), Some(BTreeSet::from([id(4), id(5)])));
+        assert_eq!(voters_if_joining(&placement, NodeId(4)), None);
+    }
 }
