@@ -12,6 +12,9 @@ import { isInternal, nodesUp } from "../gather.js";
 import { allAlerts, allUsage, appendedInCluster } from "../members.js";
 import { badge, card, empty, facts, firstOf, heading, link, warnings } from "../widgets.js";
 
+/** The metrics cost the node more than all other requests of this page together, so not every poll fetches them. */
+const METRICS_KEPT_MS = 5000;
+
 /** Fetches this node's metrics, and sums each one over all its labels. */
 async function metrics() {
   /** @type {Record<string, number>} */
@@ -22,20 +25,46 @@ async function metrics() {
   return sums;
 }
 
-/** @param {Record<string, number>} now @param {{records: number, bytes: number}} appended in the cluster */
-function charts(now, appended) {
+/**
+ * Adds a sample to each of this node's charts, and returns the charts.
+ * @param {Record<string, number>} now
+ * @returns {Parameters<typeof chart>[]}
+ */
+function sampleNodeCharts(now) {
   const of = (/** @type {string} */ name) => sample(name, now[name] ?? 0);
   const flushes = rate(of("duramen_flush_duration_seconds_count"));
   const flushing = rate(of("duramen_flush_duration_seconds_sum"));
   const mean = flushing.map(({ at, value }, index) => ({ at, value: (value * 1000) / flushes[index]?.value }));
-  /** @type {Parameters<typeof chart>[]} */
-  const all = [
-    ["Records appended in the cluster", rate(sample("cluster records", appended.records)), perSecond(count)],
-    ["Bytes appended in the cluster", rate(sample("cluster bytes", appended.bytes)), perSecond(bytes)],
+  return [
     ["Mean flush time here", mean, millis],
     ["CPU here, of one core", rate(of("process_cpu_seconds_total")), percent],
     ["Resident memory here", of("process_resident_memory_bytes"), bytes],
     ["Connections here", of("duramen_connections_open"), count],
+  ];
+}
+
+/** Returns a function that provides this node's metrics and charts, and fetches them only when they are due. */
+function cachedMetrics() {
+  /** @type {{sums: Record<string, number>, charts: Parameters<typeof chart>[]} | undefined} */
+  let known;
+  let dueAt = 0;
+  return async () => {
+    if (performance.now() < dueAt) return known;
+    const sums = await metrics();
+    // A rate needs two samples, so the second one is not delayed.
+    if (known) dueAt = performance.now() + METRICS_KEPT_MS;
+    known = { sums, charts: sampleNodeCharts(sums) };
+    return known;
+  };
+}
+
+/** @param {Parameters<typeof chart>[]} nodeCharts @param {{records: number, bytes: number}} appended in the cluster */
+function charts(nodeCharts, appended) {
+  /** @type {Parameters<typeof chart>[]} */
+  const all = [
+    ["Records appended in the cluster", rate(sample("cluster records", appended.records)), perSecond(count)],
+    ["Bytes appended in the cluster", rate(sample("cluster bytes", appended.bytes)), perSecond(bytes)],
+    ...nodeCharts,
   ];
   return () =>
     h(
@@ -52,20 +81,27 @@ function lastBackup(status) {
 }
 
 /** @type {Page} */
-export const overview = () => async () => {
+export function overview() {
+  const nodeMetrics = cachedMetrics();
+  return () => load(nodeMetrics);
+}
+
+/** @param {ReturnType<typeof cachedMetrics>} nodeMetrics */
+async function load(nodeMetrics) {
   const cluster = await call("Log/Metadata");
-  const [status, found, raised, now, usage] = await Promise.all([
+  const [status, found, raised, local, usage] = await Promise.all([
     optional(call("Admin/ClusterStatus")),
     optional(call("Observe/Explain")),
     optional(allAlerts(cluster)),
-    optional(metrics()),
+    optional(nodeMetrics()),
     allUsage(cluster),
   ]);
+  const now = local?.sums;
   const open = pagesFirst(raised?.alerts.filter((alert) => !alert.ended_ms) ?? []);
   const hasFindings = troubles(found).length + open.length > 0;
   const me = status?.nodes.find(({ id }) => id === status.node);
   const topics = status?.topics.filter((topic) => !isInternal(topic)) ?? cluster.topics;
-  const drawCharts = now && charts(now, appendedInCluster(usage.responses));
+  const drawCharts = local && charts(local.charts, appendedInCluster(usage.responses));
   // A node that is down reports neither alerts nor usage. Show only one notice for it.
   const missing = raised?.missing.length ? raised.missing : now ? usage.missing : [];
   const isWell = status?.healthy && !hasFindings && !raised?.missing.length;
@@ -93,4 +129,4 @@ export const overview = () => async () => {
     ),
     drawCharts?.() ?? card("", empty("Charts and diagnoses require the observe permission.")),
   ];
-};
+}
