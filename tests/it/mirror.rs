@@ -1,6 +1,7 @@
 //! A mirror is a read-only copy, with the same offsets and batches as its source. It resumes
 //! after either node was down, and stops with a reason when it could no longer be an exact copy.
 
+use crate::harness::binary::{Binary, EXE, run};
 use crate::harness::{on_a_system, settings, silent};
 use crate::holes;
 use duramen::api::partition::{PartitionApi, ProduceError};
@@ -15,7 +16,10 @@ use duramen::wire::client::{
     FetchOptions, Partitioning, Position, ProducerOptions, Target,
 };
 use duramen::wire::pb::duramen::v1::{AlterTopicRequest, CreateTopicRequest, DeleteTopicRequest};
+use std::fs::{self, File};
+use std::net::TcpListener;
 use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 use tempfile::TempDir;
 
@@ -316,7 +320,7 @@ fn a_mirror_copies_transactions_and_serves_only_the_committed_ones() {
             node.shutdown(GRACE).await;
         }
     });
-    assert_eq!(std::fs::read_to_string(directory.path().join("VERSION")).unwrap().trim(), "3");
+    assert_eq!(fs::read_to_string(directory.path().join("VERSION")).unwrap().trim(), "3");
 }
 
 #[test]
@@ -335,4 +339,29 @@ fn a_mirror_copies_up_to_a_hole_and_says_why_it_stops() {
         assert_eq!(end(&node, "log", 0), 1);
         node.shutdown(GRACE).await;
     });
+}
+
+#[test]
+fn a_mirror_is_not_warned_about_the_node_name_in_its_certificate() {
+    let directory = TempDir::new().unwrap();
+    let tls = directory.path().join("tls").display().to_string();
+    let data = directory.path().join("data");
+    let log = directory.path().join("log");
+    let created = run(&["tls", "init", "--dir", &tls, "--node-name", "not-this-host"], b"");
+    assert!(created.status.success(), "{created:?}");
+    // The certificate is checked at startup, so the source need not respond.
+    let source = TcpListener::bind("127.0.0.1:0").unwrap();
+    let from = source.local_addr().unwrap().to_string();
+    let mut command = Command::new(EXE);
+    command
+        .args(["mirror", "--from", &from, "--tls-dir", &tls, "--data-dir"])
+        .arg(&data)
+        .args(["--rpc-addr", "127.0.0.1:0", "--http-addr", "127.0.0.1:0"])
+        .env("DURAMEN_KAFKA_ADDR", "127.0.0.1:0")
+        .stderr(File::create(&log).unwrap());
+    let mut node = Binary::start_unsettled_as(&data, &mut command);
+    node.until_logged(&log, "ready");
+    let logged = fs::read_to_string(&log).unwrap();
+    assert!(logged.contains("certificates are in force"), "{logged}");
+    assert!(!logged.contains("will not talk"), "{logged}");
 }
