@@ -7,9 +7,7 @@ use super::writer::{Journal, JournalWriterState};
 use super::{FOLDER, LogKey, file_path};
 use crate::log::LogError;
 use crate::log::commit_log::{sync_failed, write_failed};
-use crate::log::disk::DiskFile;
 use duramen_metadata::coverage_point;
-use std::sync::Arc;
 use std::time::Duration;
 
 impl Journal {
@@ -29,14 +27,15 @@ impl Journal {
         self.free_unlinked();
         let mut writer = self.writer.lock();
         let expired = self.state.lock().ages.expired();
-        let unlinked = self.erase(&mut writer, expired)?;
+        self.erase(&mut writer, expired)?;
         // Freeing the files' pages and blocks takes tens of milliseconds, during which appends must continue.
         drop(writer);
-        drop(unlinked);
+        self.free_unlinked();
         Ok(())
     }
 
-    /// Closes the files that group commits have removed. Blocks on disk I/O, but not while it holds the `state` lock.
+    /// Closes the files that `erase` has removed, which frees their space. Callers also do so before they erase,
+    /// because rewriting the list may need that space. Blocks on disk I/O, but not while it holds the `state` lock.
     fn free_unlinked(&self) {
         let unlinked = std::mem::take(&mut self.state.lock().unlinked);
         drop(unlinked);
@@ -65,18 +64,16 @@ impl Journal {
         *writer = JournalWriterState::default();
         self.free_unlinked();
         let written = self.state.lock().ages.written();
-        self.erase(&mut writer, written).map(drop)
+        self.erase(&mut writer, written)?;
+        self.free_unlinked();
+        Ok(())
     }
 
     /// Stops writing to the journal files in the bitmask `slots`, and erases those that no log needs. No log can begin
     /// to need a file meanwhile, because that takes a journal write, and the caller holds the `writer` lock.
     ///
-    /// Returns handles of the removed files. The file system frees their space when these are dropped.
-    pub(super) fn erase(
-        &self,
-        writer: &mut JournalWriterState,
-        slots: u8,
-    ) -> Result<Vec<Arc<dyn DiskFile>>, LogError> {
+    /// The removed files stay open, and keep their space, until `free_unlinked` is called.
+    pub(super) fn erase(&self, writer: &mut JournalWriterState, slots: u8) -> Result<(), LogError> {
         writer.current.take_if(|current| slots & 1 << current.open.listed.slot != 0);
         let state = self.state.lock();
         let to_erase = slots & !state.pins.slots();
@@ -84,7 +81,7 @@ impl Journal {
         let salt = state.contents.salt.unwrap_or(0);
         drop(state);
         if to_erase == 0 {
-            return Ok(Vec::new());
+            return Ok(());
         }
         kept.retain(|file| to_erase & 1 << file.listed.slot == 0);
         let mut listed = kept.clone();
@@ -109,7 +106,9 @@ impl Journal {
         }
         let folder = self.data_dir.join(FOLDER);
         self.disk.sync_dir(&folder).map_err(|source| sync_failed(&folder, source))?;
-        self.state.lock().ages.erased(to_erase);
-        Ok(unlinked)
+        let mut state = self.state.lock();
+        state.ages.erased(to_erase);
+        state.unlinked.extend(unlinked);
+        Ok(())
     }
 }

@@ -86,8 +86,8 @@ pub(super) struct JournalSharedState {
     /// The files in the `JOURNAL` list, and the locations of the entries to replay into logs that are not open yet. The
     /// recorded length of the active file includes only synced data.
     pub contents: JournalFiles,
-    /// Handles of the expired files that were removed during a group commit. Closing them frees their space, which is
-    /// slow, so it is left to the next [`Journal::erase_expired`].
+    /// Handles of the files that were erased. Closing them frees their space, which is slow, so a group commit leaves
+    /// that to the next [`Journal::erase_expired`].
     pub unlinked: Vec<Arc<dyn DiskFile>>,
     /// The number of further appends to reject before the journal is tried again.
     paused_for: u32,
@@ -326,8 +326,7 @@ impl Journal {
         };
         // Erase the file if it has expired. Otherwise a busy journal might reuse it forever.
         let expired = self.state.lock().ages.expired();
-        let unlinked = self.erase(writer, expired & 1 << slot).map_err(to_journal_failure)?;
-        self.state.lock().unlinked.extend(unlinked);
+        self.erase(writer, expired & 1 << slot).map_err(to_journal_failure)?;
         let disk = &*self.disk;
         let path = file_path(&self.data_dir, slot);
         let failed = |source| to_journal_failure(write_failed("creation", &path, source));
