@@ -38,12 +38,17 @@ impl LastBackupTimeFile {
         Arc::new(Self { disk, path, clock, holds, taken_at: at, write_lock: writing })
     }
 
-    /// Records that a backup was taken at this time. This function blocks.
-    pub(super) fn record(&self, taken: Timestamp) -> Result<(), LogError> {
-        let _writing = self.write_lock.lock();
+    /// Records in memory that a backup was taken at this time.
+    pub(super) fn record(&self, taken: Timestamp) {
         // Never store a time in the future. It would make the last backup look recent even if later backups fail.
         let taken = taken.min(self.clock.wall());
         *self.taken_at.lock() = Some(taken);
+    }
+
+    /// Saves the recorded time on disk. This function blocks.
+    pub(super) fn save(&self) -> Result<(), LogError> {
+        let _writing = self.write_lock.lock();
+        let Some(taken) = *self.taken_at.lock() else { return Ok(()) };
         stable::write(&*self.disk, &self.path, MAGIC, VERSION, &taken.0.to_be_bytes())
     }
 

@@ -2,6 +2,7 @@
 //! and serves reads up to those offsets. The client, `crate::backup`, decides the order of the steps.
 
 mod cut_history;
+mod disk_call;
 mod last_backup;
 mod restores;
 
@@ -16,9 +17,9 @@ use crate::replicas::partition::SharedReplicaDeps;
 use crate::replicas::topics::NodeTopicService;
 use crate::transactions::coordinator::LocalTransactionCoordinators;
 use crate::transactions::pause::CommitPauseGuard;
-use crate::tree::task::blocking;
 use bytes::Bytes;
 use cut_history::BackupCutHistory;
+use disk_call::DiskCallSlot;
 use duramen_admin::backup::{BackupApi, BackupRetentionGuard};
 use duramen_api::confirm::confirm_leadership;
 use duramen_api::partition::PartitionApi;
@@ -40,9 +41,9 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 /// The maximum time that a backup step waits for confirmation by a majority of a Raft group.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(10);
-/// The maximum time that a backup step waits for this node to save a file. A backup is valid without those files, so
-/// one node's stalled disk must not fail it.
-const SAVE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The maximum time that a backup step waits for this node to save a file or measure its free space. A backup is valid
+/// without either, so one node's stalled disk must not fail it.
+const DISK_TIMEOUT: Duration = Duration::from_secs(3);
 /// The approximate size of one read response.
 const READ_BYTES: usize = 1 << 20;
 /// The time for which a backup still counts as running after its last read, because the backup command may still be
@@ -59,6 +60,9 @@ struct BackupRequestHandlerInner {
     holds: RetentionHoldCounter,
     last: Arc<LastBackupTimeFile>,
     cut_history: BackupCutHistory,
+    save_slot: DiskCallSlot,
+    /// Separate from `save_slot`, because a disk whose syncs hang can usually still report its free space.
+    free_space_slot: DiskCallSlot,
     access: pb::AccessSetting,
     disk: Arc<dyn Disk>,
     directory: PathBuf,
@@ -88,6 +92,8 @@ impl BackupRequestHandler {
             holds: history.backup_holds.clone(),
             last,
             cut_history: BackupCutHistory::default(),
+            save_slot: DiskCallSlot::default(),
+            free_space_slot: DiskCallSlot::default(),
             access: match settings.access.policy_file {
                 _ if crate::security::is_enabled(settings) => pb::AccessSetting::Enabled,
                 Some(_) => pb::AccessSetting::Files,
@@ -108,8 +114,8 @@ impl BackupRequestHandler {
     async fn check_disk(&self) -> Result<(), Refusal> {
         let node = Arc::clone(&self.0);
         // Ignore errors from the file system here, because appends will report them.
-        let free =
-            blocking(move || node.disk.free_bytes(&node.directory).unwrap_or(u64::MAX)).await;
+        let measure = move || node.disk.free_bytes(&node.directory).unwrap_or(u64::MAX);
+        let free = self.0.free_space_slot.run(DISK_TIMEOUT, measure).await.unwrap_or(u64::MAX);
         if free >= self.0.free_bytes_min {
             return Ok(());
         }
@@ -155,11 +161,10 @@ impl BackupRequestHandler {
 
     async fn record_cut(&self, cut_id: u64) -> pb::NotedCuts {
         let node = Arc::clone(&self.0);
-        let saving =
-            blocking(move || node.cut_history.record(&*node.disk, &node.directory, cut_id));
-        let Ok((cuts, saved)) = timeout(SAVE_TIMEOUT, saving).await else {
+        let save = move || node.cut_history.record(&*node.disk, &node.directory, cut_id);
+        let Ok((cuts, saved)) = self.0.save_slot.run(DISK_TIMEOUT, save).await else {
             warn!(self.0.logger, "saving the cut of a backup timed out: the backup compares all records \
-                of the partitions that this node leads"; "timeout" => ?SAVE_TIMEOUT);
+                of the partitions that this node leads"; "timeout" => ?DISK_TIMEOUT);
             return pb::NotedCuts::default();
         };
         if let Err(error) = saved {
@@ -171,7 +176,8 @@ impl BackupRequestHandler {
 
     async fn finish(&self, taken: Timestamp) {
         let last = Arc::clone(&self.0.last);
-        match timeout(SAVE_TIMEOUT, blocking(move || last.record(taken))).await {
+        last.record(taken);
+        match self.0.save_slot.run(DISK_TIMEOUT, move || last.save()).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {
                 warn!(self.0.logger, "the time of the last backup is lost at the next start";
@@ -179,7 +185,7 @@ impl BackupRequestHandler {
             }
             Err(_) => {
                 warn!(self.0.logger, "saving the time of the last backup timed out";
-                    "timeout" => ?SAVE_TIMEOUT);
+                    "timeout" => ?DISK_TIMEOUT);
             }
         }
     }
