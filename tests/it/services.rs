@@ -4,7 +4,7 @@
 use crate::frontends::memory::MemoryPartition;
 use bytes::Bytes;
 use duramen::api::partition::{Partition, PartitionApi, ProduceError};
-use duramen::model::{Record, SystemClock, Timestamp};
+use duramen::model::{Record, SystemClock, Term, Timestamp};
 use duramen::ops::settings::ByteSize;
 use duramen::services::host::{self, ServiceHandle, ServiceUnavailable};
 use duramen::services::state_machine::{
@@ -156,6 +156,22 @@ fn counters_survive_the_loss_of_their_leader_and_a_short_log_is_enough() {
     (0..50).for_each(|_| add(&left));
     // An addition that was under way when the leader was lost may count although it was asked again.
     assert!((100..=101).contains(&count), "{count}");
+}
+
+#[test]
+fn a_leader_rejects_a_write_that_was_decided_in_an_earlier_term() {
+    let node = TestNode::start();
+    node.ready();
+    let term = node.until_some("it leads", |node| node.log().leads());
+    let partition = Partition::new(node.log().clone());
+    let end = partition.high_watermark();
+    let propose = |term| {
+        let records = vec![Record::of_value("x", Timestamp(0))];
+        block_on(partition.propose_in_term(records, term).unwrap())
+    };
+    let stale = propose(Term(term.0 - 1));
+    assert!(matches!(stale, Err(ProduceError::NotLeader { .. })), "{stale:?}");
+    assert_eq!(propose(term).unwrap().base_offset, end);
 }
 
 #[test]

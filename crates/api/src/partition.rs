@@ -34,6 +34,20 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
     /// Fails if the request is invalid or the partition currently accepts no writes. Nothing is stored in that case.
     fn propose_records(&self, records: Vec<Record>) -> Result<PendingAck, ProduceError>;
 
+    /// Like [`PartitionApi::propose_records`], but appends the records only while this replica leads in `term`, and
+    /// bypasses plugins. Use it for records that were derived from the log, which another leader may have extended.
+    ///
+    /// # Errors
+    /// Returns the same errors as `propose_records`. In any other term, the result is [`ProduceError::NotLeader`].
+    #[doc(hidden)]
+    fn propose_in_term(
+        &self,
+        records: Vec<Record>,
+        _term: Term,
+    ) -> Result<PendingAck, ProduceError> {
+        self.propose_records(records)
+    }
+
     /// Like [`PartitionApi::propose_records`], but takes concatenated record batches in Kafka's format (magic 2). The
     /// CRC, counts and limits are checked before anything is queued.
     ///

@@ -467,7 +467,8 @@ impl<S: ServiceStateMachine> ServiceStateMachineRunner<S> {
         if changes.is_empty() {
             return true;
         }
-        // Another leader may have changed the same keys while this round was reading old records.
+        // Another leader may have changed the same keys while this round was reading old records. The raft actor
+        // checks the term again, because leadership can leave and return before the proposal reaches its thread.
         if self.partition.leads() != Some(term) {
             return false;
         }
@@ -480,7 +481,7 @@ impl<S: ServiceStateMachine> ServiceStateMachineRunner<S> {
             let handled = self.recorder.begin(&self.recorder.stamp(), "Round", load, show);
             (
                 handled.as_ref().map(|_| Receipt::of_current()),
-                self.partition.propose_records(records),
+                self.partition.propose_in_term(records, term),
             )
         };
         let stored = async { proposed?.await }.await;

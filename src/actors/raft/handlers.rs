@@ -11,10 +11,11 @@ use super::{
 use crate::actors::inspection::ReplicaStateEvent;
 use crate::actors::log::{RetentionDone, SaveAndRetain};
 use crate::partition::published::Phase;
-use crate::raft::RecoveredRaftState;
+use crate::raft::{RecoveredRaftState, Role};
 use crate::transactions::sequences::ProducerSequenceTracker;
 use duramen_api::partition::ProduceError;
 use duramen_metadata::coverage_point;
+use duramen_observe::{Answer, Receipt};
 use duramen_supervision::receives;
 use slog::info;
 use std::time::Duration;
@@ -31,6 +32,16 @@ impl actix::Handler<Propose> for RaftActor {
     type Result = ();
 
     fn handle(&mut self, message: Propose, context: &mut Self::Context) {
+        // Checking the term on arrival is enough, because a leader rejects all queued proposals when it steps down.
+        if let Some(term) = message.term
+            && self
+                .raft
+                .as_ref()
+                .is_none_or(|raft| raft.role() != Role::Leader || raft.term() != term)
+        {
+            message.answer.send(Err(self.not_leader()));
+            return self.record_outcomes(vec![(Receipt::of_current(), Answer::Refused)]);
+        }
         self.proposals.enqueue(message);
         self.on_proposal_queued(context);
     }

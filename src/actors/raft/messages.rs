@@ -47,6 +47,8 @@ pub struct Propose {
     pub answer: AckSender,
     /// The admission permit, which is held until the response is sent.
     pub permit: Permit,
+    /// If set, the proposal is rejected unless this replica leads in that term.
+    pub term: Option<Term>,
 }
 
 /// A conditional write to a key-value table. The record is appended only if its key satisfies the precondition.

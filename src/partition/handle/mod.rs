@@ -183,12 +183,17 @@ impl PartitionHandle {
     }
 
     fn propose_decoded(&self, mut records: Vec<Record>) -> Result<PendingAck, AppendError> {
+        let bytes = self.prepare_records(&mut records)?;
+        self.propose(ProposalBody::Records(records), bytes)
+    }
+
+    /// Fills in missing timestamps, checks the records against the limits, and returns their size in bytes.
+    fn prepare_records(&self, records: &mut [Record]) -> Result<usize, ProduceError> {
         let mut now = None;
         for record in records.iter_mut().filter(|record| record.timestamp == Timestamp(0)) {
             record.timestamp = *now.get_or_insert_with(|| self.inner.clock.wall());
         }
-        let bytes = check_records(&self.inner.limits, &records)?;
-        self.propose(ProposalBody::Records(records), bytes)
+        check_records(&self.inner.limits, records)
     }
 
     fn propose_raw(
@@ -219,10 +224,19 @@ impl PartitionHandle {
             });
             return Ok(pushed?);
         }
+        self.propose_to_raft(body, bytes, None)
+    }
+
+    fn propose_to_raft(
+        &self,
+        body: ProposalBody,
+        bytes: usize,
+        term: Option<Term>,
+    ) -> Result<PendingAck, AppendError> {
         let body = self.apply_record_rules(body)?;
         let permit = self.admit(bytes)?;
         let (reply, pending) = PendingAck::channel();
-        self.send_proposal(Propose { body, bytes, answer: reply, permit })?;
+        self.send_proposal(Propose { body, bytes, answer: reply, permit, term })?;
         Ok(pending)
     }
 
@@ -251,7 +265,7 @@ impl PartitionHandle {
             .and_then(|bytes| Ok((self.apply_record_rules(body)?, bytes, self.admit(bytes)?)))
         {
             Ok((body, bytes, permit)) => {
-                self.send_proposal(Propose { body, bytes, answer: reply, permit })
+                self.send_proposal(Propose { body, bytes, answer: reply, permit, term: None })
             }
             Err(error) => {
                 let released = ProduceError::from(error.clone());
@@ -333,6 +347,16 @@ impl PartitionApi for PartitionHandle {
 
     fn propose_records(&self, records: Vec<Record>) -> Result<PendingAck, ProduceError> {
         Ok(self.propose_append(AppendRequest::Records(records))?)
+    }
+
+    fn propose_in_term(
+        &self,
+        mut records: Vec<Record>,
+        term: Term,
+    ) -> Result<PendingAck, ProduceError> {
+        let bytes = self.prepare_records(&mut records)?;
+        self.check_writable()?;
+        Ok(self.propose_to_raft(ProposalBody::Records(records), bytes, Some(term))?)
     }
 
     fn propose_batches(&self, raw: Bytes) -> Result<PendingAck, ProduceError> {

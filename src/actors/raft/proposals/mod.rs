@@ -152,7 +152,7 @@ impl ProposalQueue {
     }
 
     fn pending_of(&mut self, propose: Propose) -> PendingProposal {
-        let Propose { body, bytes, answer, permit } = propose;
+        let Propose { body, bytes, answer, permit, .. } = propose;
         self.pending_bytes += bytes;
         let receipt = Receipt::of_current();
         let span = self.tracer.queued();

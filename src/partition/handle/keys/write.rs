@@ -41,7 +41,8 @@ impl PartitionHandle {
             let body = self.apply_record_rules(ProposalBody::Resumed(batch.clone()))?;
             let (reply, pending) = PendingAck::channel();
             let (unmet, unmet_receiver) = oneshot::channel();
-            let propose = Propose { body, bytes, answer: reply, permit: self.admit(bytes)? };
+            let propose =
+                Propose { body, bytes, answer: reply, permit: self.admit(bytes)?, term: None };
             self.send_proposal(ProposeIf {
                 propose,
                 precondition: KeyWritePrecondition { key, condition, unmet },
