@@ -97,6 +97,20 @@ async fn a_replica_that_begins_to_lead_continues_from_the_stored_state() {
 }
 
 #[tokio::test]
+async fn a_leader_that_has_missed_a_record_rebuilds_its_state() {
+    let partition = MemoryPartition::new();
+    let counters = serve(partition.clone());
+    assert_eq!(counters.request(Add { counter: "a", by: 2 }).await, Ok(2));
+    // This write stands for a round that was proposed before a restart of the service, and commits late.
+    assert_eq!(serve(partition.clone()).request(Add { counter: "b", by: 3 }).await, Ok(3));
+    assert_eq!(
+        counters.request(Add { counter: "a", by: 1 }).await,
+        Err(ServiceUnavailable::NotLeader)
+    );
+    assert_eq!(counters.request(Add { counter: "b", by: 1 }).await, Ok(4));
+}
+
+#[tokio::test]
 async fn a_change_that_could_not_be_stored_is_forgotten() {
     let partition = MemoryPartition::new();
     let counters = serve(partition.clone());

@@ -489,7 +489,9 @@ impl<S: ServiceStateMachine> ServiceStateMachineRunner<S> {
             .record_replies(round, if stored.is_ok() { Answer::Ok } else { Answer::Unknown });
         self.round = round;
         let ack = match stored {
-            Ok(ack) if ack.base_offset >= self.live.next() => ack,
+            // A higher offset means that the state lacks some records, and must be rebuilt. This happens if the service
+            // restarted within one term, while its last round was still uncommitted.
+            Ok(ack) if ack.base_offset == self.live.next() => ack,
             Ok(_) | Err(ProduceError::NotLeader { .. } | ProduceError::Stopped { .. }) => {
                 coverage_point!("services.round-not-stored");
                 return false;
