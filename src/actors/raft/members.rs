@@ -65,16 +65,11 @@ impl RaftActor {
     /// replicas. Returns `None` if this replica is not the leader, or if no step is possible now.
     pub(super) fn next_step(&self) -> Option<MembershipReconcileAction> {
         let raft = self.raft.as_ref().filter(|raft| raft.role() == Role::Leader)?;
-        // This node's catalogue may be stale, for example after a restart. A member that the catalogue does not list
-        // yet must not be removed.
-        let planned = self.plan.planned_incarnation.load(Ordering::Acquire);
-        let members = raft.membership();
-        let is_unknown = |replica: &ReplicaId| replica.incarnation() > planned;
-        if self.plan.group != GroupId::CONTROLLER
-            && members.voters.iter().chain(&members.learners).any(is_unknown)
-        {
+        // A member that the catalogue does not list yet must not be removed.
+        if self.has_member_newer_than_catalogue() {
             return None;
         }
+        let members = raft.membership();
         let target_replicas = self.plan.wanted.load();
         let (voters, learners) = self.voters_and_learners(&target_replicas);
         let mut progress = raft.progress();
@@ -93,6 +88,26 @@ impl RaftActor {
         }
     }
 
+    /// Returns whether a member shows that this node's catalogue is stale, as it can be after a restart.
+    pub(super) fn has_member_newer_than_catalogue(&self) -> bool {
+        let Some(raft) = &self.raft else { return false };
+        let planned = self.plan.planned_incarnation.load(Ordering::Acquire);
+        let members = raft.membership();
+        self.plan.group != GroupId::CONTROLLER
+            && members.voters.iter().chain(&members.learners).any(|it| it.incarnation() > planned)
+    }
+
+    /// Returns whether this replica is a leader whose voters or leadership differ from the targets, even if no step is
+    /// possible now.
+    pub(super) fn has_unreached_targets(&self) -> bool {
+        let targets = self.plan.wanted.load();
+        let (target_voters, _) = self.voters_and_learners(&targets);
+        let Some(preferred) = target_voters.first() else { return false };
+        self.published_role.role == Some(Role::Leader)
+            && (*preferred != self.plan.me
+                || self.published_role.members.voters != target_voters.iter().copied().collect())
+    }
+
     /// Splits the target replicas into voters and permanent learners. Only the controller of a large cluster has those.
     fn voters_and_learners<'t>(
         &self,
@@ -106,7 +121,7 @@ impl RaftActor {
     }
 
     /// Whether the node of `other` is in a worse condition to lead than this one.
-    fn is_worse_leader(&self, other: ReplicaId) -> bool {
+    pub(super) fn is_worse_leader(&self, other: ReplicaId) -> bool {
         let own = self.condition_of(self.plan.me);
         self.condition_of(other).why_not_successor_of(&own, self.plan.group).is_some()
     }
@@ -221,7 +236,14 @@ impl actix::Handler<PeerFound> for RaftActor {
     fn handle(&mut self, PeerFound { node }: PeerFound, context: &mut Self::Context) {
         let Some(raft) = &self.raft else { return };
         let preferred = self.plan.wanted.load().first().copied();
-        let has_work = |p: &RaftProgress| p.matched < raft.last() || Some(p.replica) == preferred;
+        let has_work = |p: &RaftProgress| {
+            p.matched < raft.last()
+                || Some(p.replica) == preferred
+                // A membership change may be waiting for an inactive member.
+                || !p.is_active
+                // A restarted learner never stands for election, so it cannot wake its leader.
+                || p.is_learner
+        };
         if raft.progress().iter().any(|p| p.replica.node() == node && has_work(p)) {
             self.wake();
             self.drive();

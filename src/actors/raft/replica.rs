@@ -16,7 +16,7 @@ pub(super) struct LastPublishedRaftRole {
     pub role: Option<Role>,
     pub term: Term,
     leader: Option<ReplicaId>,
-    members: Arc<Membership>,
+    pub members: Arc<Membership>,
 }
 
 impl RaftActor {

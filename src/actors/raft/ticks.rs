@@ -128,9 +128,8 @@ impl RaftActor {
     /// Quiesces an idle group, as CockroachDB does. An idle leader whose active followers have all entries stops
     /// ticking and asks them to do the same, so that idle groups cost nothing.
     ///
-    /// A replica wakes when it receives a message. When the connection to a node is lost, followers wake if that node
-    /// has their leader, and leaders wake if they no longer reach a majority. When a node connects, a leader wakes if
-    /// its follower on that node lacks entries or is the preferred leader.
+    /// A replica wakes when it receives a message from a peer. The handlers of `PeerLost`, `PeerFound`,
+    /// `ConditionsChanged` and `TargetMembersChanged` wake it for the other events that can give it work.
     fn quiesce_if_idle(&mut self) {
         let Some(raft) = &self.raft else { return };
         let is_away = |replica: ReplicaId| !self.plan.post.reaches(replica.node());
@@ -142,6 +141,8 @@ impl RaftActor {
             && self.reads.is_empty()
             && self.successor.is_none()
             && !self.is_sick_leader()
+            // No message announces that the catalogue has caught up, unless the targets change.
+            && !self.has_member_newer_than_catalogue()
             && self.in_flight_append.is_none()
             && self.disk_full_reason.is_none();
         let is_same =
@@ -172,6 +173,7 @@ impl RaftActor {
         let messages = messages.collect();
         self.is_quiesced = true;
         self.send(messages);
+        self.publish_progress();
     }
 
     /// Handles the leader's notice that the group is idle, and stops ticking if this replica agrees. A follower that
@@ -182,6 +184,8 @@ impl RaftActor {
             && raft.term() == message.term
             && (raft.last(), raft.commit()) == (message.index, message.commit)
             && raft.role() != Role::Leader
+            // `PeerLost` can overtake the leader's last messages, and is not repeated.
+            && !self.plan.post.misses(message.from.node())
             // A replica with waiting reads must keep ticking, because ticks drive their retries and timeouts.
             && self.reads.is_empty()
             && self.in_flight_append.is_none();

@@ -113,6 +113,13 @@ impl RaftActor {
             && !self.is_alone()
     }
 
+    /// Returns whether a node reports that its voter of this group has failed. The group may then have lost its leader
+    /// or its majority, although no connection has broken.
+    fn has_failed_voter(&self) -> bool {
+        let mut voters = self.published_role.members.voters.iter();
+        voters.any(|voter| self.condition_of(*voter).failed_replicas.contains(&self.plan.group))
+    }
+
     /// Transfers leadership if this node is unhealthy and another replica would be a better leader. Called at each
     /// tick.
     pub(super) fn hand_over_if_sick(&mut self) {
@@ -187,10 +194,8 @@ impl actix::Handler<ConditionsChanged> for RaftActor {
 
     fn handle(&mut self, _: ConditionsChanged, context: &mut Self::Context) {
         self.publish_left_behind();
-        let preferred = self.plan.wanted.load().first().copied();
-        let may_hand_back = self.published_role.role == Some(Role::Leader)
-            && preferred.is_some_and(|preferred| preferred != self.plan.me);
-        if may_hand_back || self.is_sick_leader() {
+        self.successor = self.successor.filter(|(successor, _)| !self.is_worse_leader(*successor));
+        if self.has_unreached_targets() || self.is_sick_leader() || self.has_failed_voter() {
             self.wake();
             self.drive();
             self.update_ticking(context);

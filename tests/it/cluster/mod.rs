@@ -9,6 +9,7 @@ mod formation;
 mod groups;
 mod health;
 mod identity;
+mod idle_groups;
 mod init;
 mod interrupted;
 mod leader_moves;

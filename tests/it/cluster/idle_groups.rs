@@ -1,0 +1,113 @@
+// An idle Raft group has no timer, so an event must wake it whenever it has work again.
+
+use duramen::api::conditions::NodeSelfReportedHealth;
+use duramen::api::partition::PartitionApi;
+use duramen::model::NodeId;
+use duramen::testing::{Cluster, block_on};
+use duramen::wire::pb::duramen::v1 as pb;
+use duramen_sim::simulate;
+use std::time::Duration;
+
+const TOPIC: &str = "orders";
+
+/// A partition whose learner has all entries, but is not promoted, because its leader believes that the learner's disk
+/// has stalled.
+struct BlockedPromotion {
+    cluster: Cluster,
+    leader: usize,
+    learner: usize,
+}
+
+impl BlockedPromotion {
+    fn start() -> Self {
+        let cluster = Cluster::start(3);
+        cluster.until_healthy();
+        cluster.create_topic(TOPIC, 1, 2);
+        cluster.until_settled();
+        let leader = cluster.leader_of(TOPIC, 0);
+        let learner = (1..=3).find(|node| cluster.node(*node).partitions().get(TOPIC, 0).is_none());
+        let blocked = Self { cluster, leader, learner: learner.unwrap() };
+
+        let request = pb::AlterTopicRequest {
+            name: TOPIC.into(),
+            replication_factor: 3,
+            ..Default::default()
+        };
+        block_on(blocked.cluster.admin(leader).alter_topic(request)).unwrap();
+        blocked.cluster.until("the group is idle with a learner", |_| {
+            blocked.report_learners_disk(true);
+            blocked.is_idle_with_learner()
+        });
+        blocked
+    }
+
+    fn report_learners_disk(&self, is_disk_stalled: bool) {
+        let report = NodeSelfReportedHealth { is_disk_stalled, ..Default::default() };
+        let conditions = self.cluster.node(self.leader).cluster().leadership.conditions();
+        conditions.learn(NodeId(self.learner as u32), report);
+    }
+
+    fn is_idle_with_learner(&self) -> bool {
+        let partition = self.cluster.node(self.leader).partition(TOPIC, 0);
+        partition.published().is_quiet()
+            && partition.published().replica().members.learners.len() == 1
+    }
+
+    fn until_promoted(&self) {
+        let partition = self.cluster.node(self.leader).partition(TOPIC, 0);
+        self.cluster.until("the learner is a voter", |_| {
+            partition.published().replica().members.voters.len() == 3
+        });
+    }
+}
+
+#[test]
+fn a_learner_is_promoted_when_its_disk_recovers() {
+    simulate(|| {
+        let blocked = BlockedPromotion::start();
+        blocked.report_learners_disk(false);
+        blocked.until_promoted();
+    });
+}
+
+#[test]
+fn a_learner_is_promoted_when_its_node_returns() {
+    simulate(|| {
+        let mut blocked = BlockedPromotion::start();
+        blocked.cluster.crash(blocked.learner);
+        let partition = blocked.cluster.node(blocked.leader).partition(TOPIC, 0);
+        blocked.cluster.until("the leader misses the learner", |_| {
+            // A linearizable read keeps the leader awake, and adds no entry.
+            block_on(partition.read_index()).unwrap();
+            partition.published().replica().progress.iter().any(|it| it.is_learner && !it.is_active)
+        });
+        blocked.report_learners_disk(false);
+        // Simulated time, in which the leader handles the report.
+        std::thread::sleep(Duration::from_secs(1));
+        blocked.cluster.until("the group is idle again", |_| blocked.is_idle_with_learner());
+
+        blocked.cluster.restart_unsettled(blocked.learner);
+        blocked.until_promoted();
+    });
+}
+
+#[test]
+fn idle_followers_replace_a_quarantined_leader() {
+    simulate(|| {
+        let cluster = Cluster::start(3);
+        cluster.until_healthy();
+        cluster.create_topic(TOPIC, 1, 3);
+        cluster.until_settled();
+        cluster.until("all replicas are idle", |cluster| {
+            cluster.nodes().all(|(_, node)| node.partition(TOPIC, 0).published().is_quiet())
+        });
+        let old_leader = cluster.leader_of(TOPIC, 0);
+        let node = cluster.node(old_leader);
+        let replica = node.path(&format!("partitions/{TOPIC}/0"));
+        block_on(node.tree().quarantine(&replica, "a test")).unwrap();
+        cluster.until("a follower leads", |cluster| {
+            let mut others = cluster.nodes().filter(|(number, _)| *number != old_leader);
+            others.any(|(_, node)| node.partition(TOPIC, 0).leads().is_some())
+        });
+    });
+}
