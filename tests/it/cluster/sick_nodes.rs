@@ -157,6 +157,20 @@ fn a_node_leads_nothing_while_its_kafka_port_is_out_of_service() {
 }
 
 #[test]
+fn a_node_that_cannot_see_its_new_topic_reports_that_it_was_created() {
+    simulate(|| {
+        let (cluster, _) = cluster_with(|_| {});
+        let sick = cluster.node(SICK);
+        block_on(sick.tree().quarantine(&sick.path("controller/group"), "a test")).unwrap();
+        let request =
+            pb::CreateTopicRequest { name: "new".into(), partitions: 1, ..Default::default() };
+        let error = block_on(cluster.admin(SICK).create_topic(request)).unwrap_err();
+        assert!(error.to_string().contains("topic new was created"), "{error}");
+        assert!(cluster.node(1).cluster().control.catalogue().topics.contains_key("new"));
+    });
+}
+
+#[test]
 fn a_quarantined_replica_is_not_in_sync() {
     simulate(|| {
         let (cluster, _) = cluster_with(|_| {});

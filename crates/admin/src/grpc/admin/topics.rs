@@ -32,15 +32,18 @@ impl AdminService {
         caller: &AdminCaller,
         name: &TopicName,
     ) -> Result<pb::TopicDescription, Refusal> {
-        let mut topic = match self.describe(name).await {
-            Err(_) if self.view.leadership.conditions().is_own_disk_stalled() => {
-                return Err(Refusal::effect_not_seen(format!(
-                    "topic {name} was created, but this node's disk has stalled: run `duramen topic \
-                     describe {name}` at another node"
-                )));
-            }
-            described => described?,
-        };
+        // The topic exists by now, so no error may suggest that nothing was changed.
+        let mut topic = self.describe(name).await.map_err(|_| {
+            let reason = if self.view.leadership.conditions().is_own_disk_stalled() {
+                "this node's disk has stalled"
+            } else {
+                "this node's list of topics does not show it"
+            };
+            Refusal::effect_not_seen(format!(
+                "topic {name} was created, but {reason}: run `duramen topic describe {name}` at \
+                 another node"
+            ))
+        })?;
         if caller.auth.may(Action::Describe, name.as_str()) {
             return Ok(topic);
         }
