@@ -184,8 +184,9 @@ impl RaftActor {
             && raft.term() == message.term
             && (raft.last(), raft.commit()) == (message.index, message.commit)
             && raft.role() != Role::Leader
-            // `PeerLost` can overtake the leader's last messages, and is not repeated.
+            // `PeerLost` and `ConditionsChanged` can overtake the leader's last messages, and are not repeated.
             && !self.plan.post.misses(message.from.node())
+            && !self.condition_of(message.from).failed_replicas.contains(&self.plan.group)
             // A replica with waiting reads must keep ticking, because ticks drive their retries and timeouts.
             && self.reads.is_empty()
             && self.in_flight_append.is_none();
