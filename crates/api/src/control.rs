@@ -91,6 +91,12 @@ pub trait ControlApi: Send + Sync + fmt::Debug {
     /// Like `change`, but on behalf of a client, whose permission is checked again when the command is applied.
     fn change_for(&self, by: Option<OnBehalf>, command: Command) -> Answering<Outcome>;
 
+    /// Returns whether this node has applied all of its changes that have resolved. If not, its catalogue must not be
+    /// presented as the result of such a change.
+    fn has_applied_own_changes(&self) -> bool {
+        true
+    }
+
     /// Returns this node's copy of the users. [`ControlApi::watch`] also notifies its receivers when the users change.
     fn users(&self) -> Arc<Users> {
         Arc::default()

@@ -22,7 +22,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 
@@ -71,6 +71,8 @@ struct ControllerHandleState {
     users: Mutex<Arc<Users>>,
     /// The offset after the last record of the controller's log that was applied to the catalogue.
     applied: watch::Sender<Offset>,
+    /// The offset after the last change that resolved before this node had applied it.
+    unapplied_change_end: AtomicU64,
     outcomes: Mutex<BTreeMap<Offset, CommandApplyResult>>,
     /// Whether this node has applied all catalogue changes that were committed before the node started.
     is_current: AtomicBool,
@@ -104,6 +106,7 @@ impl Control {
             catalogue: watch::channel(Arc::default()).0,
             users: Mutex::default(),
             applied: watch::channel(Offset(0)).0,
+            unapplied_change_end: AtomicU64::default(),
             outcomes: Mutex::default(),
             is_current: AtomicBool::default(),
             is_removed: AtomicBool::new(false),
@@ -378,6 +381,12 @@ impl Control {
         })
     }
 
+    /// Records that a change resolves although this node has not applied the controller's log up to `end`.
+    pub(super) fn record_unapplied_change(&self, end: Offset) {
+        debug!(self.0.parts.logger, "a change is not applied here yet");
+        self.0.unapplied_change_end.fetch_max(end.0, Ordering::Relaxed);
+    }
+
     pub(super) fn admit(&self) -> Result<SemaphorePermit<'_>, ControlError> {
         if let Some(reason) = self.0.halt_reason.lock().clone() {
             return Err(unavailable(reason));
@@ -440,6 +449,10 @@ impl ControlApi for Control {
         let control = self.clone();
         let record = CatalogueRecord::Command { command, absent: Vec::new(), by };
         Box::pin(async move { control.change_anywhere(record).await })
+    }
+
+    fn has_applied_own_changes(&self) -> bool {
+        self.0.applied.borrow().0 >= self.0.unapplied_change_end.load(Ordering::Relaxed)
     }
 
     fn users(&self) -> Arc<Users> {

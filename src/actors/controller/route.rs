@@ -9,7 +9,7 @@ use duramen_metadata::cluster::{
     Rejection, RejectionKind,
 };
 use duramen_model::{NodeId, Offset};
-use slog::{debug, warn};
+use slog::warn;
 use std::time::Duration;
 
 /// The timeout of a catalogue change, including any wait for the controller to elect a leader.
@@ -55,8 +55,9 @@ impl Control {
                     if let Some(warning) = two_replicas_warning(replication_set_by(&record)) {
                         warn!(self.parts().logger, "a topic has two replicas"; "advice" => warning);
                     }
-                    if !self.wait_until_applied(response.offset.next()).await {
-                        debug!(self.parts().logger, "a change is not applied here yet");
+                    let end = response.offset.next();
+                    if !self.wait_until_applied(end).await {
+                        self.record_unapplied_change(end);
                     }
                     return Ok(response.outcome?);
                 }

@@ -9,6 +9,7 @@ use duramen::ops::settings::Settings;
 use duramen::testing::{Cluster, block_on};
 use duramen::wire::client::{Consistency, FetchOptions, Position, Target};
 use duramen::wire::pb::duramen::v1 as pb;
+use duramen::wire::pb::duramen::v1::change_access_request::Change;
 use duramen_sim::simulate;
 use kafka_protocol::error::ResponseError as Code;
 use std::time::{Duration, Instant};
@@ -167,6 +168,29 @@ fn a_node_that_cannot_see_its_new_topic_reports_that_it_was_created() {
         let error = block_on(cluster.admin(SICK).create_topic(request)).unwrap_err();
         assert!(error.to_string().contains("topic new was created"), "{error}");
         assert!(cluster.node(1).cluster().control.catalogue().topics.contains_key("new"));
+    });
+}
+
+#[test]
+fn a_node_that_cannot_apply_a_change_does_not_respond_with_the_old_state() {
+    simulate(|| {
+        let (cluster, _) = cluster_with(|_| {});
+        let sick = cluster.node(SICK);
+        block_on(sick.tree().quarantine(&sick.path("controller/group"), "a test")).unwrap();
+
+        let request =
+            pb::AlterTopicRequest { name: TOPIC.into(), partitions: 2, ..Default::default() };
+        let error = block_on(cluster.admin(SICK).alter_topic(request)).unwrap_err();
+        assert!(error.to_string().contains("topic orders was altered"), "{error}");
+
+        let rule = "p, shop, orders, produce";
+        let request = pb::ChangeAccessRequest { change: Some(Change::Add(rule.into())) };
+        let error = block_on(cluster.admin(SICK).change_access(request)).unwrap_err();
+        assert!(error.to_string().contains("access control was changed"), "{error}");
+
+        let catalogue = cluster.node(1).cluster().control.catalogue();
+        assert_eq!(catalogue.topics[TOPIC].partitions.len(), 2);
+        assert!(catalogue.access.policy.to_string().contains(rule));
     });
 }
 

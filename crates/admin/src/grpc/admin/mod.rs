@@ -102,6 +102,19 @@ impl AdminService {
             .await
     }
 
+    /// Creates the error for a committed change that this node's catalogue does not show. `command` is the subcommand
+    /// that displays the result.
+    fn not_applied(&self, change: &str, command: &str) -> Refusal {
+        let reason = if self.view.leadership.conditions().is_own_disk_stalled() {
+            "this node's disk has stalled"
+        } else {
+            "this node's catalogue does not show it"
+        };
+        Refusal::effect_not_seen(format!(
+            "{change}, but {reason}: run `duramen {command}` at another node"
+        ))
+    }
+
     /// Checks that adding `more` partitions would not exceed the partition limit. This rejects an oversized request
     /// before its command is appended to the controller's log.
     fn check_partition_limit(&self, more: u32) -> Result<(), Refusal> {
@@ -182,7 +195,7 @@ impl pb::admin_server::Admin for AdminService {
             settings: settings(args.settings, self.setting_to_store)?,
         };
         self.change(&caller, command).await?;
-        Ok(Response::new(self.describe(&name).await?))
+        Ok(Response::new(self.describe_changed(&name, "altered").await?))
     }
 
     async fn delete_topic(
@@ -426,6 +439,9 @@ impl pb::admin_server::Admin for AdminService {
             None => return Err(Refusal::invalid("the request specifies no change").into()),
         };
         self.change(&caller, Command::Access(change)).await?;
+        if !self.view.control.has_applied_own_changes() {
+            return Err(self.not_applied("access control was changed", "acl list").into());
+        }
         // The change should be in effect, at least on this node, by the time the client gets its response.
         let generation = self.view.control.catalogue().access.generation;
         caller.auth.wait_for_policy(generation, APPLY_TIMEOUT).await;

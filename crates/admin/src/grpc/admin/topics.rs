@@ -25,6 +25,22 @@ impl AdminService {
         Ok(self.view.topic(name, topic))
     }
 
+    /// Describes a topic after a committed change, which `verb` names. The result is never the state before the change,
+    /// and no error suggests that nothing was changed.
+    pub(super) async fn describe_changed(
+        &self,
+        name: &TopicName,
+        verb: &str,
+    ) -> Result<pb::TopicDescription, Refusal> {
+        if self.view.control.has_applied_own_changes()
+            && let Ok(topic) = self.describe(name).await
+        {
+            return Ok(topic);
+        }
+        let change = format!("topic {name} was {verb}");
+        Err(self.not_applied(&change, &format!("topic describe {name}")))
+    }
+
     /// Describes a topic that the client `caller` has just created. If the client lacks permission to describe the topic,
     /// it cannot poll until the partitions have leaders, so this function waits for the leaders on its behalf.
     pub(super) async fn describe_new(
@@ -32,18 +48,7 @@ impl AdminService {
         caller: &AdminCaller,
         name: &TopicName,
     ) -> Result<pb::TopicDescription, Refusal> {
-        // The topic exists by now, so no error may suggest that nothing was changed.
-        let mut topic = self.describe(name).await.map_err(|_| {
-            let reason = if self.view.leadership.conditions().is_own_disk_stalled() {
-                "this node's disk has stalled"
-            } else {
-                "this node's list of topics does not show it"
-            };
-            Refusal::effect_not_seen(format!(
-                "topic {name} was created, but {reason}: run `duramen topic describe {name}` at \
-                 another node"
-            ))
-        })?;
+        let mut topic = self.describe_changed(name, "created").await?;
         if caller.auth.may(Action::Describe, name.as_str()) {
             return Ok(topic);
         }
