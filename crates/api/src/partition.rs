@@ -43,8 +43,12 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
     fn propose_in_term(
         &self,
         records: Vec<Record>,
-        _term: Term,
+        term: Term,
     ) -> Result<PendingAck, ProduceError> {
+        if self.leads() != Some(term) {
+            let message = format!("this replica is not the leader in term {}", term.0);
+            return Err(ProduceError::NotLeader { message, leader: None });
+        }
         self.propose_records(records)
     }
 
