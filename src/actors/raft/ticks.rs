@@ -186,7 +186,7 @@ impl RaftActor {
             && raft.role() != Role::Leader
             // `PeerLost` and `ConditionsChanged` can overtake the leader's last messages, and are not repeated.
             && !self.plan.post.misses(message.from.node())
-            && !self.condition_of(message.from).failed_replicas.contains(&self.plan.group)
+            && !self.has_failed(message.from)
             // A replica with waiting reads must keep ticking, because ticks drive their retries and timeouts.
             && self.reads.is_empty()
             && self.in_flight_append.is_none();

@@ -116,8 +116,12 @@ impl RaftActor {
     /// Returns whether a node reports that its voter of this group has failed. The group may then have lost its leader
     /// or its majority, although no connection has broken.
     fn has_failed_voter(&self) -> bool {
-        let mut voters = self.published_role.members.voters.iter();
-        voters.any(|voter| self.condition_of(*voter).failed_replicas.contains(&self.plan.group))
+        self.published_role.members.voters.iter().any(|voter| self.has_failed(*voter))
+    }
+
+    /// Returns whether the node that hosts `replica` reports it as failed.
+    pub(super) fn has_failed(&self, replica: ReplicaId) -> bool {
+        self.condition_of(replica).failed_replicas.contains(&self.plan.group)
     }
 
     /// Transfers leadership if this node is unhealthy and another replica would be a better leader. Called at each

@@ -21,7 +21,6 @@ pub(crate) struct LastBackupTimeFile {
     clock: Arc<dyn Clock>,
     holds: RetentionHoldCounter,
     taken_at: Mutex<Option<Timestamp>>,
-    write_lock: Mutex<()>,
 }
 
 impl LastBackupTimeFile {
@@ -34,8 +33,7 @@ impl LastBackupTimeFile {
         let clock = Arc::clone(clock);
         let holds = context.history.backup_holds.clone();
         let at = Mutex::new(at.map(Timestamp));
-        let writing = Mutex::default();
-        Arc::new(Self { disk, path, clock, holds, taken_at: at, write_lock: writing })
+        Arc::new(Self { disk, path, clock, holds, taken_at: at })
     }
 
     /// Records in memory that a backup was taken at this time.
@@ -45,9 +43,8 @@ impl LastBackupTimeFile {
         *self.taken_at.lock() = Some(taken);
     }
 
-    /// Saves the recorded time on disk. This function blocks.
+    /// Saves the recorded time on disk. This function blocks, and calls must not overlap.
     pub(super) fn save(&self) -> Result<(), LogError> {
-        let _writing = self.write_lock.lock();
         let Some(taken) = *self.taken_at.lock() else { return Ok(()) };
         stable::write(&*self.disk, &self.path, MAGIC, VERSION, &taken.0.to_be_bytes())
     }
