@@ -131,9 +131,12 @@ impl ClusterMaintenanceTask {
             self.balancer = Balancer::default();
             return;
         }
-        self.set_members().await;
+        if !self.confirm_catalogue().await {
+            return;
+        }
         // The catalogue may have changed during the waits above.
         let catalogue = self.control.catalogue_with_restoring();
+        self.set_members(&catalogue);
         let liveness = self.assess_liveness(&catalogue, now, options);
         let unwritable = self.unwritable_nodes();
         let raised =
@@ -274,19 +277,24 @@ impl ClusterMaintenanceTask {
         self.control.parts().leadership.of(GroupId::CONTROLLER).map(|known| known.term)
     }
 
-    /// Sets the desired members of the controller's Raft group. A new leader first catches up with the catalogue, so
-    /// that it does not undo the membership changes of earlier leaders. If that fails, the next round tries again.
-    async fn set_members(&mut self) {
-        let Some(term) = self.controller_term() else { return };
+    /// Catches up with the catalogue once per term, and returns whether that has succeeded. Until then, a new leader
+    /// must decide nothing: it could undo an earlier leader's membership change, or remove a node that is still needed.
+    async fn confirm_catalogue(&mut self) -> bool {
+        let Some(term) = self.controller_term() else { return false };
         if self.confirmed_term != Some(term) {
             let caught_up =
                 tokio::time::timeout(CONFIRM_TIMEOUT, self.control.try_catch_up()).await;
             if caught_up != Ok(Ok(())) || self.controller_term() != Some(term) {
-                return;
+                return false;
             }
             self.confirmed_term = Some(term);
         }
-        let members = controller_members(&self.control.catalogue_with_restoring());
+        true
+    }
+
+    /// Sets the desired members of the controller's Raft group.
+    fn set_members(&self, catalogue: &Catalogue) {
+        let members = controller_members(catalogue);
         if let Err(reason) = self.control.parts().acts.desire(GroupId::CONTROLLER, members) {
             debug!(self.logger, "group 0 accepts no members now"; "reason" => reason);
         }
