@@ -382,8 +382,8 @@ mod tests {
     use bytes::Bytes;
     use duramen_api::control::{Answered, Answering, Joined, NodeJoinRequest};
     use duramen_api::presence::PresenceBoard;
-    use duramen_model::{ReplicaId, SystemClock};
-    use futures_util::FutureExt;
+    use duramen_metadata::cluster::{CatalogueLogReplayer, CatalogueRecord, NodeReport};
+    use duramen_model::{Offset, ReplicaId, SystemClock};
 
     /// Fails the test if it is called.
     #[derive(Debug)]
@@ -409,8 +409,27 @@ mod tests {
         }
     }
 
-    #[tokio::test]
-    async fn a_reelected_leader_sets_no_members_until_it_has_caught_up() {
+    /// Returns the replayed log of a cluster that one node has just founded.
+    fn founded_cluster() -> CatalogueLogReplayer {
+        let node = NodeReport {
+            uuid: "uuid-1".into(),
+            name: "n1".into(),
+            rpc_addr: "127.0.0.1:1".into(),
+            gossip_addr: String::new(),
+            version: "1.0.0".into(),
+            protocol_min: 1,
+            protocol_max: 1,
+            labels: BTreeMap::new(),
+        };
+        let command = Command::Found { cluster_id: "c1".into(), node };
+        let record = CatalogueRecord::Command { command, absent: Vec::new(), by: None };
+        let mut replay = CatalogueLogReplayer::from(Offset(0));
+        replay.apply_record(Offset(0), &record.encode()).unwrap();
+        replay
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_reelected_leader_decides_nothing_until_it_has_caught_up() {
         let logger = Logger::root(slog::Discard, slog::o!());
         // This handle has no replica of the controller's log, so it never catches up.
         let control = Control::new(ControlParts {
@@ -421,12 +440,15 @@ mod tests {
             clock: Arc::new(SystemClock::new()),
             logger: logger.clone(),
         });
+        control.publish(&founded_cluster(), Vec::new());
+        assert!(control.catalogue().is_founded());
         let me = ReplicaId::FIRST;
         let members = Arc::new(Membership::lone(me));
         control.parts().leadership.leads_here(GroupId::CONTROLLER, Term(3), me, members);
         let mut maintenance = ClusterMaintenanceTask::new(control, logger);
         maintenance.confirmed_term = Some(Term(1));
-        assert!(maintenance.set_members().now_or_never().is_none());
+        maintenance.run_round(Duration::ZERO, &MaintenanceOptions::default()).await;
+        assert!(maintenance.last_empty_plan_inputs.is_none(), "placement was planned");
     }
 
     #[test]
@@ -439,7 +461,7 @@ mod tests {
             replicas: members.chain(joining).collect(),
             founders: Vec::new(),
             term: Term(1),
-            start: duramen_model::Offset(0),
+            start: Offset(0),
         };
         let grown = Membership::of(ids.iter().copied());
         let joint = Membership {

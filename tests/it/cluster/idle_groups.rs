@@ -6,6 +6,7 @@ use duramen::model::NodeId;
 use duramen::testing::{Cluster, block_on};
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen_sim::simulate;
+use futures_util::FutureExt;
 use std::time::Duration;
 
 const TOPIC: &str = "orders";
@@ -109,5 +110,41 @@ fn idle_followers_replace_a_quarantined_leader() {
             let mut others = cluster.nodes().filter(|(number, _)| *number != old_leader);
             others.any(|(_, node)| node.partition(TOPIC, 0).leads().is_some())
         });
+    });
+}
+
+#[test]
+fn a_read_that_found_no_leader_is_answered_after_the_group_shrinks_to_one_member() {
+    simulate(|| {
+        let cluster = Cluster::start(3);
+        cluster.until_healthy();
+        cluster.create_topic(TOPIC, 1, 2);
+        cluster.until_settled();
+        // The controller drops the replica on the node with the higher id.
+        let mut hosts =
+            (1..=3).filter(|node| cluster.node(*node).partitions().get(TOPIC, 0).is_some());
+        let leader = hosts.next().unwrap();
+        let follower = hosts.next().unwrap();
+        let to = format!("n{leader}");
+        let transfer = pb::TransferLeaderRequest { topic: TOPIC.into(), partition: 0, to };
+        block_on(cluster.admin(leader).transfer_leader(transfer)).unwrap();
+        assert_eq!(cluster.leader_of(TOPIC, 0), leader);
+        let partition = cluster.node(leader).partition(TOPIC, 0);
+
+        // The follower's removal is proposed now, and is committed together with the next leader's first entry.
+        cluster.cut(leader, follower);
+        let request = pb::AlterTopicRequest {
+            name: TOPIC.into(),
+            replication_factor: 1,
+            ..Default::default()
+        };
+        block_on(cluster.admin(leader).alter_topic(request)).unwrap();
+        cluster.until("the leader steps down", |_| partition.leads().is_none());
+
+        let mut read = Box::pin(partition.read_index());
+        assert!(read.as_mut().now_or_never().is_none(), "the read waits for a leader");
+        cluster.heal();
+        cluster.until("the read is answered", |_| read.as_mut().now_or_never().is_some());
+        cluster.until("one member remains", |_| partition.published().leads_alone());
     });
 }
