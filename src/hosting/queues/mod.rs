@@ -299,12 +299,12 @@ impl QueueApi for WorkQueueService {
         let queues = self.clone();
         Box::pin(async move {
             let command = Command::ResizeNamespace { name: name.clone(), shards };
-            queues
-                .topics
-                .control()
-                .change_for(by, command)
-                .await
-                .map_err(namespace_change_error)?;
+            let control = queues.topics.control();
+            control.change_for(by, command).await.map_err(namespace_change_error)?;
+            if !control.has_applied_own_changes() {
+                // This node would respond with the old size. The request is safe to retry.
+                return Err(QueueError::Busy);
+            }
             let started =
                 tokio::time::timeout(CREATION_TIMEOUT, queues.wait_until_started(&name)).await;
             started.unwrap_or_else(|_| queues.namespace(name.as_str()))

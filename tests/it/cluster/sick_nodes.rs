@@ -188,6 +188,14 @@ fn a_node_that_cannot_apply_a_change_does_not_respond_with_the_old_state() {
         let error = block_on(cluster.admin(SICK).change_access(request)).unwrap_err();
         assert!(error.to_string().contains("access control was changed"), "{error}");
 
+        let request = pb::SetQuotaRequest {
+            user: "shop".into(),
+            write_bytes_per_second: Some(1 << 20),
+            ..Default::default()
+        };
+        let error = block_on(cluster.admin(SICK).set_quota(request)).unwrap_err();
+        assert!(error.to_string().contains("the quota was set"), "{error}");
+
         let catalogue = cluster.node(1).cluster().control.catalogue();
         assert_eq!(catalogue.topics[TOPIC].partitions.len(), 2);
         assert!(catalogue.access.policy.to_string().contains(rule));

@@ -25,6 +25,9 @@ pub(super) async fn set(
         return Err(Refusal::invalid("give a rate for writing, for reading, or both").into());
     }
     change(admin, &caller, QuotaChange::Alter { user: user.clone(), write, read }).await?;
+    if !admin.view.control.has_applied_own_changes() {
+        return Err(admin.not_applied("the quota was set", "quota list").into());
+    }
     let rates = admin.view.control.users().quotas().stored(user.as_deref());
     Ok(Response::new(quota_to_pb(user, rates)))
 }
