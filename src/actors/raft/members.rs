@@ -74,9 +74,12 @@ impl RaftActor {
         let (voters, learners) = self.voters_and_learners(&target_replicas);
         let mut progress = raft.progress();
         for member in &mut progress {
-            // Treat a replica with a stalled disk as inactive. It responds to heartbeats, but cannot store entries.
-            member.is_active =
-                member.is_active && !self.condition_of(member.replica).is_disk_stalled;
+            // Raft counts a lost replica as active for an election timeout, which never passes while the group is idle.
+            let is_lost = self.plan.post.misses(member.replica.node())
+                && !is_injected(InjectedBug::PromoteSilentLearners);
+            // A replica with a stalled disk responds to heartbeats, but cannot store entries.
+            let is_stalled = self.condition_of(member.replica).is_disk_stalled;
+            member.is_active &= !(is_lost || is_stalled || self.has_failed(member.replica));
         }
         match reconcile(self.plan.me, &members, &progress, raft.last(), voters, learners)? {
             MembershipReconcileAction::Transfer(to)

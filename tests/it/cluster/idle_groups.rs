@@ -11,6 +11,19 @@ use std::time::Duration;
 
 const TOPIC: &str = "orders";
 
+fn set_replication_factor(cluster: &Cluster, through: usize, replication_factor: u32) {
+    let request =
+        pb::AlterTopicRequest { name: TOPIC.into(), replication_factor, ..Default::default() };
+    block_on(cluster.admin(through).alter_topic(request)).unwrap();
+}
+
+fn transfer_leadership(cluster: &Cluster, to: usize) {
+    let request =
+        pb::TransferLeaderRequest { topic: TOPIC.into(), partition: 0, to: format!("n{to}") };
+    block_on(cluster.admin(to).transfer_leader(request)).unwrap();
+    assert_eq!(cluster.leader_of(TOPIC, 0), to);
+}
+
 /// A partition whose learner has all entries, but is not promoted, because its leader believes that the learner's disk
 /// has stalled.
 struct BlockedPromotion {
@@ -29,12 +42,7 @@ impl BlockedPromotion {
         let learner = (1..=3).find(|node| cluster.node(*node).partitions().get(TOPIC, 0).is_none());
         let blocked = Self { cluster, leader, learner: learner.unwrap() };
 
-        let request = pb::AlterTopicRequest {
-            name: TOPIC.into(),
-            replication_factor: 3,
-            ..Default::default()
-        };
-        block_on(blocked.cluster.admin(leader).alter_topic(request)).unwrap();
+        set_replication_factor(&blocked.cluster, leader, 3);
         blocked.cluster.until("the group is idle with a learner", |_| {
             blocked.report_learners_disk(true);
             blocked.is_idle_with_learner()
@@ -125,20 +133,12 @@ fn a_read_that_found_no_leader_is_answered_after_the_group_shrinks_to_one_member
             (1..=3).filter(|node| cluster.node(*node).partitions().get(TOPIC, 0).is_some());
         let leader = hosts.next().unwrap();
         let follower = hosts.next().unwrap();
-        let to = format!("n{leader}");
-        let transfer = pb::TransferLeaderRequest { topic: TOPIC.into(), partition: 0, to };
-        block_on(cluster.admin(leader).transfer_leader(transfer)).unwrap();
-        assert_eq!(cluster.leader_of(TOPIC, 0), leader);
+        transfer_leadership(&cluster, leader);
         let partition = cluster.node(leader).partition(TOPIC, 0);
 
         // The follower's removal is proposed now, and is committed together with the next leader's first entry.
         cluster.cut(leader, follower);
-        let request = pb::AlterTopicRequest {
-            name: TOPIC.into(),
-            replication_factor: 1,
-            ..Default::default()
-        };
-        block_on(cluster.admin(leader).alter_topic(request)).unwrap();
+        set_replication_factor(&cluster, leader, 1);
         cluster.until("the leader steps down", |_| partition.leads().is_none());
 
         let mut read = Box::pin(partition.read_index());
@@ -146,5 +146,30 @@ fn a_read_that_found_no_leader_is_answered_after_the_group_shrinks_to_one_member
         cluster.heal();
         cluster.until("the read is answered", |_| read.as_mut().now_or_never().is_some());
         cluster.until("one member remains", |_| partition.published().leads_alone());
+    });
+}
+
+#[test]
+fn an_idle_leader_keeps_a_surplus_voter_while_another_voter_is_down() {
+    simulate(|| {
+        let mut cluster = Cluster::start(3);
+        cluster.until_healthy();
+        cluster.create_topic(TOPIC, 1, 3);
+        cluster.until_settled();
+        transfer_leadership(&cluster, 1);
+        let partition = cluster.node(1).partition(TOPIC, 0);
+        let voters = || partition.published().replica().members.voters.len();
+        cluster.until("the group is idle", |_| partition.published().is_quiet());
+
+        // Gossip has not noticed the crash yet, so the controller drops the replica on node 3.
+        cluster.crash(2);
+        set_replication_factor(&cluster, 1, 2);
+        cluster.until("the change wakes the leader", |_| !partition.published().is_quiet());
+        cluster.until("the group is idle again", |_| partition.published().is_quiet());
+        assert_eq!(voters(), 3);
+        block_on(partition.read_index()).unwrap();
+
+        cluster.restart_unsettled(2);
+        cluster.until("the surplus voter is removed", |_| voters() == 2);
     });
 }
