@@ -23,10 +23,10 @@ impl RaftActor {
     /// member and no other is to be added.
     pub(super) fn update_ticking(&mut self, context: &mut Context<Self>) {
         let leads = self.raft.as_ref().is_some_and(|raft| raft.role() == Role::Leader);
-        let has_work = !(self.is_alone() && leads)
-            // Reads from before the group shrank to one member are retried only by ticks.
-            || !self.reads.is_empty()
-            || self.plan.wanted.load().iter().any(|one| *one != self.plan.me);
+        // Reads from before the group shrank to one member are retried only by ticks.
+        let is_idle_alone = self.is_alone() && leads && self.reads.is_empty();
+        let has_work =
+            !is_idle_alone || self.plan.wanted.load().iter().any(|one| *one != self.plan.me);
         let is_needed = self.raft.is_some() && has_work && !self.is_quiesced;
         self.plan.published.set_quiet(self.is_quiesced);
         match (self.tick_timer, is_needed) {
