@@ -204,34 +204,41 @@ fn a_node_is_no_client_and_a_client_is_no_node() {
 
 #[test]
 fn five_thousand_idle_connections_lock_no_client_out() {
+    /// More than the handshakes that a port allows at once.
+    const HELD_MAX: usize = 900;
     let pki = Pki::new();
-    let told = LoggedNode::start(&pki.node("n1"), |_| {});
+    let certificates = pki.node("n1");
     let good = issued(&pki.client("ada"), "client");
-    block_on(async {
-        for port in Port::ALL {
-            let address = port.of(&told.node);
+    for port in Port::ALL {
+        let logged = LoggedNode::start(&certificates, |_| {});
+        let address = port.of(&logged.node);
+        block_on(async {
             let mut held = Vec::new();
-            for number in 0..5000 {
+            for number in 1..=5000 {
                 let mut stream = TcpStream::connect(address).await.unwrap();
                 // The first half of a greeting.
                 let _ = stream.write_all(&old_greeting(3)[..20]).await;
                 held.push(stream);
-                if held.len() > 900 {
+                if number == HELD_MAX {
+                    // Wait before closing any connection. A node that lags behind would log the closed ones first,
+                    // and its rate limit would then suppress this line.
+                    logged.until_logged("was dropped for newer ones", 0).await;
+                }
+                if held.len() > HELD_MAX {
                     held.drain(..300);
                 }
-                if number % 1000 == 999 {
+                if number % 1000 == 0 {
                     let config = pki.config(Some(&good), port.protocol());
                     knock(port, address, config).await.unwrap();
                 }
             }
-            told.until_logged("was dropped for newer ones", 0).await;
             drop(held);
             let config = pki.config(Some(&good), port.protocol());
             until_closed_after(knock(port, address, config).await.unwrap()).await;
-        }
-    });
-    let warned = told.count("a client was rejected");
-    assert!(warned < 200, "{warned} lines of 10,000 are more than anybody reads");
+        });
+        let warned = logged.count("a client was rejected");
+        assert!(warned < 100, "{port:?}: {warned} lines of 5,000 are more than anybody reads");
+    }
 }
 
 #[test]
