@@ -268,7 +268,7 @@ fn a_full_mailbox_is_named_with_its_limit() {
         until_async("the cluster is founded", async || control.catalogue().is_founded()).await;
         scenario.node.log().propose_records(one("first")).unwrap().await.unwrap();
         until_async("the mailbox is empty", async || raft.reading().mailbox == 0).await;
-        raft.plan(Some("Persisted"), MessageFault::Delay(Duration::from_millis(800)), 1);
+        let held = scenario.disk.hold_syncs();
         let mut pending = vec![scenario.node.log().propose_records(one("a")).unwrap()];
         let refused = until_ok_async("a request is refused", async || {
             assert!(pending.len() < 1000, "four may be under way");
@@ -283,6 +283,7 @@ fn a_full_mailbox_is_named_with_its_limit() {
         let explained = scenario.until_explained(Reason::Overloaded).await;
         assert!(explained.sentence.contains("4 of the 4"), "{}", explained.sentence);
         scenario.until_line(&["overloaded; rejecting requests", "in_flight=4"]).await;
+        held.release();
         for pending in pending {
             pending.await.unwrap();
         }

@@ -88,7 +88,7 @@ fn run_seed(seed: u64) {
     let bucket = Bucket::start();
     let mut chance = Chance::new(seed);
     let cluster = tiered_cluster(&bucket);
-    let store = bucket.store("p");
+    let store = bucket.store_for_silences("p");
     let mut records = Vec::new();
     let mut backups = Vec::new();
     for round in 0..ROUNDS {

@@ -271,7 +271,7 @@ fn a_post_invalidates_its_url() {
 fn without_its_origin_an_edge_gives_what_the_headers_permit() {
     let origin = Origin::start("cache-control: max-age=0, stale-if-error=600\r\netag: \"one\"\r\n");
     let strict = Origin::start("cache-control: max-age=0\r\netag: \"one\"\r\n");
-    let edge = Edge::alone(&origin);
+    let mut edge = Edge::alone(&origin);
     let edge_of_strict = Edge::alone(&strict);
     for edge in [&edge, &edge_of_strict] {
         assert_eq!(edge.get("/"), pair("miss", "1"));
@@ -282,8 +282,9 @@ fn without_its_origin_an_edge_gives_what_the_headers_permit() {
     let failed = edge_of_strict.ask("GET", "/", "");
     assert_eq!(failed.status(), "502");
     assert_eq!(failed.body, "the origin cannot be reached; try again later\n");
-    assert!(edge.log().contains("Connection refused"), "the log has the reason: {}", edge.log());
-    assert!(edge.log().contains("purges do not arrive"), "{}", edge.log());
+    let warning = edge.process.until_logged(edge.log.path(), "no response from the origin");
+    assert!(warning["error"].as_str().unwrap().contains("Connection refused"), "{warning}");
+    until("the edge warns about purges", || edge.log().contains("purges do not arrive"));
     assert!(edge.process.stop("TERM").success());
 }
 

@@ -9,7 +9,7 @@ use std::net::TcpListener;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, UNIX_EPOCH};
 
-/// How long [`Bucket::store`] waits for an answer. A silence lasts longer, and then ends the connection.
+/// How long [`Bucket::store_for_silences`] waits for an answer. A silence lasts longer, and then ends the connection.
 const SILENCE: Duration = Duration::from_millis(300);
 
 pub struct Request {
@@ -87,8 +87,18 @@ impl Bucket {
         self.disturb(|_| None);
     }
 
-    /// A client for a prefix, which repeats requests as a command does, but soon after a silence.
+    /// A client for a prefix, which retries requests as a command does.
     pub fn store(&self, prefix: &str) -> Store {
+        self.store_with_timeout(prefix, super::PATIENCE)
+    }
+
+    /// Like [`Bucket::store`], but times out during a [`Fault::Silence`]. A busy machine can cause that timeout too, so
+    /// a test with this client must not count requests.
+    pub fn store_for_silences(&self, prefix: &str) -> Store {
+        self.store_with_timeout(prefix, SILENCE)
+    }
+
+    fn store_with_timeout(&self, prefix: &str, idle_timeout: Duration) -> Store {
         let options = StoreOptions {
             endpoint: Some(self.endpoint.as_str().into()),
             access_key_id: Some("id".into()),
@@ -96,7 +106,7 @@ impl Bucket {
             ..StoreOptions::default()
         };
         let store = Store::open(&Location::parse(&format!("s3://b/{prefix}")).unwrap(), &options);
-        store.unwrap().with_patience(Patience::default().with_times(super::PATIENCE, SILENCE))
+        store.unwrap().with_patience(Patience::default().with_times(super::PATIENCE, idle_timeout))
     }
 
     /// The keys that begin so.

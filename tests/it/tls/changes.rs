@@ -107,6 +107,8 @@ fn new_connections_get_a_new_certificate_and_old_ones_a_grace_time() {
         stream.get_ref().1.peer_certificates().unwrap()[0].to_vec()
     };
     block_on(async {
+        // The line from the node's start must not be mistaken for that of a rotation.
+        told.until_logged("certificates are in force", 0).await;
         for port in Port::ALL {
             let connect = async || {
                 let config = pki.config(Some(&issued(&ada, "client")), port.protocol());

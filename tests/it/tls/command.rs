@@ -81,11 +81,15 @@ fn from_nothing_to_a_node_that_authenticates_every_client() {
     assert!(list["issuer"].as_str().unwrap().contains("CN="), "{list}");
     assert!(list["next_update"].is_string(), "{list}");
     let consume = ["consume", "log", to[0], to[1], "--tls-dir", ada.to_str().unwrap()];
-    until("the list is honoured", || !run(&consume, b"").status.success());
+    let is_rejection =
+        |line: &str| line.contains("a client was rejected") && line.contains("is revoked");
+    until("the revoked client is rejected, and the log gives the reason", || {
+        !run(&consume, b"").status.success()
+            && std::fs::read_to_string(&log).unwrap().lines().any(is_rejection)
+    });
     duramen(&["consume", "log", to[0], to[1], "--tls-dir", at], b"");
-    drop(node);
+    assert!(node.stop("TERM").success());
     let logged = std::fs::read_to_string(&log).unwrap();
-    assert!(logged.contains("a client was rejected") && logged.contains("is revoked"));
     for key in ["ca-key.pem", "node-key.pem", "client-key.pem", "clients/ada/client-key.pem"] {
         let key = std::fs::read_to_string(dir.join(key)).unwrap();
         // The first line of base64 is the same for all keys of a kind.
@@ -200,7 +204,8 @@ fn a_check_and_a_start_report_certificates_that_clients_would_reject() {
     std::fs::set_permissions(dir.join("node-key.pem"), open).unwrap();
     let log = directory.path().join("log");
     let flags = ["--tls-dir", at, "--node-name", "n1"];
-    drop(Binary::start_logging_to(&data, &flags, std::fs::File::create(&log).unwrap()));
+    let mut node = Binary::start_logging_to(&data, &flags, std::fs::File::create(&log).unwrap());
+    node.until_logged(&log, "ready");
     let logged = std::fs::read_to_string(&log).unwrap();
     assert!(
         logged.contains("nodes and clients with the same CAs will not connect to this node"),
