@@ -40,6 +40,7 @@ class Load:
     over: Event
     enqueued: int = 0
     transfers: int = 0
+    committed_offset: int = 0
 
     def numbers(self) -> Iterator[int]:
         return takewhile(lambda _: not self.over.is_set(), count(1))
@@ -65,6 +66,7 @@ class Load:
             assert producer.flush(60) == 0
             with suppress(KafkaException):
                 consumer.commit(offsets=[TopicPartition("state", 0, number)], asynchronous=False)
+                self.committed_offset = number
         consumer.close()
 
     def enqueue(self) -> None:
@@ -102,14 +104,15 @@ def worker(node: Node, done: Path) -> subprocess.Popen[bytes]:
     return subprocess.Popen([*command(node, "queue", "work", "jobs/q", "--lease=1s"), "--", "sh", "-c", script])
 
 
-def check_restored(duramen: str, directory: Path, done: Path, enqueued: int) -> None:
+def check_restored(duramen: str, directory: Path, done: Path, enqueued: int, committed_offset: int) -> None:
     with Cluster(duramen, directory, 1) as cluster:
         node = cluster.nodes[0]
         amounts = [int(line) for line in run(node, "consume", "accounts").split()]
         assert amounts and sum(amounts) == 0 and all(amount % 5 for amount in amounts), "the sums hold"
         state = [int(line) for line in run(node, "consume", "state").split()]
         assert len({number % KEYS for number in state}) == min(KEYS, max(state)), "each key has a value"
-        assert ask(node, "group", "describe", "readers")["partitions"][0]["position"] <= max(state)
+        position = ask(node, "group", "describe", "readers")["partitions"][0]["position"]
+        assert committed_offset <= position <= max(state), (committed_offset, position, max(state))
         with worker(node, done) as working:
             try:
                 jobs = {str(number) for number in range(1, enqueued + 1)}
@@ -122,7 +125,9 @@ def one_round(load: Load, directory: Path, seconds: list[float]) -> None:
     """Creates, deletes and restores. `seconds` has how long each took the last time."""
     node, duramen, url = load.cluster.nodes[0], load.cluster.duramen, str(directory / "backups")
     run(node, "topic", "compact", "state", "--no-wait")
-    verify, enqueued = partial(timed, [duramen, "backup", "verify", url, "--all"]), load.enqueued
+    verify = partial(timed, [duramen, "backup", "verify", url, "--all"])
+    enqueued = load.enqueued
+    committed_offset = load.committed_offset
     seconds[0] = kill_and_repeat(command(node, "backup", "create", url), seconds[0], verify)
     done = shutil.copy(directory / "done", directory / "done-at-the-backup")
     seconds[1] = kill_and_repeat([duramen, "backup", "delete", url, "--keep=2"], seconds[1], verify)
@@ -137,7 +142,7 @@ def one_round(load: Load, directory: Path, seconds: list[float]) -> None:
     seconds[2] = kill_and_repeat(restore, seconds[2], forget_if_finished)
     if not (directory / "new/n1").exists():
         timed(restore)
-    check_restored(duramen, directory / "new", Path(done), enqueued)
+    check_restored(duramen, directory / "new", Path(done), enqueued, committed_offset)
     shutil.rmtree(directory / "new")
 
 
@@ -152,6 +157,7 @@ def under_load(duramen: str, directory: Path, kills: int) -> None:
         clients = [threads.submit(client) for client in (load.transfer, load.read, load.enqueue)]
         try:
             wait("the load runs", 60, lambda: load.transfers > 10 and load.enqueued > 3)
+            wait("the group has committed an offset", 60, lambda: load.committed_offset > 0)
             seconds = [timed(command(node, "backup", "create", str(directory / "backups")))[0], 0.05, 0.2]
             for _ in range(kills):
                 one_round(load, directory, seconds)
