@@ -60,6 +60,8 @@ detailed_reasons! {
     UnknownUser = "UNKNOWN_USER",
     /// The quota does not exist.
     UnknownQuota = "UNKNOWN_QUOTA",
+    /// The cluster has committed the change, but the node has not applied it and cannot return the result.
+    NotApplied = "NOT_APPLIED",
     /// The group does not exist.
     UnknownGroup = "UNKNOWN_GROUP",
     /// The request needs an empty group, but the group has members.

@@ -46,6 +46,8 @@ pub const NO_USER: &str = "there is no user";
 pub const NO_QUOTA: &str = "there is no quota";
 /// The error for a missing default quota.
 pub const NO_DEFAULT_QUOTA: &str = "there is no default quota";
+/// The text between a committed change and the reason why the node has not applied it.
+pub const BUT_THIS_NODES: &str = ", but this node's ";
 
 /// The error for an unknown group.
 pub const NO_GROUP: &str = "there is no such group";
@@ -141,6 +143,7 @@ pub fn has_released_text(message: &str, reason: DetailedReason) -> bool {
         DetailedReason::UnknownQuota => {
             message.contains(NO_QUOTA) || message.contains(NO_DEFAULT_QUOTA)
         }
+        DetailedReason::NotApplied => message.contains(BUT_THIS_NODES),
         DetailedReason::UnknownGroup => message.contains(NO_GROUP),
         DetailedReason::GroupNotEmpty => message.contains(GROUP_HAS_MEMBERS),
         DetailedReason::UnknownNamespace => message.contains(NO_NAMESPACE),
@@ -183,6 +186,7 @@ mod tests {
         (Reason::UnknownUser, "there is no user ada"),
         (Reason::UnknownQuota, "there is no quota of ada"),
         (Reason::UnknownQuota, "there is no default quota"),
+        (Reason::NotApplied, "the quota was set, but this node's disk has stalled"),
         (Reason::UnknownGroup, "there is no such group"),
         (Reason::GroupNotEmpty, "the group has members: stop them first"),
         (Reason::UnknownNamespace, "there is no such namespace: `duramen queue namespace create"),

@@ -303,7 +303,7 @@ impl QueueApi for WorkQueueService {
             control.change_for(by, command).await.map_err(namespace_change_error)?;
             if !control.has_applied_own_changes() {
                 // This node would respond with the old size. The request is safe to retry.
-                return Err(QueueError::Busy);
+                return Err(QueueError::NotKnownYet);
             }
             let started =
                 tokio::time::timeout(CREATION_TIMEOUT, queues.wait_until_started(&name)).await;

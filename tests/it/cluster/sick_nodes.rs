@@ -10,6 +10,8 @@ use duramen::testing::{Cluster, block_on};
 use duramen::wire::client::{Consistency, FetchOptions, Position, Target};
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen::wire::pb::duramen::v1::change_access_request::Change;
+use duramen_commands::FailureClass;
+use duramen_commands::support::admin::change_failed;
 use duramen_sim::simulate;
 use kafka_protocol::error::ResponseError as Code;
 use std::time::{Duration, Instant};
@@ -175,6 +177,9 @@ fn a_node_that_cannot_see_its_new_topic_reports_that_it_was_created() {
 fn a_node_that_cannot_apply_a_change_does_not_respond_with_the_old_state() {
     simulate(|| {
         let (cluster, _) = cluster_with(|_| {});
+        let mut queue = cluster.client(SICK).queue();
+        let request = pb::CreateNamespaceRequest { name: "jobs".into(), shards: 1 };
+        block_on(queue.create_namespace(request)).unwrap();
         let sick = cluster.node(SICK);
         block_on(sick.tree().quarantine(&sick.path("controller/group"), "a test")).unwrap();
 
@@ -182,6 +187,10 @@ fn a_node_that_cannot_apply_a_change_does_not_respond_with_the_old_state() {
             pb::AlterTopicRequest { name: TOPIC.into(), partitions: 2, ..Default::default() };
         let error = block_on(cluster.admin(SICK).alter_topic(request)).unwrap_err();
         assert!(error.to_string().contains("topic orders was altered"), "{error}");
+        let failure = change_failed(error);
+        assert_eq!(failure.class, FailureClass::Temporary);
+        assert!(failure.error.starts_with("the change was made"), "{failure:?}");
+        assert!(failure.advice.unwrap().starts_with("do not repeat it"));
 
         let rule = "p, shop, orders, produce";
         let request = pb::ChangeAccessRequest { change: Some(Change::Add(rule.into())) };
@@ -196,7 +205,12 @@ fn a_node_that_cannot_apply_a_change_does_not_respond_with_the_old_state() {
         let error = block_on(cluster.admin(SICK).set_quota(request)).unwrap_err();
         assert!(error.to_string().contains("the quota was set"), "{error}");
 
+        let request = pb::ResizeNamespaceRequest { name: "jobs".into(), shards: 2 };
+        let error = block_on(queue.resize_namespace(request)).unwrap_err();
+        assert!(error.to_string().contains("this node has not caught up"), "{error}");
+
         let catalogue = cluster.node(1).cluster().control.catalogue();
+        assert_eq!(catalogue.topics["jobs"].shards().active, 2);
         assert_eq!(catalogue.topics[TOPIC].partitions.len(), 2);
         assert!(catalogue.access.policy.to_string().contains(rule));
     });

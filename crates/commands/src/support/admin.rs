@@ -84,6 +84,12 @@ pub fn admin_failure(error: ClientError) -> Failure {
     let code = error.code();
     let failure = Failure::from(error);
     match code {
+        _ if failure.is_committed_change() => {
+            let error = "the change was made, but its result cannot be shown".into();
+            Failure { class: FailureClass::Temporary, error, ..failure }.advice(
+                "do not repeat it; `duramen cluster health` shows what is wrong with the node",
+            )
+        }
         Some(Code::NotFound) => {
             failure.advice("`duramen topic list` and `duramen node list` show all topics and nodes")
         }

@@ -84,6 +84,13 @@ impl Failure {
         self.refusal.as_ref().is_some_and(|refusal| refusal.has_reason(reason))
     }
 
+    /// Whether the requested change was committed, and the node only failed to return the result.
+    pub fn is_committed_change(&self) -> bool {
+        // The status code rules out an error that merely quotes such a message.
+        self.has_reason(DetailedReason::NotApplied)
+            && self.refusal.as_ref().is_some_and(|refusal| refusal.code == Code::DeadlineExceeded)
+    }
+
     /// Whether the node runs an earlier release that does not have the requested method.
     pub fn is_unknown_method(&self) -> bool {
         let refusal = self.refusal.as_ref();

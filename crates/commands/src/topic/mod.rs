@@ -156,7 +156,7 @@ pub fn run(args: TopicArgs) -> Result<(), Failure> {
             let (created, names) = common.request_blocking_with_names(async |admin| {
                 admin.create_led_topic(request, retry_timeout).await
             })?;
-            warn_of_two_replicas(&created);
+            warn_of_two_replicas(&created.name, created.replication_factor);
             names.print(common.output_format, &created, as_text)?;
             if no_wait { Ok(()) } else { check_has_leaders(&created) }
         }
@@ -177,23 +177,29 @@ pub fn run(args: TopicArgs) -> Result<(), Failure> {
             let ends_compact = would_end_compact(&common, &name, &settings);
             let keys: Vec<_> = settings.iter().map(|(key, _)| key.clone()).collect();
             let request = AlterTopicRequest {
-                name,
+                name: name.clone(),
                 partitions: partitions.unwrap_or(0),
                 replication_factor: replication_factor.unwrap_or(0),
                 settings: Some(TopicSettings { values: settings.into_iter().collect() }),
             };
-            let (topic, names) = common
-                .request_blocking_with_names(async |admin| admin.alter_topic(request).await)?;
-            if ends_compact && !settings_of(&topic).only_reports_compact() {
+            let altered =
+                common.request_blocking_with_names(async |admin| admin.alter_topic(request).await);
+            let may_remove_records = match &altered {
+                Ok((topic, _)) => !settings_of(topic).only_reports_compact(),
+                Err(failure) => failure.is_committed_change(),
+            };
+            if ends_compact && may_remove_records {
                 eprintln!(
-                    "warning: Kafka's clients saw {0} as compact, and now retention removes its \
-                     records; to keep them: duramen topic alter {0} --set cleanup=compact",
-                    topic.name
+                    "warning: Kafka's clients saw {name} as compact, and now retention removes its \
+                     records; to keep them: duramen topic alter {name} --set cleanup=compact"
                 );
             }
-            if replication_factor.is_some() {
-                warn_of_two_replicas(&topic);
+            if let Some(factor) = replication_factor
+                && altered.as_ref().err().is_none_or(Failure::is_committed_change)
+            {
+                warn_of_two_replicas(&name, factor);
             }
+            let (topic, names) = altered?;
             for note in keys.iter().filter_map(|key| space_note(&topic, key)) {
                 eprintln!("note: {note}");
             }
@@ -227,8 +233,8 @@ pub fn run(args: TopicArgs) -> Result<(), Failure> {
     }
 }
 
-fn warn_of_two_replicas(topic: &TopicDescription) {
-    if let Some(warning) = two_replicas_warning([(topic.name.as_str(), topic.replication_factor)]) {
+fn warn_of_two_replicas(topic: &str, replication_factor: u32) {
+    if let Some(warning) = two_replicas_warning([(topic, replication_factor)]) {
         eprintln!("warning: {}", duramen_model::escape::one_line(&warning));
     }
 }

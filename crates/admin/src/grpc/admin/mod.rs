@@ -36,6 +36,8 @@ use duramen_frontends::storage::compaction::CompactionApi;
 use duramen_frontends::storage::integrity::IntegrityApi;
 use duramen_metadata::access::{ANYONE, Action, Effect, Named};
 use duramen_metadata::cluster::{AccessChange, Command, Outcome};
+use duramen_model::DetailedReason;
+use duramen_model::released_texts::BUT_THIS_NODES;
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Request, Response, Streaming};
@@ -106,13 +108,13 @@ impl AdminService {
     /// that displays the result.
     fn not_applied(&self, change: &str, command: &str) -> Refusal {
         let reason = if self.view.leadership.conditions().is_own_disk_stalled() {
-            "this node's disk has stalled"
+            "disk has stalled"
         } else {
-            "this node's catalogue does not show it"
+            "catalogue does not show it"
         };
-        Refusal::effect_not_seen(format!(
-            "{change}, but {reason}: run `duramen {command}` at another node"
-        ))
+        let message =
+            format!("{change}{BUT_THIS_NODES}{reason}: run `duramen {command}` at another node");
+        Refusal::effect_not_seen(message).with_detailed_reason(DetailedReason::NotApplied)
     }
 
     /// Checks that adding `more` partitions would not exceed the partition limit. This rejects an oversized request
