@@ -29,6 +29,7 @@ use crate::log::disk::{Disk, PatientDisk, RealDisk};
 use crate::security::certificates::NodeCertificates;
 use arc_swap::ArcSwapOption;
 use duramen_api::observe::ObserveApi;
+use duramen_metadata::injected::injected_clock;
 use duramen_model::{Clock, SystemClock};
 use duramen_observe::Hub;
 use duramen_ops::audit::AuditLog;
@@ -63,7 +64,7 @@ impl Surroundings {
     /// Creates surroundings with the real disk, the system clock and the given logger. The log levels are fixed.
     pub fn of(logger: Logger) -> Self {
         let disk = Arc::new(PatientDisk(RealDisk));
-        let clock = Arc::new(SystemClock::new());
+        let clock = injected_clock().unwrap_or_else(|| Arc::new(SystemClock::new()));
         Self { disk, clock, logger, log_control: None, seed: None, mirror: None }
     }
 }

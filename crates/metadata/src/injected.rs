@@ -1,6 +1,11 @@
 //! Deliberate bugs that the simulation injects into its nodes, to verify that its checks detect them. Only tests enable
 //! the feature `injected-bugs`. In all other builds, the compiler removes the buggy branches. Each bug needs a row in
 //! `tests/sim/bugs.rs`, which names the test that finds it.
+//!
+//! Tests can also inject a shifted wall clock into a node's process.
+
+use duramen_model::Clock;
+use std::sync::Arc;
 
 macro_rules! declare {
     ($($(#[$doc:meta])* $variant:ident = $name:literal,)*) => {
@@ -126,6 +131,41 @@ pub fn is_injected(bug: InjectedBug) -> bool {
 #[cfg(not(feature = "injected-bugs"))]
 pub const fn is_injected(_: InjectedBug) -> bool {
     false
+}
+
+/// The environment variable with which a test shifts the wall clock of a node's process, in milliseconds.
+#[cfg(feature = "injected-bugs")]
+pub const CLOCK_OFFSET_VARIABLE: &str = "INJECTED_CLOCK_OFFSET_MS";
+
+/// Returns the shifted clock that a test has requested with [`CLOCK_OFFSET_VARIABLE`], if any.
+#[cfg(feature = "injected-bugs")]
+pub fn injected_clock() -> Option<Arc<dyn Clock>> {
+    use duramen_model::{SystemClock, Timestamp};
+
+    #[derive(Debug)]
+    struct ShiftedClock {
+        system: SystemClock,
+        offset_ms: i64,
+    }
+
+    impl Clock for ShiftedClock {
+        fn monotonic(&self) -> std::time::Duration {
+            self.system.monotonic()
+        }
+
+        fn wall(&self) -> Timestamp {
+            Timestamp(self.system.wall().0.saturating_add(self.offset_ms))
+        }
+    }
+
+    let offset_ms = std::env::var(CLOCK_OFFSET_VARIABLE).ok()?.parse().ok()?;
+    Some(Arc::new(ShiftedClock { system: SystemClock::new(), offset_ms }))
+}
+
+/// Always returns `None`, because this build cannot shift its clock.
+#[cfg(not(feature = "injected-bugs"))]
+pub const fn injected_clock() -> Option<Arc<dyn Clock>> {
+    None
 }
 
 /// Panics at the first invariant that does not hold. The check runs in debug builds, and in all builds of the

@@ -4,6 +4,8 @@ use super::PATIENCE;
 use super::free_addr;
 use super::process::{Ports, Process, run_command};
 use super::settle::{settles_alone, until_settled};
+use duramen::model::{Clock, SystemClock, Timestamp};
+use duramen_metadata::injected::CLOCK_OFFSET_VARIABLE;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
@@ -114,6 +116,16 @@ impl Binary {
     }
 }
 
+/// The file in which [`set_clock`] leaves the offset for [`serve`].
+const CLOCK_OFFSET_FILE: &str = "clock-offset-ms";
+
+/// Sets the wall clock of all nodes whose data directories are in `parent`. The clock keeps running, also between
+/// their restarts.
+pub fn set_clock(parent: &Path, now: Timestamp) {
+    let offset_ms = now.0 - SystemClock::new().wall().0;
+    std::fs::write(parent.join(CLOCK_OFFSET_FILE), offset_ms.to_string()).unwrap();
+}
+
 pub fn serve(data_dir: &Path, flags: &[&str]) -> Command {
     let mut command = Command::new(EXE);
     command
@@ -125,6 +137,9 @@ pub fn serve(data_dir: &Path, flags: &[&str]) -> Command {
         .args(flags)
         .env("DURAMEN_NODE_SHARDS", super::shards())
         .stdin(Stdio::null());
+    if let Ok(offset_ms) = std::fs::read_to_string(data_dir.with_file_name(CLOCK_OFFSET_FILE)) {
+        command.env(CLOCK_OFFSET_VARIABLE, offset_ms);
+    }
     command
 }
 

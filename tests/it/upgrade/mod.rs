@@ -13,10 +13,11 @@ mod schemas;
 mod storage;
 mod writer;
 
-use crate::harness::binary::{Binary, run, serve};
+use crate::harness::binary::{Binary, run, serve, set_clock};
 use crate::harness::settle::until_settled;
 use duramen::cluster::PROTOCOL;
 use duramen::guards::tls::{Tls, TlsFiles};
+use duramen::model::Timestamp;
 use duramen::ops::data_dir::DataDir;
 use duramen::testing::Subnet;
 use serde_json::Value;
@@ -27,7 +28,23 @@ use tempfile::TempDir;
 const PLACES: [(&str, u32); 5] =
     [("orders", 0), ("orders", 1), ("orders", 2), ("kept", 0), ("many", 0)];
 
-/// The directory of a release, unpacked.
+/// Returns the midnight after a fixture was written.
+fn day_after(fixture: &str) -> Timestamp {
+    let (release, _) = fixture.split_once('/').unwrap();
+    let unix_seconds = match release {
+        "0.1.0" => 1_797_724_800,                // 2026-12-20
+        "0.2.0" => 1_798_243_200,                // 2026-12-26
+        "3a22a1c" | "765f2046" => 1_798_329_600, // 2026-12-27
+        "0.3.0" => 1_798_588_800,                // 2026-12-30
+        "f550718c" => 1_798_675_200,             // 2026-12-31
+        "0.4.0" => 1_798_761_600,                // 2027-01-01
+        _ => panic!("add the date of the fixture {fixture} here"),
+    };
+    Timestamp(unix_seconds * 1000)
+}
+
+/// Unpacks the directory of a release. Its nodes run on the day after it was written, because committed offsets,
+/// transactional ids and leases expire.
 fn fixture(name: &str) -> TempDir {
     let directory = tempfile::tempdir().unwrap();
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures");
@@ -35,6 +52,7 @@ fn fixture(name: &str) -> TempDir {
     let mut tar = Command::new("tar");
     let status = tar.arg("-xzf").arg(&packed).arg("-C").arg(directory.path()).status();
     assert!(status.is_ok_and(|status| status.success()), "{} is not unpacked", packed.display());
+    set_clock(directory.path(), day_after(name));
     directory
 }
 
