@@ -19,7 +19,7 @@ use crate::actors::controller::{
 use crate::actors::membership::LocalNodeInfo;
 use crate::actors::raft::Transfer;
 use crate::actors::replicator::{OutboxLimits, Peers, PeersParts, ReplicatorOptions};
-use crate::partition::groups::Groups;
+use crate::partition::groups::{Groups, TargetMembers};
 use crate::partition::handle::PartitionHandle;
 use crate::replicas::files::CONTROLLER;
 use crate::replicas::partition::{ReplicaStartSpec, RunningReplica, SharedReplicaDeps};
@@ -30,7 +30,7 @@ use duramen_api::control::{Answering, ControlApi};
 use duramen_api::presence::PresenceBoard;
 use duramen_client::wire::peer::PeerProof;
 use duramen_metadata::cluster::{
-    AccessChange, Command, NodeReport, PROTOCOL_MIN, TopicSettings, Usage,
+    AccessChange, CONTROLLER_VOTERS_MAX, Command, NodeReport, PROTOCOL_MIN, TopicSettings, Usage,
 };
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::{GroupId, NodeId, ReplicaId, with_causes};
@@ -84,6 +84,7 @@ impl ClusterComponents {
             clock: Arc::clone(clock),
             logger: logger.new(o!("actor" => "node/controller")),
         });
+        control.use_connections(Arc::downgrade(&peers) as _);
         context.leadership.names().follow(control.watch());
         let shared: Arc<dyn ControlApi> = Arc::new(control.clone());
         let addresses = Arc::new(Addresses::new(shared, presence.clone()));
@@ -359,8 +360,20 @@ impl LocalRaftGroupAdmin {
 }
 
 impl ReplicaControl for LocalRaftGroupAdmin {
-    fn desire(&self, group: GroupId, replicas: Vec<ReplicaId>) -> Result<(), String> {
-        self.local_replica(group)?.desire(replicas);
+    fn desire(&self, group: GroupId, mut replicas: Vec<ReplicaId>) -> Result<(), String> {
+        let voters_max =
+            if group == GroupId::CONTROLLER { CONTROLLER_VOTERS_MAX } else { usize::MAX };
+        let learners = replicas.split_off(replicas.len().min(voters_max));
+        self.desire_with_learners(group, replicas, learners)
+    }
+
+    fn desire_with_learners(
+        &self,
+        group: GroupId,
+        voters: Vec<ReplicaId>,
+        learners: Vec<ReplicaId>,
+    ) -> Result<(), String> {
+        self.local_replica(group)?.set_targets(TargetMembers { voters, learners });
         Ok(())
     }
 

@@ -1,11 +1,11 @@
 //! Measures the size and activity of the cluster's partitions, so that rebalancing can choose the partitions that are
 //! least disruptive to move.
 
-use crate::replicas::LocalReplicaRegistry;
+use duramen_api::cluster_observer::ClusterObserver;
 use duramen_api::control::ControlApi;
 use duramen_api::end_offsets::{EndOffsetsApi, PartitionOffsetBounds};
 use duramen_api::groups::TopicPartition;
-use duramen_api::partition::PartitionApi;
+use duramen_api::leadership::Leadership;
 use duramen_metadata::cluster::Usage;
 use duramen_model::{Clock, GroupId, Offset};
 use std::collections::BTreeMap;
@@ -13,8 +13,6 @@ use std::sync::{Arc, Weak};
 
 /// A partition counts as idle if its newest record is older than this many milliseconds.
 const IDLE_AFTER_MS: i64 = 60_000;
-/// The assumed record size for partitions that have no replica on this node.
-const RECORD_BYTES: u64 = 1024;
 
 /// Measures the size and activity of partitions. The controller owns the meter, so the meter uses weak references to
 /// avoid a reference cycle.
@@ -22,7 +20,7 @@ const RECORD_BYTES: u64 = 1024;
 pub(crate) struct PartitionUsageMeter {
     pub control: Weak<dyn ControlApi>,
     pub end_offsets: Weak<dyn EndOffsetsApi>,
-    pub partitions: LocalReplicaRegistry,
+    pub leadership: Arc<Leadership>,
     pub clock: Arc<dyn Clock>,
 }
 
@@ -43,14 +41,23 @@ impl PartitionUsageMeter {
         });
         let newest: Vec<_> = newest.collect();
         let timed = ends.extents(newest).await;
+        let observer = ClusterObserver {
+            catalogue: &catalogue,
+            me: self.control.upgrade()?.node(),
+            gossip: Arc::default(),
+            connections: None,
+            reports: self.leadership.conditions(),
+        };
+        let snapshot = observer.snapshot();
         let idle_before = self.clock.wall().0.saturating_sub(IDLE_AFTER_MS);
         let all = places.iter().zip(extents).zip(timed);
         let usage = all.filter_map(|(((group, at), extent), timed)| {
             let records = records(&extent?);
             let is_old = timed.and_then(|it| it.time).is_some_and(|time| time.0 < idle_before);
-            let here = self.partitions.get(at.topic.as_str(), at.partition);
-            let bytes = here.map(|replica| replica.describe().size_bytes);
-            let bytes = bytes.unwrap_or(records.saturating_mul(RECORD_BYTES));
+            let placement =
+                catalogue.topics.get(&at.topic)?.partitions.get(at.partition as usize)?;
+            // A partition of unknown size is the last to move.
+            let bytes = snapshot.partition_bytes(*group, placement).unwrap_or(u64::MAX);
             Some((*group, Usage { bytes, is_idle: records == 0 || is_old }))
         });
         Some(usage.collect())

@@ -126,13 +126,14 @@ impl NodeDiagnosticsCollector {
         let me = view.control.node();
         let state = me.and_then(|me| Some(catalogue.nodes.get(&me)?.state));
         let leaves = if state == Some(NodeState::Leaving) { me } else { None };
+        let snapshot = view.snapshot(&catalogue);
         let elsewhere = catalogue.partitions().filter_map(|(group, name, _, placement)| {
             let (_, number) = group.partition()?;
             let is_here = self.partitions.local(name.as_str(), number).is_some();
             (!is_here).then(|| RemotePartitionInfo {
                 name: format!("{name}/{number}"),
                 leader: view.leader(group).0,
-                lacks_majority: view.lacks_majority(&catalogue, placement),
+                lacks_majority: snapshot.reachable_minority(placement.voters()).is_some(),
                 nodes: placement.replicas.iter().map(|replica| replica.id.node()).collect(),
             })
         });

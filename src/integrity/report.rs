@@ -9,6 +9,7 @@ use duramen_model::{GroupId, ReplicaId};
 use duramen_observe::alerts::{AlertSubject, Condition, DAMAGE};
 use duramen_observe::metrics::Snapshot;
 use duramen_observe::metrics::catalogue as of;
+use std::collections::BTreeSet;
 
 /// The maximum number of files that the description of a replica's damage names.
 const LISTED_FILES_MAX: usize = 3;
@@ -48,6 +49,14 @@ impl IntegrityChecker {
         all.filter(|(damage, _)| !damage.is_empty())
             .map(|(damage, target)| (target, damage))
             .collect()
+    }
+
+    /// Returns the Raft groups whose replica has damaged files.
+    pub fn damaged_groups(&self) -> BTreeSet<GroupId> {
+        if self.persisted_state.lock().findings.is_empty() {
+            return BTreeSet::new();
+        }
+        self.damaged().iter().filter_map(|(target, _)| GroupId::from_raw(target.key.0)).collect()
     }
 
     /// Returns a description of each damaged replica, for `explain` and alerts.

@@ -2,12 +2,12 @@
 //! under-replicated. Every node reports them, so they remain available while a failed node is down.
 
 use duramen_frontends::cluster::ClusterView;
+use duramen_metadata::cluster::view::ClusterSnapshot;
 use duramen_metadata::cluster::{Catalogue, NodeState};
-use duramen_model::{GroupId, NodeId, ReplicaId};
 use duramen_observe::metrics::Snapshot;
 use duramen_observe::metrics::catalogue::{self as of, Family};
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// The maximum number of topics that have their own series in each metric.
 const TOPICS_MAX: usize = 100;
@@ -21,40 +21,29 @@ pub(super) fn add_to_snapshot(snapshot: &mut Snapshot, view: &ClusterView) {
     if own.is_none_or(|own| own.state == NodeState::Removed) {
         return;
     }
-    let mut reachable = BTreeSet::new();
+    let cluster = view.snapshot(&catalogue);
     for (id, node) in catalogue.nodes.iter().filter(|(_, node)| node.state != NodeState::Removed) {
-        let is_there = view.is_there(*id);
-        snapshot.number(&of::NODE_REACHABLE, &[&id.label(), &node.name], u8::from(is_there).into());
-        if is_there {
-            reachable.insert(*id);
-        }
+        let is_reachable = u8::from(cluster.node(*id).is_reachable());
+        snapshot.number(&of::NODE_REACHABLE, &[&id.label(), &node.name], is_reachable.into());
     }
-    read_partitions(snapshot, view, &catalogue, &reachable);
+    read_partitions(snapshot, view, &catalogue, &cluster);
 }
 
 fn read_partitions(
     snapshot: &mut Snapshot,
     view: &ClusterView,
     catalogue: &Catalogue,
-    reachable: &BTreeSet<NodeId>,
+    cluster: &ClusterSnapshot,
 ) {
-    let active_nodes = catalogue.active_nodes().count();
-    let conditions = view.leadership.conditions();
-    let works = |group: GroupId, replica: ReplicaId| {
-        reachable.contains(&replica.node())
-            && conditions.of(replica.node()).can_store(group)
-            && !catalogue.is_damaged(group, replica)
-    };
+    let goals = catalogue.replica_goals();
     let mut leaderless = PartitionCountsByTopic::default();
     let mut under_replicated = PartitionCountsByTopic::default();
     for (group, name, topic, placement) in catalogue.partitions() {
-        let reached = placement.voters().filter(|voter| reachable.contains(&voter.node())).count();
-        // Also count the reachable voters, because an idle leader does not notice that it has lost its majority.
-        if view.leader(group).0.is_none() || 2 * reached <= placement.voters().count() {
+        if view.leader_with_majority(cluster, group, placement).0.is_none() {
             leaderless.add(name.as_str());
         }
-        let working = placement.voters().filter(|voter| works(group, *voter)).count();
-        if working < active_nodes.min(topic.replication_factor as usize) {
+        let replicas = cluster.replicas(group, placement);
+        if replicas.iter().filter(|replica| replica.is_in_sync()).count() < goals.of(topic) {
             under_replicated.add(name.as_str());
         }
     }

@@ -34,17 +34,31 @@ pub struct LocalReplica {
 #[doc(hidden)]
 pub use LocalReplica as Here;
 
-/// The replicas that a Raft group should have, in order of preference. The list survives restarts of the raft actor.
-pub type Wanted = Arc<ArcSwap<Vec<ReplicaId>>>;
+/// The members that a Raft group should have.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct TargetMembers {
+    /// The voters, in order of leader preference.
+    pub voters: Vec<ReplicaId>,
+    /// The replicas that stay learners. Only the controller has any.
+    pub learners: Vec<ReplicaId>,
+}
+
+/// A Raft group's [`TargetMembers`], which survive restarts of the raft actor.
+pub type Wanted = Arc<ArcSwap<TargetMembers>>;
 
 impl LocalReplica {
     /// Sets the replicas that the Raft group should have, and notifies the raft actor if the list has changed. If the
     /// actor is down, it reads the list when it starts.
     pub fn desire(&self, replicas: Vec<ReplicaId>) {
-        if **self.wanted.load() == replicas {
+        self.set_targets(TargetMembers { voters: replicas, learners: Vec::new() });
+    }
+
+    /// Like [`LocalReplica::desire`], but with learners.
+    pub fn set_targets(&self, targets: TargetMembers) {
+        if **self.wanted.load() == targets {
             return;
         }
-        self.wanted.store(Arc::new(replicas));
+        self.wanted.store(Arc::new(targets));
         let _ = self.raft.tell(TargetMembersChanged);
     }
 }

@@ -356,6 +356,11 @@ impl Published {
         self.committed_index.store(index.0, Ordering::Release);
     }
 
+    /// Returns the size of the replica's segments and cold files, or `None` while its log is not open.
+    pub(crate) fn size_bytes(&self) -> Option<u64> {
+        Some(self.view()?.size_bytes() + self.history().view().map_or(0, |cold| cold.size_bytes()))
+    }
+
     pub(crate) fn committed_index(&self) -> RaftIndex {
         RaftIndex(self.committed_index.load(Ordering::Acquire))
     }

@@ -5,6 +5,7 @@
 //! crate, so that it can be replaced. The commit log on disk *is* the Raft log. Payloads never pass through the
 //! library, which sees only each entry's index, its term and a placeholder of a few bytes.
 
+mod catch_up;
 mod effects;
 mod followers;
 mod hard_state;
@@ -22,6 +23,7 @@ mod term_runs;
 #[cfg(test)]
 mod tests;
 
+pub use catch_up::CatchUpRound;
 pub use effects::{
     EntryPayloadPlaceholder, LogStartAfterSnapshot, RaftConfig, RaftEntryContent,
     RaftEntrySizeLookup, RaftEntryToAppend, RaftError, RaftStepEffects, ReadIndexResult,
@@ -33,5 +35,5 @@ pub use hard_state::{
 pub use membership::{ChangeError, MemberStep, Membership, MembershipChange};
 pub use messages::InvalidPeerMessage;
 pub use partition::PartitionRaft;
-pub use reconcile::{MembershipReconcileAction, reconcile};
+pub use reconcile::{LedGroup, MembershipReconcileAction, reconcile};
 pub use term_runs::RunLengthEncodedRaftTerms;

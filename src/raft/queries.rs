@@ -33,6 +33,20 @@ impl PartitionRaft {
         has_vote && (has_members || self.must_rewrite_hard_state)
     }
 
+    /// Returns whether the group no longer depends on the members that this leader has removed. `stored` is its vote file.
+    ///
+    /// A replica that restarts without knowing that a removal is committed still waits for the removed voter. So this
+    /// leader must have stored the new members, and a majority of them must know of the commit.
+    pub(crate) fn are_members_saved(&self, stored: Option<&HardState>) -> bool {
+        let index = self.storage.0.borrow().hard_state.membership_index;
+        let knows_commit = |voter: ReplicaId| {
+            let progress = self.engine.raft.prs().get(voter.raw());
+            voter == self.config.me || progress.is_some_and(|it| it.committed_index >= index.0)
+        };
+        stored.map_or(RaftIndex(0), |stored| stored.membership_index) >= index
+            && self.membership().has_majority(knows_commit)
+    }
+
     pub fn role(&self) -> Role {
         match self.engine.raft.state {
             StateRole::Leader => Role::Leader,

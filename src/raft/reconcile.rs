@@ -4,12 +4,10 @@
 use super::effects::ReplicaProgress;
 use super::membership::RaftMembership;
 use super::membership::{MemberStep, Membership, MembershipChange};
-use duramen_metadata::injected::{InjectedBug, is_injected};
+use duramen_metadata::cluster::view::{ReplicaCondition, check_removal};
 use duramen_model::{RaftIndex, ReplicaId};
 use std::collections::BTreeSet;
 
-/// The maximum number of entries that a replica may lag and still count as caught up.
-const LAG_MAX: u64 = 64;
 /// The maximum number of entries that the preferred leader may lag when leadership goes back to it. The limit is low
 /// because the group accepts no entries until that replica has caught up, and the transfer is not urgent.
 const HAND_BACK_LAG_MAX: u64 = 2;
@@ -23,45 +21,64 @@ pub enum MembershipReconcileAction {
     Transfer(ReplicaId),
 }
 
-/// Returns the next action that the leader `me` should take so that the Raft group's voters become `wanted`, and
-/// its learners become `wanted_learners`. The first replica in `wanted` is the preferred leader. Returns `None` if no
-/// action is needed, or if none is safe now. `progress` is the leader's view of the members, and `last` is the index of
-/// its newest entry.
+/// A Raft group as its leader sees it.
+#[derive(Debug, Clone, Copy)]
+pub struct LedGroup<'a> {
+    pub leader: ReplicaId,
+    pub membership: &'a Membership,
+    pub progress: &'a [ReplicaProgress],
+    /// The index of the leader's newest entry.
+    pub last: RaftIndex,
+    /// What each member can do.
+    pub conditions: &'a [ReplicaCondition],
+    /// The members on nodes that were removed from the cluster. Keeping them would protect nothing.
+    pub abandoned: &'a [ReplicaId],
+}
+
+impl LedGroup<'_> {
+    fn condition(&self, replica: ReplicaId) -> Option<&ReplicaCondition> {
+        self.conditions.iter().find(|condition| condition.id == replica)
+    }
+
+    fn is_running(&self, replica: ReplicaId) -> bool {
+        self.condition(replica).is_some_and(|it| it.is_running)
+    }
+
+    fn has_caught_up(&self, replica: ReplicaId) -> bool {
+        self.condition(replica).is_some_and(|it| it.is_running && it.is_complete)
+    }
+
+    /// Returns whether a majority runs during and after the change, and whether the voters that it removes can be spared.
+    fn is_safe(&self, change: &MembershipChange) -> bool {
+        let Ok(after) = self.membership.with_change(change) else { return false };
+        let removed: Vec<_> = self.membership.voters.difference(&after.voters).copied().collect();
+        let with_promotions = self.conditions.iter().map(|it| ReplicaCondition {
+            is_voter: it.is_voter || after.voters.contains(&it.id),
+            ..*it
+        });
+        let are_dispensable = removed.iter().all(|replica| self.abandoned.contains(replica))
+            || check_removal(&with_promotions.collect::<Vec<_>>(), &removed).is_ok();
+        are_dispensable && after.has_majority(|replica| self.is_running(replica))
+    }
+}
+
+/// Returns the next action that the leader should take so that the Raft group's voters become `wanted`, and its
+/// learners become `wanted_learners`. The first replica in `wanted` is the preferred leader. Returns `None` if no action
+/// is needed, or if none is safe now.
 ///
 /// Missing replicas join as learners, and become voters when they have caught up. Only then are surplus
-/// voters removed, in the same change if possible. Each change leaves a majority of the voters active.
+/// voters removed, in the same change if possible.
 pub fn reconcile(
-    me: ReplicaId,
-    membership: &Membership,
-    progress: &[ReplicaProgress],
-    last: RaftIndex,
+    group: &LedGroup<'_>,
     wanted: &[ReplicaId],
     wanted_learners: &[ReplicaId],
 ) -> Option<MembershipReconcileAction> {
+    let LedGroup { leader: me, membership, progress, last, .. } = *group;
     if membership.is_joint() || wanted.is_empty() {
         return None;
     }
     let goal: BTreeSet<ReplicaId> = wanted.iter().copied().collect();
     let of = |replica: ReplicaId| progress.iter().find(|progress| progress.replica == replica);
-    let is_active = |replica: ReplicaId| replica == me || of(replica).is_some_and(|p| p.is_active);
-    let caught_up = |replica: ReplicaId| {
-        let near = |p: &ReplicaProgress| p.matched.0.saturating_add(LAG_MAX) >= last.0;
-        // Require an acknowledged entry as proof that the replica has responded. The Raft library marks a new member as
-        // active from the start, and with a short log even an empty replica is within `LAG_MAX`.
-        let has_responded = |p: &ReplicaProgress| {
-            p.matched > RaftIndex(0) || is_injected(InjectedBug::PromoteSilentLearners)
-        };
-        is_active(replica)
-            && of(replica).is_some_and(|p| has_responded(p) && !p.needs_snapshot && near(p))
-    };
-    let is_safe = |change: &MembershipChange| {
-        membership.with_change(change).is_ok_and(|after| {
-            let active = |voters: &BTreeSet<ReplicaId>| {
-                voters.iter().filter(|replica| is_active(**replica)).count() * 2 > voters.len()
-            };
-            active(&after.voters) && (!after.is_joint() || active(&after.outgoing))
-        })
-    };
     let learner_step = {
         let goes = membership.learners.difference(&goal).find(|it| !wanted_learners.contains(it));
         let goes = goes.map(|replica| MemberStep::Remove(*replica));
@@ -73,12 +90,13 @@ pub fn reconcile(
     if let Some(step) = learner_step {
         return Some(MembershipReconcileAction::Change(MembershipChange::one(step)));
     }
-    let promoted = membership.learners.intersection(&goal).filter(|replica| caught_up(**replica));
+    let promoted =
+        membership.learners.intersection(&goal).filter(|replica| group.has_caught_up(**replica));
     let promotions: Vec<MemberStep> = promoted.map(|r| MemberStep::AddVoter(*r)).collect();
     let mut surplus: Vec<ReplicaId> =
         membership.voters.difference(&goal).copied().filter(|replica| *replica != me).collect();
     // Inactive voters are removed first.
-    surplus.sort_unstable_by_key(|replica| (is_active(*replica), *replica));
+    surplus.sort_unstable_by_key(|replica| (group.is_running(*replica), *replica));
     let spare = (membership.voters.len() + promotions.len()).saturating_sub(goal.len());
     let remove_voter = |replica| {
         if wanted_learners.contains(&replica) {
@@ -96,17 +114,18 @@ pub fn reconcile(
         changes.chain(missing_learner.map(|replica| vec![MemberStep::AddLearner(*replica)]));
     let mut changes =
         changes.filter(|steps| !steps.is_empty()).map(|steps| MembershipChange { steps });
-    if let Some(change) = changes.find(is_safe) {
+    if let Some(change) = changes.find(|change| group.is_safe(change)) {
         return Some(MembershipReconcileAction::Change(change));
     }
     let may_lead = |replica: ReplicaId| {
-        replica != me && membership.voters.contains(&replica) && caught_up(replica)
+        replica != me && membership.voters.contains(&replica) && group.has_caught_up(replica)
     };
     let next = if goal.contains(&me) {
         let has_all = |p: &ReplicaProgress| p.matched.0.saturating_add(HAND_BACK_LAG_MAX) >= last.0;
         Some(wanted[0]).filter(|replica| may_lead(*replica) && of(*replica).is_some_and(has_all))
     } else {
-        wanted.iter().copied().find(|replica| may_lead(*replica))
+        let able = wanted.iter().copied().filter(|replica| may_lead(*replica));
+        able.min_by_key(|it| !group.condition(*it).is_some_and(ReplicaCondition::is_in_sync))
     };
     next.map(MembershipReconcileAction::Transfer)
 }

@@ -5,7 +5,7 @@ use crate::diagnosis::explain::{GroupFacts, RaftGroupProblem, group_problem};
 use crate::partition::handle::PartitionHandle;
 use crate::replicas::LocalReplica;
 use duramen_frontends::cluster::ClusterView;
-use duramen_metadata::cluster::{Catalogue, Placement, ReplicaState};
+use duramen_metadata::cluster::{Catalogue, Placement, ReplicaState, controller_group};
 use duramen_model::{Clock, GroupId, NodeId, ReplicaId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -39,7 +39,15 @@ impl RaftGroupHealth {
             }
             _ => None,
         };
+        let has_all_voters = || {
+            controller_group(&self.view.control.catalogue())
+                .iter()
+                .all(|voter| members.is_voter(*voter))
+        };
         GroupFacts {
+            are_learners_permanent: group == GroupId::CONTROLLER
+                && self.view.control.is_current()
+                && has_all_voters(),
             voters: reached(catalogue_voters.as_ref().unwrap_or(&members.voters)),
             outgoing: reached(&members.outgoing),
             leaderless: self.view.leadership.leaderless_since(group),

@@ -17,6 +17,7 @@ use duramen_api::topics::{
 };
 use duramen_frontends::peers::RemoteNodeClient;
 use duramen_frontends::peers::connection_pool::PeerConnectionPool;
+use duramen_metadata::cluster::view::ClusterSnapshot;
 use duramen_metadata::cluster::{Catalogue, NodeState, Topic};
 use duramen_model::{Durability, GroupId, NodeId, Offset, ReplicaId, Term, TopicName};
 use futures_util::future::BoxFuture;
@@ -262,6 +263,27 @@ impl TopicsApi for NodeTopicService {
 
     fn condition_of(&self, node: NodeId) -> Arc<NodeSelfReportedHealth> {
         self.groups.view.leadership.conditions().of(node)
+    }
+
+    fn cluster_snapshot(&self) -> ClusterSnapshot {
+        self.groups.view.snapshot(&self.control().catalogue())
+    }
+
+    fn leaderless_for(&self, topic: &str, partition: u32) -> Duration {
+        let Some(group) = self.group(topic, partition) else { return Duration::ZERO };
+        if let Some(since) = self.groups.view.leadership.leaderless_since(group) {
+            return self.groups.clock.monotonic().saturating_sub(since);
+        }
+        // A node without a replica does not see elections. It goes by the time for which the leader has been gone or, if
+        // it never heard of a leader, by the voter that has been gone longest.
+        let gone_for = |node| self.unreachable_for(node).unwrap_or_default();
+        if let Some((leader, _)) = self.known_leader(group) {
+            return gone_for(leader);
+        }
+        let catalogue = self.control().catalogue();
+        let voters =
+            catalogue.placement(group).into_iter().flat_map(|placement| placement.voters());
+        voters.map(|voter| gone_for(voter.node())).max().unwrap_or_default()
     }
 
     fn topic(&self, name: &str) -> Option<TopicView> {

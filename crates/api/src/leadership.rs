@@ -4,9 +4,9 @@
 use super::conditions::NodeHealthTable;
 use super::names::NodeNameLookup;
 use super::target_confirmations::TargetConfirmations;
-use duramen_model::{Clock, GroupId, Membership, ReplicaId, SystemClock, Term};
+use duramen_model::{Clock, GroupId, Membership, NodeId, ReplicaId, SystemClock, Term};
 use parking_lot::{Mutex, MutexGuard};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -36,6 +36,9 @@ pub struct Leadership {
     /// The Raft groups whose new term has no leader yet, each with the time at which the term increased. Code that
     /// needs both locks must lock `known` first.
     elections: Mutex<BTreeMap<GroupId, Duration>>,
+    /// The Raft groups whose local leader has applied a membership that a crash could still undo. Code that needs both
+    /// locks must lock `known` first.
+    unsaved_members: Mutex<BTreeSet<GroupId>>,
     clock: Arc<dyn Clock>,
     /// A counter that increases whenever the table of known leaders changes, in order to wake subscribers.
     changes: watch::Sender<u64>,
@@ -86,6 +89,7 @@ impl Leadership {
             known,
             leaderless,
             elections,
+            unsaved_members: Mutex::default(),
             clock,
             changes,
             election_permits_in_use,
@@ -204,8 +208,18 @@ impl Leadership {
     /// Records that the local replica `me` has stepped down or stopped. If the table lists `me` as the Raft group's
     /// leader, the leader is cleared.
     pub fn leads_no_more(&self, group: GroupId, me: ReplicaId) {
+        self.clear_leader_if(group, |leader| leader == me);
+    }
+
+    /// Records another node's report that it does not lead the Raft group.
+    #[doc(hidden)]
+    pub fn learn_withdrawal(&self, group: GroupId, node: NodeId) {
+        self.clear_leader_if(group, |leader| leader.node() == node);
+    }
+
+    fn clear_leader_if(&self, group: GroupId, has_stopped: impl Fn(ReplicaId) -> bool) {
         let mut known = self.lock_leaders();
-        let led = |known: &&mut KnownLeader| known.leader == Some(me);
+        let led = |known: &&mut KnownLeader| known.leader.is_some_and(&has_stopped);
         let Some(entry) = known.get_mut(&group).filter(led) else {
             return;
         };
@@ -232,6 +246,7 @@ impl Leadership {
     /// Discards the leadership state of a Raft group that no longer exists.
     pub fn forget(&self, group: GroupId) {
         self.lock_leaders().remove(&group);
+        self.unsaved_members.lock().remove(&group);
         self.elections.lock().remove(&group);
         self.set_has_leader(group, true);
     }
@@ -245,6 +260,27 @@ impl Leadership {
     pub fn led_here(&self) -> Vec<(GroupId, KnownLeader)> {
         let known = self.lock_leaders();
         let here = known.iter().filter(|(_, known)| known.led_here.is_some());
+        here.map(|(group, known)| (*group, known.clone())).collect()
+    }
+
+    /// Records whether the local leader's membership would survive a crash. A membership that would not must be marked
+    /// before it is passed to [`Leadership::leads_here`].
+    #[doc(hidden)]
+    pub fn set_members_saved(&self, group: GroupId, are_saved: bool) {
+        if !are_saved {
+            self.unsaved_members.lock().insert(group);
+        } else if self.unsaved_members.lock().remove(&group) {
+            self.changes.send_modify(|count| *count += 1);
+        }
+    }
+
+    /// Like [`Leadership::led_here`], but omits the groups whose membership a crash could still undo.
+    #[doc(hidden)]
+    pub fn led_here_with_saved_members(&self) -> Vec<(GroupId, KnownLeader)> {
+        let known = self.lock_leaders();
+        let unsaved = self.unsaved_members.lock();
+        let here =
+            known.iter().filter(|(group, it)| it.led_here.is_some() && !unsaved.contains(group));
         here.map(|(group, known)| (*group, known.clone())).collect()
     }
 

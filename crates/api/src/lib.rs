@@ -8,6 +8,8 @@ pub mod addresses;
 #[doc(hidden)]
 pub mod append;
 pub mod changes;
+#[doc(hidden)]
+pub mod cluster_observer;
 pub mod compaction;
 #[doc(hidden)]
 pub mod conditions;

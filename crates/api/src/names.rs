@@ -28,7 +28,8 @@ impl NodeNameLookup {
         members.map(|(id, node)| (*id, node.name.clone())).collect()
     }
 
-    fn catalogue(&self) -> Arc<Catalogue> {
+    /// Returns the latest catalogue.
+    pub fn catalogue(&self) -> Arc<Catalogue> {
         self.0.get().map(|known| Arc::clone(&known.borrow())).unwrap_or_default()
     }
 }

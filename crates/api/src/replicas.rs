@@ -47,6 +47,17 @@ pub trait ReplicaControl: Send + Sync + fmt::Debug {
     /// Returns the reason why the request was refused.
     fn desire(&self, group: GroupId, replicas: Vec<ReplicaId>) -> Result<(), String>;
 
+    /// Like [`ReplicaControl::desire`], but names the replicas that stay learners.
+    #[doc(hidden)]
+    fn desire_with_learners(
+        &self,
+        group: GroupId,
+        voters: Vec<ReplicaId>,
+        learners: Vec<ReplicaId>,
+    ) -> Result<(), String> {
+        self.desire(group, [voters, learners].concat())
+    }
+
     /// Transfers leadership to the replica `to` or, for `None`, to the active voter with the most entries.
     ///
     /// # Errors

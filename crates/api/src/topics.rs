@@ -5,6 +5,7 @@ use super::compaction::CompactionStatus;
 use super::conditions::NodeSelfReportedHealth;
 use super::keys::KeyValueTopicMetadata;
 use super::partition::{LeaderHint, Partition, PartitionStatus};
+use duramen_metadata::cluster::view::{ClusterSnapshot, NodeView, Reachability};
 use duramen_model::released_texts::NO_TOPIC;
 use duramen_model::{NodeId, Term};
 use std::sync::Arc;
@@ -120,6 +121,29 @@ pub trait TopicsApi: Send + Sync + 'static {
     /// Returns the health of a node's disk, ports and replicas, as that node last reported it.
     #[doc(hidden)]
     fn condition_of(&self, node: NodeId) -> Arc<NodeSelfReportedHealth>;
+
+    /// Returns what each node and replica can do.
+    #[doc(hidden)]
+    fn cluster_snapshot(&self) -> ClusterSnapshot {
+        let views = self.nodes().into_iter().filter(|node| node.is_there).map(|node| {
+            let condition = self.condition_of(node.id);
+            (
+                node.id,
+                NodeView {
+                    reachability: Reachability::Reachable,
+                    condition,
+                    ..NodeView::default()
+                },
+            )
+        });
+        views.collect()
+    }
+
+    /// Returns how long a partition without a reachable leader has had none, as far as this node knows.
+    #[doc(hidden)]
+    fn leaderless_for(&self, _topic: &str, _partition: u32) -> Duration {
+        Duration::ZERO
+    }
 
     /// Returns the named topic with its partitions and leaders, or `None` if this node knows no such topic.
     fn topic(&self, name: &str) -> Option<TopicView> {

@@ -100,6 +100,14 @@ declare! {
     MoveOutdatedRecords = "move-outdated-records",
     /// A share group accepts an acknowledgement for a record that another member has locked.
     AckForeignLock = "ack-foreign-lock",
+    /// Lowering a replication factor may drop the intact replicas, and keep a damaged one.
+    DropIntactReplicas = "drop-intact-replicas",
+    /// A leader reports its group's new members before it has saved them.
+    ReportUnsavedMembers = "report-unsaved-members",
+    /// The controller's voters are chosen regardless of their zones.
+    VotersIgnoreZones = "voters-ignore-zones",
+    /// Leaders stay in place although the link between a node and the controller's leader is broken.
+    LeadWithoutController = "lead-without-controller",
     /// Crash recovery does not sync the end of the log, which a killed process may have left unsynced.
     RecoveredTailNotSynced = "recovered-tail-not-synced",
     /// A leader confirms a read with a round of heartbeats that began before the read arrived.

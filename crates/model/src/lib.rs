@@ -48,7 +48,7 @@ pub use LogThrottle as Seldom;
 
 /// The newest cluster protocol version that this release supports. The version covers the catalogue's records and the
 /// messages between replicas.
-pub const PROTOCOL: u32 = 16;
+pub const PROTOCOL: u32 = 17;
 /// The first cluster protocol version with cold files: the immutable files into which compacted and fixed-length
 /// topics rewrite their closed segments.
 pub const COLD_FILES_SINCE: u32 = 8;
@@ -76,6 +76,10 @@ pub const RESTORES_SINCE: u32 = 15;
 pub const DELETE_RECORDS_BY_ID_SINCE: u32 = 16;
 /// The first cluster protocol version in which the command that fills a restored partition carries a term.
 pub const RESTORE_FILL_TERM_SINCE: u32 = 16;
+/// The first cluster protocol version whose nodes report their disk space, links and replicas, and in which the
+/// controller can revoke the removal of a replica.
+#[doc(hidden)]
+pub const CLUSTER_VIEW_SINCE: u32 = 17;
 /// The oldest cluster protocol version that this release still supports.
 pub const PROTOCOL_MIN: u32 = 1;
 

@@ -5,12 +5,15 @@ use super::calls::{PeerCalls, ReplicaControl};
 use super::confirmations::CatalogueFreshnessChecker;
 use crate::partition::handle::PartitionHandle;
 use bytes::Bytes;
+use duramen_api::cluster_observer::ClusterObserver;
 use duramen_api::control::{
     Answered, Answering, ControlApi, ControlError, Joined, Joining, NodeJoinRequest,
 };
 use duramen_api::leadership::Leadership;
 use duramen_api::partition::{PartitionApi, PendingAck, ProduceError, ReadError};
-use duramen_api::presence::{PresenceBoard, Seen};
+use duramen_api::presence::{Connections, PresenceBoard};
+use duramen_metadata::cluster::planner::nodes_to_avoid;
+use duramen_metadata::cluster::view::ClusterSnapshot;
 use duramen_metadata::cluster::{
     Catalogue, CatalogueLogReplayer, CatalogueRecord, Command, ForwardedCommandResponse, NodeState,
     OnBehalf, Outcome, QuotaChange, Rejection, UserChange, Users, controller_members,
@@ -21,8 +24,8 @@ use slog::{Logger, debug, warn};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 
@@ -63,6 +66,8 @@ pub struct ControlParts {
 
 struct ControllerHandleState {
     parts: ControlParts,
+    /// The reference is weak, because the replicators hold the controller.
+    connections: OnceLock<Weak<dyn Connections>>,
     /// This node's id and its replica of the controller's Raft group, once the replica exists.
     replica: watch::Sender<Option<(NodeId, PartitionHandle)>>,
     /// The catalogue including the topics that are being restored. Clients see `catalogue`, which omits them.
@@ -101,6 +106,7 @@ impl Control {
     pub fn new(parts: ControlParts) -> Self {
         Self(Arc::new(ControllerHandleState {
             parts,
+            connections: OnceLock::new(),
             replica: watch::channel(None).0,
             with_restoring: watch::channel(Arc::default()).0,
             catalogue: watch::channel(Arc::default()).0,
@@ -300,9 +306,11 @@ impl Control {
             commands.iter().try_for_each(|command| catalogue.check_protocol(command))?;
         }
         let protocol = catalogue.protocol;
-        let absent = self.absent_nodes();
+        let snapshot = self.snapshot(&catalogue);
+        let never_replicated = self.never_replicated_nodes();
         let records = commands.into_iter().map(|command| {
-            CatalogueRecord::command(command, absent.clone(), by.clone(), protocol).encode()
+            let absent = nodes_to_avoid(&catalogue, &snapshot, &command, &never_replicated);
+            CatalogueRecord::command(command, absent, by.clone(), protocol).encode()
         });
         self.commit(records.collect()).await
     }
@@ -331,22 +339,22 @@ impl Control {
             .collect()
     }
 
-    /// Returns the members that gossip sees as dead or departed, whose disk has stalled, or that have been unreachable
-    /// since they joined.
-    fn absent_nodes(&self) -> Vec<NodeId> {
-        let presence = self.0.parts.presence.now();
-        let gone = presence.values().filter(|p| matches!(p.seen, Seen::Dead | Seen::Left));
-        let there: Vec<_> = presence
-            .values()
-            .filter(|p| matches!(p.seen, Seen::Alive | Seen::Suspect))
-            .filter_map(|present| present.node)
-            .collect();
-        let gone = gone.filter_map(|present| present.node);
-        let gone = gone.filter(|node| !there.contains(node));
-        let unwell = self.0.parts.leadership.conditions().unwell();
-        let stalled = unwell.iter().filter(|(_, condition)| condition.is_disk_stalled);
-        let gone = gone.chain(stalled.map(|(node, _)| *node));
-        gone.chain(self.never_replicated_nodes()).take(IN_FLIGHT_MAX).collect()
+    /// Lets the controller see this node's connections, which reveal a lost node sooner than gossip does.
+    pub(crate) fn use_connections(&self, connections: Weak<dyn Connections>) {
+        self.0.connections.get_or_init(|| connections);
+    }
+
+    /// Returns what each member of `catalogue` and its replicas can do now.
+    pub(super) fn snapshot(&self, catalogue: &Catalogue) -> ClusterSnapshot {
+        let connections = self.0.connections.get().and_then(Weak::upgrade);
+        let observer = ClusterObserver {
+            catalogue,
+            me: self.node(),
+            gossip: self.0.parts.presence.now(),
+            connections: connections.as_deref(),
+            reports: self.0.parts.leadership.conditions(),
+        };
+        observer.snapshot()
     }
 
     /// Returns the nodes that should be in the controller's Raft group but have never stored one of its entries. This

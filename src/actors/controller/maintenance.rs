@@ -4,10 +4,10 @@
 use super::change::Control;
 use crate::raft::Membership;
 use duramen_api::control::{ControlApi, ControlError};
-use duramen_api::presence::Seen;
+use duramen_metadata::cluster::planner::{ControllerTargets, PlannerInputs};
 use duramen_metadata::cluster::{
-    BalanceParameters, Balancer, Catalogue, ClusterBalancingMode, Command, GroupReport,
-    NodeLiveness, Placement, Replica, ReplicaState, controller_members, plan_with,
+    BalanceParameters, Balancer, Catalogue, ClusterBalancingMode, Command, GroupReport, Placement,
+    Replica, ReplicaState,
 };
 use duramen_model::{Clock, GroupId, NodeId, Term};
 use slog::{Logger, debug, info, warn};
@@ -56,6 +56,9 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 const USAGE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The age at which the partitions' usage statistics count as stale and are collected again.
 const USAGE_AGE_MAX: Duration = Duration::from_secs(10);
+/// The time for each partition by which planning is put off if only sizes or lag have changed. They change all the time
+/// under load, and a plan's cost grows with the number of partitions.
+const REPLAN_AFTER_PER_PARTITION: Duration = Duration::from_millis(2);
 
 /// Runs the maintenance loop until the actor stops.
 pub(super) async fn run(
@@ -88,14 +91,12 @@ pub(super) async fn run(
 struct ClusterMaintenanceTask {
     control: Control,
     logger: Logger,
-    /// The members that are not alive according to gossip, each with the monotonic time at which this was first seen.
-    unseen_since: BTreeMap<NodeId, Duration>,
+    /// The members that are down, each with the monotonic time at which this was first seen.
+    down_since: BTreeMap<NodeId, Duration>,
     upgrade: PendingProtocolUpgrade,
     /// The controller's term in which this node, as its leader, last confirmed that its catalogue is current.
     confirmed_term: Option<Term>,
-    /// The catalogue, node liveness and unwritable nodes for which replica placement last needed no changes. Planning
-    /// is skipped until one of them changes.
-    last_empty_plan_inputs: Option<(Arc<Catalogue>, NodeLiveness, BTreeSet<NodeId>)>,
+    last_empty_plan: Option<EmptyPlan>,
     balancer: Balancer,
     balance: BalanceParameters,
     /// The time at which the nodes were last asked for the usage figures in `balance`.
@@ -107,10 +108,10 @@ impl ClusterMaintenanceTask {
         Self {
             control,
             logger,
-            unseen_since: BTreeMap::new(),
+            down_since: BTreeMap::new(),
             upgrade: PendingProtocolUpgrade::default(),
             confirmed_term: None,
-            last_empty_plan_inputs: None,
+            last_empty_plan: None,
             balancer: Balancer::default(),
             balance: BalanceParameters::default(),
             measured_at: None,
@@ -124,10 +125,10 @@ impl ClusterMaintenanceTask {
         }
         self.report(&catalogue).await;
         if !self.control.leads() {
-            self.unseen_since.clear();
+            self.down_since.clear();
             self.upgrade = PendingProtocolUpgrade::default();
             self.confirmed_term = None;
-            self.last_empty_plan_inputs = None;
+            self.last_empty_plan = None;
             self.balancer = Balancer::default();
             return;
         }
@@ -136,29 +137,28 @@ impl ClusterMaintenanceTask {
         }
         // The catalogue may have changed during the waits above.
         let catalogue = self.control.catalogue_with_restoring();
-        self.set_members(&catalogue);
-        let liveness = self.assess_liveness(&catalogue, now, options);
-        let unwritable = self.unwritable_nodes();
+        let inputs = self.planner_inputs(&catalogue, now, options);
+        self.set_members(ControllerTargets::now(&catalogue, &inputs.snapshot));
         let raised =
             self.upgrade.due(catalogue.protocol_to_raise(), now, options.finish_upgrade_after);
         if raised.is_none()
             && !self.balancer.is_due(now)
-            && let Some((known, seen, known_unwritable)) = &self.last_empty_plan_inputs
-            && Arc::ptr_eq(known, &catalogue)
-            && *seen == liveness
-            && *known_unwritable == unwritable
+            && self
+                .last_empty_plan
+                .as_ref()
+                .is_some_and(|it| it.still_holds(&catalogue, &inputs, now))
         {
             return;
         }
-        self.balance.scope = self.balancer.update(&catalogue, &liveness, now);
-        let mut steps = self.plan_steps(&catalogue, &liveness, &unwritable, now).await;
+        self.balance.scope = self.balancer.update_with(&catalogue, &inputs, now);
+        let mut steps = self.plan_steps(&catalogue, &inputs, now).await;
         steps.extend(raised.map(|protocol| Command::RaiseProtocol { protocol }));
         if steps.is_empty() {
-            self.last_empty_plan_inputs = Some((catalogue, liveness, unwritable));
+            self.last_empty_plan = Some(EmptyPlan { catalogue, inputs, made_at: now });
             return;
         }
         for step in &steps {
-            self.log(step, &catalogue, &liveness);
+            self.log(step, &catalogue, &inputs);
         }
         let proposed =
             tokio::time::timeout(PROPOSAL_TIMEOUT, self.control.change_all(None, steps)).await;
@@ -175,7 +175,7 @@ impl ClusterMaintenanceTask {
         }
     }
 
-    fn log(&self, step: &Command, catalogue: &Catalogue, liveness: &NodeLiveness) {
+    fn log(&self, step: &Command, catalogue: &Catalogue, inputs: &PlannerInputs) {
         let node = match step {
             Command::AddReplica { node, .. }
             | Command::Leave { node }
@@ -186,7 +186,7 @@ impl ClusterMaintenanceTask {
             _ => None,
         };
         let name = node.map(|node| catalogue.node_name(node));
-        if matches!(step, Command::Remove { node } if liveness.given_up.contains(node)) {
+        if matches!(step, Command::Remove { node } if inputs.given_up.contains(node)) {
             warn!(self.logger, "removing a node that was down for cluster.remove_dead_after";
                 "node" => &name);
         }
@@ -197,12 +197,11 @@ impl ClusterMaintenanceTask {
     async fn plan_steps(
         &mut self,
         catalogue: &Catalogue,
-        liveness: &NodeLiveness,
-        unwritable: &BTreeSet<NodeId>,
+        inputs: &PlannerInputs,
         now: Duration,
     ) -> Vec<Command> {
         let plan = |catalogue: &Catalogue, balance: &BalanceParameters| {
-            plan_with(catalogue, liveness, unwritable, balance, STEPS_MAX)
+            inputs.plan(catalogue, balance, STEPS_MAX)
         };
         let repairs = plan(catalogue, &ClusterBalancingMode::Nothing.into());
         if !repairs.is_empty() || self.balance.scope == ClusterBalancingMode::Nothing {
@@ -222,55 +221,37 @@ impl ClusterMaintenanceTask {
         plan(&self.control.catalogue_with_restoring(), &self.balance)
     }
 
-    /// Returns the nodes that report a full or stalled disk.
-    fn unwritable_nodes(&self) -> BTreeSet<NodeId> {
-        let mut nodes = self.control.parts().leadership.conditions().unwell();
-        nodes.retain(|_, condition| condition.is_disk_full || condition.is_disk_stalled);
-        nodes.into_keys().collect()
-    }
-
     fn log_failure(&self, what: &'static str, error: &ControlError) {
         debug!(self.logger, "maintenance failed; will retry"; "what" => what, "error" => %error);
     }
 
-    /// Determines from gossip which cluster members are alive. If gossip shows no other member at all, its view is not
-    /// trusted, and all members count as alive.
-    fn assess_liveness(
+    /// Takes a snapshot of the cluster, and classifies its unreachable members by how long they have been down.
+    fn planner_inputs(
         &mut self,
         catalogue: &Catalogue,
         now: Duration,
         options: &MaintenanceOptions,
-    ) -> NodeLiveness {
-        let presence = self.control.parts().presence.now();
-        let me = self.control.node();
-        let seen: Vec<(NodeId, Seen)> = presence
-            .values()
-            .filter_map(|present| present.node.map(|node| (node, present.seen)))
-            .collect();
-        let gossips = seen.iter().any(|(node, _)| Some(*node) != me);
-        let is_there = |node: NodeId| {
-            let here = |(other, seen): &(NodeId, Seen)| {
-                *other == node && matches!(seen, Seen::Alive | Seen::Suspect)
-            };
-            Some(node) == me || !gossips || seen.iter().any(here)
-        };
-        self.unseen_since.retain(|node, _| catalogue.nodes.contains_key(node) && !is_there(*node));
-        let mut liveness = NodeLiveness::default();
-        for node in catalogue.nodes.keys().copied() {
-            if is_there(node) {
-                liveness.alive.insert(node);
+    ) -> PlannerInputs {
+        let snapshot = self.control.snapshot(catalogue);
+        let earlier = std::mem::take(&mut self.down_since);
+        let mut doubtful = BTreeSet::new();
+        let mut given_up = BTreeSet::new();
+        for (id, node) in snapshot.members().filter(|(_, node)| !node.is_reachable()) {
+            if !node.is_down() {
+                doubtful.insert(id);
                 continue;
             }
-            let since = *self.unseen_since.entry(node).or_insert(now);
-            let silent = now.saturating_sub(since);
-            if silent < options.absent_after {
-                liveness.doubtful.insert(node);
+            let since = earlier.get(&id).copied().unwrap_or(now);
+            self.down_since.insert(id, since);
+            let down_for = now.saturating_sub(since);
+            if down_for < options.absent_after {
+                doubtful.insert(id);
             }
-            if options.remove_dead_after.is_some_and(|after| silent >= after) {
-                liveness.given_up.insert(node);
+            if options.remove_dead_after.is_some_and(|after| down_for >= after) {
+                given_up.insert(id);
             }
         }
-        liveness
+        PlannerInputs { snapshot, doubtful, given_up }
     }
 
     fn controller_term(&self) -> Option<Term> {
@@ -293,16 +274,17 @@ impl ClusterMaintenanceTask {
     }
 
     /// Sets the desired members of the controller's Raft group.
-    fn set_members(&self, catalogue: &Catalogue) {
-        let members = controller_members(catalogue);
-        if let Err(reason) = self.control.parts().acts.desire(GroupId::CONTROLLER, members) {
+    fn set_members(&self, ControllerTargets { voters, learners }: ControllerTargets) {
+        let replicas = &self.control.parts().acts;
+        if let Err(reason) = replicas.desire_with_learners(GroupId::CONTROLLER, voters, learners) {
             debug!(self.logger, "group 0 accepts no members now"; "reason" => reason);
         }
     }
 
     /// Sends the controller the actual members of each Raft group that this node leads, if the catalogue differs.
     async fn report(&self, catalogue: &Catalogue) {
-        let led = self.control.parts().leadership.led_here();
+        // A removed replica is deleted as soon as this report is applied, so no crash may bring back the old members.
+        let led = self.control.parts().leadership.led_here_with_saved_members();
         // Walk the catalogue once, and binary-search `led`, which is sorted by group id. Searching the catalogue for
         // each Raft group instead would take quadratic time.
         let partitions = catalogue.partitions().map(|(group, .., known)| (group, Some(known)));
@@ -324,6 +306,33 @@ impl ClusterMaintenanceTask {
         if let Err(error) = self.control.change(Command::GroupsAre { groups }).await {
             self.log_failure("report of groups' members", &error);
         }
+    }
+}
+
+/// The inputs for which the placement of replicas last needed no change.
+struct EmptyPlan {
+    catalogue: Arc<Catalogue>,
+    inputs: PlannerInputs,
+    made_at: Duration,
+}
+
+impl EmptyPlan {
+    /// Returns whether planning can be skipped.
+    fn still_holds(
+        &self,
+        catalogue: &Arc<Catalogue>,
+        inputs: &PlannerInputs,
+        now: Duration,
+    ) -> bool {
+        let partitions: usize = catalogue.topics.values().map(|topic| topic.partitions.len()).sum();
+        let is_recent = now < self.made_at + REPLAN_AFTER_PER_PARTITION * partitions as u32;
+        let is_similar = || {
+            self.inputs.snapshot.has_same_conditions(&inputs.snapshot)
+                && self.inputs.doubtful == inputs.doubtful
+                && self.inputs.given_up == inputs.given_up
+        };
+        Arc::ptr_eq(&self.catalogue, catalogue)
+            && (is_recent && is_similar() || self.inputs == *inputs)
     }
 }
 
@@ -448,7 +457,7 @@ mod tests {
         let mut maintenance = ClusterMaintenanceTask::new(control, logger);
         maintenance.confirmed_term = Some(Term(1));
         maintenance.run_round(Duration::ZERO, &MaintenanceOptions::default()).await;
-        assert!(maintenance.last_empty_plan_inputs.is_none(), "placement was planned");
+        assert!(maintenance.last_empty_plan.is_none(), "placement was planned");
     }
 
     #[test]

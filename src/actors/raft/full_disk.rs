@@ -5,6 +5,7 @@
 use super::RaftActor;
 use crate::log::batch;
 use crate::raft::Role;
+use duramen_api::conditions::NodeImpairment;
 use duramen_model::{PeerEntry, PeerKind, PeerMessage, PeerPayload, ReplicaId};
 use slog::info;
 
@@ -63,7 +64,8 @@ impl RaftActor {
                 && !peer.is_learner
                 && peer.matched == raft.last()
                 && self.plan.post.reaches(peer.replica.node())
-                && conditions.of(peer.replica.node()).can_store(self.plan.group)
+                && conditions.of(peer.replica.node()).leader_rank(self.plan.group)
+                    < NodeImpairment::FullDisk
         });
         if let Some(to) = successor.map(|peer| peer.replica) {
             info!(self.env.logger(), "transferring leadership"; "to" => %to,

@@ -2,10 +2,14 @@
 //! its target replicas, and transfers leadership to the preferred leader.
 
 use super::{PeerFound, PeerLost, RaftActor, TargetMembersChanged, Transfer};
+use crate::partition::groups::TargetMembers;
 use crate::raft::MemberStep::{self, AddLearner, AddVoter, Remove};
-use crate::raft::{MembershipReconcileAction, ReplicaProgress as RaftProgress, Role, reconcile};
+use crate::raft::{
+    CatchUpRound, LedGroup, MembershipReconcileAction, ReplicaProgress as RaftProgress, Role,
+    reconcile,
+};
 use duramen_api::target_confirmations::ConfirmationRequest;
-use duramen_metadata::cluster::CONTROLLER_VOTERS_MAX;
+use duramen_metadata::cluster::NodeState;
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::{GroupId, NodeId, ReplicaId};
 use slog::{debug, info, warn};
@@ -34,9 +38,7 @@ impl RaftActor {
         let wave = self.plan.group.partition().map_or(0, |(_, number)| number % HAND_BACK_WAVES);
         let least = HAND_BACK_AFTER_ELECTIONS * self.plan.options.election_ticks as u64
             + u64::from(wave) * HAND_BACK_WAVE_TICKS;
-        let targets = self.plan.wanted.load();
-        let (voters, _) = self.voters_and_learners(&targets);
-        let is_to_stay = voters.contains(&self.plan.me);
+        let is_to_stay = self.plan.wanted.load().voters.contains(&self.plan.me);
         let known = self.successor.filter(|(known, _)| *known == to);
         let (_, since) = *self.successor.insert(known.unwrap_or((to, self.ticks)));
         let is_time = !is_to_stay || self.ticks.saturating_sub(since) >= least;
@@ -51,7 +53,7 @@ impl RaftActor {
     fn candidates(&self, lost: NodeId) -> Vec<ReplicaId> {
         let Some(raft) = &self.raft else { return Vec::new() };
         let members = raft.membership();
-        let target_replicas = self.plan.wanted.load();
+        let target_replicas = &self.plan.wanted.load().voters;
         let rest = members.voters.iter().filter(|voter| !target_replicas.contains(voter));
         let may_stand = |one: &&ReplicaId| {
             let is_able = **one != self.plan.me || self.disk_full_reason.is_none();
@@ -63,25 +65,29 @@ impl RaftActor {
 
     /// Returns the next membership change or leadership transfer that brings the Raft group closer to its target
     /// replicas. Returns `None` if this replica is not the leader, or if no step is possible now.
-    pub(super) fn next_step(&self) -> Option<MembershipReconcileAction> {
+    pub(super) fn next_step(&self, round: &CatchUpRound) -> Option<MembershipReconcileAction> {
         let raft = self.raft.as_ref().filter(|raft| raft.role() == Role::Leader)?;
         // A member that the catalogue does not list yet must not be removed.
         if self.has_member_newer_than_catalogue() {
             return None;
         }
         let members = raft.membership();
-        let target_replicas = self.plan.wanted.load();
-        let (voters, learners) = self.voters_and_learners(&target_replicas);
-        let mut progress = raft.progress();
-        for member in &mut progress {
-            // Raft counts a lost replica as active for an election timeout, which never passes while the group is idle.
-            let is_lost = self.plan.post.misses(member.replica.node())
-                && !is_injected(InjectedBug::PromoteSilentLearners);
-            // A replica with a stalled disk responds to heartbeats, but cannot store entries.
-            let is_stalled = self.condition_of(member.replica).is_disk_stalled;
-            member.is_active &= !(is_lost || is_stalled || self.has_failed(member.replica));
-        }
-        match reconcile(self.plan.me, &members, &progress, raft.last(), voters, learners)? {
+        let targets = self.plan.wanted.load();
+        let TargetMembers { voters, learners } = &**targets;
+        let progress = raft.progress();
+        let catalogue = self.plan.leadership.names().catalogue();
+        let is_abandoned = |voter: &ReplicaId| {
+            catalogue.nodes.get(&voter.node()).is_some_and(|it| it.state == NodeState::Removed)
+        };
+        let group = LedGroup {
+            leader: self.plan.me,
+            membership: &members,
+            progress: &progress,
+            last: raft.last(),
+            conditions: &self.member_conditions(&catalogue, &progress, round),
+            abandoned: &members.voters.iter().copied().filter(is_abandoned).collect::<Vec<_>>(),
+        };
+        match reconcile(&group, voters, learners)? {
             MembershipReconcileAction::Transfer(to)
                 if voters.contains(&self.plan.me) && self.is_worse_leader(to) =>
             {
@@ -100,27 +106,16 @@ impl RaftActor {
             && members.voters.iter().chain(&members.learners).any(|it| it.incarnation() > planned)
     }
 
-    /// Returns whether this replica is a leader whose voters or leadership differ from the targets, even if no step is
+    /// Returns whether this replica is a leader whose members or leadership differ from the targets, even if no step is
     /// possible now.
     pub(super) fn has_unreached_targets(&self) -> bool {
         let targets = self.plan.wanted.load();
-        let (target_voters, _) = self.voters_and_learners(&targets);
-        let Some(preferred) = target_voters.first() else { return false };
+        let Some(preferred) = targets.voters.first() else { return false };
+        let members = &self.published_role.members;
         self.published_role.role == Some(Role::Leader)
             && (*preferred != self.plan.me
-                || self.published_role.members.voters != target_voters.iter().copied().collect())
-    }
-
-    /// Splits the target replicas into voters and permanent learners. Only the controller of a large cluster has those.
-    fn voters_and_learners<'t>(
-        &self,
-        targets: &'t [ReplicaId],
-    ) -> (&'t [ReplicaId], &'t [ReplicaId]) {
-        if self.plan.group == GroupId::CONTROLLER {
-            targets.split_at(targets.len().min(CONTROLLER_VOTERS_MAX))
-        } else {
-            (targets, &[])
-        }
+                || members.voters != targets.voters.iter().copied().collect()
+                || members.learners != targets.learners.iter().copied().collect())
     }
 
     /// Whether the node of `other` is in a worse condition to lead than this one.
@@ -157,7 +152,8 @@ impl RaftActor {
     pub(super) fn reconcile(&mut self) {
         // Read this before the targets. In the other order, stale targets could be taken for confirmed.
         let are_targets_confirmed = self.are_targets_confirmed();
-        let step = self.next_step();
+        self.update_catch_up_round();
+        let step = self.catch_up.as_ref().and_then(|round| self.next_step(round));
         if let Some(MembershipReconcileAction::Change(change)) = &step
             && !are_targets_confirmed
         {
@@ -238,7 +234,7 @@ impl actix::Handler<PeerFound> for RaftActor {
 
     fn handle(&mut self, PeerFound { node }: PeerFound, context: &mut Self::Context) {
         let Some(raft) = &self.raft else { return };
-        let preferred = self.plan.wanted.load().first().copied();
+        let preferred = self.plan.wanted.load().voters.first().copied();
         let has_work = |p: &RaftProgress| {
             p.matched < raft.last()
                 || Some(p.replica) == preferred
@@ -260,6 +256,7 @@ impl actix::Handler<TargetMembersChanged> for RaftActor {
 
     fn handle(&mut self, TargetMembersChanged: TargetMembersChanged, context: &mut Self::Context) {
         self.successor = None;
+        self.catch_up = None;
         self.wake();
         self.reconcile();
         self.drive();
@@ -289,8 +286,7 @@ impl actix::Handler<Transfer> for RaftActor {
         let conditions = self.plan.leadership.conditions();
         let group = self.plan.group;
         let fitness = |p: &&RaftProgress| {
-            let condition = conditions.of(p.replica.node());
-            (condition.can_store(group), Reverse(condition.handicap()), p.matched)
+            (Reverse(conditions.of(p.replica.node()).leader_rank(group)), p.matched)
         };
         let nearest = || others.max_by_key(fitness).map(|p| p.replica);
         match to.or_else(nearest) {

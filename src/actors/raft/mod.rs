@@ -6,6 +6,7 @@
 //! to the peers → `Persisted`, and the peers' responses → committed → published → acknowledged. One flush is in flight
 //! at a time, so a producer waits for the current flush, or on a busy node for its commit, and then for its own.
 
+mod catch_up;
 mod confirm;
 mod events;
 mod full_disk;
@@ -51,8 +52,8 @@ use crate::partition::commit_wait::CommitWait;
 use crate::partition::gather::FlushDecision;
 use crate::partition::published::Phase;
 use crate::raft::{
-    HardState, LogStartAfterSnapshot, PartitionRaft, RaftEntryContent, RaftEntryToAppend,
-    RaftError, RaftStepEffects, Role,
+    CatchUpRound, HardState, LogStartAfterSnapshot, PartitionRaft, RaftEntryContent,
+    RaftEntryToAppend, RaftError, RaftStepEffects, Role,
 };
 use crate::transactions::sequences::ProducerSequenceTracker;
 use actix::prelude::*;
@@ -135,6 +136,8 @@ pub struct RaftActor {
     ticks: u64,
     /// The preferred leader, and the tick since which it has been ready to take over. Only a leader sets this.
     successor: Option<(ReplicaId, u64)>,
+    /// Set while this replica leads, and has not reached its target members.
+    catch_up: Option<Box<CatchUpRound>>,
     /// The last request to confirm the target replicas, and the term in which this replica made it as the leader.
     target_confirmation: Option<(Term, ConfirmationRequest)>,
     /// The number of ticks for which the Raft group has been idle with its log ending at `idle_index`.
@@ -189,6 +192,7 @@ impl RaftActor {
             last_tick_at: None,
             ticks: 0,
             successor: None,
+            catch_up: None,
             target_confirmation: None,
             idle_ticks: 0,
             idle_index: RaftIndex(0),

@@ -36,7 +36,10 @@ impl RaftActor {
             self.resets.offer(raft.terms());
         }
         match raft.receive(&message) {
-            Ok(()) => self.drive(),
+            Ok(()) => {
+                self.drive();
+                self.note_response(&message);
+            }
             Err(error) => self.log_unusable(&message, &error.to_string()),
         }
         self.staged_payloads.clear();

@@ -5,6 +5,7 @@ use crate::partition::published::{Phase, ReplicaView};
 use crate::raft::{Membership, PartitionRaft, Role};
 use duramen_api::partition::{LeaderHint, ProduceError, ReplicaProgress, ReplicaRole};
 use duramen_metadata::coverage_point;
+use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_metadata::raft_events::RaftEvent;
 use duramen_model::{GroupId, Offset, ReplicaId, Term};
 use slog::{debug, info};
@@ -17,6 +18,8 @@ pub(super) struct LastPublishedRaftRole {
     pub term: Term,
     leader: Option<ReplicaId>,
     pub members: Arc<Membership>,
+    /// Whether this replica leads, and a crash could still undo `members`.
+    has_unsaved_members: bool,
 }
 
 impl RaftActor {
@@ -69,7 +72,15 @@ impl RaftActor {
         let is_same = self.published_role.role == Some(role)
             && (self.published_role.term, self.published_role.leader) == (term, leader)
             && *self.published_role.members == *raft.membership();
+        let has_unsaved_members = (!is_same || self.published_role.has_unsaved_members)
+            && role == Role::Leader
+            && !raft.are_members_saved(self.hard_state.as_ref())
+            && !is_injected(InjectedBug::ReportUnsavedMembers);
         if is_same {
+            if self.published_role.has_unsaved_members && !has_unsaved_members {
+                self.published_role.has_unsaved_members = false;
+                self.plan.leadership.set_members_saved(self.plan.group, true);
+            }
             return;
         }
         let members = if *self.published_role.members == *raft.membership() {
@@ -98,11 +109,17 @@ impl RaftActor {
                 "leader" => leader.map(|leader| leader.to_string()),
                 "leader_node" => leader.map(|leader| self.plan.name_of(leader.node())));
         }
-        self.published_role =
-            LastPublishedRaftRole { role: Some(role), term, leader, members: Arc::clone(&members) };
+        self.published_role = LastPublishedRaftRole {
+            role: Some(role),
+            term,
+            leader,
+            members: Arc::clone(&members),
+            has_unsaved_members,
+        };
         let group = self.plan.group;
         let me = self.plan.me;
         if role == Role::Leader {
+            self.plan.leadership.set_members_saved(group, !has_unsaved_members);
             self.plan.leadership.leads_here(group, term, me, Arc::clone(&members));
         } else {
             if was_leader {

@@ -26,7 +26,7 @@ impl RaftActor {
         // Reads from before the group shrank to one member are retried only by ticks.
         let is_idle_alone = self.is_alone() && leads && self.reads.is_empty();
         let has_work =
-            !is_idle_alone || self.plan.wanted.load().iter().any(|one| *one != self.plan.me);
+            !is_idle_alone || self.plan.wanted.load().voters.iter().any(|one| *one != self.plan.me);
         let is_needed = self.raft.is_some() && has_work && !self.is_quiesced;
         self.plan.published.set_quiet(self.is_quiesced);
         match (self.tick_timer, is_needed) {
@@ -159,7 +159,7 @@ impl RaftActor {
         if !others.iter().all(|other| other.is_active) {
             return; // a follower that gets no message keeps ticking, and would wake the rest
         }
-        if self.next_step().is_some() {
+        if self.has_possible_step() {
             return; // a membership change or transfer became possible, and only ticks execute it
         }
         let group = self.plan.group;
@@ -174,6 +174,7 @@ impl RaftActor {
         });
         let messages = messages.collect();
         self.is_quiesced = true;
+        self.catch_up = None; // a round ends only by ticks
         self.send(messages);
         self.publish_progress();
     }

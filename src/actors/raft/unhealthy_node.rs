@@ -58,7 +58,9 @@ impl GroupWithUnhealthyLeader<'_> {
         // Exclude peers whose disks are merely delayed, to avoid a useless transfer when all disks stall together. The
         // nodes detect such a stall at slightly different times, but by then all of them report a delay.
         let working = || {
-            self.peers.iter().filter(|peer| self.can_write(peer) && !peer.condition.is_disk_delayed)
+            self.peers.iter().filter(|peer| {
+                peer.condition.can_store(self.group) && !peer.condition.is_disk_delayed
+            })
         };
         let can_vote = |voter: ReplicaId| {
             voter == self.leader && !self.condition.is_disk_stalled
@@ -72,26 +74,16 @@ impl GroupWithUnhealthyLeader<'_> {
         };
         let candidates = working().filter(|peer| {
             self.members.voters.contains(&peer.progress.replica)
-                && peer.condition.handicap() < self.condition.handicap()
+                && peer.condition.leader_rank(self.group) < self.condition.leader_rank(self.group)
                 && (is_near(peer) || self.condition.is_disk_stalled)
         });
         let best = candidates.max_by_key(|peer| {
             let ReplicaProgress { replica, matched, .. } = peer.progress;
             let preference = self.preferred_replicas.iter().position(|wanted| *wanted == replica);
             let preference = Reverse(preference.unwrap_or(usize::MAX));
-            let has_room = !peer.condition.is_disk_full;
-            (is_near(peer), has_room, Reverse(peer.condition.handicap()), matched, preference)
+            (is_near(peer), Reverse(peer.condition.leader_rank(self.group)), matched, preference)
         });
         best.map(|peer| peer.progress.replica)
-    }
-
-    /// Returns whether a peer can store this Raft group's entries. On a full disk only the controller's group can: it
-    /// may use the reserved space, because freeing space requires the controller.
-    fn can_write(&self, peer: &FollowerProgressAndHealth) -> bool {
-        let condition = &peer.condition;
-        !condition.is_disk_stalled
-            && !condition.failed_replicas.contains(&self.group)
-            && (!condition.is_disk_full || self.group == GroupId::CONTROLLER)
     }
 }
 
@@ -177,7 +169,7 @@ impl RaftActor {
             condition: &condition,
             members: &members,
             last_index: raft.last(),
-            preferred_replicas: &wanted,
+            preferred_replicas: &wanted.voters,
             peers: peers.collect(),
         };
         group.successor()

@@ -4,18 +4,17 @@
 
 use super::outbox::Outbox;
 use super::payload_loader::{DequeuedRaftMessage, RaftPayloadDiskReadQueue, UnreadableRaftMessage};
+use super::reports::SentReports;
 use super::{Connected, ConnectionLost, PeersParts, ReplicatorActor};
 use duramen_api::addresses::NodeLocation;
-use duramen_api::conditions::NodeSelfReportedHealth;
-use duramen_api::leadership::Leadership;
 use duramen_client::ClientError;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::wire::peer::{
-    CONDITION_REPLICAS_MAX, FrameAckStream, PROTOCOL_MAX, PROTOCOL_MIN, PeerClient,
-    PeerRequestRejection, commit_to_pb, message_to_pb, wire_bytes,
+    FrameAckStream, PROTOCOL_MAX, PROTOCOL_MIN, PeerClient, PeerRequestRejection, commit_to_pb,
+    message_to_pb, wire_bytes,
 };
 use duramen_guards::tls::ExpectedServer;
-use duramen_model::{Chance, Clock, CommitNotice, GroupId, NodeId, ReplicaId, Term, with_causes};
+use duramen_model::{Chance, Clock, CommitNotice, GroupId, NodeId, with_causes};
 use duramen_supervision::InstanceAddr;
 use slog::{Logger, warn};
 use std::collections::{BTreeMap, VecDeque};
@@ -71,47 +70,10 @@ impl From<ClientError> for DisconnectReason {
 struct SendQueue {
     ready: VecDeque<DequeuedRaftMessage>,
     ready_bytes: u64,
-    reported_leaderships: LedRaftGroupsReportedToPeer,
+    reports: SentReports,
     /// Whether this node's condition, or the set of Raft groups that it leads, may have changed since the last report.
     is_report_due: bool,
-    /// This node's report on its own health, as last sent to the peer.
-    condition: Arc<NodeSelfReportedHealth>,
     commits: BTreeMap<GroupId, CommitNotice>,
-}
-
-/// The Raft groups that this node leads, as last reported to the peer.
-#[derive(Default)]
-struct LedRaftGroupsReportedToPeer(BTreeMap<GroupId, (Term, ReplicaId)>);
-
-impl LedRaftGroupsReportedToPeer {
-    /// Returns the changes in which Raft groups this node leads since the peer was last informed.
-    fn take_changes(&mut self, leadership: &Leadership) -> Vec<pb::Leads> {
-        let here = leadership.led_here().into_iter();
-        let here = here.filter_map(|(group, known)| Some((group, (known.term, known.leader?))));
-        let now: BTreeMap<_, _> = here.collect();
-        let is_news = |(group, leads): &(&GroupId, &_)| self.0.get(*group) != Some(*leads);
-        let news = now.iter().filter(is_news).map(|(group, (term, replica))| pb::Leads {
-            group: group.raw(),
-            term: term.0,
-            replica: replica.raw(),
-        });
-        let news = news.collect();
-        self.0 = now;
-        news
-    }
-}
-
-fn condition_to_pb(condition: &NodeSelfReportedHealth) -> pb::NodeCondition {
-    let failed_replicas = condition.failed_replicas.iter().take(CONDITION_REPLICAS_MAX);
-    pb::NodeCondition {
-        disk_stalled: condition.is_disk_stalled,
-        disk_delayed: condition.is_disk_delayed,
-        disk_slow: condition.is_disk_slow,
-        disk_full: condition.is_disk_full,
-        on_probation: condition.is_on_probation,
-        ports_out_of_service: condition.ports_out_of_service.iter().cloned().collect(),
-        failed_replicas: failed_replicas.map(|group| group.raw()).collect(),
-    }
 }
 
 /// The backoff between connection attempts, which doubles each time, with jitter.
@@ -259,6 +221,7 @@ impl PeerLink {
         let mut drop_log = DroppedMessageLogger { last_logged: None, unlogged: 0 };
         let mut led = leadership.changes();
         let mut condition = leadership.conditions().watch_own();
+        let mut status = leadership.conditions().watch_own_status();
         let mut changes = addresses.changes();
         let mut sent = 0;
         let mut silence = pin!(sleep(options.silence_max));
@@ -303,6 +266,7 @@ impl PeerLink {
                     }
                 }
                 changed = led.changed() => queue.is_report_due |= changed.is_ok(),
+                changed = status.changed() => queue.is_report_due |= changed.is_ok(),
                 changed = condition.changed() => queue.is_report_due |= changed.is_ok(),
                 () = changes.next() => {
                     if !addresses.of(self.peer).is_some_and(|now| now.is_same_place(place)) {
@@ -341,12 +305,7 @@ impl PeerLink {
         let counters = &self.outbox.counters;
         let mut frame = pb::PeerFrame::default();
         if std::mem::take(&mut queue.is_report_due) {
-            frame.leads = queue.reported_leaderships.take_changes(&self.parts.leadership);
-            let condition = self.parts.leadership.conditions().own();
-            if condition != queue.condition {
-                frame.condition = Some(condition_to_pb(&condition));
-                queue.condition = condition;
-            }
+            queue.reports.add_changes(&self.parts.leadership, &mut frame);
         }
         frame.messages.reserve(queue.ready.len());
         let mut bytes = 0;
@@ -380,7 +339,8 @@ impl PeerLink {
         } else {
             frame.messages.extend(commits.flat_map(|it| message_to_pb(it.to_heartbeat())))
         }
-        let has_news = !frame.leads.is_empty() || frame.condition.is_some();
+        let has_news =
+            !frame.leads.is_empty() || frame.condition.is_some() || frame.status.is_some();
         if frame.messages.is_empty() && frame.commits.is_empty() && !has_news {
             return None;
         }

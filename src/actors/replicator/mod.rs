@@ -9,6 +9,7 @@ mod link;
 mod outbox;
 mod payload_loader;
 mod registry;
+mod reports;
 
 pub use duramen_api::replicas::PeerMessageInbox;
 #[doc(hidden)]

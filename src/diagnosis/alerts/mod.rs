@@ -7,7 +7,6 @@
 mod reactions;
 
 use super::explainer::NodeDiagnosticsCollector;
-use crate::diagnosis::health::HealthCheck;
 use crate::metrics::NodeMetrics;
 use crate::replicas::partition::RunningReplica;
 use crate::tree::task;
@@ -38,7 +37,7 @@ pub(crate) struct AlertEvaluator {
     pub settings: AlertSettings,
     pub metrics: Arc<NodeMetrics>,
     pub explainer: Arc<NodeDiagnosticsCollector>,
-    pub health: Arc<HealthCheck>,
+
     pub control: Arc<dyn ControlApi>,
     pub clock: Arc<dyn Clock>,
     pub logger: Logger,
@@ -73,8 +72,7 @@ impl AlertEvaluator {
         tokio::join!(
             self.measure_space(),
             self.poll_symptoms(&symptoms),
-            self.evaluate_alerts(&symptoms),
-            self.health.sample_lag()
+            self.evaluate_alerts(&symptoms)
         );
     }
 

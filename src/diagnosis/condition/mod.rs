@@ -1,27 +1,35 @@
-//! The task that measures this node's [`NodeSelfReportedHealth`], and notifies the replicas when any node's reported
-//! health changes.
+//! The task that measures this node's [`NodeSelfReportedHealth`] and [`NodeStatusReport`], and notifies the replicas
+//! when any node's reported health changes.
 //!
-//! The task reads only in-memory state, so it keeps working while the disk or a shard thread hangs.
+//! The task waits for no actor and no disk, so it keeps working while the disk or a shard thread hangs.
 
+pub(super) mod lag;
+mod peers;
+mod replicas;
 mod stall;
 
 use crate::actors::raft::ConditionsChanged;
 use crate::log::disk::DiskWriteStallTracker;
 use crate::metrics::NodeMetrics;
 use crate::partition::handle::PartitionHandle;
-use crate::partition::published::Phase;
 use crate::replicas::partition::SharedReplicaDeps;
 use crate::tree::task::{self, TracedTaskStep};
 use duramen_api::conditions::{NodeHealthTable, NodeImpairment, NodeSelfReportedHealth};
-use duramen_api::control::ControlApi;
+use duramen_api::control::until_catalogue;
 use duramen_api::partition::PartitionState;
+use duramen_frontends::cluster::ClusterView;
+use duramen_metadata::cluster::Catalogue;
+use duramen_metadata::cluster::view::NodeStatusReport;
 use duramen_metadata::coverage_point;
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::{GroupId, NodeId};
 use duramen_observe::alerts::Cause;
 use duramen_supervision::{ActorPath, State, Supervisor, TreeHandle};
+use peers::LastingDifference;
+use replicas::{HostedReplica, ReplicaMeter};
 use slog::{Logger, info, warn};
 use stall::{LeaderEligibilityBackoff, StallDetector};
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -33,13 +41,18 @@ const MEASURE_INTERVAL: Duration = Duration::from_millis(250);
 /// The number of measurements per scan of all replicas. Scans are less frequent because a node may have thousands of
 /// replicas.
 const ROUNDS_PER_REPLICA_SCAN: u64 = 4;
+/// The interval between measurements of the free disk space.
+const CAPACITY_INTERVAL: Duration = Duration::from_secs(2);
+/// The children of the root supervisor that a leader needs in order to serve its partitions.
+const SERVICE_ACTORS: [&str; 7] =
+    ["controller", "services", "coordinator", "transactions", "queues", "directory", "schemas"];
 
 #[derive(Clone)]
 pub(crate) struct NodeConditionMonitor {
     pub context: SharedReplicaDeps,
     pub pending_writes: Arc<DiskWriteStallTracker>,
     pub metrics: Arc<NodeMetrics>,
-    pub control: Arc<dyn ControlApi>,
+    pub view: ClusterView,
     /// This node's replica of the controller's Raft group.
     pub controller: Arc<OnceLock<PartitionHandle>>,
     pub logger: Logger,
@@ -51,18 +64,24 @@ struct NodeConditionResetGuard<'a>(&'a NodeConditionMonitor);
 
 impl Drop for NodeConditionResetGuard<'_> {
     fn drop(&mut self) {
-        self.0.conditions().set_own(self.0.control.node(), NodeSelfReportedHealth::default());
+        self.0.conditions().set_own(self.0.view.control.node(), NodeSelfReportedHealth::default());
+        self.0.conditions().set_own_status(&NodeStatusReport::default());
     }
 }
 
 impl NodeConditionMonitor {
     pub fn spawn(self, root: &Supervisor) {
         let tree = root.handle();
+        let path = root.path().clone();
         let frontends = root.path().child("frontends");
         let ports = self.metrics.ports.listening().map(|(port, _)| port.protocol.name);
         let ports: Vec<_> = ports.map(|name| (name, frontends.child(name))).collect();
         task::spawn(root, "condition", move || {
-            self.clone().run(FrontendActorPaths { tree: tree.clone(), paths: ports.clone() })
+            self.clone().run(ServingActors {
+                tree: tree.clone(),
+                root: path.clone(),
+                ports: ports.clone(),
+            })
         });
     }
 
@@ -70,12 +89,22 @@ impl NodeConditionMonitor {
         self.context.leadership.conditions()
     }
 
-    async fn run(self, ports: FrontendActorPaths) {
+    async fn run(self, actors: ServingActors) {
         let _withdrawal = NodeConditionResetGuard(&self);
+        let capacity_bytes = Cell::default();
+        tokio::join!(self.measure_capacity(&capacity_bytes), self.report(&actors, &capacity_bytes));
+    }
+
+    async fn report(&self, actors: &ServingActors, capacity_bytes: &Cell<Option<u64>>) {
         let stall_after = self.context.settings.cluster.disk_stall_after;
         let mut detector = StallDetector::new(stall_after);
         let mut probation = LeaderEligibilityBackoff::new(stall_after);
         let mut condition = NodeSelfReportedHealth::default();
+        let mut status = NodeStatusReport::default();
+        let mut meter = ReplicaMeter::default();
+        let mut broken_link = LastingDifference::default();
+        let mut not_serving = LastingDifference::default();
+        let mut runs_services = true;
         let mut announced = BTreeMap::new();
         let mut now = Duration::ZERO;
         let mut rounds = tokio::time::interval_at(
@@ -97,15 +126,29 @@ impl NodeConditionMonitor {
             condition.is_disk_delayed = disk.is_delayed;
             condition.is_disk_slow = self.context.settings.alerts.hand_over_leadership
                 && self.metrics.alerts.load().active.contains_key(&Cause::SlowDisk);
-            condition.ports_out_of_service = ports.out_of_service();
+            condition.ports_out_of_service = actors.ports_out_of_service();
+            condition.damaged_replicas = self.metrics.checker.damaged_groups();
             if round.is_multiple_of(ROUNDS_PER_REPLICA_SCAN) {
-                self.scan_replicas(&mut condition);
+                let hosted = self.hosted_replicas();
+                condition.is_disk_full = self.context.space.is_full();
+                replicas::add_failures(&hosted, &mut condition);
+                if self.has_peers() {
+                    status.replicas = Arc::new(meter.measure(&hosted, now));
+                    runs_services = actors.runs_services(&self.view.control.catalogue())
+                        && !condition.failed_replicas.contains(&GroupId::CONTROLLER);
+                }
             }
-            // Only problems worse than a slow disk make the node wait before it may lead again. The slow-disk alert
-            // has its own delay, because it clears only after the disk has been fast for a while.
-            let is_unhealthy = condition.handicap() >= NodeImpairment::KafkaPort;
+            status.capacity_bytes = capacity_bytes.get();
+            let (has_broken_link, is_not_serving) =
+                self.compare_with_peers(&mut status, runs_services);
+            condition.has_broken_link = broken_link.observe(has_broken_link, now);
+            condition.is_not_serving = not_serving.observe(is_not_serving, now);
+            // Only a stalled disk and a failed port make the node wait before it may lead again. The slow-disk alert
+            // has its own delay, and the other problems mostly have a cause outside of the node.
+            let is_unhealthy = condition.is_disk_stalled || condition.lacks_kafka_port();
             condition.is_on_probation = probation.observe(is_unhealthy, now);
-            self.conditions().set_own(self.control.node(), condition.clone());
+            self.conditions().set_own(self.view.control.node(), condition.clone());
+            self.conditions().set_own_status(&status);
             if condition.handicap() != handicap_before {
                 coverage_point!("sick.probation-begun", condition.is_on_probation);
                 self.log_change(condition.handicap(), probation.length());
@@ -114,22 +157,60 @@ impl NodeConditionMonitor {
         }
     }
 
-    /// Sets the fields of `condition` that depend on the state of each replica.
-    fn scan_replicas(&self, condition: &mut NodeSelfReportedHealth) {
-        let partitions = self.metrics.partitions.all();
-        let partitions = partitions.iter().map(|(_, _, local)| {
-            (local.plan.group, local.started().map(|started| &started.handle))
+    fn has_peers(&self) -> bool {
+        self.view.control.catalogue().nodes.len() > 1
+    }
+
+    fn hosted_replicas(&self) -> Vec<HostedReplica> {
+        let partitions = self.metrics.partitions.all().into_iter();
+        let partitions = partitions.map(|(_, _, local)| {
+            (local.plan.group, local.started().map(|started| started.handle.clone()))
         });
-        let controller = self.controller.get().map(|handle| (GroupId::CONTROLLER, Some(handle)));
-        condition.is_disk_full = self.context.space.is_full();
-        condition.failed_replicas.clear();
-        for (group, handle) in partitions.chain(controller) {
-            if handle.is_none_or(has_failed) {
-                condition.failed_replicas.insert(group);
+        let controller =
+            self.controller.get().map(|handle| (GroupId::CONTROLLER, Some(handle.clone())));
+        partitions.chain(controller).collect()
+    }
+
+    /// Keeps measuring [`NodeStatusReport::capacity_bytes`]. This runs beside the other measurements, because it calls the
+    /// disk, which may hang.
+    async fn measure_capacity(&self, capacity_bytes: &Cell<Option<u64>>) {
+        until_catalogue(&*self.view.control, |catalogue| catalogue.nodes.len() > 1).await;
+        loop {
+            let space = Arc::clone(&self.context.space);
+            let room_bytes = task::blocking(move || space.room_for_records()).await;
+            let hosted = self.hosted_replicas();
+            let started = || hosted.iter().filter_map(|(_, handle)| handle.as_ref());
+            // The files of a replica that is still starting would count as a smaller disk.
+            let is_starting =
+                started().any(|handle| handle.state().0 == PartitionState::Recovering);
+            if let (Ok(room_bytes), false) = (room_bytes, is_starting) {
+                let used_bytes: u64 = started().filter_map(replicas::size_bytes).sum();
+                capacity_bytes.set(Some(replicas::rounded(used_bytes.saturating_add(room_bytes))));
             }
-            let phase = handle.map(|handle| handle.published().phase());
-            condition.is_disk_full |= matches!(phase.as_deref(), Some(Phase::Full { .. }));
+            let pause =
+                if capacity_bytes.get().is_some() { CAPACITY_INTERVAL } else { MEASURE_INTERVAL };
+            tokio::time::sleep(pause).await;
         }
+    }
+
+    /// Sets the fields of `status` that say whom this node reaches and serves. Returns whether it has a broken link, and
+    /// whether it is not serving, at this moment.
+    fn compare_with_peers(
+        &self,
+        status: &mut NodeStatusReport,
+        runs_services: bool,
+    ) -> (bool, bool) {
+        let Some(me) = self.view.control.node().filter(|_| self.has_peers()) else {
+            return (false, false);
+        };
+        let snapshot = self.view.snapshot(&self.view.control.catalogue());
+        let members = snapshot.members().map(|(id, _)| id);
+        status.connected_peers = members.filter(|id| self.view.peers.reaches(*id)).collect();
+        status.serves_clients = runs_services && self.view.gate.rejects_all().is_none();
+        if is_injected(InjectedBug::LeadWithoutController) {
+            return (false, false);
+        }
+        (peers::has_broken_link(me, status, &snapshot), peers::is_not_serving(status, &snapshot))
     }
 
     /// Notifies the local replicas when any node's condition has changed, because leadership may have to move. Replicas
@@ -165,9 +246,17 @@ impl NodeConditionMonitor {
                     "after_seconds" => probation.as_secs());
             }
             NodeImpairment::SlowDisk => "its disk is slow, and alerts.hand_over_leadership is on",
+            NodeImpairment::BrokenLink => "it has no connection to a node that its peers reach",
+            NodeImpairment::NotServing => {
+                "it cannot use its access policy, or one of its services is out of service"
+            }
+            // These concern single replicas, which log them.
+            NodeImpairment::DamagedReplica
+            | NodeImpairment::FullDisk
+            | NodeImpairment::FailedReplica => return,
             NodeImpairment::KafkaPort => "its Kafka port is out of service",
             NodeImpairment::StalledDisk => {
-                "a write or sync has been pending for cluster.disk_stall_after"
+                "a disk call has been pending for cluster.disk_stall_after"
             }
         };
         warn!(self.logger, "this node transfers leadership to other nodes where possible";
@@ -175,23 +264,35 @@ impl NodeConditionMonitor {
     }
 }
 
-fn has_failed(replica: &PartitionHandle) -> bool {
-    matches!(replica.state().0, PartitionState::Quarantined | PartitionState::Restarting)
-        || replica.published().is_unopened()
-}
-
-/// The actors that serve the node's client ports.
-struct FrontendActorPaths {
+/// The actors without which the node cannot serve all clients.
+struct ServingActors {
     tree: TreeHandle,
-    paths: Vec<(&'static str, ActorPath)>,
+    root: ActorPath,
+    ports: Vec<(&'static str, ActorPath)>,
 }
 
-impl FrontendActorPaths {
-    fn out_of_service(&self) -> BTreeSet<String> {
-        let quarantined = self
-            .paths
-            .iter()
-            .filter(|(_, path)| matches!(self.tree.state(path), Some(State::Quarantined { .. })));
+impl ServingActors {
+    fn is_quarantined(&self, path: &ActorPath) -> bool {
+        matches!(self.tree.state(path), Some(State::Quarantined { .. }))
+    }
+
+    fn ports_out_of_service(&self) -> BTreeSet<String> {
+        let quarantined = self.ports.iter().filter(|(_, path)| self.is_quarantined(path));
         quarantined.map(|(name, _)| (*name).to_owned()).collect()
+    }
+
+    /// Returns whether the node follows the catalogue, and can run the services of the internal partitions that it leads.
+    fn runs_services(&self, catalogue: &Catalogue) -> bool {
+        let services = self.root.child("services");
+        let internal = catalogue.topics.iter().filter(|(_, topic)| topic.internal().is_some());
+        let hosts = internal.flat_map(|(name, topic)| {
+            (0..topic.partitions.len()).map(move |number| format!("{name}-{number}"))
+        });
+        let mut paths = SERVICE_ACTORS
+            .iter()
+            .map(|name| self.root.child(name))
+            .chain([self.root.child("controller").child("catalogue")])
+            .chain(hosts.map(|host| services.child(&host)));
+        !paths.any(|path| self.is_quarantined(&path))
     }
 }

@@ -157,6 +157,8 @@ pub struct GroupFacts {
     pub outgoing: BTreeMap<NodeId, bool>,
     /// The monotonic time since which the replica has known no leader, or `None` if it knows one.
     pub leaderless: Option<Duration>,
+    /// Whether all learners are meant to stay learners. Only the controller has such.
+    pub are_learners_permanent: bool,
 }
 
 /// A snapshot of one local replica's state, from which its explanation is derived.

@@ -4,7 +4,6 @@ use super::partition::SLOW_FLUSH;
 use super::wording::{blank_explanation, format_waiting_count, plural};
 use super::{Explanation, GroupFacts, NodeDiagnosticSnapshot, PartitionFacts, Reason};
 use duramen_api::partition::{ReplicaProgress, ReplicaRole};
-use duramen_metadata::cluster::CONTROLLER_VOTERS_MAX;
 use duramen_model::NodeId;
 use duramen_observe::Wait;
 use duramen_observe::alerts::kinds::NO_MAJORITY;
@@ -149,8 +148,7 @@ pub(super) fn spare_replicas(
     facts: &NodeDiagnosticSnapshot,
 ) -> Vec<Explanation> {
     let mut found = Vec::new();
-    let are_learners_permanent = partition_facts.is_controller()
-        && partition_facts.group.voters.len() >= CONTROLLER_VOTERS_MAX;
+    let are_learners_permanent = partition_facts.group.are_learners_permanent;
     if partition_facts.status.role == ReplicaRole::Learner && !are_learners_permanent {
         found.push(Explanation {
             sentence: "this replica is new: it is catching up, and does not vote yet".into(),

@@ -1,12 +1,10 @@
 //! Finds nodes and replicas that are running but unhealthy, for `cluster health`. It reads only published state, so it
 //! keeps working while a shard thread or a disk hangs.
 
-mod lag;
 mod problems;
 
 use crate::integrity::IntegrityChecker;
 use crate::log::SpaceAccount;
-use crate::partition::handle::PartitionHandle;
 use crate::partition::published::Phase;
 use crate::replicas::LocalReplicaRegistry;
 use crate::replicas::group_health::RaftGroupHealth;
@@ -14,19 +12,14 @@ use duramen_api::partition::PartitionState;
 use duramen_client::wire::notes::CONTROLLER_REPLICA;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::cluster::health::HealthApi;
-use duramen_metadata::cluster::NodeState;
-use duramen_model::{GroupId, NodeId, RaftIndex};
+use duramen_metadata::cluster::Catalogue;
+use duramen_metadata::cluster::view::ClusterSnapshot;
+use duramen_model::{GroupId, NodeId};
 use duramen_supervision::{State, TreeHandle, TreeStatus};
-use lag::LeaderLogEndSamples;
-use parking_lot::Mutex;
 use problems::NodeHealthProblems;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
-
-/// The interval at which each leader's last log index is sampled, to measure how long followers have been lagging.
-const LAG_SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The children of the root supervisor that a node needs in order to replicate and serve fully.
 const NEEDED_ACTORS: [&str; 14] = [
@@ -52,8 +45,6 @@ pub(crate) struct HealthCheck {
     tree: TreeHandle,
     checker: Arc<IntegrityChecker>,
     space: Arc<SpaceAccount>,
-    /// Samples of the last log index, for each Raft group that this node leads.
-    log_ends: Mutex<BTreeMap<GroupId, LeaderLogEndSamples>>,
 }
 
 impl fmt::Debug for HealthCheck {
@@ -70,51 +61,24 @@ impl HealthCheck {
         checker: Arc<IntegrityChecker>,
         space: Arc<SpaceAccount>,
     ) -> Self {
-        Self { groups, partitions, tree, checker, space, log_ends: Mutex::default() }
+        Self { groups, partitions, tree, checker, space }
     }
 
-    /// Periodically samples each leader's last log index, so that even the first health check can tell how long a
-    /// follower has been lagging. Never returns.
-    pub async fn sample_lag(&self) {
-        loop {
-            tokio::time::sleep(LAG_SAMPLE_INTERVAL).await;
-            self.followers_behind();
-        }
-    }
-
-    /// Returns the names of the lagging voters by node, for the Raft groups that this node leads. Also samples each
-    /// group's last log index.
-    fn followers_behind(&self) -> BTreeMap<NodeId, Vec<String>> {
-        let view = &self.groups.view;
-        let mut log_ends = self.log_ends.lock();
-        let now = self.groups.clock.monotonic();
-        let mut earlier = std::mem::take(&mut *log_ends);
+    /// Returns the names of the lagging voters by node, for the Raft groups that this node leads.
+    fn followers_behind(
+        &self,
+        catalogue: &Catalogue,
+        snapshot: &ClusterSnapshot,
+    ) -> BTreeMap<NodeId, Vec<String>> {
+        let own = self.groups.view.leadership.conditions().own_status();
+        let partitions = catalogue.partitions().map(|(group, ..)| group);
         let mut behind: BTreeMap<NodeId, Vec<String>> = BTreeMap::new();
-        let mut sample = |group: GroupId, handle: &PartitionHandle, name: &dyn Fn() -> String| {
-            let Some(term) = handle.published().leads() else { return };
-            let replica = handle.published().replica();
-            let [any, _, ..] = &replica.progress[..] else { return };
-            let mut ends = earlier.remove(&group).unwrap_or_default();
-            let due = ends.observe(term, RaftIndex(any.matched.0 + any.lag), now);
-            log_ends.insert(group, ends);
-            for member in &replica.progress {
-                let node = member.replica.node();
-                let is_behind = !member.is_learner && due.is_some_and(|due| member.matched < due);
-                // Skip a replica that cannot store entries, because it is reported with that cause instead.
-                if is_behind && view.leadership.conditions().of(node).can_store(group) {
-                    behind.entry(node).or_default().push(name());
-                }
+        for group in partitions.chain([GroupId::CONTROLLER]) {
+            let lagging = own.replicas.get(&group).into_iter().flat_map(|status| &status.lagging);
+            // Skip a replica that cannot store entries, because it is reported with that cause instead.
+            for node in lagging.filter(|node| snapshot.node(**node).condition.can_store(group)) {
+                behind.entry(*node).or_default().push(catalogue.name_of(group));
             }
-        };
-        for (_, _, local) in self.partitions.all() {
-            if let Some(started) = local.started()
-                && !local.is_hidden()
-            {
-                sample(local.plan.group, &started.handle, &|| local.plan.name());
-            }
-        }
-        if let Some(controller) = self.groups.controller.get() {
-            sample(GroupId::CONTROLLER, controller, &|| CONTROLLER_REPLICA.to_owned());
         }
         behind
     }
@@ -183,13 +147,11 @@ impl HealthApi for HealthCheck {
         let view = &self.groups.view;
         let catalogue = view.control.catalogue();
         let me = view.control.node();
-        let mut behind = self.followers_behind();
+        let snapshot = view.snapshot(&catalogue);
+        let mut behind = self.followers_behind(&catalogue, &snapshot);
         let mut problems = Vec::new();
-        for (&node, entry) in &catalogue.nodes {
-            // Skip an unreachable member. It is already reported as a cluster problem, and its last report is stale.
-            if entry.state == NodeState::Removed || !view.is_there(node) {
-                continue;
-            }
+        // Skip an unreachable member. It is already reported as a cluster problem, and its last report is stale.
+        for node in snapshot.reachable_nodes() {
             let mut sickness = if Some(node) == me {
                 self.local_problems()
             } else {

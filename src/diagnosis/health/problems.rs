@@ -1,6 +1,6 @@
 //! Describes an unhealthy node as a list of problems, one for each cause.
 
-use super::lag::LAG_MAX;
+use crate::diagnosis::condition::lag::LAG_MAX;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::cluster::join_names;
 use duramen_model::NodeId;

@@ -165,6 +165,11 @@ impl SpaceAccount {
         self.ledger.lock().free_bytes().is_some_and(|free| free < floor_bytes)
     }
 
+    /// Measures the space that is left for records, without changing the account. Blocks on I/O.
+    pub(crate) fn room_for_records(&self) -> io::Result<u64> {
+        Ok(self.disk.free_bytes(&self.directory)?.saturating_sub(self.reserve_bytes))
+    }
+
     /// Sets space aside for a write. Blocks if the free space has to be measured.
     ///
     /// # Errors

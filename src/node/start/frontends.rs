@@ -58,7 +58,7 @@ impl NodeStartupDeps {
         cluster.usage_meter.get_or_init(|| PartitionUsageMeter {
             control: Arc::downgrade(&cluster.control),
             end_offsets: Arc::downgrade(&ends),
-            partitions: topics.partitions.clone(),
+            leadership: Arc::clone(&topics.groups.view.leadership),
             clock: Arc::clone(&self.clock),
         });
         ends

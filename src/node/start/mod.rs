@@ -130,9 +130,9 @@ impl Node {
         let groups = base.group_health(&view, &cluster);
         let explainer = base.explainer(groups.clone(), &invalid_requests, &metrics);
         let health = base.health_check(groups.clone(), &metrics);
-        let alerter = base.alerter(&metrics, &explainer, &health);
+        let alerter = base.alerter(&metrics, &explainer);
         base.spawn_maintenance(&partitions, &cluster, store, alerter);
-        base.spawn_condition_monitor(&cluster, &metrics);
+        base.spawn_condition_monitor(&cluster, &view, &metrics);
         let topics = NodeTopicService { partitions: registry.clone(), groups, read_only };
         base.copy_audit(&audit, &topics, &access);
         let observer = base.observer(explainer, &metrics);
@@ -366,12 +366,17 @@ impl NodeStartupDeps {
         alerter.spawn(&self.root);
     }
 
-    fn spawn_condition_monitor(&self, cluster: &ClusterComponents, metrics: &Arc<NodeMetrics>) {
+    fn spawn_condition_monitor(
+        &self,
+        cluster: &ClusterComponents,
+        view: &ClusterView,
+        metrics: &Arc<NodeMetrics>,
+    ) {
         let monitor = NodeConditionMonitor {
             context: self.partition_context.clone(),
             pending_writes: Arc::clone(&self.pending_writes),
             metrics: Arc::clone(metrics),
-            control: Arc::clone(&cluster.control),
+            view: view.clone(),
             controller: Arc::clone(&cluster.controller),
             logger: self.named_logger("node/condition"),
         };
@@ -469,10 +474,8 @@ impl NodeStartupDeps {
         &self,
         metrics: &Arc<NodeMetrics>,
         explainer: &Arc<NodeDiagnosticsCollector>,
-        health: &Arc<HealthCheck>,
     ) -> AlertEvaluator {
         AlertEvaluator {
-            health: Arc::clone(health),
             explainer: Arc::clone(explainer),
             settings: self.settings.alerts.clone(),
             metrics: Arc::clone(metrics),

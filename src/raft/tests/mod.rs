@@ -10,9 +10,46 @@ mod suspicion;
 mod world;
 
 use super::*;
+use duramen_metadata::cluster::view::ReplicaCondition;
 use duramen_model::{GroupId, NodeId, PeerKind, PeerMessage, RaftIndex, ReplicaId, Term};
 use slog::Logger;
 use std::rc::Rc;
+
+/// Describes healthy members in a round that began when everything up to `last` was committed.
+fn conditions(
+    me: ReplicaId,
+    membership: &Membership,
+    progress: &[ReplicaProgress],
+    last: RaftIndex,
+) -> Vec<ReplicaCondition> {
+    let round = CatchUpRound::begin(Term(1), last, 0, 10);
+    let conditions = progress.iter().map(|it| ReplicaCondition {
+        id: it.replica,
+        is_voter: membership.is_voter(it.replica),
+        is_running: it.is_active,
+        can_store: it.is_active,
+        is_damaged: false,
+        is_complete: it.replica == me || round.has_caught_up(it),
+    });
+    conditions.collect()
+}
+
+/// Reconciles a group of healthy members, in a round that began 50 entries ago.
+fn reconcile(
+    me: ReplicaId,
+    membership: &Membership,
+    progress: &[ReplicaProgress],
+    last: RaftIndex,
+    voters: &[ReplicaId],
+    learners: &[ReplicaId],
+) -> Option<MembershipReconcileAction> {
+    let conditions = &conditions(me, membership, progress, RaftIndex(last.0.saturating_sub(50)));
+    super::reconcile(
+        &LedGroup { leader: me, membership, progress, last, conditions, abandoned: &[] },
+        voters,
+        learners,
+    )
+}
 
 pub fn silent() -> Logger {
     Logger::root(slog::Discard, slog::o!())

@@ -168,3 +168,34 @@ fn wanted_learners_are_added_or_demoted_but_never_promoted() {
     assert_eq!(membership.learners, BTreeSet::from(learners));
     assert_eq!(next(&membership), None);
 }
+
+#[test]
+fn a_leader_keeps_the_only_intact_replica_unless_its_node_was_removed() {
+    let [me, other] = [1, 2].map(replica);
+    let last = RaftIndex(5);
+    let membership = &Membership::of([me, other]);
+    let progress = &[me, other].map(|replica| ReplicaProgress {
+        replica,
+        is_learner: false,
+        matched: last,
+        is_active: true,
+        needs_snapshot: false,
+    });
+    let mut conditions = conditions(me, membership, progress, last);
+    conditions[0].is_damaged = true;
+    let group = LedGroup {
+        leader: me,
+        membership,
+        progress,
+        last,
+        conditions: &conditions,
+        abandoned: &[],
+    };
+    assert_eq!(crate::raft::reconcile(&group, &[me], &[]), None);
+    let removal =
+        MembershipReconcileAction::Change(MembershipChange::one(MemberStep::Remove(other)));
+    assert_eq!(
+        crate::raft::reconcile(&LedGroup { abandoned: &[other], ..group }, &[me], &[]),
+        Some(removal)
+    );
+}

@@ -11,6 +11,8 @@ use duramen_client::wire::peer::{
     MessageBoundsError, SizeLimitedPeerMessage, commit_from_pb, commit_to_pb, message_from_pb,
     message_to_pb, wire_bytes,
 };
+use duramen_frontends::grpc::peer_condition::apply_status_change;
+use duramen_metadata::cluster::view::NodeStatusReport;
 use duramen_model::{
     GroupId, NodeId, Offset, PeerEntry, PeerKind, PeerMessage, PeerPayload, PeerSnapshot,
     RaftIndex, ReplicaId, Term, Timestamp,
@@ -54,6 +56,13 @@ fn decoded<M: SizeLimitedPeerMessage + PartialEq + std::fmt::Debug>(
 
 fn frame(bytes: &[u8], first: bool) {
     let Some(frame) = decoded::<pb::PeerFrame>(bytes, first) else { return };
+    if let Some(change) = frame.status {
+        let mut once = NodeStatusReport::default();
+        apply_status_change(&mut once, change.clone());
+        let mut twice = once.clone();
+        apply_status_change(&mut twice, change);
+        assert_eq!(once, twice, "a change holds absolute values");
+    }
     for sent in frame.commits {
         assert!(commit_from_pb(sent).ok().is_none_or(|notice| commit_to_pb(notice) == sent));
     }

@@ -158,18 +158,22 @@ fn an_idle_leader_keeps_a_surplus_voter_while_another_voter_is_down() {
         cluster.until_settled();
         transfer_leadership(&cluster, 1);
         let partition = cluster.node(1).partition(TOPIC, 0);
-        let voters = || partition.published().replica().members.voters.len();
+        let voters = || -> Vec<u32> {
+            partition.published().replica().members.voters.iter().map(|it| it.node().0).collect()
+        };
         cluster.until("the group is idle", |_| partition.published().is_quiet());
 
-        // Gossip has not noticed the crash yet, so the controller drops the replica on node 3.
-        cluster.crash(2);
+        // Node 2 falls silent with its connections open, so the controller drops the replica on node 3.
+        cluster.isolate(2);
         set_replication_factor(&cluster, 1, 2);
         cluster.until("the change wakes the leader", |_| !partition.published().is_quiet());
-        cluster.until("the group is idle again", |_| partition.published().is_quiet());
-        assert_eq!(voters(), 3);
-        block_on(partition.read_index()).unwrap();
+        for _ in 0..10 {
+            block_on(partition.read_index()).unwrap();
+        }
+        assert_eq!(voters(), [1, 2, 3]);
 
-        cluster.restart_unsettled(2);
-        cluster.until("the surplus voter is removed", |_| voters() == 2);
+        cluster.crash(2);
+        cluster.until("the controller has revised its choice", |_| voters() == [1, 3]);
+        block_on(partition.read_index()).unwrap();
     });
 }

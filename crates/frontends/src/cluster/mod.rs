@@ -5,6 +5,7 @@ pub mod health;
 mod problems;
 
 use crate::net::authenticator::CallerAuthorizer;
+use duramen_api::cluster_observer::ClusterObserver;
 use duramen_api::confirm::is_confirmed;
 use duramen_api::control::{ControlApi, ControlError, until_complete};
 use duramen_api::leadership::Leadership;
@@ -14,6 +15,8 @@ use duramen_api::topics::LocalReplicas;
 use duramen_client::wire::notes::add_notes;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::access::Gate;
+use duramen_metadata::cluster::planner::PlannerInputs;
+use duramen_metadata::cluster::view::{ClusterSnapshot, Reachability};
 use duramen_metadata::cluster::{
     Catalogue, Command, Node, NodeState, Outcome, Placement, RejectionKind, Replica, ReplicaState,
     Topic, controller_group, is_hidden_setting, native_setting_name, restoring_message,
@@ -104,34 +107,26 @@ pub struct ClusterView {
 }
 
 impl ClusterView {
-    /// Returns a member's gossip state, or `None` if gossip does not know the member. Until gossip has found at least
-    /// one other node, `None` does not imply that the member is down.
-    pub(crate) fn gossip_state(&self, node: NodeId) -> Option<Seen> {
-        if self.control.node() == Some(node) {
-            return Some(Seen::Alive);
+    fn observer<'v>(&'v self, catalogue: &'v Catalogue) -> ClusterObserver<'v> {
+        ClusterObserver {
+            catalogue,
+            me: self.control.node(),
+            gossip: self.presence.now(),
+            connections: Some(&*self.peers),
+            reports: self.leadership.conditions(),
         }
-        // Fall back to the node's UUID, because a node that has just joined can vote before gossip has spread its node
-        // id.
-        let by_uuid =
-            || self.presence.now().get(&self.control.catalogue().nodes.get(&node)?.uuid).cloned();
-        self.presence.of(node).or_else(by_uuid).map(|present| present.seen)
     }
 
-    pub(crate) fn has_gossip_peers(&self) -> bool {
-        let me = self.control.node();
-        self.presence.now().values().any(|present| present.node.is_some() && present.node != me)
+    /// Returns what each member of `catalogue` and its replicas can do now.
+    #[doc(hidden)]
+    pub fn snapshot(&self, catalogue: &Catalogue) -> ClusterSnapshot {
+        self.observer(catalogue).snapshot()
     }
 
-    /// Returns the members that gossip considers alive or suspect. If gossip has not found any other node yet, all
-    /// members are returned.
+    /// Returns the members that may be running, because gossip sees them or this node has a connection to them.
     pub fn alive(&self, catalogue: &Catalogue) -> BTreeSet<NodeId> {
-        let gossips = self.has_gossip_peers();
-        let is_reachable = |node: &NodeId| {
-            let seen = self.gossip_state(*node);
-            !gossips || matches!(seen, Some(Seen::Alive | Seen::Suspect))
-        };
-        let members = catalogue.nodes.iter().filter(|(_, node)| node.state != NodeState::Removed);
-        members.map(|(id, _)| *id).filter(is_reachable).collect()
+        let snapshot = self.snapshot(catalogue);
+        snapshot.members().filter(|(_, node)| !node.is_down()).map(|(id, _)| id).collect()
     }
 
     /// Returns the nodes that have announced their shutdown through gossip.
@@ -146,12 +141,7 @@ impl ClusterView {
 
     /// Whether a node is reachable: gossip sees it as alive, and the connection to it is not lost.
     pub fn is_there(&self, node: NodeId) -> bool {
-        if self.control.node() == Some(node) {
-            return true;
-        }
-        let is_seen =
-            self.gossip_state(node).map_or(!self.has_gossip_peers(), |seen| seen == Seen::Alive);
-        is_seen && !self.peers.misses(node)
+        self.observer(&self.control.catalogue()).reachability(node) == Reachability::Reachable
     }
 
     /// Returns a Raft group's leader and term. The leader is `None` if it is unknown or disconnected from this node.
@@ -198,24 +188,33 @@ impl ClusterView {
     }
 
     /// Like [`ClusterView::leader`], but returns no leader for a partition that has lost its majority. The last known
-    /// leader is then stale, because a node without a replica is not told when a leader steps down.
-    fn leader_with_majority(
+    /// leader is then stale, or about to step down.
+    #[doc(hidden)]
+    pub fn leader_with_majority(
         &self,
-        catalogue: &Catalogue,
+        snapshot: &ClusterSnapshot,
         group: GroupId,
         placement: &Placement,
     ) -> (Option<NodeId>, u64) {
         let (leader, term) = self.leader(group);
-        if self.lacks_majority(catalogue, placement) { (None, term) } else { (leader, term) }
+        (leader.filter(|_| snapshot.reachable_minority(placement.voters()).is_none()), term)
     }
 
     /// Describes a topic.
     pub fn topic(&self, name: &TopicName, topic: &Topic) -> pb::TopicDescription {
-        let catalogue = self.control.catalogue();
+        self.describe_topic(&self.snapshot(&self.control.catalogue()), name, topic)
+    }
+
+    fn describe_topic(
+        &self,
+        snapshot: &ClusterSnapshot,
+        name: &TopicName,
+        topic: &Topic,
+    ) -> pb::TopicDescription {
         let partitions = (0u32..).zip(&topic.partitions);
         let partitions = partitions.map(|(partition, placement)| {
             let group = GroupId::partition_of(topic.id, partition);
-            let (leader, term) = self.leader_with_majority(&catalogue, group, placement);
+            let (leader, term) = self.leader_with_majority(snapshot, group, placement);
             pb::PartitionPlacement {
                 partition,
                 leader: leader.map_or(0, |node| node.0),
@@ -243,10 +242,11 @@ impl ClusterView {
     /// Returns the status of the whole cluster.
     pub fn status(&self) -> pb::ClusterStatus {
         let catalogue = self.control.catalogue();
+        let snapshot = self.snapshot(&catalogue);
         let (controller_leader, controller_term) = self.leader(GroupId::CONTROLLER);
         let mut leaders: BTreeMap<NodeId, u32> = BTreeMap::new();
         for (group, .., placement) in catalogue.partitions() {
-            if let (Some(node), _) = self.leader_with_majority(&catalogue, group, placement) {
+            if let (Some(node), _) = self.leader_with_majority(&snapshot, group, placement) {
                 *leaders.entry(node).or_default() += 1;
             }
         }
@@ -263,7 +263,11 @@ impl ClusterView {
             controller_term,
             protocol: catalogue.protocol,
             nodes: nodes.collect(),
-            topics: catalogue.topics.iter().map(|(name, topic)| self.topic(name, topic)).collect(),
+            topics: catalogue
+                .topics
+                .iter()
+                .map(|(name, topic)| self.describe_topic(&snapshot, name, topic))
+                .collect(),
             healthy: problems.is_empty(),
             troubles: problems,
             protocol_available: catalogue.protocol_to_raise().unwrap_or(catalogue.protocol),
@@ -273,6 +277,7 @@ impl ClusterView {
             reports_node_problems: false,
         };
         add_notes(&mut status);
+        status.notes.extend(blocked_placement_notes(&catalogue, snapshot));
         let all = self.control.catalogue_with_restoring();
         status
             .notes
@@ -297,7 +302,7 @@ impl ClusterView {
     }
 
     fn node(&self, catalogue: &Catalogue, id: NodeId, node: &Node, leaders: u32) -> pb::NodeStatus {
-        let presence = match self.gossip_state(id) {
+        let presence = match self.observer(catalogue).gossip_state(id) {
             _ if node.state == NodeState::Removed => "unknown",
             Some(seen) => gossip_state_name(seen),
             None => "unknown",
@@ -328,6 +333,19 @@ impl ClusterView {
             progress: if is_leaving { describe_handover(catalogue, id) } else { String::new() },
         }
     }
+}
+
+/// Describes the partitions whose replicas cannot be added or removed now, with one note for each reason.
+fn blocked_placement_notes(catalogue: &Catalogue, snapshot: ClusterSnapshot) -> Vec<String> {
+    let inputs = PlannerInputs { snapshot, ..PlannerInputs::default() };
+    let mut by_reason = BTreeMap::<String, Vec<String>>::new();
+    for (group, reason) in inputs.blocked_partitions(catalogue) {
+        by_reason.entry(reason).or_default().push(catalogue.name_of(group));
+    }
+    let notes = by_reason.iter().map(|(reason, names)| {
+        format!("the placement of {} is waiting: {reason}", join_names(names))
+    });
+    notes.collect()
 }
 
 fn is_voter(catalogue: &Catalogue, node: NodeId) -> bool {

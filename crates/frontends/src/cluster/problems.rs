@@ -2,14 +2,14 @@
 
 use crate::cluster::{ClusterView, gossip_state_name};
 use duramen_api::presence::Seen;
+use duramen_metadata::cluster::view::ClusterSnapshot;
 use duramen_metadata::cluster::{Catalogue, Node, NodeState, Placement, Replica, ReplicaState};
 use duramen_model::released_texts::health::{NOT_THERE, THIS_NODE, partition_problem};
-use duramen_model::{GroupId, NodeId, ReplicaId};
+use duramen_model::{GroupId, ReplicaId};
 use duramen_observe::alerts::kinds::{
     Kind, NO_LEADER, NO_MAJORITY, NODE_LOST, NOT_READY, TOO_FEW_REPLICAS,
 };
 use duramen_observe::alerts::{Part, Symptom};
-use std::collections::BTreeSet;
 
 /// Builds the symptom for a node that is not ready. `problem` is the text that follows "this node" in the message.
 fn not_ready(problem: &str) -> Symptom {
@@ -50,25 +50,29 @@ impl ClusterView {
             let problem = format!("does not know the access policy yet: {reason}");
             problems.push(not_ready(&problem));
         }
-        self.add_node_problems(catalogue, &mut problems);
-        self.add_group_problems(catalogue, &mut problems);
+        let snapshot = self.snapshot(catalogue);
+        self.add_node_problems(catalogue, &snapshot, &mut problems);
+        self.add_group_problems(catalogue, &snapshot, &mut problems);
         problems
     }
 
     /// Adds a problem for each unreachable member.
-    fn add_node_problems(&self, catalogue: &Catalogue, problems: &mut Vec<Symptom>) {
-        let gossips = self.has_gossip_peers();
+    fn add_node_problems(
+        &self,
+        catalogue: &Catalogue,
+        snapshot: &ClusterSnapshot,
+        problems: &mut Vec<Symptom>,
+    ) {
+        let observer = self.observer(catalogue);
         let members = catalogue.nodes.iter().filter(|(_, node)| node.state != NodeState::Removed);
         for (id, Node { name, rpc_addr, .. }) in members {
-            let seen = match self.gossip_state(*id) {
-                Some(Seen::Alive) => None,
-                Some(seen) => Some(gossip_state_name(seen)),
-                None => gossips.then_some("unknown"),
-            };
-            let sign = match seen {
-                Some(seen) => format!("gossip sees it as {seen}"),
-                None if self.peers.misses(*id) => "there is no connection to it".into(),
-                None => continue,
+            let node = snapshot.node(*id);
+            let sign = match observer.gossip_state(*id) {
+                _ if node.is_reachable() && node.has_reported() => continue,
+                _ if node.is_reachable() => "it has not connected to this node yet".into(),
+                None if observer.has_gossip_peers() => "gossip sees it as unknown".into(),
+                None | Some(Seen::Alive) => "there is no connection to it".into(),
+                Some(seen) => format!("gossip sees it as {}", gossip_state_name(seen)),
             };
             problems.push(Symptom {
                 kind: &NODE_LOST,
@@ -84,16 +88,20 @@ impl ClusterView {
     }
 
     /// Adds a problem for each Raft group that cannot accept writes, and for each under-replicated partition.
-    fn add_group_problems(&self, catalogue: &Catalogue, problems: &mut Vec<Symptom>) {
-        let voters = catalogue.controller.voters.iter().map(|voter| voter.node());
-        if let Some((kind, reason)) =
-            self.unwritable_reason(catalogue, GroupId::CONTROLLER, &voters.collect())
+    fn add_group_problems(
+        &self,
+        catalogue: &Catalogue,
+        snapshot: &ClusterSnapshot,
+        problems: &mut Vec<Symptom>,
+    ) {
+        let voters = &catalogue.controller.voters;
+        if let Some((kind, reason)) = self.unwritable_reason(snapshot, GroupId::CONTROLLER, voters)
         {
             let sentence =
                 format!("the controller has {reason}: topics, nodes and access cannot be changed");
             problems.push(partition_symptom(kind, "controller".into(), sentence));
         }
-        let active = catalogue.active_nodes().count();
+        let goals = catalogue.replica_goals();
         for (group, topic_name, topic, placement) in catalogue.partitions() {
             let mut add = |kind, what: String| {
                 let number = group.partition().map_or(0, |(_, number)| number);
@@ -101,11 +109,11 @@ impl ClusterView {
                 let sentence = partition_problem(&name, &what);
                 problems.push(partition_symptom(kind, name, sentence));
             };
-            let voters: BTreeSet<_> = placement.voters().map(ReplicaId::node).collect();
-            if let Some((kind, reason)) = self.unwritable_reason(catalogue, group, &voters) {
+            let voters: Vec<_> = placement.voters().collect();
+            if let Some((kind, reason)) = self.unwritable_reason(snapshot, group, &voters) {
                 add(kind, reason);
             }
-            let goal = (topic.replication_factor as usize).min(active);
+            let goal = goals.of(topic);
             let has = count_active_replicas(catalogue, placement);
             if has < goal {
                 add(&TOO_FEW_REPLICAS, format!("{has} of {goal} replicas"));
@@ -117,11 +125,11 @@ impl ClusterView {
     /// there is a leader, because an idle leader may not notice that it has lost its majority.
     fn unwritable_reason(
         &self,
-        catalogue: &Catalogue,
+        snapshot: &ClusterSnapshot,
         group: GroupId,
-        voters: &BTreeSet<NodeId>,
+        voters: &[ReplicaId],
     ) -> Option<(&'static Kind, String)> {
-        if let Some(there) = self.reachable_minority(catalogue, voters) {
+        if let Some(there) = snapshot.reachable_minority(voters.iter().copied()) {
             let all = voters.len();
             let reason =
                 format!("no leader that can commit: {there} of its {all} replicas are reachable");
@@ -132,24 +140,7 @@ impl ClusterView {
 
     /// Returns whether too few of a partition's voters are reachable from this node to form a majority.
     pub fn lacks_majority(&self, catalogue: &Catalogue, placement: &Placement) -> bool {
-        self.reachable_minority(catalogue, &placement.voters().map(ReplicaId::node).collect())
-            .is_some()
-    }
-
-    /// Returns the number of reachable voters if they are too few for a majority.
-    fn reachable_minority(
-        &self,
-        catalogue: &Catalogue,
-        voters: &BTreeSet<NodeId>,
-    ) -> Option<usize> {
-        let is_lost = |node: NodeId| {
-            // Gossip forgets a removed node, and no connection to it is expected.
-            catalogue.nodes.get(&node).is_some_and(|entry| entry.state == NodeState::Removed)
-                || matches!(self.gossip_state(node), Some(Seen::Dead | Seen::Left))
-                || self.peers.misses(node)
-        };
-        let reachable = voters.iter().filter(|node| !is_lost(**node)).count();
-        (!voters.is_empty() && reachable <= voters.len() / 2).then_some(reachable)
+        self.snapshot(catalogue).reachable_minority(placement.voters()).is_some()
     }
 }
 

@@ -23,7 +23,8 @@ mod methods;
 mod pauses;
 mod peer;
 mod peer_cold;
-mod peer_condition;
+#[doc(hidden)]
+pub mod peer_condition;
 mod queue;
 mod reauthorize;
 mod relay;

@@ -12,7 +12,6 @@ use crate::storage::compaction::CompactionApi;
 use crate::storage::integrity::IntegrityApi;
 use crate::transactions::peer_service;
 use duramen_api::addresses::{AddressChanges, Addresses, LocalIdentity, MemberState};
-use duramen_api::conditions::NodeSelfReportedHealth;
 use duramen_api::control::{Answered, ControlApi, ControlError, Joined, NodeJoinRequest};
 use duramen_api::end_offsets::EndOffsetsApi;
 use duramen_api::groups::GroupsApi;
@@ -24,6 +23,7 @@ use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::wire::peer::{
     FRAME_BYTES_MAX, PROTOCOL_MAX, PROTOCOL_MIN, commit_from_pb, message_from_pb,
 };
+use duramen_metadata::cluster::view::NodeStatusReport;
 use duramen_metadata::cluster::{NodeReport, Rejection, RejectionKind};
 use duramen_model::{Caller, Clock, GroupId, NodeId, Offset, ReplicaId, Term, TopicId, TopicName};
 use futures_util::future::OptionFuture;
@@ -217,11 +217,23 @@ impl PeerService {
     }
 
     /// Passes the Raft messages and status updates in a peer's frame to the components of this node that handle them.
-    fn deliver_frame(&self, from: NodeId, me: NodeId, frame: pb::PeerFrame) -> Result<(), Status> {
+    fn deliver_frame(
+        &self,
+        from: NodeId,
+        me: NodeId,
+        frame: pb::PeerFrame,
+        status: &mut NodeStatusReport,
+    ) -> Result<(), Status> {
         let wrong =
             |what: String| Status::invalid_argument(format!("{} sent {what}", self.name(from)));
         if let Some(report) = frame.condition {
             self.deps.leadership.conditions().learn(from, super::peer_condition::from_pb(report));
+        }
+        if let Some(change) = frame.status {
+            for group in super::peer_condition::apply_status_change(status, change) {
+                self.deps.leadership.learn_withdrawal(group, from);
+            }
+            self.deps.leadership.conditions().learn_status(from, status.clone());
         }
         for leads in frame.leads {
             let group = GroupId::from_raw(leads.group);
@@ -302,6 +314,8 @@ struct InboundPeerFrameStream {
     changes: AddressChanges,
     from: NodeId,
     me: NodeId,
+    /// The peer's status, which is the sum of the changes on this stream.
+    status: NodeStatusReport,
     frames_received: u64,
     /// The number of frames that this node has acknowledged to the peer so far.
     acknowledged: u64,
@@ -335,7 +349,7 @@ impl InboundPeerFrameStream {
                 frame = self.frames.message() => frame?,
             };
             let Some(frame) = frame else { return Ok(None) };
-            self.service.deliver_frame(self.from, self.me, frame)?;
+            self.service.deliver_frame(self.from, self.me, frame, &mut self.status)?;
             self.frames_received += 1;
         }
     }
@@ -386,9 +400,11 @@ impl Peer for DrainablePeerService {
         info!(self.service.deps.logger, "a peer connected"; "peer" => %from,
             "peer_name" => self.service.deps.addresses.name_of(from),
             "from" => peer.map(|peer| peer.to_string()), "version" => sanitize_text(&introduction.version));
-        // The peer may have restarted, so forget the health problems that it last reported. If it is still unhealthy,
-        // its next frame will say so.
-        self.service.deps.leadership.conditions().learn(from, NodeSelfReportedHealth::default());
+        // The peer may have restarted. A newer node replaces its reports with its next frame, but an older one sends a
+        // report only if it is unhealthy.
+        if introduction.protocol_max < duramen_model::CLUSTER_VIEW_SINCE {
+            self.service.deps.leadership.conditions().forget(from);
+        }
         let service = self.service.clone();
         let me = me.node;
         let drain = self.drain.clone();
@@ -403,6 +419,7 @@ impl Peer for DrainablePeerService {
             changes,
             from,
             me,
+            status: NodeStatusReport::default(),
             frames_received: 0,
             acknowledged: 0,
             next_ack_at: due,

@@ -1,9 +1,12 @@
-//! Decodes the health report that a peer sends about its own disk, ports and replicas.
+//! Decodes the reports that a peer sends about its own disk, ports, links and replicas.
 
 use duramen_api::conditions::NodeSelfReportedHealth;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::wire::peer::CONDITION_REPLICAS_MAX;
-use duramen_model::GroupId;
+use duramen_metadata::cluster::CLUSTER_NODES_MAX;
+use duramen_metadata::cluster::view::{NodeStatusReport, ReplicaStatus};
+use duramen_model::{GroupId, NodeId, Term};
+use std::sync::Arc;
 
 /// The maximum number of ports that are read from one peer's health report.
 const PORTS_MAX: usize = 16;
@@ -17,7 +20,9 @@ pub(super) fn from_pb(report: pb::NodeCondition) -> NodeSelfReportedHealth {
         name.len() <= PORT_NAME_BYTES_MAX && name.bytes().all(|byte| byte.is_ascii_graphic())
     };
     let ports = report.ports_out_of_service.into_iter().filter(is_name).take(PORTS_MAX);
-    let groups = report.failed_replicas.into_iter().filter_map(GroupId::from_raw);
+    let groups = |raw: Vec<u64>| {
+        raw.into_iter().filter_map(GroupId::from_raw).take(CONDITION_REPLICAS_MAX).collect()
+    };
     NodeSelfReportedHealth {
         is_disk_stalled: report.disk_stalled,
         is_disk_delayed: report.disk_delayed,
@@ -25,6 +30,41 @@ pub(super) fn from_pb(report: pb::NodeCondition) -> NodeSelfReportedHealth {
         is_disk_full: report.disk_full,
         is_on_probation: report.on_probation,
         ports_out_of_service: ports.collect(),
-        failed_replicas: groups.take(CONDITION_REPLICAS_MAX).collect(),
+        failed_replicas: groups(report.failed_replicas),
+        damaged_replicas: groups(report.damaged_replicas),
+        has_broken_link: report.broken_link,
+        is_not_serving: report.not_serving,
     }
+}
+
+/// Applies a change to the status that a peer has reported so far. Returns the Raft groups that the peer no longer
+/// leads, if it ever did.
+pub fn apply_status_change(
+    status: &mut NodeStatusReport,
+    change: pb::NodeStatusChange,
+) -> Vec<GroupId> {
+    let nodes = |raw: Vec<u32>| raw.into_iter().take(CLUSTER_NODES_MAX).map(NodeId);
+    status.capacity_bytes = change.capacity_bytes;
+    status.connected_peers = nodes(change.connected_peers).collect();
+    status.serves_clients = change.serves_clients;
+    for group in change.removed_replicas.into_iter().filter_map(GroupId::from_raw) {
+        Arc::make_mut(&mut status.replicas).remove(&group);
+    }
+    let mut withdrawn = Vec::new();
+    for changed in change.replicas {
+        let Some(group) = GroupId::from_raw(changed.group) else { continue };
+        withdrawn.extend(changed.leaderless.then_some(group));
+        if status.replicas.len() < CONDITION_REPLICAS_MAX {
+            let mut lagging: Vec<_> = nodes(changed.lagging_nodes).collect();
+            lagging.shrink_to_fit();
+            let replica = ReplicaStatus {
+                bytes: changed.bytes,
+                term: Term(changed.term),
+                is_leaderless: changed.leaderless,
+                lagging,
+            };
+            Arc::make_mut(&mut status.replicas).insert(group, replica);
+        }
+    }
+    withdrawn
 }

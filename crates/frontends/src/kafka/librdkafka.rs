@@ -9,13 +9,18 @@
 //! with an error, which makes librdkafka drop the cache entry.
 
 use super::frame::KafkaRequest;
+use duramen_api::topics::Topics;
 use kafka_protocol::messages::metadata_response::{
     MetadataResponsePartition, MetadataResponseTopic,
 };
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 /// The first version of `ApiVersions` in which a client names its software.
 const SOFTWARE_NAME_SINCE: i16 = 3;
+/// The time after which a partition without a leader is shown as offline. librdkafka's admin clients cannot be told
+/// from its consumers, and monitors must be able to see the outage.
+const ELECTION_MAX: Duration = Duration::from_secs(10);
 
 /// Whether an `ApiVersions` request comes from librdkafka or one of its bindings.
 pub fn is_sender_of(request: &KafkaRequest) -> bool {
@@ -28,13 +33,20 @@ pub fn is_sender_of(request: &KafkaRequest) -> bool {
         .is_some_and(|name| name.contains("rdkafka") || name.starts_with("confluent-kafka"))
 }
 
-/// Reports a replica as the leader of each leaderless partition, if a replica is among the `listed` brokers. The
+/// Reports a replica as the leader of each partition in an election, if a replica is among the `listed` brokers. The
 /// partitions keep their error code, and have no leader epoch. This must not be used for producers, which with `acks=0`
 /// would lose the records that they send to that replica.
-pub fn substitute_missing_leaders(topics: &mut [MetadataResponseTopic], listed: &BTreeSet<i32>) {
-    for partition in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
-        if partition.leader_id.0 < 0 {
-            substitute_missing_leader(partition, listed);
+pub fn substitute_missing_leaders(
+    described: &mut [MetadataResponseTopic],
+    listed: &BTreeSet<i32>,
+    topics: &Topics,
+) {
+    for topic in described {
+        let Some(name) = &topic.name else { continue };
+        for partition in topic.partitions.iter_mut().filter(|it| it.leader_id.0 < 0) {
+            if topics.leaderless_for(name, partition.partition_index as u32) < ELECTION_MAX {
+                substitute_missing_leader(partition, listed);
+            }
         }
     }
 }

@@ -8,10 +8,13 @@ use super::librdkafka;
 use super::session::KafkaSession;
 use crate::cluster::CATALOGUE_BEHIND;
 use crate::net::authenticator::CallerAuthorizer;
+use duramen_api::conditions::NodeSelfReportedHealth;
+use duramen_api::confirm::is_confirmed;
 use duramen_api::queue;
-use duramen_api::topics::{PartitionLeaderAndReplicas, TopicView, Topics};
+use duramen_api::topics::{PartitionLeaderAndReplicas, TopicView};
 use duramen_metadata::access::{Action, Denied};
 use duramen_metadata::cluster::Catalogue;
+use duramen_metadata::cluster::view::ClusterSnapshot;
 use duramen_model::{GroupId, NodeId, Term};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::metadata_response::{
@@ -20,6 +23,7 @@ use kafka_protocol::messages::metadata_response::{
 use kafka_protocol::messages::{BrokerId, MetadataRequest, MetadataResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use uuid::Uuid;
 
 /// A topic, or an error code with the requested name and id.
@@ -38,16 +42,20 @@ pub async fn handle_metadata(
     let is_informed = informed.is_ok();
     let named = request.topics.filter(|topics| session.version > 0 || !topics.is_empty());
     let may_create = request.allow_auto_topic_creation && is_informed;
-    // Treat the topic list as possibly outdated while the disk is stalled, because the node then learns of no new
-    // topics.
-    let is_informed = is_informed && !session.is_disk_stalled();
     let mut found: Vec<TopicLookupResult> = match named {
         None => {
             informed?;
+            // Another node knows the topics that this one has missed.
+            if session.is_left_behind() && session.own_condition().is_not_serving {
+                return Err(FatalRequestError::Unavailable(CATALOGUE_BEHIND.into()));
+            }
             let all = session.all_topics().map_err(|denied| FatalRequestError::denied(&denied))?;
             all.into_iter().map(Ok).collect()
         }
-        Some(named) => session.find_all(named, may_create, is_informed).await,
+        Some(named) => {
+            let is_informed = is_informed && session.may_deny(&named).await;
+            session.find_all(named, may_create, is_informed).await
+        }
     };
     session.await_first_leaders(found.iter_mut().flatten().collect()).await;
     let brokers = session.brokers_and_recent();
@@ -59,11 +67,12 @@ pub async fn handle_metadata(
         there.remove(&broker_id(node.id));
     }
     let catalogue = session.app.control.catalogue();
+    let snapshot = session.app.topics.cluster_snapshot();
     let described = found.into_iter().map(|found| match found {
         Ok(topic) => {
             let id = Uuid::from_bytes(session.app.id_of(topic.id));
             let is_internal = session.app.is_internal(&topic.name);
-            describe(topic, &there, &session.app.topics, &catalogue)
+            describe(topic, &there, &snapshot, &catalogue)
                 .with_topic_id(id)
                 .with_is_internal(is_internal)
         }
@@ -82,11 +91,12 @@ pub async fn handle_metadata(
         session.close_if_isolated();
     }
     // Substitute missing leaders only for librdkafka's consumers. They are recognised by not allowing automatic topic
-    // creation, which librdkafka's producers and admin clients allow by default.
+    // creation, which librdkafka's producers allow by default.
     if session.is_librdkafka && !session.has_produced && !request.allow_auto_topic_creation {
         librdkafka::substitute_missing_leaders(
             &mut described,
             &brokers.iter().map(|broker| broker.id).collect(),
+            &session.app.topics,
         );
     }
     let brokers = brokers.into_iter().map(|broker| {
@@ -129,12 +139,34 @@ impl KafkaSession {
             .filter_permitted(&CallerAuthorizer::TOPIC_ACTIONS, all, |topic| topic.name.as_str())
     }
 
-    /// Returns whether this node's disk has stalled and the cluster has other nodes. Those nodes may then make progress
-    /// without this one.
-    pub(super) fn is_disk_stalled(&self) -> bool {
+    /// Returns whether this node cannot store changes of the catalogue, and the cluster has other nodes. Those nodes may
+    /// then make progress without this one.
+    pub(super) fn is_left_behind(&self) -> bool {
+        !self.own_condition().is_running(GroupId::CONTROLLER) && self.app.topics.nodes().len() > 1
+    }
+
+    fn own_condition(&self) -> Arc<NodeSelfReportedHealth> {
+        self.app.control.node().map(|me| self.app.topics.condition_of(me)).unwrap_or_default()
+    }
+
+    /// Returns whether the client may be told that those of the named topics which this node lacks do not exist. As on
+    /// the other ports, the controller must first confirm that this node's catalogue is up to date.
+    async fn may_deny(&self, named: &[MetadataRequestTopic]) -> bool {
         let topics = &self.app.topics;
-        self.app.control.node().is_some_and(|me| topics.condition_of(me).is_disk_stalled)
-            && topics.nodes().len() > 1
+        let is_missing = |topic: &MetadataRequestTopic| match topic
+            .name
+            .as_ref()
+            .filter(|name| !name.is_empty())
+        {
+            Some(name) => topics.may_be_stale_for(name, 0),
+            None => self.app.name(topic.topic_id.into_bytes()).is_none(),
+        };
+        if !named.iter().any(is_missing) || topics.nodes().len() <= 1 {
+            return true;
+        }
+        !self.is_left_behind()
+            && !topics.is_isolated()
+            && is_confirmed(topics.confirm_catalogue()).await
     }
 
     fn add_operations(&self, topic: &mut MetadataResponseTopic) {
@@ -209,19 +241,20 @@ impl KafkaSession {
 fn describe(
     topic: TopicView,
     there: &BTreeSet<i32>,
-    topics: &Topics,
+    snapshot: &ClusterSnapshot,
     catalogue: &Catalogue,
 ) -> MetadataResponseTopic {
     let known = catalogue.topics.get(topic.name.as_str());
-    let is_well = |partition: u32, node: NodeId| {
-        let Some(known) = known else { return true };
-        let group = GroupId::partition_of(known.id, partition);
-        let replica = known.partitions.get(partition as usize).and_then(|placed| placed.on(node));
-        topics.condition_of(node).is_in_sync(group)
-            && replica.is_none_or(|replica| !catalogue.is_damaged(group, replica.id))
-    };
     let partitions = topic.partitions.iter().map(|partition| {
-        describe_one(partition, there, &|node| is_well(partition.partition, node))
+        let replicas = known.and_then(|known| {
+            let group = GroupId::partition_of(known.id, partition.partition);
+            Some(snapshot.replicas(group, known.partitions.get(partition.partition as usize)?))
+        });
+        let is_in_sync = |node: NodeId| {
+            snapshot.node(node).condition.serves_kafka_clients()
+                && replicas.iter().flatten().any(|it| it.id.node() == node && it.is_in_sync())
+        };
+        describe_one(partition, there, &is_in_sync)
     });
     let partitions = partitions.collect();
     MetadataResponseTopic::default()
@@ -234,7 +267,7 @@ fn describe(
 fn describe_one(
     partition: &PartitionLeaderAndReplicas,
     there: &BTreeSet<i32>,
-    is_well: &dyn Fn(NodeId) -> bool,
+    is_in_sync: &dyn Fn(NodeId) -> bool,
 ) -> MetadataResponsePartition {
     let leader = partition.leader.map(broker_id).filter(|leader| there.contains(leader));
     let code = leader.map_or(Code::LeaderNotAvailable.code(), |_| OK);
@@ -243,11 +276,9 @@ fn describe_one(
         let nodes = partition.replicas.iter().copied().filter(|node| is_listed(*node));
         nodes.map(|node| BrokerId(broker_id(node))).collect::<Vec<_>>()
     };
-    let mut in_sync = replicas(&|node| is_reachable(node) && is_well(node));
-    if in_sync.is_empty() {
-        // List the leader as in sync, because in Kafka a partition with a leader always has an in-sync replica.
-        in_sync.extend(leader.map(BrokerId));
-    }
+    // As in Kafka, the leader is always in sync.
+    let in_sync =
+        replicas(&|node| leader == Some(broker_id(node)) || is_reachable(node) && is_in_sync(node));
     MetadataResponsePartition::default()
         .with_error_code(code)
         .with_partition_index(partition.partition as i32)

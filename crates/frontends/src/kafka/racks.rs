@@ -5,7 +5,6 @@
 use super::brokers::{RACK_LABEL, broker_id};
 use super::errors::{Code, read_error_code};
 use super::session::KafkaSession;
-use duramen_api::conditions::NodeImpairment;
 use duramen_api::partition::{Partition, PartitionApi, ReplicaProgress};
 use duramen_model::USERS_SINCE;
 use std::collections::HashMap;
@@ -105,9 +104,7 @@ impl KafkaSession {
         let replicas = leader.describe().replicas;
         let able = replicas.iter().filter(|progress| {
             let condition = self.app.topics.condition_of(progress.replica.node());
-            keeps_up(progress)
-                && condition.handicap() < NodeImpairment::KafkaPort
-                && !condition.is_disk_full
+            keeps_up(progress) && condition.serves_kafka_clients() && condition.has_writable_disk()
         });
         let nearer = able.map(|progress| broker_id(progress.replica.node())).find(|id| {
             brokers.iter().any(|broker| broker.id == *id && broker.rack.as_deref() == Some(rack))

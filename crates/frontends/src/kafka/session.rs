@@ -267,7 +267,7 @@ impl GroupClientConnection for KafkaSession {
     }
 
     fn close_if_isolated(&mut self) {
-        self.close_after_response = self.app.topics.is_isolated() || self.is_disk_stalled();
+        self.close_after_response = self.app.topics.is_isolated() || self.is_left_behind();
     }
 
     fn caller_permissions(&self) -> CallerPermissions {

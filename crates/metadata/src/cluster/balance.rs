@@ -1,13 +1,11 @@
-//! Balances the numbers of leaders and replicas across the nodes. [`Balancer`] decides when balancing is worth the
-//! disruption, and the rest of the module chooses which partition moves. Time is passed in as an argument.
+//! Decides when balancing is worth the disruption, and what moving a partition costs. The planner chooses the moves.
+//! Time is passed in as an argument.
 
-use super::catalogue::{Catalogue, Placement, ReplicaState, SLOW_DISK_LABEL, Topic};
-use super::command::Command;
-use super::damage::DAMAGED_LABEL;
-use super::placement::{NodeLiveness, PlacementPlanner, rack_mates};
+use super::catalogue::{Catalogue, Topic};
+use super::placement::NodeLiveness;
+use super::planner::{PlacementPlanner, PlannerInputs};
 use duramen_model::{GroupId, NodeId};
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The time for which an imbalance must exceed the tolerated margin before it is corrected.
@@ -57,7 +55,7 @@ impl From<ClusterBalancingMode> for BalanceParameters {
 
 /// Decides when to balance. A joining node gets its share immediately, and a node that can lead again gets its leaders
 /// back immediately. Other imbalances, such as those from creating and deleting topics, must exceed a margin for
-/// [`BALANCE_AFTER`]. Once started, balancing continues until the counts are even. Each new leader of the controller
+/// [`BALANCE_AFTER`]. Once started, balancing continues until the nodes are even. Each new leader of the controller
 /// starts with a fresh balancer.
 #[derive(Debug, Default)]
 pub struct Balancer {
@@ -91,11 +89,23 @@ impl Balancer {
         liveness: &NodeLiveness,
         now: Duration,
     ) -> ClusterBalancingMode {
-        let plan = PlacementPlanner::new(catalogue, liveness);
+        let inputs = PlannerInputs::from_liveness(catalogue, liveness, &BTreeSet::new());
+        self.update_with(catalogue, &inputs, now)
+    }
+
+    /// Like [`Balancer::update`], but with the nodes' reports.
+    #[doc(hidden)]
+    pub fn update_with(
+        &mut self,
+        catalogue: &Catalogue,
+        inputs: &PlannerInputs,
+        now: Duration,
+    ) -> ClusterBalancingMode {
+        let plan = PlacementPlanner::new(catalogue, inputs);
         let blind = BalanceParameters::default();
         for (scope, step) in [
-            (ClusterBalancingMode::Leaders, plan.balance_leaders(&blind, margin)),
-            (ClusterBalancingMode::All, plan.balance_replicas(&blind, margin)),
+            (ClusterBalancingMode::Leaders, plan.balance_leaders(&blind, Tolerance::Margin)),
+            (ClusterBalancingMode::All, plan.balance_replicas(&blind, Tolerance::Margin)),
         ] {
             if step.is_some() {
                 self.uneven_since.entry(scope).or_insert(now);
@@ -103,10 +113,11 @@ impl Balancer {
                 self.uneven_since.remove(&scope);
             }
         }
-        let for_nodes = self.note_nodes(&plan, liveness);
+        let for_nodes = self.note_nodes(&plan);
         self.scope = self.scope.max(for_nodes).max(self.due(now));
         let is_over = |scope: ClusterBalancingMode| {
-            (scope < ClusterBalancingMode::All || plan.has_no_replica_moves())
+            (scope < ClusterBalancingMode::All
+                || plan.has_no_replica_moves() && !plan.awaits_reports())
                 && plan.next_step(&scope.into()).is_none()
         };
         if self.scope > ClusterBalancingMode::Nothing && is_over(self.scope) {
@@ -123,18 +134,8 @@ impl Balancer {
 
     /// Records the current nodes, and returns how much must be balanced because nodes have joined or become able to
     /// lead since the last update.
-    fn note_nodes(
-        &mut self,
-        plan: &PlacementPlanner<'_>,
-        liveness: &NodeLiveness,
-    ) -> ClusterBalancingMode {
-        let fit = plan.catalogue.active_nodes().filter(|(id, node)| {
-            (plan.is_alive(*id) || liveness.doubtful.contains(id))
-                && !node.labels.contains_key(SLOW_DISK_LABEL)
-                && !node.labels.contains_key(DAMAGED_LABEL)
-        });
-        let fit: BTreeSet<_> = fit.map(|(id, _)| id).collect();
-        let takers = plan.eligible_nodes();
+    fn note_nodes(&mut self, plan: &PlacementPlanner<'_>) -> ClusterBalancingMode {
+        let takers = BTreeSet::from_iter(plan.move_targets());
         let before = self.nodes.take().unwrap_or_else(|| {
             // The controller's previous leader may have stopped in the middle of balancing. A node therefore counts as
             // having its share only if it has replicas and no replica is moving.
@@ -143,6 +144,12 @@ impl Balancer {
             let known = all.filter(|node| is_quiet && plan.loads.replicas(*node) > 0);
             NodesSeenByBalancer { known: known.collect(), able_to_lead: BTreeSet::new() }
         });
+        let fit = plan.catalogue.active_nodes().map(|(id, _)| id).filter(|id| {
+            let node = plan.node(*id);
+            let may_return = plan.inputs.doubtful.contains(id) && before.able_to_lead.contains(id);
+            (node.is_reachable() || may_return) && node.is_fit_to_lead()
+        });
+        let fit: BTreeSet<_> = fit.collect();
         let scope = match (takers.is_subset(&before.known), fit.is_subset(&before.able_to_lead)) {
             (false, _) => ClusterBalancingMode::All,
             (true, false) => ClusterBalancingMode::Leaders,
@@ -154,21 +161,29 @@ impl Balancer {
     }
 }
 
-/// A function that takes a node's leader or replica count, and returns the largest tolerated difference between that
-/// count and the count of a less loaded node.
-type ImbalanceTolerance = fn(usize) -> usize;
-
-fn margin(most: usize) -> usize {
-    MARGIN_MIN.max(most * MARGIN_PERCENT / 100)
+/// How large a difference between two nodes is tolerated.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Tolerance {
+    /// The difference beyond which balancing starts.
+    Margin,
+    /// The difference at which balancing ends.
+    Even,
 }
 
-fn even(_: usize) -> usize {
-    1
+impl Tolerance {
+    /// Returns whether two nodes' numbers of leaders or replicas differ by too much.
+    pub fn is_exceeded(self, more: usize, fewer: usize) -> bool {
+        let tolerated = match self {
+            Self::Margin => MARGIN_MIN.max(more * MARGIN_PERCENT / 100),
+            Self::Even => 1,
+        };
+        fewer + tolerated < more
+    }
 }
 
 /// The cost class of moving a partition. Partitions in an earlier class are moved first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum PartitionMoveCost {
+pub(super) enum PartitionMoveCost {
     Idle,
     Busy,
     Coordinator,
@@ -179,7 +194,7 @@ enum PartitionMoveCost {
 
 impl BalanceParameters {
     /// Returns the cost of moving a partition: its cost class, and its size in bytes.
-    fn cost(&self, group: GroupId, topic: &Topic) -> (PartitionMoveCost, u64) {
+    pub(super) fn cost(&self, group: GroupId, topic: &Topic) -> (PartitionMoveCost, u64) {
         let usage = self.usage.get(&group);
         let class = match topic.internal() {
             Some(service) if COORDINATORS.contains(&service) => PartitionMoveCost::Coordinator,
@@ -187,155 +202,5 @@ impl BalanceParameters {
             _ => PartitionMoveCost::Busy,
         };
         (class, usage.map_or(u64::MAX, |usage| usage.bytes))
-    }
-}
-
-/// The cheapest leadership transfer for each pair of source node and target node.
-type LeaderTransfers = BTreeMap<NodeId, BTreeMap<NodeId, ((PartitionMoveCost, u64), Command)>>;
-
-impl PlacementPlanner<'_> {
-    pub(super) fn balance(&self, balance: &BalanceParameters) -> Option<Command> {
-        let leaders = || self.balance_leaders(balance, even);
-        match balance.scope {
-            ClusterBalancingMode::Nothing => None,
-            ClusterBalancingMode::Leaders => leaders(),
-            ClusterBalancingMode::All => leaders().or_else(|| self.balance_replicas(balance, even)),
-        }
-    }
-
-    /// Returns whether no replica is joining or leaving.
-    fn has_no_replica_moves(&self) -> bool {
-        let mut replicas = self.catalogue.partitions().flat_map(|(.., it)| &it.replicas);
-        replicas.all(|replica| replica.state == ReplicaState::Member)
-    }
-
-    /// Returns a command that transfers one leadership, if some node leads too many partitions compared with a node
-    /// that can take over from it, directly or through a chain of transfers.
-    fn balance_leaders(
-        &self,
-        balance: &BalanceParameters,
-        tolerance: ImbalanceTolerance,
-    ) -> Option<Command> {
-        let ways = self.cheapest_transfers(balance);
-        let load = |node: &NodeId| self.loads.leaders(*node);
-        let direct = ways.iter().flat_map(|(from, ways)| {
-            ways.iter().filter_map(move |(to, ((class, bytes), step))| {
-                let gap = load(from).saturating_sub(load(to));
-                (gap > tolerance(load(from))).then_some(((*class, Reverse(gap), *bytes), step))
-            })
-        });
-        if let Some((_, step)) = direct.min_by_key(|(order, _)| *order) {
-            return Some(step.clone());
-        }
-        let mut from: Vec<NodeId> = ways.keys().copied().collect();
-        from.sort_by_key(|node| Reverse(load(node)));
-        from.into_iter().find_map(|node| self.find_leader_transfer(node, &ways, tolerance))
-    }
-
-    fn cheapest_transfers(&self, balance: &BalanceParameters) -> LeaderTransfers {
-        let led = self.catalogue.partitions().filter_map(|(group, _, topic, placement)| {
-            let first = placement.staying().next().filter(|first| self.can_lead(first))?;
-            Some((group, placement, first.id.node(), balance.cost(group, topic)))
-        });
-        let led: Vec<_> = led.collect();
-        let mut busy: BTreeMap<NodeId, usize> = BTreeMap::new();
-        for (_, _, node, (class, _)) in &led {
-            *busy.entry(*node).or_default() += usize::from(*class == PartitionMoveCost::Busy);
-        }
-        let busy = |node: NodeId| busy.get(&node).copied().unwrap_or_default();
-        let mut ways = LeaderTransfers::new();
-        for (group, placement, from, (class, bytes)) in led {
-            let others = placement.staying().skip(1);
-            for other in
-                others.filter(|r| self.can_lead(r) && self.leader_penalty(group, r.id) == 0)
-            {
-                let to = other.id.node();
-                let crowds = class == PartitionMoveCost::Busy && busy(to) >= busy(from);
-                let cost =
-                    (if crowds { PartitionMoveCost::BusyOntoBusyNode } else { class }, bytes);
-                let known = ways.entry(from).or_default();
-                if known.get(&to).is_none_or(|(least, _)| cost < *least) {
-                    let step = Command::PreferLeader { group: group.raw(), replica: other.id };
-                    known.insert(to, (cost, step));
-                }
-            }
-        }
-        ways
-    }
-
-    /// Finds the shortest chain of leadership transfers from `start` to a node that leads too few partitions, and
-    /// returns the chain's last transfer. The chain is executed from its end, because making the last transfer never
-    /// lengthens the chain that remains.
-    fn find_leader_transfer(
-        &self,
-        start: NodeId,
-        ways: &LeaderTransfers,
-        tolerance: ImbalanceTolerance,
-    ) -> Option<Command> {
-        let most = self.loads.leaders(start);
-        let mut seen = BTreeSet::from([start]);
-        let mut queue = VecDeque::from([start]);
-        while let Some(node) = queue.pop_front() {
-            for (next, (_, step)) in ways.get(&node).into_iter().flatten() {
-                if self.loads.leaders(*next) + tolerance(most) < most {
-                    return Some(step.clone());
-                }
-                if seen.insert(*next) {
-                    queue.push_back(*next);
-                }
-            }
-        }
-        None
-    }
-
-    /// Starts moving one replica to a node that has too few. A later repair step removes the surplus replica. Only one
-    /// replica moves at a time, because a move copies data without making it safer.
-    fn balance_replicas(
-        &self,
-        balance: &BalanceParameters,
-        tolerance: ImbalanceTolerance,
-    ) -> Option<Command> {
-        if !self.has_no_replica_moves() {
-            return None;
-        }
-        let load = |node: &NodeId| self.loads.replicas(*node);
-        let mut by_load: Vec<NodeId> = self.eligible_nodes().into_iter().collect();
-        by_load.sort_by_key(load);
-        // Consider every node as a source, because the most loaded node may be alone in its rack, and thus unable to
-        // give up a replica.
-        let moves = by_load.iter().rev().filter_map(|most| {
-            let is_lighter = |least: &&NodeId| load(least) + tolerance(load(most)) < load(most);
-            let mut lighter = by_load.iter().take_while(is_lighter);
-            lighter.find_map(|least| self.move_replica(balance, *most, *least))
-        });
-        moves.min_by_key(|(class, _)| *class).map(|(_, step)| step)
-    }
-
-    /// Returns the command that starts the cheapest replica move from the node `most` to the node `least`. Skips moves
-    /// that would put more of a partition's replicas into the same rack.
-    fn move_replica(
-        &self,
-        balance: &BalanceParameters,
-        most: NodeId,
-        least: NodeId,
-    ) -> Option<(PartitionMoveCost, Command)> {
-        // The repair that completes a move drops a replica on an unwritable disk first. If that is the new replica, the
-        // move repeats forever. If it is on a third node, the move may leave the partition in fewer racks.
-        if !self.can_store(least) {
-            return None;
-        }
-        let allows_move = |node: NodeId| node == most || self.can_store(node);
-        let is_movable = |topic: &Topic, placement: &Placement| {
-            placement.on(most).is_some()
-                && placement.on(least).is_none()
-                && placement.replicas.len() <= topic.replication_factor as usize
-                && placement.replicas.iter().all(|replica| allows_move(replica.id.node()))
-                && rack_mates(self.catalogue, placement, least, Some(most))
-                    <= rack_mates(self.catalogue, placement, most, None)
-        };
-        let movable = self.catalogue.partitions().filter(|(_, _, topic, it)| is_movable(topic, it));
-        let costs = movable.map(|(group, _, topic, _)| (balance.cost(group, topic), group));
-        let ((class, _), group) = costs.min_by_key(|(cost, _)| *cost)?;
-        Some((class, Command::AddReplica { group: group.raw(), node: least }))
     }
 }

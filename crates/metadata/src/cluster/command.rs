@@ -101,7 +101,7 @@ pub enum Command {
         /// The generation of the namespace's shard layout in which this shard began to reject messages.
         generation: u64,
     },
-    /// Adds a replica of a partition on a node.
+    /// Adds a replica of a partition on a node. From protocol 17 on, a replica that is leaving that node stays instead.
     AddReplica {
         /// The id of the partition's Raft group, as returned by [`GroupId::raw`].
         group: u64,

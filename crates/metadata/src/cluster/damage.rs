@@ -1,6 +1,6 @@
 //! The node label that lists a node's damaged replicas, so that the planner moves leadership to other replicas.
 //!
-//! Only the planner reads the label. It needs no new protocol version, because an older controller leader simply
+//! The label needs no new protocol version, because an older controller leader simply
 //! ignores it.
 
 use super::catalogue::Catalogue;
@@ -11,7 +11,7 @@ use duramen_model::{GroupId, ReplicaId};
 pub const DAMAGED_LABEL: &str = "duramen.damaged";
 /// The maximum number of damaged replicas that the node label lists. If there are more, its value is [`ALL`].
 const LISTED_MAX: usize = 20;
-const ALL: &str = "*";
+pub(super) const ALL: &str = "*";
 
 /// Returns the label value that lists the damaged `replicas`, each given as a Raft group id and an incarnation. Returns
 /// `None` if the list is empty.
@@ -37,9 +37,12 @@ impl Catalogue {
     /// Returns whether the replica's node reports the replica as damaged.
     pub fn is_damaged(&self, group: GroupId, replica: ReplicaId) -> bool {
         let label = self.nodes.get(&replica.node()).and_then(|node| node.labels.get(DAMAGED_LABEL));
-        label.is_some_and(|label| {
-            let own = replica_token(group, replica.incarnation());
-            label == ALL || label.split(',').any(|listed| listed == own)
-        })
+        label.is_some_and(|label| lists(label, group, replica))
     }
+}
+
+/// Returns whether a value of the label covers the replica.
+pub(super) fn lists(label: &str, group: GroupId, replica: ReplicaId) -> bool {
+    let own = replica_token(group, replica.incarnation());
+    label == ALL || label.split(',').any(|listed| listed == own)
 }

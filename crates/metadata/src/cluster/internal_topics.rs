@@ -6,11 +6,13 @@
 //! whose results must never change.
 
 use super::catalogue::{Catalogue, Topic, TopicSettings};
+use super::check::REPLICATION_MAX;
 use super::command::{Command, Rejection};
+use super::voters::choose_voters;
 use crate::access::AUDIT_TOPIC;
 use crate::coverage_point;
 use crate::injected::{InjectedBug, is_injected};
-use duramen_model::TopicName;
+use duramen_model::{CLUSTER_VIEW_SINCE, TopicName};
 
 // Only the internal topics of the following services can have their replication factor changed.
 
@@ -25,8 +27,9 @@ pub const QUEUE_SERVICE: &str = "queue";
 pub const INTERNAL_REPLICATION_MIN: u32 = 3;
 
 /// Returns whether all applications depend on this topic, so that the placement planner raises its replication factor.
-fn is_shared(name: &TopicName, topic: &Topic) -> bool {
+fn is_shared(name: &TopicName, topic: &Topic, protocol: u32) -> bool {
     match topic.internal() {
+        Some(QUEUE_SERVICE) => protocol >= CLUSTER_VIEW_SINCE,
         Some(service) => [GROUPS_SERVICE, TRANSACTIONS_SERVICE].contains(&service),
         // Leave an audit topic with a low replication factor alone. The topic cannot be altered, so the operator must
         // have chosen that factor when the topic was created.
@@ -36,8 +39,43 @@ fn is_shared(name: &TopicName, topic: &Topic) -> bool {
     }
 }
 
+/// Computes how many replicas each partition should have with the cluster's current nodes.
+#[derive(Debug, Clone, Copy)]
+pub struct ReplicaGoals {
+    active_nodes: usize,
+    /// The goal of the internal topics that have as many replicas as possible.
+    widest: usize,
+}
+
+impl ReplicaGoals {
+    pub fn of(self, topic: &Topic) -> usize {
+        let has_fixed_factor =
+            |service| ![GROUPS_SERVICE, TRANSACTIONS_SERVICE, QUEUE_SERVICE].contains(&service);
+        let limit = if topic.internal().is_some_and(has_fixed_factor) {
+            self.widest
+        } else {
+            self.active_nodes
+        };
+        limit.min(topic.replication_factor as usize)
+    }
+}
+
 impl Catalogue {
-    /// Returns the replication factor that the internal topics for consumer groups and transactions need. This is the
+    /// Returns the numbers of replicas that partitions should have. Like the controller, the topics of schemas and of
+    /// registered services do without a replica that would give one zone half of the votes.
+    #[doc(hidden)]
+    pub fn replica_goals(&self) -> ReplicaGoals {
+        let active: Vec<_> = self.active_nodes().map(|(id, _)| id).collect();
+        // An older node would report the smaller number as a lack of replicas.
+        let widest = if self.protocol >= CLUSTER_VIEW_SINCE {
+            choose_voters(self, &active, REPLICATION_MAX as usize).len()
+        } else {
+            active.len()
+        };
+        ReplicaGoals { active_nodes: active.len(), widest }
+    }
+
+    /// Returns the replication factor that the internal topics for groups, transactions and queues need. This is the
     /// highest factor of any user topic, and at least [`INTERNAL_REPLICATION_MIN`].
     pub fn shared_replication_factor(&self) -> u32 {
         if is_injected(InjectedBug::ThreeInternalReplicas) {
@@ -55,10 +93,9 @@ impl Catalogue {
     /// lowers the factor.
     pub(super) fn raise_shared_topic(&self) -> Option<Command> {
         let needed = self.shared_replication_factor();
-        let (name, _) = self
-            .topics
-            .iter()
-            .find(|(name, topic)| topic.replication_factor < needed && is_shared(name, topic))?;
+        let (name, _) = self.topics.iter().find(|(name, topic)| {
+            topic.replication_factor < needed && is_shared(name, topic, self.protocol)
+        })?;
         coverage_point!("controller.internal-replication-raised");
         Some(Command::AlterTopic {
             name: name.clone(),
@@ -78,7 +115,7 @@ impl Catalogue {
         topic: &Topic,
         factor: u32,
     ) -> Result<(), Rejection> {
-        let least = if is_shared(name, topic) {
+        let least = if is_shared(name, topic, self.protocol) {
             self.shared_replication_factor()
         } else if topic.internal() == Some(QUEUE_SERVICE) {
             INTERNAL_REPLICATION_MIN

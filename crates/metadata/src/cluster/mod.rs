@@ -13,6 +13,8 @@ mod damage;
 mod hidden_settings;
 mod internal_topics;
 mod placement;
+#[doc(hidden)]
+pub mod planner;
 mod quotas;
 mod record;
 mod replay;
@@ -22,6 +24,9 @@ mod tables;
 mod tiering;
 mod topic_settings;
 mod users;
+#[doc(hidden)]
+pub mod view;
+mod voters;
 
 pub use access::{Access, AccessChange, OnBehalf};
 pub use balance::{BALANCE_AFTER, BalanceParameters, Balancer, ClusterBalancingMode, Usage};
@@ -41,8 +46,8 @@ pub use hidden_settings::{STORE_MARKER_SINCE, is_hidden_setting};
 pub use internal_topics::INTERNAL_REPLICATION_MIN;
 pub use internal_topics::{GROUPS_SERVICE, QUEUE_SERVICE, TRANSACTIONS_SERVICE};
 pub use placement::{
-    CLUSTER_NODES_MAX, CONTROLLER_VOTERS_MAX, NodeLiveness, controller_group, controller_members,
-    lost_without, next_step, plan, plan_with,
+    CLUSTER_NODES_MAX, CONTROLLER_VOTERS_MAX, NodeLiveness, lost_without, next_step, plan,
+    plan_with,
 };
 pub use quotas::{
     ANONYMOUS_USER, ByteRates, Flow, QUOTAS_MAX, QuotaChange, RateChange, UserQuotas,
@@ -62,6 +67,7 @@ pub use topic_settings::{
     has_no_effect, is_topic_only, kafka_settings, native_setting_name,
 };
 pub use users::{SEED_BYTES, USERS_MAX, User, UserChange, Users, check_user_name};
+pub use voters::{controller_group, controller_members};
 
 // These aliases keep the names that the types had in earlier releases.
 #[doc(hidden)]

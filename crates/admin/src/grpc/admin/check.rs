@@ -123,14 +123,14 @@ fn replica_check_rows(
         let members = catalogue.controller.voters.iter().chain(&catalogue.controller.learners);
         all.extend(members.map(|id| row(GroupId::CONTROLLER, CONTROLLER, *id, "member")));
     }
-    let active = catalogue.active_nodes().count() as u32;
+    let goals = catalogue.replica_goals();
     for (group, name, topic, placement) in catalogue.partitions() {
         if !groups.contains(&group.raw()) {
             continue;
         }
         let Some((_, number)) = group.partition() else { continue };
         let name = format!("{name}/{number}");
-        let replicas_wanted = topic.replication_factor.min(active);
+        let replicas_wanted = goals.of(topic) as u32;
         for replica in &placement.replicas {
             let state = match replica.state {
                 ReplicaState::Joining => "joining",

@@ -91,7 +91,7 @@ impl AdminService {
         if leader == Some(node) {
             return None;
         }
-        if !self.is_alive(node) && !self.view.peers.reaches(node) {
+        if !self.is_alive(node) {
             return Some("it cannot be reached");
         }
         let conditions = self.view.leadership.conditions();

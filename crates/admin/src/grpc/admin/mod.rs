@@ -362,6 +362,13 @@ impl pb::admin_server::Admin for AdminService {
             warnings.push(format!(
                 "these Raft groups are left without a majority, and cannot store anything: {which}"
             ));
+        } else if let Some(risk) = self.removal_risk(node) {
+            if !args.force {
+                let advice =
+                    "`duramen cluster health` shows what to fix first; --force removes it anyway";
+                return Err(Refusal::failed_precondition(format!("{risk}; {advice}")).into());
+            }
+            warnings.push(risk);
         }
         if self.is_alive(node) {
             warnings.push(format!(

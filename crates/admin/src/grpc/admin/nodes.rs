@@ -43,9 +43,19 @@ impl AdminService {
     /// Returns the names of the Raft groups that would lose their majority without `node`.
     pub(super) fn groups_losing_majority(&self, node: NodeId) -> Vec<String> {
         let catalogue = self.view.control.catalogue();
-        let alive = self.view.alive(&catalogue);
-        let lost = lost_without(&catalogue, node, &alive);
+        let lost =
+            lost_without(&catalogue, node, &self.view.snapshot(&catalogue).reachable_nodes());
         lost.into_iter().map(|group| catalogue.name_of(group)).collect()
+    }
+
+    /// Describes the partitions that cannot spare their replica on `node`, if there are any.
+    pub(super) fn removal_risk(&self, node: NodeId) -> Option<String> {
+        let catalogue = self.view.control.catalogue();
+        let needing = self.view.snapshot(&catalogue).partitions_needing(&catalogue, node);
+        let (_, risk) = *needing.first()?;
+        let alike = needing.iter().filter(|(_, other)| *other == risk);
+        let names: Vec<_> = alike.map(|(group, _)| catalogue.name_of(*group)).collect();
+        Some(format!("without {}, {risk}: {}", catalogue.node_name(node), join_names(&names)))
     }
 
     pub(super) fn is_alive(&self, node: NodeId) -> bool {

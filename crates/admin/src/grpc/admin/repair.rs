@@ -9,8 +9,9 @@ use super::AdminService;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::grpc::deadline;
 use duramen_frontends::refusal::Refusal;
+use duramen_metadata::cluster::view::{RemovalRisk, ReplicaCondition, check_removal};
 use duramen_metadata::cluster::{Catalogue, Command};
-use duramen_model::{GroupId, NodeId, ReplicaId};
+use duramen_model::{GroupId, Membership, NodeId, ReplicaId};
 use std::time::Duration;
 use tonic::Request;
 
@@ -27,7 +28,7 @@ enum ReplicaRepairDecision {
     Drop,
     /// An earlier request has already dropped the replica.
     Dropped,
-    /// The repair must wait, because no intact replica has all committed records yet.
+    /// The repair must wait, because too few of the other replicas are in sync.
     Wait,
     Refuse(String),
 }
@@ -59,7 +60,8 @@ impl AdminService {
             }
             ReplicaRepairDecision::Dropped => return Ok(pb::RepairReplicaResponse {}),
             ReplicaRepairDecision::Wait => Refusal::failed_precondition(
-                "no intact replica has all committed records yet; try again when one has caught up",
+                "the other replicas have not caught up, or lack disk space; `duramen cluster health` \
+                 shows which; try again when they are in sync",
             ),
             ReplicaRepairDecision::Refuse(reason) => Refusal::failed_precondition(reason),
         };
@@ -83,7 +85,11 @@ impl AdminService {
             let catalogue = self.view.control.catalogue();
             let all = self.checks_of(&catalogue, group.raw()..=group.raw(), &|_| false).await?;
             let highest = all.iter().map(|check| check.high_watermark).max().unwrap_or(0);
-            match decision(&catalogue, &all, replica, *committed.get_or_insert(highest)) {
+            let snapshot = self.view.snapshot(&catalogue);
+            let can_store = |id: ReplicaId| snapshot.node(id.node()).condition.has_writable_disk();
+            let decided =
+                decision(&catalogue, &all, replica, *committed.get_or_insert(highest), &can_store);
+            match decided {
                 ReplicaRepairDecision::Wait => tokio::time::sleep(POLL_INTERVAL).await,
                 decided => return Ok(decided),
             }
@@ -106,6 +112,7 @@ fn decision(
     all: &[pb::ReplicaCheck],
     replica: ReplicaId,
     committed: u64,
+    can_store: &dyn Fn(ReplicaId) -> bool,
 ) -> ReplicaRepairDecision {
     let is_it = |check: &&pb::ReplicaCheck| {
         (check.node, check.incarnation) == (replica.node().0, replica.incarnation())
@@ -133,11 +140,24 @@ fn decision(
             catalogue.node_argument(replica.node())
         ));
     }
-    // The current voters must be able to commit the removal, and the remaining voters must have a majority afterwards.
-    let serving: Vec<_> = others.iter().filter(|check| check.serving).collect();
-    let votes = usize::from(target.state == "member");
-    let serving_now = serving.len() + usize::from(target.serving) * votes;
-    if serving.len() * 2 <= others.len() || serving_now * 2 <= others.len() + votes {
+    let condition = |check: &pb::ReplicaCheck| {
+        let id = ReplicaId::new(NodeId(check.node), check.incarnation);
+        ReplicaCondition {
+            id,
+            is_voter: check.state == "member",
+            is_running: check.serving,
+            can_store: check.serving && can_store(id),
+            is_damaged: !check.damage.is_empty(),
+            is_complete: check.high_watermark >= committed,
+        }
+    };
+    let replicas: Vec<_> = all.iter().map(condition).collect();
+    let risk = check_removal(&replicas, &[replica]).err();
+    // The current voters must also be able to commit the removal.
+    let voters = Membership::of(replicas.iter().filter(|it| it.is_voter).map(|it| it.id));
+    let can_commit =
+        voters.has_majority(|id| replicas.iter().any(|it| it.id == id && it.is_running));
+    if !can_commit || risk == Some(RemovalRisk::NoMajority) {
         let down = all
             .iter()
             .filter(|check| !check.serving)
@@ -148,17 +168,12 @@ fn decision(
             down.collect::<Vec<_>>().join(", ")
         ));
     }
-    let mut intact = serving.iter().filter(|check| check.damage.is_empty()).peekable();
-    if intact.peek().is_none() {
+    if !others.iter().any(|check| check.serving && check.damage.is_empty()) {
         return ReplicaRepairDecision::Refuse(format!(
             "all other replicas that are in service are damaged too; {NO_INTACT_REPLICA_ADVICE}"
         ));
     }
-    if intact.any(|check| check.high_watermark >= committed) {
-        ReplicaRepairDecision::Drop
-    } else {
-        ReplicaRepairDecision::Wait
-    }
+    risk.map_or(ReplicaRepairDecision::Drop, |_| ReplicaRepairDecision::Wait)
 }
 
 #[cfg(test)]
@@ -184,12 +199,12 @@ mod tests {
             ..Default::default()
         };
         let all: Vec<_> = (1..).zip(replicas.chars()).map(replica).collect();
-        decision(&Catalogue::default(), &all, ReplicaId::new(NodeId(1), 1), 9)
+        decision(&Catalogue::default(), &all, ReplicaId::new(NodeId(1), 1), 9, &|_| true)
     }
 
     #[test]
     fn a_replica_is_dropped_only_if_a_majority_and_an_intact_copy_stay() {
-        for replicas in ["dii", "qii", "ddi", "dbi", "di", "qiiiu", "jii"] {
+        for replicas in ["dii", "qii", "ddi", "di", "qiiiu", "jii"] {
             assert_eq!(decide(replicas), ReplicaRepairDecision::Drop, "{replicas}");
         }
         for (replicas, reason) in [
@@ -210,6 +225,7 @@ mod tests {
             );
         }
         assert_eq!(decide("ddb"), ReplicaRepairDecision::Wait);
+        assert_eq!(decide("dbi"), ReplicaRepairDecision::Wait, "writes would need the one behind");
         assert_eq!(decide("lii"), ReplicaRepairDecision::Dropped);
         assert_eq!(decide(""), ReplicaRepairDecision::Dropped);
     }

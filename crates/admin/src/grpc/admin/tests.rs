@@ -170,6 +170,8 @@ impl AdminServiceFixture {
         let acts = Arc::new(LeaderTransferRecorder::default());
         let gate = duramen_metadata::access::Gate::default();
         let missed = Arc::new(UnreachableNodeSet::default());
+        let dead = (1..).zip(seen).filter(|(_, seen)| *seen == Seen::Dead);
+        missed.0.lock().extend(dead.map(|(number, _)| NodeId(number)));
         let peers = missed.clone() as _;
         let view = ClusterView { control: control.clone() as _, leadership, presence, peers, gate };
         let service = AdminService {

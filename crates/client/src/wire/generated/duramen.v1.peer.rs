@@ -15,6 +15,45 @@ pub struct PeerFrame {
     /// The sender's condition, if it has changed. At the start of a stream, the sender is assumed to be healthy.
     #[prost(message, optional, tag = "5")]
     pub condition: ::core::option::Option<NodeCondition>,
+    /// The changes of the sender's status since its last one on this stream. From protocol 17 on, the first frame after
+    /// the introduction has both a condition and a status.
+    #[prost(message, optional, tag = "6")]
+    pub status: ::core::option::Option<NodeStatusChange>,
+}
+/// What a node has measured about its disk, links and replicas. Nodes before protocol 17 neither send nor read it.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct NodeStatusChange {
+    /// The size of the node's replicas, plus the free space above its reserve.
+    #[prost(uint64, optional, tag = "1")]
+    pub capacity_bytes: ::core::option::Option<u64>,
+    /// All members to which the node has a connection.
+    #[prost(fixed32, repeated, tag = "2")]
+    pub connected_peers: ::prost::alloc::vec::Vec<u32>,
+    /// The node can check clients' permissions, and runs all services.
+    #[prost(bool, tag = "3")]
+    pub serves_clients: bool,
+    /// The replicas that are new or have changed.
+    #[prost(message, repeated, tag = "4")]
+    pub replicas: ::prost::alloc::vec::Vec<ReplicaStatusChange>,
+    /// The groups of which the node no longer has a replica.
+    #[prost(fixed64, repeated, tag = "5")]
+    pub removed_replicas: ::prost::alloc::vec::Vec<u64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReplicaStatusChange {
+    #[prost(fixed64, tag = "1")]
+    pub group: u64,
+    /// The approximate size of the replica's files, if its log is open.
+    #[prost(uint64, optional, tag = "2")]
+    pub bytes: ::core::option::Option<u64>,
+    #[prost(uint64, tag = "3")]
+    pub term: u64,
+    /// The replica knows no leader. This withdraws the sender's earlier `Leads` for the group.
+    #[prost(bool, tag = "4")]
+    pub leaderless: bool,
+    /// The nodes whose voters have lacked one of this leader's entries for too long.
+    #[prost(fixed32, repeated, tag = "5")]
+    pub lagging_nodes: ::prost::alloc::vec::Vec<u32>,
 }
 /// The health problems of a running node. Earlier releases neither send nor read this message.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -39,6 +78,15 @@ pub struct NodeCondition {
     /// The groups whose replica on the node is quarantined, has crashed, or cannot open its log.
     #[prost(fixed64, repeated, tag = "7")]
     pub failed_replicas: ::prost::alloc::vec::Vec<u64>,
+    /// The groups whose replica on the node has damaged files.
+    #[prost(fixed64, repeated, tag = "8")]
+    pub damaged_replicas: ::prost::alloc::vec::Vec<u64>,
+    /// The node cannot reach a member that its other peers reach.
+    #[prost(bool, tag = "9")]
+    pub broken_link: bool,
+    /// The node cannot serve clients, although another node can.
+    #[prost(bool, tag = "10")]
+    pub not_serving: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Introduction {

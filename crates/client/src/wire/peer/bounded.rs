@@ -39,6 +39,8 @@ pub const CONDITION_REPLICAS_MAX: usize = 32_768;
 /// The maximum size in bytes of a node's health report: eight bytes for each failed replica, plus room for the other
 /// fields.
 const CONDITION_BYTES_MAX: usize = 8 * CONDITION_REPLICAS_MAX + (4 << 10);
+/// The maximum size in bytes of a change of a node's status, which may describe all of its replicas.
+const STATUS_BYTES_MAX: usize = 64 * CONDITION_REPLICAS_MAX;
 /// The maximum number of partitions in one request for end offsets.
 pub const ENDS_MAX: usize = 10_000;
 /// The maximum total number of Raft entries in the messages of one frame.
@@ -129,6 +131,8 @@ impl SizeLimitedPeerMessage for pb::PeerFrame {
         let mut commits = 0;
         let mut entries = 0;
         let mut conditions = 0;
+        let mut statuses = 0;
+        let mut replicas = 0;
         fields(bytes, |number, field| match number {
             2 => {
                 count(&mut messages, "messages", MESSAGES_MAX)?;
@@ -150,6 +154,14 @@ impl SizeLimitedPeerMessage for pb::PeerFrame {
             5 => {
                 count(&mut conditions, "conditions", 1)?;
                 at_most(field, CONDITION_BYTES_MAX)
+            }
+            6 => {
+                count(&mut statuses, "statuses", 1)?;
+                at_most(field, STATUS_BYTES_MAX)?;
+                fields(field, |number, _| match number {
+                    4 => count(&mut replicas, "replicas", CONDITION_REPLICAS_MAX),
+                    _ => Ok(()),
+                })
             }
             _ => Ok(()),
         })

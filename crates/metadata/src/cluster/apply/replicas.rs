@@ -28,7 +28,16 @@ impl Catalogue {
             return Err(not_now(format!("{name} is leaving and accepts no replicas")));
         }
         let incarnation = self.last_incarnation.checked_add(1).ok_or_else(ids_exhausted)?;
+        let can_revoke_drop = self.protocol >= duramen_model::CLUSTER_VIEW_SINCE;
         let (group, placement) = self.placement_mut(group)?;
+        let is_leaving = |it: &Replica| it.id.node() == node && it.state == ReplicaState::Leaving;
+        if can_revoke_drop && let Some(position) = placement.replicas.iter().position(is_leaving) {
+            // The replica keeps its id, because its files and votes are not deleted while the catalogue lists it. It
+            // may already have left the Raft group, so it is a member again only when the leader reports that.
+            let id = placement.replicas.remove(position).id;
+            placement.replicas.push(Replica { id, state: ReplicaState::Joining });
+            return Ok(Outcome::Replica(id));
+        }
         if placement.on(node).is_some() {
             return Err(exists(format!("{name} has a replica of partition {group} already")));
         }

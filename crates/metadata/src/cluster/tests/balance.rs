@@ -132,7 +132,10 @@ fn a_new_node_gets_its_share_at_once_from_small_and_idle_partitions() {
     controller.world.assert_balanced();
     assert!(!controller.topics(&steps).contains(&"__groups".to_owned()));
     steps.retain(|step| matches!(step, Command::AddReplica { .. }));
-    assert_eq!(controller.topics(&steps), ["small", "large", "busy"]);
+    assert_eq!(controller.topics(&steps)[..3], ["small", "large", "busy"]);
+    let busy =
+        controller.world.catalogue.hosted_by(NodeId(4)).filter(|it| it.topic.as_str() == "busy");
+    assert!(busy.count() >= 4, "the node also gets its share of each topic");
 }
 
 #[test]

@@ -39,7 +39,7 @@ fn shared_topics_follow_the_highest_factor_of_users_and_are_never_lowered() {
     world.converge();
     world.assert_whole();
     assert_eq!(factors(&world), [5; 3]);
-    assert_eq!(world.catalogue.topics["queue"].replication_factor, 3);
+    assert_eq!(world.catalogue.topics["queue"].replication_factor, 5);
     world.catalogue.apply(&Command::DeleteTopic { name: topic("orders") }).unwrap();
     world.converge();
     assert_eq!(factors(&world), [5; 3]);
@@ -57,6 +57,6 @@ fn an_operator_cannot_choose_fewer_replicas_than_the_plan_would_set() {
     };
     assert_eq!(
         ["groups", "transactions", "queue", "schemas"].map(least),
-        [Some(5), Some(5), Some(3), None]
+        [Some(5), Some(5), Some(5), None]
     );
 }

@@ -8,9 +8,12 @@ mod explicit_assignment;
 mod hidden_settings;
 mod internal_topics;
 mod placement;
+mod random_clusters;
+mod reporting_cluster;
 mod restoring;
+mod zones_and_bytes;
 
-use super::placement::PlacementPlanner;
+use super::planner::{PlacementPlanner, PlannerInputs};
 use super::*;
 use duramen_model::{GroupId, NodeId, ReplicaId, Term, TopicName};
 use std::collections::{BTreeMap, BTreeSet};
@@ -119,8 +122,8 @@ impl CatalogueHarness {
     fn converge_with_full_disks(&mut self, nodes: &[u32]) -> usize {
         let full: BTreeSet<_> = nodes.iter().copied().map(NodeId).collect();
         let next = |world: &Self| {
-            PlacementPlanner::new(&world.catalogue, &world.liveness)
-                .with_unwritable(&full)
+            let inputs = PlannerInputs::from_liveness(&world.catalogue, &world.liveness, &full);
+            PlacementPlanner::new(&world.catalogue, &inputs)
                 .next_step(&ClusterBalancingMode::All.into())
         };
         for taken in 0..5_000 {

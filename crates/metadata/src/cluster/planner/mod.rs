@@ -1,0 +1,268 @@
+//! Plans the placement of replicas, one step at a time. Each step leaves the cluster in a safe state, even if no
+//! further step follows. This module only computes the steps, and the controller's leader proposes them as commands.
+//!
+//! Safety comes first (`repair.rs`), then zones, then disk space, then even numbers of replicas (`moves.rs`) and of
+//! leaders (`leaders.rs`).
+//!
+//! The planner remembers nothing between steps. A move only adds a replica, and a later step drops the replica that is
+//! then the worst. Both choices use the same measures in the same order, so every move improves the first measure that
+//! it changes, and moving comes to an end.
+
+mod leaders;
+mod moves;
+mod new_partitions;
+mod repair;
+mod space;
+
+pub use super::voters::ControllerTargets;
+pub use new_partitions::nodes_to_avoid;
+
+use super::balance::{BalanceParameters, ClusterBalancingMode, Tolerance};
+use super::catalogue::{Catalogue, Node, NodeState, Placement, Replica, ReplicaState, Topic};
+use super::command::Command;
+use super::placement::{NodeLiveness, NodeLoads, lost_without, rack};
+use super::view::{ClusterSnapshot, NodeSelfReportedHealth, NodeView, Reachability};
+use duramen_model::{GroupId, NodeId, TopicId};
+use space::{DiskLoads, PartitionSizes};
+use std::borrow::Cow;
+use std::cell::OnceCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// What the planner knows besides the catalogue.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct PlannerInputs {
+    pub snapshot: ClusterSnapshot,
+    /// Unreachable nodes that may be back in a moment. They get no new replicas, but remain preferred leaders.
+    pub doubtful: BTreeSet<NodeId>,
+    /// Nodes that have been down for so long that they should be removed.
+    pub given_up: BTreeSet<NodeId>,
+}
+
+impl PlannerInputs {
+    /// Describes a cluster whose nodes report nothing but whether their disks are full.
+    pub(super) fn from_liveness(
+        catalogue: &Catalogue,
+        liveness: &NodeLiveness,
+        unwritable: &BTreeSet<NodeId>,
+    ) -> Self {
+        let members = catalogue.nodes.iter().map(|(id, entry)| {
+            let is_alive = liveness.alive.contains(id);
+            let reachability = if is_alive { Reachability::Reachable } else { Reachability::Down };
+            let is_disk_full = unwritable.contains(id);
+            let condition = Arc::new(NodeSelfReportedHealth { is_disk_full, ..Default::default() });
+            (*id, NodeView { condition, sends_status: false, ..NodeView::of(entry, reachability) })
+        });
+        Self {
+            snapshot: members.collect(),
+            doubtful: liveness.doubtful.clone(),
+            given_up: liveness.given_up.clone(),
+        }
+    }
+
+    /// Returns up to `steps_max` consecutive steps that can be taken now: all repairs, and as much balancing as
+    /// `balance` allows.
+    pub fn plan(
+        &self,
+        catalogue: &Catalogue,
+        balance: &BalanceParameters,
+        steps_max: usize,
+    ) -> Vec<Command> {
+        let mut ahead = Cow::Borrowed(catalogue);
+        let mut sizes = OnceCell::new();
+        let mut steps = Vec::new();
+        while steps.len() < steps_max {
+            let planner = PlacementPlanner { sizes, ..PlacementPlanner::new(&ahead, self) };
+            let Some(step) = planner.next_step(balance) else { break };
+            sizes = planner.sizes;
+            // Do not propose a step that the catalogue rejects, because it would be planned again forever.
+            if ahead.to_mut().apply(&step).is_err() {
+                break;
+            }
+            steps.push(step);
+        }
+        steps
+    }
+
+    /// Returns the partitions whose next step has to wait for an operator or for a failed node, each with the reason.
+    pub fn blocked_partitions(&self, catalogue: &Catalogue) -> Vec<(GroupId, String)> {
+        let planner = PlacementPlanner::new(catalogue, self);
+        planner.partitions().filter_map(|it| Some((it.group, planner.why_blocked(it)?))).collect()
+    }
+}
+
+/// A partition, and the number of replicas that it should have.
+#[derive(Clone, Copy)]
+struct PlannedPartition<'a> {
+    group: GroupId,
+    topic: &'a Topic,
+    placement: &'a Placement,
+    goal: usize,
+}
+
+impl PlannedPartition<'_> {
+    fn add_replica(self, node: NodeId) -> Command {
+        Command::AddReplica { group: self.group.raw(), node }
+    }
+}
+
+/// The numbers of one topic's replicas and preferred leaders on one node.
+#[derive(Clone, Copy, Default)]
+struct TopicLoad {
+    replicas: usize,
+    leaders: usize,
+}
+
+/// How moving a replica or a leader changes the spread of its topic, ordered from best to worst.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum TopicSpread {
+    Improves,
+    Stays,
+    Worsens,
+}
+
+impl TopicSpread {
+    fn of_move(on_source: usize, on_target: usize) -> Self {
+        match on_source.saturating_sub(on_target) {
+            0 => Self::Worsens,
+            1 => Self::Stays,
+            _ => Self::Improves,
+        }
+    }
+}
+
+/// Chooses one step. The cells are filled on demand, because most steps need only some of them.
+pub(super) struct PlacementPlanner<'a> {
+    pub catalogue: &'a Catalogue,
+    pub inputs: &'a PlannerInputs,
+    pub loads: NodeLoads,
+    /// The zone of each active node that has one, as the lowest id in that zone.
+    zones: BTreeMap<NodeId, NodeId>,
+    /// The number of joining replicas on reachable nodes.
+    copies_under_way: usize,
+    sizes: OnceCell<PartitionSizes>,
+    disks: OnceCell<DiskLoads>,
+    topic_loads: OnceCell<BTreeMap<(TopicId, NodeId), TopicLoad>>,
+}
+
+impl<'a> PlacementPlanner<'a> {
+    pub fn new(catalogue: &'a Catalogue, inputs: &'a PlannerInputs) -> Self {
+        let mut first_nodes = BTreeMap::new();
+        let zones = catalogue.active_nodes().filter_map(|(id, node)| {
+            Some((id, *first_nodes.entry(rack(Some(node))?).or_insert(id)))
+        });
+        let loads = NodeLoads::of(catalogue);
+        let copies = loads.joining.iter().filter(|id| inputs.snapshot.node(**id).is_reachable());
+        Self {
+            catalogue,
+            inputs,
+            zones: zones.collect(),
+            copies_under_way: copies.count(),
+            loads,
+            sizes: OnceCell::new(),
+            disks: OnceCell::new(),
+            topic_loads: OnceCell::new(),
+        }
+    }
+
+    pub fn next_step(&self, balance: &BalanceParameters) -> Option<Command> {
+        self.next_node_removal()
+            .or_else(|| self.catalogue.raise_shared_topic())
+            .or_else(|| self.partitions().find_map(|partition| self.repair(partition)))
+            .or_else(|| self.separate_zones())
+            .or_else(|| self.balance(balance))
+    }
+
+    fn balance(&self, balance: &BalanceParameters) -> Option<Command> {
+        let leaders = || self.balance_leaders(balance, Tolerance::Even);
+        match balance.scope {
+            ClusterBalancingMode::Nothing => None,
+            ClusterBalancingMode::Leaders => leaders(),
+            ClusterBalancingMode::All => {
+                leaders().or_else(|| self.balance_replicas(balance, Tolerance::Even))
+            }
+        }
+    }
+
+    /// Returns a command that removes a node, if one is ready for removal. A node is ready once it has handed over all
+    /// its replicas, or if it was declared lost and no Raft group needs it.
+    fn next_node_removal(&self) -> Option<Command> {
+        let Self { catalogue, inputs: PlannerInputs { snapshot, given_up, .. }, .. } = self;
+        let is_ready = |id: NodeId, node: &Node| {
+            let has_left = node.state == NodeState::Leaving
+                && !catalogue.partitions().any(|(.., placement)| placement.on(id).is_some())
+                && !catalogue.controller.voters.iter().any(|voter| voter.node() == id);
+            let is_given_up = node.state != NodeState::Removed
+                && given_up.contains(&id)
+                && snapshot.node(id).is_down()
+                && lost_without(catalogue, id, &snapshot.reachable_nodes()).is_empty()
+                && snapshot.partitions_needing(catalogue, id).is_empty();
+            (has_left || is_given_up) && catalogue.active_nodes().any(|(other, _)| other != id)
+        };
+        let (node, _) = catalogue.nodes.iter().find(|(id, node)| is_ready(**id, node))?;
+        Some(Command::Remove { node: *node })
+    }
+
+    fn partitions(&self) -> impl Iterator<Item = PlannedPartition<'a>> {
+        let goals = self.catalogue.replica_goals();
+        self.catalogue.topics.values().flat_map(move |topic| {
+            let goal = goals.of(topic);
+            (0u32..).zip(&topic.partitions).map(move |(number, placement)| PlannedPartition {
+                group: GroupId::partition_of(topic.id, number),
+                topic,
+                placement,
+                goal,
+            })
+        })
+    }
+
+    pub fn node(&self, node: NodeId) -> &'a NodeView {
+        self.inputs.snapshot.node(node)
+    }
+
+    fn is_active(&self, node: NodeId) -> bool {
+        self.catalogue.nodes.get(&node).is_some_and(|known| known.state == NodeState::Active)
+    }
+
+    /// Returns whether the catalogue allows the replica to be the preferred leader.
+    fn may_lead(&self, replica: &Replica) -> bool {
+        replica.state == ReplicaState::Member && self.is_active(replica.id.node())
+    }
+
+    fn can_lead(&self, replica: &Replica) -> bool {
+        self.may_lead(replica) && self.node(replica.id.node()).is_reachable()
+    }
+
+    /// Counts the partition's staying replicas on other active nodes in the zone of `node`, except for the one on
+    /// `besides`. A node without a zone is alone in one.
+    fn zone_mates(&self, placement: &Placement, node: NodeId, besides: Option<NodeId>) -> usize {
+        let Some(zone) = self.zones.get(&node) else { return 0 };
+        let others = placement.staying().map(|replica| replica.id.node());
+        let others = others.filter(|other| *other != node && Some(*other) != besides);
+        others.filter(|other| self.zones.get(other) == Some(zone)).count()
+    }
+
+    fn sizes(&self) -> &PartitionSizes {
+        self.sizes.get_or_init(|| PartitionSizes::of(self.catalogue, &self.inputs.snapshot))
+    }
+
+    fn disks(&self) -> &DiskLoads {
+        self.disks
+            .get_or_init(|| DiskLoads::of(self.catalogue, &self.inputs.snapshot, self.sizes()))
+    }
+
+    fn topic_load(&self, topic: &Topic, node: NodeId) -> TopicLoad {
+        let loads = self.topic_loads.get_or_init(|| {
+            let mut loads = BTreeMap::<_, TopicLoad>::new();
+            for (_, _, topic, placement) in self.catalogue.partitions() {
+                for (position, replica) in placement.staying().enumerate() {
+                    let load = loads.entry((topic.id, replica.id.node())).or_default();
+                    load.replicas += 1;
+                    load.leaders += usize::from(position == 0);
+                }
+            }
+            loads
+        });
+        loads.get(&(topic.id, node)).copied().unwrap_or_default()
+    }
+}

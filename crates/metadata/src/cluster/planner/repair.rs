@@ -1,0 +1,247 @@
+//! Gives each partition its number of replicas and a usable preferred leader. Every replica that the planner drops is
+//! chosen here.
+
+use super::space::Room;
+use super::{PlacementPlanner, PlannedPartition};
+use crate::cluster::catalogue::{Replica, ReplicaState};
+use crate::cluster::command::Command;
+use crate::cluster::view::{NodeImpairment, RemovalRisk, ReplicaCondition, check_removal};
+use crate::injected::{InjectedBug, is_injected};
+use duramen_model::{CLUSTER_VIEW_SINCE, NodeId, ReplicaId};
+use std::cmp::Reverse;
+
+/// The maximum number of new replicas that may be joining their Raft groups at once. Each of them copies a partition
+/// over the network.
+const JOINING_MAX: usize = 64;
+
+impl PlacementPlanner<'_> {
+    /// Returns the next step that repairs a partition's placement. Repairs need a reachable majority of its voters.
+    pub(super) fn repair(&self, partition: PlannedPartition<'_>) -> Option<Command> {
+        let PlannedPartition { group, placement, goal, .. } = partition;
+        let lacks_majority = self.inputs.snapshot.reachable_minority(placement.voters()).is_some();
+        if lacks_majority || placement.voters().next().is_none() {
+            return None;
+        }
+        if let Some(node) = self.wrongly_dropped(partition) {
+            return Some(partition.add_replica(node));
+        }
+        if self.replica_count(partition) < goal {
+            if self.copies_under_way >= JOINING_MAX && self.free_nodes(partition).next().is_some() {
+                return None;
+            }
+            if let Some(node) = self.node_for_new_replica(partition) {
+                return Some(partition.add_replica(node));
+            }
+        }
+        let prefer = |replica| Command::PreferLeader { group: group.raw(), replica };
+        if let Some(replica) = self.better_leader(partition) {
+            return Some(prefer(replica));
+        }
+        let replica = self.replica_to_drop(partition).ok()??;
+        if placement.staying().next()?.id == replica {
+            return self.successor(partition, Some(replica)).map(prefer);
+        }
+        Some(Command::DropReplica { group: group.raw(), replica })
+    }
+
+    /// Returns the reason why a partition cannot get or drop a replica, although it should.
+    pub(super) fn why_blocked(&self, partition: PlannedPartition<'_>) -> Option<String> {
+        let is_measured = |node: NodeId| self.node(node).capacity_bytes().is_some();
+        if self.replica_count(partition) < partition.goal
+            && self.free_nodes(partition).any(is_measured)
+            && self.node_for_new_replica(partition).is_none()
+        {
+            return Some(
+                "no node has room for another replica; free disk space, or add a node".into(),
+            );
+        }
+        let risk = match leaving_replica(partition) {
+            Some(leaving) => check_removal(&self.conditions(partition), &[leaving]).err(),
+            None => self.replica_to_drop(partition).err(),
+        };
+        risk.map(|risk| format!("a replica stays, because without it {risk}"))
+    }
+
+    pub(super) fn conditions(&self, partition: PlannedPartition<'_>) -> Vec<ReplicaCondition> {
+        self.inputs.snapshot.replicas(partition.group, partition.placement)
+    }
+
+    /// Counts the replicas that count towards the partition's goal.
+    fn replica_count(&self, partition: PlannedPartition<'_>) -> usize {
+        partition.placement.staying().filter(|replica| self.is_active(replica.id.node())).count()
+    }
+
+    /// Returns the node of a healthy replica that is leaving, but has become necessary since it was chosen. Its leader
+    /// refuses to remove it. Adding it again lets a later step make a better choice.
+    fn wrongly_dropped(&self, partition: PlannedPartition<'_>) -> Option<NodeId> {
+        let leaving = leaving_replica(partition)?;
+        let replicas = self.conditions(partition);
+        let is_wrong = self.catalogue.protocol >= CLUSTER_VIEW_SINCE
+            && self.is_active(leaving.node())
+            && replicas.iter().any(|replica| replica.id == leaving && replica.is_in_sync())
+            && check_removal(&replicas, &[leaving]).is_err();
+        is_wrong.then(|| leaving.node())
+    }
+
+    /// Returns the reachable, active nodes that have no replica of the partition.
+    fn free_nodes(&self, partition: PlannedPartition<'_>) -> impl Iterator<Item = NodeId> {
+        let active = self.catalogue.active_nodes().map(|(id, _)| id);
+        active.filter(move |id| {
+            self.node(*id).is_reachable() && partition.placement.on(*id).is_none()
+        })
+    }
+
+    /// Chooses the node for a missing replica. A copy that cannot fit is not started, because it would only fill a disk
+    /// that other partitions need. A node that cannot store now is the last resort.
+    fn node_for_new_replica(&self, partition: PlannedPartition<'_>) -> Option<NodeId> {
+        let nodes = self.free_nodes(partition);
+        self.best_node(partition, nodes.filter(|node| self.room(partition, *node) < Room::Lacking))
+    }
+
+    pub(super) fn room(&self, partition: PlannedPartition<'_>, node: NodeId) -> Room {
+        self.disks().get(node).room_for(self.sizes().get(partition.group).bytes)
+    }
+
+    /// Returns the best of `nodes` for an additional replica.
+    pub(super) fn best_node(
+        &self,
+        partition: PlannedPartition<'_>,
+        nodes: impl Iterator<Item = NodeId>,
+    ) -> Option<NodeId> {
+        nodes.min_by_key(|&node| {
+            (
+                !self.node(node).can_store(),
+                self.zone_mates(partition.placement, node, None),
+                self.room(partition, node),
+                self.disks().get(node).pressure_adding(self.sizes().get(partition.group)),
+                self.loads.replicas(node),
+                self.topic_load(partition.topic, node).replicas,
+            )
+        })
+    }
+
+    /// Returns a new preferred leader, if the current one is gone, slow or damaged.
+    fn better_leader(&self, partition: PlannedPartition<'_>) -> Option<ReplicaId> {
+        let first = partition.placement.staying().next()?;
+        let may_return = self.may_lead(first) && self.inputs.doubtful.contains(&first.id.node());
+        let snapshot = &self.inputs.snapshot;
+        if !self.can_lead(first) && !may_return {
+            // A leaving node keeps leading while it has the only intact copy, because new replicas copy from the leader.
+            let is_intact = |id: ReplicaId| snapshot.voter(partition.group, id).has_intact_copy();
+            let is_needed = first.state == ReplicaState::Member && is_intact(first.id);
+            return self.successor(partition, None).filter(|id| !is_needed || is_intact(*id));
+        }
+        // Move leadership off a slow or damaged replica only after any surplus replica has been dropped. If the surplus
+        // replica is the only fast one, it must hand leadership to a slow replica before it leaves.
+        let impairment = snapshot.lasting_impairment(partition.group, first.id);
+        if impairment == NodeImpairment::None
+            || matches!(self.replica_to_drop(partition), Ok(Some(_)))
+        {
+            return None;
+        }
+        let is_better = |id: &ReplicaId| snapshot.leader_rank(partition.group, *id) < impairment;
+        self.successor(partition, None).filter(is_better)
+    }
+
+    /// Returns the best next leader. Among the members of the best rank, this is the replica whose node leads the
+    /// fewest partitions.
+    fn successor(
+        &self,
+        partition: PlannedPartition<'_>,
+        besides: Option<ReplicaId>,
+    ) -> Option<ReplicaId> {
+        let able =
+            partition.placement.staying().filter(|it| self.can_lead(it) && Some(it.id) != besides);
+        able.map(|replica| replica.id).min_by_key(|id| {
+            let rank = self.inputs.snapshot.leader_rank(partition.group, *id);
+            (rank, self.loads.leaders(id.node()), *id)
+        })
+    }
+
+    /// Returns the replica to drop next, if any. Fails if one should be dropped, but none can be spared.
+    fn replica_to_drop(
+        &self,
+        partition: PlannedPartition<'_>,
+    ) -> Result<Option<ReplicaId>, RemovalRisk> {
+        let PlannedPartition { placement, goal, .. } = partition;
+        let has_surplus = self.replica_count(partition) > goal;
+        let is_settled = !has_surplus && placement.staying().all(|replica| self.may_lead(replica));
+        // Remove one replica at a time: a leaving replica must be gone before the next one leaves.
+        if is_settled || leaving_replica(partition).is_some() {
+            return Ok(None);
+        }
+        let joining = || placement.staying().filter(|it| it.state == ReplicaState::Joining);
+        if let Some(stuck) = joining().find(|it| self.should_cancel(partition, it)) {
+            return Ok(Some(stuck.id));
+        }
+        // An old replica stays until its successor has copied everything, and votes.
+        if joining().any(|replica| !self.is_absent(replica.id.node())) {
+            return Ok(None);
+        }
+        let able = placement.staying().filter(|replica| self.can_lead(replica)).count();
+        let is_replaced = able >= goal || able >= 1 && self.free_nodes(partition).next().is_none();
+        let replicas = self.conditions(partition);
+        let mut candidates = replicas.clone();
+        candidates.retain(|it| has_surplus || is_replaced && !self.is_active(it.id.node()));
+        candidates.sort_by_cached_key(|replica| {
+            let is_due = is_replaced && !self.is_active(replica.id.node());
+            Reverse((is_due, self.drop_priority(partition, replica)))
+        });
+        let mut outcome = Ok(None);
+        for candidate in candidates {
+            match check_removal(&replicas, &[candidate.id]) {
+                Ok(()) => return Ok(Some(candidate.id)),
+                Err(risk) => outcome = outcome.and(Err(risk)),
+            }
+        }
+        outcome
+    }
+
+    /// Returns whether a node has been unreachable for more than a moment.
+    fn is_absent(&self, node: NodeId) -> bool {
+        !self.node(node).is_reachable() && !self.inputs.doubtful.contains(&node)
+    }
+
+    /// Returns whether to give up a copy, because its node is leaving, or because it cannot end and the partition does
+    /// as well without it.
+    fn should_cancel(&self, partition: PlannedPartition<'_>, joining: &Replica) -> bool {
+        let node = joining.id.node();
+        let is_as_good = |other: NodeId| {
+            self.node(other).can_store()
+                && self.room(partition, other) == Room::Ample
+                && self.zone_mates(partition.placement, other, Some(node))
+                    <= self.zone_mates(partition.placement, node, None)
+        };
+        let view = self.node(node);
+        let is_stuck =
+            self.is_absent(node) || view.is_reachable() && view.has_reported() && !view.can_store();
+        let is_dispensable = || {
+            self.replica_count(partition) > partition.goal
+                || self.free_nodes(partition).any(is_as_good)
+        };
+        !self.is_active(node) || is_stuck && is_dispensable()
+    }
+
+    /// Ranks a partition's replicas for removal. The highest is the one that the partition misses least.
+    fn drop_priority(
+        &self,
+        partition: PlannedPartition<'_>,
+        replica: &ReplicaCondition,
+    ) -> impl Ord + use<> {
+        let node = replica.id.node();
+        let is_damaged = replica.is_damaged && !is_injected(InjectedBug::DropIntactReplicas);
+        (
+            (!replica.is_running, is_damaged, !replica.can_store, !replica.is_complete),
+            self.zone_mates(partition.placement, node, None),
+            self.disks().get(node).pressure_removing(self.sizes().get(partition.group)),
+            self.loads.replicas(node),
+            self.topic_load(partition.topic, node).replicas,
+            node,
+        )
+    }
+}
+
+fn leaving_replica(partition: PlannedPartition<'_>) -> Option<ReplicaId> {
+    let mut replicas = partition.placement.replicas.iter();
+    replicas.find(|replica| replica.state == ReplicaState::Leaving).map(|replica| replica.id)
+}

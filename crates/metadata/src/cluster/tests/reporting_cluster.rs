@@ -1,0 +1,224 @@
+//! A simulated cluster whose nodes have zones and disks, and report to the planner. It checks every step.
+
+use super::*;
+use crate::cluster::view::{
+    NodeSelfReportedHealth, NodeStatusReport, NodeView, Reachability, ReplicaStatus, check_removal,
+};
+use std::sync::Arc;
+
+pub const MIB: u64 = 1 << 20;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Failure {
+    Down,
+    Stalled,
+    Full,
+    Unreported,
+}
+
+#[derive(Default)]
+pub struct ReportingCluster {
+    pub catalogue: Catalogue,
+    pub capacities: BTreeMap<NodeId, u64>,
+    pub sizes: BTreeMap<GroupId, u64>,
+    pub failures: BTreeMap<NodeId, Failure>,
+    pub damaged: BTreeSet<ReplicaId>,
+}
+
+impl ReportingCluster {
+    /// Returns a settled cluster with one node for each letter of `zones`. A node has no zone if its letter is `-`.
+    pub fn of(zones: &str, capacity_bytes: u64) -> Self {
+        let mut cluster = Self::default();
+        for zone in zones.chars() {
+            cluster.join(zone, capacity_bytes);
+        }
+        cluster.settle();
+        cluster
+    }
+
+    pub fn join(&mut self, zone: char, capacity_bytes: u64) -> NodeId {
+        let id = NodeId(self.catalogue.nodes.len() as u32 + 1);
+        let node = node_self(id.0, (zone != '-').then(|| zone.to_string()).as_deref());
+        let is_first = !self.catalogue.is_founded();
+        self.apply(&if is_first {
+            Command::Found { cluster_id: "c1".into(), node }
+        } else {
+            Command::Register(node)
+        });
+        self.capacities.insert(id, capacity_bytes);
+        id
+    }
+
+    pub fn apply(&mut self, command: &Command) {
+        let absent =
+            planner::nodes_to_avoid(&self.catalogue, &self.inputs().snapshot, command, &[]);
+        self.catalogue.apply_avoiding(command, &absent).unwrap();
+    }
+
+    pub fn create(&mut self, name: &str, factor: u32, sizes: &[u64]) {
+        self.apply(&create(name, sizes.len() as u32, factor));
+        let id = self.catalogue.topics[name].id;
+        self.sizes
+            .extend((0..).zip(sizes).map(|(at, size)| (GroupId::partition_of(id, at), *size)));
+    }
+
+    pub fn set_factor(&mut self, name: &str, factor: u32) {
+        self.apply(&Command::AlterTopic {
+            name: topic(name),
+            partitions: None,
+            replication_factor: Some(factor),
+            settings: TopicSettings::default(),
+        });
+    }
+
+    pub fn size(&self, group: GroupId) -> u64 {
+        self.sizes.get(&group).copied().unwrap_or(0)
+    }
+
+    pub fn used_bytes(&self, node: NodeId) -> u64 {
+        self.catalogue.hosted_by(node).map(|hosted| self.size(hosted.group)).sum()
+    }
+
+    pub fn fill(&self, node: NodeId) -> f64 {
+        self.used_bytes(node) as f64 / self.capacities[&node] as f64
+    }
+
+    pub fn zone(&self, node: NodeId) -> String {
+        self.catalogue.nodes[&node].labels.get("rack").cloned().unwrap_or_else(|| node.to_string())
+    }
+
+    pub fn inputs(&self) -> PlannerInputs {
+        let mut replicas = BTreeMap::<NodeId, BTreeMap<_, _>>::new();
+        let mut damaged = BTreeMap::<NodeId, BTreeSet<_>>::new();
+        for (group, .., placement) in self.catalogue.partitions() {
+            for id in placement.voters() {
+                let status = ReplicaStatus { bytes: Some(self.size(group)), ..Default::default() };
+                replicas.entry(id.node()).or_default().insert(group, status);
+                if self.damaged.contains(&id) {
+                    damaged.entry(id.node()).or_default().insert(group);
+                }
+            }
+        }
+        let members = self.catalogue.nodes.iter().filter(|(_, it)| it.state != NodeState::Removed);
+        let views = members.map(|(id, entry)| {
+            let has = |failure| self.failures.get(id) == Some(&failure);
+            let condition = NodeSelfReportedHealth {
+                is_disk_stalled: has(Failure::Stalled),
+                is_disk_full: has(Failure::Full),
+                damaged_replicas: damaged.remove(id).unwrap_or_default(),
+                ..Default::default()
+            };
+            let status = NodeStatusReport {
+                capacity_bytes: Some(self.capacities[id]),
+                replicas: Arc::new(replicas.remove(id).unwrap_or_default()),
+                ..Default::default()
+            };
+            let reachability =
+                if has(Failure::Down) { Reachability::Down } else { Reachability::Reachable };
+            let status = (!has(Failure::Unreported)).then(|| Arc::new(status));
+            (
+                *id,
+                NodeView {
+                    condition: Arc::new(condition),
+                    status,
+                    ..NodeView::of(entry, reachability)
+                },
+            )
+        });
+        PlannerInputs { snapshot: views.collect(), ..PlannerInputs::default() }
+    }
+
+    /// Takes up to `steps_max` steps of the planner, and returns them.
+    pub fn step(&mut self, mode: ClusterBalancingMode, steps_max: usize) -> Vec<Command> {
+        let steps = self.inputs().plan(&self.catalogue, &mode.into(), steps_max);
+        for step in &steps {
+            self.assert_safe(step);
+            self.catalogue.apply(step).unwrap();
+        }
+        steps
+    }
+
+    /// Checks a step against the cluster's true state, without the product's own checks.
+    fn assert_safe(&self, step: &Command) {
+        let Some(group) = step.group() else { return };
+        let placement = self.catalogue.placement(group).unwrap();
+        let stores = |id: &&ReplicaId| !self.failures.contains_key(&id.node());
+        let runs = |id: &&ReplicaId| stores(id) || self.failures[&id.node()] == Failure::Full;
+        let before: Vec<_> = placement.voters().collect();
+        match *step {
+            Command::DropReplica { replica, .. } if before.contains(&replica) => {
+                let after: Vec<_> = before.iter().copied().filter(|id| *id != replica).collect();
+                let is_writable =
+                    |all: &[ReplicaId]| 2 * all.iter().filter(stores).count() > all.len();
+                assert!(2 * after.iter().filter(runs).count() > after.len(), "{step:?}: majority");
+                assert!(is_writable(&after) || !is_writable(&before), "{step:?}: writes");
+                assert!(
+                    after.iter().filter(runs).any(|id| !self.damaged.contains(id)),
+                    "{step:?}: copy"
+                );
+            }
+            Command::AddReplica { node, .. } if placement.on(node).is_none() => {
+                let are_sizes_known = self.failures.values().all(|it| *it != Failure::Unreported);
+                let fits = self.size(group) == 0
+                    || self.used_bytes(node) + self.size(group) <= self.capacities[&node];
+                assert!(fits || !are_sizes_known, "{step:?} overfills a disk");
+            }
+            _ => {}
+        }
+    }
+
+    /// Lets the chosen Raft groups promote and remove replicas, as far as their leaders would. Returns whether any did.
+    pub fn groups_follow(&mut self, mut is_chosen: impl FnMut() -> bool) -> bool {
+        let snapshot = self.inputs().snapshot;
+        let voters = controller_group(&self.catalogue);
+        let mut groups = Vec::new();
+        if voters != self.catalogue.controller.voters {
+            groups.push(GroupReport { group: 0, term: Term(1), voters, learners: Vec::new() });
+        }
+        for (group, .., placement) in self.catalogue.partitions() {
+            let is_settled = placement.replicas.iter().all(|it| it.state == ReplicaState::Member);
+            if is_settled
+                || snapshot.reachable_minority(placement.voters()).is_some()
+                || !is_chosen()
+            {
+                continue;
+            }
+            let votes = |replica: &&Replica| match replica.state {
+                ReplicaState::Joining => !self.failures.contains_key(&replica.id.node()),
+                ReplicaState::Member => true,
+                ReplicaState::Leaving => {
+                    check_removal(&snapshot.replicas(group, placement), &[replica.id]).is_err()
+                }
+            };
+            let voters: Vec<_> = placement.replicas.iter().filter(votes).map(|it| it.id).collect();
+            if !placement.voters().eq(voters.iter().copied()) {
+                groups.push(GroupReport {
+                    group: group.raw(),
+                    term: Term(1),
+                    voters,
+                    learners: Vec::new(),
+                });
+            }
+        }
+        let has_changed = !groups.is_empty();
+        self.catalogue.apply(&Command::GroupsAre { groups }).unwrap();
+        has_changed
+    }
+
+    /// Repairs and balances until nothing moves, and returns the planner's steps.
+    pub fn settle(&mut self) -> Vec<Command> {
+        self.settle_with(ClusterBalancingMode::All)
+    }
+
+    pub fn settle_with(&mut self, mode: ClusterBalancingMode) -> Vec<Command> {
+        let mut taken = Vec::new();
+        while taken.len() < 5_000 {
+            let steps = self.step(mode, 64);
+            if !self.groups_follow(|| true) && steps.is_empty() {
+                return taken;
+            }
+            taken.extend(steps);
+        }
+        panic!("there is no end: {:?}", &taken[4_990..]);
+    }
+}

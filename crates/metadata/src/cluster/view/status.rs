@@ -1,0 +1,32 @@
+//! A node's report on its disk space, its links and its replicas. Unlike the node's condition, it changes under normal
+//! load, so a change wakes no replica, and only the differences are sent.
+
+use duramen_model::{GroupId, NodeId, Term};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// What a node has measured about itself. The default value describes a node that has measured nothing yet.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct NodeStatusReport {
+    /// The bytes that the node's replicas can take in all: their current size, plus the free space above the reserve.
+    /// Other users of the file system therefore count as a smaller disk.
+    pub capacity_bytes: Option<u64>,
+    /// The members to which the node has a connection.
+    pub connected_peers: BTreeSet<NodeId>,
+    /// Whether the node can check clients' permissions, and runs all services.
+    pub serves_clients: bool,
+    /// The node's replicas. The map is shared, because the other fields are updated more often.
+    pub replicas: Arc<BTreeMap<GroupId, ReplicaStatus>>,
+}
+
+/// A node's report on one of its replicas.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ReplicaStatus {
+    /// The approximate size of the replica's files, or `None` while its log is not open.
+    pub bytes: Option<u64>,
+    pub term: Term,
+    /// Whether the replica knows no leader. In particular, it has stepped down if it was the leader.
+    pub is_leaderless: bool,
+    /// The nodes whose voters have lacked an entry for too long. Only a leader lists any.
+    pub lagging: Vec<NodeId>,
+}

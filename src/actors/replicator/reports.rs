@@ -1,0 +1,133 @@
+//! Tells one peer which Raft groups this node leads, and how the node is doing. The first frame of a connection has
+//! everything, and later frames have only what has changed.
+
+use duramen_api::conditions::NodeSelfReportedHealth;
+use duramen_api::leadership::Leadership;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::peer::CONDITION_REPLICAS_MAX;
+use duramen_metadata::cluster::view::NodeStatusReport;
+use duramen_model::{GroupId, ReplicaId, Term};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// What the peer has been told on the current connection.
+#[derive(Default)]
+pub(super) struct SentReports {
+    led_groups: BTreeMap<GroupId, (Term, ReplicaId)>,
+    condition: Option<Arc<NodeSelfReportedHealth>>,
+    status: Option<Arc<NodeStatusReport>>,
+}
+
+impl SentReports {
+    /// Adds to `frame` whatever the peer has not been told yet.
+    pub fn add_changes(&mut self, leadership: &Leadership, frame: &mut pb::PeerFrame) {
+        frame.leads = self.take_new_leaderships(leadership);
+        let condition = leadership.conditions().own();
+        if self.condition.as_ref() != Some(&condition) {
+            frame.condition = Some(condition_to_pb(&condition));
+            self.condition = Some(condition);
+        }
+        let status = leadership.conditions().own_status();
+        if self.status.as_ref() != Some(&status) {
+            let before = self.status.replace(Arc::clone(&status)).unwrap_or_default();
+            frame.status = Some(self.status_change(&before, &status));
+        }
+    }
+
+    fn take_new_leaderships(&mut self, leadership: &Leadership) -> Vec<pb::Leads> {
+        let here = leadership.led_here().into_iter();
+        let here = here.filter_map(|(group, known)| Some((group, (known.term, known.leader?))));
+        let before = std::mem::replace(&mut self.led_groups, here.collect());
+        let new = self.led_groups.iter().filter(|(group, now)| before.get(group) != Some(now));
+        let new = new.map(|(group, (term, replica))| pb::Leads {
+            group: group.raw(),
+            term: term.0,
+            replica: replica.raw(),
+        });
+        new.collect()
+    }
+
+    fn status_change(
+        &self,
+        before: &NodeStatusReport,
+        now: &NodeStatusReport,
+    ) -> pb::NodeStatusChange {
+        let changed =
+            now.replicas.iter().filter(|(group, it)| before.replicas.get(group) != Some(it));
+        let changed = changed.map(|(group, replica)| pb::ReplicaStatusChange {
+            group: group.raw(),
+            bytes: replica.bytes,
+            term: replica.term.0,
+            // The replica may have been elected since it was measured.
+            leaderless: replica.is_leaderless && !self.led_groups.contains_key(group),
+            lagging_nodes: replica.lagging.iter().map(|node| node.0).collect(),
+        });
+        let removed = before.replicas.keys().filter(|group| !now.replicas.contains_key(group));
+        pb::NodeStatusChange {
+            capacity_bytes: now.capacity_bytes,
+            connected_peers: now.connected_peers.iter().map(|node| node.0).collect(),
+            serves_clients: now.serves_clients,
+            replicas: changed.collect(),
+            removed_replicas: removed.map(|group| group.raw()).collect(),
+        }
+    }
+}
+
+fn condition_to_pb(condition: &NodeSelfReportedHealth) -> pb::NodeCondition {
+    // The two lists share one limit, which is all that older nodes accept.
+    let raw = |groups: &BTreeSet<GroupId>| {
+        groups.iter().take(CONDITION_REPLICAS_MAX / 2).map(|group| group.raw()).collect()
+    };
+    pb::NodeCondition {
+        disk_stalled: condition.is_disk_stalled,
+        disk_delayed: condition.is_disk_delayed,
+        disk_slow: condition.is_disk_slow,
+        disk_full: condition.is_disk_full,
+        // Older nodes know neither of the other two reasons, and would keep handing leadership back.
+        on_probation: condition.is_on_probation
+            || condition.has_broken_link
+            || condition.is_not_serving,
+        ports_out_of_service: condition.ports_out_of_service.iter().cloned().collect(),
+        failed_replicas: raw(&condition.failed_replicas),
+        damaged_replicas: raw(&condition.damaged_replicas),
+        broken_link: condition.has_broken_link,
+        not_serving: condition.is_not_serving,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use duramen_metadata::cluster::view::ReplicaStatus;
+
+    #[test]
+    fn only_changes_are_sent_and_a_leader_withdraws_nothing() {
+        let leadership = Leadership::default();
+        let mut sent = SentReports::default();
+        let mut report = |replicas: &[(GroupId, u64)]| {
+            let status = |term| ReplicaStatus {
+                term: Term(term),
+                is_leaderless: true,
+                ..Default::default()
+            };
+            let replicas =
+                Arc::new(replicas.iter().map(|(group, term)| (*group, status(*term))).collect());
+            leadership
+                .conditions()
+                .set_own_status(&NodeStatusReport { replicas, ..Default::default() });
+            let mut frame = pb::PeerFrame::default();
+            sent.add_changes(&leadership, &mut frame);
+            let change = frame.status?;
+            let changed: Vec<_> =
+                change.replicas.iter().map(|it| (it.group, it.leaderless)).collect();
+            Some((changed, change.removed_replicas))
+        };
+        let log = GroupId::LOG;
+        let both = [(GroupId::CONTROLLER, 1), (log, 1)];
+        assert_eq!(report(&both), Some((vec![(0, true), (log.raw(), true)], vec![])));
+        assert_eq!(report(&both), None);
+        assert_eq!(report(&both[1..]), Some((vec![], vec![0])));
+        leadership.leads_here(log, Term(2), ReplicaId::FIRST, Arc::default());
+        assert_eq!(report(&[(log, 2)]), Some((vec![(log.raw(), false)], vec![])));
+    }
+}

@@ -1,0 +1,93 @@
+//! Measures this node's replicas for its reports: which have failed, how large they are, and which followers lag.
+
+use super::lag::LogEndSamples;
+use crate::partition::handle::PartitionHandle;
+use crate::partition::published::Phase;
+use duramen_api::conditions::NodeSelfReportedHealth;
+use duramen_api::partition::PartitionState;
+use duramen_metadata::cluster::view::ReplicaStatus;
+use duramen_model::{GroupId, RaftIndex};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Reported sizes keep this many leading bits, which is an error of less than 1 %.
+const SIZE_BITS: u32 = 8;
+/// Reported sizes are multiples of two to this power.
+const SIZE_STEP_BITS_MIN: u32 = 14;
+
+/// A replica that this node should run, and its handle if it has started.
+pub(super) type HostedReplica = (GroupId, Option<PartitionHandle>);
+
+/// Sets the fields of `condition` that depend on the state of each replica.
+pub(super) fn add_failures(replicas: &[HostedReplica], condition: &mut NodeSelfReportedHealth) {
+    condition.failed_replicas.clear();
+    for (group, handle) in replicas {
+        if handle.as_ref().is_none_or(has_failed) {
+            condition.failed_replicas.insert(*group);
+        }
+        let phase = handle.as_ref().map(|handle| handle.published().phase());
+        condition.is_disk_full |= matches!(phase.as_deref(), Some(Phase::Full { .. }));
+    }
+}
+
+fn has_failed(replica: &PartitionHandle) -> bool {
+    matches!(replica.state().0, PartitionState::Quarantined | PartitionState::Restarting)
+        || replica.published().is_unopened()
+}
+
+/// Rounds a size down, so that not every append changes the node's report.
+pub(super) fn rounded(bytes: u64) -> u64 {
+    let bits = u64::BITS - bytes.leading_zeros();
+    let dropped_bits = bits.saturating_sub(SIZE_BITS).max(SIZE_STEP_BITS_MIN);
+    bytes >> dropped_bits << dropped_bits
+}
+
+/// Returns the rounded size of a replica's files, or `None` while its log is not open.
+pub(super) fn size_bytes(replica: &PartitionHandle) -> Option<u64> {
+    replica.published().size_bytes().map(rounded)
+}
+
+#[derive(Debug, Default)]
+pub(super) struct ReplicaMeter {
+    log_ends: BTreeMap<GroupId, LogEndSamples>,
+}
+
+impl ReplicaMeter {
+    pub fn measure(
+        &mut self,
+        replicas: &[HostedReplica],
+        now: Duration,
+    ) -> BTreeMap<GroupId, ReplicaStatus> {
+        let mut earlier = std::mem::take(&mut self.log_ends);
+        let statuses = replicas.iter().map(|(group, handle)| {
+            let Some(handle) = handle.as_ref().filter(|handle| !has_failed(handle)) else {
+                return (*group, ReplicaStatus { is_leaderless: true, ..ReplicaStatus::default() });
+            };
+            let ends =
+                self.log_ends.entry(*group).or_insert(earlier.remove(group).unwrap_or_default());
+            (*group, status_of(handle, ends, now))
+        });
+        statuses.collect()
+    }
+}
+
+fn status_of(handle: &PartitionHandle, ends: &mut LogEndSamples, now: Duration) -> ReplicaStatus {
+    let published = handle.published();
+    let replica = published.replica();
+    let term = published.term();
+    if replica.leader.is_some() {
+        let committed = published.committed_index();
+        let last =
+            replica.progress.first().map_or(committed, |any| RaftIndex(any.matched.0 + any.lag));
+        ends.observe(term, committed, last, now);
+    }
+    // A leader without followers does not tick, so it does not update its own progress.
+    let voters = replica.progress.iter().filter(|it| !it.is_learner && replica.progress.len() > 1);
+    let lagging = voters.filter(|voter| ends.is_lagging(voter.matched, now));
+    ReplicaStatus {
+        bytes: size_bytes(handle),
+        term,
+        is_leaderless: replica.leader.is_none(),
+        lagging: lagging.map(|voter| voter.replica.node()).collect(),
+    }
+}
