@@ -22,7 +22,7 @@ pub(super) fn stalled_disk(facts: &NodeDiagnosticSnapshot) -> Option<Explanation
     }
     Some(Explanation {
         sentence:
-            "the disk has stalled: a write or sync has been pending for cluster.disk_stall_after"
+            "the disk has stalled: a read, write or sync has been pending for cluster.disk_stall_after"
                 .into(),
         next: "other nodes take over leadership where possible, and other requests wait for the \
              disk"

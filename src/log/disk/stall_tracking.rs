@@ -1,66 +1,81 @@
-//! A disk that records which of its writes and syncs are pending, so that another thread can notice a stall.
+//! A disk that records which of its calls are pending, so that another thread can notice a stall.
 
 use super::{Disk, DiskFile, Map};
-use parking_lot::Mutex;
-use std::io;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::{fmt, io};
 
-/// Tracks the disk calls of the write path that have not returned yet, in order to detect a stalled disk.
+/// The maximum number of tracked calls. Further calls go untracked, but are younger than those that fill the slots.
+const SLOTS: usize = 1024;
+/// The distance between the preferred slots of two threads, which puts them into different cache lines.
+const SLOT_STRIDE: usize = 17;
+/// The value of a slot without a pending call.
+const VACANT: u64 = u64::MAX;
+
+static NEXT_PREFERRED_SLOT: AtomicUsize = AtomicUsize::new(0);
+
+thread_local! {
+    static PREFERRED_SLOT: usize = NEXT_PREFERRED_SLOT.fetch_add(SLOT_STRIDE, Relaxed) % SLOTS;
+}
+
+/// Tracks the disk calls that have not returned yet, in order to detect a stalled disk. It takes no lock, so that reads
+/// never wait for writes. Each call ages separately, so a long series of quick calls is not a stall.
 ///
 /// A call's age is measured in *rounds*, the number of periodic stall checks since it began. Disk calls therefore need
 /// not read a clock, and a pause of the whole process is not mistaken for a disk stall.
-#[derive(Debug, Default)]
-pub(crate) struct DiskWriteStallTracker(Mutex<PendingDiskCalls>);
+pub(crate) struct DiskWriteStallTracker {
+    round: AtomicU64,
+    /// The round in which each pending call began, or [`VACANT`].
+    slots: Box<[AtomicU64]>,
+}
 
-#[derive(Debug, Default)]
-struct PendingDiskCalls {
-    current: u64,
-    /// The round of stall checks in which each pending call began. Each thread has at most one pending call.
-    start_rounds: Vec<u64>,
+impl Default for DiskWriteStallTracker {
+    fn default() -> Self {
+        let slots = (0..SLOTS).map(|_| AtomicU64::new(VACANT)).collect();
+        Self { round: AtomicU64::new(0), slots }
+    }
+}
+
+impl fmt::Debug for DiskWriteStallTracker {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("DiskWriteStallTracker").finish_non_exhaustive()
+    }
 }
 
 impl DiskWriteStallTracker {
     /// Begins the next round of stall checks. Returns how many whole rounds the oldest call has been pending for.
     pub(crate) fn next_round(&self) -> u64 {
-        let mut rounds = self.0.lock();
-        let age = rounds.start_rounds.iter().min().map_or(0, |oldest| rounds.current - oldest);
-        rounds.current += 1;
-        age
+        let oldest = self.slots.iter().map(|slot| slot.load(Relaxed)).fold(VACANT, u64::min);
+        self.round.fetch_add(1, Relaxed).saturating_sub(oldest)
     }
 
     fn track_call<T>(&self, call: impl FnOnce() -> T) -> T {
-        let _pending = PendingDiskCallGuard::begin(self);
+        let _pending = self.begin_call();
         call()
     }
-}
 
-/// A guard that counts a disk write or sync as pending until that call returns or panics.
-struct PendingDiskCallGuard<'a> {
-    writes: &'a DiskWriteStallTracker,
-    round: u64,
-}
-
-impl<'a> PendingDiskCallGuard<'a> {
-    fn begin(writes: &'a DiskWriteStallTracker) -> Self {
-        let mut rounds = writes.0.lock();
-        let round = rounds.current;
-        rounds.start_rounds.push(round);
-        Self { writes, round }
+    fn begin_call(&self) -> Option<PendingDiskCallGuard<'_>> {
+        let round = self.round.load(Relaxed);
+        let (before, from) = self.slots.split_at(PREFERRED_SLOT.with(|slot| *slot));
+        let occupy =
+            |slot: &&AtomicU64| slot.compare_exchange(VACANT, round, Relaxed, Relaxed).is_ok();
+        from.iter().chain(before).find(occupy).map(PendingDiskCallGuard)
     }
 }
+
+/// A guard that counts a disk call as pending until that call returns or panics.
+struct PendingDiskCallGuard<'a>(&'a AtomicU64);
 
 impl Drop for PendingDiskCallGuard<'_> {
     fn drop(&mut self) {
-        let mut rounds = self.writes.0.lock();
-        if let Some(index) = rounds.start_rounds.iter().position(|round| *round == self.round) {
-            rounds.start_rounds.swap_remove(index);
-        }
+        self.0.store(VACANT, Relaxed);
     }
 }
 
-/// Wraps a disk, a file or a mapping, and tracks its mutating calls in [`DiskWriteStallTracker`] so that stalls are detected.
+/// Wraps a disk, a file or a mapping, and tracks its calls in [`DiskWriteStallTracker`] so that stalls are detected.
 #[derive(Debug)]
 pub(crate) struct StallTrackingDisk<T> {
     inner: T,
@@ -79,11 +94,12 @@ impl Disk for StallTrackingDisk<Arc<dyn Disk>> {
     }
 
     fn list(&self, directory: &Path) -> io::Result<Vec<String>> {
-        self.inner.list(directory)
+        self.pending.track_call(|| self.inner.list(directory))
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(Arc::new(StallTrackingDisk::new(self.inner.open(path)?, &self.pending)))
+        let file = self.pending.track_call(|| self.inner.open(path))?;
+        Ok(Arc::new(StallTrackingDisk::new(file, &self.pending)))
     }
 
     fn create_new(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
@@ -108,27 +124,26 @@ impl Disk for StallTrackingDisk<Arc<dyn Disk>> {
     }
 
     fn free_bytes(&self, path: &Path) -> io::Result<u64> {
-        // This call writes nothing, but is tracked because an append may begin with it. On a stalled network file
-        // system, it is then the first call to hang.
         self.pending.track_call(|| self.inner.free_bytes(path))
     }
 }
 
 impl DiskFile for StallTrackingDisk<Arc<dyn DiskFile>> {
     fn len(&self) -> io::Result<u64> {
-        self.inner.len()
+        self.pending.track_call(|| self.inner.len())
     }
 
     fn read_at(&self, buffer: &mut [u8], position_bytes: u64) -> io::Result<()> {
-        self.inner.read_at(buffer, position_bytes)
+        self.pending.track_call(|| self.inner.read_at(buffer, position_bytes))
     }
 
     fn read_cached_at(&self, buffer: &mut [u8], position_bytes: u64) -> io::Result<bool> {
-        self.inner.read_cached_at(buffer, position_bytes)
+        // This call blocks on file systems that cannot read from the page cache alone.
+        self.pending.track_call(|| self.inner.read_cached_at(buffer, position_bytes))
     }
 
     fn read_direct_at(&self, buffer: &mut [u8], position_bytes: u64) -> io::Result<()> {
-        self.inner.read_direct_at(buffer, position_bytes)
+        self.pending.track_call(|| self.inner.read_direct_at(buffer, position_bytes))
     }
 
     fn write_at(&self, parts: &[&[u8]], position_bytes: u64) -> io::Result<()> {
@@ -140,11 +155,11 @@ impl DiskFile for StallTrackingDisk<Arc<dyn DiskFile>> {
     }
 
     fn drop_cache(&self) -> io::Result<()> {
-        self.inner.drop_cache()
+        self.pending.track_call(|| self.inner.drop_cache())
     }
 
     fn release_cache(&self, range: Range<u64>) {
-        self.inner.release_cache(range);
+        self.pending.track_call(|| self.inner.release_cache(range));
     }
 
     fn set_len(&self, len_bytes: u64) -> io::Result<()> {
@@ -156,7 +171,8 @@ impl DiskFile for StallTrackingDisk<Arc<dyn DiskFile>> {
     }
 
     fn map(&self, len_bytes: usize) -> io::Result<Box<dyn Map>> {
-        Ok(Box::new(StallTrackingDisk::new(self.inner.map(len_bytes)?, &self.pending)))
+        let map = self.pending.track_call(|| self.inner.map(len_bytes))?;
+        Ok(Box::new(StallTrackingDisk::new(map, &self.pending)))
     }
 }
 
@@ -166,11 +182,12 @@ impl Map for StallTrackingDisk<Box<dyn Map>> {
     }
 
     fn load(&self, at: usize, target: &mut [u8]) {
-        self.inner.load(at, target);
+        // A page fault reads from the disk.
+        self.pending.track_call(|| self.inner.load(at, target));
     }
 
     fn store(&self, at: usize, source: &[u8]) {
-        self.inner.store(at, source);
+        self.pending.track_call(|| self.inner.store(at, source));
     }
 
     fn sync(&self) -> io::Result<()> {
@@ -186,6 +203,14 @@ impl Map for StallTrackingDisk<Box<dyn Map>> {
 mod tests {
     use super::*;
     use crate::log::disk::SimDisk;
+
+    #[test]
+    fn a_long_series_of_quick_calls_does_not_age() {
+        let pending = DiskWriteStallTracker::default();
+        for _ in 0..2 * SLOTS {
+            assert_eq!(pending.track_call(|| pending.next_round()), 0);
+        }
+    }
 
     #[test]
     fn a_sync_ages_until_it_returns_whatever_other_calls_do() {

@@ -4,7 +4,7 @@ use crate::frontends::kafka::Client;
 use crate::frontends::kafka_groups::metadata;
 use duramen::api::partition::{PartitionApi, PendingAck, ProduceError};
 use duramen::log::disk::SimDisk;
-use duramen::model::{NodeId, Record, Timestamp};
+use duramen::model::{NodeId, Offset, Record, Timestamp};
 use duramen::ops::settings::Settings;
 use duramen::testing::{Cluster, block_on};
 use duramen::wire::client::{Consistency, FetchOptions, Position, Target};
@@ -247,5 +247,31 @@ fn a_slow_disk_hands_over_by_its_alert_although_the_node_cannot_apply_the_catalo
         let _pending = propose(&cluster, SICK);
         until_nothing_is_led_by_the_sick_node(&cluster);
         block_on(propose(&cluster, cluster.leader_of(TOPIC, 0))).unwrap();
+    });
+}
+
+#[test]
+fn a_leader_whose_reads_hang_hands_over_to_a_replica_that_can_read() {
+    simulate(|| {
+        let (cluster, disk) = cluster_with(|_| {});
+        block_on(propose(&cluster, SICK)).unwrap();
+        disk.set_cold(true);
+        let hold = disk.hold_reads();
+        let partition = cluster.node(SICK).partition(TOPIC, 0);
+        let hanging = std::thread::spawn(move || {
+            block_on(partition.read_records(Offset(0), 1, 1024)).is_ok()
+        });
+        until_nothing_is_led_by_the_sick_node(&cluster);
+        cluster.until("the stall is known", |cluster| {
+            cluster.node(1).cluster().leadership.conditions().of(NodeId(3)).is_disk_stalled
+        });
+        let leader = cluster.node(cluster.leader_of(TOPIC, 0)).partition(TOPIC, 0);
+        cluster.until("the new leader serves the record", |_| {
+            block_on(leader.read_records(Offset(0), 1, 1024))
+                .is_ok_and(|records| records.len() == 1)
+        });
+        hold.release();
+        hanging.join().unwrap();
+        cluster.until("it leads again", |cluster| cluster.leader_of(TOPIC, 0) == SICK);
     });
 }

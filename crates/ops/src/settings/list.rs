@@ -354,7 +354,7 @@ settings! {
         election_ticks: u32 = 10, in 3..=1000;
         /// Ticks between two heartbeats of a leader.
         heartbeat_ticks: u32 = 2, in 1..=100;
-        /// Time after which a pending write or sync counts as a disk stall. The node then steps down as leader of each
+        /// Time after which a pending read or write counts as a disk stall. The node then steps down as leader of each
         /// Raft group whose other replicas can continue without it.
         disk_stall_after: Duration = secs(5), in ms(100)..=hours(1);
         /// Time after which an unreachable node is removed from the cluster and its replicas are reassigned to other

@@ -64,6 +64,7 @@ pub struct SimDisk {
 struct SimDiskInner {
     file_system: Mutex<SimFileSystem>,
     sync_hook: Mutex<Option<SyncHook>>,
+    read_hook: Mutex<Option<SyncHook>>,
 }
 
 impl Default for SimDiskInner {
@@ -74,12 +75,20 @@ impl Default for SimDiskInner {
 
 impl SimDiskInner {
     fn of(file_system: SimFileSystem) -> Self {
-        Self { file_system: Mutex::new(file_system), sync_hook: Mutex::new(None) }
+        Self {
+            file_system: Mutex::new(file_system),
+            sync_hook: Mutex::new(None),
+            read_hook: Mutex::new(None),
+        }
     }
 
     fn file_system(&self) -> MutexGuard<'_, SimFileSystem> {
         // Ignore lock poisoning. It only means that a test assertion failed, and the test's clean-up should still run.
         self.file_system.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
+    }
+
+    fn read_hook(&self) -> MutexGuard<'_, Option<SyncHook>> {
+        self.read_hook.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 
     fn sync_hook(&self) -> MutexGuard<'_, Option<SyncHook>> {
@@ -209,6 +218,14 @@ impl SimDisk {
     pub fn hold_syncs(&self) -> SyncHold {
         let hold = SyncHold::new();
         self.set_sync_hook(Some(hold.hook()));
+        hold
+    }
+
+    /// Like [`SimDisk::hold_syncs`], but for reads.
+    #[doc(hidden)]
+    pub fn hold_reads(&self) -> SyncHold {
+        let hold = SyncHold::new();
+        *self.shared.read_hook() = Some(hold.hook());
         hold
     }
 
@@ -352,8 +369,12 @@ impl DiskFile for SimFile {
     }
 
     fn read_at(&self, buffer: &mut [u8], position_bytes: u64) -> io::Result<()> {
+        let path = self.shared.file_system().node(self.id).path.clone();
+        let hook = self.shared.read_hook().clone();
+        if let Some(hook) = hook {
+            hook(&path);
+        }
         let mut file_system = self.shared.file_system();
-        let path = file_system.node(self.id).path.clone();
         // Like `pread`, reject positions that no file can have.
         let end = position_bytes.checked_add(buffer.len() as u64);
         let end = end.ok_or(io::ErrorKind::InvalidInput)?;
