@@ -90,6 +90,17 @@ impl NodeReadiness {
         }
     }
 
+    /// Returns the status of the disk if it has stalled. The node stays ready, because it directs clients to other nodes.
+    fn of_disk(&self) -> Option<SubsystemStatus> {
+        self.groups.view.leadership.conditions().is_own_disk_stalled().then(|| SubsystemStatus {
+            subsystem: "disk".into(),
+            condition: SubsystemReadiness::Degraded,
+            reason:
+                "disk_stalled: a read, write or sync has been pending for cluster.disk_stall_after"
+                    .into(),
+        })
+    }
+
     /// Returns the status of the controller and its catalogue, or `None` if they are healthy.
     fn of_controller(&self) -> Option<SubsystemStatus> {
         let led = self.groups.controller.get();
@@ -127,6 +138,7 @@ impl ReadinessReporter for NodeReadiness {
             part.condition = part.condition.min(worst);
         }
         parts.extend(self.of_controller());
+        parts.extend(self.of_disk());
         let root = self.tree.status();
         let partitions = root.path.child("partitions");
         for part in root.children.iter().filter(|part| part.path != partitions) {

@@ -2,6 +2,7 @@
 
 use crate::frontends::kafka::Client;
 use crate::frontends::kafka_groups::metadata;
+use crate::harness::binary::http;
 use duramen::api::partition::{PartitionApi, PendingAck, ProduceError};
 use duramen::log::disk::SimDisk;
 use duramen::model::{NodeId, Offset, Record, Timestamp};
@@ -273,5 +274,20 @@ fn a_leader_whose_reads_hang_hands_over_to_a_replica_that_can_read() {
         hold.release();
         hanging.join().unwrap();
         cluster.until("it leads again", |cluster| cluster.leader_of(TOPIC, 0) == SICK);
+    });
+}
+
+#[test]
+fn the_verbose_readiness_probe_lists_a_stalled_disk() {
+    simulate(|| {
+        let (cluster, disk) = cluster_with(|_| {});
+        let address = cluster.node(SICK).http_addr().to_string();
+        let probe = || http(&address, "GET", "/readyz?verbose", "");
+        let hold = disk.hold_syncs();
+        let _pending = propose(&cluster, SICK);
+        cluster.until("the stall is listed", |_| probe().1.contains("disk_stalled"));
+        assert_eq!(probe().0, 200);
+        hold.release();
+        cluster.until("the stall is over", |_| !probe().1.contains("disk_stalled"));
     });
 }
