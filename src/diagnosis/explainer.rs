@@ -218,6 +218,7 @@ impl NodeDiagnosticsCollector {
         DiskTlsAndBackupStatus {
             free_bytes,
             full_for: trend.full_since().map(|since| now.saturating_sub(since)),
+            lacks_inodes: self.space.lacks_inodes(),
             full_in: trend.full_in(),
             certificate: certificate.map(|own| own.not_before..own.not_after),
             tls_problem: self.certificates.as_ref().and_then(|all| all.problem()),

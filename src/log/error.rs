@@ -34,7 +34,8 @@ pub enum LogError {
     InvalidOption { field: &'static str, reason: String },
     /// Not enough free space. Nothing was written. Reads continue; appends resume when there is space.
     #[error(
-        "disk full: {needed_bytes} bytes needed, {free_bytes} free, {reserve_bytes} kept in reserve; free some space, no restart is needed"
+        "disk full: {needed_bytes} bytes needed, {free_bytes} free, {reserve_bytes} kept in reserve; free some space, no restart is needed{}",
+        if *free_bytes == 0 { "; if `df` shows free space, the disk is out of inodes (`df -i`)" } else { "" }
     )]
     DiskFull { needed_bytes: u64, free_bytes: u64, reserve_bytes: u64 },
     /// A sync failed. It must not be retried, because the writes since the last successful sync may already be lost.

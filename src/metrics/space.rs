@@ -1,6 +1,6 @@
 //! Measures the free space on the node's disk, even while no records are being appended.
 
-use crate::log::disk::Disk;
+use crate::log::disk::{Disk, is_out_of_inodes};
 use crate::replicas::partition::SharedReplicaDeps;
 use crate::tree::task;
 use duramen_api::observe::DiskUsage;
@@ -9,6 +9,7 @@ use duramen_observe::metrics::{Snapshot, catalogue};
 use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 pub(crate) struct DiskSpaceMonitor {
@@ -19,6 +20,7 @@ pub(crate) struct DiskSpaceMonitor {
     last_measurement: Mutex<Option<(u64, FreeDiskSpaceHistory)>>,
     /// The size of the file system at the last measurement.
     total_bytes: Mutex<Option<u64>>,
+    lacks_inodes: AtomicBool,
 }
 
 impl DiskSpaceMonitor {
@@ -29,6 +31,7 @@ impl DiskSpaceMonitor {
             reserve_bytes: settings.log.reserve_free_bytes.bytes(),
             last_measurement: Mutex::default(),
             total_bytes: Mutex::default(),
+            lacks_inodes: AtomicBool::new(false),
         })
     }
 
@@ -36,15 +39,23 @@ impl DiskSpaceMonitor {
     pub async fn measure(&self, now: Duration) {
         let disk = Arc::clone(&self.disk);
         let directory = self.directory.clone();
-        let measure = move || (disk.free_bytes(&directory), total_bytes(&directory));
+        let measure = move || {
+            (disk.free_bytes(&directory), total_bytes(&directory), is_out_of_inodes(&directory))
+        };
         // Errors are ignored here, because the partitions report file system failures.
-        if let (Ok(free_bytes), total_bytes) = task::blocking(measure).await {
+        if let (Ok(free_bytes), total_bytes, lacks_inodes) = task::blocking(measure).await {
+            self.lacks_inodes.store(lacks_inodes, Ordering::Relaxed);
             *self.total_bytes.lock() = total_bytes;
             let mut known = self.last_measurement.lock();
             let (free, trend) = known.get_or_insert_default();
             *free = free_bytes;
             trend.observe(free_bytes.saturating_sub(self.reserve_bytes), now);
         }
+    }
+
+    /// Returns whether the file system was out of inodes at the last measurement.
+    pub fn lacks_inodes(&self) -> bool {
+        self.lacks_inodes.load(Ordering::Relaxed)
     }
 
     /// Returns the last measured free bytes and their trend.

@@ -37,6 +37,7 @@ mod harness;
 mod holes;
 mod hostile;
 mod http_api;
+mod inodes;
 mod journal;
 mod keys;
 mod kill_then_power_cut;

@@ -29,6 +29,8 @@ pub struct DiskTlsAndBackupStatus {
     pub free_bytes: u64,
     /// The time for which the disk has been too full for appends.
     pub full_for: Option<Duration>,
+    /// Whether the disk counts as full because its file system is out of inodes.
+    pub lacks_inodes: bool,
     /// The estimated time until the disk is full, at the current rate.
     pub full_in: Option<Duration>,
     /// The validity period of the node's certificate.
@@ -56,6 +58,18 @@ fn between(earlier: Timestamp, later: Timestamp) -> Duration {
 fn disk(facts: &NodeDiagnosticSnapshot) -> Option<(&'static Kind, Explanation)> {
     let inputs = &facts.early_warning_inputs;
     let path = facts.tree.path.as_str();
+    if inputs.lacks_inodes {
+        let full = Explanation {
+            sentence: "the disk is full: its file system is out of inodes".into(),
+            since: inputs.full_for,
+            next: "appends are refused until files can be created again".into(),
+            advice: "delete files of other programs, or grow the file system; `df -i` and \
+                     `du --inodes` count the inodes"
+                .into(),
+            ..blank_explanation(path, Reason::DiskFull)
+        };
+        return Some((&DISK_FULL, full));
+    }
     let free = format_size(inputs.free_bytes);
     let advice = FULL_DISK_ADVICE.into();
     if let Some(since) = inputs.full_for {

@@ -11,6 +11,7 @@
 
 #[cfg(target_os = "linux")]
 mod direct;
+mod inodes;
 mod page_cache;
 mod patient;
 mod real;
@@ -18,6 +19,7 @@ pub mod sim;
 mod stall_tracking;
 mod write_behind;
 
+pub(crate) use inodes::is_out_of_inodes;
 pub use patient::PatientDisk;
 pub use real::RealDisk;
 #[cfg(test)]
@@ -50,6 +52,7 @@ pub trait Disk: Send + Sync + fmt::Debug + 'static {
     /// Makes file creations, renames and removals in `directory` durable, if the file system supports that.
     fn sync_dir(&self, directory: &Path) -> io::Result<()>;
     /// Returns the bytes available to this process on the file system of `path`, or `u64::MAX` if that is unknown.
+    /// A file system that has run out of inodes has 0 bytes available.
     fn free_bytes(&self, path: &Path) -> io::Result<u64>;
 }
 

@@ -2,7 +2,7 @@
 //! because a plain `fsync` leaves the data in the drive's cache.
 
 use super::write_behind::WriteBackTracker;
-use super::{Disk, DiskFile, Map, page_cache};
+use super::{Disk, DiskFile, Map, inodes, page_cache};
 use duramen_model::{offers_no_directory_sync, sync_all, sync_data};
 use parking_lot::Mutex;
 use rustix::fs::{FallocateFlags, OFlags};
@@ -103,6 +103,9 @@ impl Disk for RealDisk {
 
     fn free_bytes(&self, path: &Path) -> io::Result<u64> {
         let status = rustix::fs::statvfs(path)?;
+        if inodes::shows_shortage(&status, path) {
+            return Ok(0);
+        }
         // The file system reports no size, as an unlimited tmpfs or FUSE without `statfs` does. Only a failed write
         // shows that it is full.
         if status.f_blocks == 0 {

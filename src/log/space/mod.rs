@@ -155,7 +155,7 @@ impl SpaceAccount {
     /// Returns whether the disk was too full to append records when its free space was last measured. Does not block.
     pub fn is_full(&self) -> bool {
         let ledger = self.ledger.lock();
-        let is_below = |last: FreeSpaceMeasurement| last.free_bytes < self.reserve_bytes;
+        let is_below = |last: FreeSpaceMeasurement| last.free_bytes < self.reserve_bytes.max(1);
         ledger.is_refusing || ledger.measurement.is_some_and(is_below)
     }
 
