@@ -46,6 +46,7 @@ mod mcp;
 mod mirror;
 mod observe;
 mod open_files;
+mod ownership;
 mod panic_storm;
 mod partition_transactions;
 mod partitions;

@@ -10,7 +10,7 @@ use crate::security;
 use crate::security::certificates::NodeCertificates;
 use crate::tree::NodeError;
 use duramen_model::{Clock, NodeId, SystemClock};
-use duramen_ops::data_dir::{DataDirError, inspect, inspect_ignoring_lock};
+use duramen_ops::data_dir::{DataDirError, check_ownership, inspect, inspect_ignoring_lock};
 use duramen_ops::settings::Settings;
 use slog::{Logger, o, warn};
 use std::sync::Arc;
@@ -27,6 +27,7 @@ impl Node {
     pub fn rehearse(settings: &Settings, logger: &Logger) -> Result<Vec<String>, NodeError> {
         log_options(&settings.log).validate()?;
         super::services::open_store(settings)?;
+        check_ownership(&settings.data_dir)?;
         let cluster = match inspect(&settings.data_dir) {
             Err(DataDirError::Locked { pid, host, .. }) => {
                 warn!(logger, "a node runs on the data directory, and must stop before another starts";

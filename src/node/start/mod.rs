@@ -205,6 +205,7 @@ impl NodeStartupDeps {
         more: &[&'static FrontendPortDefinition],
     ) -> Result<(Self, BoundListenerSockets), NodeError> {
         log_options(&settings.log).validate()?;
+        data_dir::check_ownership(&settings.data_dir)?;
         let data_dir = Arc::new(DataDir::open(&settings.data_dir)?);
         mirror::check(&data_dir, mirrored)?;
         check_controller_directory(&*surroundings.disk, &settings.data_dir, data_dir.cluster())?;

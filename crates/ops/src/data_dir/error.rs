@@ -183,7 +183,8 @@ impl DataDirError {
             ),
             Self::OfANode { .. } => "give the mirror a directory of its own with --data-dir".into(),
             Self::Permission { .. } => {
-                "run as the directory's owner, or choose another one with --data-dir".into()
+                "run as the owner of the directory and its files, change their owner with chown -R, \
+                 or choose another directory with --data-dir".into()
             }
             Self::NotWritable { .. } => {
                 "mount the file system writable, free space on it, or choose another directory \

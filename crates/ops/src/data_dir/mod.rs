@@ -20,12 +20,15 @@
 
 mod cluster;
 mod error;
+mod ownership;
 mod replicas;
 #[cfg(test)]
 mod tests;
 
 pub use cluster::{Cluster, MirrorOf, remove_empty};
 pub use error::DataDirError;
+#[doc(hidden)]
+pub use ownership::check_ownership;
 pub use replicas::{ReplicaRecord, Replicas, ReplicasChange};
 
 use duramen_metadata::injected::{InjectedBug, is_injected};
