@@ -5,6 +5,7 @@
 mod context;
 pub(crate) mod dns;
 mod grpc;
+pub(crate) mod guard;
 mod http;
 mod kafka;
 pub(crate) mod limits;

@@ -7,7 +7,7 @@ use crate::clustering::usage::PartitionUsageMeter;
 use crate::diagnosis::health::HealthCheck;
 use crate::integrity::IntegrityCheckService;
 use crate::metrics::NodeMetrics;
-use crate::ports::{BoundListenerSockets, FrontendDeps};
+use crate::ports::{BoundListenerSockets, FrontendDeps, guard};
 use crate::replicas::compaction::NodeCompactionService;
 use crate::replicas::offset_lookup::PartitionOffsetLookup;
 use crate::replicas::topics::NodeTopicService;
@@ -144,6 +144,7 @@ impl NodeStartupDeps {
 
     /// Serves each protocol on its socket.
     pub(super) fn listen(&self, context: &FrontendDeps, sockets: BoundListenerSockets) {
+        guard::spawn(&self.root, &self.ports);
         // Stop the front ends together, so that none accepts requests while another drains.
         let frontends = self.root.vital().supervisor(SupervisorSpec {
             order: Order::Together,

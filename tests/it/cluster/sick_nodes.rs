@@ -7,7 +7,7 @@ use duramen::api::partition::{PartitionApi, PendingAck, ProduceError};
 use duramen::log::disk::SimDisk;
 use duramen::model::{NodeId, Offset, Record, Timestamp};
 use duramen::ops::settings::Settings;
-use duramen::testing::{Cluster, block_on};
+use duramen::testing::{Cluster, PATIENCE, TestNode, block_on};
 use duramen::wire::client::{Consistency, FetchOptions, Position, Target};
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen::wire::pb::duramen::v1::change_access_request::Change;
@@ -15,6 +15,8 @@ use duramen_commands::FailureClass;
 use duramen_commands::support::admin::change_failed;
 use duramen_sim::simulate;
 use kafka_protocol::error::ResponseError as Code;
+use std::io::Read;
+use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 const TOPIC: &str = "orders";
@@ -290,4 +292,18 @@ fn the_verbose_readiness_probe_lists_a_stalled_disk() {
         hold.release();
         cluster.until("the stall is over", |_| !probe().1.contains("disk_stalled"));
     });
+}
+
+#[test]
+fn a_quarantined_port_closes_new_connections_until_it_is_released() {
+    let node = TestNode::start();
+    for (name, address) in [("kafka", node.kafka_addr()), ("http", node.http_addr())] {
+        let port = node.path(&format!("frontends/{name}"));
+        block_on(node.tree().quarantine(&port, "a test")).unwrap();
+        let mut client = TcpStream::connect(address).unwrap();
+        client.set_read_timeout(Some(PATIENCE)).unwrap();
+        assert_eq!(client.read(&mut [0]).unwrap(), 0, "{name}");
+        block_on(node.tree().release(&port)).unwrap();
+    }
+    assert_eq!(http(&node.http_addr().to_string(), "GET", "/livez", "").0, 200);
 }

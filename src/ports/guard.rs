@@ -1,0 +1,43 @@
+//! Closes new connections to a port whose front end is quarantined, so that clients try another node instead of
+//! waiting. The socket stays bound, because another program could otherwise take the port before the release.
+
+use super::RunningFrontendPorts;
+use crate::tree::task;
+use duramen_frontends::net::bound_socket::BoundSocket;
+use duramen_supervision::{ActorPath, State, Supervisor, TreeHandle};
+use std::io;
+use std::sync::Weak;
+use std::time::Duration;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The maximum number of connections closed per socket and interval, so that a flood cannot occupy the control thread.
+const CONNECTIONS_MAX: usize = 1024;
+
+/// Starts the task that guards `ports`, as a child of `root`.
+pub(crate) fn spawn(root: &Supervisor, ports: &RunningFrontendPorts) {
+    let tree = root.handle();
+    let frontends = root.path().child("frontends");
+    let ports = ports.clone();
+    task::spawn(root, "port-guard", move || run(tree.clone(), frontends.clone(), ports.clone()));
+}
+
+async fn run(tree: TreeHandle, frontends: ActorPath, ports: RunningFrontendPorts) {
+    loop {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        for running in &ports.0 {
+            let state = tree.state(&frontends.child(running.port.protocol.name));
+            if matches!(state, Some(State::Quarantined { .. })) {
+                for socket in running.bound.iter().filter_map(Weak::upgrade) {
+                    // The usual error means that no connection is left. Any other is retried at the next interval.
+                    let _ = close_waiting_connections(&socket);
+                }
+            }
+        }
+    }
+}
+
+fn close_waiting_connections(socket: &BoundSocket) -> io::Result<()> {
+    let listener = socket.try_clone()?;
+    listener.set_nonblocking(true)?;
+    (0..CONNECTIONS_MAX).try_for_each(|_| listener.accept().map(drop))
+}
