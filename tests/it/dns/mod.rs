@@ -339,6 +339,26 @@ fn a_registered_service_is_found_until_its_time_ends() {
 }
 
 #[test]
+fn a_node_without_a_replica_of_the_registrations_resolves_services() {
+    duramen_sim::simulate(|| {
+        let cluster = duramen::testing::Cluster::start_with(8, |settings| {
+            settings.dns.addr = Some((settings.gossip.addr.ip(), 8600).into());
+        });
+        let port = cluster.node(1).http_addr().to_string();
+        let body = r#"{"name":"web","address":"10.0.0.7:80","ttl_ms":3600000}"#;
+        until("it is registered", || http(&port, "POST", "/v1/services", body).0 == 200);
+        for (_, node) in cluster.nodes() {
+            let client = Client(node.settings().dns.addr.unwrap());
+            until("it is found", || {
+                client.data("web.service.duramen.", RecordType::A) == ["10.0.0.7"]
+            });
+            let absent = client.ask("none.service.duramen.", RecordType::A);
+            assert_eq!(absent.metadata.response_code, ResponseCode::NXDomain);
+        }
+    });
+}
+
+#[test]
 fn every_node_takes_registrations_by_http() {
     let cluster = duramen::testing::Cluster::start(3);
     for (number, node) in cluster.nodes() {

@@ -84,12 +84,8 @@ impl ClusterDnsZone {
             }
             ClusterDnsName::Topic(topic) => self.leaders(topic)?,
             ClusterDnsName::Host(ip) => vec![(*ip).into()],
-            ClusterDnsName::Service(name) => {
-                let found = self.directory.as_ref()?.find(name)?;
-                // Deduplicate the IP addresses, because a service may be registered on several ports of one host.
-                let distinct: BTreeSet<_> = found.iter().map(SocketAddr::ip).collect();
-                let hosts = distinct.into_iter().map(RData::from);
-                found.into_iter().filter_map(registered_srv_record).chain(hosts).collect()
+            ClusterDnsName::Service(service) => {
+                return service_records(name, self.directory.as_ref()?.find(service)?);
             }
             ClusterDnsName::Brokers => {
                 let nodes = self.nodes();
@@ -157,6 +153,18 @@ impl ClusterDnsZone {
         let nodes = self.nodes().filter(|node| leaders.contains(&node.id));
         Some(nodes.filter_map(|node| node_srv_record(&node, "node", &node.rpc_addr)).collect())
     }
+}
+
+/// Returns the DNS records of a service with these addresses, or `None` if it has none.
+pub fn service_records(name: &Name, addresses: Vec<SocketAddr>) -> Option<Vec<Record>> {
+    if addresses.is_empty() {
+        return None;
+    }
+    // Deduplicate the IP addresses, because a service may be registered on several ports of one host.
+    let distinct: BTreeSet<_> = addresses.iter().map(SocketAddr::ip).collect();
+    let hosts = distinct.into_iter().map(RData::from);
+    let data = addresses.into_iter().filter_map(registered_srv_record).chain(hosts);
+    Some(data.map(|data| Record::from_rdata(name.clone(), TTL, data)).collect())
 }
 
 /// Returns whether the name is the zone apex, `duramen.`

@@ -14,6 +14,7 @@
 mod faults;
 mod members;
 mod records;
+mod remote_directory;
 mod resolver;
 mod serve;
 mod system_resolver;

@@ -4,6 +4,7 @@ use super::PROTOCOL;
 use super::faults::{DnsFaultKind, DnsFaults};
 use super::members::{self, ClusterDnsName, ClusterDnsZone, soa};
 use super::records::{self, DnsRecordFile};
+use super::remote_directory::RemoteDirectory;
 use super::system_resolver::SystemResolver;
 use super::upstream::{UDP_BYTES_MAX, UpstreamResolver};
 use crate::calls::{CallMethodAndTraceContext, RequestMetricsRecorder};
@@ -38,6 +39,7 @@ pub enum DnsTransportProtocol {
 pub struct Resolver {
     pub records: Arc<ArcSwap<DnsRecordFile>>,
     pub cluster_zone: ClusterDnsZone,
+    pub remote_directory: RemoteDirectory,
     /// The upstream server for names that this node does not serve. If `None`, queries for such names are refused.
     pub upstream: Option<UpstreamResolver>,
     pub system_resolver: SystemResolver,
@@ -174,7 +176,7 @@ impl Resolver {
         let mut name = question.name.clone();
         let kind = question.query_type;
         for _ in 0..ALIASES_MAX {
-            let records = match self.look_up_locally(&name, client) {
+            let records = match self.look_up_in_cluster(&name, client).await {
                 LocalDnsLookupResult::Records(records) => records,
                 LocalDnsLookupResult::Absent => {
                     response.metadata.authoritative = true;
@@ -207,6 +209,23 @@ impl Resolver {
             name = target;
         }
         ResponseCode::ServFail
+    }
+
+    /// Like [`Resolver::look_up_locally`], but calls another node for a service that this node cannot know.
+    async fn look_up_in_cluster(&self, name: &Name, client: SocketAddr) -> LocalDnsLookupResult {
+        let local = self.look_up_locally(name, client);
+        if !matches!(local, LocalDnsLookupResult::NotKnownYet) {
+            return local;
+        }
+        let Some(ClusterDnsName::Service(service)) = ClusterDnsName::of(name) else { return local };
+        let Some(addresses) = self.remote_directory.find(&service).await else { return local };
+        match members::service_records(name, addresses) {
+            Some(records) => LocalDnsLookupResult::Records(records),
+            None if self.records.load().is_branch(name) => {
+                LocalDnsLookupResult::Records(Vec::new())
+            }
+            None => LocalDnsLookupResult::Absent,
+        }
     }
 
     fn look_up_locally(&self, name: &Name, client: SocketAddr) -> LocalDnsLookupResult {

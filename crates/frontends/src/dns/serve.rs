@@ -4,6 +4,7 @@ use super::PROTOCOL;
 use super::faults::DnsFaults;
 use super::members::ClusterDnsZone;
 use super::records::DnsRecordFile;
+use super::remote_directory::RemoteDirectory;
 use super::resolver::{DnsTransportProtocol, Resolver};
 use super::system_resolver::SystemResolver;
 use super::upstream::{UpstreamResolver, read_packet, write_packet};
@@ -129,11 +130,13 @@ impl DnsFrontend {
     }
 
     fn resolver(self) -> Resolver {
-        let FrontendDependencies { topics, authenticator, instruments, clock, logger, .. } =
-            self.backend;
+        let FrontendDependencies {
+            topics, authenticator, instruments, clock, logger, links, ..
+        } = self.backend;
         let requests = Some(self.limits.queries_per_second);
         Resolver {
             records: self.records,
+            remote_directory: RemoteDirectory::new(topics.clone(), links),
             cluster_zone: ClusterDnsZone {
                 topics,
                 control: self.control,
