@@ -1,7 +1,8 @@
 //! A node that runs twice, on a data directory and on a copy of it, is reported with both addresses.
 
-use crate::harness::binary::{Binary, run};
-use duramen::testing::until;
+use crate::harness::binary::{Binary, run, serve};
+use crate::harness::process::signal_to;
+use duramen::testing::{Subnet, until};
 use std::fs::{self, File};
 use std::process::Command;
 
@@ -39,4 +40,34 @@ fn the_log_and_explain_name_the_addresses_of_the_original_and_of_the_copy() {
             said.contains("duplicate_node") && says_it(&said)
         });
     }
+}
+
+#[test]
+fn a_process_that_still_responds_at_its_old_address_is_no_duplicate() {
+    let directory = tempfile::tempdir().unwrap();
+    let log = directory.path().join("log");
+    let output = || File::options().create(true).append(true).open(&log).unwrap();
+    let mut first =
+        Binary::start_logging_to(&directory.path().join("n1"), &["--node-name=n1"], output());
+    let seed = first.until_logged(&log, "gossips")["addr"].as_str().unwrap().to_owned();
+    let port = std::net::TcpListener::bind("0.0.0.0:0").unwrap().local_addr().unwrap().port();
+    let hosts = Subnet::allocate();
+    let start_second = |host| {
+        let data_dir = directory.path().join("n2");
+        let mut command =
+            serve(&data_dir, &["--node-name=n2", "--join", &seed, "--insecure-listen"]);
+        command.arg(format!("--gossip-addr=0.0.0.0:{port}"));
+        command.env("DURAMEN_GOSSIP_ADVERTISE", format!("{}:{port}", hosts.host(host)));
+        Binary::start_unsettled_as(&data_dir, command.stderr(output()))
+    };
+    let second = start_second(1);
+    until("it has joined", || second.http("GET", "/readyz", "").0 == 200);
+
+    // The first node is paused, so that it cannot declare the old address dead.
+    signal_to(first.pid(), "STOP");
+    second.kill();
+    let _second = start_second(2);
+    signal_to(first.pid(), "CONT");
+    first.until_logged(&log, "one process responds at two gossip addresses");
+    assert!(!fs::read_to_string(&log).unwrap().contains("runs twice"));
 }

@@ -1,7 +1,8 @@
 //! Detects two processes that run as the same node, because one uses a copy of the other's data directory.
 //!
 //! Gossip then reports the node at two addresses, which is called a *conflict*. A restart at a new address also causes
-//! a conflict, so a node counts as a duplicate only once it responds to probes at both addresses.
+//! a conflict, so a node counts as a duplicate only once it responds to probes at both addresses. One process
+//! can do that too, after `gossip.advertise` has changed, so the two responders must also advertise different addresses.
 
 use super::gossip::RunningGossipInstance;
 use duramen_api::presence::{Duplicate, PresenceBoard};
@@ -32,10 +33,12 @@ pub struct AddressConflict {
 struct AddressConflictProbeCounts {
     responded: u32,
     missed_in_a_row: u32,
+    /// Whether two different processes have responded.
+    is_duplicate: bool,
 }
 
-/// Probes the nodes that gossip reports at two addresses, with `pause` between rounds. A node that responds at both is
-/// logged, and published on `board`, as a duplicate.
+/// Probes the nodes that gossip reports at two addresses, with `pause` between rounds. A node with a process at each
+/// is logged, and published on `board`, as a duplicate.
 pub async fn watch(
     gossip: Arc<RunningGossipInstance>,
     board: PresenceBoard,
@@ -62,22 +65,28 @@ pub async fn watch(
                 continue;
             }
             if rounds.responded.is_multiple_of(REPEAT_AFTER) {
-                error!(logger, "{}", duplicate(conflict); "advice" => Duplicate::ADVICE);
-                notify_duplicate(&gossip, conflict).await;
+                let Some(is_duplicate) = are_two_processes(&gossip, conflict).await else {
+                    continue;
+                };
+                rounds.is_duplicate = is_duplicate;
+                if is_duplicate {
+                    error!(logger, "{}", duplicate(conflict); "advice" => Duplicate::ADVICE);
+                } else if rounds.responded == 0 {
+                    info!(logger, "one process responds at two gossip addresses";
+                        "name" => duplicate(conflict).name);
+                }
             }
-            *rounds = AddressConflictProbeCounts {
-                responded: rounds.responded.saturating_add(1),
-                missed_in_a_row: 0,
-            };
+            rounds.responded = rounds.responded.saturating_add(1);
+            rounds.missed_in_a_row = 0;
         }
         conflicts.retain(|conflict, rounds| {
             let is_over = rounds.missed_in_a_row >= MISSES_MAX;
-            if is_over && rounds.responded > 0 {
+            if is_over && rounds.is_duplicate {
                 info!(logger, "a node no longer runs twice"; "name" => duplicate(conflict).name);
             }
             !is_over
         });
-        let confirmed = conflicts.iter().filter(|(_, rounds)| rounds.responded > 0);
+        let confirmed = conflicts.iter().filter(|(_, rounds)| rounds.is_duplicate);
         board.set_duplicates(confirmed.map(|(conflict, _)| duplicate(conflict)).collect());
     }
 }
@@ -90,15 +99,15 @@ async fn both_respond(
         == (true, true)
 }
 
-/// If this process is one of two that run as the same node, tells the other process about the conflict. It would not
-/// find out otherwise, because the other nodes do not gossip a node's second address.
-async fn notify_duplicate(gossip: &RunningGossipInstance, conflict: &AddressConflict) {
-    let me = gossip.addr();
-    let duplicate = match conflict.gossip_addrs {
-        [one, other] if one == me => other,
-        [one, other] if other == me => one,
-        _ => return,
-    };
-    // A failure is retried the next time that the duplicate is logged.
-    let _ = gossip.sync_with(&duplicate.to_string()).await;
+/// Returns whether different processes respond at the two addresses, or `None` if one of them is silent.
+///
+/// The exchange also tells both processes about the conflict. The first one would not find out otherwise, because the
+/// other nodes do not gossip a node's second address.
+async fn are_two_processes(
+    gossip: &RunningGossipInstance,
+    AddressConflict { uuid, gossip_addrs: [first, second] }: &AddressConflict,
+) -> Option<bool> {
+    let (first, second) =
+        join(gossip.advertised_at(uuid, *first), gossip.advertised_at(uuid, *second)).await;
+    Some(first? != second?)
 }

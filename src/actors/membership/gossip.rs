@@ -20,6 +20,7 @@ use memberlist::delegate::{
 };
 use memberlist::proto::{MaybeResolvedAddress, Meta as MetaBytes, NodeState, SecretKey};
 use parking_lot::Mutex;
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::fmt;
@@ -36,6 +37,12 @@ const EXCHANGE_EVERY: u32 = 10;
 const SEND_TIMEOUT: Duration = Duration::from_secs(2);
 const SYNC_TIMEOUT: Duration = Duration::from_secs(3);
 const LEAVE_TIMEOUT: Duration = Duration::from_millis(500);
+
+tokio::task_local! {
+    /// Receives the other side's state during [`RunningGossipInstance::advertised_at`]. memberlist passes that state
+    /// only to a callback, which it runs in the task that began the exchange.
+    static REMOTE_STATE: Cell<Option<Arc<[GossipNodeState]>>>;
+}
 
 /// The timing of gossip, which determines how soon a node notices that another one is gone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -151,6 +158,8 @@ impl MergeDelegate for MemberlistCallbacks {
                 self.0.reported_generation.fetch_max(meta.generation, Ordering::Relaxed);
             }
         }
+        // This fails for all exchanges whose state nobody waits for.
+        let _ = REMOTE_STATE.try_with(|state| state.set(Some(peers)));
         Ok(())
     }
 }
@@ -224,6 +233,19 @@ impl RunningGossipInstance {
         let Ok(id) = GossipNodeId::new(uuid) else { return false };
         let is_me = uuid == self.shared.uuid && address == self.addr();
         is_me || self.list.ping(memberlist::proto::Node::new(id, address)).await.is_ok()
+    }
+
+    /// Returns the address that the process of node `uuid` at `address` advertises, or `None` if it does not respond.
+    pub async fn advertised_at(&self, uuid: &str, address: SocketAddr) -> Option<SocketAddr> {
+        if uuid == self.shared.uuid && address == self.addr() {
+            return Some(address);
+        }
+        let exchange = async {
+            self.sync_with(&address.to_string()).await.ok()?;
+            REMOTE_STATE.with(Cell::take)
+        };
+        let nodes = REMOTE_STATE.scope(Cell::new(None), exchange).await?;
+        nodes.iter().find(|node| node.id().as_str() == uuid).map(|node| *node.address())
     }
 
     /// Returns all nodes that gossip knows of, whether alive or not, including this node.
