@@ -187,7 +187,9 @@ impl PeerLink {
         });
         let timeout = options.connect_timeout;
         let client = PeerClient::connect(&place.rpc_addr, timeout, tls.as_ref()).await?;
-        let mut client = client.proving(&options.proof);
+        // A node draws a new seed at each start.
+        let process = crc32c::crc32c(&self.parts.seed.to_be_bytes());
+        let mut client = client.proving(&options.proof).with_process(process);
         // The channel holds only one frame. Further messages wait
         // in the outbox, which is bounded and can drop heartbeats.
         let (frames, receiver) = mpsc::channel(1);
@@ -231,6 +233,10 @@ impl PeerLink {
             tokio::select! {
                 notice = notices.next() => {
                     let Some(count) = notice? else { return Err(self.closed_by_peer()) };
+                    // A repeated count asks whether this process is alive. If the channel is full, its frame says so.
+                    if count == *accepted_frames && frames.try_send(pb::PeerFrame::default()).is_ok() {
+                        sent += 1;
+                    }
                     *accepted_frames = count.min(sent);
                     silence.as_mut().reset(Instant::now() + options.silence_max);
                 }

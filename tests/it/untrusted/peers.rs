@@ -258,6 +258,35 @@ fn within_tls_a_client_is_no_node_and_a_node_no_other() {
 }
 
 #[test]
+fn a_second_process_of_a_node_is_refused_while_the_first_responds() {
+    duramen_sim::simulate(|| {
+        let mut cluster = Cluster::start(3);
+        cluster
+            .until("the groups are idle", |cluster| cluster.node(2).log().published().is_quiet());
+        let connect = |cluster: &Cluster, process| {
+            block_on(async {
+                let (frames, receiver) = mpsc::channel(1);
+                let mut client = Caller::default().at(cluster, 1).await.with_process(process);
+                let notices = client.exchange(introduction(cluster, 2, 1), receiver).await;
+                notices.map(|notices| (frames, notices)).map_err(|error| error.to_string())
+            })
+        };
+        for _ in 0..3 {
+            let error = connect(&cluster, 7).unwrap_err();
+            assert!(error.contains("another process is connected as n2"), "{error}");
+        }
+
+        // A silent stream, as a power cut leaves it, does not keep the restarted node out.
+        cluster.crash(2);
+        let (_frames, mut silent) =
+            cluster.until_some("it is admitted", |cluster| connect(cluster, 7).ok());
+        cluster.restart(2);
+        cluster.until("the silent stream is closed", |_| block_on(silent.next()).is_err());
+        cluster.until_healthy();
+    });
+}
+
+#[test]
 fn without_key_and_tls_a_member_must_be_known_to_be_posed_as() {
     let cluster = Cluster::start(3);
     let before = standing(&cluster);

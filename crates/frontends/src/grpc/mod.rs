@@ -25,6 +25,7 @@ mod peer;
 mod peer_cold;
 #[doc(hidden)]
 pub mod peer_condition;
+mod peer_processes;
 mod queue;
 mod reauthorize;
 mod relay;

@@ -3,6 +3,7 @@
 //!
 //! A peer's frames are handled one at a time. The next frame is read only after the previous one has been delivered.
 
+use super::peer_processes::{PeerProcesses, ProcessAdmission, StreamRequest, process_id};
 use super::{ConnectedClient, GrpcResponseStream, GrpcResult};
 use crate::net::authenticator::{CachedPermissions, CallerAuthorizer, RequiredAccess};
 use crate::net::drain::GracefulShutdownSignal;
@@ -17,6 +18,7 @@ use duramen_api::end_offsets::EndOffsetsApi;
 use duramen_api::groups::GroupsApi;
 use duramen_api::groups::TopicPartition;
 use duramen_api::leadership::Leadership;
+use duramen_api::presence::Duplicate;
 use duramen_api::replicas::PeerMessageInbox;
 use duramen_api::transactions::TransactionsApi;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -59,6 +61,7 @@ const COMMAND_BYTES_MAX: usize = 1 << 20;
 pub struct PeerService {
     deps: Arc<PeerServiceDeps>,
     rejected_nodes: Arc<Mutex<PeerRejectionLogLimiter>>,
+    processes: Arc<PeerProcesses>,
 }
 
 #[derive(Default)]
@@ -100,7 +103,7 @@ pub struct PeerServiceDeps {
 impl PeerService {
     /// Creates the service.
     pub fn new(parts: PeerServiceDeps) -> Self {
-        Self { deps: Arc::new(parts), rejected_nodes: Arc::default() }
+        Self { deps: Arc::new(parts), rejected_nodes: Arc::default(), processes: Arc::default() }
     }
 
     /// Wraps the service for the gRPC port. It serves until graceful shutdown begins.
@@ -160,6 +163,17 @@ impl PeerService {
             )));
         }
         self.check_protocol(node, introduction).map(|()| (node, me))
+    }
+
+    /// Rejects a second process of a node. Returns `None` for a peer that does not identify its process.
+    async fn admit_process(
+        &self,
+        node: NodeId,
+        process: Option<u32>,
+    ) -> Result<Option<ProcessAdmission>, Status> {
+        let Some(process) = process else { return Ok(None) };
+        let admission = self.processes.admit(node, process).await;
+        admission.map(Some).ok_or_else(|| second_process_status(&self.name(node)))
     }
 
     /// Returns a node's uuid, or an error if it is not a member.
@@ -290,6 +304,15 @@ fn removed_node_status(name: &str) -> Status {
     ))
 }
 
+/// Returns the error for a process whose node is connected already. It is retriable, because the other may be exiting.
+fn second_process_status(name: &str) -> Status {
+    Status::unavailable(format!(
+        "another process is connected as {name}, so one of the two has a copy of the other's data \
+         directory: {}",
+        Duplicate::ADVICE
+    ))
+}
+
 /// Sanitizes and truncates text from an untrusted node, so that it is safe to include in a message.
 fn sanitize_text(text: &str) -> String {
     let short: String = text.chars().filter(|c| c.is_ascii_graphic()).take(64).collect();
@@ -310,6 +333,7 @@ struct InboundPeerFrameStream {
     reconnect: Option<GracefulShutdownSignal>,
     /// The peer's cached permissions, which are checked again whenever the access policy changes.
     permissions: CachedPermissions,
+    admission: Option<ProcessAdmission>,
     frames: Streaming<pb::PeerFrame>,
     changes: AddressChanges,
     from: NodeId,
@@ -332,6 +356,7 @@ impl InboundPeerFrameStream {
                 return Err(removed_node_status(&self.service.name(self.from)));
             }
             let reconnect = self.reconnect.clone().map(GracefulShutdownSignal::begun);
+            let request = self.admission.as_mut().map(ProcessAdmission::next_request);
             let frame = tokio::select! {
                 biased;
                 () = self.permissions.wait_for_change() => {
@@ -343,6 +368,10 @@ impl InboundPeerFrameStream {
                     self.next_ack_at = Instant::now() + ACK_INTERVAL;
                     return Ok(Some(pb::PeerNotice { frames: self.frames_received, takes_commits: true }));
                 }
+                Some(request) = OptionFuture::from(request) => return match request {
+                    StreamRequest::Probe => Ok(Some(pb::PeerNotice { frames: self.acknowledged, takes_commits: true })),
+                    StreamRequest::Close => Err(second_process_status(&self.service.name(self.from))),
+                },
                 () = self.changes.next() => continue,
                 () = self.drain.clone().begun() => return Err(shutting_down_status()),
                 Some(()) = OptionFuture::from(reconnect) => return Ok(None),
@@ -351,6 +380,9 @@ impl InboundPeerFrameStream {
             let Some(frame) = frame else { return Ok(None) };
             self.service.deliver_frame(self.from, self.me, frame, &mut self.status)?;
             self.frames_received += 1;
+            if let Some(admission) = &mut self.admission {
+                admission.record_frame();
+            }
         }
     }
 
@@ -378,6 +410,7 @@ impl Peer for DrainablePeerService {
         let permissions = CallerAuthorizer::of(&extensions).cached_permissions(false);
         // Check after subscribing to policy changes, so that no change is missed.
         permissions.check_required_access(RequiredAccess::Node).map_err(Refusal::from)?;
+        let process = process_id(request.metadata());
         let mut frames = request.into_inner();
         let first = tokio::select! {
             first = tokio::time::timeout(FIRST_FRAME_TIMEOUT, frames.message()) => first,
@@ -397,6 +430,10 @@ impl Peer for DrainablePeerService {
                 check_name(&extensions, name.as_deref()).map(|()| admitted)
             })
             .inspect_err(|status| self.service.log_rejected_node(&introduction, peer, status))?;
+        let admission =
+            self.service.admit_process(from, process).await.inspect_err(|status| {
+                self.service.log_rejected_node(&introduction, peer, status)
+            })?;
         info!(self.service.deps.logger, "a peer connected"; "peer" => %from,
             "peer_name" => self.service.deps.addresses.name_of(from),
             "from" => peer.map(|peer| peer.to_string()), "version" => sanitize_text(&introduction.version));
@@ -415,6 +452,7 @@ impl Peer for DrainablePeerService {
             drain,
             reconnect: ReconnectSignal::of(&extensions),
             permissions,
+            admission,
             frames,
             changes,
             from,

@@ -17,6 +17,11 @@ use tonic::{Code, Request, Status, Streaming};
 /// The time within which a silently broken link is detected, even without traffic.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The gRPC metadata key for the number that tells a node's processes apart. A process that sends it responds with a
+/// frame whenever an acknowledgement repeats the previous count.
+#[doc(hidden)]
+pub const PROCESS_HEADER: &str = "duramen-process";
+
 /// A connection to another node.
 #[derive(Debug, Clone)]
 pub struct PeerClient {
@@ -24,6 +29,7 @@ pub struct PeerClient {
     timeout: Duration,
     grpc: Grpc<Channel>,
     proof: PeerProof,
+    process: Option<u32>,
 }
 
 /// The stream of acknowledgements in which another node reports how many frames it has received.
@@ -84,7 +90,13 @@ impl PeerClient {
         let grpc = Grpc::new(channel)
             .max_decoding_message_size(FRAME_BYTES_MAX)
             .max_encoding_message_size(FRAME_BYTES_MAX);
-        Ok(Self { address: address.into(), timeout, grpc, proof: PeerProof::default() })
+        Ok(Self {
+            address: address.into(),
+            timeout,
+            grpc,
+            proof: PeerProof::default(),
+            process: None,
+        })
     }
 
     /// Sends `proof` with each call, to authenticate the caller as a node of the cluster.
@@ -93,9 +105,19 @@ impl PeerClient {
         Self { proof: proof.clone(), ..self }
     }
 
+    /// Sends `process` as the [`PROCESS_HEADER`] of each call.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_process(self, process: u32) -> Self {
+        Self { process: Some(process), ..self }
+    }
+
     fn request<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
         self.proof.show(&mut request);
+        if let Some(process) = self.process {
+            request.metadata_mut().insert(PROCESS_HEADER, process.into());
+        }
         request
     }
 
