@@ -11,4 +11,5 @@ pub mod groups;
 pub mod handle;
 pub mod peers;
 pub mod published;
+pub(crate) mod rollback;
 pub mod table;

@@ -9,6 +9,7 @@ mod catch_up;
 mod effects;
 mod followers;
 mod hard_state;
+mod lost_entries;
 mod membership;
 mod messages;
 mod outbox;

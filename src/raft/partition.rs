@@ -216,7 +216,7 @@ impl PartitionRaft {
         }
     }
 
-    fn check(&self, message: &PeerMessage) -> Result<Message, InvalidPeerMessage> {
+    pub(super) fn check(&self, message: &PeerMessage) -> Result<Message, InvalidPeerMessage> {
         let raft = &self.engine.raft;
         let state = self.storage.0.borrow();
         let term_of = |index| raft.raft_log.term(index).ok().filter(|term| *term > 0);

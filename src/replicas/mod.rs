@@ -20,6 +20,7 @@ mod readers;
 pub(crate) mod reconcile;
 mod reconfigure;
 mod registry;
+pub(crate) mod rollback;
 pub(crate) mod shards;
 mod slots;
 mod tables;

@@ -26,6 +26,7 @@ use crate::partition::groups::{Groups, LocalReplica, Wanted};
 use crate::partition::handle::PartitionHandle;
 use crate::partition::peers::PeerPost;
 use crate::partition::published::Published;
+use crate::partition::rollback::RollbackFlag;
 use crate::partition::table::IndexMemory;
 use crate::replicas::shards::NodeShardThreads;
 use crate::tiering::ReplicaTieringState;
@@ -81,6 +82,7 @@ pub(crate) struct SharedReplicaDeps {
     pub suspect_files: Arc<SuspectFiles>,
     pub(crate) uploads: Arc<RestoreStagingArea>,
     pub groups: Arc<Groups>,
+    pub rollback: Arc<RollbackFlag>,
     pub leadership: Arc<Leadership>,
     pub peer_sender: Arc<dyn PeerPost>,
     pub plugins: Arc<Plugins>,
@@ -271,6 +273,7 @@ impl RunningReplica {
             leadership: Arc::clone(&context.leadership),
             wanted: Arc::clone(&members),
             planned_incarnation: Arc::clone(&context.groups.planned_incarnation),
+            rollback: Arc::clone(&context.rollback),
             post: Arc::clone(&context.peer_sender),
             options: raft_options(settings, &log_settings, context.seed),
             instruments: instruments.clone(),

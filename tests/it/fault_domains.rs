@@ -34,7 +34,9 @@ const MEMBERS: &str = "node/members";
 const TOMBSTONES: &str = "node/tombstones";
 const CONDITION: &str = "node/condition";
 const COMPACTOR: &str = "node/compactor";
-const ACTORS: [&str; 26] = [
+const ROLLBACK: &str = "node/rollback";
+const PORT_GUARD: &str = "node/port-guard";
+const ACTORS: [&str; 28] = [
     LOG,
     RAFT,
     GRPC,
@@ -61,6 +63,8 @@ const ACTORS: [&str; 26] = [
     MEMBERS,
     TOMBSTONES,
     COMPACTOR,
+    ROLLBACK,
+    PORT_GUARD,
 ];
 
 /// The actors that restart together: those of a partition. All others restart alone.

@@ -115,6 +115,11 @@ pub struct TargetMembersChanged;
 #[rtype(result = "()")]
 pub(crate) struct ConditionsChanged;
 
+/// Some replica of this node has found that the disk was rolled back.
+#[derive(Debug, Message)]
+#[rtype(result = "()")]
+pub(crate) struct RollbackProved;
+
 /// Requests a leadership transfer. A follower forwards the request to the leader only if `to` is set.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
@@ -209,7 +214,7 @@ pub(super) struct Pump;
 
 mail!(Committed, PeerLost, PeerFound, Transfer, ReadIndex, LogReady, WaitOver, SpaceReturned, Pump);
 mail!(ListProducers, IndexChanged);
-mail!(ConditionsChanged);
+mail!(ConditionsChanged, RollbackProved);
 mail_named!("Desire", TargetMembersChanged);
 mail_named!("TendDue", RetentionDue);
 

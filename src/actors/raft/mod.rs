@@ -20,6 +20,7 @@ mod reads;
 mod receive;
 mod replica;
 mod resets;
+mod rollback;
 mod send;
 pub(crate) mod snapshots;
 mod start;
@@ -38,7 +39,8 @@ pub use messages::{
     TargetMembersChanged, Transfer, WaitOver,
 };
 pub(crate) use messages::{
-    Committed, ConditionsChanged, IndexChanged, KeyWritePrecondition, ProposeIf, UnmetPrecondition,
+    Committed, ConditionsChanged, IndexChanged, KeyWritePrecondition, ProposeIf, RollbackProved,
+    UnmetPrecondition,
 };
 pub(crate) use plan::TopicAppendSettings;
 pub use plan::{RaftOptions, RaftPlan};
@@ -552,6 +554,8 @@ impl RaftActor {
             };
             self.env.fail(error.to_string(), disposition);
             context.stop();
+        } else {
+            self.stop_if_rolled_back(context);
         }
     }
 }

@@ -5,6 +5,7 @@ use crate::partition::gather::GatherOptions;
 use crate::partition::groups::Wanted;
 use crate::partition::peers::PeerPost;
 use crate::partition::published::Published;
+use crate::partition::rollback::RollbackFlag;
 use duramen_api::leadership::Leadership;
 use duramen_model::{Durability, GroupId, NodeId, ReplicaId};
 use duramen_observe::Instruments;
@@ -76,6 +77,7 @@ pub struct RaftPlan {
     /// partition's group with a higher incarnation was added later, so it must not be removed for being absent from
     /// `wanted`.
     pub planned_incarnation: Arc<AtomicU32>,
+    pub(crate) rollback: Arc<RollbackFlag>,
     /// Sends messages to the replica's peers.
     pub post: Arc<dyn PeerPost>,
     pub options: RaftOptions,

@@ -10,6 +10,10 @@ use slog::warn;
 impl RaftActor {
     /// Handles a Raft message from a peer. An invalid message has no effect.
     pub(super) fn receive(&mut self, message: PeerMessage) {
+        self.check_for_lost_entries(&message);
+        if self.plan.rollback.is_set() {
+            return;
+        }
         if message.kind == PeerKind::Quiesce {
             return self.quiesce(&message);
         }

@@ -4,6 +4,7 @@ use super::cluster::joining;
 use super::partition::{disk, partition};
 use super::wording::{blank_explanation, format_duration, format_waiting_count};
 use super::{Explanation, NodeDiagnosticSnapshot, PartitionFacts, Reason};
+use crate::partition::rollback::ROLLED_BACK_REASON;
 use duramen_supervision::{ExitReason, Kind, State, TreeStatus};
 use std::time::Duration;
 
@@ -98,7 +99,9 @@ pub(super) fn explain_state(
                 .ok()
                 .map(Duration::from_millis),
             next: "nothing, until it is released; committed records can be read meanwhile".into(),
-            advice: if has_crashed(member) {
+            advice: if reason.contains(ROLLED_BACK_REASON) {
+                "replace this node: see \"A disk was rolled back\" in docs/runbooks.md".into()
+            } else if has_crashed(member) {
                 format!("duramen crash show latest; fix the cause; duramen actor release {path}")
             } else {
                 format!("duramen actor release {path}, once it may serve again")

@@ -42,7 +42,7 @@ use crate::replicas::group_health::RaftGroupHealth;
 use crate::replicas::partition::{SharedReplicaDeps, log_options};
 use crate::replicas::shards::NodeShardThreads;
 use crate::replicas::topics::NodeTopicService;
-use crate::replicas::{LocalReplicaRegistry, Partitions, journal, plugins, reconcile};
+use crate::replicas::{LocalReplicaRegistry, Partitions, journal, plugins, reconcile, rollback};
 use crate::security::AccessControlManager;
 use crate::security::audit::{AuditLogCopier, report_truncated_log};
 use crate::security::certificates::NodeCertificates;
@@ -277,6 +277,7 @@ impl NodeStartupDeps {
             index_memory: Arc::new(IndexMemory::new(settings.tables.index_bytes_max.len())),
             store: settings.store.url.as_ref().map(|_| Arc::default()),
             suspect_files: Arc::default(),
+            rollback: Arc::default(),
             groups: Arc::<Groups>::default(),
             leadership,
             peer_sender: Arc::clone(&peers) as Arc<dyn PeerPost>,
@@ -330,6 +331,7 @@ impl NodeStartupDeps {
     fn partitions(&self, is_mirror: bool) -> Result<Partitions, NodeError> {
         let context = self.partition_context.clone();
         let data_dir = Arc::clone(&self.data_dir);
+        rollback::spawn(&self.root, &context)?;
         let partitions = Partitions::start_recorded(&self.root, context, data_dir)?;
         journal::spawn(&self.root, &partitions);
         if self.is_new && !is_mirror {

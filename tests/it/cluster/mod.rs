@@ -18,6 +18,7 @@ mod names;
 mod orchestrated;
 mod order;
 mod reports;
+mod rollback;
 mod routing;
 mod settings_changes;
 mod shortened;

@@ -153,6 +153,7 @@ fn labels_are_those_of_the_catalogue_and_name_kinds_of_actors_only() {
             "alerts",
             "audit",
             "condition",
+            "rollback",
             "port-guard",
             "catalogue",
             "formation",

@@ -10,6 +10,7 @@
 //! ACCESS         exists while access control is on (security/)
 //! BALLAST        reserves disk space, which is released if another program fills the disk (log/space/)
 //! REVOKED        a copy of the revocation lists in force, if there are any (security/)
+//! ROLLED_BACK    exists once the node is known to have lost acknowledged entries (replicas/rollback.rs)
 //! replicas.json  the replicas assigned to the node, each written before its first data
 //! ports.json     where a running node listens; exists from readiness to the stop
 //! crash/         crash reports, limited in number and size (ops/crash/)

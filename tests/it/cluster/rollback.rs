@@ -1,0 +1,74 @@
+// A node that comes back with less than it had acknowledged.
+
+use super::{append, status};
+use duramen::api::partition::{PartitionApi, PartitionState};
+use duramen::log::disk::sim::{CrashMode, SimDisk};
+use duramen::model::{Durability, GroupId, NodeId};
+use duramen::testing::{Cluster, TestNode, block_on};
+use duramen_sim::simulate;
+
+/// Returns nodes 1 and 2, and node 3, which has restarted without its last record of the topic `log`.
+fn after_losing_a_record(durability: Durability) -> (Cluster, TestNode) {
+    let mut cluster = Cluster::start_with(2, move |settings| settings.log.durability = durability);
+    let disk = SimDisk::new();
+    cluster.admit(cluster.builder().sim_disk(&disk).start());
+    cluster.create_topic("idle", 1, 3);
+    cluster.until_healthy();
+    cluster.until_settled();
+    assert_ne!(cluster.leader_of("log", 0), 3);
+    let snapshot = disk.after_crash(0, CrashMode::Lost);
+    append(&cluster, "late");
+    cluster.until("all replicas have the record", |cluster| {
+        let node = cluster.node(3);
+        node.log().published().is_quiet() && node.values().is_ok_and(|values| values.len() == 1)
+    });
+    let mut stopped = cluster.take(3).crash();
+    stopped.sim_disk(snapshot);
+    (cluster, stopped.start_unsettled())
+}
+
+fn until_out_of_service(node: &TestNode) {
+    node.until("all replicas are quarantined", |node| {
+        let failed = &node.cluster().leadership.conditions().own().failed_replicas;
+        failed.contains(&GroupId::CONTROLLER)
+            && ["log", "idle"].iter().all(|topic| {
+                let status = node.partition(topic, 0).describe();
+                status.state == PartitionState::Quarantined
+                    && status.reason.contains("replace this node")
+            })
+    });
+}
+
+#[test]
+fn a_rolled_back_node_never_votes_again() {
+    simulate(|| {
+        let (mut cluster, node) = after_losing_a_record(Durability::Fsync);
+        until_out_of_service(&node);
+        cluster.until("the other nodes know", |cluster| {
+            cluster.node(1).cluster().leadership.conditions().of(NodeId(3)).failed_replicas.len()
+                >= 3
+        });
+        append(&cluster, "without the node");
+
+        // After these restarts, no leader remembers what the node had acknowledged.
+        let stopped = node.power_cut(CrashMode::Lost);
+        for number in [1, 2] {
+            cluster.crash(number);
+            cluster.restart_unsettled(number);
+        }
+        let node = stopped.start_unsettled();
+        until_out_of_service(&node);
+        let _ = block_on(node.tree().release(&node.path("partitions/log/0")));
+        until_out_of_service(&node);
+    });
+}
+
+#[test]
+fn a_replica_that_loses_unsynced_records_catches_up() {
+    simulate(|| {
+        let (cluster, node) = after_losing_a_record(Durability::Os);
+        node.until("it has the record", |node| node.values().is_ok_and(|values| values.len() == 1));
+        assert_eq!(node.log().describe().state, PartitionState::Serving);
+        cluster.until("health passes", |cluster| status(&mut cluster.admin(1)).healthy);
+    });
+}
