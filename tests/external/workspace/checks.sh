@@ -37,6 +37,18 @@ check_dependencies() {
   cargo deny --offline check bans licenses sources
 }
 
+# Type-checks the code that a release build compiles. Selecting no test or example leaves out the features that only
+# tests enable, such as `injected-bugs`. Cargo.toml fixes the debug assertions of all dependencies, so those that have
+# the same features as for clippy are not checked again.
+check_release_types() {
+  cargo check --locked --config profile.dev.debug-assertions=false
+}
+
+check_release() {
+  cargo build --release --locked
+  CHECK_PROGRAM=target/release/duramen .ci/check smoke
+}
+
 check_documentation() {
   # With an example, dependencies have the same features as for clippy, and are not checked again.
   RUSTDOCFLAGS="-D warnings" cargo doc --lib --example select --no-deps --locked
