@@ -170,3 +170,19 @@ fn a_follower_that_stays_behind_is_a_trouble_that_any_node_relays() {
         cluster.until("it has caught up", |_| relayed_status().healthy);
     });
 }
+
+#[test]
+fn a_zone_whose_loss_would_stop_a_topic_is_a_warning() {
+    let cluster = Cluster::start_with(3, |settings| {
+        let zone = format!("zone-{}", settings.node.name.as_ref().unwrap());
+        settings.node.labels.0.insert("rack".into(), zone);
+    });
+    let (_, text) = ask(&cluster, &["health", "--exit-when-healthy"]);
+    assert!(text.ends_with("loss of any one zone (zone-n1, zone-n2, zone-n3)\n"), "{text}");
+
+    cluster.create_topic("scratch", 1, 1);
+    let holder = cluster.leader_of("scratch", 0);
+    let (code, text) = ask(&cluster, &["health", "--exit-when-healthy"]);
+    let warning = format!("warning: losing the zone zone-n{holder} would leave the topic scratch");
+    assert!(code == 0 && text.contains(&warning), "{text}");
+}

@@ -5,6 +5,9 @@
 mod health;
 mod init;
 
+#[doc(hidden)]
+pub use health::health_as_json;
+
 use crate::support::admin::{ClusterCommonArgs, admin_failure};
 use crate::support::names::NodeNamesById;
 use crate::support::stdout;
@@ -151,7 +154,7 @@ pub(crate) fn as_text(status: &ClusterStatus) -> String {
     let summary = ClusterHealthSummary {
         problems: status.troubles.clone(),
         notes: status.notes.clone(),
-        tolerance: None,
+        ..ClusterHealthSummary::default()
     };
     write!(text, "\n{}", summary.as_text()).expect("writing to a String cannot fail");
     text

@@ -4,6 +4,7 @@ mod summary;
 #[cfg(test)]
 mod tests;
 mod tolerance;
+mod zones;
 
 pub(super) use summary::ClusterHealthSummary;
 
@@ -15,7 +16,7 @@ use crate::{Failure, FailureClass};
 use clap::Args;
 use duramen_client::wire::notes::add_notes;
 use duramen_client::wire::pb::duramen::v1::{ClusterStatus, ClusterStatusRequest};
-use duramen_client::{Client, ClientError};
+use duramen_client::{Client, ClientError, ClientOptions};
 use std::time::Duration;
 
 /// The interval at which a watched cluster is polled.
@@ -68,11 +69,7 @@ impl ClusterHealthArgs {
             Ok((status_at(entry.clone()).await?, entry))
         });
         let (status, entry) = first.await?;
-        let others = summary::members_to_query(&status);
-        let others =
-            ClusterMembersClient::of_status(entry, self.common.cluster.options()?, &status, others);
-        let mut summary =
-            ClusterHealthSummary::of_cluster(&status, &others.request_all(status_at).await);
+        let mut summary = query_members(entry, self.common.cluster.options()?, &status).await;
         summary
             .problems
             .extend(self.nodes.and_then(|nodes| missing_nodes_problem(&status, nodes.into())));
@@ -85,6 +82,30 @@ impl ClusterHealthArgs {
         }
         stdout::write_text(&summary.as_text())
     }
+}
+
+/// Returns what `cluster health --json` prints when it is connected to `entry`. The simulation calls this function,
+/// because it cannot run commands.
+///
+/// # Errors
+/// Fails if `entry` returns no status.
+pub async fn health_as_json(
+    entry: Client,
+    options: ClientOptions,
+) -> Result<serde_json::Value, ClientError> {
+    let status = status_at(entry.clone()).await?;
+    Ok(query_members(entry, options, &status).await.as_json())
+}
+
+/// Merges the `status` of the node `entry` with a fresh status from each other member.
+async fn query_members(
+    entry: Client,
+    options: ClientOptions,
+    status: &ClusterStatus,
+) -> ClusterHealthSummary {
+    let others = summary::members_to_query(status);
+    let others = ClusterMembersClient::of_status(entry, options, status, others);
+    ClusterHealthSummary::of_cluster(status, &others.request_all(status_at).await)
 }
 
 async fn status_at(client: Client) -> Result<ClusterStatus, ClientError> {

@@ -1,6 +1,7 @@
 //! Merges the reports of a cluster's members into one health summary, with one line for each cause.
 
 use super::tolerance::{FailureTolerance, UnavailableReplicas, unwritable_partitions};
+use super::zones::ZoneTolerance;
 use crate::Failure;
 use crate::support::members::{ClusterMemberEndpoint, ClusterMemberQueryResult};
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -19,6 +20,7 @@ pub struct ClusterHealthSummary {
     pub notes: Vec<String>,
     /// The cluster's failure tolerance, or `None` if no member has responded.
     pub tolerance: Option<FailureTolerance>,
+    pub zones: ZoneTolerance,
 }
 
 /// Whether the node that sent `status` belongs to a cluster.
@@ -149,9 +151,14 @@ impl ClusterHealthSummary {
         }
         let tolerance =
             is_from_member(first).then(|| FailureTolerance::of(first, &reports.outages));
+        let zones = if is_from_member(first) {
+            ZoneTolerance::of(first, &reports.outages)
+        } else {
+            ZoneTolerance::default()
+        };
         let unwritable = unwritable_partitions(first, &lost_nodes(first), &reports.failed_disks);
         let problems = [reports.cluster_problems, reports.node_problems, unwritable].concat();
-        Self { problems, notes, tolerance }
+        Self { problems, notes, tolerance, zones }
     }
 
     /// Builds the summary for the case that no node returned a status.
@@ -172,6 +179,8 @@ impl ClusterHealthSummary {
             "notes": self.notes,
             "failure_tolerance": tolerance.map(|tolerance| tolerance.nodes),
             "limiting_topic": tolerance.and_then(|tolerance| tolerance.topic.as_ref()),
+            "survives_zone_loss": self.zones.survives_any_loss(),
+            "zones": self.zones.as_json(),
         })
     }
 
@@ -179,6 +188,7 @@ impl ClusterHealthSummary {
         let verdict = if self.is_healthy() { "healthy" } else { "not healthy" };
         let details = (self.problems.iter().cloned())
             .chain(self.tolerance.as_ref().map(FailureTolerance::to_string))
+            .chain(self.zones.as_lines())
             .chain(self.notes.iter().map(|note| format!("note: {note}")));
         let details: String = details.map(|line| format!("  {}\n", one_line(&line))).collect();
         format!("{verdict}\n{details}")

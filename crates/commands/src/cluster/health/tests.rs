@@ -146,3 +146,42 @@ fn a_partition_is_named_once_a_majority_of_its_disks_is_full() {
     let problems = problems_with(&[2, 3, 5]);
     assert!(problems[3].starts_with("partition orders/0 has no majority"), "{problems:?}");
 }
+
+/// Puts the first nodes into the zones that the letters name.
+fn in_zones(zones: &str, mut status: pb::ClusterStatus) -> pb::ClusterStatus {
+    for (node, zone) in status.nodes.iter_mut().zip(zones.chars()) {
+        node.labels.insert("rack".into(), zone.into());
+    }
+    status
+}
+
+#[test]
+fn a_zone_with_half_of_the_controllers_voters_is_a_warning() {
+    let mut first = in_zones("abcab", status(1));
+    assert_eq!(judge(&first, well).as_json()["survives_zone_loss"], true);
+    first.nodes[4].controller_voter = false;
+    let summary = judge(&first, well);
+    assert!(summary.is_healthy());
+    assert!(summary.as_text().contains("losing the zone a would leave the controller without"));
+    let json = summary.as_json();
+    assert_eq!(json["survives_zone_loss"], false);
+    assert_eq!(json["zones"][0]["controller_at_risk"], true);
+    assert_eq!(json["zones"][1]["survives_loss"], true);
+}
+
+#[test]
+fn an_unusable_replica_does_not_help_to_survive_the_loss_of_a_zone() {
+    let json = judge(&in_zones("abcab", with_problem(1, 1, "damaged")), well).as_json();
+    assert_eq!(json["zones"][0]["survives_loss"], true);
+    assert_eq!(json["zones"][1]["topics_at_risk"][0], "orders");
+    assert_eq!(json["zones"][1]["controller_at_risk"], false);
+}
+
+#[test]
+fn zone_tolerance_is_unknown_unless_all_nodes_have_a_zone() {
+    for (zones, has_warning) in [("", false), ("abca", true)] {
+        let summary = judge(&in_zones(zones, status(1)), well);
+        assert!(summary.as_json()["survives_zone_loss"].is_null());
+        assert_eq!(summary.as_text().contains("warning"), has_warning);
+    }
+}

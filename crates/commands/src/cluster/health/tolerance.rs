@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 /// The replicas that currently do not count towards a majority.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct UnavailableReplicas {
     /// The nodes whose replicas are all unavailable.
     pub nodes: BTreeSet<u32>,
@@ -24,6 +24,22 @@ impl UnavailableReplicas {
             !self.nodes.contains(*node) && !self.replicas.contains(&(**node, group.to_owned()))
         };
         voters.iter().filter(works).count() as i64 - (voters.len() / 2 + 1) as i64
+    }
+
+    /// Returns the [`Self::spare_voters`] of the controller.
+    pub fn spare_controller_voters(&self, status: &pb::ClusterStatus) -> i64 {
+        let voters = status.nodes.iter().filter(|node| node.controller_voter);
+        let voters: Vec<u32> = voters.map(|node| node.id).collect();
+        self.spare_voters(CONTROLLER_REPLICA, &voters)
+    }
+
+    /// Returns the lowest [`Self::spare_voters`] among a topic's partitions.
+    pub fn spare_topic_voters(&self, topic: &pb::TopicDescription) -> Option<i64> {
+        let of_partitions = topic.partitions.iter().map(|partition| {
+            let name = format!("{}/{}", topic.name, partition.partition);
+            self.spare_voters(&name, &voter_nodes(partition))
+        });
+        of_partitions.min()
     }
 }
 
@@ -67,17 +83,11 @@ pub struct FailureTolerance {
 
 impl FailureTolerance {
     pub fn of(status: &pb::ClusterStatus, outages: &UnavailableReplicas) -> Self {
-        let voters = status.nodes.iter().filter(|node| node.controller_voter);
-        let voters: Vec<u32> = voters.map(|node| node.id).collect();
-        let of_controller = outages.spare_voters(CONTROLLER_REPLICA, &voters);
+        let of_controller = outages.spare_controller_voters(status);
         let of_topics = status.topics.iter().filter_map(|topic| {
-            let of_partitions = topic.partitions.iter().map(|partition| {
-                let voters = voter_nodes(partition);
-                outages.spare_voters(&format!("{}/{}", topic.name, partition.partition), &voters)
-            });
             // On a tie, name a user's topic rather than an internal topic or the audit log.
             let is_of_cluster = is_internal(topic) || topic.name == AUDIT_TOPIC;
-            Some((of_partitions.min()?, is_of_cluster, &topic.name))
+            Some((outages.spare_topic_voters(topic)?, is_of_cluster, &topic.name))
         });
         let (spare, topic) = match of_topics.min() {
             Some((spare, _, name)) if spare <= of_controller => (spare, Some(name.clone())),
