@@ -5,6 +5,7 @@ use crate::support::admin::ClusterCommonArgs;
 use crate::support::consent::UserConfirmation;
 use crate::{Failure, FailureClass};
 use clap::{Args, Subcommand};
+use duramen_client::wire::notes::replica_shortage;
 use duramen_client::wire::pb::duramen::v1::{
     ClusterStatus, ClusterStatusRequest, LeaveNodeRequest, ListTopicsRequest, NodeActionResponse,
     NodeStatus, RemoveNodeRequest, ReplaceNodeRequest,
@@ -52,6 +53,9 @@ struct NodeListArgs {
 struct NodeLeaveArgs {
     /// The node's name, number or UUID [default: the node at --addr].
     node: Option<String>,
+    /// Fail if too few nodes would remain for a topic's replication factor, instead of warning.
+    #[arg(long)]
+    require_replicas: bool,
     /// Do not ask for confirmation.
     #[arg(short, long)]
     yes: bool,
@@ -64,6 +68,9 @@ struct NodeKeepArgs {
     /// The names of all nodes to keep.
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
+    /// Fail if too few nodes would remain for a topic's replication factor, instead of warning.
+    #[arg(long)]
+    require_replicas: bool,
     /// Do not ask for confirmation.
     #[arg(short, long)]
     yes: bool,
@@ -110,13 +117,22 @@ pub fn run(args: NodeArgs) -> Result<(), Failure> {
             return common.output_format.print(&status.nodes, |nodes| nodes_table(nodes));
         }
         NodeCommand::Keep(keep) => return keep.run(),
-        NodeCommand::Leave(NodeLeaveArgs { node, yes, mut common }) => {
+        NodeCommand::Leave(NodeLeaveArgs { node, require_replicas, yes, mut common }) => {
             if node.is_none() {
                 // Use only the first address. Otherwise another node could receive the request and leave instead.
                 common.cluster.keep_first();
             }
-            let agreed =
-                confirm_node_action(&common, node.unwrap_or_default(), yes, LEAVE_CONSEQUENCE)?;
+            let node = node.unwrap_or_default();
+            if require_replicas {
+                let request = ClusterStatusRequest {};
+                let status = common.request_blocking(async |admin| {
+                    // This fails at a node that does not know all topics yet.
+                    admin.list_topics(ListTopicsRequest::default()).await?;
+                    admin.cluster_status(request).await
+                })?;
+                check_enough_nodes_remain(&status, &[find(&status, &node)?.id])?;
+            }
+            let agreed = confirm_node_action(&common, node, yes, LEAVE_CONSEQUENCE)?;
             let request = LeaveNodeRequest { node: agreed.node };
             let done = common.request_blocking(async |admin| admin.leave_node(request).await)?;
             (common, agreed.consent, done)
@@ -146,15 +162,13 @@ pub fn run(args: NodeArgs) -> Result<(), Failure> {
         }
     };
     consent.print_note(&done.message);
-    for warning in &done.warnings {
-        eprintln!("warning: {}", one_line(warning));
-    }
+    print_warnings(&done.warnings);
     common.output_format.print(&done, as_text)
 }
 
 impl NodeKeepArgs {
     fn run(&self) -> Result<(), Failure> {
-        let Self { names, yes, common } = self;
+        let Self { names, require_replicas, yes, common } = self;
         // List the topics first, to make sure that the node has the cluster's metadata. The status request alone would
         // succeed even on a node that knows only some of the members so far.
         let mut status = common.request_blocking(async |admin| {
@@ -162,6 +176,13 @@ impl NodeKeepArgs {
             admin.cluster_status(ClusterStatusRequest {}).await
         })?;
         let surplus = nodes_to_remove(&status, names)?;
+        let leaving: Vec<u32> = surplus.iter().map(|node| node.id).collect();
+        if !leaving.is_empty() {
+            if *require_replicas {
+                check_enough_nodes_remain(&status, &leaving)?;
+            }
+            print_warnings(replica_shortage(&status, &leaving).as_slice());
+        }
         for node in surplus.iter().filter(|node| node.state == "active") {
             let consent = UserConfirmation::obtain(
                 &confirmation_prompt(node, LEAVE_CONSEQUENCE),
@@ -205,6 +226,20 @@ fn nodes_to_remove(status: &ClusterStatus, names: &[String]) -> Result<Vec<NodeS
     Ok(surplus)
 }
 
+fn check_enough_nodes_remain(status: &ClusterStatus, leaving: &[u32]) -> Result<(), Failure> {
+    let Some(shortage) = replica_shortage(status, leaving) else { return Ok(()) };
+    Err(Failure::new(FailureClass::BadInput, "no node was removed").cause(shortage).advice(
+        "first start another node with --join, or run `duramen topic alter NAME \
+         --replication-factor N`",
+    ))
+}
+
+fn print_warnings(warnings: &[String]) {
+    for warning in warnings {
+        eprintln!("warning: {}", one_line(warning));
+    }
+}
+
 fn as_text(done: &NodeActionResponse) -> String {
     format!("{}\n", done.message)
 }
@@ -238,6 +273,7 @@ fn confirm_node_action(
         status => status?,
     };
     let meant = find(&status, &node)?;
+    print_warnings(replica_shortage(&status, &[meant.id]).as_slice());
     let consent = UserConfirmation::ask(&confirmation_prompt(meant, what), &meant.name)?;
     Ok(NodeOperationConfirmation { consent, node: meant.uuid.clone() })
 }

@@ -2,6 +2,7 @@
 
 mod addresses;
 mod balance;
+mod decommission;
 mod deposed;
 mod failover;
 pub mod five_nodes;

@@ -100,12 +100,7 @@ fn mixed_versions(status: &pb::ClusterStatus) -> Option<String> {
 
 fn too_few_nodes(status: &pb::ClusterStatus) -> Option<String> {
     let nodes = status.nodes.iter().filter(|node| node.state == "active").count();
-    // Skip internal topics. The schema registry's topic requests a replica on every possible node, so it would trigger
-    // this note even in a cluster that is large enough. Skip the audit log too, because the cluster raises its
-    // replication factor automatically and never lowers it.
-    let of_users =
-        status.topics.iter().filter(|topic| !is_internal(topic) && topic.name != AUDIT_TOPIC);
-    let wanted = of_users.map(|topic| topic.replication_factor as usize).max()?;
+    let wanted = most_replicated_topic(status)?.replication_factor as usize;
     (nodes < wanted).then(|| {
         format!(
             "partitions have only {nodes} of {wanted} replicas, because the cluster has no more \
@@ -113,6 +108,29 @@ fn too_few_nodes(status: &pb::ClusterStatus) -> Option<String> {
              {wanted}` waits for them"
         )
     })
+}
+
+/// Describes the replicas that users' topics would lack without the `leaving` nodes, if too few nodes would remain.
+#[doc(hidden)]
+pub fn replica_shortage(status: &pb::ClusterStatus, leaving: &[u32]) -> Option<String> {
+    let active = status.nodes.iter().filter(|node| node.state == "active");
+    let remaining = active.filter(|node| !leaving.contains(&node.id)).count();
+    let pb::TopicDescription { name, replication_factor, .. } = most_replicated_topic(status)?;
+    (remaining < *replication_factor as usize).then(|| {
+        format!(
+            "the remaining nodes can hold only {remaining} of the {replication_factor} replicas of \
+             the topic {name}"
+        )
+    })
+}
+
+/// Returns the user's topic with the highest replication factor.
+fn most_replicated_topic(status: &pb::ClusterStatus) -> Option<&pb::TopicDescription> {
+    // Skip internal topics, because the schema registry's topic requests a replica on every possible node. Skip the
+    // audit log too, because the cluster raises its replication factor automatically and never lowers it.
+    let of_users =
+        status.topics.iter().filter(|topic| !is_internal(topic) && topic.name != AUDIT_TOPIC);
+    of_users.max_by_key(|topic| topic.replication_factor)
 }
 
 #[cfg(test)]

@@ -26,6 +26,7 @@ use duramen_api::control::ControlError;
 use duramen_api::directory::DirectoryApi;
 use duramen_api::replicas::ReplicaControl;
 use duramen_api::transactions::TransactionsApi;
+use duramen_client::wire::notes::replica_shortage;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::cluster::health::{self, HealthApi};
 use duramen_frontends::cluster::{self, ClusterView, join_names};
@@ -285,6 +286,9 @@ impl pb::admin_server::Admin for AdminService {
             warnings.push(format!(
                 "{name} is unreachable: its replicas are reassigned to other nodes where possible"
             ));
+        }
+        if let Some(shortage) = replica_shortage(&self.view.status(), &[node.0]) {
+            warnings.push(format!("{shortage}: start another node with --join to restore them"));
         }
         let message = format!(
             "{name} hands over its replicas and is then removed: `duramen cluster status` shows \
