@@ -202,3 +202,22 @@ fn the_checkpoints_of_a_round_are_spread_over_it() {
         assert!(times.is_sorted_by(|one, next| next - one > 100_000_000), "{times:?}");
     });
 }
+
+#[test]
+fn a_transfer_that_times_out_restores_the_preferred_leader() {
+    simulate(|| {
+        let cluster = cluster(1);
+        let old = cluster.leader_of(TOPIC, 0);
+        let target = other_than(&cluster, old);
+        // The target cannot catch up while its raft actor gets no messages.
+        let raft = cluster.node(target).recorder(&format!("partitions/{TOPIC}/0/raft"));
+        raft.plan(None, MessageFault::Drop, u32::MAX);
+        let to = format!("n{target}");
+        let request = pb::TransferLeaderRequest { topic: TOPIC.into(), partition: 0, to };
+        let error = block_on(cluster.admin(old).transfer_leader(request)).unwrap_err();
+        assert!(error.to_string().contains("The transfer was cancelled"), "{error}");
+        let catalogue = cluster.node(old).cluster().control.catalogue();
+        let preferred = catalogue.placement(cluster.group(TOPIC, 0)).unwrap().replicas[0].id;
+        assert_eq!(preferred.node().0 as usize, old);
+    });
+}

@@ -8,9 +8,12 @@ use duramen_frontends::refusal::Refusal;
 use duramen_metadata::cluster::{Catalogue, Command, Placement, ReplicaState};
 use duramen_model::{GroupId, NodeId, ReplicaId};
 use std::time::Duration;
+use tokio::time::{Instant, timeout};
 
 /// The maximum time to wait for the new leader to take over. It is shorter than the CLI's request timeout of 30 s.
 const MOVE_WAIT_MAX: Duration = Duration::from_secs(15);
+/// The maximum time to wait for the controller to undo a transfer that has timed out.
+const UNDO_WAIT_MAX: Duration = Duration::from_secs(5);
 
 impl AdminService {
     /// Transfers leadership and returns the new leader.
@@ -19,6 +22,7 @@ impl AdminService {
         caller: &AdminCaller,
         request: pb::TransferLeaderRequest,
     ) -> Result<NodeId, Refusal> {
+        let call_deadline = Instant::now() + deadline::at_most(self.wait_max, &caller.metadata);
         let name = topic_name(&request.topic)?;
         let catalogue = self.view.catalogue_with(&name).await.map_err(Refusal::from)?;
         let topic = find_topic(&catalogue, &name)?;
@@ -53,15 +57,41 @@ impl AdminService {
                 let _ = changes.changed().await;
             }
         };
-        let wait = deadline::at_most(self.wait_max.min(MOVE_WAIT_MAX), &caller.metadata);
-        if tokio::time::timeout(wait, moved).await.is_err() {
-            return Err(Refusal::effect_not_seen(format!(
-                "{successor} does not lead {partition} after {wait:.0?}: it is behind, or no majority \
-                 can elect it. It stays the preferred leader, and takes over when it can; \
-                 `duramen cluster health` shows what is wrong"
-            )));
+        // Keep a part of the call's time for the undo, because the call is cancelled at its deadline.
+        let time_left = call_deadline.saturating_duration_since(Instant::now());
+        let wait = MOVE_WAIT_MAX.min(time_left * 3 / 4);
+        if timeout(wait, moved).await.is_ok() {
+            return Ok(to.node());
         }
-        Ok(to.node())
+        let outcome = if self.undo_preference(caller, group, placement, to).await {
+            "The transfer was cancelled"
+        } else {
+            "It may still be the preferred leader, and then takes over when it can"
+        };
+        Err(Refusal::effect_not_seen(format!(
+            "{successor} does not lead {partition} after {wait:.0?}: it is behind, or no majority \
+             can elect it. {outcome}; `duramen cluster health` shows what is wrong"
+        )))
+    }
+
+    /// Restores the preferred leader of the placement `before`, unless a later change has already replaced `target`.
+    /// Returns whether `target` is known to be no longer preferred.
+    async fn undo_preference(
+        &self,
+        caller: &AdminCaller,
+        group: GroupId,
+        before: &Placement,
+        target: ReplicaId,
+    ) -> bool {
+        let current = self.view.control.catalogue().placement(group).and_then(preferred_leader);
+        let previous = preferred_leader(before);
+        // If this node still sees the previous preference, its catalogue may only be behind.
+        if current != Some(target) && current != previous {
+            return true;
+        }
+        let Some(replica) = previous.filter(|previous| *previous != target) else { return false };
+        let undo = self.change(caller, Command::PreferLeader { group: group.raw(), replica });
+        matches!(timeout(UNDO_WAIT_MAX, undo).await, Ok(Ok(_)))
     }
 
     /// Returns the first replica of a partition that is not the leader and is eligible to lead.
@@ -98,4 +128,8 @@ impl AdminService {
         let of_leader = leader.map(|leader| conditions.of(leader)).unwrap_or_default();
         conditions.of(node).why_not_successor_of(&of_leader, group)
     }
+}
+
+fn preferred_leader(placement: &Placement) -> Option<ReplicaId> {
+    placement.staying().next().map(|replica| replica.id)
 }

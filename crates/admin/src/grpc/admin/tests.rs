@@ -379,19 +379,22 @@ async fn leadership_is_transferred_only_to_a_member_and_success_means_that_it_le
     let refused = cluster.service.transfer_leader(transfer("name-2")).await.unwrap_err();
     assert!(refused.message().contains("its disk has stalled"), "{}", refused.message());
 
+    let placement = || cluster.control.catalogue().placement(GroupId::LOG).unwrap().clone();
+    let preferred = placement().replicas[0].id;
     let unmoved = cluster.service.transfer_leader(transfer("")).await.unwrap_err();
     assert_eq!(unmoved.code(), Code::DeadlineExceeded, "{}", unmoved.message());
     let asked = cluster.acts.0.lock().clone();
-    let preferred = cluster.control.catalogue().placement(GroupId::LOG).unwrap().replicas[0].id;
-    assert_eq!(preferred.node(), NodeId(3));
-    assert_eq!(asked, [(GroupId::LOG, Some(preferred))]);
+    let target = placement().on(NodeId(3)).unwrap().id;
+    assert_eq!(asked, [(GroupId::LOG, Some(target))]);
+    assert_eq!(placement().replicas[0].id, preferred, "the timeout undoes the preference");
 
     let election = async {
         tokio::time::sleep(Duration::from_secs(1)).await;
-        leadership.learn(GroupId::LOG, Term(2), Some(preferred));
+        leadership.learn(GroupId::LOG, Term(2), Some(target));
     };
     let (moved, ()) = tokio::join!(cluster.service.transfer_leader(transfer("name-3")), election);
     assert_eq!(moved.unwrap().into_inner().leader, 3);
+    assert_eq!(placement().replicas[0].id, target);
 }
 
 #[test]
