@@ -141,6 +141,27 @@ impl Machine {
         with_kernel_mut(|kernel| kernel.machine(self).is_disk_stalled = is_stalled);
     }
 
+    /// Makes the machine's positional file reads miss the page cache and hang if `is_stalled` is true, and lets them
+    /// continue otherwise. Writes and syncs keep working.
+    pub fn set_reads_stalled(self, is_stalled: bool) {
+        with_kernel_mut(|kernel| {
+            let machine = kernel.machine(self);
+            machine.are_reads_stalled = is_stalled;
+            machine.has_blocked_read = false;
+        });
+    }
+
+    /// Returns whether a read has blocked since the last call of [`Machine::set_reads_stalled`].
+    pub fn has_blocked_read(self) -> bool {
+        with_kernel_mut(|kernel| kernel.machine(self).has_blocked_read)
+    }
+
+    /// Makes the machine report a disk of this size that holds only its files. Writes are limited only by
+    /// [`Machine::set_free_space`].
+    pub fn set_reported_disk_size(self, bytes: u64) {
+        with_kernel_mut(|kernel| kernel.machine(self).reported_disk_bytes = Some(bytes));
+    }
+
     /// Makes the machine's disk full or failing. `None` clears the fault.
     pub fn set_disk_fault(self, fault: Option<SimulatedDiskFault>) {
         with_kernel_mut(|kernel| kernel.machine(self).disk_fault = fault);

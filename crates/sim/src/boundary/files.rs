@@ -44,13 +44,17 @@ pub(super) unsafe fn serve(number: i64, arguments: SyscallArguments) -> Option<i
         }
         // Clear the flags of `preadv2`, and `O_DIRECT`, to keep the simulation deterministic. Their effect depends on
         // the contents of the real page cache and on support for direct I/O, which differ between runs and machines.
-        libc::SYS_preadv2 => arguments[5] = 0,
+        libc::SYS_preadv2 => {
+            files::before_read();
+            arguments[5] = 0;
+        }
         libc::SYS_fcntl if b as c_int == libc::F_SETFL => {
             arguments[2] &= !i64::from(libc::O_DIRECT)
         }
         // A blocking `flock` is not supported. Only one thread runs at a time, so while it waited in the real kernel,
         // the lock's holder could never release the lock.
         libc::SYS_flock if b as c_int & (libc::LOCK_NB | libc::LOCK_UN) == 0 => return None,
+        libc::SYS_pread64 => files::before_read(),
         libc::SYS_renameat2 => files::before_rename(),
         _ if path_arguments(number).is_empty() && !DESCRIPTOR_SYSCALLS.contains(&number) => {
             return None;

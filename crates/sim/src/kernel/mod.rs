@@ -49,6 +49,11 @@ pub(crate) struct SimulatedMachineState {
     pub(crate) disk_steps_until_pause: u32,
     pub(crate) renames_until_pause: u32,
     pub(crate) is_disk_stalled: bool,
+    pub(crate) are_reads_stalled: bool,
+    /// Whether a read has blocked since `are_reads_stalled` was set.
+    pub(crate) has_blocked_read: bool,
+    /// The size of the disk that `statfs` reports, or `None` for the default.
+    pub(crate) reported_disk_bytes: Option<u64>,
     pub(crate) disk_delay_max: Duration,
     pub(crate) disk_fault: Option<files::SimulatedDiskFault>,
     /// The size of the disk in blocks, or `None` if it never fills up.

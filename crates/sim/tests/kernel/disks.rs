@@ -185,3 +185,17 @@ fn removing_a_file_makes_room_on_a_disk_of_limited_size() {
         run(|| write_durably("more", b"x"));
     });
 }
+
+#[test]
+fn a_stalled_read_waits_while_writes_continue() {
+    simulate(|| {
+        MACHINE.set_reads_stalled(true);
+        run(|| write_durably("file", b"x"));
+        assert!(!MACHINE.has_blocked_read());
+        let reader = MACHINE.spawn(|| File::open(path("file")).unwrap().read_at(&mut [0], 0));
+        std::thread::sleep(millis(60_000));
+        assert!(MACHINE.has_blocked_read() && !reader.is_finished());
+        MACHINE.set_reads_stalled(false);
+        assert_eq!(reader.join().unwrap().unwrap(), 1);
+    });
+}

@@ -42,13 +42,14 @@ pub(crate) fn normalize_statx(status: &mut libc::statx) {
     status.stx_blocks = status.stx_size.div_ceil(512);
 }
 
-/// Normalises a `statfs` result: every disk is an ext4 file system that is half empty, unless a test has filled it.
+/// Normalises a `statfs` result: every disk is an ext4 file system that is half empty, unless a test has changed it.
 pub(crate) fn normalize_statfs(space: &mut libc::statfs) {
-    let free = super::space::free_blocks().unwrap_or(BLOCKS / 2);
+    let (total, unused) = super::space::reported_blocks().unwrap_or((BLOCKS, BLOCKS / 2));
+    let free = super::space::free_blocks().unwrap_or(unused);
     space.f_type = libc::EXT4_SUPER_MAGIC;
     space.f_bsize = BLOCK_BYTES;
     space.f_frsize = BLOCK_BYTES;
-    space.f_blocks = BLOCKS;
+    space.f_blocks = total;
     space.f_bfree = free;
     space.f_bavail = free;
     space.f_files = BLOCKS;

@@ -21,7 +21,7 @@ use std::time::Duration;
 /// The name of the working directory inside a simulation. Its real name differs from run to run.
 pub(crate) const ROOT: &str = "/simulation";
 const CACHE_MISS_ONE_IN: u32 = 10;
-/// The interval at which a blocked sync checks whether its stalled disk has recovered.
+/// The interval at which a blocked sync or read checks whether its stalled disk has recovered.
 const STALL_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The effect of a power cut on unsynced changes.
@@ -282,7 +282,22 @@ pub(crate) fn before_rename() {
 
 /// Randomly decides whether a non-blocking read misses the page cache.
 pub(crate) fn is_cache_miss() -> bool {
-    with(|kernel| kernel.rng.one_in(CACHE_MISS_ONE_IN))
+    with(|kernel| {
+        kernel.machine(kernel.threads.machine()).are_reads_stalled
+            || kernel.rng.one_in(CACHE_MISS_ONE_IN)
+    })
+}
+
+/// Blocks the running thread for as long as its machine's reads are stalled.
+pub(crate) fn before_read() {
+    let must_wait = |kernel: &mut Kernel| {
+        let machine = kernel.machine(kernel.threads.machine());
+        machine.has_blocked_read |= machine.are_reads_stalled;
+        machine.are_reads_stalled
+    };
+    while with(must_wait) {
+        threads::sleep(SyscallDeadline::After(STALL_POLL_INTERVAL));
+    }
 }
 
 fn expect_io_success(outcome: std::io::Result<()>) {

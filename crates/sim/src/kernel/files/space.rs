@@ -23,6 +23,15 @@ impl Kernel {
     }
 }
 
+/// Returns the total and the unused blocks of the running thread's disk, if a test has set its reported size.
+pub(super) fn reported_blocks() -> Option<(u64, u64)> {
+    with(|kernel| {
+        let machine = kernel.threads.machine();
+        let total = kernel.machine(machine).reported_disk_bytes? / BLOCK_BYTES;
+        Some((total, total.saturating_sub(kernel.used_blocks(machine))))
+    })
+}
+
 /// Returns the free blocks on the running thread's machine, or `None` if its disk has no limit.
 pub(super) fn free_blocks() -> Option<u64> {
     with(|kernel| {
