@@ -41,6 +41,10 @@ const TESTS: &[(InjectedBug, Test)] = &[
     (QuietWithoutMajority, Script("idle-leader-loses-its-followers")),
     (SettleUnknownShards, Script("job-settled-at-a-node-that-is-behind")),
     (CatalogueNotConfirmed, Script("deleted-table-at-a-node-that-is-behind")),
+    (DropIntactReplicas, Script("shrink-with-a-damaged-replica")),
+    (ReportUnsavedMembers, Script("crash-after-a-shrink-to-one-voter")),
+    (VotersIgnoreZones, Script("fourth-node-in-three-zones")),
+    (LeadWithoutController, Script("broken-link-to-the-controller")),
     (PositionsByName, Swarm("topics", MILD)),
     (ShareCompactedFiles, Swarm("compaction,backups", MILD)),
     (StoreLateBatches, Swarm("transactions", MILD)),
@@ -67,6 +71,10 @@ const TESTS: &[(InjectedBug, Test)] = &[
     (AckForeignLock, Swarm("shares", MILD)),
     (RecoveredTailNotSynced, SwarmWith("--workload records --alone")),
     (ConfirmByEarlierRound, SwarmWith("--workload keys --alone")),
+    (DropIntactReplicas, SwarmWith("--workload topics --alone --drill ShrinkDamagedTopic")),
+    (ReportUnsavedMembers, SwarmWith("--workload topics --alone --drill CrashAfterShrink")),
+    (VotersIgnoreZones, SwarmWith("--workload topics --alone --nodes 4")),
+    (LeadWithoutController, SwarmWith("--workload topics --alone --lasting ControllerLink")),
 ];
 
 /// Checks that every injected bug has a test.

@@ -3,6 +3,7 @@
 use crate::excuses::Excuses;
 use crate::faults::history::FaultHistory;
 use crate::faults::network::LinkCuts;
+use crate::layout::ZONE_LABEL;
 use crate::node::{self, Excuse, Port, Process};
 use crate::plan::{Shape, pick, up_to};
 use crate::rights::{APPLICATION_RULE, STALE_AFTER, client_options};
@@ -99,6 +100,7 @@ impl Cluster {
 
     fn settings(&self, number: usize, others: &[usize]) -> Settings {
         let mut settings = node::settings(number, self.shape.settings(), others);
+        settings.node.labels.0.insert(ZONE_LABEL.into(), self.shape.layout.zone_of(number));
         settings.store.url =
             self.shape.has_store.then(|| Location::parse(&self.tier.1.url()).unwrap());
         settings
@@ -155,6 +157,9 @@ impl Cluster {
         self.added.set(number);
         let mut settings = self.settings(number, &self.nodes());
         change(&mut settings);
+        if let Some(bytes) = self.shape.layout.disk_bytes_of(number) {
+            Machine::new(number).set_reported_disk_size(bytes);
+        }
         self.members.borrow_mut().insert(number, Member { settings, process: None, holds: 1 });
         self.release(number);
         number
@@ -441,6 +446,34 @@ pub async fn status(node: usize) -> Result<pb::ClusterStatus, String> {
     let mut admin = connect(node, client_options()).await?.admin();
     let status = admin.cluster_status(pb::ClusterStatusRequest {}).await;
     status.map_err(|error| format!("n{node}: {error}"))
+}
+
+/// Returns the output of `duramen cluster health --json` at this node.
+pub async fn health(node: usize) -> Result<serde_json::Value, String> {
+    let entry = connect(node, client_options()).await?;
+    let report = duramen_commands::cluster::health_as_json(entry, client_options()).await;
+    report.map_err(|error| format!("n{node}: {error}"))
+}
+
+/// Returns the machine that leads a partition according to `status`.
+pub fn leader_in(status: &pb::ClusterStatus, topic: &str, partition: u32) -> Result<usize, String> {
+    let listed = status.topics.iter().find(|listed| listed.name == topic);
+    let placement = listed.and_then(|listed| listed.partitions.get(partition as usize));
+    match placement.map(|placement| placement.leader) {
+        None | Some(0) => Err(format!("{topic}/{partition} has no leader")),
+        Some(leader) => Ok(machine_of(status, leader)),
+    }
+}
+
+/// Returns the machines of a partition's replicas.
+pub fn replica_nodes(
+    status: &pb::ClusterStatus,
+    topic: &str,
+    partition: usize,
+) -> Result<Vec<usize>, String> {
+    let listed = status.topics.iter().find(|listed| listed.name == topic);
+    let replicas = &listed.ok_or(format!("{topic} is not listed"))?.partitions[partition].replicas;
+    Ok(replicas.iter().map(|replica| machine_of(status, replica.node)).collect())
 }
 
 /// The machine of the node with this id. Ids follow the order of joining, and so can differ from machines' numbers.

@@ -2,7 +2,7 @@
 
 use crate::story::{self, LogFilter};
 use duramen::node::Node;
-use duramen::ops::settings::{KafkaAddr, Settings, Value};
+use duramen::ops::settings::{KafkaAddr, Settings};
 use duramen::supervision::{self, ActorPath, TreeStatus};
 use duramen::testing::Chance;
 use duramen_sim::Machine;
@@ -44,7 +44,6 @@ pub fn settings(number: usize, common: Settings, others: &[usize]) -> Settings {
     let name = format!("n{number}");
     let machine = Machine::new(number);
     crate::rights::configure(&name, machine, &mut settings);
-    settings.node.labels = Value::read(&format!("rack=rack-{number}")).unwrap();
     settings.node.name = Some(name);
     settings.data_dir = machine.directory().join("data");
     settings.rpc.addr = address(number, Port::Rpc);

@@ -1,6 +1,7 @@
 //! The command line. The process of a seed gets the options that shape its run.
 
 use crate::availability::LastingFaultKind;
+use crate::drills::Drill;
 use crate::faults::FaultKind;
 use crate::workloads;
 use duramen_metadata::injected::InjectedBug;
@@ -22,6 +23,7 @@ Without options it runs the scripts of regressions/, and those of bugs.rs also w
   --alone           ... and no other, on three nodes without TLS
   --faults LIST     draws only these kinds of fault: Kill,SlowDisk
   --lasting KIND    gives every seed this lasting fault, and a cluster that suits it: StalledDisk
+  --drill KIND      ends every seed with this drill, on at least three nodes: CrashAfterShrink
   --actions LIST    draws only these actions of an operator
   --nodes N         gives every seed a cluster of this size
   --aim POINT       adds a crash, a network cut or a disk fault at this coverage point
@@ -30,7 +32,7 @@ Without options it runs the scripts of regressions/, and those of bugs.rs also w
   --bugs [LIST]     runs the test of each bug in bugs.rs, or of these, until it finds the bug (default: --seeds 1-200)
 with --seed:
   --shrink          drops faults and workloads while the same rule breaks
-  --without LIST    drops these, by number and name: 0,3,members,lasting,knobs
+  --without LIST    drops these, by number and name: 0,3,members,lasting,drill,layout,knobs
   --log LEVEL       adds the nodes' lines of this level: info, debug
   --from SECONDS    ... only from this simulated time on
   --keep            keeps the machines' directories";
@@ -52,6 +54,7 @@ pub struct Options {
     /// The kinds that the seeds draw from; if empty, each seed chooses some.
     pub faults: Vec<FaultKind>,
     pub lasting: Option<LastingFaultKind>,
+    pub drill: Option<Drill>,
     /// The names of the actions that the operator draws from; if absent, each seed chooses some.
     pub actions: Option<String>,
     pub nodes: Option<usize>,
@@ -93,6 +96,7 @@ impl Options {
                         .collect::<Result<_, _>>()?
                 }
                 "--lasting" => options.lasting = Some(variant(&value()?, &LastingFaultKind::ALL)?),
+                "--drill" => options.drill = Some(variant(&value()?, &Drill::ALL)?),
                 "--actions" => options.actions = Some(value()?),
                 "--nodes" => options.nodes = Some(parse(&value()?)?),
                 "--aim" => options.aim = Some(value()?),
@@ -126,10 +130,12 @@ impl Options {
         let faults = (!kinds.is_empty()).then(|| kinds.join(","));
         let nodes = self.nodes.map(|nodes| nodes.to_string());
         let lasting = self.lasting.map(|kind| format!("{kind:?}"));
+        let drill = self.drill.map(|drill| format!("{drill:?}"));
         let all = [
             ("--workload", &self.workload),
             ("--faults", &faults),
             ("--lasting", &lasting),
+            ("--drill", &drill),
             ("--actions", &self.actions),
             ("--nodes", &nodes),
             ("--aim", &self.aim),

@@ -1,8 +1,10 @@
 //! What a seed stands for. It is drawn before the run, so that dropping one part leaves the others as they are.
 
 use crate::availability::{LastingFault, LastingFaultKind};
+use crate::drills::Drill;
 use crate::faults::aimed::PointFault;
 use crate::faults::{self, Fault, FaultKind};
+use crate::layout::Layout;
 use crate::operator::OperatorPlan;
 use crate::options::Options;
 use crate::workloads::{self, Kind};
@@ -12,8 +14,12 @@ use duramen_sim::LatencyAndFaultConfig;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
-/// The name by which `--without` drops the lasting fault.
+/// The names by which `--without` drops the lasting fault, the drill, and the zones and disk sizes.
 const LASTING: &str = "lasting";
+const DRILL: &str = "drill";
+const LAYOUT: &str = "layout";
+/// Clusters of at least this size have zones and unequal disks.
+const LARGE_NODES_MIN: usize = 4;
 const FAULTS_BEFORE_LASTING: Duration = Duration::from_secs(3);
 const WORKLOADS_WITH_LASTING: usize = 2;
 
@@ -21,6 +27,7 @@ const WORKLOADS_WITH_LASTING: usize = 2;
 #[derive(Debug, Clone, Copy)]
 pub struct Shape {
     pub nodes: usize,
+    pub layout: Layout,
     pub shards: u32,
     /// With TLS and access control.
     pub is_secure: bool,
@@ -51,6 +58,8 @@ pub struct Plan {
     /// Begins after all of `faults` and the operator's actions have ended.
     pub lasting: Option<LastingFault>,
     pub operator: OperatorPlan,
+    /// Follows the checks of the workloads.
+    pub drill: Option<Drill>,
 }
 
 pub fn pick<T: Copy>(chance: &mut Chance, choices: &[T]) -> T {
@@ -107,6 +116,7 @@ impl Plan {
         }
         match lasting.map(|fault| fault.kind) {
             Some(LastingFaultKind::TwoNodesLost) => shape.replication_factor = 5,
+            Some(LastingFaultKind::ControllerLink) => shape.is_secure = true,
             Some(LastingFaultKind::FullDisk | LastingFaultKind::FullCluster) => {
                 shape.has_small_ballast = false
             }
@@ -115,10 +125,19 @@ impl Plan {
         let is_kept = |part: &str| !options.without.iter().any(|dropped| dropped == part);
         faults.retain(|fault| is_kept(&fault.number.to_string()));
         point_faults.retain(|aimed| is_kept(&aimed.fault.number.to_string()));
+        if shape.nodes >= LARGE_NODES_MIN && is_kept(LAYOUT) {
+            let chance = &mut chance_for(seed, LAYOUT);
+            // In uneven zones, the controller may have only three voters.
+            let loses_two = lasting.is_some_and(|it| it.kind == LastingFaultKind::TwoNodesLost);
+            let is_even = chance.coin() || loses_two;
+            shape.layout = Layout::draw(chance, shape.nodes, is_even);
+        }
+        let drill = options.drill.or_else(|| Drill::draw(&mut chance_for(seed, DRILL), &shape));
+        let drill = drill.filter(|_| is_kept(DRILL));
         lasting.take_if(|_| !is_kept(LASTING));
         let seeded = workloads.into_iter().map(|kind| (kind, chance.next_u64()));
         let workloads = seeded.filter(|(kind, _)| is_kept(kind.name)).collect();
-        Self { shape, timing, workloads, faults, point_faults, lasting, operator }
+        Self { shape, timing, workloads, faults, point_faults, lasting, operator, drill }
     }
 
     /// Returns the names by which `--without` drops the parts of this plan.
@@ -126,6 +145,8 @@ impl Plan {
         let mut parts: Vec<_> = self.faults.iter().rev().map(|it| it.number.to_string()).collect();
         parts.extend(self.point_faults.iter().map(|aimed| aimed.fault.number.to_string()));
         parts.extend(self.lasting.map(|_| LASTING.to_owned()));
+        parts.extend(self.drill.map(|_| DRILL.to_owned()));
+        parts.extend(self.shape.layout.has_shared_zones().then(|| LAYOUT.to_owned()));
         parts.extend(self.operator.parts());
         parts.extend(self.workloads.iter().map(|(kind, _)| kind.name.to_owned()));
         parts.push(crate::knobs::ALL_KNOBS.to_owned());
@@ -133,7 +154,7 @@ impl Plan {
     }
 }
 
-/// Two or three workloads, with the wanted ones, and a cluster that suits them.
+/// One to three workloads, with the wanted ones, and a cluster that suits them.
 fn draw_workloads(chance: &mut Chance, options: &Options) -> (Shape, Vec<&'static Kind>) {
     let wanted = options.workload.as_deref().unwrap_or("");
     loop {
@@ -155,7 +176,16 @@ fn draw_workloads(chance: &mut Chance, options: &Options) -> (Shape, Vec<&'stati
             shape.has_store |= lasting == LastingFaultKind::StoreOutage;
             others.retain(|kind| kind.name != workloads::MEMBERS);
         }
+        if options.drill.is_some() {
+            shape.nodes = shape.nodes.max(Drill::NODES_MIN);
+        }
         shape.nodes = options.nodes.unwrap_or(shape.nodes);
+        // Large clusters spend their CPU time on nodes instead of workloads.
+        match shape.nodes {
+            ..LARGE_NODES_MIN => {}
+            LARGE_NODES_MIN => count -= 1,
+            _ => count = 1,
+        }
         others.retain(|kind| (kind.fits)(&shape));
         while drawn.len() < count {
             drawn.push(others.swap_remove(chance.below(others.len() as u64) as usize));
@@ -173,6 +203,7 @@ impl Shape {
         let journal_bytes = 4 << 20;
         Self {
             nodes,
+            layout: Layout::default(),
             shards: 1,
             is_secure: false,
             changes_members: false,
@@ -189,8 +220,11 @@ impl Shape {
     }
 
     fn draw(chance: &mut Chance) -> Self {
+        let sizes: &[usize] =
+            if chance.below(4) == 0 { &[4, 4, 4, 5, 5, 6, 7] } else { &[1, 2, 3, 3, 3, 3] };
         Self {
-            nodes: pick(chance, &[1, 2, 3, 3, 3, 3, 4, 5]),
+            nodes: pick(chance, sizes),
+            layout: Layout::default(),
             shards: pick(chance, &[1, 3]),
             is_secure: chance.coin(),
             changes_members: false,

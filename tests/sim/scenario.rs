@@ -1,4 +1,4 @@
-//! The course of one seed: founding, faults under load, a lasting fault or an isolated node, and the final checks.
+//! The course of one seed: founding, faults under load, a lasting fault or an isolated node, the final checks and a drill.
 
 use crate::cluster::Cluster;
 use crate::options::Options;
@@ -152,6 +152,12 @@ async fn run(plan: &Plan, cluster: &Rc<Cluster>, mut chance: Chance) {
     tokio::select! { biased; () = trial => {}, () = load => {} }
     story::say("the load has ended");
     check(cluster, &workloads).await;
+    if let Some(drill) = plan.drill {
+        Box::pin(drill.run(cluster, &mut chance)).await;
+    }
+    for workload in &workloads {
+        within(PATIENCE, "a lost cluster is recovered", workload.check_destructively()).await;
+    }
 }
 
 /// Isolates a node until the workloads have made progress without it.
@@ -185,9 +191,6 @@ async fn check(cluster: &Cluster, workloads: &[Box<dyn Workload>]) {
     for node in cluster.nodes() {
         let metrics = cluster.retry("metrics", async || counters::count_metrics(node).await);
         within(PATIENCE, "every node has metrics", metrics).await;
-    }
-    for workload in workloads {
-        within(PATIENCE, "a lost cluster is recovered", workload.check_destructively()).await;
     }
 }
 

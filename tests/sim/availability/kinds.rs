@@ -1,9 +1,10 @@
 //! The kinds of lasting fault: how each begins and ends, and what the manual promises during it.
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, machine_of};
 use crate::faults::network::{self, Link, links_of};
 use crate::faults::{FULL_DISK_FREE_BYTES, Impairment};
 use crate::plan::{Shape, pick};
+use crate::scenario::{PATIENCE, within};
 use crate::story;
 use crate::workloads::Kind;
 use duramen::testing::Chance;
@@ -19,11 +20,17 @@ const LINK_DELAYS_MS: [u64; 2] = [50, 200];
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LastingFaultKind {
     StalledDisk,
+    /// Reads from a disk hang, while writes work.
+    HangingReads,
     SlowDisk,
     FullDisk,
     SlowLink,
     /// One direction of the link between two nodes is cut.
     OneWayLink,
+    /// Both directions of the link between two nodes are cut.
+    BrokenLink,
+    /// The link between the controller's leader and another node is cut, with access control on.
+    ControllerLink,
     /// A node can only send to the others, or only receive from them.
     OneWayNode,
     Isolation,
@@ -49,12 +56,15 @@ pub struct ActiveFault<'a> {
 }
 
 impl LastingFaultKind {
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 17] = [
         Self::StalledDisk,
+        Self::HangingReads,
         Self::SlowDisk,
         Self::FullDisk,
         Self::SlowLink,
         Self::OneWayLink,
+        Self::BrokenLink,
+        Self::ControllerLink,
         Self::OneWayNode,
         Self::Isolation,
         Self::Pause,
@@ -68,7 +78,7 @@ impl LastingFaultKind {
 
     /// Draws a kind that suits the cluster. Kinds that few seeds can have are favoured in those seeds.
     pub(super) fn draw(chance: &mut Chance, shape: &Shape, workloads: &[&Kind]) -> Self {
-        if shape.nodes >= Self::TwoNodesLost.nodes_min() && chance.coin() {
+        if shape.nodes >= Self::TwoNodesLost.nodes_min() && chance.below(3) == 0 {
             return Self::TwoNodesLost;
         }
         if workloads.iter().any(|kind| kind.name == crate::workloads::TIERING) && chance.coin() {
@@ -76,6 +86,7 @@ impl LastingFaultKind {
         }
         let mut kinds = Self::ALL.to_vec();
         kinds.extend([Self::StalledDisk; 2]);
+        kinds.extend([Self::HangingReads, Self::ControllerLink]);
         kinds.retain(|kind| shape.nodes >= kind.nodes_min());
         kinds.retain(|kind| shape.has_store || *kind != Self::StoreOutage);
         pick(chance, &kinds)
@@ -94,18 +105,16 @@ impl LastingFaultKind {
         !matches!(self, Self::SlowDisk | Self::SlowLink | Self::WrongClock | Self::StoreOutage)
     }
 
-    /// Returns whether the cluster works around the fault without an operator. Nodes do not route around one broken
-    /// link: both ends keep leading, and calls between them fail.
-    pub(super) fn fails_over(self) -> bool {
-        self != Self::OneWayLink
-    }
-
     /// Returns whether the workloads, which have three replicas and may need a store, must make progress.
     pub(super) fn spares_workloads(self) -> bool {
         !matches!(self, Self::TwoNodesLost | Self::StoreOutage)
     }
 
-    pub(super) fn inject<'a>(self, cluster: &'a Cluster, chance: &mut Chance) -> ActiveFault<'a> {
+    pub(super) async fn inject<'a>(
+        self,
+        cluster: &'a Cluster,
+        chance: &mut Chance,
+    ) -> ActiveFault<'a> {
         let mut fault = ActiveFault::default();
         match self {
             Self::TwoNodesLost => {
@@ -114,6 +123,14 @@ impl LastingFaultKind {
                     story::say(format!("a node is lost to {kind:?}"));
                     fault.hit_node(cluster, kind, chance);
                 }
+            }
+            Self::ControllerLink => {
+                let status =
+                    within(PATIENCE, "a healed cluster becomes whole", cluster.until_whole()).await;
+                let leader = machine_of(&status, status.controller_leader);
+                let peer = pick(chance, &cluster.nodes_except(&[leader]));
+                fault.victims = vec![leader, peer];
+                fault.cut(cluster, vec![(leader, peer), (peer, leader)]);
             }
             Self::StoreOutage => {
                 fault.keep(cluster.history.begin_everywhere(Impairment::StoresAway));
@@ -137,12 +154,6 @@ impl<'a> ActiveFault<'a> {
         for undo in self.undo {
             undo();
         }
-    }
-
-    pub fn stop_a_victim(&mut self, cluster: &'a Cluster, chance: &mut Chance) {
-        let node = pick(chance, &self.victims);
-        story::say(format!("the operator stops n{node}"));
-        self.keep_down(cluster, node);
     }
 
     fn keep_down(&mut self, cluster: &'a Cluster, node: usize) {
@@ -176,6 +187,10 @@ impl<'a> ActiveFault<'a> {
                 self.keep(cluster.history.begin(node, Impairment::DiskSlow));
                 self.switch_on(move |is_on| machine.set_disk_stalled(is_on));
             }
+            LastingFaultKind::HangingReads => {
+                self.keep(cluster.history.begin(node, Impairment::DiskSlow));
+                self.switch_on(move |is_on| machine.set_reads_stalled(is_on));
+            }
             LastingFaultKind::SlowDisk => {
                 let delay = Duration::from_millis(pick(chance, &DISK_DELAYS_MS));
                 self.keep(cluster.history.begin(node, Impairment::DiskSlow));
@@ -196,6 +211,10 @@ impl<'a> ActiveFault<'a> {
             LastingFaultKind::OneWayLink => {
                 self.victims.push(peer);
                 self.cut(cluster, vec![(peer, node)]);
+            }
+            LastingFaultKind::BrokenLink => {
+                self.victims.push(peer);
+                self.cut(cluster, vec![(peer, node), (node, peer)]);
             }
             LastingFaultKind::OneWayNode => {
                 let is_outgoing = chance.coin();
@@ -225,6 +244,7 @@ impl<'a> ActiveFault<'a> {
                 self.switch_on(move |is_on| machine.set_clock_offset(offset_ms * i64::from(is_on)));
             }
             LastingFaultKind::TwoNodesLost
+            | LastingFaultKind::ControllerLink
             | LastingFaultKind::StoreOutage
             | LastingFaultKind::FullCluster => {
                 unreachable!("{kind:?} is not a fault of one node")

@@ -17,7 +17,7 @@ use crate::scenario::{PATIENCE, within};
 use crate::story;
 use crate::workloads::{Kind, Step};
 use duramen::testing::Chance;
-use duramen_sim::elapsed;
+use duramen_sim::{Machine, elapsed};
 use std::pin::pin;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -47,6 +47,11 @@ pub struct LastingFault {
 }
 
 impl LastingFault {
+    /// Returns a fault for a script.
+    pub fn of_kind(kind: LastingFaultKind, seed: u64) -> Self {
+        Self { kind, lasts: USUAL_DURATION, seed }
+    }
+
     pub fn draw(seed: u64, shape: &Shape, workloads: &[&Kind], options: &Options) -> Option<Self> {
         let chance = &mut chance_for(seed, LASTING_FAULTS);
         let is_drawn = chance.below(SEEDS_ONE_IN) == 0 && options.faults.is_empty();
@@ -83,29 +88,32 @@ impl LastingFault {
         progress: Step<'_>,
         chance: &mut Chance,
     ) {
+        let fault = self.kind.inject(cluster, chance).await;
         let began = elapsed();
-        let mut fault = self.kind.inject(cluster, chance);
         story::say(format!("{self:?} begins at {:?}", fault.victims));
         cluster.wake.send_replace(());
         probes.unresponsive.replace(fault.unresponsive.clone());
         let healthy_nodes = cluster.nodes_except(&fault.victims);
 
         // The first round meets the failover, and the second a cluster that has lived with the fault for a while.
-        let first_round = async {
-            if self.kind.fails_over() {
-                promptly(cluster, SERVICES_WORK, probes.round(pick(chance, &healthy_nodes))).await;
+        let hangs_reads = self.kind == LastingFaultKind::HangingReads;
+        let round = async |node| {
+            if hangs_reads {
+                tokio::join!(probes.round(node), probes.read_from_leaders(node));
+            } else {
+                probes.round(node).await;
             }
         };
+        let first_round = promptly(cluster, SERVICES_WORK, round(pick(chance, &healthy_nodes)));
         tokio::join!(first_round, sleep(LOAD_TIME));
+        // A node cannot know that its reads hang until it has tried one.
+        let is_noticeable = !hangs_reads || Machine::new(fault.victims[0]).has_blocked_read();
         cluster.suspend_load((began + self.lasts).saturating_sub(elapsed() + LOAD_TIME)).await;
-        if self.kind.is_unhealthy() {
+        if self.kind.is_unhealthy() && is_noticeable {
             health::expect_unhealthy(cluster, began).await;
         }
         sleep(LOAD_TIME).await;
-        if !self.kind.fails_over() {
-            fault.stop_a_victim(cluster, chance);
-        }
-        promptly(cluster, SERVICES_WORK, probes.round(pick(chance, &healthy_nodes))).await;
+        promptly(cluster, SERVICES_WORK, round(pick(chance, &healthy_nodes))).await;
         if self.kind.spares_workloads() && cluster.is_redundant() {
             progress.await;
         }

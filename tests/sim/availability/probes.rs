@@ -1,6 +1,8 @@
 //! Clients that use each service once in every round, and check in the end that all acknowledged writes were kept.
 
-use crate::cluster::{Cluster, connect, machine_of, rpc_address, status, unless_it_exists};
+use crate::cluster::{
+    Cluster, connect, leader_in, replica_nodes, rpc_address, status, unless_it_exists,
+};
 use crate::kafka::{Client, Target, topic_name};
 use crate::regressions::batch;
 use crate::rights::client_options;
@@ -162,6 +164,20 @@ impl<'a> Probes<'a> {
         self.cluster.retry("a new topic accepts a record", attempt).await;
     }
 
+    /// Reads each partition from the leader that `node` names.
+    pub async fn read_from_leaders(&self, node: usize) {
+        let read_one = async |partition| {
+            let attempt = async || {
+                let leader = leader_in(&status(node).await?, TOPIC, partition)?;
+                let replica = read::read(&rpc_address(leader), TOPIC, partition).await;
+                let replica = replica.filter(|replica| !replica.values.is_empty());
+                replica.ok_or(format!("n{leader} returns no records"))
+            };
+            self.cluster.retry("a leader serves its records", attempt).await;
+        };
+        join_all((0..PARTITIONS as u32).map(read_one)).await;
+    }
+
     /// Waits until every replica has all that was acknowledged.
     pub async fn check(&self) {
         let rounds = self.rounds.get();
@@ -216,16 +232,6 @@ impl<'a> Probes<'a> {
         }
         Ok(())
     }
-}
-
-fn replica_nodes(
-    status: &pb::ClusterStatus,
-    topic: &str,
-    partition: usize,
-) -> Result<Vec<usize>, String> {
-    let listed = status.topics.iter().find(|listed| listed.name == topic);
-    let replicas = &listed.ok_or(format!("{topic} is not listed"))?.partitions[partition].replicas;
-    Ok(replicas.iter().map(|replica| machine_of(status, replica.node)).collect())
 }
 
 async fn timed(work: impl Future<Output = ()>) -> Duration {

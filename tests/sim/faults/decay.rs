@@ -55,7 +55,7 @@ pub async fn decay_and_repair(
 }
 
 /// Damage at the end of the last one could not be told from a write that a power cut has torn.
-fn closed_segments(directory: &Path) -> Vec<PathBuf> {
+pub fn closed_segments(directory: &Path) -> Vec<PathBuf> {
     let paths = std::fs::read_dir(directory).into_iter().flatten().flatten().map(|it| it.path());
     let mut segments: Vec<_> =
         paths.filter(|it| it.extension() == Some("store".as_ref())).collect();
@@ -64,7 +64,7 @@ fn closed_segments(directory: &Path) -> Vec<PathBuf> {
     segments
 }
 
-fn flip_bit(path: &Path, seed: u64) -> std::io::Result<()> {
+pub fn flip_bit(path: &Path, seed: u64) -> std::io::Result<()> {
     let file = std::fs::File::options().read(true).write(true).open(path)?;
     let mut byte = [0];
     let at = seed % file.metadata()?.len().max(1);
@@ -76,7 +76,7 @@ fn flip_bit(path: &Path, seed: u64) -> std::io::Result<()> {
 /// Checks the node's replica, and succeeds only if that finds no damage.
 async fn repair(cluster: &Cluster, node: usize, topic: &str) -> Result<(), String> {
     let mut admin = cluster.admin().await?;
-    let found = check(&mut admin, node, topic).await?;
+    let found = check(&mut admin, node, topic, 0).await?;
     if found.damage.is_empty() && found.check == "done" {
         return Ok(());
     }
@@ -89,10 +89,17 @@ async fn repair(cluster: &Cluster, node: usize, topic: &str) -> Result<(), Strin
     Err(format!("{found:?}"))
 }
 
-async fn check(admin: &mut Admin, node: usize, topic: &str) -> Result<pb::ReplicaCheck, String> {
+/// Has a node read the files of its replica, and returns the result.
+pub async fn check(
+    admin: &mut Admin,
+    node: usize,
+    topic: &str,
+    partition: u32,
+) -> Result<pb::ReplicaCheck, String> {
     let topic = topic.into();
     let node = format!("n{node}");
-    let mut request = pb::CheckReplicasRequest { topic, partition: Some(0), node, start: true };
+    let mut request =
+        pb::CheckReplicasRequest { topic, partition: Some(partition), node, start: true };
     loop {
         let checks = admin.check_replicas(request.clone()).await.map_err(|it| it.to_string())?;
         let own = checks.replicas.into_iter().find(|replica| replica.node == checks.node);

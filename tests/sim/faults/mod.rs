@@ -2,7 +2,7 @@
 
 pub mod aimed;
 mod compound;
-mod decay;
+pub mod decay;
 mod draw;
 pub mod history;
 pub mod network;

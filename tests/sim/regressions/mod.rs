@@ -4,6 +4,7 @@
 mod availability;
 mod operations;
 pub mod outages;
+mod placement;
 mod power_cuts;
 mod records;
 mod services;
@@ -46,6 +47,7 @@ impl Regression {
     pub fn shape(&self) -> Shape {
         let mut shape = Shape::plain(self.nodes);
         shape.has_store = tiering::ALL.iter().any(|script| script.name == self.name);
+        shape.is_secure = self.name == placement::SECURE_SCRIPT;
         shape
     }
 }
@@ -252,9 +254,17 @@ static GENERAL: &[Regression] = &[
 ];
 
 pub fn all() -> impl Iterator<Item = &'static Regression> {
-    [GENERAL, availability::ALL, operations::ALL, records::ALL, services::ALL, tiering::ALL]
-        .into_iter()
-        .flatten()
+    [
+        GENERAL,
+        availability::ALL,
+        operations::ALL,
+        placement::ALL,
+        records::ALL,
+        services::ALL,
+        tiering::ALL,
+    ]
+    .into_iter()
+    .flatten()
 }
 
 pub fn find(name: &str) -> Option<&'static Regression> {

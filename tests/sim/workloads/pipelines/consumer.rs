@@ -101,7 +101,7 @@ impl<'a> Consumer<'a> {
             .with_session_epoch(pick(chance, &[0, 0, 0, NO_SESSION_EPOCH]));
         let node = if chance.below(3) == 0 {
             let node = pick(chance, &self.workload.cluster.nodes());
-            template.rack_id = format!("rack-{node}").into();
+            template.rack_id = self.workload.cluster.shape.layout.zone_of(node).into();
             node
         } else {
             let neglected =

@@ -1,0 +1,59 @@
+//! Drills that use up a cluster's redundancy. Any further fault could then cause an outage or lose records, so a drill
+//! runs alone, on the cluster that a seed's faults and actions have left behind.
+
+pub mod losses;
+mod shrinks;
+pub mod zones;
+
+use crate::cluster::Cluster;
+use crate::plan::Shape;
+use crate::scenario::{PATIENCE, within};
+use crate::story;
+use duramen::testing::Chance;
+
+pub const COUNTERS: [&str; 4] =
+    [losses::NODES_LOST, losses::ZONES_LOST, shrinks::DAMAGED_SHRINKS, shrinks::CRASHES];
+
+/// The share of seeds for each drill. A cluster with zones that draws none gets [`Drill::LoseWhatHealthAllows`].
+const SEEDS_ONE_IN: u64 = 12;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Drill {
+    /// A zone fails, or as many nodes as `cluster health` says that the cluster tolerates.
+    LoseWhatHealthAllows,
+    /// A replication factor is lowered to 1 while a replica is known to be damaged.
+    ShrinkDamagedTopic,
+    /// A node with a slow disk crashes just after it has become a partition's only voter.
+    CrashAfterShrink,
+}
+
+impl Drill {
+    pub const ALL: [Self; 3] =
+        [Self::LoseWhatHealthAllows, Self::ShrinkDamagedTopic, Self::CrashAfterShrink];
+    pub const NODES_MIN: usize = 3;
+
+    pub fn draw(chance: &mut Chance, shape: &Shape) -> Option<Self> {
+        let drawn = Self::ALL.get(chance.below(SEEDS_ONE_IN) as usize).copied();
+        drawn.or(shape.layout.has_shared_zones().then_some(Self::LoseWhatHealthAllows))
+    }
+
+    /// Runs the drill if the cluster has enough nodes, and leaves the cluster whole.
+    pub async fn run(self, cluster: &Cluster, chance: &mut Chance) {
+        if cluster.nodes().len() < Self::NODES_MIN {
+            return;
+        }
+        story::say(format!("the drill {self:?} begins"));
+        let drill = async {
+            match self {
+                Self::LoseWhatHealthAllows => {
+                    zones::expect_spread(cluster).await;
+                    losses::lose_what_health_allows(cluster, chance).await;
+                }
+                Self::ShrinkDamagedTopic => shrinks::shrink_damaged_topic(cluster, chance).await,
+                Self::CrashAfterShrink => shrinks::crash_after_shrink(cluster, chance).await,
+            }
+            cluster.until_whole().await;
+        };
+        within(PATIENCE * 2, "the drill ends", drill).await;
+    }
+}
