@@ -3449,7 +3449,7 @@ pub mod admin_client {
             crate::wire::unary::decode_response(response)
         }
         /// Transfers a partition's leadership, and succeeds once the new leader is elected. DEADLINE_EXCEEDED means that the
-        /// target does not lead yet, but remains the preferred leader.
+        /// target was too slow, and the node tried to cancel the move.
         pub async fn transfer_leader(
             &mut self,
             request: impl tonic::IntoRequest<super::TransferLeaderRequest>,
@@ -3803,7 +3803,7 @@ pub mod admin_server {
             tonic::Status,
         >;
         /// Transfers a partition's leadership, and succeeds once the new leader is elected. DEADLINE_EXCEEDED means that the
-        /// target does not lead yet, but remains the preferred leader.
+        /// target was too slow, and the node tried to cancel the move.
         async fn transfer_leader(
             &self,
             request: tonic::Request<super::TransferLeaderRequest>,
