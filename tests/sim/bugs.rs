@@ -74,7 +74,10 @@ const TESTS: &[(InjectedBug, Test)] = &[
     (DropIntactReplicas, SwarmWith("--workload topics --alone --drill ShrinkDamagedTopic")),
     (ReportUnsavedMembers, SwarmWith("--workload topics --alone --drill CrashAfterShrink")),
     (VotersIgnoreZones, SwarmWith("--workload topics --alone --nodes 4")),
-    (LeadWithoutController, SwarmWith("--workload topics --alone --lasting ControllerLink")),
+    (
+        LeadWithoutController,
+        SwarmWith("--workload topics --alone --nodes 6 --lasting ControllerLink"),
+    ),
 ];
 
 /// Checks that every injected bug has a test.

@@ -1,5 +1,6 @@
 //! The nodes of a seed, as faults and workloads see them. All of these are tasks of one thread.
 
+use crate::drills::zones::wanted_replicas;
 use crate::excuses::Excuses;
 use crate::faults::history::FaultHistory;
 use crate::faults::network::LinkCuts;
@@ -501,7 +502,7 @@ fn check_whole(status: &pb::ClusterStatus, nodes: usize) -> Result<(), String> {
 
 fn check_replicas(status: &pb::ClusterStatus, nodes: usize) -> Result<(), String> {
     for topic in &status.topics {
-        let wanted = nodes.min(topic.replication_factor as usize);
+        let wanted = wanted_replicas(status, topic, nodes);
         for pb::PartitionPlacement { partition, replicas, .. } in &topic.partitions {
             if replicas.len() != wanted || replicas.iter().any(|replica| replica.state != "member")
             {

@@ -128,7 +128,11 @@ impl LastingFaultKind {
                 let status =
                     within(PATIENCE, "a healed cluster becomes whole", cluster.until_whole()).await;
                 let leader = machine_of(&status, status.controller_leader);
-                let peer = pick(chance, &cluster.nodes_except(&[leader]));
+                // Nodes of one zone share no partition, so no election moves leaders off the broken link by chance.
+                let zone_of = |node| cluster.shape.layout.zone_of(node);
+                let others = cluster.nodes_except(&[leader]);
+                let neighbour = others.iter().find(|node| zone_of(**node) == zone_of(leader));
+                let peer = neighbour.copied().unwrap_or_else(|| pick(chance, &others));
                 fault.victims = vec![leader, peer];
                 fault.cut(cluster, vec![(leader, peer), (peer, leader)]);
             }

@@ -1,5 +1,6 @@
 //! Checks the claims of `cluster health`, by cutting the power of whatever it says may be lost.
 
+use super::REST_TIME;
 use crate::availability::OUTAGE_MAX;
 use crate::cluster::{Cluster, connect, health, leader_in, status, unless_it_exists};
 use crate::plan::pick;
@@ -11,13 +12,10 @@ use duramen::wire::pb::duramen::v1 as pb;
 use duramen_sim::{Machine, PowerCutDataLoss};
 use serde_json::Value;
 use std::collections::btree_map::{BTreeMap, Entry};
-use std::time::Duration;
 use tokio::time::sleep;
 
 pub const NODES_LOST: &str = "nodes lost within the failure tolerance";
 pub const ZONES_LOST: &str = "zones lost because health allowed it";
-/// A cluster that has moved no replica for this long is at rest.
-const REST_TIME: Duration = Duration::from_secs(2);
 
 pub async fn lose_what_health_allows(cluster: &Cluster, chance: &mut Chance) {
     let report = health_at_rest(cluster).await;

@@ -10,12 +10,15 @@ use crate::plan::Shape;
 use crate::scenario::{PATIENCE, within};
 use crate::story;
 use duramen::testing::Chance;
+use std::time::Duration;
 
 pub const COUNTERS: [&str; 4] =
     [losses::NODES_LOST, losses::ZONES_LOST, shrinks::DAMAGED_SHRINKS, shrinks::CRASHES];
 
 /// The share of seeds for each drill. A cluster with zones that draws none gets [`Drill::LoseWhatHealthAllows`].
 const SEEDS_ONE_IN: u64 = 12;
+/// A cluster that has moved no replica for this long is at rest.
+const REST_TIME: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Drill {

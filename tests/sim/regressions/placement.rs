@@ -1,12 +1,17 @@
 //! Regression scripts for the placement of replicas, voters and leaders, and for what `cluster health` says about it.
 
-use super::Regression;
-use crate::availability::{LastingFault, LastingFaultKind};
-use crate::cluster::{Cluster, health};
+use super::{Regression, TOPIC, batch};
+use crate::availability::{LastingFault, LastingFaultKind, OUTAGE_MAX};
+use crate::cluster::{Cluster, connect, health, leader_in, machine_of, replica_nodes, status};
 use crate::drills::{Drill, losses, zones};
 use crate::layout::ZONE_LABEL;
+use crate::rights::{STALE_AFTER, application_options};
+use crate::scenario::within;
 use duramen::testing::Chance;
+use duramen::wire::client::{Admin, Target};
+use duramen::wire::pb::duramen::v1 as pb;
 use duramen_sim::{Machine, PowerCutDataLoss};
+use tokio::time::sleep;
 
 /// The script that needs TLS and access control.
 pub const SECURE_SCRIPT: &str = "broken-link-to-the-controller";
@@ -15,26 +20,26 @@ pub static ALL: &[Regression] = &[
     Regression {
         name: "shrink-with-a-damaged-replica",
         nodes: 3,
-        seeds: 1..=2,
+        seeds: 1..=3,
         script: |cluster, seed| Box::pin(drill(cluster, Drill::ShrinkDamagedTopic, seed)),
     },
     Regression {
         name: "crash-after-a-shrink-to-one-voter",
         nodes: 3,
-        seeds: 1..=4,
+        seeds: 1..=6,
         script: |cluster, seed| Box::pin(drill(cluster, Drill::CrashAfterShrink, seed)),
     },
     Regression {
         name: "broken-link-to-the-controller",
-        nodes: 3,
+        nodes: 0,
         seeds: 1..=1,
-        script: |cluster, seed| Box::pin(lasting(cluster, LastingFaultKind::ControllerLink, seed)),
+        script: |cluster, _| Box::pin(broken_link_to_the_controller(cluster)),
     },
     Regression {
         name: "reads-hang-on-one-node",
         nodes: 3,
         seeds: 1..=1,
-        script: |cluster, seed| Box::pin(lasting(cluster, LastingFaultKind::HangingReads, seed)),
+        script: |cluster, seed| Box::pin(reads_hang(cluster, seed)),
     },
     Regression {
         name: "fourth-node-in-three-zones",
@@ -60,18 +65,57 @@ async fn drill(cluster: &Cluster, drill: Drill, seed: u32) {
     drill.run(cluster, &mut Chance::new(seed.into())).await;
 }
 
-async fn lasting(cluster: &Cluster, kind: LastingFaultKind, seed: u32) {
-    LastingFault::of_kind(kind, seed.into()).run(cluster, Box::pin(async {})).await;
+async fn reads_hang(cluster: &Cluster, seed: u32) {
+    let fault = LastingFault::of_kind(LastingFaultKind::HangingReads, seed.into());
+    fault.run(cluster, Box::pin(async {})).await;
 }
 
-/// The zone with two nodes must not get half of the controller's voters.
-async fn fourth_node_in_three_zones(cluster: &Cluster) {
+/// Starts four nodes in three zones. The nodes 1 and 4 share a zone.
+async fn start_four_nodes(cluster: &Cluster) {
     for zone in ["a", "b", "c", "a"] {
         cluster.add(|settings| {
             settings.node.labels.0.insert(ZONE_LABEL.into(), zone.into());
         });
         cluster.until_whole().await;
     }
+}
+
+/// A node that cannot confirm its access policy rejects clients, so it must not keep its partitions from them.
+async fn broken_link_to_the_controller(cluster: &Cluster) {
+    const PARTITIONS: u32 = 4;
+    start_four_nodes(cluster).await;
+    cluster.create_topic(TOPIC, PARTITIONS, &[]).await;
+    cluster.admit_application().await;
+    let before = cluster.until_whole().await;
+    assert_eq!(machine_of(&before, before.controller_leader), 1, "the controller's leader");
+    let is_on_n4 = |it: &u32| replica_nodes(&before, TOPIC, *it as usize).unwrap().contains(&4);
+    let partition = (0..PARTITIONS).find(is_on_n4).unwrap();
+    let request = pb::TransferLeaderRequest { topic: TOPIC.into(), partition, to: "n4".into() };
+    let transfer = async |mut admin: Admin| admin.transfer_leader(request.clone()).await;
+    cluster.administer("n4 leads a partition", transfer).await;
+
+    let _cut = cluster.cuts.cut(vec![(1, 4), (4, 1)]);
+    let produce = async || {
+        let status = status(2).await?;
+        for partition in 0..PARTITIONS {
+            let leader = leader_in(&status, TOPIC, partition)?;
+            let mut client = connect(leader, application_options()).await?;
+            let target = Target { topic: TOPIC.into(), partition };
+            let stored = client.produce_once(&target, batch(10)).await;
+            stored.map_err(|error| format!("n{leader}: {error}"))?;
+        }
+        Ok(())
+    };
+    let served = async {
+        sleep(STALE_AFTER * 2).await;
+        cluster.retry("all leaders accept a record", produce).await;
+    };
+    within(OUTAGE_MAX, "one broken link stops no partition", served).await;
+}
+
+/// The zone with two nodes must not get half of the controller's voters.
+async fn fourth_node_in_three_zones(cluster: &Cluster) {
+    start_four_nodes(cluster).await;
     zones::expect_spread(cluster).await;
     let report = losses::health_at_rest(cluster).await;
     assert_eq!(report["survives_zone_loss"], true, "{report}");
@@ -83,6 +127,10 @@ async fn health_allows_the_loss_of_two_nodes(cluster: &Cluster) {
     for _ in 0..5 {
         cluster.add(|settings| settings.cluster.replication_factor = 5);
     }
+    let request =
+        pb::AlterTopicRequest { name: "log".into(), replication_factor: 5, ..Default::default() };
+    let alter = async |mut admin: Admin| admin.alter_topic(request.clone()).await;
+    cluster.administer("the replication factor is raised", alter).await;
     let report = losses::health_at_rest(cluster).await;
     assert_eq!(report["failure_tolerance"], 2, "{report}");
     losses::expect_to_survive(cluster, &[1, 2]).await;
