@@ -76,7 +76,7 @@ const TESTS: &[(InjectedBug, Test)] = &[
     (VotersIgnoreZones, SwarmWith("--workload topics --alone --nodes 4")),
     (
         LeadWithoutController,
-        SwarmWith("--workload topics --alone --nodes 6 --lasting ControllerLink"),
+        SwarmWith("--workload topics --alone --nodes 4 --lasting ControllerLink"),
     ),
 ];
 

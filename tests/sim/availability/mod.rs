@@ -96,18 +96,21 @@ impl LastingFault {
         let healthy_nodes = cluster.nodes_except(&fault.victims);
 
         // The first round meets the failover, and the second a cluster that has lived with the fault for a while.
-        let hangs_reads = self.kind == LastingFaultKind::HangingReads;
         let round = async |node| {
-            if hangs_reads {
-                tokio::join!(probes.round(node), probes.read_from_leaders(node));
-            } else {
-                probes.round(node).await;
-            }
+            let special_probe = async {
+                match self.kind {
+                    LastingFaultKind::HangingReads => probes.read_from_leaders(node).await,
+                    LastingFaultKind::ControllerLink => probes.call_all_leaders(node).await,
+                    _ => {}
+                }
+            };
+            tokio::join!(probes.round(node), special_probe);
         };
         let first_round = promptly(cluster, SERVICES_WORK, round(pick(chance, &healthy_nodes)));
         tokio::join!(first_round, sleep(LOAD_TIME));
         // A node cannot know that its reads hang until it has tried one.
-        let is_noticeable = !hangs_reads || Machine::new(fault.victims[0]).has_blocked_read();
+        let is_noticeable = self.kind != LastingFaultKind::HangingReads
+            || Machine::new(fault.victims[0]).has_blocked_read();
         cluster.suspend_load((began + self.lasts).saturating_sub(elapsed() + LOAD_TIME)).await;
         if self.kind.is_unhealthy() && is_noticeable {
             health::expect_unhealthy(cluster, began).await;

@@ -1,11 +1,11 @@
 //! Clients that use each service once in every round, and check in the end that all acknowledged writes were kept.
 
 use crate::cluster::{
-    Cluster, connect, leader_in, replica_nodes, rpc_address, status, unless_it_exists,
+    Cluster, connect, leader_in, machine_of, replica_nodes, rpc_address, status, unless_it_exists,
 };
 use crate::kafka::{Client, Target, topic_name};
 use crate::regressions::batch;
-use crate::rights::client_options;
+use crate::rights::{application_options, client_options};
 use crate::{read, story};
 use duramen::log::batch::{self, BatchBuilder, BatchLimits};
 use duramen::model::{Clock, Record, SystemClock};
@@ -176,6 +176,21 @@ impl<'a> Probes<'a> {
             self.cluster.retry("a leader serves its records", attempt).await;
         };
         join_all((0..PARTITIONS as u32).map(read_one)).await;
+    }
+
+    /// Waits until an application is served by every node that leads a partition, according to `node`.
+    pub async fn call_all_leaders(&self, node: usize) {
+        let attempt = async || {
+            let status = status(node).await?;
+            for leader in status.nodes.iter().filter(|member| member.leaders > 0) {
+                let client = connect(machine_of(&status, leader.id), application_options()).await?;
+                let request = pb::DescribeTopicRequest { name: TOPIC.into() };
+                let described = client.admin().describe_topic(request).await;
+                described.map_err(|error| format!("{}: {error}", leader.name))?;
+            }
+            Ok(())
+        };
+        self.cluster.retry("all leaders serve applications", attempt).await;
     }
 
     /// Waits until every replica has all that was acknowledged.
