@@ -22,10 +22,11 @@ use std::fmt;
 use std::sync::Arc;
 
 /// The children of the root supervisor that a node needs in order to replicate and serve fully.
-const NEEDED_ACTORS: [&str; 14] = [
+const NEEDED_ACTORS: [&str; 15] = [
     "access",
     "condition",
     "planter",
+    "rollback",
     "controller",
     "replicators",
     "members",

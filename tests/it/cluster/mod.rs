@@ -18,6 +18,7 @@ mod minority;
 mod names;
 mod orchestrated;
 mod order;
+mod placement;
 mod reports;
 mod rollback;
 mod routing;

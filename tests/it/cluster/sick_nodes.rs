@@ -15,6 +15,7 @@ use duramen_commands::FailureClass;
 use duramen_commands::support::admin::change_failed;
 use duramen_sim::simulate;
 use kafka_protocol::error::ResponseError as Code;
+use kafka_protocol::messages::ApiVersionsRequest;
 use std::io::Read;
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
@@ -306,4 +307,65 @@ fn a_quarantined_port_closes_new_connections_until_it_is_released() {
         block_on(node.tree().release(&port)).unwrap();
     }
     assert_eq!(http(&node.http_addr().to_string(), "GET", "/livez", "").0, 200);
+}
+
+#[test]
+fn a_lagging_follower_is_not_in_sync_at_any_node() {
+    simulate(|| {
+        let (cluster, _disk) = cluster_with(|_| {});
+        cluster.cut(SICK, 2);
+        block_on(propose(&cluster, SICK)).unwrap();
+        until_metadata(&cluster, 1, SICK, &[1, 3]);
+        until_metadata(&cluster, SICK, SICK, &[1, 3]);
+        cluster.heal();
+        until_metadata(&cluster, 1, SICK, &[1, 2, 3]);
+    });
+}
+
+#[test]
+fn a_node_that_cannot_follow_the_catalogue_hands_over_and_denies_no_topic() {
+    simulate(|| {
+        let (cluster, _disk) = cluster_with(|_| {});
+        let node = cluster.node(SICK);
+        block_on(node.tree().quarantine(&node.path("controller/catalogue"), "a test")).unwrap();
+        let request = pb::CreateTopicRequest {
+            name: "newer".into(),
+            partitions: 1,
+            replication_factor: 3,
+            ..Default::default()
+        };
+        block_on(cluster.admin(1).create_topic(request)).unwrap();
+        let mut client = block_on(Client::connect(node.kafka_addr()));
+        let response =
+            block_on(client.ask(12, &metadata("newer").with_allow_auto_topic_creation(false)));
+        assert_eq!(response.topics[0].error_code, Code::LeaderNotAvailable.code());
+        until_nothing_is_led_by_the_sick_node(&cluster);
+    });
+}
+
+#[test]
+fn every_node_shows_librdkafka_that_a_partition_is_offline() {
+    simulate(|| {
+        let mut cluster = Cluster::start(3);
+        cluster.until_healthy();
+        cluster.create_topic(TOPIC, 1, 2);
+        cluster.until_settled();
+        let leader = cluster.leader_of(TOPIC, 0);
+        let follows = |node: &usize| {
+            *node != leader && cluster.node(*node).partitions().get(TOPIC, 0).is_some()
+        };
+        let follower = (1..=3).find(follows).unwrap();
+        cluster.crash(follower);
+        let hello = ApiVersionsRequest::default()
+            .with_client_software_name("librdkafka".into())
+            .with_client_software_version("2.0".into());
+        for (number, node) in cluster.nodes() {
+            let mut client = block_on(Client::connect(node.kafka_addr()));
+            block_on(client.ask(3, &hello));
+            cluster.until(&format!("n{number} names no leader"), |_| {
+                let request = metadata(TOPIC).with_allow_auto_topic_creation(false);
+                block_on(client.ask(12, &request)).topics[0].partitions[0].leader_id.0 == -1
+            });
+        }
+    });
 }

@@ -322,8 +322,8 @@ catalogue! {
          node reports its own view.";
     UNDER_REPLICATED = "duramen_cluster_under_replicated_partitions" Gauge "{partition}" []
         "Partitions in the cluster that have fewer working replicas than they should. Each node reports its own view. \
-         A replica does not count as working if it is unreachable, damaged, still being copied, or unable to store \
-         records.";
+         A replica does not count as working if it is unreachable, damaged, lagging, still being copied, or unable to \
+         store records.";
     TOPIC_LEADERLESS = "duramen_topic_leaderless_partitions" Gauge "{partition}" ["topic"]
         "Leaderless partitions by topic. Topics without leaderless partitions are omitted. The 100 worst-affected \
          topics each have a series, and the rest are summed as `(other)`.";

@@ -58,10 +58,10 @@ pub struct ReplicaStatusChange {
 /// The health problems of a running node. Earlier releases neither send nor read this message.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NodeCondition {
-    /// A write or sync has been pending for `cluster.disk_stall_after`.
+    /// A disk call has been pending for `cluster.disk_stall_after`.
     #[prost(bool, tag = "1")]
     pub disk_stalled: bool,
-    /// A write or sync is, or recently was, pending for half of `cluster.disk_stall_after`.
+    /// A disk call is, or recently was, pending for half of `cluster.disk_stall_after`.
     #[prost(bool, tag = "2")]
     pub disk_delayed: bool,
     /// The alert `slow_disk` is active, and `alerts.hand_over_leadership` is on.

@@ -1,0 +1,50 @@
+// Placement follows what the nodes report about themselves.
+
+use duramen::api::partition::PartitionApi;
+use duramen::model::{NodeId, Record, Timestamp};
+use duramen::testing::{Cluster, block_on};
+use duramen_sim::simulate;
+
+fn replicas_on(cluster: &Cluster, node: u32, topic: &str) -> usize {
+    let catalogue = cluster.node(1).cluster().control.catalogue();
+    catalogue.hosted_by(NodeId(node)).filter(|hosted| hosted.topic.as_str() == topic).count()
+}
+
+#[test]
+fn a_new_topic_avoids_a_node_that_died_before_the_others_restarted() {
+    simulate(|| {
+        let mut cluster = Cluster::start(3);
+        cluster.until_healthy();
+        (1..=3).for_each(|node| cluster.crash(node));
+        (1..=2).for_each(|node| cluster.restart(node));
+        cluster.create_topic("orders", 6, 1);
+        assert_eq!(
+            [1, 2, 3].map(|node| replicas_on(&cluster, node, "orders") > 0),
+            [true, true, false]
+        );
+    });
+}
+
+#[test]
+fn a_new_node_gets_half_of_the_bytes_although_empty_partitions_are_cheaper_to_move() {
+    simulate(|| {
+        let mut cluster = Cluster::start(1);
+        cluster.create_topic("empty", 6, 1);
+        let large = ["first", "second"];
+        for topic in large {
+            cluster.create_topic(topic, 1, 1);
+            cluster.until_settled();
+            for _ in 0..4 {
+                let record = Record::of_value(vec![7; 500_000], Timestamp(0));
+                let partition = cluster.node(1).partition(topic, 0);
+                block_on(partition.propose_records(vec![record]).unwrap()).unwrap();
+            }
+        }
+        cluster.add();
+        cluster.until("each node has one large partition", |cluster| {
+            let count =
+                |node| large.iter().map(|topic| replicas_on(cluster, node, topic)).sum::<usize>();
+            [1, 2].map(count) == [1, 1]
+        });
+    });
+}
