@@ -10,12 +10,15 @@ use crate::{read, story};
 use duramen::testing::Chance;
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen_sim::{Machine, PowerCutDataLoss};
+use futures_util::future::try_join_all;
 use serde_json::Value;
 use std::collections::btree_map::{BTreeMap, Entry};
-use tokio::time::sleep;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
 
 pub const NODES_LOST: &str = "nodes lost within the failure tolerance";
 pub const ZONES_LOST: &str = "zones lost because health allowed it";
+const READ_TIME_MAX: Duration = Duration::from_secs(1);
 
 pub async fn lose_what_health_allows(cluster: &Cluster, chance: &mut Chance) {
     let report = health_at_rest(cluster).await;
@@ -64,13 +67,21 @@ fn voters(status: &pb::ClusterStatus) -> Vec<Vec<u32>> {
 pub async fn expect_to_survive(cluster: &Cluster, victims: &[usize]) {
     let survivor = cluster.nodes_except(victims)[0];
     let topics = cluster.retry("a status", async || status(survivor).await).await.topics;
+    // A transaction that a workload has left open blocks linearizable reads, so its partitions need only a leader.
+    let read_all = async || blocked_partitions(survivor, &topics, &[]).await;
+    let blocked_before = cluster.retry("all partitions are read", read_all).await;
+    story::say(format!("reads of {blocked_before:?} are blocked"));
     story::say(format!("the nodes {victims:?} lose power"));
     for &node in victims {
         Machine::new(node).cut_power(PowerCutDataLoss::Torn);
         cluster.hold(node);
     }
     let served = async {
-        let confirm = async || confirm_leaders(survivor, &topics, victims).await;
+        let confirm = async || {
+            let mut blocked = blocked_partitions(survivor, &topics, victims).await?;
+            blocked.retain(|partition| !blocked_before.contains(partition));
+            if blocked.is_empty() { Ok(()) } else { Err(format!("{blocked:?} do not respond")) }
+        };
         cluster.retry("each partition has a confirmed leader", confirm).await;
         cluster.retry("the controller commits", async || create_topic(survivor).await).await;
     };
@@ -81,14 +92,16 @@ pub async fn expect_to_survive(cluster: &Cluster, victims: &[usize]) {
     }
 }
 
-/// Makes a linearizable read of each partition, which succeeds only with a majority.
-async fn confirm_leaders(
+/// Makes a linearizable read of each partition, which succeeds only with a majority. Returns the partitions
+/// whose reads time out.
+async fn blocked_partitions(
     survivor: usize,
     topics: &[pb::TopicDescription],
     victims: &[usize],
-) -> Result<(), String> {
+) -> Result<Vec<String>, String> {
     let status = status(survivor).await?;
     let mut clients = BTreeMap::new();
+    let mut reads = Vec::new();
     for pb::TopicDescription { name, partitions, .. } in topics {
         for partition in 0..partitions.len() as u32 {
             let leader = leader_in(&status, name, partition)?;
@@ -99,11 +112,18 @@ async fn confirm_leaders(
                 Entry::Occupied(entry) => entry.into_mut(),
                 Entry::Vacant(entry) => entry.insert(connect(leader, client_options()).await?),
             };
-            let end = read::linearizable_end(client, name, partition).await;
-            end.ok_or(format!("n{leader} does not serve {name}/{partition}"))?;
+            let mut client = client.clone();
+            reads.push(async move {
+                let read = read::linearizable_end(&mut client, name, partition);
+                match timeout(READ_TIME_MAX, read).await {
+                    Ok(Some(_)) => Ok(None),
+                    Ok(None) => Err(format!("n{leader} does not serve {name}/{partition}")),
+                    Err(_) => Ok(Some(format!("{name}/{partition}"))),
+                }
+            });
         }
     }
-    Ok(())
+    Ok(try_join_all(reads).await?.into_iter().flatten().collect())
 }
 
 async fn create_topic(node: usize) -> Result<(), String> {
