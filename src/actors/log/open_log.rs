@@ -199,6 +199,7 @@ impl OpenLogWithJobState {
         info!(plan.logger, "log recovered"; "clean" => recovered.clean,
             "records" => recovered.next_offset.0, "cut_bytes" => recovered.cut_bytes,
             "scanned_bytes" => recovered.scanned_bytes, "replayed_entries" => replayed);
+        plan.published.note_recovery(recovered.cut_bytes);
         // Readers see none of the recovered records until the raft actor has published how much is committed.
         plan.published.publish_log_view(log.view());
         let Recovered { terms, last_index, previous_term, next_offset, .. } = recovered;

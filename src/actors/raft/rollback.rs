@@ -15,14 +15,15 @@ impl RaftActor {
         };
         // The level at the start counts too, because the topic's may have been raised while this node was down.
         let durability = self.plan.options.durability.min(self.plan.entry_limits().durability);
-        if durability == Durability::Fsync {
+        if durability == Durability::Fsync && !self.plan.published.was_tail_cut() {
             error!(self.env.logger(), "entries that were synced and acknowledged are gone";
                 "acknowledged" => message.commit.0, "last_index" => raft.last().0,
                 "leader" => self.plan.name_of(message.from.node()));
             self.plan.rollback.set();
         } else {
-            // A power cut explains the loss. Votes are synced at every level, so the replica only needs to catch up.
-            warn!(self.env.logger(), "entries that were not synced are gone, and are copied again after an election";
+            // A power cut explains the loss, or damage that recovery took for a torn write. Neither affects the vote
+            // file, so the replica only needs to catch up.
+            warn!(self.env.logger(), "unsynced or damaged entries are gone, and are copied again after an election";
                 "acknowledged" => message.commit.0, "last_index" => raft.last().0);
             raft.end_term(message.term);
         }

@@ -72,3 +72,25 @@ fn a_replica_that_loses_unsynced_records_catches_up() {
         cluster.until("health passes", |cluster| status(&mut cluster.admin(1)).healthy);
     });
 }
+
+#[test]
+fn a_damaged_last_write_is_copied_again_and_is_no_rollback() {
+    simulate(|| {
+        const VALUE: &str = "the last record";
+        let mut cluster = Cluster::start(3);
+        assert_ne!(cluster.leader_of("log", 0), 3);
+        let has_record = |node: &TestNode| node.values().is_ok_and(|values| values.len() == 1);
+        append(&cluster, VALUE);
+        cluster.node(3).until("it has the record", has_record);
+        let stopped = cluster.take(3).crash();
+        let file = stopped.data_dir().join(format!("partitions/log/0/{:020}.store", 0));
+        let mut bytes = std::fs::read(&file).unwrap();
+        let position = bytes.windows(VALUE.len()).position(|it| it == VALUE.as_bytes()).unwrap();
+        bytes[position] ^= 1;
+        std::fs::write(&file, bytes).unwrap();
+
+        let node = stopped.start_unsettled();
+        node.until("it has the record again", has_record);
+        assert_eq!(node.log().describe().state, PartitionState::Serving);
+    });
+}
