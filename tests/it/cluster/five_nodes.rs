@@ -114,7 +114,7 @@ fn groups_transactions_and_queues_survive_the_loss_of_two_of_five_nodes() {
     assert_services_work(&rpc, kafka);
     for (change, advice) in [
         ("__consumer_offsets --replication-factor 3", "5 or more"),
-        ("tasks --replication-factor 2", "3 or more"),
+        ("tasks --replication-factor 3", "5 or more"),
         ("tasks --replication-factor 5 --partitions 2", "only --replication-factor"),
         (
             "__transaction_state --replication-factor 5 --set retention_age=1s",

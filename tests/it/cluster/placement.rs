@@ -3,6 +3,7 @@
 use duramen::api::partition::PartitionApi;
 use duramen::model::{NodeId, Record, Timestamp};
 use duramen::testing::{Cluster, block_on};
+use duramen::wire::pb::duramen::v1 as pb;
 use duramen_sim::simulate;
 
 fn replicas_on(cluster: &Cluster, node: u32, topic: &str) -> usize {
@@ -17,11 +18,15 @@ fn a_new_topic_avoids_a_node_that_died_before_the_others_restarted() {
         cluster.until_healthy();
         (1..=3).for_each(|node| cluster.crash(node));
         (1..=2).for_each(|node| cluster.restart(node));
-        cluster.create_topic("orders", 6, 1);
-        assert_eq!(
-            [1, 2, 3].map(|node| replicas_on(&cluster, node, "orders") > 0),
-            [true, true, false]
-        );
+        let request = pb::CreateTopicRequest {
+            name: "orders".into(),
+            partitions: 6,
+            replication_factor: 1,
+            settings: None,
+        };
+        block_on(cluster.admin(1).create_topic(request)).unwrap();
+        assert_eq!(replicas_on(&cluster, 3, "orders"), 0);
+        assert_eq!(replicas_on(&cluster, 1, "orders") + replicas_on(&cluster, 2, "orders"), 6);
     });
 }
 

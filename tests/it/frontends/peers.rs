@@ -97,8 +97,14 @@ fn commits_travel_as_heartbeats_until_the_peer_says_that_it_reads_lists() {
             let PeerMessage { group, from, to, term, .. } = beat(partition);
             CommitNotice { group, from, to, term, commit: RaftIndex(commit) }
         };
-        until_async("it is connected", async || sender.peers.reaches(N2)).await;
-        sender.peers.announce(notice(0, 1));
+        // The notice must be in the first frame, because the peer's acknowledgement of that frame says what it reads.
+        let connecting = async {
+            while !sender.peers.reaches(N2) {
+                sender.peers.announce(notice(0, 1));
+                tokio::task::yield_now().await;
+            }
+        };
+        tokio::time::timeout(PATIENCE, connecting).await.expect("it is connected");
         until_async("it arrived", async || receiver.arrived.count() == 1).await;
         assert_eq!(receiver.arrived.all(), [notice(0, 1).to_heartbeat()]);
         let has = |wanted| receiver.arrived.1.lock().unwrap().contains(&wanted);

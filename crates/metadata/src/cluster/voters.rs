@@ -20,11 +20,22 @@ pub struct ControllerTargets {
 }
 
 impl ControllerTargets {
-    /// Returns the members that the group should have now. It gives up no voter for the sake of zones while one of
-    /// those that would remain is not running, because it could then survive fewer failures than before.
+    /// Returns the members that the group should have now. A learner stands in for a voter of its zone that is down.
+    ///
+    /// The group gives up no voter for the sake of zones while one of those that would remain is not running, because it
+    /// could then survive fewer failures than before.
     pub fn now(catalogue: &Catalogue, snapshot: &ClusterSnapshot) -> Self {
         let mut targets = Self::of(catalogue);
         let is_running = |id: &ReplicaId| snapshot.voter(GroupId::CONTROLLER, *id).is_running;
+        let zone = |id: &ReplicaId| rack(catalogue.nodes.get(&id.node()));
+        for voter in targets.voters.iter_mut().filter(|id| snapshot.node(id.node()).is_down()) {
+            let stands_in = |id: &&mut ReplicaId| {
+                zone(id).is_some() && zone(id) == zone(voter) && is_running(id)
+            };
+            if let Some(learner) = targets.learners.iter_mut().find(stands_in) {
+                std::mem::swap(voter, learner);
+            }
+        }
         if !targets.voters.iter().all(is_running) {
             let is_kept =
                 |id: &mut ReplicaId| catalogue.controller.voters.contains(id) && is_running(id);

@@ -423,7 +423,9 @@ fn a_status_lists_the_problems() {
         assert!(troubles.contains(part), "{part}\nis not in\n{troubles}");
     }
     let mixed = "the nodes run different versions: 1.0.0 (name-1, name-3, name-4), 2.0.0 (name-2)";
-    assert_eq!(status.notes, [mixed]);
+    let waiting = "the placement of log/0 is waiting: the nodes that could take another replica \
+                   are down; start them, or add a node";
+    assert_eq!(status.notes, [mixed, waiting]);
     assert!(!troubles.contains("versions"), "{troubles}");
     assert_eq!(status.nodes[2].state, "leaving");
     assert_eq!(status.nodes[2].progress, "1 replicas to hand over: log/0");

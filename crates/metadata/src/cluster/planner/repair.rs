@@ -55,6 +55,27 @@ impl PlacementPlanner<'_> {
                 "no node has room for another replica; free disk space, or add a node".into(),
             );
         }
+        let PlannedPartition { group, placement, goal, .. } = partition;
+        let is_handing_over = placement.staying().any(|replica| !self.is_active(replica.id.node()));
+        if is_handing_over
+            && self.replica_count(partition) < goal
+            && self.free_nodes(partition).next().is_none()
+        {
+            return Some(
+                "the nodes that could take another replica are down; start them, or add a node"
+                    .into(),
+            );
+        }
+        let joining = placement.staying().filter(|replica| replica.state == ReplicaState::Joining);
+        let is_stuck = |node: &NodeId| {
+            self.node(*node).is_down() || !self.node(*node).condition.can_store(group)
+        };
+        if let Some(node) = joining.map(|replica| replica.id.node()).find(is_stuck) {
+            return Some(format!(
+                "the new replica on {} cannot store records",
+                self.catalogue.node_name(node)
+            ));
+        }
         let risk = match leaving_replica(partition) {
             Some(leaving) => check_removal(&self.conditions(partition), &[leaving]).err(),
             None => self.replica_to_drop(partition).err(),
@@ -166,26 +187,34 @@ impl PlacementPlanner<'_> {
         let PlannedPartition { placement, goal, .. } = partition;
         let has_surplus = self.replica_count(partition) > goal;
         let is_settled = !has_surplus && placement.staying().all(|replica| self.may_lead(replica));
-        // Remove one replica at a time: a leaving replica must be gone before the next one leaves.
-        if is_settled || leaving_replica(partition).is_some() {
+        if is_settled {
             return Ok(None);
         }
         let joining = || placement.staying().filter(|it| it.state == ReplicaState::Joining);
         if let Some(stuck) = joining().find(|it| self.should_cancel(partition, it)) {
             return Ok(Some(stuck.id));
         }
+        // Remove one voter at a time: a leaving replica must be gone before the next one leaves.
+        if leaving_replica(partition).is_some() {
+            return Ok(None);
+        }
         // An old replica stays until its successor has copied everything, and votes.
         if joining().any(|replica| !self.is_absent(replica.id.node())) {
             return Ok(None);
         }
         let able = placement.staying().filter(|replica| self.can_lead(replica)).count();
-        let is_replaced = able >= goal || able >= 1 && self.free_nodes(partition).next().is_none();
+        let members = placement.staying().filter(|replica| self.may_lead(replica)).count();
+        // A leaving node's replica waits for its successor even if the only node for that is down, unless it is useless.
+        let is_due = |replica: &ReplicaCondition| {
+            let is_waiting_futile = (members >= goal || !replica.is_running)
+                && self.free_nodes(partition).next().is_none();
+            !self.is_active(replica.id.node()) && (able >= goal || is_waiting_futile)
+        };
         let replicas = self.conditions(partition);
         let mut candidates = replicas.clone();
-        candidates.retain(|it| has_surplus || is_replaced && !self.is_active(it.id.node()));
+        candidates.retain(|it| has_surplus || is_due(it));
         candidates.sort_by_cached_key(|replica| {
-            let is_due = is_replaced && !self.is_active(replica.id.node());
-            Reverse((is_due, self.drop_priority(partition, replica)))
+            Reverse((is_due(replica), self.drop_priority(partition, replica)))
         });
         let mut outcome = Ok(None);
         for candidate in candidates {

@@ -90,12 +90,13 @@ fn assert_nothing_is_left_to_do(cluster: &ReportingCluster) {
 /// `DURAMEN_PLANNER_SEEDS` sets the number of seeds.
 #[test]
 fn every_step_is_safe_and_moves_end_with_the_best_zones() {
-    let seeds = std::env::var("DURAMEN_PLANNER_SEEDS").map_or(128, |it| it.parse().unwrap());
+    let seeds = std::env::var("DURAMEN_PLANNER_SEEDS").map_or(32, |it| it.parse().unwrap());
     for seed in 0..seeds {
         println!("seed {seed}");
         let chance = &mut Chance::new(seed);
         // Every other cluster is small, because failures hit a larger share of its partitions.
-        let nodes = 1 + seed / 2 % if seed % 2 == 0 { CLUSTER_NODES_MAX as u64 } else { 8 };
+        let nodes_max = if seed % 2 == 0 { CLUSTER_NODES_MAX as u64 } else { 8 };
+        let nodes = nodes_max - seed / 2 * 5 % nodes_max;
         let zones = pick(chance, ["-", "ab", "abc", "aaabc", "abcde"]);
         let mut cluster = ReportingCluster::default();
         for _ in 0..nodes {

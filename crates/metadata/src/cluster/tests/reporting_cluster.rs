@@ -131,9 +131,22 @@ impl ReportingCluster {
     /// Takes up to `steps_max` steps of the planner, and returns them.
     pub fn step(&mut self, mode: ClusterBalancingMode, steps_max: usize) -> Vec<Command> {
         let steps = self.inputs().plan(&self.catalogue, &mode.into(), steps_max);
+        let mut kept = Vec::new();
         for step in &steps {
             self.assert_safe(step);
-            self.catalogue.apply(step).unwrap();
+            let last_incarnation = self.catalogue.last_incarnation;
+            if let Outcome::Replica(id) = self.catalogue.apply(step).unwrap()
+                && let Command::AddReplica { group, .. } = *step
+                && id.incarnation() <= last_incarnation
+            {
+                kept.push((group, id));
+            }
+        }
+        // A replica whose removal was revoked still votes, which its leader reports at once.
+        for (group, id) in kept {
+            let placement = self.catalogue.placement(GroupId::from_raw(group).unwrap()).unwrap();
+            let voters = placement.voters().chain([id]).collect();
+            self.apply(&Command::GroupIs { group, term: Term(1), voters, learners: Vec::new() });
         }
         steps
     }

@@ -222,3 +222,29 @@ fn a_cluster_that_was_placed_by_counts_and_is_even_moves_nothing() {
         }
     }
 }
+
+#[test]
+fn a_learner_stands_in_for_a_voter_of_its_zone_that_is_down() {
+    for (down, expected) in [(1, [4, 2, 3]), (2, [1, 2, 3])] {
+        let mut cluster = ReportingCluster::of("abca", DISK);
+        cluster.failures.insert(NodeId(down), Failure::Down);
+        let targets =
+            planner::ControllerTargets::now(&cluster.catalogue, &cluster.inputs().snapshot);
+        assert_eq!(targets.voters, expected.map(|node| ReplicaId::new(NodeId(node), 1)));
+    }
+}
+
+#[test]
+fn a_leaving_node_keeps_its_replica_while_the_successor_is_down() {
+    for steps_before_failure in [0, 1] {
+        let mut cluster = ReportingCluster::of("abca", DISK);
+        cluster.apply(&Command::Leave { node: NodeId(1) });
+        cluster.step(ClusterBalancingMode::Nothing, steps_before_failure);
+        cluster.failures.insert(NodeId(4), Failure::Down);
+        assert!(!cluster.settle().iter().any(|step| matches!(step, Command::DropReplica { .. })));
+        assert_eq!(cluster.inputs().blocked_partitions(&cluster.catalogue).len(), 1);
+        cluster.join('a', DISK);
+        cluster.settle();
+        assert_eq!(hosts(&cluster, "log"), [[2, 3, 5].into()]);
+    }
+}
