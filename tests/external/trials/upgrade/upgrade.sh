@@ -5,7 +5,7 @@
 # DURAMEN_RELEASED names its program. Needs Java with Maven.
 # usage: .ci/check upgrade [COMMIT]    (default: each released version in turn)
 source tests/external/lib.sh
-releases=(c6aee65 3a22a1c 765f2046 f550718c)
+releases=(c6aee65 3a22a1c 765f2046 f550718c f19a2a9d)
 [ $# = 0 ] || releases=("$1")
 
 find_program
