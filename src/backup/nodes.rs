@@ -36,6 +36,8 @@ pub struct ClusterBackupOptions {
 pub(super) struct RetentionPauseGuard {
     pub admin: Admin,
     hold: RetentionHoldStream,
+    /// The reason for which the node has asked to be left out of the backup, if it has.
+    skip_reason: Option<String>,
 }
 
 /// The guards that suspend retention on all reachable nodes of a cluster during a backup.
@@ -88,9 +90,12 @@ impl RetentionPauseGuard {
         let address = client.address();
         let hold =
             timeout(HOLD_START_TIMEOUT, admin.hold()).await.map_err(|_| timeout_error(address))?;
-        let mut node =
-            Self { admin, hold: hold.map_err(|error| classify_client_error(address, error))? };
-        let cluster_id = node.step(hold_request(pb::HoldStep::Check)).await?.cluster_id;
+        let hold = hold.map_err(|error| classify_client_error(address, error))?;
+        let mut node = Self { admin, hold, skip_reason: None };
+        let pb::HoldResponse { cluster_id, again, .. } =
+            node.step(hold_request(pb::HoldStep::Check)).await?;
+        node.skip_reason =
+            (!again.is_empty()).then(|| format!("the node at {address} says: {again}"));
         Ok((node, cluster_id))
     }
 
@@ -170,6 +175,10 @@ impl ClusterRetentionHold {
                 }
                 Err(error) => return Err(error),
             }
+        }
+        if cluster.nodes.iter().any(|node| node.skip_reason.is_none()) {
+            let skipped = cluster.nodes.extract_if(.., |node| node.skip_reason.is_some());
+            cluster.skipped_node_reasons.extend(skipped.filter_map(|node| node.skip_reason));
         }
         Ok(cluster)
     }

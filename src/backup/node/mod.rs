@@ -111,6 +111,13 @@ impl BackupRequestHandler {
         catalogue.topics.values().any(|topic| topic.internal() == Some(schemas::SERVICE))
     }
 
+    /// Returns whether a backup does better without this node. It has nothing to contribute, and a request that hangs on
+    /// its disk could keep it from pausing commits.
+    fn is_stalled_follower(&self) -> bool {
+        let leadership = &self.0.topics.groups.view.leadership;
+        leadership.conditions().is_own_disk_stalled() && leadership.led_here().is_empty()
+    }
+
     async fn check_disk(&self) -> Result<(), Refusal> {
         let node = Arc::clone(&self.0);
         // Ignore errors from the file system here, because appends will report them.
@@ -312,6 +319,9 @@ impl NodeBackupSession {
             }
             pb::HoldStep::Resume => {
                 self.pause.take().ok_or("commits were not paused")?.end().await?
+            }
+            pb::HoldStep::Check if self.node.is_stalled_follower() => {
+                return Err("its disk has stalled, and it leads no partition");
             }
             pb::HoldStep::Check | pb::HoldStep::Finish => {}
         }

@@ -70,7 +70,7 @@ pub async fn all_disks_stall(cluster: &Cluster, seed: u32) {
     }
 }
 
-/// A backup succeeds although one node cannot save that it has taken part.
+/// A backup succeeds although one node cannot save that it has taken part. The next one leaves that node out.
 pub async fn backup_with_a_stalled_disk(cluster: &Cluster) {
     let source = ClusterBackupOptions {
         addresses: vec![rpc_address(1)],
@@ -79,10 +79,15 @@ pub async fn backup_with_a_stalled_disk(cluster: &Cluster) {
     };
     let progress = ProgressReporter::default();
     Machine::new(3).set_disk_stalled(true);
-    let creating = Box::pin(backup::create(&cluster.backups.0, &source, &progress));
-    if let Err(error) = within(OUTAGE_MAX, "a backup succeeds", creating).await {
-        story::broken("a backup succeeds", error);
+    for pause in [Duration::ZERO, NOTICED_AFTER] {
+        sleep(pause).await;
+        let creating = Box::pin(backup::create(&cluster.backups.0, &source, &progress));
+        if let Err(error) = within(OUTAGE_MAX, "a backup succeeds", creating).await {
+            story::broken("a backup succeeds", error);
+        }
     }
+    let warnings = progress.take_warnings();
+    assert!(warnings.iter().any(|it| it.contains("its disk has stalled")), "{warnings:?}");
     Machine::new(3).set_disk_stalled(false);
 }
 
