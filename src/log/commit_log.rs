@@ -123,9 +123,27 @@ impl Log {
         options: LogOptions,
         progress: &mut dyn FnMut(u64, u64),
     ) -> Result<(Self, Recovered), LogError> {
+        Self::open_announcing_cut(disk, clock, directory, options, progress, &|| Ok(()))
+    }
+
+    /// Like [`Log::open`], but calls `before_cut` before recovery cuts an unreadable end off the log.
+    pub(crate) fn open_announcing_cut(
+        disk: Arc<dyn Disk>,
+        clock: Arc<dyn Clock>,
+        directory: &Path,
+        options: LogOptions,
+        progress: &mut dyn FnMut(u64, u64),
+        before_cut: &dyn Fn() -> Result<(), LogError>,
+    ) -> Result<(Self, Recovered), LogError> {
         options.validate()?;
-        let (ready, recovered) =
-            recovery::recover(disk.as_ref(), clock.as_ref(), directory, &options, progress)?;
+        let (ready, recovered) = recovery::recover(
+            disk.as_ref(),
+            clock.as_ref(),
+            directory,
+            &options,
+            progress,
+            before_cut,
+        )?;
         let view = LogView::new(
             ready.segments,
             recovered.log_start,

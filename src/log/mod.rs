@@ -64,6 +64,7 @@ mod frame_part;
 mod idle;
 mod index;
 mod local;
+pub(crate) mod loss_marker;
 mod options;
 mod reconfigure;
 mod recovery;

@@ -28,6 +28,7 @@ pub(super) fn recover(
     directory: &Path,
     options: &LogOptions,
     progress: &mut dyn FnMut(u64, u64),
+    before_cut: &dyn Fn() -> Result<(), LogError>,
 ) -> Result<(RecoveredLogState, Recovered), LogError> {
     disk.create_dir_all(directory).map_err(|source| write_failed("creation", directory, source))?;
     let surveyor = LogDirectoryInspector {
@@ -44,6 +45,9 @@ pub(super) fn recover(
     recovery.remove(&survey.leftovers)?;
     if survey.segments.is_empty() {
         return recovery.begin(clock, survey);
+    }
+    if survey.torn {
+        before_cut()?;
     }
     recovery.restore(clock, survey)
 }

@@ -63,8 +63,8 @@ pub struct Published {
     high_watermark: watch::Sender<Offset>,
     /// Whether the high watermark has been set. Until then, the high watermark reads as 0 but is really unknown.
     has_high_watermark: AtomicBool,
-    /// Whether recovery has cut an unreadable end off the log since the node started.
-    was_tail_cut: AtomicBool,
+    /// Whether a recovery since the node started has found a reason why the log may lack acknowledged entries.
+    may_lack_entries: AtomicBool,
     // `phase` and `replica` use briefly held locks, because `ArcSwap` is too slow to update. Each store visits one slot
     // per thread, up to the peak thread count, and a node that leads a thousand Raft groups stores values constantly.
     phase: RwLock<Arc<Phase>>,
@@ -105,7 +105,7 @@ impl Default for Published {
             view: ArcSwapOption::empty(),
             high_watermark: watch::channel(Offset(0)).0,
             has_high_watermark: AtomicBool::new(false),
-            was_tail_cut: AtomicBool::new(false),
+            may_lack_entries: AtomicBool::new(false),
             phase: RwLock::new(Arc::new(Phase::Recovering { done_bytes: 0, total_bytes: 0 })),
             term: AtomicU64::new(0),
             committed_index: AtomicU64::new(u64::MAX),
@@ -148,12 +148,12 @@ impl Published {
         self.has_high_watermark.load(Ordering::Acquire)
     }
 
-    pub(crate) fn was_tail_cut(&self) -> bool {
-        self.was_tail_cut.load(Ordering::Acquire)
+    pub(crate) fn may_lack_entries(&self) -> bool {
+        self.may_lack_entries.load(Ordering::Acquire)
     }
 
-    pub(crate) fn note_recovery(&self, cut_bytes: u64) {
-        self.was_tail_cut.fetch_or(cut_bytes > 0, Ordering::Release);
+    pub(crate) fn note_recovery(&self, may_lack_entries: bool) {
+        self.may_lack_entries.fetch_or(may_lack_entries, Ordering::Release);
     }
 
     /// Subscribes to the high watermark.

@@ -13,7 +13,7 @@ use crate::actors::inspection::inspect_log;
 use crate::actors::raft::{AppendRejection, AppendResult, FlushOutcome, Persisted};
 use crate::diagnosis::explain::SLOW_FLUSH;
 use crate::log::compact::CompactionMode;
-use crate::log::{Appended, Entry, LogError, Synced, Written, producers};
+use crate::log::{Appended, Entry, LogError, Synced, Written, loss_marker, producers};
 use crate::raft::HardState;
 use duramen_metadata::coverage_point;
 use duramen_metadata::injected::{InjectedBug, is_injected};
@@ -73,6 +73,7 @@ impl OpenLogWithJobState {
             Err(error) if reset_to == Some(self.log.last_index()) => return Err(error.into()),
             Err(error) => return self.report(append, Err(error)),
         };
+        self.remove_loss_marker(slot);
         let is_staged = wants_journal && self.log.stage(&entries);
         self.plan.published.set_shares_syncs(is_staged);
         if append.measurement.has_records() {
@@ -98,6 +99,16 @@ impl OpenLogWithJobState {
             self.log.drop_behind(appended_bytes);
         }
         Ok(())
+    }
+
+    /// Removes the loss marker after an append at the level `fsync`. A leader sends only entries beyond those that it
+    /// counts as acknowledged, so a log that accepts them lacks none of those.
+    fn remove_loss_marker(&mut self, slot: &mut PoolThreadHandle<'_>) {
+        if self.has_loss_marker && self.config.durability == Durability::Fsync {
+            slot.may_block();
+            loss_marker::remove(&*self.plan.disk, &self.plan.directory);
+            self.has_loss_marker = false;
+        }
     }
 
     /// Returns whether consumers, peers or compaction are likely to read this replica's new records.

@@ -9,8 +9,8 @@ use super::open_log::OpenLogWithJobState;
 use super::worker::LogWorkerFailure;
 use super::{LogActor, LogPlan};
 use crate::history::{Event, TopicCompactionPolicy};
-use crate::log::LogOptions;
 use crate::log::compact::{CompactionMode, TopicCompactionRules};
+use crate::log::{LogOptions, loss_marker};
 use crate::tiering::{ReplicaTieringDeps, TopicTieringSettings};
 use actix::Context;
 use arc_swap::ArcSwap;
@@ -133,6 +133,10 @@ impl OpenLogWithJobState {
         }
         let fence = self.fence.clone();
         let _fenced = fence.enter()?;
+        if config.durability < Durability::Fsync && self.config.durability == Durability::Fsync {
+            loss_marker::create(&*self.plan.disk, &self.plan.directory)?;
+            self.has_loss_marker = true;
+        }
         self.log.reconfigure(&config.running_options(), config.early_roll_bytes)?;
         if config.tier.is_some() && self.config.tier.is_none() {
             self.cold.begin_tiering(self.log.view().start());

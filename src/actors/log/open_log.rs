@@ -19,10 +19,10 @@ use super::worker::{LogWorker, LogWorkerFailure};
 use crate::actors::inspection::inspect_log;
 use crate::actors::raft::{LogReady, WaitOver};
 use crate::history::runner::RecordLifecycleTaskDeps;
-use crate::log::{FreeSpaceWaiter, Log, Priority, RESUME_BYTES, Recovered};
+use crate::log::{FreeSpaceWaiter, Log, Priority, RESUME_BYTES, Recovered, loss_marker};
 use crate::partition::published::Phase;
 use crate::raft::RunLengthEncodedRaftTerms;
-use duramen_model::LogThrottle;
+use duramen_model::{Durability, LogThrottle};
 use duramen_observe::Wait;
 use duramen_supervision::FenceToken;
 use slog::{info, warn};
@@ -48,6 +48,8 @@ pub(crate) struct OpenLogWithJobState {
     pub(super) staged: Option<AppendAwaitingJournalSync>,
     /// The time of the oldest unsynced write, if the durability is `interval`.
     pub dirty_since: Option<Duration>,
+    /// Whether the log's directory may have a [`loss_marker`].
+    pub(super) has_loss_marker: bool,
     /// While the disk is full, the number of free bytes at which appends resume, and the time at which the wait began.
     pub awaiting_space: Option<(u64, Duration)>,
     /// The work to do when the log next becomes idle, and a guard that counts the log as recently written. An append of
@@ -176,12 +178,14 @@ impl OpenLogWithJobState {
         let mut progress = |done_bytes, total_bytes| {
             plan.published.set_phase(Phase::Recovering { done_bytes, total_bytes });
         };
-        let (mut log, mut recovered) = Log::open(
+        let create_loss_marker = || loss_marker::create(&*plan.disk, &plan.directory);
+        let (mut log, mut recovered) = Log::open_announcing_cut(
             Arc::clone(&plan.disk),
             Arc::clone(&plan.clock),
             &plan.directory,
             config.options.clone(),
             &mut progress,
+            &create_loss_marker,
         )?;
         if let Some(space) = &plan.shared.space {
             log.share_space(Arc::clone(space));
@@ -194,12 +198,16 @@ impl OpenLogWithJobState {
         let cold = RecordLifecycleTaskDeps::open(&worker, &fence, &log)?;
         let hard_state = read_hard_state(&plan)?;
         let producers = recover_producers(&plan, &log.view(), &recovered)?;
+        if config.durability < Durability::Fsync {
+            create_loss_marker()?;
+        }
+        let has_loss_marker = loss_marker::exists(&*plan.disk, &plan.directory)?;
         inspect_log(&log);
         drop(fenced);
         info!(plan.logger, "log recovered"; "clean" => recovered.clean,
             "records" => recovered.next_offset.0, "cut_bytes" => recovered.cut_bytes,
             "scanned_bytes" => recovered.scanned_bytes, "replayed_entries" => replayed);
-        plan.published.note_recovery(recovered.cut_bytes);
+        plan.published.note_recovery(has_loss_marker || recovered.cut_bytes > 0);
         // Readers see none of the recovered records until the raft actor has published how much is committed.
         plan.published.publish_log_view(log.view());
         let Recovered { terms, last_index, previous_term, next_offset, .. } = recovered;
@@ -221,6 +229,7 @@ impl OpenLogWithJobState {
             cold,
             staged: None,
             dirty_since: None,
+            has_loss_marker,
             in_use: None,
             awaiting_space: None,
             last_slow_logged: LogThrottle::default(),

@@ -13,9 +13,9 @@ impl RaftActor {
         let Some(raft) = self.raft.as_mut().filter(|raft| raft.proves_lost_entries(message)) else {
             return;
         };
-        // The level at the start counts too, because the topic's may have been raised while this node was down.
+        // The levels count besides the loss marker, which a full disk may have had no room for.
         let durability = self.plan.options.durability.min(self.plan.entry_limits().durability);
-        if durability == Durability::Fsync && !self.plan.published.was_tail_cut() {
+        if durability == Durability::Fsync && !self.plan.published.may_lack_entries() {
             error!(self.env.logger(), "entries that were synced and acknowledged are gone";
                 "acknowledged" => message.commit.0, "last_index" => raft.last().0,
                 "leader" => self.plan.name_of(message.from.node()));

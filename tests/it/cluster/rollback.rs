@@ -5,6 +5,7 @@ use duramen::api::partition::{PartitionApi, PartitionState};
 use duramen::log::disk::sim::{CrashMode, SimDisk};
 use duramen::model::{Durability, GroupId, NodeId};
 use duramen::testing::{Cluster, TestNode, block_on};
+use duramen::wire::pb::duramen::v1 as pb;
 use duramen_sim::simulate;
 
 /// Returns nodes 1 and 2, and node 3, which has restarted without its last record of the topic `log`.
@@ -89,8 +90,50 @@ fn a_damaged_last_write_is_copied_again_and_is_no_rollback() {
         bytes[position] ^= 1;
         std::fs::write(&file, bytes).unwrap();
 
+        // The start that cuts the damaged write off ends before it hears from the leader.
+        let leader = cluster.node(cluster.leader_of("log", 0));
+        leader.peers().cut(NodeId(3), true);
+        let node = stopped.start_unsettled();
+        node.until("the log is recovered", |node| node.log().published().view().is_some());
+        let stopped = node.crash();
+        leader.peers().cut(NodeId(3), false);
+
         let node = stopped.start_unsettled();
         node.until("it has the record again", has_record);
         assert_eq!(node.log().describe().state, PartitionState::Serving);
+    });
+}
+
+#[test]
+fn a_power_cut_while_the_durability_is_raised_is_no_rollback() {
+    simulate(|| {
+        let mut cluster = Cluster::start(3);
+        assert_ne!(cluster.leader_of("log", 0), 3);
+        let set_durability = |level: Durability| {
+            let values = [("durability".to_owned(), level.name().to_owned())].into();
+            let settings = Some(pb::TopicSettings { values });
+            let request =
+                pb::AlterTopicRequest { name: "log".into(), settings, ..Default::default() };
+            block_on(cluster.admin(1).alter_topic(request)).unwrap();
+            cluster
+                .node(3)
+                .until("it has the level", |node| node.log().describe().durability == level);
+        };
+        let has_record = |node: &TestNode| node.values().is_ok_and(|values| values.len() == 1);
+        let directory = cluster.node(3).data_dir().join("partitions/log/0");
+        let file = directory.join(format!("{:020}.store", 0));
+        set_durability(Durability::Os);
+        let synced_bytes = std::fs::read(&file).unwrap();
+        append(&cluster, "unsynced");
+        cluster.node(3).until("it has the record", has_record);
+        set_durability(Durability::Fsync);
+        // The node has stored the new level, but the sync of the log has not reached the disk.
+        let stopped = cluster.take(3).crash();
+        std::fs::write(&file, synced_bytes).unwrap();
+
+        let node = stopped.start_unsettled();
+        node.until("it has the record again", has_record);
+        assert_eq!(node.log().describe().state, PartitionState::Serving);
+        assert!(!directory.join("lossy").exists(), "a later rollback would go unnoticed");
     });
 }
