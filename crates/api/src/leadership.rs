@@ -173,7 +173,7 @@ impl Leadership {
     /// Records a report about the leader of a Raft group. A report from an older term is ignored. A report without a
     /// leader does not replace a leader that is already known for the same term.
     pub fn learn(&self, group: GroupId, term: Term, leader: Option<ReplicaId>) {
-        self.put(group, KnownLeader { term, leader, led_here: None });
+        self.put(group, KnownLeader { term, leader, led_here: None }, false);
         // Mark the group as leaderless if the replica has lost contact with its leader. The table still lists that
         // leader, so requests continue to go there.
         if self.of(group).is_none_or(|known| known.term <= term) {
@@ -183,11 +183,25 @@ impl Leadership {
 
     /// Records that the local replica `me` leads the Raft group, whose current membership is `members`.
     pub fn leads_here(&self, group: GroupId, term: Term, me: ReplicaId, members: Arc<Membership>) {
-        self.put(group, KnownLeader { term, leader: Some(me), led_here: Some(members) });
+        self.publish_local_leader(group, term, me, members, false);
+    }
+
+    /// Like [`Leadership::leads_here`], but also records, in the same step, whether a crash could still undo `members`.
+    #[doc(hidden)]
+    pub fn publish_local_leader(
+        &self,
+        group: GroupId,
+        term: Term,
+        me: ReplicaId,
+        members: Arc<Membership>,
+        has_unsaved_members: bool,
+    ) {
+        let new = KnownLeader { term, leader: Some(me), led_here: Some(members) };
+        self.put(group, new, has_unsaved_members);
         self.set_has_leader(group, true);
     }
 
-    fn put(&self, group: GroupId, new: KnownLeader) {
+    fn put(&self, group: GroupId, new: KnownLeader, has_unsaved_members: bool) {
         let mut known = self.lock_leaders();
         let is_news = known.get(&group).is_none_or(|old| {
             let says_more = new.leader.is_some() || old.leader.is_none();
@@ -198,6 +212,11 @@ impl Leadership {
                 self.elections.lock().remove(&group);
             } else if known.get(&group).is_some_and(|old| old.term < new.term) {
                 self.elections.lock().insert(group, self.clock.monotonic());
+            }
+            if has_unsaved_members {
+                self.unsaved_members.lock().insert(group);
+            } else {
+                self.unsaved_members.lock().remove(&group);
             }
             known.insert(group, new);
             drop(known);
@@ -263,13 +282,10 @@ impl Leadership {
         here.map(|(group, known)| (*group, known.clone())).collect()
     }
 
-    /// Records whether the local leader's membership would survive a crash. A membership that would not must be marked
-    /// before it is passed to [`Leadership::leads_here`].
+    /// Records that the membership which the local leader published last would now survive a crash.
     #[doc(hidden)]
-    pub fn set_members_saved(&self, group: GroupId, are_saved: bool) {
-        if !are_saved {
-            self.unsaved_members.lock().insert(group);
-        } else if self.unsaved_members.lock().remove(&group) {
+    pub fn note_members_saved(&self, group: GroupId) {
+        if self.unsaved_members.lock().remove(&group) {
             self.changes.send_modify(|count| *count += 1);
         }
     }
@@ -323,6 +339,23 @@ mod tests {
         table.leads_no_more(GroupId::LOG, two);
         assert_eq!(table.of(GroupId::LOG).and_then(|known| known.leader), None);
         assert!(table.led_here().is_empty());
+    }
+
+    #[test]
+    fn members_never_count_as_saved_because_other_members_are() {
+        let table = Leadership::default();
+        let me = ReplicaId::FIRST;
+        table.publish_local_leader(GroupId::LOG, Term(2), me, Arc::default(), true);
+        table.publish_local_leader(
+            GroupId::LOG,
+            Term(1),
+            me,
+            Arc::new(Membership::lone(me)),
+            false,
+        );
+        assert!(table.led_here_with_saved_members().is_empty());
+        table.note_members_saved(GroupId::LOG);
+        assert_eq!(table.led_here_with_saved_members().len(), 1);
     }
 
     #[tokio::test(start_paused = true)]

@@ -79,7 +79,7 @@ impl RaftActor {
         if is_same {
             if self.published_role.has_unsaved_members && !has_unsaved_members {
                 self.published_role.has_unsaved_members = false;
-                self.plan.leadership.set_members_saved(self.plan.group, true);
+                self.plan.leadership.note_members_saved(self.plan.group);
             }
             return;
         }
@@ -119,8 +119,13 @@ impl RaftActor {
         let group = self.plan.group;
         let me = self.plan.me;
         if role == Role::Leader {
-            self.plan.leadership.set_members_saved(group, !has_unsaved_members);
-            self.plan.leadership.leads_here(group, term, me, Arc::clone(&members));
+            self.plan.leadership.publish_local_leader(
+                group,
+                term,
+                me,
+                members,
+                has_unsaved_members,
+            );
         } else {
             if was_leader {
                 // `Leadership::learn` never forgets a leader within a term, so this replica's leadership is withdrawn
