@@ -49,7 +49,8 @@ pub enum RemovalRisk {
 ///
 /// # Errors
 /// Fails unless an intact, complete copy and a majority that can write remain. A group that full disks have already
-/// stopped needs only a running majority, because removing replicas is a way to free space.
+/// stopped needs only a running majority, because removing replicas is a way to free space. That does not apply to
+/// removing a healthy replica, which frees no space where it is needed.
 pub fn check_removal(
     replicas: &[ReplicaCondition],
     removed: &[ReplicaId],
@@ -70,7 +71,9 @@ pub fn check_removal(
     }
     let can_write =
         |voter: &ReplicaCondition| voter.is_running && voter.can_store && voter.is_complete;
-    if is_majority(voters(), |voter| voter.can_store) && !is_majority(remaining(), can_write) {
+    let removes_healthy = voters().any(|voter| removed.contains(&voter.id) && voter.is_in_sync());
+    let must_write = removes_healthy || is_majority(voters(), |voter| voter.can_store);
+    if must_write && !is_majority(remaining(), can_write) {
         return Err(RemovalRisk::NoWritableMajority);
     }
     Ok(())
@@ -107,7 +110,8 @@ mod tests {
             ("well", "learner", Err(NoMajority)),
             ("well", "well", Ok(())),
             ("well", "down", Err(NoMajority)),
-            ("well", "full", Ok(())),
+            ("well", "full", Err(NoWritableMajority)),
+            ("well", "full full", Err(NoWritableMajority)),
             ("well", "damaged", Err(NoIntactCopy)),
             ("well", "lagging", Err(NoIntactCopy)),
             ("well", "damaged learner", Err(NoIntactCopy)),
@@ -121,6 +125,8 @@ mod tests {
             ("down", "well full", Ok(())),
             ("damaged", "damaged", Err(NoIntactCopy)),
             ("damaged", "well", Ok(())),
+            ("damaged", "full", Ok(())),
+            ("full", "well full", Ok(())),
             ("full", "full full", Ok(())),
             ("learner", "damaged down", Ok(())),
         ] {
