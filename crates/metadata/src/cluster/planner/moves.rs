@@ -165,6 +165,8 @@ impl PlacementPlanner<'_> {
             && self.zone_mates(placement, target, Some(source))
                 <= self.zone_mates(placement, source, None)
             && self.room(partition, target) == Room::Ample
+            // A node still reports a failed copy for a moment after that was cancelled.
+            && self.node(target).can_host(partition.group)
     }
 
     fn spread_of_move(

@@ -7,7 +7,7 @@ use crate::cluster::catalogue::{Replica, ReplicaState};
 use crate::cluster::command::Command;
 use crate::cluster::view::{NodeImpairment, RemovalRisk, ReplicaCondition, check_removal};
 use crate::injected::{InjectedBug, is_injected};
-use duramen_model::{CLUSTER_VIEW_SINCE, NodeId, ReplicaId};
+use duramen_model::{CLUSTER_VIEW_SINCE, GroupId, NodeId, ReplicaId};
 use std::cmp::Reverse;
 
 /// The maximum number of new replicas that may be joining their Raft groups at once. Each of them copies a partition
@@ -67,9 +67,7 @@ impl PlacementPlanner<'_> {
             );
         }
         let joining = placement.staying().filter(|replica| replica.state == ReplicaState::Joining);
-        let is_stuck = |node: &NodeId| {
-            self.node(*node).is_down() || !self.node(*node).condition.can_store(group)
-        };
+        let is_stuck = |node: &NodeId| self.is_copy_stuck(group, *node);
         if let Some(node) = joining.map(|replica| replica.id.node()).find(is_stuck) {
             return Some(format!(
                 "the new replica on {} cannot store records",
@@ -131,7 +129,7 @@ impl PlacementPlanner<'_> {
     ) -> Option<NodeId> {
         nodes.min_by_key(|&node| {
             (
-                !self.node(node).can_store(),
+                !self.node(node).can_host(partition.group),
                 self.zone_mates(partition.placement, node, None),
                 self.room(partition, node),
                 self.disks().get(node).pressure_adding(self.sizes().get(partition.group)),
@@ -231,24 +229,27 @@ impl PlacementPlanner<'_> {
         !self.node(node).is_reachable() && !self.inputs.doubtful.contains(&node)
     }
 
+    /// Returns whether the joining replica on `node` cannot finish its copy, because it or its node has failed.
+    fn is_copy_stuck(&self, group: GroupId, node: NodeId) -> bool {
+        let view = self.node(node);
+        self.is_absent(node) || view.is_reachable() && view.has_reported() && !view.can_host(group)
+    }
+
     /// Returns whether to give up a copy, because its node is leaving, or because it cannot end and the partition does
     /// as well without it.
     fn should_cancel(&self, partition: PlannedPartition<'_>, joining: &Replica) -> bool {
         let node = joining.id.node();
         let is_as_good = |other: NodeId| {
-            self.node(other).can_store()
+            self.node(other).can_host(partition.group)
                 && self.room(partition, other) == Room::Ample
                 && self.zone_mates(partition.placement, other, Some(node))
                     <= self.zone_mates(partition.placement, node, None)
         };
-        let view = self.node(node);
-        let is_stuck =
-            self.is_absent(node) || view.is_reachable() && view.has_reported() && !view.can_store();
         let is_dispensable = || {
             self.replica_count(partition) > partition.goal
                 || self.free_nodes(partition).any(is_as_good)
         };
-        !self.is_active(node) || is_stuck && is_dispensable()
+        !self.is_active(node) || self.is_copy_stuck(partition.group, node) && is_dispensable()
     }
 
     /// Ranks a partition's replicas for removal. The highest is the one that the partition misses least.

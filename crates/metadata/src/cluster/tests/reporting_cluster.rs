@@ -14,6 +14,8 @@ pub enum Failure {
     Stalled,
     Full,
     Unreported,
+    /// The node's replica of the topic `log` is quarantined.
+    Quarantined,
 }
 
 #[derive(Default)]
@@ -105,6 +107,10 @@ impl ReportingCluster {
             let condition = NodeSelfReportedHealth {
                 is_disk_stalled: has(Failure::Stalled),
                 is_disk_full: has(Failure::Full),
+                failed_replicas: has(Failure::Quarantined)
+                    .then_some(GroupId::LOG)
+                    .into_iter()
+                    .collect(),
                 damaged_replicas: damaged.remove(id).unwrap_or_default(),
                 ..Default::default()
             };

@@ -176,7 +176,7 @@ fn a_leaving_node_waits_for_a_disk_with_room() {
 
 #[test]
 fn a_copy_to_a_node_that_fails_goes_to_another_node() {
-    for failure in [Failure::Down, Failure::Full, Failure::Stalled] {
+    for failure in [Failure::Down, Failure::Full, Failure::Stalled, Failure::Quarantined] {
         let mut cluster = ReportingCluster::of("-----", DISK);
         cluster.set_factor("log", 4);
         cluster.step(ClusterBalancingMode::Nothing, 1);
@@ -185,6 +185,21 @@ fn a_copy_to_a_node_that_fails_goes_to_another_node() {
         cluster.settle();
         assert_eq!(hosts(&cluster, "log"), [[1, 2, 3, 5].into()]);
     }
+}
+
+#[test]
+fn a_move_whose_new_replica_is_quarantined_is_cancelled() {
+    let mut cluster = ReportingCluster::of("aab", DISK);
+    let target = cluster.join('c', DISK);
+    cluster.step(ClusterBalancingMode::Nothing, 1);
+    assert_eq!(hosts(&cluster, "log"), [[1, 2, 3, 4].into()]);
+    cluster.failures.insert(target, Failure::Quarantined);
+    let steps = cluster.step(ClusterBalancingMode::Nothing, 1);
+    assert!(
+        matches!(steps[..], [Command::DropReplica { replica, .. }] if replica.node() == target)
+    );
+    assert_eq!(cluster.settle_with(ClusterBalancingMode::Nothing), []);
+    assert_eq!(hosts(&cluster, "log"), [[1, 2, 3].into()]);
 }
 
 #[test]

@@ -80,6 +80,11 @@ impl NodeView {
             && self.condition.is_running(GroupId::CONTROLLER)
     }
 
+    /// Like [`Self::can_store`], but also demands that the node's replica of `group`, if it has one, has not failed.
+    pub(super) fn can_host(&self, group: GroupId) -> bool {
+        self.can_store() && self.condition.can_store(group)
+    }
+
     /// Returns whether the node has no problem for which it gets fewer leaders than the others.
     pub(super) fn is_fit_to_lead(&self) -> bool {
         let has_label = self.has_slow_disk_label || self.damage_label.is_some();
