@@ -1,7 +1,7 @@
 //! Keeps new partitions off unsuitable nodes. The catalogue places them by a rule that must never change, so the
 //! proposer steers it with the list of nodes to avoid that is stored beside the command.
 
-use super::space::{DiskLoads, PartitionSizes};
+use super::space::nearly_full_nodes;
 use crate::cluster::catalogue::Catalogue;
 use crate::cluster::command::Command;
 use crate::cluster::placement::rack;
@@ -33,9 +33,7 @@ pub fn nodes_to_avoid(
         for node in unable.iter().take(usable.len() - factor) {
             usable.remove(node);
         }
-        let disks = DiskLoads::of(catalogue, snapshot, &PartitionSizes::of(catalogue, snapshot));
-        let nearly_full = active.iter().filter(|id| disks.get(**id).is_nearly_full());
-        let nearly_full: BTreeSet<_> = nearly_full.copied().collect();
+        let nearly_full = nearly_full_nodes(catalogue, snapshot);
         for node in &nearly_full {
             let others = usable.iter().copied().filter(|other| other != node).collect();
             // If all comparable nodes are nearly full, they share the new partitions.

@@ -6,9 +6,9 @@
 
 use crate::cluster::balance::Tolerance;
 use crate::cluster::catalogue::{Catalogue, ReplicaState};
-use crate::cluster::view::ClusterSnapshot;
+use crate::cluster::view::{ClusterSnapshot, NodeStatusReport};
 use duramen_model::{GroupId, NodeId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The size below which a partition is never large.
 const LARGE_BYTES_MIN: u64 = 1 << 20;
@@ -127,7 +127,7 @@ impl DiskLoad {
         }
     }
 
-    pub fn is_nearly_full(&self) -> bool {
+    fn is_nearly_full(&self) -> bool {
         self.capacity_bytes.is_some() && self.fill_with(0) > FILL_MAX
     }
 
@@ -212,4 +212,27 @@ impl DiskLoads {
     pub fn get(&self, node: NodeId) -> DiskLoad {
         self.0.get(&node).copied().unwrap_or_default()
     }
+}
+
+/// Returns the active nodes that are fuller than [`FILL_MAX`], once the copies under way have ended.
+pub(super) fn nearly_full_nodes(
+    catalogue: &Catalogue,
+    snapshot: &ClusterSnapshot,
+) -> BTreeSet<NodeId> {
+    // This runs for each new topic, so it looks up and sorts the partitions' sizes only if some node may qualify.
+    let mut replicas = catalogue.partitions().flat_map(|(.., placement)| &placement.replicas);
+    let has_copies = replicas.any(|replica| replica.state == ReplicaState::Joining);
+    let mut reports = snapshot.members().filter_map(|(_, view)| view.status.as_deref());
+    if !has_copies && !reports.any(reports_nearly_full) {
+        return BTreeSet::new();
+    }
+    let disks = DiskLoads::of(catalogue, snapshot, &PartitionSizes::of(catalogue, snapshot));
+    let active = catalogue.active_nodes().map(|(id, _)| id);
+    active.filter(|id| disks.get(*id).is_nearly_full()).collect()
+}
+
+fn reports_nearly_full(report: &NodeStatusReport) -> bool {
+    let sizes = report.replicas.values().filter_map(|replica| replica.bytes);
+    let used_bytes: f64 = sizes.map(|bytes| bytes as f64).sum();
+    report.capacity_bytes.is_some_and(|capacity| used_bytes > FILL_MAX * capacity as f64)
 }
