@@ -10,7 +10,7 @@ use duramen_model::{GroupId, ReplicaId, Term};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// What the peer has been told on the current connection.
+/// The reports that were sent on the current connection.
 #[derive(Default)]
 pub(super) struct SentReports {
     led_groups: BTreeMap<GroupId, (Term, ReplicaId)>,
@@ -19,7 +19,7 @@ pub(super) struct SentReports {
 }
 
 impl SentReports {
-    /// Adds to `frame` whatever the peer has not been told yet.
+    /// Adds to `frame` whatever has changed since the last frame.
     pub fn add_changes(&mut self, leadership: &Leadership, frame: &mut pb::PeerFrame) {
         frame.leads = self.take_new_leaderships(leadership);
         let condition = leadership.conditions().own();

@@ -561,8 +561,7 @@ impl PartitionApi for PartitionHandle {
             reason,
             start: view.as_ref().map_or(Offset(0), |view| self.start_in(view)),
             high_watermark: published.high_watermark(),
-            size_bytes: view.as_ref().map_or(0, |view| view.size_bytes())
-                + published.history().view().map_or(0, |cold| cold.size_bytes()),
+            size_bytes: published.size_bytes().unwrap_or(0),
             segments: view
                 .as_ref()
                 .map_or(0, |view| u32::try_from(view.segments()).unwrap_or(u32::MAX)),

@@ -129,6 +129,8 @@ pub(super) fn rack(node: Option<&Node>) -> Option<&String> {
 
 /// Counts the partition's replicas on other nodes in the same rack as `node`. Ignores leaving nodes and leaving
 /// replicas. A node without a rack label is treated as alone in its rack.
+///
+/// Stored commands are replayed with this count, so it must never change. The planner has its own, `zone_mates`.
 fn rack_mates(catalogue: &Catalogue, placement: &Placement, node: NodeId) -> usize {
     let Some(own) = rack(catalogue.nodes.get(&node)) else { return 0 };
     let others = placement.staying().map(|replica| replica.id.node());
