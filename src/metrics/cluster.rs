@@ -39,11 +39,11 @@ fn read_partitions(
     let mut leaderless = PartitionCountsByTopic::default();
     let mut under_replicated = PartitionCountsByTopic::default();
     for (group, name, topic, placement) in catalogue.partitions() {
-        if view.leader_with_majority(cluster, group, placement).0.is_none() {
+        let (leader, _) = view.leader_with_majority(cluster, group, placement);
+        if leader.is_none() {
             leaderless.add(name.as_str());
         }
-        let replicas = cluster.replicas(group, placement);
-        if replicas.iter().filter(|replica| replica.is_in_sync()).count() < goals.of(topic) {
+        if cluster.in_sync_nodes(group, placement, leader).len() < goals.of(topic) {
             under_replicated.add(name.as_str());
         }
     }

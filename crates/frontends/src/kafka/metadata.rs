@@ -62,7 +62,8 @@ pub async fn handle_metadata(
     if brokers.is_empty() {
         return Err(FatalRequestError::Unavailable(CATALOGUE_BEHIND.into()));
     }
-    let mut there: BTreeSet<i32> = brokers.iter().map(|broker| broker.id).collect();
+    let listed: BTreeSet<i32> = brokers.iter().map(|broker| broker.id).collect();
+    let mut there = listed.clone();
     for node in session.app.topics.nodes().iter().filter(|node| !node.is_there) {
         there.remove(&broker_id(node.id));
     }
@@ -72,7 +73,7 @@ pub async fn handle_metadata(
         Ok(topic) => {
             let id = Uuid::from_bytes(session.app.id_of(topic.id));
             let is_internal = session.app.is_internal(&topic.name);
-            describe(topic, &there, &snapshot, &catalogue)
+            describe(topic, &listed, &there, &snapshot, &catalogue)
                 .with_topic_id(id)
                 .with_is_internal(is_internal)
         }
@@ -93,11 +94,7 @@ pub async fn handle_metadata(
     // Substitute missing leaders only for librdkafka's consumers. They are recognised by not allowing automatic topic
     // creation, which librdkafka's producers allow by default.
     if session.is_librdkafka && !session.has_produced && !request.allow_auto_topic_creation {
-        librdkafka::substitute_missing_leaders(
-            &mut described,
-            &brokers.iter().map(|broker| broker.id).collect(),
-            &session.app.topics,
-        );
+        librdkafka::substitute_missing_leaders(&mut described, &listed, &session.app.topics);
     }
     let brokers = brokers.into_iter().map(|broker| {
         MetadataResponseBroker::default()
@@ -238,21 +235,25 @@ impl KafkaSession {
     }
 }
 
+/// Describes a topic. `listed` has the brokers of the response, and `there` those of them that this node reaches.
 fn describe(
     topic: TopicView,
+    listed: &BTreeSet<i32>,
     there: &BTreeSet<i32>,
     snapshot: &ClusterSnapshot,
     catalogue: &Catalogue,
 ) -> MetadataResponseTopic {
     let known = catalogue.topics.get(topic.name.as_str());
     let partitions = topic.partitions.iter().map(|partition| {
-        let replicas = known.and_then(|known| {
+        let in_sync = known.and_then(|known| {
             let group = GroupId::partition_of(known.id, partition.partition);
-            Some(snapshot.replicas(group, known.partitions.get(partition.partition as usize)?))
+            let placement = known.partitions.get(partition.partition as usize)?;
+            Some(snapshot.in_sync_nodes(group, placement, partition.leader))
         });
         let is_in_sync = |node: NodeId| {
             snapshot.node(node).condition.serves_kafka_clients()
-                && replicas.iter().flatten().any(|it| it.id.node() == node && it.is_in_sync())
+                && listed.contains(&broker_id(node))
+                && in_sync.as_ref().is_some_and(|nodes| nodes.contains(&node))
         };
         describe_one(partition, there, &is_in_sync)
     });
@@ -277,8 +278,7 @@ fn describe_one(
         nodes.map(|node| BrokerId(broker_id(node))).collect::<Vec<_>>()
     };
     // As in Kafka, the leader is always in sync.
-    let in_sync =
-        replicas(&|node| leader == Some(broker_id(node)) || is_reachable(node) && is_in_sync(node));
+    let in_sync = replicas(&|node| leader == Some(broker_id(node)) || is_in_sync(node));
     MetadataResponsePartition::default()
         .with_error_code(code)
         .with_partition_index(partition.partition as i32)
@@ -286,7 +286,7 @@ fn describe_one(
         .with_leader_epoch(leader.map_or(-1, |_| epoch(partition.term)))
         .with_replica_nodes(replicas(&|_| true))
         .with_isr_nodes(in_sync)
-        .with_offline_replicas(replicas(&|node| !is_reachable(node)))
+        .with_offline_replicas(replicas(&|node| !is_reachable(node) && !is_in_sync(node)))
 }
 
 /// Converts a Raft term to a Kafka leader epoch. Stored batches carry the same value.

@@ -3,6 +3,7 @@
 
 mod authorization;
 mod balance;
+mod broken_links;
 mod catalogue;
 mod explicit_assignment;
 mod hidden_settings;

@@ -174,6 +174,36 @@ impl ClusterSnapshot {
         replicas.collect()
     }
 
+    /// Returns the nodes whose replicas are in sync with `leader`. Unlike [`Self::replicas`], this takes the leader's
+    /// word for a node behind a broken link, so it is only for display.
+    pub fn in_sync_nodes(
+        &self,
+        group: GroupId,
+        placement: &Placement,
+        leader: Option<NodeId>,
+    ) -> Vec<NodeId> {
+        let mut replicas = self.replicas(group, placement);
+        for replica in replicas.iter_mut().filter(|replica| !replica.is_running) {
+            let node = replica.id.node();
+            if leader.is_some_and(|leader| self.bridges_broken_link(leader, node)) {
+                replica.is_running = self.node(node).condition.is_running(group);
+                replica.can_store = self.node(node).condition.can_store(group);
+            }
+        }
+        replicas.iter().filter(|it| it.is_in_sync()).map(|it| it.id.node()).collect()
+    }
+
+    /// Returns whether `leader` is connected to `node`, while another member reports that its link to `node` is broken.
+    fn bridges_broken_link(&self, leader: NodeId, node: NodeId) -> bool {
+        let is_connected = |view: &NodeView| {
+            let status = view.status.as_ref().filter(|_| view.is_reachable());
+            status.map(|status| status.connected_peers.contains(&node))
+        };
+        let is_other_end =
+            |view: &NodeView| view.condition.has_broken_link && is_connected(view) == Some(false);
+        is_connected(self.node(leader)) == Some(true) && self.members.values().any(is_other_end)
+    }
+
     fn statuses(
         &self,
         group: GroupId,
