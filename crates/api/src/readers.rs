@@ -76,6 +76,12 @@ impl Readers {
         self.is_left_behind.swap(is_left_behind, Ordering::AcqRel)
     }
 
+    /// Returns the flag that [`Reader::is_left_behind`] reports.
+    #[doc(hidden)]
+    pub fn is_left_behind(&self) -> bool {
+        self.is_left_behind.load(Ordering::Acquire)
+    }
+
     /// Wakes the readers that registered with [`Reader::mark_at_change`]. Must be called after every change that a
     /// reader could see: a change of the partition's offsets, role or state, or a completed load from the object store.
     pub fn changed(&self) {
@@ -134,7 +140,7 @@ impl Reader {
     /// still receive those records.
     #[doc(hidden)]
     pub fn is_left_behind(&self) -> bool {
-        self.readers.is_left_behind.load(Ordering::Acquire)
+        self.readers.is_left_behind()
     }
 
     /// Requests that `slot` be marked in `changes` when the partition next changes. Call this method before reading the

@@ -66,7 +66,7 @@ pub(crate) struct PartitionHandleInner {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) limits: BatchLimits,
     durability: Durability,
-    cold_reads: Semaphore,
+    cold_reads: Arc<Semaphore>,
     rejected_requests: AtomicU64,
     service_failures: ServiceFailureTracker,
     overload: Mutex<OverloadRejectionTracker>,
@@ -99,7 +99,7 @@ impl PartitionHandle {
         logger: Logger,
         instruments: Instruments,
     ) -> Self {
-        let cold_reads = Semaphore::new(COLD_READS_MAX);
+        let cold_reads = Arc::new(Semaphore::new(COLD_READS_MAX));
         let refused = AtomicU64::new(0);
         let overload = Mutex::default();
         let inner = Arc::new(PartitionHandleInner {

@@ -14,6 +14,8 @@ const DAMAGE_RETRY_PERIOD: Duration = Duration::from_secs(20);
 /// If no read has hit damaged data for this long, the next such read starts a new `DAMAGE_RETRY_PERIOD` period, during
 /// which readers are told to retry.
 const DAMAGE_SERIES_GAP: Duration = Duration::from_secs(3600);
+/// How long a read may still take on a follower whose disk has stalled. The stall may affect only writes.
+const STALLED_READ_WAIT: Duration = Duration::from_secs(1);
 
 impl PartitionHandle {
     /// Returns the readers' view of the log. Fails until the log is open and the replica knows how much is committed.
@@ -64,15 +66,46 @@ impl PartitionHandle {
         Ok(())
     }
 
-    /// Runs a read on the blocking pool, because it may wait for the disk.
+    /// Runs a read on the blocking pool, because it may wait for the disk. Stops waiting for a stalled disk once
+    /// another replica leads, so that the client can read there.
     pub(super) async fn read_blocking<T: Send + 'static>(
         &self,
         read: impl FnOnce() -> Result<T, LogError> + Send + 'static,
     ) -> Result<T, ReadError> {
-        let _permit = self.inner.cold_reads.acquire().await;
-        match tokio::task::spawn_blocking(read).await {
+        let finished = async {
+            // The thread holds the permit, so that retries of an abandoned read cannot use up the pool.
+            let permit = Arc::clone(&self.inner.cold_reads).acquire_owned().await;
+            let read_with_permit = move || {
+                let _permit = permit;
+                read()
+            };
+            tokio::task::spawn_blocking(read_with_permit).await
+        };
+        let joined = tokio::select! {
+            biased;
+            joined = finished => joined,
+            error = Box::pin(self.until_reads_are_abandoned()) => return Err(error),
+        };
+        match joined {
             Ok(outcome) => outcome.map_err(|error| self.to_read_error(error)),
             Err(error) => Err(ReadError::Io { message: format!("the read was aborted: {error}") }),
+        }
+    }
+
+    /// Waits until this replica has followed with a stalled disk for `STALLED_READ_WAIT`. Returns the readers' error.
+    async fn until_reads_are_abandoned(&self) -> ReadError {
+        let published = &self.inner.published;
+        let mut changes = published.watch();
+        loop {
+            while !published.readers().is_left_behind() {
+                // This cannot fail, because `published` owns the sender.
+                let _ = changes.changed().await;
+            }
+            tokio::time::sleep(STALLED_READ_WAIT).await;
+            if published.readers().is_left_behind() {
+                let message = "this node's disk has stalled: read from another node".into();
+                return ReadError::Unavailable { message, retry_after: RETRY_AFTER };
+            }
         }
     }
 

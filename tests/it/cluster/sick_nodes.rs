@@ -3,7 +3,7 @@
 use crate::frontends::kafka::Client;
 use crate::frontends::kafka_groups::metadata;
 use crate::harness::binary::http;
-use duramen::api::partition::{PartitionApi, PendingAck, ProduceError};
+use duramen::api::partition::{PartitionApi, PendingAck, ProduceError, ReadError};
 use duramen::log::disk::SimDisk;
 use duramen::model::{NodeId, Offset, Record, Timestamp};
 use duramen::ops::settings::Settings;
@@ -262,9 +262,8 @@ fn a_leader_whose_reads_hang_hands_over_to_a_replica_that_can_read() {
         disk.set_cold(true);
         let hold = disk.hold_reads();
         let partition = cluster.node(SICK).partition(TOPIC, 0);
-        let hanging = std::thread::spawn(move || {
-            block_on(partition.read_records(Offset(0), 1, 1024)).is_ok()
-        });
+        let hanging =
+            std::thread::spawn(move || block_on(partition.read_records(Offset(0), 1, 1024)));
         until_nothing_is_led_by_the_sick_node(&cluster);
         cluster.until("the stall is known", |cluster| {
             cluster.node(1).cluster().leadership.conditions().of(NodeId(3)).is_disk_stalled
@@ -274,8 +273,10 @@ fn a_leader_whose_reads_hang_hands_over_to_a_replica_that_can_read() {
             block_on(leader.read_records(Offset(0), 1, 1024))
                 .is_ok_and(|records| records.len() == 1)
         });
+        cluster.until("the hanging read is abandoned", |_| hanging.is_finished());
+        let outcome = hanging.join().unwrap();
+        assert!(matches!(outcome, Err(ReadError::Unavailable { .. })), "{outcome:?}");
         hold.release();
-        hanging.join().unwrap();
         cluster.until("it leads again", |cluster| cluster.leader_of(TOPIC, 0) == SICK);
     });
 }
