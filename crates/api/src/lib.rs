@@ -17,6 +17,7 @@ pub mod confirm;
 pub mod control;
 #[doc(hidden)]
 pub mod current_topic;
+mod deprecated;
 pub mod directory;
 pub mod end_offsets;
 pub mod groups;
@@ -51,3 +52,6 @@ pub mod transactions;
 // Earlier releases called this module `coordinator`. The alias keeps that path working.
 #[doc(hidden)]
 pub use transactions as coordinator;
+
+#[doc(hidden)]
+pub use deprecated::ends;

@@ -1,5 +1,8 @@
 //! A node's report about itself: its identity, and the condition of each of its subsystems.
 
+#[doc(hidden)]
+pub use crate::deprecated::readiness::*;
+
 /// The identity of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeInfo {

@@ -10,6 +10,9 @@ use std::fmt;
 #[doc(hidden)]
 pub use ReplicaControl as GroupActs;
 
+#[doc(hidden)]
+pub use crate::deprecated::replicas::*;
+
 /// Receives messages from other nodes.
 pub trait PeerMessageInbox: Send + Sync + fmt::Debug {
     /// Delivers a message to the replica that it is addressed to. Never waits.

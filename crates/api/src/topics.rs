@@ -11,6 +11,9 @@ use duramen_model::{NodeId, Term};
 use std::sync::Arc;
 use std::time::Duration;
 
+#[doc(hidden)]
+pub use crate::deprecated::topics::*;
+
 /// The maximum number of items, such as known topics, that an error message lists.
 const NAMED_MAX: usize = 5;
 

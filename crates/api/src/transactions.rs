@@ -9,6 +9,9 @@ use std::fmt;
 use std::pin::Pin;
 use std::time::Duration;
 
+#[doc(hidden)]
+pub use crate::deprecated::transactions::*;
+
 /// The maximum length of a transactional id, in bytes.
 pub const ID_BYTES_MAX: usize = 1024;
 /// The maximum number of transactional ids in one partition of the internal topic.

@@ -9,6 +9,7 @@ pub mod batch;
 mod caller;
 mod chance;
 mod clock;
+mod deprecated;
 mod detailed_reason;
 pub mod escape;
 mod identity;

@@ -7,6 +7,7 @@
 pub mod alerts;
 mod call;
 mod crash;
+mod deprecated;
 mod invalid_requests;
 mod mailbox;
 mod message;
@@ -46,3 +47,6 @@ pub use wait::{Wait, WaitCell};
 // Aliases for earlier names, which are reachable through `duramen::node` and `duramen::testing`.
 #[doc(hidden)]
 pub use {MessageFault as Mishap, TappedMessage as Seen};
+
+#[doc(hidden)]
+pub use deprecated::root::*;

@@ -7,6 +7,7 @@ pub mod audit;
 pub mod build_info;
 pub mod crash;
 pub mod data_dir;
+mod deprecated;
 pub mod logger;
 #[doc(hidden)]
 pub mod lookup;

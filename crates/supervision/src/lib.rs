@@ -83,6 +83,7 @@
 
 #![warn(missing_docs)]
 
+mod deprecated;
 mod env;
 mod envelope;
 mod error;
@@ -132,3 +133,6 @@ pub use tree::TreeHandle;
 // Aliases for the former names, kept because `duramen::testing` exposes these types through `TreeHandle`.
 #[doc(hidden)]
 pub use {ActorEnv as Seat, ActorThread as Place, InstanceAddr as Line};
+
+#[doc(hidden)]
+pub use deprecated::root::*;

@@ -28,6 +28,9 @@ use std::time::Duration;
 #[doc(hidden)]
 pub use CallerPermissions as Asker;
 
+#[doc(hidden)]
+pub use crate::deprecated::groups::*;
+
 /// The maximum length of a group id, in bytes.
 pub const GROUP_ID_BYTES_MAX: usize = 255;
 /// The maximum length of a member's id, host or protocol name, in bytes.

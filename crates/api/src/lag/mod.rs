@@ -28,6 +28,9 @@ use duramen_model::Timestamp;
 use std::fmt;
 use std::time::Duration;
 
+#[doc(hidden)]
+pub use crate::deprecated::lag::*;
+
 /// Provides the lag histories of the consumer groups that a node coordinates. Callable from any thread.
 pub trait LagHistoryApi: Send + Sync + fmt::Debug {
     /// Returns the lag history of a consumer group. The history is empty if the node has not sampled the group yet.

@@ -20,6 +20,9 @@ use std::time::Duration;
 #[doc(hidden)]
 pub use PeekReadyMessagesRequest as Look;
 
+#[doc(hidden)]
+pub use crate::deprecated::queue::*;
+
 /// The service name with which the catalogue marks an internal topic as a namespace of the work queue.
 pub const SERVICE: &str = duramen_metadata::cluster::QUEUE_SERVICE;
 /// The maximum length of a queue name, a unique key or a fairness key, in bytes.

@@ -77,5 +77,8 @@ pub use NodeLiveness as Sight;
 #[doc(hidden)]
 pub use NodeReport as NodeSelf;
 
+#[doc(hidden)]
+pub use crate::deprecated::cluster::*;
+
 #[cfg(test)]
 mod tests;

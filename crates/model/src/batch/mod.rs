@@ -47,6 +47,9 @@ pub use transaction::{BatchKind, Marker, OpenTransaction, ProducerBatch, produce
 pub use valid::validate_transactional;
 pub use valid::{ValidBatches, receive, validate};
 
+#[doc(hidden)]
+pub use crate::deprecated::batch::*;
+
 /// The size of a batch header, which precedes the first record.
 pub const HEADER_BYTES: usize = 61;
 

@@ -23,6 +23,9 @@ use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+#[doc(hidden)]
+pub use crate::deprecated::crash::*;
+
 /// The maximum number of reports that wait to be written.
 const QUEUE_MAX: usize = 16;
 /// The minimum time between two reports for the same actor and kind of event (exit or quarantine).

@@ -45,6 +45,9 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
+#[doc(hidden)]
+pub use crate::deprecated::data_dir::*;
+
 /// The newest data directory format that this build reads. A directory is upgraded to this format when its cluster
 /// moves to protocol version 7, so that older binaries refuse to open it. An older binary would reject that protocol's
 /// metadata commands on replay, and its incomplete catalogue would make it delete replicas and records that must stay.

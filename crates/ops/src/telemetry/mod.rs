@@ -26,6 +26,9 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{MissedTickBehavior, timeout};
 
+#[doc(hidden)]
+pub use crate::deprecated::telemetry::*;
+
 /// The maximum number of spans queued for the exporter.
 const QUEUE_MAX: usize = 4096;
 /// The maximum number of spans in one export.
