@@ -3,7 +3,7 @@
 use crate::cache::Cache;
 use duramen_model::Clock;
 use hickory_proto::ProtoError;
-use hickory_proto::op::{Edns, Header, Message, MessageType, Query};
+use hickory_proto::op::{Edns, Header, Message, MessageType, Query, ResponseCode};
 use hickory_proto::rr::{Name, RData, RecordType};
 use hickory_proto::serialize::binary::{BinDecodable, BinDecoder};
 use std::io;
@@ -19,10 +19,10 @@ const CACHE_BYTES_MAX: u64 = 16 << 20;
 const ENTRY_BYTES: usize = 512;
 /// The maximum time a response is cached, regardless of its TTL.
 const LIFETIME_MAX: Duration = Duration::from_secs(86_400);
-/// The number of attempts for each query, since packets can be lost.
-const TRIES: u32 = 2;
-/// The timeout of each attempt. All attempts together stay below the five seconds after which DNS clients retry.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(1500);
+/// The time without a response after which a query is sent again, since packets can be lost.
+const RESEND_AFTER: Duration = Duration::from_millis(1500);
+/// The timeout of all attempts together. It is below the five seconds after which DNS clients retry.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(4);
 /// The largest packet size, in bytes, that avoids fragmentation on any path.
 pub const UDP_BYTES_MAX: u16 = 1232;
 
@@ -57,7 +57,8 @@ struct CachedDnsResponse {
 }
 
 impl CachedDnsResponse {
-    /// Creates a cache entry. A negative response may be cached for as long as the zone's SOA record allows.
+    /// Creates a cache entry. A negative response may be cached for as long as the zone's SOA record allows. A failure
+    /// expires at once, even if it carries records.
     fn new(response: &Message, packet: &[u8], at: Duration) -> Self {
         let answer_ttls = response.answers.iter().map(|record| record.ttl);
         let of_absence = response.authorities.iter().filter_map(|record| match &record.data {
@@ -65,7 +66,8 @@ impl CachedDnsResponse {
             _ => None,
         });
         let least = answer_ttls.chain(of_absence).min().unwrap_or(0);
-        let lifetime = Duration::from_secs(least.into()).min(LIFETIME_MAX);
+        let seconds = if is_failure(response) { 0 } else { least };
+        let lifetime = Duration::from_secs(seconds.into()).min(LIFETIME_MAX);
         Self { packet: packet.into(), received_at: at, lifetime }
     }
 
@@ -103,7 +105,13 @@ impl UpstreamResolver {
         if cached.is_some_and(|cached| cached.is_expired(self.clock.monotonic())) {
             self.cache.delete(&key).await;
         }
-        let fetch = async { self.fetch(Query::query(name.clone(), kind)).await.map(Some) };
+        let fetch = async {
+            let question = Query::query(name.clone(), kind);
+            match tokio::time::timeout(QUERY_TIMEOUT, self.fetch(question)).await {
+                Ok(outcome) => outcome.map(Some),
+                Err(_) => Err(UpstreamQueryError::TimedOut),
+            }
+        };
         let found = self.cache.get_or_fetch(&key, fetch).await?;
         let found = found.ok_or(UpstreamQueryError::TimedOut)?;
         Ok(found
@@ -111,30 +119,33 @@ impl UpstreamResolver {
             .map_err(UpstreamQueryError::from)?)
     }
 
+    /// Queries the server, and once more without EDNS if the server does not understand it (RFC 6891, 6.2.2).
     async fn fetch(&self, question: Query) -> Result<Arc<CachedDnsResponse>, UpstreamQueryError> {
         let mut query = Message::query();
         query.metadata.recursion_desired = true;
         let mut edns = Edns::new();
         edns.set_max_payload(UDP_BYTES_MAX);
         query.add_query(question).set_edns(edns);
-        let packet = query.to_vec()?;
-        let mut failed = UpstreamQueryError::TimedOut;
-        for _ in 0..TRIES {
-            match tokio::time::timeout(ATTEMPT_TIMEOUT, self.exchange(&query, &packet)).await {
-                Ok(Ok(found)) => return Ok(Arc::new(found)),
-                Ok(Err(error)) => failed = error.into(),
-                Err(_) => {}
-            }
+        let (code, entry) = self.exchange(&query, &query.to_vec()?).await?;
+        if !matches!(code, ResponseCode::FormErr | ResponseCode::NotImp) {
+            return Ok(Arc::new(entry));
         }
-        Err(failed)
+        query.edns = None;
+        let (_, entry) = self.exchange(&query, &query.to_vec()?).await?;
+        Ok(Arc::new(entry))
     }
 
     /// Sends a query over UDP, and again over TCP if the response is too large. Each query uses a new source port,
     /// which an attacker would have to guess to forge the response.
-    async fn exchange(&self, query: &Message, packet: &[u8]) -> io::Result<CachedDnsResponse> {
+    async fn exchange(
+        &self,
+        query: &Message,
+        packet: &[u8],
+    ) -> io::Result<(ResponseCode, CachedDnsResponse)> {
         let found = |packet: &[u8]| {
-            decode_response_to(query, packet)
-                .map(|response| CachedDnsResponse::new(&response, packet, self.clock.monotonic()))
+            let response = decode_response_to(query, packet)?;
+            let entry = CachedDnsResponse::new(&response, packet, self.clock.monotonic());
+            Some((response.metadata.response_code, entry))
         };
         let any: SocketAddr = match self.addr {
             SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
@@ -146,7 +157,13 @@ impl UpstreamResolver {
         // Allocate one extra byte to detect a response above `UDP_BYTES_MAX`, which `recv` would silently truncate.
         let mut buffer = vec![0; usize::from(UDP_BYTES_MAX) + 1];
         loop {
-            let len = socket.recv(&mut buffer).await?;
+            let Ok(received) = tokio::time::timeout(RESEND_AFTER, socket.recv(&mut buffer)).await
+            else {
+                // Keep the socket, because the response to the earlier packet may still arrive.
+                socket.send(packet).await?;
+                continue;
+            };
+            let len = received?;
             if is_truncated_response_to(query, &buffer[..len]) {
                 break;
             }
@@ -169,11 +186,20 @@ fn is_truncated_response_to(query: &Message, packet: &[u8]) -> bool {
     })
 }
 
-/// Decodes a packet, provided that it has the id and the questions of `query`.
+/// Decodes a packet, provided that it is a response with the id and the questions of `query`. Some servers omit the
+/// questions when they report a failure.
 fn decode_response_to(query: &Message, packet: &[u8]) -> Option<Message> {
     let response = Message::from_vec(packet).ok()?;
-    let is_it = response.metadata.id == query.metadata.id && response.queries == query.queries;
-    is_it.then_some(response)
+    let is_response = response.metadata.message_type == MessageType::Response;
+    let is_bare_failure = response.queries.is_empty() && is_failure(&response);
+    let matches_question = response.queries == query.queries || is_bare_failure;
+    (is_response && response.metadata.id == query.metadata.id && matches_question)
+        .then_some(response)
+}
+
+/// Returns whether the server failed to say if the name exists.
+fn is_failure(response: &Message) -> bool {
+    !matches!(response.metadata.response_code, ResponseCode::NoError | ResponseCode::NXDomain)
 }
 
 /// Reads a length-prefixed packet from a TCP connection.
@@ -211,6 +237,71 @@ mod tests {
             response.add_authority(record(ttl, RData::SOA(soa)));
         }
         CachedDnsResponse::new(&response, &response.to_vec().unwrap(), Duration::from_secs(1000))
+    }
+
+    #[test]
+    fn a_failure_is_not_kept_even_if_it_carries_records() {
+        let mut response = Message::from_vec(&found(&[3600], None).packet).unwrap();
+        response.metadata.response_code = ResponseCode::ServFail;
+        assert!(CachedDnsResponse::new(&response, &[], Duration::ZERO).is_expired(Duration::ZERO));
+    }
+
+    #[test]
+    fn an_echo_is_no_response_and_only_a_failure_may_omit_the_question() {
+        let mut query = Message::query();
+        query.add_query(Query::query(Name::root(), RecordType::A));
+        let is_accepted =
+            |message: &Message| decode_response_to(&query, &message.to_vec().unwrap()).is_some();
+        assert!(!is_accepted(&query));
+        let mut bare = Message::new(query.metadata.id, MessageType::Response, OpCode::Query);
+        assert!(!is_accepted(&bare));
+        bare.metadata.response_code = ResponseCode::Refused;
+        assert!(is_accepted(&bare));
+    }
+
+    async fn receive(socket: &UdpSocket) -> (Message, SocketAddr) {
+        let mut buffer = [0; 512];
+        let (len, client) = socket.recv_from(&mut buffer).await.unwrap();
+        (Message::from_vec(&buffer[..len]).unwrap(), client)
+    }
+
+    /// Queries a server that runs `serve` in a loop, and returns the response code.
+    async fn code_from(serve: impl AsyncFn(&UdpSocket)) -> ResponseCode {
+        let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        let clock = Arc::new(duramen_model::SystemClock::new());
+        let resolver = UpstreamResolver::new(socket.local_addr().unwrap(), clock);
+        let fetch = resolver.fetch(Query::query(Name::root(), RecordType::A));
+        let mut fetch = std::pin::pin!(tokio::time::timeout(Duration::from_secs(30), fetch));
+        let entry = loop {
+            tokio::select! {
+                outcome = &mut fetch => break outcome.unwrap().unwrap(),
+                () = serve(&socket) => {}
+            }
+        };
+        Message::from_vec(&entry.packet).unwrap().metadata.response_code
+    }
+
+    #[tokio::test]
+    async fn a_response_that_arrives_after_the_query_was_resent_is_accepted() {
+        let serve = async |socket: &UdpSocket| {
+            let (first, client) = receive(socket).await;
+            receive(socket).await;
+            socket.send_to(&first.into_response().to_vec().unwrap(), client).await.unwrap();
+        };
+        assert_eq!(code_from(serve).await, ResponseCode::NoError);
+    }
+
+    #[tokio::test]
+    async fn a_server_that_rejects_edns_is_queried_without_it() {
+        let serve = async |socket: &UdpSocket| {
+            let (query, client) = receive(socket).await;
+            let mut response = query.into_response();
+            if response.edns.take().is_some() {
+                response.metadata.response_code = ResponseCode::FormErr;
+            }
+            socket.send_to(&response.to_vec().unwrap(), client).await.unwrap();
+        };
+        assert_eq!(code_from(serve).await, ResponseCode::NoError);
     }
 
     #[test]
