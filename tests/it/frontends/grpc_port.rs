@@ -76,6 +76,25 @@ async fn a_connection_that_has_said_nothing_does_not_hold_a_drain() {
 }
 
 #[tokio::test]
+async fn a_drain_ends_health_watches_with_not_serving() {
+    let limits = RpcLimits { grace: Duration::from_secs(3600), ..rpc_limits() };
+    let server = Server::start_with(limits).await;
+    let mut client = HealthClient::new(server.channel().await);
+    let mut watches = Vec::new();
+    for service in ["", "unknown"] {
+        let request = HealthCheckRequest { service: service.into() };
+        watches.push(client.watch(request).await.unwrap().into_inner());
+    }
+    server.drain.begin();
+    for watch in watches {
+        let statuses = watch.map(|response| response.unwrap().status()).collect::<Vec<_>>();
+        let statuses = tokio::time::timeout(PATIENCE, statuses).await.expect("the watch ends");
+        assert_eq!(statuses.last(), Some(&ServingStatus::NotServing));
+    }
+    tokio::time::timeout(PATIENCE, server.serving).await.unwrap().unwrap().unwrap();
+}
+
+#[tokio::test]
 async fn reflection_lists_the_services() {
     let server = Server::start().await;
     let mut client = ServerReflectionClient::new(server.channel().await);

@@ -3,9 +3,9 @@
 use super::{GrpcResponseStream, GrpcResult};
 use crate::net::drain::GracefulShutdownSignal;
 use duramen_api::readiness::ReadinessReporter;
+use futures_util::StreamExt;
 use std::pin::pin;
 use std::time::Duration;
-use tokio_stream::StreamExt;
 use tonic::{Code, Request, Response};
 use tonic_health::ServingStatus;
 use tonic_health::pb::health_check_response::ServingStatus as Serving;
@@ -54,34 +54,42 @@ impl HealthStatusHandle {
     }
 
     /// Returns the gRPC health service.
-    pub(super) fn service(&self) -> HealthServer<impl Health + use<>> {
-        HealthServer::new(SpecCompliantHealthService(HealthService::from_health_reporter(
-            self.0.clone(),
-        )))
+    pub(super) fn service(
+        &self,
+        drain: GracefulShutdownSignal,
+    ) -> HealthServer<impl Health + use<>> {
+        let inner = HealthService::from_health_reporter(self.0.clone());
+        HealthServer::new(SpecCompliantHealthService { inner, drain })
     }
 }
 
 /// Corrects how tonic's health service handles a `Watch` call for an unknown service. tonic ends the call, which makes
 /// clients retry. The health protocol instead requires sending `SERVICE_UNKNOWN` and keeping the call open.
-struct SpecCompliantHealthService(HealthService);
+struct SpecCompliantHealthService {
+    inner: HealthService,
+    drain: GracefulShutdownSignal,
+}
 
 #[tonic::async_trait]
 impl Health for SpecCompliantHealthService {
     type WatchStream = GrpcResponseStream<HealthCheckResponse>;
 
     async fn check(&self, request: Request<HealthCheckRequest>) -> GrpcResult<HealthCheckResponse> {
-        self.0.check(request).await
+        self.inner.check(request).await
     }
 
     async fn watch(&self, request: Request<HealthCheckRequest>) -> GrpcResult<Self::WatchStream> {
-        match self.0.watch(request).await {
-            Ok(known) => Ok(known.map(|statuses| Box::pin(statuses) as Self::WatchStream)),
+        let only =
+            |status: Serving| tokio_stream::once(Ok(HealthCheckResponse { status: status as i32 }));
+        let statuses: Self::WatchStream = match self.inner.watch(request).await {
+            Ok(known) => Box::pin(known.into_inner()),
             Err(status) if status.code() == Code::NotFound => {
-                let unknown = HealthCheckResponse { status: Serving::ServiceUnknown as i32 };
-                let statuses = tokio_stream::once(Ok(unknown)).chain(tokio_stream::pending());
-                Ok(Response::new(Box::pin(statuses)))
+                Box::pin(only(Serving::ServiceUnknown).chain(tokio_stream::pending()))
             }
-            Err(status) => Err(status),
-        }
+            Err(status) => return Err(status),
+        };
+        // Graceful shutdown waits for open calls, so this one has to end.
+        let statuses = statuses.take_until(self.drain.clone().begun());
+        Ok(Response::new(Box::pin(statuses.chain(only(Serving::NotServing)))))
     }
 }
