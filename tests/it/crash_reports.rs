@@ -273,3 +273,37 @@ fn a_storm_of_crashes_leaves_few_reports_and_each_crash_is_counted() {
         tree.shutdown().await.unwrap();
     });
 }
+
+#[test]
+#[cfg(all(target_os = "linux", target_arch = "x86_64", target_env = "gnu"))]
+fn a_report_survives_a_power_cut() {
+    use duramen::observe::{CrashEvent, CrashReason, CrashReport};
+    use duramen_sim::{Machine, PowerCutDataLoss};
+
+    simulate(|| {
+        let machine = Machine::new(1);
+        let writer = machine.spawn(move || {
+            let store = CrashStore::new(&settings(&machine.directory()), silent());
+            store.take(CrashReport {
+                at: duramen::model::Timestamp(0),
+                at_ns: 0,
+                path: RAFT.into(),
+                event: CrashEvent::Exit,
+                generation: 1,
+                reason: CrashReason::new("panic", "a bug"),
+                suppressed: 0,
+                restarts: 0,
+                mailbox: 0,
+                in_flight: 0,
+                in_hand: None,
+                exits: Vec::new(),
+                recorders: Vec::new(),
+                recorders_left_out: 0,
+            });
+            on_a_system(until_async("the report is written", async || store.is_idle()));
+        });
+        writer.join().unwrap();
+        machine.cut_power(PowerCutDataLoss::Lost);
+        assert_eq!(reports(&machine.directory()).len(), 1);
+    });
+}

@@ -3,6 +3,7 @@
 //! A report's name may contain only letters, digits, `.`, `_` and `-`, which prevents path traversal through a name
 //! that a client supplies.
 
+use crate::data_dir::sync_directory;
 use serde::de::{IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use std::fmt;
@@ -334,7 +335,12 @@ pub(super) fn write(
     let write = || -> io::Result<()> {
         let mut file = File::create(&unfinished)?;
         file.write_all(bytes)?;
-        fs::rename(&unfinished, directory.join(&name))
+        // Rename before syncing, so that the report is there even if the node exits while a sick disk delays the sync.
+        fs::rename(&unfinished, directory.join(&name))?;
+        duramen_model::sync_all(&file)?;
+        sync_directory(directory)?;
+        // The directory itself may be new.
+        directory.parent().map_or(Ok(()), sync_directory)
     };
     write().map_err(CrashFileError::at(directory.join(&name)))?;
     Ok(name)
