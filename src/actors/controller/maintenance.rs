@@ -60,6 +60,10 @@ const USAGE_AGE_MAX: Duration = Duration::from_secs(10);
 /// under load, and a plan's cost grows with the number of partitions.
 const REPLAN_AFTER_PER_PARTITION: Duration = Duration::from_millis(2);
 
+/// A node that has known no controller for this long starts the wait for a protocol upgrade again. It could have missed
+/// that another node was downgraded in the meantime.
+const UPGRADE_OBSERVATION_GAP_MAX: Duration = Duration::from_secs(600);
+
 /// Runs the maintenance loop until the actor stops.
 pub(super) async fn run(
     control: Control,
@@ -123,10 +127,13 @@ impl ClusterMaintenanceTask {
         if !catalogue.is_founded() {
             return;
         }
+        // Followers count too, so that an election does not restart the wait.
+        if self.control.leader().is_some() {
+            self.upgrade.observe(catalogue.protocol_to_raise(), now);
+        }
         self.report(&catalogue).await;
         if !self.control.leads() {
             self.down_since.clear();
-            self.upgrade = PendingProtocolUpgrade::default();
             self.confirmed_term = None;
             self.last_empty_plan = None;
             self.balancer = Balancer::default();
@@ -139,8 +146,8 @@ impl ClusterMaintenanceTask {
         let catalogue = self.control.catalogue_with_restoring();
         let inputs = self.planner_inputs(&catalogue, now, options);
         self.set_members(ControllerTargets::now(&catalogue, &inputs.snapshot));
-        let raised =
-            self.upgrade.due(catalogue.protocol_to_raise(), now, options.finish_upgrade_after);
+        self.upgrade.observe(catalogue.protocol_to_raise(), now);
+        let raised = self.upgrade.due(options.finish_upgrade_after);
         if raised.is_none()
             && !self.balancer.is_due(now)
             && self
@@ -336,21 +343,28 @@ impl EmptyPlan {
     }
 }
 
-/// Tracks a pending protocol upgrade: the newer version that all members support, and the time at which this leader
-/// first saw that they do.
+/// Tracks for how long all members have supported a newer protocol. It uses the monotonic clock, because a wrong date
+/// must not take away the chance to downgrade.
 #[derive(Debug, Default)]
-struct PendingProtocolUpgrade(Option<(u32, Duration)>);
+struct PendingProtocolUpgrade {
+    protocol: Option<u32>,
+    first_seen_at: Duration,
+    last_seen_at: Duration,
+}
 
 impl PendingProtocolUpgrade {
+    /// Records the newer protocol version that all members support now, if any.
+    fn observe(&mut self, protocol: Option<u32>, now: Duration) {
+        if protocol != self.protocol || now > self.last_seen_at + UPGRADE_OBSERVATION_GAP_MAX {
+            self.first_seen_at = now;
+        }
+        self.protocol = protocol;
+        self.last_seen_at = now;
+    }
+
     /// Returns the protocol version to upgrade to, once the upgrade has been possible for at least `after`.
-    fn due(&mut self, possible: Option<u32>, now: Duration, after: Duration) -> Option<u32> {
-        let protocol = possible?;
-        let since = match self.0 {
-            Some((known, since)) if known == protocol => since,
-            _ => now,
-        };
-        self.0 = Some((protocol, since));
-        (now.saturating_sub(since) >= after).then_some(protocol)
+    fn due(&self, after: Duration) -> Option<u32> {
+        self.protocol.filter(|_| self.last_seen_at.saturating_sub(self.first_seen_at) >= after)
     }
 }
 
@@ -437,8 +451,7 @@ mod tests {
         replay
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn a_reelected_leader_decides_nothing_until_it_has_caught_up() {
+    fn maintenance_of_founder() -> ClusterMaintenanceTask {
         let logger = Logger::root(slog::Discard, slog::o!());
         // This handle has no replica of the controller's log, so it never catches up.
         let control = Control::new(ControlParts {
@@ -451,10 +464,20 @@ mod tests {
         });
         control.publish(&founded_cluster(), Vec::new());
         assert!(control.catalogue().is_founded());
+        ClusterMaintenanceTask::new(control, logger)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_reelected_leader_decides_nothing_until_it_has_caught_up() {
+        let mut maintenance = maintenance_of_founder();
         let me = ReplicaId::FIRST;
         let members = Arc::new(Membership::lone(me));
-        control.parts().leadership.leads_here(GroupId::CONTROLLER, Term(3), me, members);
-        let mut maintenance = ClusterMaintenanceTask::new(control, logger);
+        maintenance.control.parts().leadership.leads_here(
+            GroupId::CONTROLLER,
+            Term(3),
+            me,
+            members,
+        );
         maintenance.confirmed_term = Some(Term(1));
         maintenance.run_round(Duration::ZERO, &MaintenanceOptions::default()).await;
         assert!(maintenance.last_empty_plan.is_none(), "placement was planned");
@@ -488,16 +511,45 @@ mod tests {
         }
     }
 
+    const MINUTE: Duration = Duration::from_secs(60);
+    const DAY_MINUTES: u32 = 24 * 60;
+
+    /// Observes `protocol` once a minute, and returns the upgrade that is then due.
+    fn due_after(
+        wait: &mut PendingProtocolUpgrade,
+        protocol: Option<u32>,
+        minutes: u32,
+    ) -> Option<u32> {
+        for _ in 0..minutes {
+            wait.observe(protocol, wait.last_seen_at + MINUTE);
+        }
+        wait.due(MaintenanceOptions::default().finish_upgrade_after)
+    }
+
     #[test]
     fn a_newer_protocol_waits_for_a_day_so_that_nodes_can_go_back() {
-        let after = MaintenanceOptions::default().finish_upgrade_after;
-        let begun = Duration::from_secs(7);
-        let second = Duration::from_secs(1);
         let mut wait = PendingProtocolUpgrade::default();
-        assert_eq!(wait.due(None, begun, after), None, "nothing newer is spoken by all");
-        assert_eq!(wait.due(Some(4), begun, after), None);
-        assert_eq!(wait.due(Some(4), begun + after - second, after), None);
-        assert_eq!(wait.due(Some(5), begun + after, after), None, "another protocol waits anew");
-        assert_eq!(wait.due(Some(5), begun + after + after, after), Some(5));
+        assert_eq!(due_after(&mut wait, None, 7), None, "nothing newer is spoken by all");
+        assert_eq!(due_after(&mut wait, Some(4), DAY_MINUTES), None);
+        assert_eq!(due_after(&mut wait, Some(5), DAY_MINUTES), None, "another protocol waits anew");
+        assert_eq!(due_after(&mut wait, Some(5), 1), Some(5));
+    }
+
+    #[test]
+    fn a_downgrade_or_a_long_isolation_restarts_the_wait_for_an_upgrade() {
+        let mut wait = PendingProtocolUpgrade::default();
+        assert_eq!(due_after(&mut wait, Some(4), DAY_MINUTES), None);
+        assert_eq!(due_after(&mut wait, None, 1), None);
+        assert_eq!(due_after(&mut wait, Some(4), DAY_MINUTES), None);
+        wait.observe(Some(4), wait.last_seen_at + UPGRADE_OBSERVATION_GAP_MAX + MINUTE);
+        assert_eq!(due_after(&mut wait, Some(4), 1), None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_election_does_not_restart_the_wait_for_an_upgrade() {
+        let mut maintenance = maintenance_of_founder();
+        assert_eq!(due_after(&mut maintenance.upgrade, Some(4), DAY_MINUTES), None);
+        maintenance.run_round(MINUTE * DAY_MINUTES, &MaintenanceOptions::default()).await;
+        assert_eq!(due_after(&mut maintenance.upgrade, Some(4), 1), Some(4));
     }
 }
