@@ -4,6 +4,7 @@
 pub use super::list::FIELDS;
 
 use super::Settings;
+use super::plugins::{PROGRAMS_KEY, split_entries};
 use super::value::TomlKind;
 use std::net::SocketAddr;
 
@@ -64,7 +65,12 @@ impl Field {
         match self.toml {
             TomlKind::Text | TomlKind::Path => toml::Value::String(text).to_string(),
             TomlKind::List => {
-                let parts = text.split(',').filter(|part| !part.is_empty());
+                let parts = if self.key == PROGRAMS_KEY {
+                    split_entries(&text)
+                } else {
+                    text.split(',').collect()
+                };
+                let parts = parts.into_iter().filter(|part| !part.is_empty());
                 toml::Value::Array(parts.map(|part| part.into()).collect()).to_string()
             }
             // An unset optional number is written as the string `none`.

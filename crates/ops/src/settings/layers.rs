@@ -6,6 +6,7 @@
 use super::error::{SettingProblem, SettingsError};
 use super::fields::{self, FIELDS, Field};
 use super::file::{self, ConfigFileEntry, ConfigFileValue};
+use super::plugins::{PROGRAMS_KEY, join_entries};
 use super::value::TomlKind;
 use super::{HostPort, Settings, Value, home, proglog, rules};
 use crate::suggest::nearest;
@@ -369,6 +370,9 @@ impl SettingsMerger {
             }
             (TomlKind::Integer, ConfigFileValue::Text(text)) if text == "none" => {
                 self.apply_value(field, &text, origin);
+            }
+            (_, ConfigFileValue::List(parts)) if field.key == PROGRAMS_KEY => {
+                self.apply_value(field, &join_entries(&parts), origin);
             }
             // The list is passed on as comma-separated text, so an element that contains a comma would be split in two.
             (TomlKind::List, ConfigFileValue::List(parts))

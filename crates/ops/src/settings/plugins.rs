@@ -3,6 +3,9 @@
 use super::value::{TomlKind, Value};
 use std::collections::BTreeMap;
 
+/// The only list whose entries may contain commas.
+pub(super) const PROGRAMS_KEY: &str = "plugins.programs";
+
 /// A setting with one value per plugin. Each entry is written as `NAME=VALUE`, where `NAME` is the plugin's name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Named<V>(pub BTreeMap<String, V>);
@@ -15,12 +18,12 @@ impl<V> Default for Named<V> {
 
 impl<V: Value> Value for Named<V> {
     const TOML: TomlKind = TomlKind::List;
-    const EXPECTED: &'static str = "a list of plugins with different names and without commas, such as \
+    const EXPECTED: &'static str = "a list of plugins with different names, such as \
         [\"schema=python3 validate.py\"] for programs or [\"schema=127.0.0.1:50051\"] for servers";
 
     fn read(text: &str) -> Option<Self> {
         let mut all = BTreeMap::new();
-        for part in text.split(',').filter(|part| !part.trim().is_empty()) {
+        for part in split_entries(text).into_iter().filter(|part| !part.trim().is_empty()) {
             let (name, value) = part.split_once('=')?;
             let name = Option::<String>::read(name.trim())??;
             all.insert(name, V::read(value.trim())?).is_none().then_some(())?;
@@ -30,8 +33,30 @@ impl<V: Value> Value for Named<V> {
 
     fn show(&self) -> String {
         let parts = self.0.iter().map(|(name, value)| format!("{name}={}", value.show()));
-        parts.collect::<Vec<_>>().join(",")
+        join_entries(&parts.collect::<Vec<_>>())
     }
+}
+
+/// Splits a list at each comma that is neither quoted nor escaped by the shell's rules.
+pub(super) fn split_entries(text: &str) -> Vec<&str> {
+    let mut entries = Vec::new();
+    let mut start = 0;
+    for (comma, _) in text.match_indices(',') {
+        let entry = &text[start..comma];
+        // A text that ends inside quotes, or with a backslash, cannot be split into words.
+        if shlex::split(entry).is_some() {
+            entries.push(entry);
+            start = comma + 1;
+        }
+    }
+    entries.push(&text[start..]);
+    entries
+}
+
+/// Joins entries into a list, and escapes the commas at which [`split_entries`] would split an entry.
+pub(super) fn join_entries(entries: &[String]) -> String {
+    let escaped = entries.iter().map(|entry| split_entries(entry).join("\\,"));
+    escaped.collect::<Vec<_>>().join(",")
 }
 
 /// A program and its arguments. The text uses shell quoting, but the program is started directly, without a shell.

@@ -567,3 +567,16 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn the_command_of_a_plugin_may_contain_commas() {
+    let load = |list: &str| {
+        file(&format!("plugins.programs = {list}")).merge_and_validate().unwrap().settings
+    };
+    let settings = load(r#"["a=redact --fields=x,y=z 'p, q'", "b=greeter"]"#);
+    let programs = &settings.plugins.programs.0;
+    assert_eq!(programs["a"].words(), ["redact", "--fields=x,y=z", "p, q"]);
+    assert_eq!(programs["b"].words(), ["greeter"]);
+    let shown = fields::find("plugins.programs").unwrap().show_toml(&settings);
+    assert_eq!(load(&shown), settings);
+}
