@@ -41,7 +41,22 @@ pub fn read(file: &Path, text: &str) -> Result<Vec<ConfigFileEntry>, SettingProb
         ending.eq_ignore_ascii_case("yaml") || ending.eq_ignore_ascii_case("yml")
     });
     let read = if is_yaml { from_yaml(text) } else { from_toml(text) };
-    read.map_err(|(line, message)| SettingProblem::Syntax { file: file.to_owned(), line, message })
+    read.map_err(|(line, mut message)| {
+        message.extend(text.lines().nth(line.saturating_sub(1)).and_then(invisible_character_hint));
+        SettingProblem::Syntax { file: file.to_owned(), line, message }
+    })
+}
+
+/// Points out a character that looks like a space or like nothing. Text that was copied from a web page often has one.
+fn invisible_character_hint(line: &str) -> Option<String> {
+    let is_zero_width = |c: char| matches!(c, '\u{200b}'..='\u{200f}' | '\u{2060}');
+    let is_invisible = |c: char| is_zero_width(c) || (c.is_whitespace() && !c.is_ascii());
+    let (index, character) = line.chars().enumerate().find(|(_, c)| is_invisible(*c))?;
+    Some(format!(
+        "; column {} has the invisible character U+{:04X}: delete it, or type an ordinary space",
+        index + 1,
+        u32::from(character)
+    ))
 }
 
 /// Returns whether `key` names a known section. Only known sections are flattened into their keys, so that an unknown
@@ -172,6 +187,14 @@ fn of_scalar(scalar: &Scalar<'_>) -> ConfigFileValue {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_syntax_error_points_out_a_no_break_space() {
+        let problem =
+            read(Path::new("node.toml"), "[log]\ndurability\u{a0}= \"os\"\n").unwrap_err();
+        let text = problem.to_string();
+        assert!(text.contains("column 11 has the invisible character U+00A0"), "{text}");
+    }
 
     #[test]
     fn the_ending_says_yaml_in_capitals_too() {
