@@ -52,6 +52,26 @@ fn a_topic_is_printed_with_its_settings_and_the_states_of_its_replicas() {
 }
 
 #[test]
+fn the_topic_list_shows_missing_replicas() {
+    for (replication_factor, shown) in [(3, "1/3"), (1, "1")] {
+        let mut orders = TopicDescription { replication_factor, ..topic() };
+        orders.partitions.truncate(1);
+        let table = topic::as_table(&ListTopicsResponse { topics: vec![orders] });
+        let row = table.lines().nth(1).unwrap();
+        assert_eq!(row.split_whitespace().nth(3), Some(shown), "{table}");
+    }
+}
+
+#[test]
+fn the_help_of_topic_commands_names_the_settings() {
+    let mut command = <topic::TopicArgs as clap::Args>::augment_args(clap::Command::new("topic"));
+    for name in ["create", "alter"] {
+        let help = command.find_subcommand_mut(name).unwrap().render_long_help().to_string();
+        assert!(help.contains("retention_age") && help.contains("cleanup"), "{help}");
+    }
+}
+
+#[test]
 fn unlimited_retention_is_printed_as_none() {
     for (key, stored, shown) in [
         ("retention_bytes", "1048576TiB", "none"),

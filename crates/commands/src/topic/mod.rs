@@ -33,12 +33,14 @@ pub struct TopicArgs {
 #[derive(Debug, Subcommand)]
 enum TopicCommand {
     /// Create a topic.
+    #[command(after_help = settings_help())]
     Create(TopicCreateArgs),
     /// List all topics.
     List(TopicListArgs),
     /// Show where a topic's partitions and replicas are, and what compaction has reclaimed.
     Describe(TopicDescribeArgs),
     /// Add partitions, or change replicas or settings.
+    #[command(after_help = settings_help())]
     Alter(TopicAlterArgs),
     /// Compact a topic now, on all replicas, including the records in its open segments.
     Compact(TopicCompactArgs),
@@ -60,7 +62,7 @@ struct TopicCreateArgs {
     /// join [default: the node's setting cluster.replication_factor].
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     replication_factor: Option<u32>,
-    /// Override a setting of section [log] for this topic; can be repeated.
+    /// Set one of the topic settings that are listed below; can be repeated.
     #[arg(long = "set", value_name = "KEY=VALUE", value_parser = setting)]
     settings: Vec<(String, String)>,
     /// Do not wait until each partition has a leader.
@@ -95,7 +97,7 @@ struct TopicAlterArgs {
     /// Number of replicas of each partition.
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     replication_factor: Option<u32>,
-    /// Override a setting of section [log] for this topic; KEY= removes the override, so each node's own value applies.
+    /// Set one of the topic settings that are listed below; KEY= removes the value, so each node's own value applies.
     #[arg(long = "set", value_name = "KEY=VALUE", value_parser = setting)]
     settings: Vec<(String, String)>,
     #[command(flatten)]
@@ -123,6 +125,10 @@ struct TopicTransferArgs {
     to: String,
     #[command(flatten)]
     common: ClusterCommonArgs,
+}
+
+fn settings_help() -> String {
+    format!("Topic settings:\n  {}", cluster::all_topic_setting_names().join(", "))
 }
 
 fn parse_topic_partition(text: &str) -> Result<(String, u32), String> {
@@ -301,11 +307,23 @@ pub(crate) fn as_table(listed: &ListTopicsResponse) -> String {
             topic.name.clone(),
             topic.id.to_string(),
             topic.partitions.len().to_string(),
-            topic.replication_factor.to_string(),
+            replica_count(topic),
             if leaderless == 0 { dash() } else { leaderless.to_string() },
         ]);
     }
     align(&rows)
+}
+
+/// Formats the replication factor. If a partition has fewer replicas, their number comes first, as in `1/3`.
+fn replica_count(topic: &TopicDescription) -> String {
+    let wanted = topic.replication_factor as usize;
+    let counts = topic.partitions.iter().map(|partition| {
+        partition.replicas.iter().filter(|replica| replica.state != "joining").count()
+    });
+    match counts.min() {
+        Some(fewest) if fewest < wanted => format!("{fewest}/{wanted}"),
+        _ => wanted.to_string(),
+    }
 }
 
 pub(crate) fn as_text(topic: &TopicDescription, names: &NodeNamesById) -> String {

@@ -182,6 +182,14 @@ pub fn topic_setting_names() -> Vec<&'static str> {
     SETTINGS.iter().map(|(name, ..)| *name).filter(|name| *name != INTERNAL).collect()
 }
 
+/// Returns [`topic_setting_names`], followed by the names of the settings that only topics have.
+#[doc(hidden)]
+pub fn all_topic_setting_names() -> Vec<&'static str> {
+    let ours = [CLEANUP, KEY_INDEX, RECORD_BYTES, LOCAL_RETENTION, LOCAL_RETENTION_BYTES];
+    let own = [&ours[..], &COMPACTION_SETTINGS, &RECORD_RULE_SETTINGS].concat();
+    [topic_setting_names(), own].concat()
+}
+
 /// Returns whether a cluster with the newest protocol version accepts `value` for the topic setting `name`.
 pub fn is_storable(name: &str, value: &str) -> bool {
     check_topic_settings(&TopicSettings([(name.into(), value.into())].into()), false, PROTOCOL)
@@ -214,9 +222,7 @@ pub fn check_topic_settings(
         let of_log = SETTINGS.iter().find(|(known, ..)| known == key);
         let of_log = of_log.map(|(_, kind, since)| (*kind, *since));
         let Some((kind, since)) = of_log.or_else(|| kind_of(key, protocol)) else {
-            let ours = [CLEANUP, KEY_INDEX, RECORD_BYTES, LOCAL_RETENTION, LOCAL_RETENTION_BYTES];
-            let own = [&ours[..], &COMPACTION_SETTINGS, &RECORD_RULE_SETTINGS].concat();
-            let known = [topic_setting_names(), own].concat().join(", ");
+            let known = all_topic_setting_names().join(", ");
             let shown: String = key.chars().filter(|c| !c.is_control()).take(40).collect();
             return Err(Rejection::invalid(format!(
                 "a topic has no setting {shown:?}; there are {known}"

@@ -35,7 +35,7 @@ pub use catalogue::{
     ReplicaState, SLOW_DISK_LABEL, Topic, TopicSettings,
 };
 pub use check::{
-    LABELS_MAX, PARTITIONS_MAX, REPLICATION_MAX, UNLIMITED,
+    LABELS_MAX, PARTITIONS_MAX, REPLICATION_MAX, UNLIMITED, all_topic_setting_names,
     check_replication_factor as check_replication, check_topic_settings as check_settings,
     is_storable, is_unlimited, topic_setting_names,
 };
