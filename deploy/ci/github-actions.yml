@@ -8,7 +8,7 @@ on:
   pull_request:
 permissions:
   contents: read
-# One run at a time for each branch, so that an older commit is never rolled out after a newer one.
+# One run at a time for each branch, so that rollouts do not overlap.
 concurrency: ${{ github.workflow }}-${{ github.ref }}
 jobs:
   build:
@@ -44,6 +44,14 @@ jobs:
       - uses: actions/download-artifact@v5
         with:
           name: dist
+      # Runs can start out of order, and an old one can be repeated.
+      - name: Check that this is the newest commit
+        run: |
+          newest=$(git ls-remote --exit-code origin "$GITHUB_REF")
+          if [[ $newest != "$GITHUB_SHA"* ]]; then
+            echo "::error::$GITHUB_REF has a newer commit, so this one is not rolled out; to go back, push a revert"
+            exit 1
+          fi
       - name: Push the image
         env:
           LOGIN: ${{ vars.REGISTRY_USER }}

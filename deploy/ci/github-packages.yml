@@ -30,9 +30,9 @@ jobs:
           # The version in the wheel's tag.
           MACOSX_DEPLOYMENT_TARGET: "11.0"
         run: |
-          DURAMEN_COMMIT=${GITHUB_SHA:0:12} cargo build --release --locked -p duramen --bin duramen
+          DURAMEN_COMMIT=${GITHUB_SHA:0:12} cargo build --profile static --locked -p duramen --bin duramen
           mkdir -p target/dist
-          cp target/release/duramen target/dist
+          cp target/static/duramen target/dist
       - uses: actions/upload-artifact@v4
         with:
           name: program-${{ matrix.platform }}

@@ -57,7 +57,7 @@ variable "instance_type" {
 }
 
 variable "disk_gib" {
-  description = "The size of each node's data disk."
+  description = "The size of each node's data disk. After raising it, run xfs_growfs /var/lib/duramen on each node."
   type        = number
   default     = 100
 }
