@@ -89,6 +89,11 @@ pub trait DiskFile: Send + Sync + fmt::Debug + 'static {
     /// Allocates disk blocks for the first `len_bytes` bytes, and extends the file if it is shorter
     /// (`posix_fallocate`). On a copy-on-write file system, writing to those blocks may still run out of space.
     fn allocate(&self, len_bytes: u64) -> io::Result<()>;
+    /// Returns the disk space that the file occupies. That is less than its length if it is sparse or compressed.
+    #[doc(hidden)]
+    fn occupied_bytes(&self) -> io::Result<u64> {
+        self.len()
+    }
     /// Maps the first `len_bytes` bytes into memory for reading and writing. The file must be at least that long.
     fn map(&self, len_bytes: usize) -> io::Result<Box<dyn Map>>;
 }

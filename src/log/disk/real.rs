@@ -10,7 +10,7 @@ use rustix::io::Errno;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSlice};
 use std::ops::Range;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -19,6 +19,8 @@ use std::sync::atomic::{AtomicU8, Ordering};
 const PARTS_MAX: usize = 1024;
 /// The number of zeros per write when space must be allocated by writing, because `fallocate` is unavailable.
 const ZEROS_BYTES: usize = 64 * 1024;
+/// The unit of `st_blocks`, regardless of the file system.
+const STAT_BLOCK_BYTES: u64 = 512;
 
 #[allow(clippy::cast_possible_wrap, reason = "a flag, in the type of the system call")]
 const NO_LINKS: i32 = OFlags::NOFOLLOW.bits() as i32;
@@ -196,6 +198,10 @@ impl DiskFile for RealFile {
         }
     }
 
+    fn occupied_bytes(&self) -> io::Result<u64> {
+        Ok(self.file.metadata()?.blocks().saturating_mul(STAT_BLOCK_BYTES))
+    }
+
     fn map(&self, len_bytes: usize) -> io::Result<Box<dyn Map>> {
         // Reject a mapping that is longer than the file, because accessing a page past the file's end raises SIGBUS.
         if self.len()? < len_bytes as u64 {
@@ -211,7 +217,7 @@ impl RealFile {
         Self { file, write_back: Mutex::default() }
     }
 
-    /// Writes zeros after the current end, as `posix_fallocate` does where blocks cannot be reserved (ZFS, some network
+    /// Writes zeros after the current end, as `posix_fallocate` does where blocks cannot be reserved (some network
     /// file systems).
     fn allocate_by_writing(&self, len_bytes: u64) -> io::Result<()> {
         let zeros = [0; ZEROS_BYTES];

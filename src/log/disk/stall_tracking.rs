@@ -170,6 +170,10 @@ impl DiskFile for StallTrackingDisk<Arc<dyn DiskFile>> {
         self.pending.track_call(|| self.inner.allocate(len_bytes))
     }
 
+    fn occupied_bytes(&self) -> io::Result<u64> {
+        self.pending.track_call(|| self.inner.occupied_bytes())
+    }
+
     fn map(&self, len_bytes: usize) -> io::Result<Box<dyn Map>> {
         let map = self.pending.track_call(|| self.inner.map(len_bytes))?;
         Ok(Box::new(StallTrackingDisk::new(map, &self.pending)))

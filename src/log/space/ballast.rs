@@ -6,11 +6,14 @@
 
 use crate::log::LogError;
 use crate::log::commit_log::write_failed;
-use crate::log::disk::Disk;
+use crate::log::disk::{Disk, DiskFile};
 use crate::log::error::is_full;
 use duramen_metadata::coverage_point;
+use duramen_metadata::injected::{InjectedBug, is_injected};
+use duramen_model::Chance;
 use parking_lot::Mutex;
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,6 +21,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub(super) const NAME: &str = "BALLAST";
 /// The number of bytes by which the ballast file shrinks at a time.
 pub(super) const STEP_BYTES: u64 = 512 << 10;
+/// The size of the file's end that is allocated step by step. It limits the number of calls for a very large ballast.
+const STEPWISE_BYTES_MAX: u64 = 256 << 20;
 
 #[derive(Debug)]
 pub(super) struct BallastFile {
@@ -30,11 +35,11 @@ pub(super) struct BallastFile {
 }
 
 impl BallastFile {
-    /// Reads the size of the ballast file. A file that is missing or cannot be read counts as empty. Blocks.
+    /// Reads the size of the ballast file. A file that is missing, unreadable or sparse counts as empty. Blocks.
     pub fn open(disk: Arc<dyn Disk>, directory: &Path, target_bytes: u64) -> Self {
         let path = directory.join(NAME);
         let bytes = match disk.exists(&path) {
-            Ok(true) => disk.open(&path).and_then(|file| file.len()).unwrap_or(0),
+            Ok(true) => disk.open(&path).and_then(|file| reclaimable_bytes(&*file)).unwrap_or(0),
             Ok(false) | Err(_) => 0,
         };
         Self { disk, path, target_bytes, bytes: AtomicU64::new(bytes), resizing: Mutex::new(()) }
@@ -102,7 +107,48 @@ impl BallastFile {
         if self.bytes() > self.target_bytes {
             return file.set_len(self.target_bytes);
         }
-        // The old length is restored after a failure, because the call may have allocated some of the blocks.
-        file.allocate(self.target_bytes).or_else(|error| file.set_len(self.bytes()).and(Err(error)))
+        // The old length is restored after a failure, because some of the blocks may have been allocated.
+        self.grow(&*file).or_else(|error| file.set_len(self.bytes()).and(Err(error)))
     }
+
+    fn grow(&self, file: &dyn DiskFile) -> io::Result<()> {
+        // A sparse file is longer than what counts of it.
+        file.set_len(self.bytes())?;
+        // btrfs frees an extent only as a whole, so each step gets its own.
+        let mut end = self.bytes().max(self.target_bytes.saturating_sub(STEPWISE_BYTES_MAX));
+        while end < self.target_bytes {
+            end = (end + STEP_BYTES).min(self.target_bytes);
+            file.allocate(end)?;
+        }
+        fill_if_sparse(file, self.bytes()..self.target_bytes)?;
+        file.sync_data()?;
+        match self.path.parent() {
+            Some(directory) if !is_injected(InjectedBug::DirectoryNotSynced) => {
+                self.disk.sync_dir(directory)
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Returns the file's length, or 0 if most of the file occupies no space.
+fn reclaimable_bytes(file: &dyn DiskFile) -> io::Result<u64> {
+    let len_bytes = file.len()?;
+    Ok(if file.occupied_bytes()? < len_bytes / 2 { 0 } else { len_bytes })
+}
+
+/// Writes incompressible bytes to `range`, the end of the file, if allocating it took no space. On ZFS, `fallocate`
+/// only checks that there is room.
+pub(super) fn fill_if_sparse(file: &dyn DiskFile, range: Range<u64>) -> io::Result<()> {
+    if file.occupied_bytes()? >= range.end {
+        return Ok(());
+    }
+    let mut random = Chance::new(range.start);
+    for start in range.clone().step_by(STEP_BYTES as usize) {
+        let count = (range.end - start).min(STEP_BYTES) as usize;
+        let words = std::iter::repeat_with(|| random.next_u64().to_le_bytes());
+        let noise: Vec<u8> = words.flatten().take(count).collect();
+        file.write_at(&[&noise], start)?;
+    }
+    Ok(())
 }

@@ -1,6 +1,7 @@
-use super::ballast::{NAME, STEP_BYTES};
+use super::ballast::{NAME, STEP_BYTES, fill_if_sparse};
 use super::*;
-use crate::log::disk::SimDisk;
+use crate::log::disk::sim::{CrashMode, DiskCall};
+use crate::log::disk::{RealDisk, SimDisk};
 
 const MIB: u64 = 1 << 20;
 const RESERVE: u64 = 16 * MIB;
@@ -107,4 +108,33 @@ fn the_ballast_goes_in_steps_to_writes_that_free_space_and_comes_back() {
     assert_eq!(ballast_bytes(&disk), 5 * MIB);
     open(&disk, 0).maintain().unwrap();
     assert!(!disk.exists(&directory().join(NAME)).unwrap());
+}
+
+#[test]
+fn the_ballast_survives_a_power_cut() {
+    let disk = disk_with(64 * MIB);
+    disk.sync_dir(Path::new("/")).unwrap();
+    open(&disk, MIB).maintain().unwrap();
+    assert_eq!(ballast_bytes(&disk.crash(1, CrashMode::Lost)), MIB);
+}
+
+#[test]
+fn each_step_of_the_ballast_is_allocated_separately() {
+    let disk = disk_with(64 * MIB);
+    open(&disk, 4 * STEP_BYTES).maintain().unwrap();
+    assert_eq!(disk.calls(DiskCall::Allocate), 4);
+}
+
+#[test]
+fn a_sparse_ballast_counts_as_empty_and_is_filled_with_incompressible_bytes() {
+    const BYTES: u64 = 64 << 10;
+    let directory = tempfile::tempdir().unwrap();
+    let file = RealDisk.create_new(&directory.path().join(NAME)).unwrap();
+    file.set_len(BYTES).unwrap();
+    assert_eq!(BallastFile::open(Arc::new(RealDisk), directory.path(), BYTES).bytes(), 0);
+    fill_if_sparse(&*file, 0..BYTES).unwrap();
+    let mut content = vec![0; BYTES as usize];
+    file.read_at(&mut content, 0).unwrap();
+    let words: std::collections::BTreeSet<_> = content.chunks(8).collect();
+    assert_eq!(words.len(), content.len() / 8);
 }

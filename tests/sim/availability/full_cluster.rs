@@ -109,7 +109,7 @@ async fn expect_rejection(cluster: &Cluster, free_bytes: u64) {
         Err(error) if error.contains("disk full") => Ok(()),
         Err(error) => Err(error),
         Ok(()) => {
-            // A power cut may have freed space by losing the ballast file, which is not synced. Fill the disks again.
+            // A power cut may have freed space by losing files that were not synced yet. Fill the disks again.
             set_free_space(cluster, Some(free_bytes));
             Err("it is stored".into())
         }
