@@ -35,7 +35,7 @@ pub enum LogError {
     /// Not enough free space. Nothing was written. Reads continue; appends resume when there is space.
     #[error(
         "disk full: {needed_bytes} bytes needed, {free_bytes} free, {reserve_bytes} kept in reserve; free some space, no restart is needed{}",
-        if *free_bytes == 0 { "; if `df` shows free space, the disk is out of inodes (`df -i`)" } else { "" }
+        disk_full_hint(*needed_bytes, *free_bytes, *reserve_bytes)
     )]
     DiskFull { needed_bytes: u64, free_bytes: u64, reserve_bytes: u64 },
     /// A sync failed. It must not be retried, because the writes since the last successful sync may already be lost.
@@ -124,8 +124,19 @@ impl LogError {
     }
 }
 
+/// Names the likely cause of a full disk on which `df` shows free space.
+fn disk_full_hint(needed_bytes: u64, free_bytes: u64, reserve_bytes: u64) -> &'static str {
+    if free_bytes == 0 {
+        "; if `df` shows free space, the disk is out of inodes (`df -i`)"
+    } else if free_bytes.saturating_sub(reserve_bytes) > needed_bytes {
+        "; the file system reports enough room, so a disk quota may be exhausted (`quota -s`)"
+    } else {
+        ""
+    }
+}
+
 /// Returns whether an operation failed because the disk is full or the user's disk quota is exhausted.
-pub(super) fn is_full(error: &io::Error) -> bool {
+pub(crate) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 

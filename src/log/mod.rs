@@ -90,6 +90,7 @@ pub use entry::{
     ResetTo, StoredEntry, Synced, Written,
 };
 pub use error::LogError;
+pub(crate) use error::is_full;
 pub use local::Local;
 pub(crate) use local::{LocalRecordReader, LogAndColdFileReader, LogOrColdFileReadError};
 pub use options::LogOptions;

@@ -4,11 +4,10 @@ use super::jobs::Report;
 use super::plan::LogPlan;
 use super::{AttachedRaftAddr, LogActor, LogConfig};
 use crate::actors::raft::RaftActor;
-use crate::log::LogError;
+use crate::log::{LogError, is_full};
 use duramen_model::{Disposition, with_causes};
 use duramen_observe::{CurrentActorMessage, Mail, Recorder};
 use duramen_supervision::{ActorEnv, FenceError, InstanceAddr, Receives};
-use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -55,7 +54,7 @@ impl From<LogError> for LogWorkerFailure {
             LogError::DiskFull { needed_bytes, reserve_bytes, .. } => {
                 Some(ResourceShortage::Space(needed_bytes.saturating_add(reserve_bytes)))
             }
-            LogError::WriteFailed { ref source, .. } if source.kind() == ErrorKind::StorageFull => {
+            LogError::WriteFailed { ref source, .. } if is_full(source) => {
                 Some(ResourceShortage::Space(1))
             }
             _ => error.is_out_of_files().then_some(ResourceShortage::Files),
@@ -104,5 +103,23 @@ impl LogWorkerReplyAddrs {
         if let Some(raft) = &*self.raft.load() {
             raft.complete(message);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_exhausted_disk_quota_is_a_shortage_of_space_and_is_named() {
+        let source = rustix::io::Errno::DQUOT.into();
+        let error = LogError::WriteFailed { action: "create", file: "log".into(), source };
+        assert!(LogWorkerFailure::from(error).shortage == Some(ResourceShortage::Space(1)));
+
+        let message = |free_bytes| {
+            LogError::DiskFull { needed_bytes: 10, free_bytes, reserve_bytes: 100 }.to_string()
+        };
+        assert!(message(1 << 30).contains("quota"));
+        assert!(!message(105).contains("quota"));
     }
 }
