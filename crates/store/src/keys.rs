@@ -6,6 +6,7 @@
 use crate::error::{BackendError, StoreErrorKind, sources};
 use crate::rejection::{rejection, unexpected_response};
 use crate::transport::{ObjectStoreHttpClient, ObjectStoreHttpConnector};
+use crate::xml::element;
 use crate::{Secret, StoreOptions, is_endpoint};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -19,10 +20,18 @@ use object_store::{CredentialProvider, StaticCredentialProvider};
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 const WEB_TOKEN_FILE: &str = "AWS_WEB_IDENTITY_TOKEN_FILE";
 const RELATIVE_URI: &str = "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI";
 const FULL_URI: &str = "AWS_CONTAINER_CREDENTIALS_FULL_URI";
+
+/// The error codes of transient failures that STS reports with status 400.
+const TRANSIENT_STS_CODES: [&str; 4] =
+    ["Throttling", "ThrottlingException", "RequestLimitExceeded", "IDPCommunicationError"];
+/// The pauses before a token that STS has called invalid is sent again. STS also says that of a valid token when it
+/// fails to fetch the issuer's keys. The retries are few, so that a wrong token is still reported promptly as denied.
+const INVALID_TOKEN_PAUSES_MS: [u64; 4] = [100, 300, 900, 2700];
 
 /// A function that looks up an environment variable.
 pub(crate) type EnvLookup<'v> = &'v dyn Fn(&str) -> Option<String>;
@@ -171,7 +180,14 @@ impl HttpService for CredentialHttpClient {
         }
         let path = request.uri().path();
         let is_word = path.ends_with("/api/token") || path.ends_with("/security-credentials/");
-        let response = self.transport.send(request).await?;
+        let mut response = self.transport.send(request.clone()).await?;
+        for pause_ms in INVALID_TOKEN_PAUSES_MS {
+            if !has_error_code(&response, &["InvalidIdentityToken"]) {
+                break;
+            }
+            tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+            response = self.transport.send(request.clone()).await?;
+        }
         if !response.status().is_success() {
             return Err(credential_rejection(&response).into());
         }
@@ -186,9 +202,17 @@ impl HttpService for CredentialHttpClient {
     }
 }
 
+fn has_error_code(response: &Response<Bytes>, codes: &[&str]) -> bool {
+    let document = String::from_utf8_lossy(response.body());
+    codes.contains(&element(&document, "Code"))
+}
+
 fn credential_rejection(response: &Response<Bytes>) -> BackendError {
     let cause = rejection(response);
     match response.status().as_u16() {
+        _ if has_error_code(response, &TRANSIENT_STS_CODES) => {
+            BackendError::new(StoreErrorKind::Unavailable, cause.to_string())
+        }
         400 | 401 | 403 | 404 => BackendError::new(StoreErrorKind::Denied, cause.to_string()),
         _ => cause,
     }

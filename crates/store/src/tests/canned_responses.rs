@@ -236,3 +236,29 @@ async fn a_container_gets_its_own_keys_and_never_those_of_the_machine() {
     assert!(machine.seen("").is_empty());
     put_as_role(&machine, &[]).await.unwrap();
 }
+
+#[tokio::test]
+async fn only_transient_failures_of_sts_are_retried() {
+    let keys = "200\n\n<AssumeRoleWithWebIdentityResponse><AssumeRoleWithWebIdentityResult>\
+        <Credentials><SessionToken>t</SessionToken><SecretAccessKey>s</SecretAccessKey>\
+        <AccessKeyId>ROLE</AccessKeyId><Expiration>2099-01-01T00:00:00Z</Expiration></Credentials>\
+        </AssumeRoleWithWebIdentityResult></AssumeRoleWithWebIdentityResponse>";
+    let token = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&token, "token").unwrap();
+    for (code, is_retried) in [
+        ("Throttling", true),
+        ("IDPCommunicationError", true),
+        ("InvalidIdentityToken", true),
+        ("ValidationError", false),
+    ] {
+        let failure = error("400", code, "");
+        let sts = CannedResponseServer::new(&[failure.as_str(), keys]);
+        let variables = [
+            ("AWS_WEB_IDENTITY_TOKEN_FILE", token.path().to_str().unwrap()),
+            ("AWS_ROLE_ARN", "arn:aws:iam::0:role/r"),
+            ("AWS_ENDPOINT_URL_STS", sts.url.as_str()),
+        ];
+        let outcome = put_as_role(&sts, &variables).await;
+        assert_eq!(outcome.is_ok(), is_retried, "{code}: {outcome:?}");
+    }
+}
