@@ -48,8 +48,7 @@ impl ServiceDirectoryHandle {
         let known = ServiceRegistrationTable::default();
         let of_host = known.clone();
         let create = move |_, _| ServiceDirectoryState::new(of_host.clone());
-        let hosts =
-            PerPartitionServiceActors::new(SERVICE, topics.clone(), Arc::clone(&clock), create);
+        let hosts = PerPartitionServiceActors::new(SERVICE, topics.clone(), create);
         Self { topics, hosts, registrations: known, clock }
     }
 

@@ -13,7 +13,7 @@ use duramen_api::partition::Partition;
 use duramen_metadata::cluster::{
     Catalogue, Command, INTERNAL, INTERNAL_SINCE, OnBehalf, RejectionKind, Topic, TopicSettings,
 };
-use duramen_model::{Clock, GroupId, TopicId, TopicName, with_causes};
+use duramen_model::{GroupId, TopicId, TopicName, with_causes};
 use duramen_services::host::{self, ServiceHandle};
 use duramen_services::state_machine::ServiceStateMachine;
 use duramen_supervision::{ActorPath, ActorThread, Shard, Supervisor};
@@ -88,7 +88,6 @@ pub(crate) struct PerPartitionServiceActors<S: ServiceStateMachine> {
     /// The name by which the catalogue identifies this service's internal topics.
     service: &'static str,
     topics: NodeTopicService,
-    clock: Arc<dyn Clock>,
     /// Creates an empty state machine. It is called each time the service starts on a partition.
     create: Box<dyn Fn(TopicId, u32) -> S + Send + Sync>,
     running: ArcSwap<RunningServiceHandles<S>>,
@@ -104,7 +103,6 @@ impl<S: ServiceStateMachine> PerPartitionServiceActors<S> {
     pub fn new(
         service: &'static str,
         topics: NodeTopicService,
-        clock: Arc<dyn Clock>,
         create: impl Fn(TopicId, u32) -> S + Send + Sync + 'static,
     ) -> Arc<Self> {
         let create = Box::new(create);
@@ -113,7 +111,6 @@ impl<S: ServiceStateMachine> PerPartitionServiceActors<S> {
         Arc::new(Self {
             service,
             topics,
-            clock,
             create,
             running,
             actors,
@@ -305,7 +302,8 @@ impl<S: ServiceStateMachine> PerPartitionServiceActors<S> {
             self.update(|running| running.retain(|_, listed| *listed != handle));
         });
         let create = || (self.create)(hosted.0, hosted.1);
-        host::run(Partition::new(replica), create, requests, Arc::clone(&self.clock)).await;
+        let time = Arc::clone(self.topics.groups.view.leadership.cluster_time());
+        host::run(Partition::new(replica), create, requests, time).await;
     }
 
     fn update(&self, change: impl Fn(&mut RunningServiceHandles<S>)) {

@@ -9,7 +9,7 @@ use duramen_api::schemas::{
 };
 use duramen_api::topics::TopicsApi;
 use duramen_model::TERM_STEP;
-use duramen_model::{Clock, SCHEMAS_SINCE, TopicId, TopicName};
+use duramen_model::{SCHEMAS_SINCE, TopicId, TopicName};
 use duramen_services::host::{ServiceHandle, ServiceUnavailable};
 use duramen_services::schemas::{SchemaStoreRequest, SchemaStoreResponse, SchemaStoreService};
 use duramen_supervision::Supervisor;
@@ -43,9 +43,8 @@ impl SchemaRegistryHandle {
         root: &Supervisor,
         place: ServiceActorPlacement,
         topics: NodeTopicService,
-        clock: Arc<dyn Clock>,
     ) -> Self {
-        let hosts = PerPartitionServiceActors::new(SERVICE, topics.clone(), clock, |_, _| {
+        let hosts = PerPartitionServiceActors::new(SERVICE, topics.clone(), |_, _| {
             SchemaStoreService::default()
         });
         let of_task = Arc::clone(&hosts);

@@ -85,8 +85,7 @@ impl LocalTransactionCoordinators {
         let create = move |_, _| {
             TransactionCoordinatorState::new(seeds.lock().next_u64(), Arc::clone(&outcomes))
         };
-        let hosts =
-            PerPartitionServiceActors::new(SERVICE, topics.clone(), Arc::clone(&clock), create);
+        let hosts = PerPartitionServiceActors::new(SERVICE, topics.clone(), create);
         let wanted = Notify::new();
         let commits = Arc::default();
         Self(Arc::new(TransactionCoordinatorsInner {

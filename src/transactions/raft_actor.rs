@@ -6,7 +6,7 @@ use crate::log::producers::ProducerTable;
 use actix::prelude::*;
 use duramen_api::partition::ProduceError;
 use duramen_api::producers::ProducerState;
-use duramen_model::{Disposition, RaftIndex};
+use duramen_model::{Clock, Disposition, RaftIndex, Timestamp};
 
 impl RaftActor {
     /// Applies the committed entries up to `index` to the producer table. Call this before advancing the high watermark
@@ -18,7 +18,9 @@ impl RaftActor {
     }
 
     fn publish_transactions(&mut self) {
-        if let Some(view) = self.sequences.take_unpublished(|| self.env.clock().wall()) {
+        if let Some(view) =
+            self.sequences.take_unpublished(|| self.plan.leadership.cluster_time().wall())
+        {
             self.plan.published.transactions().publish(view);
         }
     }
@@ -57,7 +59,10 @@ impl RaftActor {
         if !self.sequences.committed().has_transactions() || self.is_table_ahead() {
             return;
         }
-        self.sequences.forget_old(view.start(), self.env.clock().wall());
+        let time = self.plan.leadership.cluster_time();
+        // At the time 0, no producer has been idle.
+        let now = if time.is_confirmed() { time.wall() } else { Timestamp(0) };
+        self.sequences.forget_old(view.start(), now);
         self.publish_transactions();
         let published = &self.plan.published;
         // Have the producer table saved again if the saved copy is behind, because an outdated copy blocks retention.

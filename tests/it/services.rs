@@ -74,7 +74,8 @@ impl ServiceStateMachine for Counters {
 pub fn serve(partition: impl PartitionApi) -> ServiceHandle<Counters> {
     let (handle, requests) = host::channel(None);
     let partition = Partition::new(partition);
-    tokio::spawn(host::run(partition, Counters::default, requests, Arc::new(SystemClock::new())));
+    let time = duramen_api::cluster_time::ClusterTime::new(Arc::new(SystemClock::new()));
+    tokio::spawn(host::run(partition, Counters::default, requests, Arc::new(time)));
     handle
 }
 

@@ -1,6 +1,7 @@
 //! The leader of each Raft group, as far as this node knows. Local replicas report on their own groups. For other
 //! groups, the node relies on reports from the nodes that lead them.
 
+use super::cluster_time::ClusterTime;
 use super::conditions::NodeHealthTable;
 use super::names::NodeNameLookup;
 use super::target_confirmations::TargetConfirmations;
@@ -49,6 +50,7 @@ pub struct Leadership {
     names: NodeNameLookup,
     conditions: NodeHealthTable,
     target_confirmations: TargetConfirmations,
+    cluster_time: Arc<ClusterTime>,
 }
 
 /// A permit to stand for election, which is released when dropped.
@@ -90,6 +92,7 @@ impl Leadership {
             leaderless,
             elections,
             unsaved_members: Mutex::default(),
+            cluster_time: Arc::new(ClusterTime::new(Arc::clone(&clock))),
             clock,
             changes,
             election_permits_in_use,
@@ -104,6 +107,12 @@ impl Leadership {
     #[doc(hidden)]
     pub fn conditions(&self) -> &NodeHealthTable {
         &self.conditions
+    }
+
+    /// Returns the time of day on which the cluster agrees.
+    #[doc(hidden)]
+    pub fn cluster_time(&self) -> &Arc<ClusterTime> {
+        &self.cluster_time
     }
 
     /// Returns the requests of this node's leaders to confirm their target replicas.

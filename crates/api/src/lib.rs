@@ -10,6 +10,8 @@ pub mod append;
 pub mod changes;
 #[doc(hidden)]
 pub mod cluster_observer;
+#[doc(hidden)]
+pub mod cluster_time;
 pub mod compaction;
 #[doc(hidden)]
 pub mod conditions;

@@ -112,6 +112,8 @@ declare! {
     RecoveredTailNotSynced = "recovered-tail-not-synced",
     /// A leader confirms a read with a round of heartbeats that began before the read arrived.
     ConfirmByEarlierRound = "confirm-by-earlier-round",
+    /// Each node stamps and expires data by its own clock.
+    TrustOwnClock = "trust-own-clock",
 }
 
 /// Whether the feature `injected-bugs` is enabled, which is the case only in builds of duramen's own tests.

@@ -13,6 +13,7 @@ use super::state_machine::{
     StateChangesAndResponses,
 };
 use bytes::Bytes;
+use duramen_api::cluster_time::ClusterTime;
 use duramen_api::confirm::{ConfirmLeadershipError, confirm_leadership};
 use duramen_api::partition::{Partition, PartitionApi, ProduceError, ReadError};
 use duramen_api::readers::Reader;
@@ -157,7 +158,7 @@ pub async fn run<S: ServiceStateMachine>(
     partition: Partition,
     create: impl Fn() -> S,
     mut requests: ServiceRequestReceiver<S>,
-    clock: Arc<dyn Clock>,
+    clock: Arc<ClusterTime>,
 ) {
     let mut first = None;
     loop {
@@ -213,7 +214,7 @@ struct ServiceStateMachineRunner<S: ServiceStateMachine> {
     /// Lists the service among the partition's readers, and detects when the partition is gone.
     reader: Option<Reader>,
     committed: watch::Receiver<Offset>,
-    clock: Arc<dyn Clock>,
+    clock: Arc<ClusterTime>,
     recorder: ServiceFlightRecorder,
     /// Identifies the current round in the flight recorder, so that its completion can be recorded. It is set only if
     /// the round stored changes and its responses have not been sent yet.
@@ -240,6 +241,9 @@ impl<S: ServiceStateMachine> ServiceStateMachineRunner<S> {
                 // Dropping the request tells its client that this replica is not the leader.
                 let Some(term) = self.partition.leads() else { continue };
                 let Ok(end) = confirm_leadership(&self.partition, term).await else { continue };
+                if !self.knows_time() {
+                    continue;
+                }
                 folded = self.apply_up_to(end).await;
                 if folded == LogApplyOutcome::Done {
                     return FollowerLoopExitReason::ToLead(term, request);
@@ -422,6 +426,12 @@ impl<S: ServiceStateMachine> ServiceStateMachineRunner<S> {
         (ticket, self.service.handle(ticket, request, self.now()))
     }
 
+    /// Returns whether the service may act on this node's time. By a wrong one, it would expire its state, or store
+    /// deadlines that never come.
+    fn knows_time(&self) -> bool {
+        !self.clock.is_disputed()
+    }
+
     fn now(&self) -> MonotonicAndWallTime {
         MonotonicAndWallTime { monotonic: self.clock.monotonic(), wall: self.clock.wall() }
     }
@@ -434,7 +444,7 @@ impl<S: ServiceStateMachine> ServiceStateMachineRunner<S> {
         changes: Vec<KeyValueUpdate>,
         needs_confirmation: bool,
     ) -> bool {
-        if self.partition.leads() != Some(term) {
+        if self.partition.leads() != Some(term) || !self.knows_time() {
             return false;
         }
         let stores = !changes.is_empty();

@@ -207,6 +207,7 @@ impl Control {
             return;
         }
         if let Some(catalogue) = replay.catalogue() {
+            self.0.parts.leadership.cluster_time().follow(catalogue, self.is_current());
             let has_other_users = self.users().generation != replay.users().generation;
             if has_other_users {
                 *self.0.users.lock() = Arc::new(replay.users().clone());

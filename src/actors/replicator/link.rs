@@ -7,6 +7,7 @@ use super::payload_loader::{DequeuedRaftMessage, RaftPayloadDiskReadQueue, Unrea
 use super::reports::SentReports;
 use super::{Connected, ConnectionLost, PeersParts, ReplicatorActor};
 use duramen_api::addresses::NodeLocation;
+use duramen_api::cluster_time::REPORT_INTERVAL;
 use duramen_client::ClientError;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::wire::peer::{
@@ -227,6 +228,7 @@ impl PeerLink {
         let mut changes = addresses.changes();
         let mut sent = 0;
         let mut silence = pin!(sleep(options.silence_max));
+        let mut clock_report = pin!(sleep(REPORT_INTERVAL));
         loop {
             let has_work =
                 !queue.ready.is_empty() || queue.is_report_due || !queue.commits.is_empty();
@@ -270,6 +272,11 @@ impl PeerLink {
                         sent += 1;
                         permit.send(frame);
                     }
+                }
+                () = &mut clock_report => {
+                    clock_report.as_mut().reset(Instant::now() + REPORT_INTERVAL);
+                    queue.reports.expire_clock();
+                    queue.is_report_due = true;
                 }
                 changed = led.changed() => queue.is_report_due |= changed.is_ok(),
                 changed = status.changed() => queue.is_report_due |= changed.is_ok(),
@@ -348,7 +355,8 @@ impl PeerLink {
         let has_news =
             !frame.leads.is_empty() || frame.condition.is_some() || frame.status.is_some();
         if frame.messages.is_empty() && frame.commits.is_empty() && !has_news {
-            return None;
+            // The metrics leave out a frame that has only the clock, so that they show an idle link as idle.
+            return frame.clock.is_some().then_some(frame);
         }
         counters.frames.one();
         counters.messages.add(frame.messages.len() as u64 + u64::from(!frame.commits.is_empty()));

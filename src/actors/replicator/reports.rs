@@ -16,12 +16,20 @@ pub(super) struct SentReports {
     led_groups: BTreeMap<GroupId, (Term, ReplicaId)>,
     condition: Option<Arc<NodeSelfReportedHealth>>,
     status: Option<Arc<NodeStatusReport>>,
+    has_recent_clock: bool,
 }
 
 impl SentReports {
     /// Adds to `frame` whatever has changed since the last frame.
     pub fn add_changes(&mut self, leadership: &Leadership, frame: &mut pb::PeerFrame) {
         frame.leads = self.take_new_leaderships(leadership);
+        if !std::mem::replace(&mut self.has_recent_clock, true) {
+            let report = leadership.cluster_time().report();
+            frame.clock = Some(pb::ClockReport {
+                machine_ms: report.machine.0,
+                agreed_ms: report.agreed.map(|time| time.0),
+            });
+        }
         let condition = leadership.conditions().own();
         if self.condition.as_ref() != Some(&condition) {
             frame.condition = Some(condition_to_pb(&condition));
@@ -32,6 +40,11 @@ impl SentReports {
             let before = self.status.replace(Arc::clone(&status)).unwrap_or_default();
             frame.status = Some(self.status_change(&before, &status));
         }
+    }
+
+    /// Makes the next report include this node's clock again.
+    pub fn expire_clock(&mut self) {
+        self.has_recent_clock = false;
     }
 
     fn take_new_leaderships(&mut self, leadership: &Leadership) -> Vec<pb::Leads> {

@@ -4,8 +4,9 @@ use super::SharedObjectStoreHandle;
 use super::store_marker::StoreIdProposalLock;
 use crate::history::runner::RetentionHoldCounter;
 use crate::partition::handle::PartitionHandle;
+use duramen_api::cluster_time::ClusterTime;
 use duramen_api::control::ControlApi;
-use duramen_model::{Clock, with_causes};
+use duramen_model::with_causes;
 use duramen_store::{Store, StoreError};
 use futures_util::future::BoxFuture;
 use slog::Logger;
@@ -27,7 +28,7 @@ pub(crate) struct TieringActorDeps {
     pub replicas: Arc<dyn Fn() -> Vec<PartitionHandle> + Send + Sync>,
     pub control: Arc<dyn ControlApi>,
     pub backup_holds: RetentionHoldCounter,
-    pub clock: Arc<dyn Clock>,
+    pub clock: Arc<ClusterTime>,
     pub logger: Logger,
 }
 

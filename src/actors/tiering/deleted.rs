@@ -4,7 +4,7 @@ use super::context::{LONG_REQUEST_TIMEOUT, REQUEST_TIMEOUT, TieringActorDeps, re
 use crate::actors::task::TracedTaskStep;
 use bytes::Bytes;
 use duramen_metadata::cluster::Catalogue;
-use duramen_model::Timestamp;
+use duramen_model::{Clock, Timestamp};
 use duramen_store::Store;
 use slog::{info, warn};
 use std::time::Duration;
@@ -24,7 +24,8 @@ impl TieringActorDeps {
         loop {
             sleep(POLL_INTERVAL).await;
             let leads = self.control.node().is_some_and(|me| self.control.leader() == Some(me));
-            if !leads || Instant::now() < due || self.backup_holds.is_held() {
+            let may_delete = leads && self.clock.is_confirmed() && !self.backup_holds.is_held();
+            if !may_delete || Instant::now() < due {
                 continue;
             }
             due = Instant::now() + SEARCH_INTERVAL;

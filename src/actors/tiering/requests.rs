@@ -10,7 +10,7 @@ use crate::tiering::{
 use bytes::Bytes;
 use duramen_api::partition::PartitionApi;
 use duramen_metadata::coverage_point;
-use duramen_model::{Offset, with_causes};
+use duramen_model::{Clock, Offset, with_causes};
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -53,9 +53,9 @@ impl StoreRequestExecutor<'_> {
             ObjectStoreRequest::List { known, from, leads } => {
                 ObjectStoreResponse::Listed(Box::new(self.list(&known, from, leads).await?))
             }
-            ObjectStoreRequest::Confirm => {
-                ObjectStoreResponse::Confirmed(self.has_current_settings().await)
-            }
+            ObjectStoreRequest::Confirm => ObjectStoreResponse::Confirmed(
+                self.has_current_settings().await && self.node.clock.is_confirmed(),
+            ),
             // A backup may have begun since the replica decided to remove records.
             ObjectStoreRequest::StartAt(_) | ObjectStoreRequest::Delete(_)
                 if self.conflicts_with_backup(&store_request) =>

@@ -110,15 +110,14 @@ impl LocalGroupCoordinators {
         logger: Logger,
         metrics: Arc<GroupMetrics>,
     ) -> Self {
-        let wall = Arc::clone(&clock);
         let rebalances = Arc::clone(&metrics.rebalances);
         let known: Arc<dyn TopicLookup> = Arc::new(topics.clone());
         // Each successive coordinator needs a different seed, because member ids are derived from it.
         let create = move |_, partition: u32| {
-            let seed = seed ^ u64::from(partition) ^ wall.wall().0 as u64;
+            let seed = seed ^ u64::from(partition) ^ clock.wall().0 as u64;
             GroupCoordinatorState::new(options, Arc::clone(&known), seed, Arc::clone(&rebalances))
         };
-        let hosts = PerPartitionServiceActors::new(SERVICE, topics.clone(), clock, create);
+        let hosts = PerPartitionServiceActors::new(SERVICE, topics.clone(), create);
         Self(Arc::new(SharedGroupCoordinatorsState {
             topics,
             links,

@@ -83,13 +83,12 @@ impl WorkQueueService {
         clock: Arc<dyn Clock>,
         seed: u64,
     ) -> Self {
-        let wall = Arc::clone(&clock);
         // Each successive leader needs a different seed, because message ids are derived from it.
         let create = move |topic: TopicId, partition| {
             let number = MessageId::shard(topic.0, partition).unwrap_or_default();
-            QueueShard::new(number, seed ^ u64::from(number) << 32 ^ wall.wall().0 as u64)
+            QueueShard::new(number, seed ^ u64::from(number) << 32 ^ clock.wall().0 as u64)
         };
-        let hosts = PerPartitionServiceActors::new(SERVICE, topics.clone(), clock, create);
+        let hosts = PerPartitionServiceActors::new(SERVICE, topics.clone(), create);
         let headroom = Arc::new(headroom);
         Self {
             topics,

@@ -253,7 +253,9 @@ impl NodeStartupDeps {
         let root = Supervisor::new(spec, environment(&clock, seed, &logger, &hub, &crashes));
         let shards = NodeShardThreads::new(&root, &settings);
         let peers = Arc::<Peers>::default();
-        let leadership = Arc::new(Leadership::new(Arc::clone(&clock)));
+        let leadership = Arc::new(Leadership::new(clock));
+        // Certificates, traces and crash reports keep the machine's clock. All other components get the cluster's.
+        let clock = Arc::clone(leadership.cluster_time()) as Arc<dyn Clock>;
         let compactor = Compactor::spawn(&root);
         let partition_context = SharedReplicaDeps {
             settings: Arc::clone(&settings),

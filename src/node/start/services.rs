@@ -60,7 +60,7 @@ impl NodeStartupDeps {
             replicas: Arc::new(replicas),
             control: Arc::clone(control),
             backup_holds: history.backup_holds.clone(),
-            clock: Arc::clone(&self.clock),
+            clock: Arc::clone(self.partition_context.leadership.cluster_time()),
             logger: self.named_logger("node/tiering"),
         };
         let thread = ActorThread::Shard(Shard::new("duramen-tiering"));
@@ -198,7 +198,6 @@ impl NodeStartupDeps {
             &self.root,
             self.host_placement(&ActorThread::Control),
             topics.clone(),
-            Arc::clone(&self.clock),
         );
         Some(Arc::new(SchemaRegistry::new(Arc::new(schemas), self.links.clone())))
     }

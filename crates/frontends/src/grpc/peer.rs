@@ -240,6 +240,12 @@ impl PeerService {
     ) -> Result<(), Status> {
         let wrong =
             |what: String| Status::invalid_argument(format!("{} sent {what}", self.name(from)));
+        if let Some(clock) = frame.clock {
+            self.deps
+                .leadership
+                .cluster_time()
+                .learn(from, super::peer_condition::clock_from_pb(clock));
+        }
         if let Some(report) = frame.condition {
             self.deps.leadership.conditions().learn(from, super::peer_condition::from_pb(report));
         }

@@ -1,11 +1,12 @@
-//! Decodes the reports that a peer sends about its own disk, ports, links and replicas.
+//! Decodes the reports that a peer sends about its own clock, disk, ports, links and replicas.
 
+use duramen_api::cluster_time::ClockReport;
 use duramen_api::conditions::NodeSelfReportedHealth;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::wire::peer::CONDITION_REPLICAS_MAX;
 use duramen_metadata::cluster::CLUSTER_NODES_MAX;
 use duramen_metadata::cluster::view::{NodeStatusReport, ReplicaStatus};
-use duramen_model::{GroupId, NodeId, Term};
+use duramen_model::{GroupId, NodeId, Term, Timestamp};
 use std::sync::Arc;
 
 /// The maximum number of ports that are read from one peer's health report.
@@ -35,6 +36,10 @@ pub(super) fn from_pb(report: pb::NodeCondition) -> NodeSelfReportedHealth {
         has_broken_link: report.broken_link,
         is_not_serving: report.not_serving,
     }
+}
+
+pub(super) fn clock_from_pb(clock: pb::ClockReport) -> ClockReport {
+    ClockReport { machine: Timestamp(clock.machine_ms), agreed: clock.agreed_ms.map(Timestamp) }
 }
 
 /// Applies a change to the status that a peer has reported so far. Returns the Raft groups that the peer no longer

@@ -19,6 +19,19 @@ pub struct PeerFrame {
     /// the introduction has both a condition and a status.
     #[prost(message, optional, tag = "6")]
     pub status: ::core::option::Option<NodeStatusChange>,
+    /// Sent in the first frame after the introduction, and then at intervals. Since protocol 17.
+    #[prost(message, optional, tag = "7")]
+    pub clock: ::core::option::Option<ClockReport>,
+}
+/// The sender's time, in milliseconds since 1970.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClockReport {
+    /// The time of the sender's machine.
+    #[prost(sfixed64, tag = "1")]
+    pub machine_ms: i64,
+    /// The time on which the cluster agrees, if the sender knows it.
+    #[prost(sfixed64, optional, tag = "2")]
+    pub agreed_ms: ::core::option::Option<i64>,
 }
 /// What a node has measured about its disk, links and replicas. Nodes before protocol 17 neither send nor read it.
 #[derive(Clone, PartialEq, ::prost::Message)]

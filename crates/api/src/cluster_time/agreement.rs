@@ -1,0 +1,210 @@
+//! Pure logic that derives the cluster's time from the nodes' clocks.
+//!
+//! A clock is represented by its *origin*, the time that it showed when this node's monotonic clock was zero. An origin
+//! changes only when its clock is set. A node that has once learned the cluster's time therefore keeps it, even if it is
+//! cut off or its own clock jumps.
+
+use duramen_model::{NodeId, Timestamp};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The interval at which a node reports its clock to each peer.
+pub const REPORT_INTERVAL: Duration = Duration::from_secs(10);
+/// A peer's clock no longer counts once its last report is this old.
+const REPORT_AGE_MAX: Duration = Duration::from_secs(35);
+/// A report that is behind its predecessor by more than this may have been delayed.
+const DELAY_MS_MIN: i64 = 1_000;
+/// A peer's clock counts as set back only when its reports have been behind for this long. Delayed reports arrive in a
+/// burst, for example when a paused process resumes.
+const SET_BACK_AFTER: Duration = Duration::from_secs(5);
+/// A clock that is further than this from the cluster's time is reported to operators.
+const WRONG_MS_MIN: u64 = 30_000;
+/// If clocks differ by no more than this, the earlier time is taken although no majority has exactly that time.
+const DISPUTE_MS_MIN: u64 = 300_000;
+
+/// What a node tells a peer about its time.
+#[derive(Debug, Clone, Copy)]
+pub struct ClockReport {
+    /// The time of the node's own machine.
+    pub machine: Timestamp,
+    /// The cluster's time, if the node knows it.
+    pub agreed: Option<Timestamp>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct WrongClock {
+    /// The peer that has this clock, or `None` for this node.
+    pub peer: Option<NodeId>,
+    /// Negative if the clock is behind.
+    pub ahead_ms: i64,
+    /// Whether the clock was compared with the cluster's time, rather than with this node's clock.
+    pub is_outvoted: bool,
+}
+
+/// A reading of this machine's clocks.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct LocalTime {
+    pub monotonic: Duration,
+    pub wall: Timestamp,
+}
+
+/// Where a node takes the time from.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum TimeSource {
+    /// The node is alone, or its cluster may have nodes that report no clock.
+    Machine,
+    Agreed {
+        origin_ms: i64,
+    },
+    /// The latest clock that the node knows. What is stamped by it cannot expire early.
+    Unconfirmed {
+        origin_ms: i64,
+        is_disputed: bool,
+    },
+}
+
+#[derive(Debug, Default)]
+pub(super) struct ClockAgreement {
+    members: usize,
+    has_old_protocol: bool,
+    peers: BTreeMap<NodeId, PeerClock>,
+    agreed_origin_ms: Option<i64>,
+}
+
+#[derive(Debug)]
+struct PeerClock {
+    origin_ms: i64,
+    agreed_origin_ms: Option<i64>,
+    reported_at: Duration,
+    /// The arrival of the first of the consecutive reports that were behind `origin_ms`.
+    behind_since: Option<Duration>,
+}
+
+impl LocalTime {
+    /// Returns the current time of the clock with this origin.
+    pub fn time_since(self, origin_ms: i64) -> Timestamp {
+        Timestamp(origin_ms.saturating_add(self.monotonic.as_millis() as i64))
+    }
+
+    fn origin_of(self, time: Timestamp) -> i64 {
+        time.0.saturating_sub(self.monotonic.as_millis() as i64)
+    }
+}
+
+impl TimeSource {
+    pub fn is_disputed(self) -> bool {
+        matches!(self, Self::Unconfirmed { is_disputed: true, .. })
+    }
+}
+
+impl ClockAgreement {
+    pub fn set_cluster(&mut self, members: usize, has_old_protocol: bool) {
+        self.members = members;
+        self.has_old_protocol = has_old_protocol;
+    }
+
+    /// Takes the clock of a cluster's only node as the agreed time, so that a second node cannot dispute it.
+    pub fn keep_time_of_single_node(&mut self, now: LocalTime) {
+        if self.members == 1 {
+            self.agreed_origin_ms = Some(now.origin_of(now.wall));
+        }
+    }
+
+    pub fn learn(&mut self, peer: NodeId, report: ClockReport, now: LocalTime) {
+        let origin_ms = now.origin_of(report.machine);
+        if let Some(known) = self.peers.get_mut(&peer)
+            && known.origin_ms.saturating_sub(origin_ms) > DELAY_MS_MIN
+        {
+            let behind_since = *known.behind_since.get_or_insert(now.monotonic);
+            if now.monotonic.saturating_sub(behind_since) < SET_BACK_AFTER {
+                return;
+            }
+        }
+        let clock = PeerClock {
+            origin_ms,
+            agreed_origin_ms: report.agreed.map(|time| now.origin_of(time)),
+            reported_at: now.monotonic,
+            behind_since: None,
+        };
+        self.peers.insert(peer, clock);
+    }
+
+    pub fn decide(&mut self, now: LocalTime) -> TimeSource {
+        let mut origins: Vec<i64> = self.clocks(now).map(|(_, origin_ms)| origin_ms).collect();
+        origins.sort_unstable();
+        // A stale catalogue may lack members that have reported already.
+        let members = self.members.max(origins.len());
+        if members == 1 {
+            self.agreed_origin_ms = None;
+            return TimeSource::Machine;
+        }
+        self.agreed_origin_ms = self.agree(&origins, members / 2 + 1, now);
+        let latest = origins[origins.len() - 1];
+        match self.agreed_origin_ms {
+            _ if self.has_old_protocol => TimeSource::Machine,
+            Some(origin_ms) => TimeSource::Agreed { origin_ms },
+            None => TimeSource::Unconfirmed {
+                origin_ms: latest,
+                is_disputed: latest.abs_diff(origins[0]) > DISPUTE_MS_MIN,
+            },
+        }
+    }
+
+    /// Returns the origin of the cluster's time, given the sorted origins of the known clocks. A time that was agreed
+    /// before changes only as far as a majority contradicts it.
+    fn agree(&self, origins: &[i64], majority: usize, now: LocalTime) -> Option<i64> {
+        let of_peers = self.recent_peers(now).filter_map(|(_, clock)| clock.agreed_origin_ms);
+        let known = self.agreed_origin_ms.or_else(|| of_peers.min());
+        if origins.len() < majority {
+            return known;
+        }
+        let reached_by_majority = origins[origins.len() - majority];
+        let unpassed_by_majority = origins[majority - 1];
+        let is_close = reached_by_majority.abs_diff(unpassed_by_majority) <= DISPUTE_MS_MIN;
+        let origin_ms = known.or(is_close.then_some(reached_by_majority))?;
+        Some(origin_ms.clamp(reached_by_majority, unpassed_by_majority))
+    }
+
+    pub fn wrong_clocks(&self, now: LocalTime) -> Vec<WrongClock> {
+        let reference = self.agreed_origin_ms.unwrap_or_else(|| now.origin_of(now.wall));
+        let clocks = self.clocks(now).map(|(peer, origin_ms)| WrongClock {
+            peer,
+            ahead_ms: origin_ms.saturating_sub(reference),
+            is_outvoted: self.agreed_origin_ms.is_some(),
+        });
+        clocks.filter(|clock| clock.ahead_ms.unsigned_abs() > WRONG_MS_MIN).collect()
+    }
+
+    /// Returns the origins of this node's clock and of the peers' clocks.
+    fn clocks(&self, now: LocalTime) -> impl Iterator<Item = (Option<NodeId>, i64)> {
+        let peers = self.recent_peers(now).map(|(peer, clock)| (Some(*peer), clock.origin_ms));
+        peers.chain([(None, now.origin_of(now.wall))])
+    }
+
+    fn recent_peers(&self, now: LocalTime) -> impl Iterator<Item = (&NodeId, &PeerClock)> {
+        self.peers.iter().filter(move |(_, clock)| {
+            now.monotonic.saturating_sub(clock.reported_at) <= REPORT_AGE_MAX
+        })
+    }
+}
+
+impl WrongClock {
+    /// Describes the clock, which belongs to the node called `name`. `observer` is the name of this node.
+    pub fn sentence(&self, name: &str, observer: &str) -> String {
+        let seconds = self.ahead_ms.unsigned_abs() / 1_000;
+        let (unit_seconds, unit) = match seconds {
+            ..120 => (1, "seconds"),
+            120..7_200 => (60, "minutes"),
+            7_200..172_000 => (3_600, "hours"),
+            _ => (86_400, "days"),
+        };
+        let count = (seconds + unit_seconds / 2) / unit_seconds;
+        let direction = if self.ahead_ms > 0 { "ahead of" } else { "behind" };
+        let reference = if self.is_outvoted {
+            "the cluster's time".to_owned()
+        } else {
+            format!("that of {observer}, and too few nodes are up to tell which is right")
+        };
+        format!("the clock of {name} is {count} {unit} {direction} {reference}")
+    }
+}

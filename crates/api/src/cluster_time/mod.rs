@@ -1,0 +1,121 @@
+//! The time of day on which a cluster agrees, so that one wrong clock neither expires data early nor makes new data
+//! look old. Each node reports its clock to its peers, and `agreement.rs` combines the reports.
+
+mod agreement;
+#[cfg(test)]
+mod tests;
+
+pub use agreement::{ClockReport, REPORT_INTERVAL, WrongClock};
+
+use agreement::{ClockAgreement, LocalTime, TimeSource};
+use duramen_metadata::cluster::{Catalogue, NodeState};
+use duramen_metadata::injected::{InjectedBug, is_injected};
+use duramen_model::{CLUSTER_VIEW_SINCE, Clock, NodeId, Timestamp};
+use parking_lot::Mutex;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::time::Duration;
+
+/// A machine's clock is used as it is while it is this close to the cluster's time. Reports are imprecise, so following
+/// them exactly would make timestamps jitter.
+const TOLERANCE_MS: u64 = 5_000;
+/// The value of `ClusterTime::origin_ms` on a node that has only its own clock.
+const NO_ORIGIN: i64 = i64::MIN;
+
+/// A [`Clock`] whose wall-clock time is the cluster's. Reading it takes no lock.
+#[derive(Debug)]
+pub struct ClusterTime {
+    machine: Arc<dyn Clock>,
+    agreement: Mutex<ClockAgreement>,
+    /// The cluster's time at which the machine's monotonic clock was zero.
+    origin_ms: AtomicI64,
+    was_disputed: AtomicBool,
+}
+
+impl ClusterTime {
+    pub fn new(machine: Arc<dyn Clock>) -> Self {
+        Self {
+            machine,
+            agreement: Mutex::default(),
+            origin_ms: AtomicI64::new(NO_ORIGIN),
+            was_disputed: AtomicBool::new(false),
+        }
+    }
+
+    /// Returns whether data may expire by this clock. After its start, a member first has to hear from its peers.
+    pub fn is_confirmed(&self) -> bool {
+        matches!(self.update(|_, _| {}), TimeSource::Machine | TimeSource::Agreed { .. })
+    }
+
+    /// Returns whether the clocks that this node knows are far apart, and too few to tell which of them is right.
+    pub fn is_disputed(&self) -> bool {
+        // A dispute begins with an update, but can end without one, when a report becomes too old.
+        self.was_disputed.load(Ordering::Acquire) && self.update(|_, _| {}).is_disputed()
+    }
+
+    /// Returns the clocks that are far from the cluster's time, or from this node's clock while that time is unknown.
+    pub fn wrong_clocks(&self) -> Vec<WrongClock> {
+        self.agreement.lock().wrong_clocks(self.local_time())
+    }
+
+    /// Returns what to send to a peer now.
+    pub fn report(&self) -> ClockReport {
+        let is_agreed = matches!(self.update(|_, _| {}), TimeSource::Agreed { .. });
+        ClockReport { machine: self.machine.wall(), agreed: is_agreed.then(|| self.wall()) }
+    }
+
+    pub fn learn(&self, peer: NodeId, report: ClockReport) {
+        if !is_injected(InjectedBug::TrustOwnClock) {
+            self.update(|agreement, now| agreement.learn(peer, report, now));
+        }
+    }
+
+    /// Takes the cluster's size and protocol from a catalogue. Call this before anything acts on that catalogue.
+    pub fn follow(&self, catalogue: &Catalogue, is_current: bool) {
+        let members = catalogue.nodes.values().filter(|node| node.state != NodeState::Removed);
+        let has_old_protocol =
+            catalogue.protocol < CLUSTER_VIEW_SINCE || is_injected(InjectedBug::TrustOwnClock);
+        self.update(|agreement, now| {
+            if is_current {
+                agreement.keep_time_of_single_node(now);
+            }
+            agreement.set_cluster(members.count(), has_old_protocol);
+        });
+    }
+
+    fn local_time(&self) -> LocalTime {
+        LocalTime { monotonic: self.machine.monotonic(), wall: self.machine.wall() }
+    }
+
+    fn update(&self, change: impl FnOnce(&mut ClockAgreement, LocalTime)) -> TimeSource {
+        let mut agreement = self.agreement.lock();
+        let now = self.local_time();
+        change(&mut agreement, now);
+        let source = agreement.decide(now);
+        let origin_ms = match source {
+            TimeSource::Machine => NO_ORIGIN,
+            TimeSource::Agreed { origin_ms } | TimeSource::Unconfirmed { origin_ms, .. } => {
+                origin_ms
+            }
+        };
+        self.was_disputed.store(source.is_disputed(), Ordering::Release);
+        self.origin_ms.store(origin_ms, Ordering::Release);
+        source
+    }
+}
+
+impl Clock for ClusterTime {
+    fn monotonic(&self) -> Duration {
+        self.machine.monotonic()
+    }
+
+    fn wall(&self) -> Timestamp {
+        let origin_ms = self.origin_ms.load(Ordering::Acquire);
+        if origin_ms == NO_ORIGIN {
+            return self.machine.wall();
+        }
+        let now = self.local_time();
+        let cluster = now.time_since(origin_ms);
+        if now.wall.0.abs_diff(cluster.0) <= TOLERANCE_MS { now.wall } else { cluster }
+    }
+}

@@ -1,0 +1,101 @@
+//! Tests which time a node uses when some clocks are wrong, and some nodes are silent.
+
+use super::*;
+use duramen_model::ManualClock;
+
+const DAY_MS: i64 = 86_400_000;
+const START: Timestamp = Timestamp(20_000 * DAY_MS);
+
+/// A node whose clock is off by some days, and the true time.
+struct TestNode {
+    machine: Arc<ManualClock>,
+    truth: ManualClock,
+    time: ClusterTime,
+}
+
+impl TestNode {
+    fn new(members: usize, days_ahead: i64) -> Self {
+        let machine = Arc::new(ManualClock::at(Timestamp(START.0 + days_ahead * DAY_MS)));
+        let time = ClusterTime::new(Arc::clone(&machine) as Arc<dyn Clock>);
+        time.update(|agreement, _| agreement.set_cluster(members, false));
+        Self { machine, truth: ManualClock::at(START), time }
+    }
+
+    fn hear(&self, peer: u32, days_ahead: i64) {
+        let machine = Timestamp(self.truth.wall().0 + days_ahead * DAY_MS);
+        self.time.learn(NodeId(peer), ClockReport { machine, agreed: None });
+    }
+
+    fn wait(&self, time: Duration) {
+        self.machine.advance(time);
+        self.truth.advance(time);
+    }
+
+    fn days_ahead(&self) -> i64 {
+        (self.time.wall().0 - self.truth.wall().0) / DAY_MS
+    }
+}
+
+#[test]
+fn a_node_with_a_wrong_clock_takes_the_time_of_the_majority() {
+    for days in [-365, 2] {
+        let node = TestNode::new(3, days);
+        assert!(!node.time.is_confirmed());
+        node.hear(2, 0);
+        assert!(!node.time.is_confirmed() && node.time.is_disputed());
+        assert_eq!(node.days_ahead(), days.max(0), "new records must not look old");
+        node.hear(3, 0);
+        assert!(node.time.is_confirmed() && !node.time.is_disputed());
+        assert_eq!(node.time.wall(), START);
+        let wrong = WrongClock { peer: None, ahead_ms: days * DAY_MS, is_outvoted: true };
+        assert_eq!(node.time.wrong_clocks(), [wrong]);
+    }
+}
+
+#[test]
+fn the_agreed_time_outlasts_the_nodes_that_confirmed_it() {
+    for days in [-365, 365] {
+        let node = TestNode::new(3, 0);
+        node.hear(2, 0);
+        node.wait(Duration::from_secs(3_600));
+        node.hear(3, days);
+        assert!(node.time.is_confirmed());
+        assert_eq!(node.days_ahead(), 0);
+    }
+}
+
+#[test]
+fn a_restarted_node_learns_the_agreed_time_from_a_single_peer() {
+    let running = TestNode::new(3, 0);
+    running.hear(3, 0);
+    let restarted = TestNode::new(3, 30);
+    restarted.time.learn(NodeId(1), running.time.report());
+    assert!(restarted.time.is_confirmed());
+    assert_eq!(restarted.days_ahead(), 0);
+}
+
+#[test]
+fn delayed_reports_do_not_set_the_time_back_but_a_majority_of_clocks_does() {
+    let node = TestNode::new(3, 0);
+    let hear_both = |days| (2..=3).for_each(|peer| node.hear(peer, days));
+    hear_both(0);
+    hear_both(-1);
+    hear_both(-1);
+    assert_eq!(node.days_ahead(), 0);
+    node.wait(REPORT_INTERVAL);
+    hear_both(-1);
+    assert_eq!(node.days_ahead(), -1);
+}
+
+#[test]
+fn a_single_node_and_a_cluster_with_older_nodes_use_their_own_clocks() {
+    let node = TestNode::new(1, 2);
+    assert!(node.time.is_confirmed());
+    node.time.update(|agreement, _| agreement.set_cluster(3, true));
+    node.hear(2, 0);
+    node.hear(3, 0);
+    assert!(node.time.is_confirmed());
+    assert_eq!(node.days_ahead(), 2);
+    let sentence = node.time.wrong_clocks()[0].sentence("n1", "n1");
+    assert_eq!(sentence, "the clock of n1 is 2 days ahead of the cluster's time");
+}
