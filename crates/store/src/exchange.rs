@@ -87,8 +87,10 @@ fn redirect_target(from: &Uri, location: &str) -> Option<Uri> {
     let new = to.host()?;
     // `s3.example.com` may redirect to `eu.example.com`, and any host to its subdomains.
     let parent = old.split_once('.').map(|(_, rest)| rest).filter(|rest| rest.contains('.'));
-    let domain =
-        if old.ends_with(".amazonaws.com") { "amazonaws.com" } else { parent.unwrap_or(old) };
+    let amazon = ["amazonaws.com", "amazonaws.com.cn"]
+        .into_iter()
+        .find(|domain| old.ends_with(&format!(".{domain}")));
+    let domain = amazon.or(parent).unwrap_or(old);
     let is_name = domain.ends_with(|c: char| c.is_ascii_alphabetic());
     let is_near = new == old || is_name && new.ends_with(&format!(".{domain}"));
     let keeps_tls = to.scheme_str() == Some("https") || from.scheme_str() == Some("http");
@@ -146,6 +148,7 @@ mod tests {
     fn a_redirect_keeps_tls_and_the_domain() {
         for (from, to, is_followed) in [
             ("https://b.s3.us-east-1.amazonaws.com/k", "https://b.s3-eu.amazonaws.com/k", true),
+            ("https://b.s3.cn-north-1.amazonaws.com.cn/k", "https://b.s3.amazonaws.com.cn/k", true),
             ("https://s3.example.com/b/k", "https://eu.example.com/b/k", true),
             ("http://127.0.0.1:1/b/k", "http://127.0.0.1:2/b/k", true),
             ("http://127.0.0.1:1/b/k", "/c/k", true),

@@ -12,7 +12,7 @@ use crate::{LISTED_OBJECTS_MAX, Object, Patience, StoreOptions};
 use async_trait::async_trait;
 use bytes::Bytes;
 use http::Uri;
-use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::client::HttpClient;
 use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::path::Path;
@@ -25,6 +25,12 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 const OBJECT_BYTES_MAX: usize = if usize::BITS > 32 { (5u64 << 30) as usize } else { usize::MAX };
 /// The maximum number of pages in a listing. It also protects against a server that sends empty pages forever.
 const PAGES_MAX: usize = 100_000;
+
+/// Returns the default endpoint of an AWS service. China's regions have their own domain.
+pub(crate) fn amazon_endpoint(service: &str, region: &str) -> String {
+    let domain = if region.starts_with("cn-") { "amazonaws.com.cn" } else { "amazonaws.com" };
+    format!("https://{service}.{region}.{domain}")
+}
 
 pub(crate) struct S3BucketBackend {
     plain: AmazonS3,
@@ -48,7 +54,7 @@ impl S3BucketBackend {
                 "a region may contain only letters, digits and hyphens, as in eu-west-1",
             ));
         }
-        let amazon = format!("https://s3.{region}.amazonaws.com");
+        let amazon = amazon_endpoint("s3", region);
         let server = options.endpoint.as_ref().map_or(&amazon, |endpoint| &endpoint.0);
         let endpoint = endpoint(server, options.virtual_hosted.then_some(bucket))?;
         let has_keys = options.access_key_id.is_some() && options.secret_access_key.is_some();
@@ -63,6 +69,7 @@ impl S3BucketBackend {
             .with_bucket_name(bucket)
             .with_region(region)
             .with_endpoint(endpoint)
+            .with_config(AmazonS3ConfigKey::StsEndpoint, amazon_endpoint("sts", region))
             .with_virtual_hosted_style_request(options.virtual_hosted)
             // Not every server supports bulk deletion.
             .with_disable_bulk_delete(true)

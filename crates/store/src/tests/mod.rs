@@ -152,3 +152,10 @@ async fn foreign_files_and_links_in_a_directory_stop_no_listing() {
     }
     assert_eq!(keys(&store, "a").await, ["a/b/x"]);
 }
+
+#[test]
+fn regions_in_china_have_their_own_domain() {
+    use crate::s3::amazon_endpoint;
+    assert_eq!(amazon_endpoint("s3", "cn-north-1"), "https://s3.cn-north-1.amazonaws.com.cn");
+    assert_eq!(amazon_endpoint("sts", "ca-central-1"), "https://sts.ca-central-1.amazonaws.com");
+}
