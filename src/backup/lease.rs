@@ -66,6 +66,18 @@ impl<'s> BackupLease<'s> {
         Err(failed("the backup was stalled for ten minutes, so its files may have been deleted"))
     }
 
+    /// Fails if a deletion has removed the lease, and thus possibly the backup's files. This machine's clock cannot rule
+    /// that out, because either it or the store's clock may have jumped.
+    pub async fn confirm(&self) -> Result<(), BackupError> {
+        if self.store.has(&self.key).await? {
+            return Ok(());
+        }
+        Err(failed(
+            "a deletion found the backup's lease expired, so its files may be gone: check the \
+             clocks of this machine and the store, and run the backup again",
+        ))
+    }
+
     /// Runs `work` while renewing the lease, and cancels it if the lease is lost.
     pub async fn renew_during<T>(
         &self,
@@ -82,8 +94,16 @@ impl<'s> BackupLease<'s> {
     async fn renew_until_lost(&self) -> BackupError {
         loop {
             tokio::time::sleep(RENEWAL_INTERVAL).await;
-            // Ignore a failure, because a later renewal may still be in time.
-            let _ = timeout(2 * RENEWAL_INTERVAL, self.renew()).await;
+            let renewal = async {
+                self.confirm().await?;
+                self.renew().await
+            };
+            // Ignore a failure of the store, because a later renewal may still be in time.
+            if let Ok(Err(lost @ BackupError::Failed { .. })) =
+                timeout(2 * RENEWAL_INTERVAL, renewal).await
+            {
+                return lost;
+            }
             if let Err(lost) = self.check() {
                 return lost;
             }

@@ -63,7 +63,9 @@ pub(super) async fn run_with_lease<T>(
 ) -> Result<Manifest, BackupError> {
     store.create().await?;
     let mut known = names(store).await?;
-    let name = new_name(now_ms(), known.last().map(String::as_str));
+    // The name must also sort after the running backups, whose machines' clocks may be ahead of this one.
+    let last_begun = index::read(store).await?.pop_last();
+    let name = new_name(now_ms(), known.last().max(last_begun.as_ref()).map(String::as_str));
     let mut base =
         Box::pin(ReusableEarlierBackups::find(store, &known, cluster_id, is_full, progress))
             .await?;
@@ -77,6 +79,7 @@ pub(super) async fn run_with_lease<T>(
             copy(to, base.take_complete_partitions(store, &notes, progress).await?).await?;
         // Add this backup to the index again, in case a concurrent update has overwritten its entry.
         index::update(store, std::slice::from_ref(&name), &[]).await?;
+        lease.confirm().await?;
         Ok(copied)
     };
     let copied = lease.renew_during(Box::pin(copying)).await;

@@ -213,9 +213,12 @@ fn append(
 /// Removes the files of uploads that appear to be abandoned. Removing a live upload by mistake loses no data, because
 /// that upload then fails.
 fn remove_abandoned_uploads(root: &Path) {
+    // The folder changes with every upload, so its time is a recent reading of the file server's clock. This machine's
+    // clock may be far ahead of that, and would make the running uploads of all machines look old.
+    let now = fs::metadata(root.join(UPLOADS)).and_then(|folder| folder.modified()).ok();
     for entry in fs::read_dir(root.join(UPLOADS)).into_iter().flatten().flatten() {
         let Ok(metadata) = entry.metadata() else { continue };
-        let idle = metadata.modified().ok().and_then(|time| time.elapsed().ok());
+        let idle = metadata.modified().ok().and_then(|time| now?.duration_since(time).ok());
         let open = || File::options().write(true).open(entry.path());
         // A missing lock does not prove that an empty file is abandoned, because its creator may be about to lock it.
         let is_unlocked = metadata.len() > 0 && open().is_ok_and(|file| file.try_lock().is_ok());
@@ -351,6 +354,20 @@ fn classify_io_error(root: &Path, error: &io::Error) -> BackendError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_age_of_an_upload_is_measured_by_the_clock_of_the_file_system() {
+        let root = tempfile::tempdir().unwrap();
+        let upload = UploadTempFile::create(root.path()).unwrap();
+        let folder = File::open(root.path().join(UPLOADS)).unwrap();
+        let written_at = std::time::UNIX_EPOCH + UPLOAD_IDLE_MAX;
+        upload.file.set_modified(written_at).unwrap();
+        for (idle, is_kept) in [(Duration::ZERO, true), (2 * UPLOAD_IDLE_MAX, false)] {
+            folder.set_modified(written_at + idle).unwrap();
+            remove_abandoned_uploads(root.path());
+            assert_eq!(upload.path.exists(), is_kept);
+        }
+    }
 
     #[test]
     fn a_file_system_without_a_sync_of_folders_is_excused_and_a_denial_names_no_keys() {

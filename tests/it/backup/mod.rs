@@ -1,5 +1,6 @@
 // Backups of running nodes: consistent under load, incremental, and whole whatever stops a command.
 
+mod clocks;
 mod command;
 mod cut;
 mod evidence;
