@@ -1,13 +1,13 @@
 //! Finds the base of an incremental backup: the cluster's newest backup, and the files that a later backup uploaded
 //! before it failed.
 
-use super::check::check_file_sizes;
+use super::check::find_unusable_files;
 use super::layout::{manifest_key, open};
 use super::unfinished::{
     self, NewlyUploadedPartitionFiles, StoredPartitions, UnfinishedBackup, UploadCheckpointWriter,
     note_key,
 };
-use super::{BackupError, Manifest, Partition, ProgressReporter, index};
+use super::{BackupError, Manifest, Partition, ProgressReporter, ReadBack, index};
 use duramen_metadata::coverage_point;
 use duramen_store::Store;
 use std::collections::BTreeSet;
@@ -66,12 +66,13 @@ impl ReusableEarlierBackups {
         all.flat_map(|it| &it.files).map(|file| file.backup.as_str()).collect()
     }
 
-    /// Returns the partitions of earlier backups that the new backup can reuse, because all their files are still in
-    /// the store. Those that a failed backup uploaded are also recorded in `notes`, the new backup's upload progress.
+    /// Returns the partitions of earlier backups that the new backup can reuse, because no file is missing or found
+    /// damaged. Those that a failed backup uploaded are also recorded in `notes`, the new backup's upload progress.
     /// The caller must hold the new backup's lease.
     pub async fn take_complete_partitions(
         &mut self,
         store: &Store,
+        read_back: ReadBack,
         notes: &UploadCheckpointWriter,
         progress: &ProgressReporter,
     ) -> Result<StoredPartitions, BackupError> {
@@ -94,7 +95,8 @@ impl ReusableEarlierBackups {
             coverage_point!("backup.unfinished-backup-resumed");
             partitions.extend(std::mem::take(&mut failed.partitions).into_values());
         }
-        let mut faults = check_file_sizes(store, &partitions).await?.into_iter().peekable();
+        let mut faults =
+            find_unusable_files(store, &partitions, read_back).await?.into_iter().peekable();
         let mut stored = StoredPartitions::new();
         for (number, partition) in partitions.into_iter().enumerate() {
             if let Some((_, error)) = faults.next_if(|(of, _)| *of == number) {

@@ -1,11 +1,11 @@
 //! Reads the files of a backup, and compares them with its manifest.
 
-use super::layout::DATA;
-use super::{BackupError, Manifest, Partition, StoredFile};
+use super::layout::{DAMAGE_SUFFIX, DATA};
+use super::{BackupError, Manifest, Partition, ReadBack, StoredFile};
 use bytes::Bytes;
 use duramen_store::{Object, Store};
 use futures_util::{StreamExt, stream};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The maximum number of files that are read concurrently.
 const READS_MAX: usize = 4;
@@ -14,6 +14,10 @@ const SIZE_REQUESTS_MAX: usize = 16;
 /// The number of a backup's oldest files that are probed individually to see whether they are readable. A listing does
 /// not reveal that a file has moved to an archive storage class.
 const OLDEST_PROBED_MAX: usize = 64;
+/// The approximate total size of the files that [`ReadBack::Sample`] reads.
+const SAMPLE_BYTES: u64 = 64 << 20;
+/// A sampled file counts as at least this size, which bounds the number of requests.
+const SAMPLED_FILE_BYTES_MIN: u64 = 256 << 10;
 
 /// The thoroughness of a backup check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,10 +57,95 @@ fn check_length(object: String, file: &StoredFile, found: Option<u64>) -> Result
     }
 }
 
+/// Checks the sizes of all files, and the contents of those that `read_back` selects. Returns each problem with the
+/// index of its partition, sorted by that index.
+pub(super) async fn find_unusable_files(
+    store: &Store,
+    partitions: &[Partition],
+    read_back: ReadBack,
+) -> Result<Vec<(usize, BackupError)>, BackupError> {
+    if partitions.iter().all(|partition| partition.files.is_empty()) {
+        return Ok(Vec::new());
+    }
+    let listing = BackupDataFileListing::of(store).await?;
+    let mut faults = check_file_sizes(store, &listing, partitions).await?;
+    let mut files = files_to_read(&listing, partitions, read_back);
+    files.retain(|(at, _)| faults.binary_search_by_key(at, |(faulty, _)| *faulty).is_err());
+    let reads = stream::iter(files)
+        .map(|(at, file)| async move { (at, load(store, &partitions[at], file).await.err()) });
+    let mut reads = reads.buffered(READS_MAX);
+    while let Some((at, error)) = reads.next().await {
+        match error {
+            Some(error) if error.is_of_store() => return Err(error),
+            Some(error) => faults.push((at, error)),
+            None => {}
+        }
+    }
+    faults.sort_by_key(|(at, _)| *at);
+    Ok(faults)
+}
+
+/// Returns the files that `read_back` selects, each with the index of its partition. A file with a damage mark is read
+/// instead of being rejected, because it may have been repaired since.
+fn files_to_read<'p>(
+    listing: &BackupDataFileListing,
+    partitions: &'p [Partition],
+    read_back: ReadBack,
+) -> Vec<(usize, &'p StoredFile)> {
+    let mut files = Vec::new();
+    for (at, partition) in partitions.iter().enumerate() {
+        files.extend(partition.files.iter().map(|file| (at, file)));
+    }
+    let mut bytes_left = match read_back {
+        ReadBack::Marked => 0,
+        ReadBack::Sample => {
+            let first = uuid::Uuid::new_v4().as_fields().0 as usize % files.len().max(1);
+            files.rotate_left(first);
+            SAMPLE_BYTES
+        }
+        ReadBack::All => u64::MAX,
+    };
+    files.retain(|&(at, file)| {
+        let is_sampled = bytes_left > 0;
+        bytes_left = bytes_left.saturating_sub(file.bytes.max(SAMPLED_FILE_BYTES_MIN));
+        is_sampled || listing.position(&damage_mark_key(&partitions[at], file)).is_some()
+    });
+    files
+}
+
+pub(super) fn damage_mark_key(partition: &Partition, file: &StoredFile) -> String {
+    format!("{}{DAMAGE_SUFFIX}", partition.key(file))
+}
+
+/// Marks the files that [`check`] has reported as damaged in `faults`, so that no later backup reuses them.
+///
+/// # Errors
+/// The store failed, or is read-only.
+pub async fn mark_damaged(
+    store: &Store,
+    manifest: &Manifest,
+    faults: &[BackupError],
+) -> Result<(), BackupError> {
+    let damaged: BTreeSet<&str> = faults
+        .iter()
+        .filter_map(|fault| match fault {
+            BackupError::Damaged { object, .. } => Some(object.as_str()),
+            _ => None,
+        })
+        .collect();
+    for (partition, file) in manifest.files() {
+        if damaged.contains(store.name(&partition.key(file)).as_str()) {
+            store.put(&damage_mark_key(partition, file), Bytes::new()).await?;
+        }
+    }
+    Ok(())
+}
+
 /// Returns an error for each file that is missing, archived or of the wrong length, with the index of its partition.
 /// The result is sorted by that index.
-pub(super) async fn check_file_sizes(
+async fn check_file_sizes(
     store: &Store,
+    listing: &BackupDataFileListing,
     partitions: &[Partition],
 ) -> Result<Vec<(usize, BackupError)>, BackupError> {
     let numbered = partitions.iter().enumerate();
@@ -65,9 +154,6 @@ pub(super) async fn check_file_sizes(
             partition.files.iter().map(move |it| (partition.key(it), at, it))
         })
         .collect();
-    if files.is_empty() {
-        return Ok(Vec::new());
-    }
     files.sort_unstable_by(|one, other| one.0.cmp(&other.0));
     // A listing does not reveal whether an object is archived. Lifecycle rules archive by age and may skip small
     // objects, so probe the oldest files and the largest file of each backup.
@@ -76,7 +162,6 @@ pub(super) async fn check_file_sizes(
         let bytes = largest.entry(file.backup.as_str()).or_insert(0);
         *bytes = file.bytes.max(*bytes);
     }
-    let listing = BackupDataFileListing::of(store).await?;
     let mut to_probe = Vec::new();
     let mut others = Vec::new();
     for (age, (key, at, file)) in files.into_iter().enumerate() {
@@ -90,9 +175,9 @@ pub(super) async fn check_file_sizes(
             others.push((key, at, file))
         }
     }
-    let mut faults = request_file_sizes(store, &listing, to_probe).await?;
+    let mut faults = request_file_sizes(store, listing, to_probe).await?;
     if faults.iter().any(|(_, fault)| matches!(fault, BackupError::Store(_))) {
-        faults.extend(request_file_sizes(store, &listing, others).await?);
+        faults.extend(request_file_sizes(store, listing, others).await?);
     }
     faults.sort_by_key(|(at, _)| *at);
     Ok(faults)
@@ -160,7 +245,8 @@ pub async fn check(
     progress: &mut dyn FnMut(u64),
 ) -> Result<Vec<BackupError>, BackupError> {
     if depth == VerifyDepth::Sizes {
-        let faults = check_file_sizes(store, &manifest.partitions).await?;
+        let listing = BackupDataFileListing::of(store).await?;
+        let faults = check_file_sizes(store, &listing, &manifest.partitions).await?;
         return Ok(faults.into_iter().map(|(_, fault)| fault).collect());
     }
     let read =

@@ -53,7 +53,16 @@ pub async fn create(
             progress.add_warning(format!("a node was not notified of the backup: {error}"));
         }
     };
-    Box::pin(run_with_lease(store, &cluster_id, source.is_full, progress, copy, published)).await
+    Box::pin(run_with_lease(
+        store,
+        &cluster_id,
+        source.is_full,
+        &source.run,
+        progress,
+        copy,
+        published,
+    ))
+    .await
 }
 
 struct BackupRetryState<'m> {

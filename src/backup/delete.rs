@@ -5,14 +5,14 @@
 //! the removal of any file. First, if the index or an unused file refers to a backup that is not listed, that backup is
 //! looked up by its key. Second, the listings must include probe objects that were written just before.
 
-use super::check::BackupDataFileListing;
+use super::check::{BackupDataFileListing, damage_mark_key, find_unusable_files};
 use super::error::interrupted;
 use super::layout::{
-    DELETIONS_MAX, LEASES, MANIFESTS, is_name, listed_names, manifest_key, name_in, names, open,
-    unknown_backup_error, writer_of,
+    DAMAGE_SUFFIX, DELETIONS_MAX, LEASES, MANIFESTS, is_name, listed_names, manifest_key, name_in,
+    names, open, unknown_backup_error, writer_of,
 };
 use super::unfinished::{self, note_key};
-use super::{BackupError, Manifest, VerifyDepth, check, index};
+use super::{BackupError, Manifest, ReadBack, index};
 use bytes::Bytes;
 use duramen_guards::RetryPolicy;
 use duramen_metadata::coverage_point;
@@ -66,7 +66,9 @@ pub async fn surplus_backups(
         }
     }
     for (newest, _) in clusters.values().filter(|(_, count)| *count > keep) {
-        if let Some(fault) = check(store, newest, VerifyDepth::Sizes, &mut |_| {}).await?.pop() {
+        if let Some((_, fault)) =
+            find_unusable_files(store, &newest.partitions, ReadBack::Marked).await?.pop()
+        {
             return Err(fault);
         }
     }
@@ -193,7 +195,8 @@ async fn search<'l>(
     let mut unused = Vec::new();
     let mut gone = index::read(store).await?;
     for (object, _) in listing.0.iter().zip(is_needed).filter(|(_, is_needed)| !is_needed) {
-        if let Some(writer) = writer_of(&object.key).filter(|writer| !leased.contains(*writer)) {
+        let file_key = object.key.strip_suffix(DAMAGE_SUFFIX).unwrap_or(&object.key);
+        if let Some(writer) = writer_of(file_key).filter(|writer| !leased.contains(*writer)) {
             unused.push(object);
             gone.insert(writer.to_owned());
         }
@@ -254,7 +257,9 @@ async fn mark_needed_files(
             Err(BackupError::Unknown { .. }) => return Ok(None),
             opened => opened?,
         };
-        for at in manifest.files().filter_map(|(of, file)| listing.position(&of.key(file))) {
+        let keys =
+            manifest.files().flat_map(|(of, file)| [of.key(file), damage_mark_key(of, file)]);
+        for at in keys.filter_map(|key| listing.position(&key)) {
             is_needed[at] = true;
         }
     }

@@ -12,6 +12,9 @@ pub(super) const DATA: &str = "data";
 pub(super) const LEASES: &str = "running";
 /// The key prefix of the progress notes of unfinished backups.
 pub(super) const UNFINISHED: &str = "unfinished";
+/// The suffix that turns the key of a data file into the key of its damage mark, an empty object that a failed
+/// verification leaves.
+pub(super) const DAMAGE_SUFFIX: &str = ".damaged";
 /// The maximum number of concurrent object deletions.
 pub(super) const DELETIONS_MAX: usize = 16;
 

@@ -37,7 +37,7 @@ mod tests;
 pub(crate) mod unfinished;
 mod writer;
 
-pub use check::{VerifyDepth, check, load};
+pub use check::{VerifyDepth, check, load, mark_damaged};
 pub use clusters::{LatestClusterBackup, other_clusters};
 pub use create::create;
 pub use delete::{GarbageCollectionStats, collect, delete, surplus_backups};
@@ -52,3 +52,4 @@ pub use lease::LEASE;
 pub use manifest::{LoweredPosition, Manifest, Partition, SettingsAccess, StoredFile, Unreadable};
 pub use nodes::ClusterBackupOptions;
 pub use progress::ProgressReporter;
+pub use run::{BackupRunOptions, ReadBack};

@@ -1,9 +1,9 @@
 //! Discovers the nodes of a cluster, and places a *retention hold* on each reachable node. The hold stops the node from
 //! removing records while the backup copies them.
 
-use super::BackupError;
 use super::error::{failed, interrupted};
 use super::manifest::snapshot_in;
+use super::{BackupError, BackupRunOptions};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::{Admin, Client, ClientError, ClientOptions, RetentionHoldStream};
 use duramen_metadata::cluster::NodeState;
@@ -30,6 +30,8 @@ pub struct ClusterBackupOptions {
     pub options: ClientOptions,
     /// Whether to make a full backup, which reads all records and shares no file with an earlier backup.
     pub is_full: bool,
+    /// The options that do not depend on the source.
+    pub run: BackupRunOptions,
 }
 
 /// A guard that stops one node from removing records. Dropping it lets the node resume retention.

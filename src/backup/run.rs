@@ -15,6 +15,25 @@ use tokio::time::timeout;
 /// The maximum number of partitions that are copied concurrently. Each holds up to two files in memory.
 pub(super) const COPIES_MAX: usize = 4;
 
+/// The options that backups of duramen and of Kafka have in common.
+#[derive(Debug, Clone, Default)]
+pub struct BackupRunOptions {
+    /// The files whose contents the backup verifies.
+    pub read_back: ReadBack,
+}
+
+/// Selects the files of a backup that are read from the store to verify their contents.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum ReadBack {
+    /// The reused files that an earlier verification has marked as damaged.
+    #[default]
+    Marked,
+    /// The marked files, and a random sample of the other reused files.
+    Sample,
+    /// All files, including the new ones.
+    All,
+}
+
 /// Describes where a backup is written. The tasks that copy its partitions all share this value.
 #[derive(Clone, Copy)]
 pub(super) struct BackupDestination<'a> {
@@ -23,6 +42,7 @@ pub(super) struct BackupDestination<'a> {
     pub progress: &'a ProgressReporter,
     pub notes: &'a Arc<UploadCheckpointWriter>,
     pub is_full: bool,
+    pub options: &'a BackupRunOptions,
 }
 
 impl BackupDestination<'_> {
@@ -54,6 +74,7 @@ pub(super) async fn run_with_lease<T>(
     store: &Store,
     cluster_id: &str,
     is_full: bool,
+    options: &BackupRunOptions,
     progress: &ProgressReporter,
     copy: impl AsyncFnOnce(
         BackupDestination<'_>,
@@ -71,12 +92,13 @@ pub(super) async fn run_with_lease<T>(
             .await?;
     let lease = BackupLease::acquire(store, &name, base.writers()).await?;
     let notes = Arc::new(UploadCheckpointWriter::new(store, &name, cluster_id, is_full));
-    let to = BackupDestination { store, name: &name, progress, notes: &notes, is_full };
+    let to = BackupDestination { store, name: &name, progress, notes: &notes, is_full, options };
     known.push(name.clone());
     let copying = async {
         index::update(store, &known, &[]).await?;
-        let copied =
-            copy(to, base.take_complete_partitions(store, &notes, progress).await?).await?;
+        let stored =
+            base.take_complete_partitions(store, options.read_back, &notes, progress).await?;
+        let copied = copy(to, stored).await?;
         // Add this backup to the index again, in case a concurrent update has overwritten its entry.
         index::update(store, std::slice::from_ref(&name), &[]).await?;
         lease.confirm().await?;

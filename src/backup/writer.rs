@@ -6,12 +6,11 @@ use super::lease::now_ms;
 use super::reuse::file_bytes;
 use super::run::BackupDestination;
 use super::unfinished::NewlyUploadedPartitionFiles;
-use super::{BackupError, Partition, StoredFile};
+use super::{BackupError, Partition, ReadBack, StoredFile};
 use crate::log::batch;
 use crate::log::cold::ColdFileEncoder;
 use bytes::Bytes;
 use duramen_model::{Offset, Timestamp};
-use duramen_store::StoreError;
 use std::sync::Arc;
 use tokio::task::JoinSet;
 
@@ -25,7 +24,7 @@ pub(super) struct PartitionFileWriter<'a> {
     partition: Partition,
     /// The file that is being filled, with its first offset and its last batch.
     open: Option<(ColdFileEncoder, Offset, Bytes)>,
-    upload: JoinSet<Result<Bytes, StoreError>>,
+    upload: JoinSet<Result<Bytes, BackupError>>,
     /// The buffer of a file that has been uploaded, kept for reuse.
     spare_buffer: Option<Vec<u8>>,
     /// The number of files that are recorded in progress notes, or will be once the current upload completes.
@@ -105,10 +104,16 @@ impl<'a> PartitionFileWriter<'a> {
         let partition =
             Partition { stable, files: self.partition.files[kept..].to_vec(), ..self.partition };
         let notes = Arc::clone(self.destination.notes);
+        let is_verified = self.destination.options.read_back == ReadBack::All;
         self.upload.spawn(async move {
             store.put(&key, bytes.clone()).await?;
+            if is_verified && store.get(&key).await? != bytes {
+                let reason = "it differs from what was just uploaded".into();
+                return Err(BackupError::Damaged { object: store.name(&key), reason });
+            }
             notes.add(NewlyUploadedPartitionFiles { kept, partition });
-            notes.write(false).await.map(|()| bytes)
+            notes.write(false).await?;
+            Ok(bytes)
         });
         Ok(())
     }

@@ -31,7 +31,7 @@ pub use source_snapshot::SCHEMAS_TOPIC;
 use super::lease::now_ms;
 use super::run::{BackupDestination, COPIES_MAX, run_with_lease};
 use super::unfinished::StoredPartitions;
-use super::{BackupError, Manifest, ProgressReporter, SettingsAccess};
+use super::{BackupError, BackupRunOptions, Manifest, ProgressReporter, SettingsAccess};
 use crate::log::batch::BatchLimits;
 use brokers::SourceKafkaClient;
 use catalogue::KafkaBackupCatalogue;
@@ -64,6 +64,8 @@ pub struct KafkaBackupOptions {
     pub keep: Option<u32>,
     /// Whether all records are read, so that no file is shared with an earlier backup.
     pub is_full: bool,
+    /// The options that do not depend on the source.
+    pub run: BackupRunOptions,
     /// Whether to require that Kafka is idle. If set, the backup fails when an end offset or a committed offset moves,
     /// or when a transaction is open.
     pub is_final: bool,
@@ -92,6 +94,7 @@ pub async fn create(
         store,
         &brokers.cluster_id,
         source.is_full,
+        &source.run,
         progress,
         copy,
         async |_, ()| {},

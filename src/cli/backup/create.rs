@@ -5,7 +5,9 @@ use super::{BackupLocationArgs, delete, failure, parse_interval, with_progress};
 use crate::cli::store_flags::note;
 use clap::{Args, value_parser};
 use duramen::backup::kafka::{self, KafkaBackupOptions, KafkaSecurityConfig, TopicSelection};
-use duramen::backup::{self, BackupError, ClusterBackupOptions, Manifest, ProgressReporter};
+use duramen::backup::{
+    self, BackupError, BackupRunOptions, ClusterBackupOptions, Manifest, ProgressReporter, ReadBack,
+};
 use duramen::log::batch::BatchLimits;
 use duramen_client::wire::notes::two_replicas_warning;
 use duramen_commands::support::path;
@@ -19,6 +21,8 @@ use tokio::time::{Instant, sleep_until};
 
 /// The maximum time for which a request to Kafka is retried. Kafka detects a dead broker within seconds.
 const KAFKA_RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+/// The minimum interval at which periodic backups read a sample of the reused files. Downloads may cost money.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(3600);
 const KAFKA_HEADING: &str = "Apache Kafka as the source";
 
 #[derive(Debug, Args)]
@@ -31,6 +35,10 @@ pub(super) struct CreateArgs {
     /// Create a full backup that shares no files with earlier backups.
     #[arg(long)]
     full: bool,
+    /// Read back all files of the backup, instead of a sample. Damaged files of earlier backups are not reused, and a
+    /// damaged new file fails the backup.
+    #[arg(long)]
+    verify: bool,
     /// Keep running and start a backup at this interval, for example to feed a standby. Press Ctrl-C to stop.
     #[arg(long, value_name = "TIME", value_parser = parse_interval, conflicts_with = "full")]
     every: Option<Duration>,
@@ -87,12 +95,14 @@ impl CreateArgs {
     async fn origin(&self) -> Result<BackupSourceKind, Failure> {
         let Self { kafka, full: is_full, .. } = self;
         let defaults = BatchLimits::default();
+        let run = BackupRunOptions::default();
         if kafka.from_kafka.is_empty() {
             let (addresses, options) = self.cluster.nodes().await?;
             return Ok(BackupSourceKind::Cluster(ClusterBackupOptions {
                 addresses,
                 options,
                 is_full: *is_full,
+                run,
             }));
         }
         let read = kafka.command_config.as_deref().map(KafkaSecurityConfig::read).transpose();
@@ -111,6 +121,7 @@ impl CreateArgs {
             },
             keep: self.keep,
             is_full: *is_full,
+            run,
             is_final: kafka.is_final,
             limits: BatchLimits {
                 batch_bytes_max,
@@ -125,8 +136,14 @@ impl CreateArgs {
 pub(super) async fn run(args: CreateArgs) -> Result<(), Failure> {
     let origin = args.origin().await?;
     let store = args.place.open()?;
-    let mut runs =
-        BackupRunner { args: &args, origin, store, taken_ms: None, not_copied: Vec::new() };
+    let mut runs = BackupRunner {
+        args: &args,
+        origin,
+        store,
+        taken_ms: None,
+        sampled_at: None,
+        not_copied: Vec::new(),
+    };
     let Some(interval) = args.every else { return runs.run_once().await };
     match args.keep.map(|keep| indicatif::HumanDuration(interval.saturating_mul(keep))) {
         Some(time) => note(&format!(
@@ -146,6 +163,8 @@ struct BackupRunner<'a> {
     store: Store,
     /// The time of the last backup made by this process.
     taken_ms: Option<i64>,
+    /// The time at which a backup last read a sample of the reused files.
+    sampled_at: Option<Instant>,
     not_copied: Vec<String>,
 }
 
@@ -176,7 +195,24 @@ impl BackupRunner<'_> {
         }
     }
 
+    /// Decides which files the next backup verifies.
+    fn choose_read_back(&mut self) {
+        let options = match &mut self.origin {
+            BackupSourceKind::Cluster(source) => &mut source.run,
+            BackupSourceKind::Kafka(source) => &mut source.run,
+        };
+        options.read_back = if self.args.verify {
+            ReadBack::All
+        } else if self.sampled_at.is_none_or(|at| at.elapsed() >= SAMPLE_INTERVAL) {
+            self.sampled_at = Some(Instant::now());
+            ReadBack::Sample
+        } else {
+            ReadBack::Marked
+        };
+    }
+
     async fn run_once(&mut self) -> Result<(), Failure> {
+        self.choose_read_back();
         let progress = ProgressReporter::default();
         let store = &self.store;
         if self.taken_ms.is_some()

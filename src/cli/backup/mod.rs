@@ -223,7 +223,13 @@ async fn verify(
                 let mut show = |done| progress.show(done, total, name.clone());
                 let checked = backup::check(&store, &manifest, depth, &mut show).await;
                 progress.end();
-                checked.map_err(failure::backup_failure)?
+                let faults = checked.map_err(failure::backup_failure)?;
+                if let Err(error) = backup::mark_damaged(&store, &manifest, &faults).await {
+                    note(&format!(
+                        "the damage cannot be recorded, so take the next backup with --verify: {error}"
+                    ));
+                }
+                faults
             }
             Err(error @ BackupError::Damaged { .. }) => vec![error],
             Err(BackupError::Store(error)) if error.is_archived() => vec![error.into()],

@@ -7,7 +7,7 @@ use duramen::testing::{Cluster, until};
 use serde_json::Value;
 use std::fs;
 
-fn backup(arguments: &[&str]) -> (Option<i32>, Value, String) {
+pub(super) fn backup(arguments: &[&str]) -> (Option<i32>, Value, String) {
     let output = run(&[&["backup"], arguments].concat(), b"");
     let json = serde_json::from_slice(&output.stdout).unwrap_or_default();
     (output.status.code(), json, String::from_utf8(output.stderr).unwrap())

@@ -3,6 +3,7 @@
 mod clocks;
 mod command;
 mod cut;
+mod damage;
 mod evidence;
 mod history;
 mod holds;
@@ -31,7 +32,12 @@ use std::task::Poll;
 
 fn source(cluster: &Cluster) -> ClusterBackupOptions {
     let addresses = cluster.nodes().map(|(_, node)| node.rpc_addr().to_string()).collect();
-    ClusterBackupOptions { addresses, options: ClientOptions::default(), is_full: false }
+    ClusterBackupOptions {
+        addresses,
+        options: ClientOptions::default(),
+        is_full: false,
+        run: Default::default(),
+    }
 }
 
 fn try_create(store: &Store, cluster: &Cluster) -> Result<Manifest, BackupError> {

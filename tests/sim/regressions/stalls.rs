@@ -76,6 +76,7 @@ pub async fn backup_with_a_stalled_disk(cluster: &Cluster) {
         addresses: vec![rpc_address(1)],
         options: client_options(),
         is_full: false,
+        run: Default::default(),
     };
     let progress = ProgressReporter::default();
     Machine::new(3).set_disk_stalled(true);

@@ -38,6 +38,7 @@ pub async fn back_up(cluster: &Cluster) -> (Store, Manifest) {
         addresses: vec![rpc_address(MACHINE)],
         options: client_options(),
         is_full: false,
+        run: Default::default(),
     };
     let attempt = async || {
         let meter = ProgressReporter::default();

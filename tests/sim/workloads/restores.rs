@@ -95,6 +95,7 @@ impl Workload for Restores {
                     addresses: self.addresses(),
                     options: client_options(),
                     is_full: false,
+                    run: Default::default(),
                 };
                 match Box::pin(backup::create(
                     &cluster.backups.0,

@@ -35,6 +35,7 @@ fn a_quota_slows_the_copy_and_does_not_end_it() {
         topics: TopicSelection::default(),
         keep: None,
         is_full: false,
+        run: Default::default(),
         is_final: false,
         limits: BatchLimits::default(),
         retry_timeout: Duration::ZERO,

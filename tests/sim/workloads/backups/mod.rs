@@ -268,7 +268,12 @@ impl Backups {
         let began = elapsed();
         let progress = ProgressReporter::default();
         let addresses = cluster.nodes().into_iter().map(rpc_address).collect();
-        let source = ClusterBackupOptions { addresses, options: client_options(), is_full };
+        let source = ClusterBackupOptions {
+            addresses,
+            options: client_options(),
+            is_full,
+            run: Default::default(),
+        };
         story::say(if is_full { "a full backup begins" } else { "a backup begins" });
         cluster.beginnings.send_replace(cluster.any_node());
         cluster.hurry();
