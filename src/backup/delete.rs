@@ -5,20 +5,20 @@
 //! the removal of any file. First, if the index or an unused file refers to a backup that is not listed, that backup is
 //! looked up by its key. Second, the listings must include probe objects that were written just before.
 
-use super::check::{BackupDataFileListing, damage_mark_key, find_unusable_files};
+use super::check::{BackupDataFileListing, damage_mark_key};
 use super::error::interrupted;
 use super::layout::{
     DAMAGE_SUFFIX, DELETIONS_MAX, LEASES, MANIFESTS, is_name, listed_names, manifest_key, name_in,
     names, open, unknown_backup_error, writer_of,
 };
 use super::unfinished::{self, note_key};
-use super::{BackupError, Manifest, ReadBack, index};
+use super::{BackupError, index};
 use bytes::Bytes;
 use duramen_guards::RetryPolicy;
 use duramen_metadata::coverage_point;
 use duramen_store::{Object, Store, StoreError};
 use futures_util::{StreamExt, TryStreamExt, stream};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The maximum number of attempts to search for unused files.
@@ -36,44 +36,6 @@ pub struct GarbageCollectionStats {
     pub bytes: u64,
     /// The number of backups that are running or were killed recently. The files that they need are kept.
     pub running: u64,
-}
-
-/// Returns the backups to delete so that each cluster keeps its newest `keep` backups, oldest first. If `cluster_id` is
-/// given, only that cluster is considered.
-///
-/// # Errors
-/// A manifest cannot be read, or the store failed. Also fails if a cluster's newest backup lacks a file, because the
-/// older backups may then be the only restorable ones.
-pub async fn surplus_backups(
-    store: &Store,
-    keep: u32,
-    cluster_id: Option<&str>,
-) -> Result<Vec<String>, BackupError> {
-    // Maps each cluster to its newest backup and the number of its backups seen so far.
-    let mut clusters = BTreeMap::<String, (Manifest, u32)>::new();
-    let mut surplus = Vec::new();
-    for name in names(store).await?.into_iter().rev() {
-        let manifest = match open(store, Some(&name)).await {
-            Err(BackupError::Unknown { .. }) => continue,
-            opened => opened?,
-        };
-        if cluster_id.is_none_or(|wanted| wanted == manifest.cluster_id) {
-            let (_, count) = clusters.entry(manifest.cluster_id.clone()).or_insert((manifest, 0));
-            *count += 1;
-            if *count > keep {
-                surplus.push(name);
-            }
-        }
-    }
-    for (newest, _) in clusters.values().filter(|(_, count)| *count > keep) {
-        if let Some((_, fault)) =
-            find_unusable_files(store, &newest.partitions, ReadBack::Marked).await?.pop()
-        {
-            return Err(fault);
-        }
-    }
-    surplus.reverse();
-    Ok(surplus)
 }
 
 /// Removes the manifests of these backups, even if they are damaged. [`collect`] then removes their files.

@@ -1,5 +1,6 @@
 //! The manifest of a backup: the catalogue, and each partition's offsets and files.
 
+use super::kafka::TopicSelection;
 use super::layout::{DATA, is_file_name, is_name};
 use bytes::Bytes;
 use duramen_metadata::cluster::{Catalogue, CatalogueRecord, Users};
@@ -29,6 +30,12 @@ pub struct Manifest {
     /// to report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub settings_access: Option<SettingsAccess>,
+    /// The series within which this backup is pruned, or `None` for the unnamed series.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub series: Option<String>,
+    /// The topics that a copy of Kafka was told to include. It is `None` in other backups and in older copies.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub selection: Option<TopicSelection>,
     /// One entry for each partition in the catalogue, sorted by topic id and partition.
     pub partitions: Vec<Partition>,
     /// An encoded snapshot of the cluster metadata, including the salted keys that verify users' passwords.

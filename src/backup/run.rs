@@ -20,6 +20,8 @@ pub(super) const COPIES_MAX: usize = 4;
 pub struct BackupRunOptions {
     /// The files whose contents the backup verifies.
     pub read_back: ReadBack,
+    /// The series that the backup belongs to, or `None` for the unnamed series.
+    pub series: Option<String>,
 }
 
 /// Selects the files of a backup that are read from the store to verify their contents.
@@ -62,6 +64,8 @@ impl BackupDestination<'_> {
             version: env!("CARGO_PKG_VERSION").into(),
             added_bytes: files.filter(|file| file.backup == self.name).map(|file| file.bytes).sum(),
             settings_access: None,
+            series: self.options.series.clone(),
+            selection: None,
             partitions,
             catalogue,
         }

@@ -3,7 +3,7 @@
 //! Kafka's listings silently omit whatever the user may not describe. A new backup replaces the earlier ones, so such
 //! an omission could lose data. Each earlier topic or group that is no longer listed is therefore requested by name.
 
-use super::TopicSelection;
+use super::{KafkaBackupKind, KafkaBackupOptions, TopicSelection};
 use crate::backup::base::EARLIER_MAX;
 use crate::backup::history::read_file;
 use crate::backup::{BackupError, Manifest, load, names, open};
@@ -20,7 +20,7 @@ pub(super) struct EarlierKafkaBackupContents {
     pub groups: BTreeSet<String>,
     /// The consumer groups in the backups that `--keep` would delete.
     pub endangered_groups: BTreeSet<String>,
-    /// The topics that are no longer selected, and that are in backups which `--keep` would delete.
+    /// The topics that are no longer selected, and that are in backups which `--keep` would otherwise delete.
     pub abandoned_topics: BTreeSet<TopicName>,
 }
 
@@ -30,12 +30,13 @@ impl EarlierKafkaBackupContents {
     pub async fn read(
         store: &Store,
         cluster_id: &str,
-        selection: &TopicSelection,
-        keep: Option<u32>,
+        options: &KafkaBackupOptions,
     ) -> Result<Self, BackupError> {
+        let keep = options.keep;
         let mut earlier = Self::default();
         let searched_max = if keep.is_some() { usize::MAX } else { EARLIER_MAX };
-        let mut age = 0;
+        let mut is_newest = true;
+        let mut age_in_series = 0;
         for name in names(store).await?.iter().rev().take(searched_max) {
             let manifest = match open(store, Some(name)).await {
                 Ok(manifest) if manifest.cluster_id == cluster_id => manifest,
@@ -43,11 +44,13 @@ impl EarlierKafkaBackupContents {
                 // Skipping an unreadable manifest is safe, because it also stops `surplus_backups` from pruning.
                 Ok(_) | Err(_) => continue,
             };
-            age += 1;
-            let is_surplus = keep.is_some_and(|keep| age >= keep);
-            if age == 1 || is_surplus {
-                earlier.add(store, &manifest, selection, is_surplus).await?;
+            let is_in_series = manifest.series == options.run.series;
+            age_in_series += u32::from(is_in_series);
+            let is_surplus = is_in_series && keep.is_some_and(|keep| age_in_series >= keep);
+            if is_newest || is_surplus {
+                earlier.add(store, &manifest, &options.topics, is_surplus).await?;
             }
+            is_newest = false;
             if keep.is_none() {
                 break;
             }
@@ -63,27 +66,38 @@ impl EarlierKafkaBackupContents {
         is_surplus: bool,
     ) -> Result<(), BackupError> {
         let Ok((catalogue, _)) = manifest.snapshot() else { return Ok(()) };
-        for (name, topic) in catalogue.topics {
-            if topic.internal().is_some() {
-                let groups = groups_in(store, manifest, topic.id, selection).await?;
-                if is_surplus {
-                    self.endangered_groups.extend(groups.iter().cloned());
-                }
-                self.groups.extend(groups);
-                continue;
+        for topic in catalogue.topics.values().filter(|topic| topic.internal().is_some()) {
+            let groups = groups_in(store, manifest, topic.id, selection).await?;
+            if is_surplus {
+                self.endangered_groups.extend(groups.iter().cloned());
             }
-            // Every catalogue has the default topic `log`. That topic came from Kafka only if its partitions' `cut_id`
-            // identifies a Kafka topic.
-            let is_from_kafka = name.as_str() != FIRST_TOPIC
-                || manifest.partitions.iter().any(|it| it.topic == topic.id && it.cut_id != 0);
-            if is_from_kafka && selection.selects(name.as_str()) {
+            self.groups.extend(groups);
+        }
+        for name in copied_topics(manifest) {
+            if selection.selects(name.as_str()) {
                 self.topics.insert(name);
-            } else if is_from_kafka && is_surplus {
+            } else if is_surplus {
                 self.abandoned_topics.insert(name);
             }
         }
         Ok(())
     }
+}
+
+/// Returns the topics that a backup has copied from Kafka. A backup of duramen has none.
+pub(crate) fn copied_topics(manifest: &Manifest) -> BTreeSet<TopicName> {
+    if KafkaBackupKind::of(manifest).is_none() {
+        return BTreeSet::new();
+    }
+    let mut topics = manifest.snapshot().map(|(catalogue, _)| catalogue.topics).unwrap_or_default();
+    topics.retain(|name, topic| {
+        // Every catalogue has the default topic `log`. That topic came from Kafka only if its partitions' `cut_id`
+        // identifies a Kafka topic.
+        let is_from_kafka = name.as_str() != FIRST_TOPIC
+            || manifest.partitions.iter().any(|it| it.topic == topic.id && it.cut_id != 0);
+        is_from_kafka && topic.internal().is_none()
+    });
+    topics.into_keys().collect()
 }
 
 /// Returns the consumer groups that have committed offsets for the selected topics in this backup. Missing and damaged

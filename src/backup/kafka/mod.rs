@@ -23,6 +23,7 @@ mod tests;
 mod throttle;
 
 pub use catalogue::KafkaBackupKind;
+pub(super) use earlier_copies::copied_topics;
 pub use error::{KafkaError, KafkaFault};
 pub use security::KafkaSecurityConfig;
 pub use selection::TopicSelection;
@@ -112,16 +113,12 @@ async fn copy_all(
     not_copied: &mut Vec<String>,
 ) -> Result<Manifest, BackupError> {
     let source = brokers.source;
-    let earlier = EarlierKafkaBackupContents::read(
-        to.store,
-        &brokers.cluster_id,
-        &source.topics,
-        source.keep,
-    );
+    let earlier = EarlierKafkaBackupContents::read(to.store, &brokers.cluster_id, source);
     let earlier = Box::pin(earlier).await?;
     for topic in &earlier.abandoned_topics {
         to.progress.add_warning(format!(
-            "the topic {topic} is no longer copied, and --keep deletes earlier copies that have it"
+            "the topic {topic} is no longer copied, so --keep spares its last copies; \
+             `duramen backup delete URL NAME` deletes them"
         ));
     }
     let mut attempts_left = if source.is_final { 1 } else { ATTEMPTS_MAX };
@@ -188,5 +185,9 @@ async fn attempt(
         survey.check_same_topics(&brokers.with_retries(async || brokers.listing().await).await?)?;
     }
     let manifest = to.manifest(brokers.cluster_id.clone(), taken_ms, partitions, layout.encode());
-    Ok(Manifest { settings_access: Some(SettingsAccess::Off), ..manifest })
+    Ok(Manifest {
+        settings_access: Some(SettingsAccess::Off),
+        selection: Some(source.topics.clone()),
+        ..manifest
+    })
 }

@@ -1,7 +1,9 @@
 //! Selects which topics of an Apache Kafka cluster are copied into a backup.
 
+use serde::{Deserialize, Serialize};
+
 /// The patterns that select which Kafka topics to back up. A pattern is a topic name, or a prefix followed by `*`.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicSelection {
     /// The patterns of the topics to copy. An empty list selects all topics.
     pub included: Vec<String>,
@@ -19,7 +21,7 @@ impl TopicSelection {
     }
 
     /// Returns whether the topic is to be backed up, which is the case if it is included and not excluded.
-    pub(super) fn selects(&self, topic: &str) -> bool {
+    pub(crate) fn selects(&self, topic: &str) -> bool {
         self.includes(topic) && !self.excludes(topic)
     }
 }

@@ -29,9 +29,13 @@ const KAFKA_HEADING: &str = "Apache Kafka as the source";
 pub(super) struct CreateArgs {
     #[command(flatten)]
     place: BackupLocationArgs,
-    /// After the backup, delete all but the newest N backups of this cluster.
+    /// After the backup, delete all but the newest N backups of this cluster and series.
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
     keep: Option<u32>,
+    /// Add the backup to this series, which --keep prunes separately from others [default: none; with --every, a name
+    /// such as every-30s].
+    #[arg(long, value_name = "NAME")]
+    series: Option<String>,
     /// Create a full backup that shares no files with earlier backups.
     #[arg(long)]
     full: bool,
@@ -92,10 +96,16 @@ enum BackupSourceKind {
 }
 
 impl CreateArgs {
+    /// Returns the name of the backup's series. Manifests store it, so the default name must never change.
+    fn series(&self) -> Option<String> {
+        let of_interval = self.every.map(|interval| format!("every-{}s", interval.as_secs_f64()));
+        self.series.clone().or(of_interval).filter(|name| !name.is_empty())
+    }
+
     async fn origin(&self) -> Result<BackupSourceKind, Failure> {
         let Self { kafka, full: is_full, .. } = self;
         let defaults = BatchLimits::default();
-        let run = BackupRunOptions::default();
+        let run = BackupRunOptions { series: self.series(), ..BackupRunOptions::default() };
         if kafka.from_kafka.is_empty() {
             let (addresses, options) = self.cluster.nodes().await?;
             return Ok(BackupSourceKind::Cluster(ClusterBackupOptions {
@@ -147,7 +157,7 @@ pub(super) async fn run(args: CreateArgs) -> Result<(), Failure> {
     let Some(interval) = args.every else { return runs.run_once().await };
     match args.keep.map(|keep| indicatif::HumanDuration(interval.saturating_mul(keep))) {
         Some(time) => note(&format!(
-            "--keep deletes all backups of the cluster here that are older than about {time}"
+            "--keep deletes the backups of this series that are older than about {time}"
         )),
         None => note("without --keep, no backup is ever deleted"),
     }
@@ -289,5 +299,5 @@ async fn prune(
     new: &Manifest,
     keep: u32,
 ) -> Result<BackupDeleteReport, BackupError> {
-    delete(store, backup::surplus_backups(store, keep, Some(&new.cluster_id)).await?).await
+    delete(store, backup::surplus_backups(store, keep, Some(new)).await?).await
 }

@@ -64,8 +64,8 @@ fn classify_kafka_error(fault: KafkaFault) -> (FailureClass, &'static str) {
         KafkaFault::Hidden => (
             FailureClass::Permission,
             "give the user in --command-config Describe on it again. To continue without it, copy \
-             to another URL. Or leave a topic out with --exclude-topic: --keep then deletes the \
-             copies that have it. A hidden group stops only a copy with --keep",
+             to another URL. Or leave a topic out with --exclude-topic: --keep then spares its \
+             last copies. A hidden group stops only a copy with --keep",
         ),
         KafkaFault::OutdatedCertificate => (FailureClass::Config, REISSUE_ADVICE),
         KafkaFault::Misconfigured => {

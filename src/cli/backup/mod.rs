@@ -68,7 +68,7 @@ enum BackupSubcommand {
         /// The backups to delete.
         #[arg(group = "which")]
         names: Vec<String>,
-        /// Delete all but the newest N backups of each cluster.
+        /// Delete all but the newest N backups of each cluster and series.
         #[arg(long, group = "which", value_name = "N", value_parser = value_parser!(u32).range(1..))]
         keep: Option<u32>,
         /// Delete only the files left behind by interrupted runs, and keep all backups.

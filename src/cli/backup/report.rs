@@ -15,6 +15,8 @@ pub(super) struct BackupSummary {
     records: u64,
     bytes: u64,
     added_bytes: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    series: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -79,6 +81,7 @@ impl BackupSummary {
             records: manifest.records(),
             bytes: manifest.bytes(),
             added_bytes: manifest.added_bytes,
+            series: manifest.series.clone(),
         }
     }
 }
@@ -108,7 +111,7 @@ impl BackupListReport {
             return of_topic
                 .unwrap_or("no backups; `duramen backup create URL` makes one\n".into());
         }
-        let head = ["NAME", "CLUSTER", "PARTITIONS", "RECORDS", "SIZE", "NEW"];
+        let head = ["NAME", "CLUSTER", "PARTITIONS", "RECORDS", "SIZE", "NEW", "SERIES"];
         let mut rows = vec![head.map(str::to_owned).to_vec()];
         rows.extend(self.backups.iter().map(|it| {
             let partitions = it.partitions.to_string();
@@ -122,6 +125,7 @@ impl BackupListReport {
                 records,
                 format_size(it.bytes),
                 format_size(it.added_bytes),
+                one_line(it.series.as_deref().unwrap_or("-")).to_string(),
             ]
         }));
         self.unreadable.iter().fold(align(&rows), |text, verdict| text + verdict.text().as_str())

@@ -171,6 +171,8 @@ pub(crate) fn sample() -> Manifest {
         version: "1".into(),
         added_bytes: 300,
         settings_access: None,
+        series: None,
+        selection: None,
         partitions: vec![log],
         catalogue: snapshot.encode(),
     }

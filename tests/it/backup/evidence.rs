@@ -42,7 +42,7 @@ fn keep_deletes_nothing_unless_the_newest_backup_is_whole() {
     assert_eq!(output.status.code(), Some(74), "{output:?}");
     assert_eq!(keys(&store), before);
     // As `create --keep` calls it.
-    let surplus = block_on(backup::surplus_backups(&store, 1, Some(&newest.cluster_id)));
+    let surplus = block_on(backup::surplus_backups(&store, 1, Some(&newest)));
     assert!(matches!(surplus, Err(BackupError::Missing { .. })), "{surplus:?}");
 }
 

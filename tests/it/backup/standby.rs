@@ -129,3 +129,28 @@ fn a_standby_that_was_killed_at_random_starts_with_whole_transactions() {
         "the position is its output's"
     );
 }
+
+#[test]
+fn each_series_of_backups_is_pruned_separately() {
+    let cluster = Cluster::start(1);
+    let directory = tempfile::tempdir().unwrap();
+    let url = directory.path().to_str().unwrap();
+    let address = cluster.node(1).rpc_addr().to_string();
+    let succeeds = |line: &str| {
+        let (code, json, errors) = super::command::backup(&Vec::from_iter(line.split_whitespace()));
+        assert_eq!(code, Some(0), "{errors}");
+        json
+    };
+    let create = format!("create {url} --keep 1 --addr {address}");
+    let daily = succeeds(&create);
+    let mut periodic = spawn(&format!("backup {create} --every 1h"));
+    let first_periodic = names(&mut periodic, "/backup/name").next().unwrap();
+    periodic.kill();
+
+    let deleted = succeeds(&format!("delete {url} --keep 1"));
+    assert_eq!(deleted["deleted"], serde_json::json!([]));
+    let next_daily = succeeds(&create);
+    assert_eq!(next_daily["pruned"]["deleted"], serde_json::json!([daily["backup"]["name"]]));
+    let next_periodic = succeeds(&format!("{create} --series every-3600s"));
+    assert_eq!(next_periodic["pruned"]["deleted"], serde_json::json!([first_periodic]));
+}

@@ -36,12 +36,20 @@ fn a_hidden_topic_fails_the_copy_and_deletes_nothing() {
 }
 
 #[test]
-fn the_output_names_an_excluded_topic_whose_copies_are_deleted() {
+fn keep_spares_the_last_copy_of_a_topic_that_is_no_longer_selected() {
     let migration = Migration::new();
     migration.broker.state().create("payments").append(0, &["p"]);
     succeeds(&migration.copy(""));
+    succeeds(&migration.copy(""));
+    let last_with_topic = migration.newest().name;
     let copy = migration.copy("--keep 1 --exclude-topic payments");
     ends(&copy, 0, "the topic payments is no longer copied");
+    succeeds(&migration.copy("--keep 1 --topic orders"));
+    succeeds(&format!("backup delete {} --keep 1", migration.path("copies").display()));
+    assert_eq!(migration.copies(), [last_with_topic, migration.newest().name]);
+
+    succeeds(&migration.copy("--keep 1"));
+    assert_eq!(migration.copies().len(), 1);
 }
 
 #[test]
