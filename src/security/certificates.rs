@@ -103,6 +103,7 @@ impl NodeCertificates {
         let Some(own) = Self::read(settings, false, clock, logger)? else { return Ok(Vec::new()) };
         let Faults { served, dialed, .. } = own.warn();
         own.warn_of_missing_host(advertised_rpc);
+        own.report_lost_lists();
         let expired = own.tls.expired_authorities(own.clock.wall()).into_iter();
         let expired = expired.filter(|(_, ca)| ca.has_signed_own);
         let expired = expired.map(|(file, ca)| format!("{}: {ca}", file.display()));

@@ -285,7 +285,7 @@ impl Tls {
             (self.files.dialed.as_ref(), generation.outbound.as_ref(), before.outbound.as_ref()),
         ] {
             let (Some(files), Some(now), Some(before)) = (files, now, before) else { continue };
-            now.check_crls_retained(before).map_err(|what| lost_list(files, &what))?;
+            now.check_crls_retained(before).map_err(|what| lost_list(files, &what, None))?;
         }
         self.install(generation);
         Ok(Reloaded::Changed)

@@ -10,7 +10,7 @@ use super::live::Generation;
 use super::revocation::{self, Crl};
 use duramen_model::Timestamp;
 use rustls::pki_types::ServerName;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// The TLS files of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -87,20 +87,27 @@ impl NodeFiles {
     }
 
     /// Adds the revocation lists that were saved in the node's last run, so that a restart does not undo revocations
-    /// after a CA's list was overwritten by an older list or by another CA's list.
+    /// after a CA's list was deleted, or overwritten by an older list or by another CA's list.
     ///
-    /// A saved list is skipped if a current list supersedes it. If there are no current lists at all, nothing is added.
+    /// A saved list is skipped if a current list supersedes it.
     fn restore_saved_lists(
         &self,
         files: &TlsFiles,
         credentials: Credentials,
     ) -> Result<Credentials, TlsError> {
-        if !credentials.has_crl() {
-            return Ok(credentials);
-        }
-        let saved = revocation::read_optional(self.saved_crl.as_deref())?;
-        let lost = revocation::not_superseded(&saved, credentials.crls());
-        with_more_lists(files, credentials, lost)
+        let Some(file) = self.saved_crl.as_deref() else { return Ok(credentials) };
+        let restored = revocation::read_optional(Some(file)).and_then(|saved| {
+            let lost = revocation::not_superseded(&saved, credentials.crls());
+            with_more_lists(files, credentials, lost)
+        });
+        restored.map_err(|error| match error {
+            TlsError::Read { .. } => error,
+            TlsError::Content { .. } => {
+                let advice = "delete this file to give up the revocations in it";
+                let what = format!("the saved lists cannot be used ({error}); {advice}");
+                TlsError::content(file, what)
+            }
+        })
     }
 
     /// Reloads the files, and returns credentials with as many of the changes as are safe to apply. `peers` has the
@@ -168,7 +175,7 @@ impl NodeFiles {
             TlsReloadScope::CasAndLists => with_cas(certificates_in(&files.ca)?)?,
             TlsReloadScope::Lists => with_cas(in_force.authorities().to_vec())?,
         };
-        keep_lists_in_force(files, read, in_force)
+        keep_lists_in_force(files, read, in_force, self.saved_crl.as_deref())
     }
 
     /// Returns the reasons why peers with the same CAs would reject a node with these credentials. Each check has a
@@ -225,6 +232,7 @@ fn keep_lists_in_force(
     files: &TlsFiles,
     read: Credentials,
     in_force: &Credentials,
+    saved: Option<&Path>,
 ) -> Result<(Credentials, Option<TlsError>), TlsError> {
     let Err(what) = read.check_crls_retained(in_force) else { return Ok((read, None)) };
     let lost = revocation::not_superseded(in_force.crls(), read.crls());
@@ -233,12 +241,18 @@ fn keep_lists_in_force(
     // A missing list with an unknown issuer may belong to a CA that was removed earlier, so do not report it as a
     // problem. Keep the list anyway, because it could equally belong to an intermediate CA.
     let is_harmless = read.has_crl() && revocation::issuers(&lost).is_disjoint(&known);
-    let problem = (!is_harmless).then(|| lost_list(files, &what));
+    let problem = (!is_harmless).then(|| lost_list(files, &what, saved));
     Ok((with_more_lists(files, read, lost)?, problem))
 }
 
-/// The error for a revocation list that is missing or older than the one in force.
-pub(super) fn lost_list(files: &TlsFiles, what: &str) -> TlsError {
-    let advice = "restore it, or restart the node without any list";
-    TlsError::content(files.crl_or_ca(), format!("{what}; {advice}"))
+/// The error for a revocation list that is missing or older than the one in force. `saved` is the file from which a
+/// restart would restore the list.
+pub(super) fn lost_list(files: &TlsFiles, what: &str, saved: Option<&Path>) -> TlsError {
+    let alternative = match saved {
+        Some(file) => {
+            format!("give up its revocations: delete {} and restart the node", file.display())
+        }
+        None => "restart the node without any list".to_owned(),
+    };
+    TlsError::content(files.crl_or_ca(), format!("{what}; restore it, or {alternative}"))
 }

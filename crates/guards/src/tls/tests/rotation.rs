@@ -97,6 +97,24 @@ fn overwriting_one_list_with_that_of_another_ca_undoes_no_revocation_even_after_
 }
 
 #[test]
+#[allow(clippy::disallowed_methods, reason = "a test takes lists away")]
+fn a_restart_without_any_list_undoes_no_revocation_until_the_saved_one_is_deleted() {
+    let fixture = CaRotationFixture::new();
+    let list = fixture.start().now().crl_pem();
+    fixture.write("saved", &list);
+    std::fs::remove_file(fixture.dir.path().join("crl.pem")).unwrap();
+    let tls = fixture.start();
+    assert!(is_revoked(&tls, &fixture.revoked));
+    let saved = fixture.dir.path().join("saved");
+    let error = reload(&tls).unwrap_err();
+    assert!(error.contains(&format!("delete {}", saved.display())), "{error}");
+    assert_eq!(tls.now().crl_pem(), list, "the node saves the same list again");
+
+    std::fs::remove_file(saved).unwrap();
+    fixture.start().now().lets_in(&chain(&fixture.revoked), NOW).unwrap();
+}
+
+#[test]
 fn a_restart_with_an_older_list_undoes_no_revocation() {
     let fixture = CaRotationFixture::new();
     let older = fixture.start().now().crl_pem();
