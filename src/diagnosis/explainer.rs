@@ -214,13 +214,16 @@ impl NodeDiagnosticsCollector {
     fn early_warning_inputs(&self) -> DiskTlsAndBackupStatus {
         let (free_bytes, trend) = self.space.last_measurement();
         let now = self.groups.clock.monotonic();
-        let certificate = self.certificates.as_ref().and_then(|all| all.served_certificate());
+        let certificate =
+            self.certificates.as_ref().and_then(|all| all.first_expiring_certificate());
+        let ca = self.certificates.as_ref().and_then(|all| all.first_expiring_ca());
         DiskTlsAndBackupStatus {
             free_bytes,
             full_for: trend.full_since().map(|since| now.saturating_sub(since)),
             lacks_inodes: self.space.lacks_inodes(),
             full_in: trend.full_in(),
             certificate: certificate.map(|own| own.not_before..own.not_after),
+            ca: ca.map(|ca| (ca.subject, ca.not_before..ca.not_after)),
             tls_problem: self.certificates.as_ref().and_then(|all| all.problem()),
             backup_age: self.backup.age_ms().map(Duration::from_millis),
             backup_age_max: self.settings.alerts.backup_age_max,

@@ -58,6 +58,18 @@ impl NodeCertificates {
         client_facing_certificate(&self.tls.now())
     }
 
+    /// Returns the first to expire of the certificates that this node presents to clients and to other nodes.
+    pub fn first_expiring_certificate(&self) -> Option<Described> {
+        let now = self.tls.now();
+        let own = [now.served(), now.dialed()].map(|own| describe(own.chain().first()?).ok());
+        own.into_iter().flatten().min_by_key(|own| own.not_after.0)
+    }
+
+    /// Returns the first to expire of the CAs on which this node's certificates depend.
+    pub fn first_expiring_ca(&self) -> Option<Described> {
+        self.tls.now().first_expiring_ca().cloned()
+    }
+
     /// Reads the files that the settings name and logs the certificates in use. Returns `None` if TLS is off. Blocks
     /// briefly.
     ///

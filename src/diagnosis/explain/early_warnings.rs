@@ -35,6 +35,8 @@ pub struct DiskTlsAndBackupStatus {
     pub full_in: Option<Duration>,
     /// The validity period of the node's certificate.
     pub certificate: Option<Range<Timestamp>>,
+    /// The subject and validity period of the CA on which the node's certificate depends.
+    pub ca: Option<(String, Range<Timestamp>)>,
     /// The reason that the node has not applied its changed TLS files.
     pub tls_problem: Option<String>,
     /// The age of the last backup that the node knows of.
@@ -45,7 +47,7 @@ pub struct DiskTlsAndBackupStatus {
 /// Returns each early warning with its kind of alert. A warning does not mark the node as unhealthy as long as the node
 /// can still serve clients.
 pub(super) fn early_warnings(facts: &NodeDiagnosticSnapshot) -> Vec<(&'static Kind, Explanation)> {
-    [disk(facts), certificate(facts), tls_files(facts), backup(facts)]
+    [disk(facts), certificate(facts), ca(facts), tls_files(facts), backup(facts)]
         .into_iter()
         .flatten()
         .collect()
@@ -98,23 +100,41 @@ fn disk(facts: &NodeDiagnosticSnapshot) -> Option<(&'static Kind, Explanation)> 
     Some((&DISK_FILLING, filling))
 }
 
-fn certificate(facts: &NodeDiagnosticSnapshot) -> Option<(&'static Kind, Explanation)> {
-    let Range { start, end } = facts.early_warning_inputs.certificate.clone()?;
-    let left = between(facts.wall, end);
+/// Returns the kind of alert for a certificate that expires soon, and a phrase that says when it expires.
+fn expiry(validity: &Range<Timestamp>, now: Timestamp) -> Option<(&'static Kind, String)> {
+    let Range { start, end } = *validity;
+    let left = between(now, end);
     let is_urgent = left <= DAY.min(between(start, end) / LAST_SHARE_OF_VALIDITY);
     let when = if left.is_zero() {
         "has ended".into()
     } else {
         format!("expires in {}", format_duration(left))
     };
+    let kind = if is_urgent { &CERTIFICATE_EXPIRING } else { &CERTIFICATE_DUE };
+    (left < CERTIFICATE_WARNING_PERIOD).then(|| (kind, format!("{when}, at {}", end.rfc3339())))
+}
+
+fn certificate(facts: &NodeDiagnosticSnapshot) -> Option<(&'static Kind, Explanation)> {
+    let (kind, when) = expiry(facts.early_warning_inputs.certificate.as_ref()?, facts.wall)?;
     let explanation = Explanation {
-        sentence: format!("the certificate of this node {when}, at {}", end.rfc3339()),
+        sentence: format!("the certificate of this node {when}"),
         next: "from then on, clients and other nodes do not connect".into(),
         advice: "replace it: duramen tls node NAME".into(),
         ..blank_explanation(facts.tree.path.as_str(), Reason::Serving)
     };
-    let kind = if is_urgent { &CERTIFICATE_EXPIRING } else { &CERTIFICATE_DUE };
-    (left < CERTIFICATE_WARNING_PERIOD).then_some((kind, explanation))
+    Some((kind, explanation))
+}
+
+fn ca(facts: &NodeDiagnosticSnapshot) -> Option<(&'static Kind, Explanation)> {
+    let (subject, validity) = facts.early_warning_inputs.ca.as_ref()?;
+    let (kind, when) = expiry(validity, facts.wall)?;
+    let explanation = Explanation {
+        sentence: format!("the CA of this node's certificate ({}) {when}", subject.escape_debug()),
+        next: "from then on, most clients reject the certificates that it has issued".into(),
+        advice: "rotate the CA, beginning with `duramen tls init --dir NEW`".into(),
+        ..blank_explanation(facts.tree.path.as_str(), Reason::Serving)
+    };
+    Some((kind, explanation))
 }
 
 fn tls_files(facts: &NodeDiagnosticSnapshot) -> Option<(&'static Kind, Explanation)> {

@@ -1,6 +1,6 @@
 //! The certificate, key, CAs and revocation lists of one end of a connection, checked to belong together.
 
-use super::describe::{ExpiredAuthority, describe, revoked_in, unfit};
+use super::describe::{Described, ExpiredAuthority, describe, revoked_in, unfit};
 use super::files::{TlsError, TlsFiles, normalize_pem};
 use super::identity::Identity;
 use super::live::Generation;
@@ -357,6 +357,23 @@ impl Credentials {
                 not_after: ca.not_after,
             })
             .collect()
+    }
+
+    /// Returns the CAs through which these credentials trust `chain`: its intermediate CAs, and the trusted CA that
+    /// they lead to. Of several certificates of that CA, the one that expires last is returned.
+    pub(super) fn issuers_of(&self, chain: &[CertificateDer<'_>]) -> Vec<Described> {
+        let trusted: Vec<_> = self.authorities.iter().filter_map(|ca| describe(ca).ok()).collect();
+        let mut path = Vec::new();
+        for certificate in chain.iter().filter_map(|certificate| describe(certificate).ok()) {
+            let issuers = trusted.iter().filter(|ca| ca.subject == certificate.issuer);
+            let root = issuers.max_by_key(|ca| ca.not_after.0).cloned();
+            path.push(certificate);
+            if let Some(root) = root {
+                path.push(root);
+                break;
+            }
+        }
+        path.into_iter().skip(1).collect()
     }
 
     /// Returns whether `other` has the same certificate chain and CAs. Revocation lists are not compared.

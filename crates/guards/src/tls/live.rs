@@ -3,7 +3,7 @@
 
 use super::authority::list_as_pem;
 use super::credentials::{ClientTls, Credentials, Side, unix_time};
-use super::describe::ExpiredAuthority;
+use super::describe::{Described, ExpiredAuthority};
 use super::files::{TlsError, TlsFiles};
 use super::node_files::{NodeFiles, PeerIdentity, TlsReloadOutcome, WatchedFileStamps, lost_list};
 use super::reason::in_words;
@@ -28,6 +28,7 @@ pub struct Generation {
     server_verifier: Arc<WebPkiServerVerifier>,
     server: Arc<ServerConfig>,
     client: Arc<ClientConfig>,
+    first_expiring_ca: Option<Described>,
 }
 
 impl Generation {
@@ -45,7 +46,19 @@ impl Generation {
         let dials = dialed.as_ref().unwrap_or(&served);
         let server_verifier = dials.server_verifier().map_err(unusable)?;
         let client = dials.client(&server_verifier).map_err(unusable)?;
-        Ok(Self { inbound: served, outbound: dialed, verifier, server_verifier, server, client })
+        // Other nodes verify each of the two certificates with the CAs of the opposite direction.
+        let mut issuers = dials.issuers_of(served.chain());
+        issuers.extend(served.issuers_of(dials.chain()));
+        let first_expiring_ca = issuers.into_iter().min_by_key(|ca| ca.not_after.0);
+        Ok(Self {
+            inbound: served,
+            outbound: dialed,
+            verifier,
+            server_verifier,
+            server,
+            client,
+            first_expiring_ca,
+        })
     }
 
     /// Returns the configuration of a port with the given ALPN protocol. An empty string means no ALPN.
@@ -110,6 +123,12 @@ impl Generation {
     /// Returns whether this generation uses the same certificate and CAs for incoming connections as `before`.
     pub fn serves_as(&self, before: &Self) -> bool {
         self.inbound.has_same_certificates(&before.inbound)
+    }
+
+    /// Returns the first to expire of the root and intermediate CAs on which the node's own certificates depend.
+    #[doc(hidden)]
+    pub fn first_expiring_ca(&self) -> Option<&Described> {
+        self.first_expiring_ca.as_ref()
     }
 
     /// Returns the active revocation lists as PEM text, which is empty if there is none.

@@ -103,6 +103,20 @@ fn a_certificate_pages_in_its_last_day_and_a_short_one_in_its_last_tenth() {
 }
 
 #[test]
+fn an_expiring_ca_raises_the_alerts_of_a_certificate() {
+    let cases: [(i64, &[&str]); 3] =
+        [(337, &[]), (335, &["certificate_due"]), (23, &["certificate_expiring"])];
+    for (left, expected) in cases {
+        let found = kinds_with(|facts| {
+            let end = facts.wall.0 + left * HOUR_MS;
+            let validity = Timestamp(end - 8760 * HOUR_MS)..Timestamp(end);
+            facts.early_warning_inputs.ca = Some(("CN=root".into(), validity));
+        });
+        assert_eq!(found, expected, "{left} hours");
+    }
+}
+
+#[test]
 fn tls_files_that_were_not_applied_are_a_symptom() {
     let found = kinds_with(|facts| {
         facts.early_warning_inputs.tls_problem = Some("node.pem: expired".into())

@@ -192,3 +192,16 @@ fn a_list_that_revokes_the_node_itself_is_applied() {
     assert_eq!(reload(&tls), Ok(Reloaded::Changed));
     assert!(is_revoked(&tls, &own));
 }
+
+#[test]
+fn only_the_ca_of_the_nodes_own_certificate_is_watched_for_expiry() {
+    let fixture = CaRotationFixture::new();
+    let (brief, brief_ca) = Authority::new("brief", NOW, 3).unwrap();
+    fixture.write("ca.pem", &format!("{}{}", brief_ca.certificate, fixture.old_ca));
+    let tls = fixture.start();
+    let expiry = || tls.now().first_expiring_ca().map(|ca| ca.not_after);
+    assert_eq!(expiry(), Some(Timestamp(NOW.0 + 30 * DAY)));
+    fixture.install(&brief.issue(&node("n1"), NOW, 2).unwrap());
+    assert_eq!(reload(&tls), Ok(Reloaded::Changed));
+    assert_eq!(expiry(), Some(Timestamp(NOW.0 + 3 * DAY)));
+}
