@@ -5,7 +5,6 @@ use duramen_api::control::ControlApi;
 use duramen_metadata::cluster::Catalogue;
 use duramen_metadata::coverage_point;
 use duramen_model::Clock;
-use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -18,7 +17,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// The monotonic time from which the catalogue's age is counted, or `None` while staleness does not matter. It outlives
 /// the monitor's task, so that a restart of that task does not count as a confirmation.
-pub(crate) type LastConfirmation = Arc<Mutex<Option<Duration>>>;
+pub(crate) type LastConfirmation = watch::Sender<Option<Duration>>;
 
 /// Checks whether the catalogue is still current.
 pub(crate) struct CatalogueFreshnessMonitor<F> {
@@ -38,7 +37,7 @@ impl<F: Fn(&Catalogue) -> bool> CatalogueFreshnessMonitor<F> {
         let mut catalogues = self.control.watch();
         loop {
             if !(self.must_be_current)(&catalogues.borrow_and_update()) {
-                *self.last_confirmation.lock() = None;
+                self.last_confirmation.send_if_modified(|at| at.take().is_some());
                 self.publish(&staleness);
                 if catalogues.changed().await.is_err() {
                     return;
@@ -46,12 +45,14 @@ impl<F: Fn(&Catalogue) -> bool> CatalogueFreshnessMonitor<F> {
                 continue;
             }
             let requested_at = self.clock.monotonic();
-            self.last_confirmation.lock().get_or_insert(requested_at);
+            if self.last_confirmation.borrow().is_none() {
+                self.last_confirmation.send_replace(Some(requested_at));
+            }
             let confirm_timeout = self.publish(&staleness);
             let response = tokio::time::timeout(confirm_timeout, self.control.confirm()).await;
             let mut pause = RETRY_DELAY;
             if matches!(response, Ok(Ok(()))) {
-                *self.last_confirmation.lock() = Some(requested_at);
+                self.last_confirmation.send_replace(Some(requested_at));
                 // Count from the request, so that a slow confirmation leaves time for the next.
                 let took = self.clock.monotonic().saturating_sub(requested_at);
                 pause = (self.stale_after / CONFIRMATIONS_PER_PERIOD).saturating_sub(took);
@@ -64,7 +65,7 @@ impl<F: Fn(&Catalogue) -> bool> CatalogueFreshnessMonitor<F> {
     /// Publishes whether the catalogue may be stale. Returns how long the caller may wait before it must call again,
     /// so that no wait outlasts the moment at which the catalogue becomes stale.
     fn publish(&self, staleness: &watch::Sender<bool>) -> Duration {
-        let confirmed_at = *self.last_confirmation.lock();
+        let confirmed_at = *self.last_confirmation.borrow();
         let age = confirmed_at.map(|at| self.clock.monotonic().saturating_sub(at));
         let is_stale = age.is_some_and(|age| age >= self.stale_after);
         coverage_point!("access.policy-became-stale", is_stale && !*staleness.borrow());

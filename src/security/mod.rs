@@ -8,7 +8,7 @@
 //! - Any other member may have missed `acl on`. It makes clients wait until its catalogue is current, but for at most
 //!   [`START_HOLD_MAX`], because a cluster without access control serves reads without a majority.
 //! - A node that is cut off from the controller's leader denies requests after `access.stale_after`, because its policy
-//!   may be out of date.
+//!   may be out of date. The gate knows that deadline too, so it also holds while this task cannot run.
 //!
 //! The ACLs themselves are in [`duramen_metadata::access`]. `certificates.rs` reloads the node's certificates, and
 //! `audit.rs` copies its audit log to a topic.
@@ -24,7 +24,8 @@ use duramen_frontends::net::authenticator::{Authenticator, START_HOLD_MAX, Share
 use duramen_frontends::net::quota::ClientQuotaEnforcer;
 use duramen_guards::tls::FileStamp;
 use duramen_metadata::access::{
-    AuditSink, Evaluator, Gate, Policies, Policy, PolicyState, RequiredTokenClaims, TokenKeys,
+    AuditSink, Evaluator, Gate, Policies, Policy, PolicyState, RequiredTokenClaims, STALE_POLICY,
+    TokenKeys,
 };
 use duramen_metadata::cluster::Catalogue;
 use duramen_model::Clock;
@@ -105,7 +106,7 @@ impl AccessControlManager {
         let starts_unknown = enabled || is_new || directory.join(ACCESS_MARKER_FILE).exists();
         let clients_wait = !starts_unknown && data_dir.cluster().is_some();
         let clients_wait_until = clients_wait.then(|| Instant::now() + START_HOLD_MAX);
-        let gate = Gate::default();
+        let gate = Gate::with_clock(Arc::clone(clock));
         let tokens = SharedTokenKeys::default();
         let proof = peer_proof(settings);
         warn_of_unauthenticated_peers(settings, &logger);
@@ -155,10 +156,12 @@ impl AccessControlManager {
         // granting permissions that have been revoked.
         task::spawn(&root.vital(), "access", move || {
             let (sender, doubts) = watch::channel(false);
-            let follow = self.clone().follow(Arc::clone(&control), quotas.clone(), doubts);
+            let confirmations = last_confirmation.subscribe();
+            let follow =
+                self.clone().follow(Arc::clone(&control), quotas.clone(), doubts, confirmations);
             let doubt = self.clone().watch_staleness(
                 Arc::clone(&control),
-                Arc::clone(&last_confirmation),
+                last_confirmation.clone(),
                 sender,
             );
             async {
@@ -225,6 +228,7 @@ impl AccessControlManager {
         control: Arc<dyn ControlApi>,
         quotas: ClientQuotaEnforcer,
         mut doubts: watch::Receiver<bool>,
+        mut confirmations: watch::Receiver<Option<Duration>>,
     ) {
         let mut catalogues = control.watch();
         let mut known = None;
@@ -232,7 +236,8 @@ impl AccessControlManager {
         let mut saved_is_on = None;
         let mut marker_update = pin!(Fuse::terminated());
         loop {
-            // Read `is_current` before the catalogue. In the other order, a stale catalogue could be taken for current.
+            // Read these two before the catalogue. In the other order, a stale catalogue could be taken for current.
+            let confirmed_at = *confirmations.borrow_and_update();
             let has_caught_up = control.is_current();
             let catalogue = catalogues.borrow_and_update().clone();
             let is_current = has_caught_up && catalogue.is_founded();
@@ -283,12 +288,15 @@ impl AccessControlManager {
                 // their user as well as their permissions.
                 self.apply(state, &catalogue, &*control);
             }
+            // Extend the expiry last, so that a confirmation never prolongs the policy that it has replaced.
+            self.gate.set_expiry(self.policy_expiry(state, confirmed_at));
             if state != AccessPolicyStatus::Awaited {
                 self.authenticator.release_clients();
             }
             tokio::select! {
                 changed = catalogues.changed() => if changed.is_err() { return },
                 changed = doubts.changed() => if changed.is_err() { return },
+                changed = confirmations.changed() => if changed.is_err() { return },
                 saved = &mut marker_update => {
                     saved_is_on = saved;
                     if saved != Some(is_on) {
@@ -296,6 +304,22 @@ impl AccessControlManager {
                     }
                 }
                 () = self.wait_for_next_check(state, is_current) => {}
+            }
+        }
+    }
+
+    /// Returns the monotonic time at which the applied policy expires, or `None` if it does not.
+    fn policy_expiry(
+        &self,
+        state: AccessPolicyStatus,
+        confirmed_at: Option<Duration>,
+    ) -> Option<Duration> {
+        match state {
+            AccessPolicyStatus::On | AccessPolicyStatus::Doubtful => {
+                Some(confirmed_at? + self.settings.stale_after?)
+            }
+            AccessPolicyStatus::Off | AccessPolicyStatus::Unknown | AccessPolicyStatus::Awaited => {
+                None
             }
         }
     }
@@ -336,12 +360,7 @@ impl AccessControlManager {
             AccessPolicyStatus::Unknown | AccessPolicyStatus::Awaited => {
                 PolicyState::Unknown("its catalogue is not up to date yet".into())
             }
-            AccessPolicyStatus::Doubtful => PolicyState::Unknown(
-                "it has not heard for too long (access.stale_after) that its policy is the \
-                 cluster's newest: it may be cut off, its disk may have stalled, or the \
-                 controller has no leader"
-                    .into(),
-            ),
+            AccessPolicyStatus::Doubtful => PolicyState::Unknown(STALE_POLICY.into()),
             AccessPolicyStatus::On => {
                 self.state_of(Evaluator::of(policy).map_err(|error| error.to_string()))
             }

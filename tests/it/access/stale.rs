@@ -6,6 +6,7 @@ use super::{FOLLOW, Issuer, batch, code, raw};
 use duramen::access::Action;
 use duramen::cluster::Catalogue;
 use duramen::model::{FIRST_TOPIC, GroupId, TopicName};
+use duramen::supervision::Fault;
 use duramen::testing::{Cluster, block_on, until, until_ok};
 use duramen::wire::client::{Admin, ClientError};
 use duramen::wire::pb::duramen::v1 as pb;
@@ -145,6 +146,35 @@ fn a_node_that_is_cut_off_denies_once_its_policy_may_be_old_and_permits_when_it_
         until("bob may again", || bob().is_ok());
         let refused = block_on(alice.describe(FIRST_TOPIC));
         assert_eq!(code(&refused), Some(Code::PermissionDenied), "{refused:?}");
+    });
+}
+
+#[test]
+fn the_policy_expires_while_the_control_thread_hangs() {
+    const STALE_AFTER: Duration = Duration::from_secs(1);
+    simulate(|| {
+        let issuer = Issuer::new();
+        let cluster =
+            start_with(&issuer, 1, |settings| settings.access.stale_after = Some(STALE_AFTER));
+        enforce_everywhere(&issuer, &cluster, "p, alice, log, *");
+        let node = cluster.node(1);
+        let mut alice = issuer.client(node.rpc_addr(), "alice");
+        // The time is simulated. While the control thread runs, it keeps extending the policy.
+        std::thread::sleep(2 * STALE_AFTER);
+        block_on(alice.describe(FIRST_TOPIC)).unwrap();
+
+        // The injection may last as long as the hang, so the request needs its own thread.
+        let request = std::thread::spawn(move || {
+            std::thread::sleep(2 * STALE_AFTER);
+            block_on(alice.describe(FIRST_TOPIC)).map(drop)
+        });
+        node.inject("housekeeping", Fault::Hang(3 * STALE_AFTER));
+        let rejected = request.join().unwrap();
+        assert_eq!(code(&rejected), Some(Code::Unavailable), "{rejected:?}");
+        assert!(rejected.unwrap_err().to_string().contains("access.stale_after"));
+
+        let mut alice = issuer.client(node.rpc_addr(), "alice");
+        until("alice may again", || block_on(alice.describe(FIRST_TOPIC)).is_ok());
     });
 }
 

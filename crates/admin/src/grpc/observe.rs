@@ -348,6 +348,8 @@ impl MessageTapStream {
             }
             break;
         }
+        // The policy may have expired, which does not count as a change.
+        self.permissions.check(AclAction::Observe, ANYONE)?;
         self.dropped_reported = self.tap.dropped();
         Ok(Some(pb::TapResponse {
             envelopes,

@@ -1,17 +1,18 @@
 //! Authorizes every request against the policies in force on this node. A change replaces all policies atomically.
-//! Cached decisions stay valid until [`Gate::generation`] changes.
+//! Cached decisions stay valid until [`Gate::generation`] changes, or the policies expire.
 
 use super::acl::Named;
 use super::action::Action;
 use super::audit::AUDIT_TOPIC;
 use super::evaluator::Evaluator;
 use super::policy::{ANYONE, SUBJECT_BYTES_MAX, TOPIC_BYTES_MAX, is_subject};
-use arc_swap::ArcSwap;
-use duramen_model::Caller;
+use arc_swap::{ArcSwap, Guard};
 use duramen_model::released_texts::NOT_PERMITTED;
+use duramen_model::{Caller, Clock};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 use tokio::sync::watch;
 
 /// The maximum number of authorization decisions that are cached for one stream of requests.
@@ -20,6 +21,14 @@ const DECISIONS_MAX: usize = 8;
 /// The text that [`Gate::basis`] returns while access control is off. It must not change, because `duramen acl on`
 /// compares it with the responses of nodes, which may run older versions.
 pub const OPEN_TO_ALL: &str = "everybody may do everything";
+
+/// The reason why a node rejects requests once its policy has expired.
+pub const STALE_POLICY: &str = "it has not heard for too long (access.stale_after) that its policy \
+    is the cluster's newest: it may be cut off, its disk may have stalled, or the controller has \
+    no leader";
+
+/// The expiry time of policies that do not expire.
+const NEVER: u64 = u64::MAX;
 
 /// Whether an access policy is off, in force or unusable on this node.
 #[derive(Debug, Default)]
@@ -89,7 +98,7 @@ pub enum Denied {
     #[error("too many attempts to authenticate failed; try again later")]
     TooOften {
         /// The delay before the caller may retry.
-        retry_after: std::time::Duration,
+        retry_after: Duration,
     },
     /// This node cannot authorize the request yet, for example because it does not know the current access policy.
     #[error("this node does not know yet what {subject} may do: {reason}; try again")]
@@ -128,6 +137,17 @@ impl Policies {
     /// Returns whether both the cluster's policy and the local policy files are off, so that nothing is denied.
     fn are_off(&self) -> bool {
         matches!((&self.cluster, &self.files), (PolicyState::Off, PolicyState::Off))
+    }
+
+    /// Returns what applies once these policies have expired: only the administrators keep their permissions.
+    fn after_expiry(&self) -> ActiveAccessPolicies {
+        let policies = Self {
+            cluster: PolicyState::Unknown(STALE_POLICY.into()),
+            generation: self.generation,
+            files: PolicyState::Off,
+            admins: self.admins.clone(),
+        };
+        ActiveAccessPolicies { policies, is_open: false }
     }
 
     fn has_admin(&self, subject: &str) -> bool {
@@ -185,6 +205,12 @@ pub struct Gate(Arc<SharedAccessPolicyState>);
 #[derive(Debug)]
 struct SharedAccessPolicyState {
     state: ArcSwap<ActiveAccessPolicies>,
+    /// What replaces `state` from `expires_at_ns` on.
+    expired_state: ArcSwap<ActiveAccessPolicies>,
+    /// The monotonic time at which the policies expire, or [`NEVER`].
+    expires_at_ns: AtomicU64,
+    /// The clock for `expires_at_ns`. Without one, the policies never expire.
+    clock: Option<Arc<dyn Clock>>,
     generation: AtomicU64,
     changes: watch::Sender<u64>,
 }
@@ -198,11 +224,25 @@ impl Default for Gate {
 impl Gate {
     /// Creates a gate that enforces `policies`.
     pub fn new(policies: Policies) -> Self {
+        Self::build(policies, None)
+    }
+
+    /// Creates an open gate whose later policies can expire; see [`Gate::set_expiry`].
+    #[doc(hidden)]
+    pub fn with_clock(clock: Arc<dyn Clock>) -> Self {
+        Self::build(Policies::default(), Some(clock))
+    }
+
+    fn build(policies: Policies, clock: Option<Arc<dyn Clock>>) -> Self {
+        let expired_state = ArcSwap::from_pointee(policies.after_expiry());
         let state = ActiveAccessPolicies { is_open: policies.are_off(), policies };
         let generation = AtomicU64::new(0);
         let changes = watch::Sender::new(0);
         Self(Arc::new(SharedAccessPolicyState {
             state: ArcSwap::from_pointee(state),
+            expired_state,
+            expires_at_ns: AtomicU64::new(NEVER),
+            clock,
             generation,
             changes,
         }))
@@ -212,11 +252,34 @@ impl Gate {
     pub fn set(&self, policies: Policies) {
         let generation = self.generation() + 1;
         let is_open = policies.are_off();
+        self.0.expired_state.store(Arc::new(policies.after_expiry()));
         self.0.state.store(Arc::new(ActiveAccessPolicies { policies, is_open }));
         // Store the generation after the state, so that a thread that sees the new generation also sees the new
         // policies.
         self.0.generation.store(generation, Ordering::Release);
         self.0.changes.send_replace(generation);
+    }
+
+    /// Sets the monotonic time from which the cluster's policy counts as unknown, or `None` for never. Each check reads
+    /// the clock itself, so the policy expires even while the thread that updates it hangs.
+    #[doc(hidden)]
+    pub fn set_expiry(&self, expires_at: Option<Duration>) {
+        let nanos = expires_at.and_then(|at| u64::try_from(at.as_nanos()).ok());
+        self.0.expires_at_ns.store(nanos.unwrap_or(NEVER), Ordering::Release);
+    }
+
+    /// Returns whether the time given to [`Gate::set_expiry`] has come.
+    #[doc(hidden)]
+    pub fn has_expired(&self) -> bool {
+        match (self.0.expires_at_ns.load(Ordering::Acquire), &self.0.clock) {
+            (NEVER, _) | (_, None) => false,
+            (nanos, Some(clock)) => clock.monotonic() >= Duration::from_nanos(nanos),
+        }
+    }
+
+    /// Returns the policies that decide requests at this moment.
+    fn effective_state(&self) -> Guard<Arc<ActiveAccessPolicies>> {
+        if self.has_expired() { self.0.expired_state.load() } else { self.0.state.load() }
     }
 
     /// Returns a counter that increases with every change of the policies.
@@ -259,7 +322,7 @@ impl Gate {
     /// Returns a human-readable description of which policies this node applies to requests. `on` and `generation` come
     /// from the cluster's newest policy, and say whether it is enabled and what its generation is.
     pub fn basis(&self, on: bool, generation: u64) -> String {
-        let state = self.0.state.load();
+        let state = self.effective_state();
         let policies = &state.policies;
         if state.is_open {
             return OPEN_TO_ALL.into();
@@ -285,7 +348,7 @@ impl Gate {
     /// Returns an explanation if something other than the ACLs of the cluster's policy decides the request, such as
     /// `access.admins` or this node's policy files.
     pub fn ground(&self, subject: &str, action: Action, object: &str) -> Option<String> {
-        let state = self.0.state.load();
+        let state = self.effective_state();
         let policies = &state.policies;
         if state.is_open {
             return Some("access control is off".into());
@@ -323,7 +386,7 @@ impl Gate {
     /// # Errors
     /// Returns [`Denied`] if the request is not permitted, or if this node cannot decide yet.
     pub fn check(&self, caller: &Caller, action: Action, object: &str) -> Result<(), Denied> {
-        let state = self.0.state.load();
+        let state = self.effective_state();
         let permission = required_permission(action, object);
         if state.is_open {
             // Deny writes to the audit topic even while access control is off here. The request could be forwarded to a
@@ -352,7 +415,7 @@ impl Gate {
         named: Named,
         name: &str,
     ) -> Result<(), Denied> {
-        let state = self.0.state.load();
+        let state = self.effective_state();
         if state.is_open {
             return Ok(());
         }
@@ -378,7 +441,7 @@ impl Gate {
 
     /// Returns any object on which the caller has this permission, or `*` if there is none.
     pub fn some_object(&self, caller: &Caller, action: Action) -> String {
-        let state = self.0.state.load();
+        let state = self.effective_state();
         let found = match (&state.policies.cluster, &caller.subject) {
             (PolicyState::InForce(evaluator), Some(subject)) => {
                 evaluator.some_object(subject, action)
@@ -393,20 +456,20 @@ impl Gate {
     /// # Errors
     /// [`Denied::Unauthenticated`], or [`Denied::NotKnownYet`].
     pub fn check_known(&self, caller: &Caller) -> Result<(), Denied> {
-        let state = self.0.state.load();
+        let state = self.effective_state();
         let may_pass = state.is_open || caller.subject.is_some();
         if may_pass { Ok(()) } else { Err(state.denied_to_anonymous()) }
     }
 
     /// Returns what this node is waiting for before it can authorize requests, or `None` if it is ready.
     pub fn waits_for(&self) -> Option<String> {
-        self.0.state.load().unknown()
+        self.effective_state().unknown()
     }
 
     /// Returns the reason why this node denies every request that depends on its policies, or `None` if the policies
     /// are usable.
     pub fn rejects_all(&self) -> Option<String> {
-        let state = self.0.state.load();
+        let state = self.effective_state();
         state.unknown().or_else(|| state.broken())
     }
 }
@@ -482,8 +545,10 @@ impl AuthorizationCache {
     /// # Errors
     /// Returns [`Denied`] if the request is not permitted, or if this node cannot decide yet.
     pub fn check(&mut self, caller: &Caller, action: Action, object: &str) -> Result<(), Denied> {
+        // Read the expiry first. It is extended only after the newer policies are in force.
+        let has_expired = self.gate.has_expired();
         let generation = self.gate.generation();
-        if self.generation != generation {
+        if has_expired || self.generation != generation {
             self.generation = generation;
             self.granted = Vec::new();
         }

@@ -380,8 +380,10 @@ impl Access {
     async fn probe(&self, session: &Session, node: usize, probe: &Probe) -> Decision {
         let sent = elapsed();
         let is_permitted = session.send(node, &probe.request, &self.root).await?;
-        let mut oldest = oldest_policy_time(&self.cluster, node, sent);
+        // A node grants nothing under an expired policy, even while its control thread stands still.
+        let mut oldest = sent.saturating_sub(propagation_time());
         if !is_permitted {
+            oldest = oldest_policy_time(&self.cluster, node, sent);
             // The denial may come from the node to which the request was forwarded.
             for other in self.cluster.nodes() {
                 oldest = oldest.min(oldest_policy_time(&self.cluster, other, sent));

@@ -217,6 +217,15 @@ impl Authenticator {
         self.passwords.users.store(users);
     }
 
+    /// Returns the users, which expire together with the policy.
+    pub(super) fn current_users(&self) -> Result<Arc<Users>, Denied> {
+        if self.gate.has_expired() {
+            Err(users_not_known())
+        } else {
+            self.passwords.current_users()
+        }
+    }
+
     /// Verifies the user name and password in an `authorization` header with the Basic scheme (see [`is_basic`]).
     ///
     /// # Errors
@@ -251,7 +260,7 @@ impl Authenticator {
         password: &str,
         peer: SocketAddr,
     ) -> Result<VerifiedUser, Denied> {
-        let users = self.passwords.current_users()?;
+        let users = self.current_users()?;
         let digest = self.passwords.digest(name, password);
         if let Some(user) = self.passwords.verified.lock().user_if_repeated(peer, &digest, &users) {
             return Ok(user);
@@ -278,7 +287,7 @@ impl Authenticator {
         peer: SocketAddr,
     ) -> Result<VerifiedUser, Denied> {
         self.check_failure_limit(peer.ip(), Some(&name))?;
-        let users = self.passwords.current_users()?;
+        let users = self.current_users()?;
         let remembered = self.passwords.verified.lock().user(&digest, &users);
         let user = remembered.or_else(|| {
             // Hash the password even for an unknown user name, so that the response time does not reveal whether the

@@ -53,7 +53,7 @@ impl CallerAuthorizer {
         mechanism: Scram,
         message: &str,
     ) -> Result<(ScramExchangeAwaitingProof, String), Denied> {
-        let users = self.require_authenticator()?.passwords.current_users()?;
+        let users = self.require_authenticator()?.current_users()?;
         let first =
             ClientFirstMessage::read(message).map_err(|error| self.failed_scram(None, error))?;
         let (keys, generation) = users.keys_of(&first.name, Some(mechanism));
@@ -74,7 +74,7 @@ impl CallerAuthorizer {
         message: &str,
     ) -> Result<(Self, String), Denied> {
         let authenticator = self.require_authenticator()?;
-        let users = authenticator.passwords.current_users()?;
+        let users = authenticator.current_users()?;
         let ScramExchangeAwaitingProof { exchange, name, generation } = pending;
         let source = self.origin.0.ip();
         if let Err(denied) = authenticator.check_failure_limit(source, Some(name)) {
@@ -117,7 +117,7 @@ impl CallerAuthorizer {
 
     /// Whether this node can verify passwords.
     pub fn knows_users(&self) -> bool {
-        self.authenticator.as_ref().is_none_or(|known| known.passwords.users.load().is_some())
+        self.authenticator.as_ref().is_none_or(|known| known.current_users().is_ok())
     }
 
     /// If the caller authenticated with a password, checks that the user still exists and still has that password.
@@ -127,6 +127,9 @@ impl CallerAuthorizer {
         else {
             return Ok(());
         };
+        if authenticator.gate.has_expired() {
+            return Err(users_not_known());
+        }
         match &*authenticator.passwords.users.load() {
             Some(users) if users.is_unchanged(self.name(), generation) => Ok(()),
             Some(_) => Err(Denied::Unauthenticated(format!(

@@ -5,7 +5,7 @@ mod audit;
 mod random;
 
 use super::*;
-use duramen_model::{Caller, Proof};
+use duramen_model::{Caller, Clock, ManualClock, Proof, Timestamp};
 use std::sync::Arc;
 
 const BOOK_MODEL: &str = "
@@ -67,6 +67,32 @@ fn while_the_policy_is_unknown_even_an_anonymous_caller_gets_a_retriable_error()
     assert_eq!(gate.waits_for().as_deref(), Some("it waits"));
     gate.set(Policies::default());
     assert_eq!((gate.waits_for(), gate.check_known(&Caller::nobody())), (None, Ok(())));
+}
+
+#[test]
+fn an_expired_policy_grants_nothing_even_from_a_cache_until_it_is_confirmed() {
+    let lease = std::time::Duration::from_secs(10);
+    let clock = Arc::new(ManualClock::at(Timestamp(0)));
+    let gate = Gate::with_clock(Arc::clone(&clock) as Arc<dyn Clock>);
+    let evaluator = Evaluator::of(&"p, ada, log, produce".parse().unwrap()).unwrap();
+    let admins = ["root".to_owned()].into();
+    gate.set(Policies { cluster: PolicyState::InForce(evaluator), admins, ..Policies::default() });
+    gate.set_expiry(Some(clock.monotonic() + lease));
+    let mut cache = AuthorizationCache::new(gate.clone());
+    let ada = caller("ada");
+    assert_eq!(cache.check(&ada, Action::Produce, "log"), Ok(()));
+
+    clock.advance(lease);
+    for decision in [
+        cache.check(&ada, Action::Produce, "log"),
+        gate.check_named(&ada, Action::Consume, Named::Group, "readers"),
+    ] {
+        assert!(matches!(decision, Err(Denied::NotKnownYet { .. })), "{decision:?}");
+    }
+    assert!(may(&gate, "root", Action::Observe, "*"));
+
+    gate.set_expiry(Some(clock.monotonic() + lease));
+    assert_eq!(cache.check(&ada, Action::Produce, "log"), Ok(()));
 }
 
 /// Each of these matchers used to crash the process or run forever.
