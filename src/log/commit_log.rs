@@ -144,13 +144,8 @@ impl Log {
             progress,
             before_cut,
         )?;
-        let view = LogView::new(
-            ready.segments,
-            recovered.log_start,
-            disk.clone(),
-            directory.to_owned(),
-            options.batch,
-        );
+        let view =
+            LogView::new(ready.segments, recovered.log_start, disk.clone(), directory.to_owned());
         let durable = ready.active.mark();
         let last_term = recovered.terms.last().map_or(ready.previous_term, |(_, term)| *term);
         let space = SpaceAccount::new(Arc::clone(&disk), directory, options.reserve_free_bytes);

@@ -20,7 +20,7 @@ pub struct LogOptions {
     /// The initial capacity of a segment's index file, in entries of 12 bytes. The file doubles whenever it is full.
     /// Default: 340 (a block of 4 KiB). Minimum: 1.
     pub index_entries_step: u32,
-    /// Limits of a record batch.
+    /// The limits by which callers validate new batches. They do not apply to batches that the log has stored.
     pub batch: BatchLimits,
     /// The largest frame (one Raft entry, all its batches). Default: 32 MiB. At most
     /// `segment_bytes_max`, which [`LogOptions::validate`] checks.
@@ -59,6 +59,9 @@ impl Default for LogOptions {
 }
 
 impl LogOptions {
+    /// The highest allowed value of `frame_bytes_max`.
+    pub(crate) const FRAME_BYTES_MAX: u64 = 1 << 30;
+
     /// The age at which a segment that holds records is closed.
     pub(super) fn closing_age(&self) -> Option<Duration> {
         self.segment_age_max.or(self.retention_age_max.map(|age| age / 2))
@@ -83,7 +86,7 @@ impl LogOptions {
             let most = self.segment_bytes_max;
             return refuse("frame_bytes_max", format!("at most segment_bytes_max ({most})"));
         }
-        if self.frame_bytes_max > 1 << 30 {
+        if self.frame_bytes_max > Self::FRAME_BYTES_MAX {
             return refuse("frame_bytes_max", "at most 1 GiB".into());
         }
         if self.zero_ahead_bytes > 1 << 20 {

@@ -1,6 +1,6 @@
 //! Finds the first record whose timestamp is at or after a given time.
 
-use super::batch;
+use super::batch::{self, BatchLimits};
 use super::disk::Disk;
 use super::entry::{ReadMode, ReadOutcome};
 use super::error::LogError;
@@ -91,7 +91,7 @@ impl LogView {
                 if header.newest() < at {
                     continue;
                 }
-                for record in batch::records(bytes, self.limits) {
+                for record in batch::records(bytes, BatchLimits::STORED) {
                     let (offset, record) = record.map_err(undecodable)?;
                     if record.timestamp >= at && offset >= from {
                         return Ok(Some(offset));

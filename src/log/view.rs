@@ -3,7 +3,6 @@
 //! A view is a list of segments behind an atomic pointer. A reader that holds the list keeps the
 //! files open, so its read still succeeds if retention deletes a segment meanwhile.
 
-use super::batch::BatchLimits;
 use super::buffer::PooledReadBuffer;
 use super::chunk::{BatchesReadFromFrames, OffsetRangeToRead, extract_batches, truncate_chunk};
 use super::disk::Disk;
@@ -25,7 +24,6 @@ pub struct LogView {
     pub(super) segments: ArcSwap<Vec<Arc<Segment>>>,
     pub(super) disk: Arc<dyn Disk>,
     pub(super) directory: PathBuf,
-    pub(super) limits: BatchLimits,
     pub(super) early_roll: ArcSwapOption<EarlySegmentRollThreshold>,
     start: AtomicU64,
     damage: DamagedFileReporter,
@@ -52,20 +50,11 @@ impl LogView {
         start: Offset,
         disk: Arc<dyn Disk>,
         directory: PathBuf,
-        limits: BatchLimits,
     ) -> Self {
         let segments = ArcSwap::from_pointee(segments);
         let start = AtomicU64::new(start.0);
         let damage = DamagedFileReporter::default();
-        Self {
-            segments,
-            disk,
-            directory,
-            limits,
-            early_roll: ArcSwapOption::empty(),
-            start,
-            damage,
-        }
+        Self { segments, disk, directory, early_roll: ArcSwapOption::empty(), start, damage }
     }
 
     pub(super) fn set_start(&self, start: Offset) {

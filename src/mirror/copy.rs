@@ -342,10 +342,7 @@ impl PartitionCopier {
     fn handle_append_error(&mut self, here: &PartitionHandle, error: &ProduceError) -> MirrorError {
         match error {
             ProduceError::Invalid { message } | ProduceError::TooLarge { message } => {
-                MirrorError::Fatal(format!(
-                    "this node rejects a batch of the source ({message}): give it the limits of \
-                     the source (log.batch_bytes_max, log.record_bytes_max)"
-                ))
+                MirrorError::Fatal(format!("this node rejects a batch of the source: {message}"))
             }
             error => {
                 if !error.is_definite() {

@@ -1,7 +1,7 @@
 //! Derives a replica's log configuration from its topic's settings: the handling of old records, and the sizes of
 //! files.
 
-use super::partition::{ReplicaStartSpec, SharedReplicaDeps, frame_bytes_max, log_options};
+use super::partition::{ReplicaStartSpec, SharedReplicaDeps, log_options};
 use crate::actors::log::LogConfig;
 use crate::history::TopicCompactionPolicy;
 use crate::log::compact::{CompactionMode, TopicCompactionRules};
@@ -51,7 +51,7 @@ pub(super) fn log_config(
     };
     LogConfig {
         options,
-        frame_bytes_max: frame_bytes_max(settings),
+        frame_bytes_max: LogOptions::FRAME_BYTES_MAX,
         durability: settings.durability,
         early_roll_bytes,
         rules,

@@ -393,7 +393,7 @@ fn internal_topic_log_settings(own: LogSettings) -> LogSettings {
 /// Returns the settings of the controller's log. The log always uses `fsync`, and has no retention, because only the
 /// controller knows which entries are still needed.
 fn controller_log_settings(own: LogSettings) -> LogSettings {
-    // Keep the size limits at or above the defaults, because every node must be able to read what another one wrote.
+    // Keep the size limits at or above the defaults, because a leader appends again what its predecessors wrote.
     let least = LogSettings::default();
     LogSettings {
         durability: Durability::Fsync,
@@ -421,11 +421,15 @@ pub(crate) fn log_options(log: &LogSettings) -> LogOptions {
     }
 }
 
-/// Returns the maximum size of one frame in the log, before any cap that the segment size imposes.
-pub(super) fn frame_bytes_max(log: &LogSettings) -> u64 {
+/// Returns the size of the largest frame that a leader builds, before any cap that the segment size imposes.
+fn frame_bytes_max(log: &LogSettings) -> u64 {
     // Allow twice the batch limit to leave room for batch headers. A frame holds one request or many small ones, and
     // each record needs its own batch if the records' timestamps are too far apart.
-    log.batch_bytes_max.bytes().saturating_mul(2).saturating_add(1 << 20).min(1 << 30)
+    log.batch_bytes_max
+        .bytes()
+        .saturating_mul(2)
+        .saturating_add(1 << 20)
+        .min(LogOptions::FRAME_BYTES_MAX)
 }
 
 pub(super) fn batch_limits(log: &LogSettings) -> BatchLimits {

@@ -7,6 +7,7 @@ use super::node::TestNode;
 use super::wait::{eventually, until_or};
 use crate::log::disk::SimDisk;
 use crate::node::NodeError;
+use duramen_ops::settings::Settings;
 use std::path::Path;
 
 /// A node that has stopped. Its data directory or simulated disk still exists.
@@ -49,6 +50,14 @@ impl Stopped {
     /// Returns the node's data directory.
     pub fn data_dir(&self) -> &Path {
         &self.installation().settings.data_dir
+    }
+
+    /// Changes the settings with which the node starts again.
+    #[doc(hidden)]
+    pub fn change_settings(&mut self, change: impl FnOnce(&mut Settings)) {
+        if let Some(kept) = &mut self.installation {
+            change(&mut kept.settings);
+        }
     }
 
     /// Replaces the simulated disk, for example by a damaged one.

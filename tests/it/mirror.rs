@@ -216,6 +216,28 @@ fn a_mirror_resumes_after_either_node_was_down() {
 }
 
 #[test]
+fn a_mirror_copies_batches_above_its_own_limits() {
+    let source = TestNode::start();
+    source.append(vec![7; 100_000]).unwrap();
+    let directory = TempDir::new().unwrap();
+    let mut settings = settings(directory.path());
+    settings.log.record_bytes_max = ByteSize(16 << 10);
+    settings.log.batch_bytes_max = ByteSize(32 << 10);
+    settings.log.segment_bytes_max = ByteSize(64 << 10);
+    let plan = MirrorPlan {
+        from: vec![source.rpc_addr().to_string()],
+        topic: TopicName::new("log").unwrap(),
+        token: Bearer::default(),
+    };
+    on_a_system(async {
+        let surroundings = Surroundings { mirror: Some(plan), ..Surroundings::of(silent()) };
+        let node = Node::start_with(&settings, surroundings).unwrap();
+        until_async("the record is copied", async || end(&node, "log", 0) == 1).await;
+        node.shutdown(GRACE).await;
+    });
+}
+
+#[test]
 fn a_copy_begins_where_the_source_begins_and_never_has_a_gap() {
     let source = TestNode::builder()
         .settings(|it| {

@@ -66,6 +66,7 @@ const TESTS: &[(InjectedBug, Test)] = &[
     (NoDiskReserve, SwarmWith("--workload topics --alone")),
     (ThreeInternalReplicas, SwarmWith("--workload topics --alone --nodes 5")),
     (RestartOnSettingsChange, SwarmWith("--actions ChangeSettings")),
+    (FollowerAppliesLimits, SwarmWith("--workload topics --alone --without lasting,drill")),
     (RememberFourBatches, Swarm("pipelines", MILD)),
     (MoveOutdatedRecords, SwarmWith("--workload queue --alone --without lasting")),
     (AckForeignLock, Swarm("shares", MILD)),

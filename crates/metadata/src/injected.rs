@@ -94,6 +94,8 @@ declare! {
     ThreeInternalReplicas = "three-internal-replicas",
     /// A change of a topic's settings restarts its replicas.
     RestartOnSettingsChange = "restart-on-settings-change",
+    /// A follower applies its own size limits to the entries that its leader has accepted.
+    FollowerAppliesLimits = "follower-applies-limits",
     /// The producer table remembers the last four batches of each producer, instead of five.
     RememberFourBatches = "remember-four-batches",
     /// A service that shortens its log appends an old record again, after a newer change of the same key.

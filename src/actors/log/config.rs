@@ -23,8 +23,8 @@ pub(crate) struct LogConfig {
     /// The log's options. In a tiered replica, the retention limits here apply only to the local disk.
     pub options: LogOptions,
     /// The frame size limit of the open log, which overrides the one in `options`. A log must be able to store any
-    /// entry that the leader has accepted, although replicas learn of a new segment size at different times. Only the
-    /// leader's raft actor may therefore reject an entry as too large.
+    /// entry that the leader has accepted, although the leader may have had other limits or another segment size. Only
+    /// the leader's raft actor may therefore reject an entry as too large.
     pub frame_bytes_max: u64,
     pub durability: Durability,
     /// The size at which new segments are rolled early in order to enforce `retention_bytes`.

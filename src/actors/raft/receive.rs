@@ -3,7 +3,8 @@
 use super::RaftActor;
 use super::full_disk::admit_while_full;
 use crate::log::EntryPayload;
-use crate::log::batch;
+use crate::log::batch::{self, BatchLimits};
+use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::{PeerKind, PeerMessage, PeerPayload};
 use slog::warn;
 
@@ -65,10 +66,15 @@ impl RaftActor {
 
     /// Validates the payloads of a message's entries, and keeps them until the state machine asks to persist them.
     fn stage(&mut self, message: &PeerMessage) -> Result<(), String> {
+        // The leader has admitted these records by its own limits, which may be higher than this node's.
+        let limits = if is_injected(InjectedBug::FollowerAppliesLimits) {
+            self.plan.options.limits
+        } else {
+            BatchLimits::STORED
+        };
         for entry in &message.entries {
             let PeerPayload::Data(groups) = &entry.payload else { continue };
-            let checked =
-                groups.iter().map(|g| batch::receive(g.clone(), &self.plan.options.limits));
+            let checked = groups.iter().map(|g| batch::receive(g.clone(), &limits));
             let groups = checked.collect::<Result<Vec<_>, _>>().map_err(|e| e.to_string())?;
             self.staged_payloads.insert((entry.index, entry.term), EntryPayload::Data(groups));
         }

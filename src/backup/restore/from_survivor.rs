@@ -378,11 +378,10 @@ fn read_catalogue(
         .map_err(failed)?;
     let mut from = log.offsets.start;
     let mut replay = CatalogueLogReplayer::from(log.offsets.start);
-    let most = usize::MAX;
-    let limits =
-        BatchLimits { batch_bytes_max: most, record_bytes_max: most, ..BatchLimits::default() };
     while let Some(batches) = log.next_batches(&mut from).map_err(failed)? {
-        for read in batches.into_iter().flat_map(|(_, batch)| batch::records(batch, limits)) {
+        for read in
+            batches.into_iter().flat_map(|(_, batch)| batch::records(batch, BatchLimits::STORED))
+        {
             let (offset, record) = read.map_err(|error| invalid(&error))?;
             let folded = replay.apply_record(offset, &record.value.unwrap_or_default());
             folded.map_err(|error| invalid(&error))?;

@@ -31,7 +31,7 @@ impl CommittedOffsetCorrections {
         };
         let mut offset = Offset(0);
         let now = SystemClock::new().wall();
-        for read in batch::records(batches.clone(), BatchLimits::default()) {
+        for read in batch::records(batches.clone(), BatchLimits::STORED) {
             let (at, record) = read.map_err(|source| LogError::Undecodable { offset, source })?;
             offset = at.next();
             let key = record.key.unwrap_or_default();

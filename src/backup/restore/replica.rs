@@ -2,7 +2,7 @@
 
 use super::RestoreError;
 use super::target::io_error_at;
-use crate::log::batch::{BatchBuilder, Marker, ValidBatches};
+use crate::log::batch::{BatchBuilder, BatchLimits, Marker, ValidBatches};
 use crate::log::cold::{ColdFile, ColdFileEncoder, ColdFileReader, ColdFileStore, ColdList};
 use crate::log::disk::Disk;
 use crate::log::{
@@ -213,7 +213,7 @@ pub(super) fn write_log(
     records: &[Record],
 ) -> Result<(), LogError> {
     log.reset(ResetTo { index: SNAPSHOT_INDEX, term, offset })?;
-    let mut builder = BatchBuilder::new();
+    let mut builder = BatchBuilder::new().with_limits(BatchLimits::STORED);
     for (number, record) in (1..).zip(records) {
         builder.push(record).map_err(|source| LogError::Undecodable { offset, source })?;
         if builder.estimated_bytes() >= ENTRY_BYTES || number == records.len() {

@@ -180,7 +180,7 @@ impl CachePurgeConsumer {
     }
 
     async fn apply(&self, batches: Bytes, edge: &EdgeCache) {
-        for record in records(batches, BatchLimits::default()) {
+        for record in records(batches, BatchLimits::STORED) {
             let Ok((offset, record)) = record else {
                 warn!(self.logger, "cannot read a purge, so the whole cache is cleared");
                 return edge.purge_all();

@@ -30,14 +30,13 @@ impl PartitionHandle {
 /// first record. `max_bytes` applies to the decoded size, which can be many times the size of a compressed batch.
 pub(super) fn decode(
     chunk: Chunk,
-    limits: BatchLimits,
     from: Offset,
     max_records: usize,
     max_bytes: usize,
 ) -> Result<Page, ReadError> {
     let mut records = Vec::new();
     let mut bytes = 0;
-    for item in batch::records(chunk.batches, limits) {
+    for item in batch::records(chunk.batches, BatchLimits::STORED) {
         let (offset, record) =
             item.map_err(|error| ReadError::Corrupt { message: error.to_string() })?;
         if offset < from {
@@ -76,8 +75,7 @@ mod tests {
         (0..3).for_each(|_| builder.push(&Record::of_value("v", Timestamp(1))).unwrap());
         let batches = builder.finish().unwrap().stamped(Offset(10), 1).into_bytes();
         let page = |from, records| {
-            let page =
-                decode(chunk(&batches, 20), BatchLimits::default(), Offset(from), records, 99);
+            let page = decode(chunk(&batches, 20), Offset(from), records, 99);
             page.map(|page| (page.records.len(), page.next.0)).unwrap()
         };
         assert_eq!([page(4, 2), page(4, 3), page(13, 3)], [(2, 12), (3, 20), (0, 20)]);
@@ -91,13 +89,8 @@ mod tests {
         }
         let batches = builder.finish().unwrap().stamped(Offset(0), 1).into_bytes();
         assert!(batches.len() < 2000, "it was compressed to {}", batches.len());
-        let limits = BatchLimits {
-            batch_bytes_max: 1 << 20,
-            record_bytes_max: 1 << 20,
-            decompressed_bytes_max: 1 << 20,
-        };
         let offsets = |from, max_records, max_bytes| {
-            let found = decode(chunk(&batches, 100), limits, Offset(from), max_records, max_bytes);
+            let found = decode(chunk(&batches, 100), Offset(from), max_records, max_bytes);
             found.unwrap().records.iter().map(|(offset, _)| offset.0).collect::<Vec<_>>()
         };
         assert_eq!(offsets(0, 1000, 3500), [0, 1, 2]);
@@ -117,9 +110,7 @@ mod tests {
         let batches = builder.finish().unwrap().into_bytes();
         let read = |records: usize| {
             let bytes_max = records * HEADERS * size_of::<Header>();
-            decode(chunk(&batches, 10), BatchLimits::default(), Offset(0), 100, bytes_max)
-                .unwrap()
-                .records
+            decode(chunk(&batches, 10), Offset(0), 100, bytes_max).unwrap().records
         };
         assert_eq!((read(0).len(), read(3).len(), read(10).len()), (1, 3, 10));
     }

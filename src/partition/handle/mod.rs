@@ -129,14 +129,13 @@ impl PartitionHandle {
     }
 
     /// Like [`PartitionApi::propose_batches`], for batches that another cluster has already validated and stored. Only
-    /// checks for damage from the transfer.
+    /// checks for damage from the transfer. This node's size limits do not apply.
     ///
     /// # Errors
     /// Fails in the same cases as `propose_batches`.
     pub fn copy_batches(&self, raw: Bytes) -> Result<PendingAck, ProduceError> {
         let bytes = raw.len();
-        check_request(&self.inner.limits, bytes)?;
-        let whole = batch::receive(raw, &self.inner.limits).map_err(invalid)?;
+        let whole = batch::receive(raw, &BatchLimits::STORED).map_err(invalid)?;
         Ok(self.propose(ProposalBody::Copied(whole), bytes)?)
     }
 
@@ -251,9 +250,9 @@ impl PartitionHandle {
             ProposalBody::Records(records) => {
                 (check_records(&self.inner.limits, records), Bytes::new())
             }
+            ProposalBody::Copied(all) => (Ok(all.len_bytes()), Bytes::new()),
             ProposalBody::Batches(all)
             | ProposalBody::Resumed(all)
-            | ProposalBody::Copied(all)
             | ProposalBody::Transactional(all, _)
             | ProposalBody::Marker(all) => {
                 let bytes = all.len_bytes();
@@ -477,7 +476,7 @@ impl PartitionApi for PartitionHandle {
         max_bytes: usize,
     ) -> Result<Page, ReadError> {
         let chunk = self.read_batches(from, max_bytes).await?;
-        decode(chunk, self.inner.limits, from, max_records, max_bytes)
+        decode(chunk, from, max_records, max_bytes)
     }
 
     async fn read_keys(

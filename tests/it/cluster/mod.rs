@@ -26,6 +26,7 @@ mod settings_changes;
 mod shortened;
 mod sick_nodes;
 mod small_segments;
+mod unequal_settings;
 
 use duramen::api::partition::PartitionApi;
 use duramen::model::{Offset, Record, Timestamp};

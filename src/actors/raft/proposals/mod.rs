@@ -358,8 +358,9 @@ impl ProposalQueue {
             return None;
         }
         let bytes = match &pending.body {
+            // A mirror must store whatever its source has stored. The log gives a large entry a segment of its own.
+            ProposalBody::Copied(_) => return None,
             ProposalBody::Batches(whole)
-            | ProposalBody::Copied(whole)
             | ProposalBody::Resumed(whole)
             | ProposalBody::Transactional(whole, _)
             | ProposalBody::Marker(whole) => whole.len_bytes(),
