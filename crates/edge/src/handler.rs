@@ -5,7 +5,7 @@ use super::forwarded::{X_FORWARDED_FOR, add_forwarding_headers};
 use super::headers::{HttpPreconditions, normalise, remove_hop_by_hop};
 use super::stored::{CacheReuseReason, CacheableHttpRequest};
 use bytes::Bytes;
-use duramen_frontends::net::browser::uses_foreign_name;
+use duramen_frontends::net::browser::{CheckedClients, uses_foreign_name};
 use duramen_http_client::Body;
 use http::header::{
     CONTENT_LENGTH, CONTENT_TYPE, FORWARDED, HeaderMap, HeaderName, HeaderValue, IF_MATCH,
@@ -76,7 +76,7 @@ impl EdgeCache {
         let is_local =
             peer.ip().to_canonical().is_loopback() && !has(&PROXY_HEADERS, &head.headers);
         if head.uri.path() == LIST_PATH && is_local {
-            if uses_foreign_name(&head.headers, |_| false) {
+            if uses_foreign_name(&head.headers, CheckedClients::All, |_| false) {
                 return plain_text_response(
                     StatusCode::FORBIDDEN,
                     "use localhost or an IP address",

@@ -6,6 +6,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
 const BROWSER: &str = "Mozilla/5.0 (X11; Linux x86_64) Chrome/140.0";
+const PROGRAM: &str = "curl/8.5.0";
 
 fn status(node: &TestNode, path: &str, host: &str, agent: &str) -> u16 {
     let request = format!(
@@ -19,7 +20,7 @@ fn status(node: &TestNode, path: &str, host: &str, agent: &str) -> u16 {
 }
 
 #[test]
-fn a_browser_reads_only_by_a_name_of_the_node_and_a_program_by_any() {
+fn no_client_reads_a_node_on_loopback_by_the_name_of_a_web_site() {
     let node = TestNode::builder().settings(|settings| {
         settings.node.name = Some("n1.example".into());
         settings.http.host_names = vec!["Proxy.example".into()];
@@ -29,8 +30,12 @@ fn a_browser_reads_only_by_a_name_of_the_node_and_a_program_by_any() {
         assert_eq!(status(&node, path, "site.example:8080", BROWSER), 403, "{path}");
     }
     let records = "/v1/topics/log/records";
-    assert_eq!(status(&node, records, "site.example:8080", "curl/8.5.0"), 200);
+    // A page can choose its `User-Agent`.
+    assert_eq!(status(&node, records, "site.example:8080", PROGRAM), 403);
+    assert_eq!(status(&node, "/livez", "site.example:8080", PROGRAM), 200);
+    assert_eq!(status(&node, records, "host.docker.internal:8080", PROGRAM), 200);
     for host in ["127.0.0.1:8080", "localhost", "duramen:8080", "n1.example:80", "proxy.example"] {
         assert_eq!(status(&node, records, host, BROWSER), 200, "{host}");
+        assert_eq!(status(&node, records, host, PROGRAM), 200, "{host}");
     }
 }

@@ -3,13 +3,13 @@
 //! that header, and are not affected.
 
 use super::error::HttpError;
-use crate::net::browser::{host_name, uses_foreign_name};
+use crate::net::browser::{CheckedClients, host_name, uses_foreign_name};
 use arc_swap::ArcSwapOption;
 use http::uri::Authority;
 use http::{HeaderMap, StatusCode, header};
 use std::sync::Arc;
 
-/// The names by which browsers may reach a node that has neither TLS nor access control.
+/// The names by which clients may reach a node that has neither TLS nor access control.
 #[derive(Debug, Clone, Default)]
 pub struct AllowedHostNames {
     /// The allowed host names from the node's settings. Each may include a port.
@@ -28,16 +28,22 @@ impl AllowedHostNames {
 
 /// Checks that a request comes from a client other than a browser, or from a web page that this port has served.
 ///
-/// `names` lists the host names that browsers may use. This prevents DNS rebinding, in which a web site points its own
-/// name at the node. Pass `None` if TLS or access control already prevents that attack.
-pub fn check(headers: &HeaderMap, names: Option<&AllowedHostNames>) -> Result<(), HttpError> {
+/// `names` lists the host names that the `checked` clients may use. This prevents DNS rebinding, in which a web site
+/// points its own name at the node. Pass `None` if TLS or access control already prevents that attack.
+pub fn check(
+    headers: &HeaderMap,
+    names: Option<&AllowedHostNames>,
+    checked: CheckedClients,
+) -> Result<(), HttpError> {
+    let is_foreign =
+        |names: &AllowedHostNames| uses_foreign_name(headers, checked, |name| names.contains(name));
     let message = if is_cross_origin(headers) {
         "cross-origin requests are rejected: Origin differs from Host. A proxy must pass the Host \
          header on unchanged"
-    } else if names.is_some_and(|names| uses_foreign_name(headers, |name| names.contains(name))) {
-        "without TLS or access control, browsers cannot use this name for the node: it could be \
-         that of another web site. Use localhost or an IP address, or add the name to \
-         http.host_names"
+    } else if names.is_some_and(is_foreign) {
+        "without TLS or access control, the node does not accept this name in the Host header: it \
+         could be that of another web site. Use localhost or an IP address, or add the name to \
+         http.host_names (DURAMEN_HTTP_HOST_NAMES=NAME)"
     } else {
         return Ok(());
     };
@@ -71,9 +77,14 @@ mod tests {
             let headers = [(header::ORIGIN, origin), (header::HOST, host)];
             let headers = headers.map(|(name, value)| (name, value.parse().unwrap()));
             let headers = HeaderMap::from_iter(headers);
-            assert_eq!(check(&headers, None).is_ok(), authenticated, "{origin}");
             assert_eq!(
-                check(&headers, Some(&AllowedHostNames::default())).is_ok(),
+                check(&headers, None, CheckedClients::Browsers).is_ok(),
+                authenticated,
+                "{origin}"
+            );
+            assert_eq!(
+                check(&headers, Some(&AllowedHostNames::default()), CheckedClients::Browsers)
+                    .is_ok(),
                 open,
                 "{origin}"
             );

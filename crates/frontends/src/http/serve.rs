@@ -12,6 +12,7 @@ use crate::calls::RequestMetricsRecorder;
 use crate::grpc::{ConnectedClient, GrpcFrontend, GrpcWebEndpoint};
 use crate::keys::KeyValueRequestHandler;
 use crate::net::authenticator::{Authenticator, RequiredAccess};
+use crate::net::browser::CheckedClients;
 use crate::net::connections::ConnectionActivityTracker;
 use crate::net::counted::with_byte_counts;
 use crate::net::drain::GracefulShutdownSignal;
@@ -130,6 +131,7 @@ impl HttpFrontend {
         drain: GracefulShutdownSignal,
     ) -> io::Result<()> {
         let Self { backend, limits, metrics_source: measure, queue, grpc, admin } = self;
+        let is_on_loopback = socket.local_addr()?.ip().to_canonical().is_loopback();
         let tls_config = backend.tls_config("http/1.1", HANDSHAKE_MAX, limits.rotation_grace);
         let listener = Listener {
             reserved_connections: PROBE_CONNECTIONS,
@@ -160,6 +162,7 @@ impl HttpFrontend {
         let port = Arc::new(HttpPortHandler {
             authenticator: Arc::clone(&app.backend.authenticator),
             host_names: app.backend.tls.is_none().then(|| app.limits.host_names.clone()),
+            is_on_loopback,
             overload_limiter: HttpOverloadLimiter::new(
                 &app.limits,
                 Arc::clone(&app.backend.counters),
@@ -259,6 +262,8 @@ struct HttpPortHandler {
     authenticator: Arc<Authenticator>,
     /// The host names by which browsers may reach the node, or `None` with TLS, which makes the check unnecessary.
     host_names: Option<AllowedHostNames>,
+    /// Whether the port listens only on a loopback address. If so, `host_names` binds programs as well as browsers.
+    is_on_loopback: bool,
     overload_limiter: HttpOverloadLimiter,
     web: Option<GrpcWebEndpoint>,
     router: Router,
@@ -293,15 +298,20 @@ impl HttpPortHandler {
         client: ConnectedClient,
         mut request: http::Request<Incoming>,
     ) -> Result<Response, Infallible> {
+        let is_probe =
+            super::auth::required_access(request.uri().path()) == RequiredAccess::Nothing;
         // A starting node must learn the access policy before it checks the `Host` header, because that check depends
         // on whether access control is on.
-        if self.authenticator.holds_clients()
-            && super::auth::required_access(request.uri().path()) != RequiredAccess::Nothing
-        {
+        if self.authenticator.holds_clients() && !is_probe {
             self.authenticator.until_released().await;
         }
         let names = if self.authenticator.is_open() { self.host_names.as_ref() } else { None };
-        let reply = if let Err(foreign) = origin::check(request.headers(), names) {
+        let checked = if self.is_on_loopback && !is_probe {
+            CheckedClients::All
+        } else {
+            CheckedClients::Browsers
+        };
+        let reply = if let Err(foreign) = origin::check(request.headers(), names, checked) {
             foreign.into_response()
         } else if let Some(web) = self.web.as_ref().filter(|web| web.serves(&request)) {
             return Ok(web.call(client, request).await.into_response());

@@ -10,17 +10,38 @@ use std::net::IpAddr;
 /// resolve `.node.duramen`.
 const PRIVATE_SUFFIXES: [&str; 2] = [".localhost", ".node.duramen"];
 
-/// Returns whether a browser sent the request with a host name that could belong to a web site. `is_own` returns
+/// Suffixes that are reserved for private networks, such as that of `host.docker.internal`. No public web site can have
+/// such a name, so programs need not have it listed.
+const RESERVED_SUFFIXES: [&str; 5] =
+    [".internal", ".test", ".localdomain", ".home.arpa", ".duramen"];
+
+/// The clients whose `Host` header is checked.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CheckedClients {
+    /// Only those whose headers show a browser. Programs on a network use names that the server cannot know.
+    Browsers,
+    /// All clients, because a page can make its requests look like those of a program.
+    All,
+}
+
+/// Returns whether a checked client sent the request with a host name that could belong to a web site. `is_own` returns
 /// whether a lowercase name is known to be this server's.
-pub fn uses_foreign_name(headers: &HeaderMap, is_own: impl FnOnce(&str) -> bool) -> bool {
+pub fn uses_foreign_name(
+    headers: &HeaderMap,
+    checked: CheckedClients,
+    is_own: impl FnOnce(&str) -> bool,
+) -> bool {
     let Some(host) = headers.get(header::HOST) else { return false };
-    if !is_browser(headers) {
+    let is_program = !is_browser(headers);
+    if is_program && (checked == CheckedClients::Browsers || !host.as_bytes().contains(&b'.')) {
         return false;
     }
     let Some(name) = host.to_str().ok().and_then(host_name) else { return true };
+    let ends_in = |suffixes: &[&str]| suffixes.iter().any(|suffix| name.ends_with(suffix));
     let is_safe = !name.contains('.')
         || name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
-        || PRIVATE_SUFFIXES.iter().any(|suffix| name.ends_with(suffix))
+        || ends_in(&PRIVATE_SUFFIXES)
+        || (is_program && ends_in(&RESERVED_SUFFIXES))
         || is_own(&name);
     !is_safe
 }
@@ -50,7 +71,8 @@ mod tests {
     fn is_rejected(host: &str, agent: &str) -> bool {
         let headers = [(header::HOST, host), (header::USER_AGENT, agent)];
         let headers = headers.map(|(name, value)| (name, value.parse().unwrap()));
-        uses_foreign_name(&HeaderMap::from_iter(headers), |name| name == "n1.example")
+        let headers = HeaderMap::from_iter(headers);
+        uses_foreign_name(&headers, CheckedClients::Browsers, |name| name == "n1.example")
     }
 
     #[test]
@@ -65,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn programs_may_use_any_name() {
+    fn programs_may_use_any_name_where_only_browsers_are_checked() {
         for agent in ["curl/8.5.0", "Mozilla/5.0 (Windows NT; en-US) WindowsPowerShell/5.1"] {
             assert!(!is_rejected("site.example", agent), "{agent}");
         }

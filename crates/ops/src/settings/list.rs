@@ -76,7 +76,7 @@ settings! {
         /// Maximum number of open HTTP connections. At the limit, a new connection replaces an idle one, or is refused
         /// if none is idle.
         connections_max: u32 = 256, in 1..=65_536;
-        /// Additional host names, such as a proxy's, by which browsers may reach this node. The node only checks the
+        /// Additional host names, such as a proxy's, by which clients may reach this node. The node only checks the
         /// host name if it has neither TLS nor access control. It always accepts IP addresses, names without a dot,
         /// node.name and its advertised names.
         host_names: Vec<String> = Vec::new();
