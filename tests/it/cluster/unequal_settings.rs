@@ -42,3 +42,18 @@ fn lowered_limits_apply_only_to_new_records() {
     assert_eq!(block_on(node.log().find_time(Timestamp(1))).unwrap(), Offset(0));
     assert!(matches!(node.append(large), Err(ProduceError::TooLarge { .. })));
 }
+
+#[test]
+fn a_leader_rejects_a_record_that_it_could_not_replicate() {
+    simulate(|| {
+        let cluster = Cluster::start_with(2, |settings| {
+            settings.log.record_bytes_max = ByteSize::mib(70);
+            settings.log.batch_bytes_max = ByteSize::mib(80);
+        });
+        let leader = cluster.node(cluster.leader_of(FIRST_TOPIC, 0));
+        leader.until("it has a follower", |node| !node.log().published().leads_alone());
+        let outcome = leader.append(vec![0; 64 << 20]);
+        assert!(matches!(outcome, Err(ProduceError::TooLarge { .. })), "{outcome:?}");
+        assert_eq!(leader.append("small").unwrap().base_offset, Offset(0));
+    });
+}

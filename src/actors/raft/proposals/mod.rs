@@ -15,6 +15,7 @@ use crate::transactions::sequences::{
 };
 use duramen_api::append::AppendError;
 use duramen_api::partition::{Ack, AckSender, ProduceError};
+use duramen_client::wire::peer::MESSAGE_BYTES_MAX;
 use duramen_model::{Durability, Offset, RaftIndex, Record, Timestamp};
 use duramen_observe::metrics::LogMetrics;
 use duramen_observe::{Answer, Receipt, TraceContext};
@@ -221,7 +222,7 @@ impl ProposalQueue {
             }
             let Some(pending) = self.pending.pop_front() else { break };
             self.pending_bytes -= pending.bytes;
-            if let Some(error) = self.exceeds_segment(&pending, limits) {
+            if let Some(error) = self.size_error(&pending, limits) {
                 outcomes.push((pending.requester.receipt, Answer::Refused));
                 pending.requester.reply.send(Err(error));
                 continue;
@@ -347,8 +348,8 @@ impl ProposalQueue {
         std::mem::take(&mut self.out_of_sequence)
     }
 
-    /// Returns an error if a proposal does not fit into a segment, even in an entry of its own.
-    fn exceeds_segment(
+    /// Returns an error if a proposal is too large to store or to replicate, even in an entry of its own.
+    fn size_error(
         &self,
         pending: &PendingProposal,
         limits: TopicAppendSettings,
@@ -357,7 +358,7 @@ impl ProposalQueue {
         if pending.bytes <= limits.entry_bytes_max {
             return None;
         }
-        let bytes = match &pending.body {
+        let bytes: usize = match &pending.body {
             // A mirror must store whatever its source has stored. The log gives a large entry a segment of its own.
             ProposalBody::Copied(_) => return None,
             ProposalBody::Batches(whole)
@@ -372,6 +373,13 @@ impl ProposalQueue {
                 batches.into_iter().chain(builder.finish()).map(|batch| batch.len_bytes()).sum()
             }
         };
+        if bytes as u64 > MESSAGE_BYTES_MAX && !self.plan.published.leads_alone() {
+            let message = format!(
+                "a request of {bytes} bytes exceeds the {MESSAGE_BYTES_MAX} that nodes can \
+                 replicate at once; send less at once"
+            );
+            return Some(ProduceError::TooLarge { message });
+        }
         let bytes_max = limits.payload_bytes_max;
         (bytes > bytes_max).then(|| ProduceError::TooLarge {
             message: format!(
