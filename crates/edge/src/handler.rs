@@ -1,15 +1,16 @@
 //! Handles one request: serves it from the cache, fetches it from the origin, or passes it through.
 
 use super::EdgeCache;
-use super::forwarded::{X_FORWARDED_FOR, add_forwarding_headers};
+use super::forwarded::add_forwarding_headers;
 use super::headers::{HttpPreconditions, normalise, remove_hop_by_hop};
 use super::stored::{CacheReuseReason, CacheableHttpRequest};
 use bytes::Bytes;
 use duramen_frontends::net::browser::{CheckedClients, uses_foreign_name};
+use duramen_frontends::net::proxy::is_proxied;
 use duramen_http_client::Body;
 use http::header::{
-    CONTENT_LENGTH, CONTENT_TYPE, FORWARDED, HeaderMap, HeaderName, HeaderValue, IF_MATCH,
-    IF_UNMODIFIED_SINCE, RANGE, VIA,
+    CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, IF_MATCH,
+    IF_UNMODIFIED_SINCE, RANGE,
 };
 use http::{Method, Request, Response, StatusCode, response};
 use http_body_util::{BodyExt, Full};
@@ -27,8 +28,6 @@ pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The response timeout for a request with a body. It is long, because the origin may read the whole body first.
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(3600);
 const X_CACHE: HeaderName = HeaderName::from_static("x-cache");
-/// Headers that show that a local proxy is forwarding the request for another client.
-const PROXY_HEADERS: [HeaderName; 3] = [FORWARDED, VIA, X_FORWARDED_FOR];
 /// Headers that make a GET bypass the cache.
 const BYPASS_HEADERS: [HeaderName; 3] = [RANGE, IF_MATCH, IF_UNMODIFIED_SINCE];
 
@@ -73,8 +72,7 @@ impl EdgeCache {
         let has = |names: &[HeaderName], headers: &HeaderMap| {
             names.iter().any(|name| headers.contains_key(name))
         };
-        let is_local =
-            peer.ip().to_canonical().is_loopback() && !has(&PROXY_HEADERS, &head.headers);
+        let is_local = peer.ip().to_canonical().is_loopback() && !is_proxied(&head.headers);
         if head.uri.path() == LIST_PATH && is_local {
             if uses_foreign_name(&head.headers, CheckedClients::All, |_| false) {
                 return plain_text_response(

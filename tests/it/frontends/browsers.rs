@@ -39,3 +39,26 @@ fn no_client_reads_a_node_on_loopback_by_the_name_of_a_web_site() {
         assert_eq!(status(&node, records, host, PROGRAM), 200, "{host}");
     }
 }
+
+#[test]
+fn a_client_of_a_local_proxy_is_no_local_administrator() {
+    let node = TestNode::start();
+    // The body is an empty message, so a call that is permitted fails because it names no topic.
+    let is_denied = |headers: &str| {
+        let request = format!(
+            "POST /duramen.v1.Admin/DeleteTopic HTTP/1.1\r\nhost: localhost\r\n{headers}\
+             content-type: application/grpc-web\r\ncontent-length: 5\r\nconnection: close\r\n\r\n\
+             \0\0\0\0\0"
+        );
+        let head = block_on(async {
+            let mut stream = TcpStream::connect(node.http_addr()).await.unwrap();
+            stream.write_all(request.as_bytes()).await.unwrap();
+            read_answer(stream).await.head
+        });
+        assert!(head.contains("grpc-status: "), "{head}");
+        head.contains("grpc-status: 7")
+    };
+    assert!(!is_denied(""));
+    assert!(is_denied("x-forwarded-for: 192.0.2.1\r\n"));
+    assert!(is_denied("x-real-ip: 192.0.2.1\r\n"));
+}

@@ -13,6 +13,7 @@ use duramen_frontends::grpc::{ConnectedClient, GrpcResponseStream, GrpcResult, d
 use duramen_frontends::kafka::KafkaFaults;
 use duramen_frontends::net::authenticator::{CachedPermissions, CallerAuthorizer};
 use duramen_frontends::net::drain::GracefulShutdownSignal;
+use duramen_frontends::net::proxy::ProxiedRequest;
 use duramen_frontends::refusal::Refusal;
 use duramen_metadata::access::{ANYONE, Action as AclAction};
 use duramen_model::{Clock, Proof};
@@ -91,6 +92,11 @@ pub(super) fn check_local_caller(extensions: &Extensions) -> Result<(), Refusal>
             if caller.proof == Proof::None && !peer.ip().to_canonical().is_loopback() =>
         {
             Err(Refusal::unauthenticated_remote(peer.ip()))
+        }
+        Some(ConnectedClient { caller, .. })
+            if caller.proof == Proof::None && extensions.get::<ProxiedRequest>().is_some() =>
+        {
+            Err(Refusal::unauthenticated_proxied())
         }
         _ => Ok(()),
     }

@@ -3,6 +3,7 @@
 
 use super::ConnectedClient;
 use super::dispatch::GrpcDispatcher;
+use crate::net::proxy::{ProxiedRequest, is_proxied};
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Method, Request, Response};
@@ -82,8 +83,11 @@ impl GrpcWebEndpoint {
     pub async fn call(
         &self,
         client: ConnectedClient,
-        request: Request<Incoming>,
+        mut request: Request<Incoming>,
     ) -> Response<Body> {
+        if is_proxied(request.headers()) {
+            request.extensions_mut().insert(ProxiedRequest);
+        }
         let method = request.uri().path().strip_prefix("/duramen.v1.");
         let mut reply = if method.is_some_and(|method| WEB_METHODS.contains(&method)) {
             let replying = self.0.for_connection(client, None).call(request);

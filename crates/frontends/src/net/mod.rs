@@ -16,6 +16,7 @@ pub mod floods;
 pub mod handshake;
 pub mod listener;
 pub mod per_thread;
+pub mod proxy;
 pub mod quota;
 pub mod request_body;
 pub mod shards;

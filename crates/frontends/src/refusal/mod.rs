@@ -176,6 +176,14 @@ impl Refusal {
         Self::new(Code::PermissionDenied, "NOT_THIS_MACHINE", message)
     }
 
+    /// Creates the error for a change that an unauthenticated client requests through a proxy.
+    pub fn unauthenticated_proxied() -> Self {
+        let message = "clients of a proxy have read-only access: callers are not authenticated, so \
+                       only those on the node's own machine may make changes; connect from there \
+                       or through `ssh -L`, or turn on access control";
+        Self::new(Code::PermissionDenied, "NOT_THIS_MACHINE", message.to_owned())
+    }
+
     /// Creates the "not the leader" error in the form that clients of the `log.v1` API expect.
     pub fn log_v1_not_leader() -> Self {
         Self::new(Code::Unknown, NOT_LEADER, "node is not the leader")
