@@ -1,9 +1,11 @@
 //! Settings that were lowered, or that differ between nodes.
 
 use duramen::api::partition::{PartitionApi, ProduceError};
-use duramen::model::{FIRST_TOPIC, Offset, Timestamp};
+use duramen::log::batch::BatchBuilder;
+use duramen::model::{FIRST_TOPIC, Offset, Record, Timestamp};
 use duramen::ops::settings::{ByteSize, Settings};
 use duramen::testing::{Cluster, TestNode, block_on};
+use duramen::wire::client::Target;
 use duramen_sim::simulate;
 
 /// More than the largest entry that a leader builds with [`lower_limits`].
@@ -55,5 +57,36 @@ fn a_leader_rejects_a_record_that_it_could_not_replicate() {
         let outcome = leader.append(vec![0; 64 << 20]);
         assert!(matches!(outcome, Err(ProduceError::TooLarge { .. })), "{outcome:?}");
         assert_eq!(leader.append("small").unwrap().base_offset, Offset(0));
+    });
+}
+
+/// Starts two nodes. The first has lower limits, and leads the topic `log`.
+fn unequal_pair() -> Cluster {
+    Cluster::start_with(2, |settings| {
+        if settings.node.name.as_deref() == Some("n1") {
+            lower_limits(settings);
+        }
+    })
+}
+
+#[test]
+fn a_forwarded_request_above_the_limit_of_the_leader_fails_alone() {
+    simulate(|| {
+        let cluster = unequal_pair();
+        assert_eq!(cluster.leader_of(FIRST_TOPIC, 0), 1);
+        let produce = |bytes: usize| {
+            let mut client = cluster.client(2);
+            let mut builder = BatchBuilder::new();
+            builder.push(&Record::of_value(vec![7; bytes], Timestamp(1))).unwrap();
+            let batch = builder.finish().unwrap().into_bytes();
+            async move { client.produce_once(&Target::topic(FIRST_TOPIC), batch).await }
+        };
+        let requests = [10, 200_000, 10].map(produce);
+        let outcomes = block_on(futures_util::future::join_all(requests));
+        let error = outcomes[1].as_ref().unwrap_err();
+        assert!(error.is_definite(), "{error}");
+        assert!(error.to_string().contains("rpc.message_bytes_max"), "{error}");
+        assert!(outcomes[0].is_ok() && outcomes[2].is_ok(), "{outcomes:?}");
+        assert_eq!(cluster.node(1).values().unwrap().len(), 2);
     });
 }

@@ -19,7 +19,8 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::{Instant, sleep};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Streaming;
+use tonic::{Status, Streaming};
+use tonic_types::StatusExt;
 
 /// The maximum size of all forwarded requests in flight, across all clients and nodes, in KiB.
 const IN_FLIGHT_KIB_MAX: usize = 64 << 10;
@@ -170,8 +171,8 @@ async fn next_job(
 }
 
 /// Opens a connection, and forwards the requests in `unsent` and then those in `jobs`. Returns `Ok` if a new connection
-/// should take over because either node's certificates were replaced. Requests that the leader is known not to have
-/// read are left in `unsent`.
+/// should take over because either node's certificates were replaced, or because a request was too large for the
+/// leader. Requests that the leader is known not to have read are left in `unsent`.
 async fn forward_on_connection(
     address: &str,
     inner: &ProduceForwarderState,
@@ -220,6 +221,12 @@ async fn forward_on_connection(
                     *unsent = outstanding;
                     break;
                 }
+                Err(status) if is_over_message_limit(&status) => {
+                    reject_largest(&mut outstanding, &status);
+                    outstanding.append(unsent);
+                    *unsent = outstanding;
+                    break;
+                }
                 Err(status) => return Err(status.message().to_owned()),
             },
             () = &mut limit => return Err(CLOSED.into()),
@@ -228,6 +235,24 @@ async fn forward_on_connection(
     // After a retriable rejection, the leader rejects the partition's later requests on the same stream. On a new
     // stream they would overtake the rejected request.
     if Instant::now() < backoff_until { Err(CLOSED.into()) } else { Ok(()) }
+}
+
+/// Returns whether the leader has ended the stream because a request exceeds its `rpc.message_bytes_max`. It does so
+/// only after it has responded to each request that it has read.
+fn is_over_message_limit(status: &Status) -> bool {
+    status.get_details_error_info().is_some_and(|info| info.reason == "TOO_LARGE")
+}
+
+/// Rejects the largest request, which is certain to be over the leader's limit. The oldest one may be within the limit,
+/// because the leader also discards the requests that arrive together with a large one.
+fn reject_largest(unread: &mut VecDeque<QueuedForwardRequest>, status: &Status) {
+    let bytes_at = |index: &usize| prost::Message::encoded_len(&unread[*index].request);
+    let largest = (0..unread.len()).max_by_key(bytes_at);
+    if let Some(job) = largest.and_then(|index| unread.remove(index)) {
+        let message =
+            format!("the leader of {} rejects the request: {}", job.partition, status.message());
+        job.ack_sender.send(Err(ProduceError::TooLarge { message }));
+    }
 }
 
 type OpenProduceStream = (mpsc::Sender<pb::ProduceRequest>, Streaming<pb::ProduceResponse>);
