@@ -4,7 +4,9 @@
 
 use crate::actors::task::blocking;
 use crate::tree::task;
+use duramen_api::append::AppendError;
 use duramen_api::control::ControlApi;
+use duramen_api::partition::ProduceError;
 use duramen_api::topics::TopicError;
 use duramen_frontends::route::{AppendPayload, PartitionRouter, RoutedAppendError};
 use duramen_guards::RetryPolicy;
@@ -110,18 +112,25 @@ impl AuditLogCopier {
             key: Some(Payload::from(me.label().into_bytes())),
             ..Record::of_value(line.into_bytes(), now)
         };
-        let records = AppendPayload::Records(lines.into_iter().map(record).collect());
-        match self.route.append(AUDIT_TOPIC, None, 0, records, Some(""), None) {
-            Ok(pending) => pending.await.map_err(|error| error.to_string())?,
+        let records: Vec<Record> = lines.into_iter().map(record).collect();
+        match append_in_parts(&records, |part| self.append(part)).await {
+            Ok(()) => {}
             Err(RoutedAppendError::Topic(TopicError::UnknownTopic { .. })) => {
                 self.make_topic().await?;
                 return Err("its topic is new".into());
             }
             Err(error) => return Err(with_causes(&error)),
-        };
+        }
         let directory = self.audit.directory().to_owned();
         blocking(move || set_copied(&directory, last)).await.map_err(|error| error.to_string())?;
         Ok(true)
+    }
+
+    async fn append(&self, records: Vec<Record>) -> Result<(), RoutedAppendError> {
+        let payload = AppendPayload::Records(records);
+        let pending = self.route.append(AUDIT_TOPIC, None, 0, payload, Some(""), None)?;
+        pending.await?;
+        Ok(())
     }
 
     async fn make_topic(&self) -> Result<(), String> {
@@ -134,6 +143,27 @@ impl AuditLogCopier {
         });
         created.await.map(drop).map_err(|error| error.to_string())
     }
+}
+
+/// Appends the records in order. Halves the size of the requests for as long as they exceed the leader's limits.
+async fn append_in_parts<F: Future<Output = Result<(), RoutedAppendError>>>(
+    mut records: &[Record],
+    mut append: impl FnMut(Vec<Record>) -> F,
+) -> Result<(), RoutedAppendError> {
+    let mut count = records.len();
+    while !records.is_empty() {
+        count = count.min(records.len());
+        match append(records[..count].to_vec()).await {
+            Ok(()) => records = &records[count..],
+            Err(error) if count > 1 && is_too_large(&error) => count /= 2,
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}
+
+fn is_too_large(error: &RoutedAppendError) -> bool {
+    matches!(error, RoutedAppendError::Produce(AppendError::Other(ProduceError::TooLarge { .. })))
 }
 
 /// Detects a truncated audit log, which ends before the last line that was copied to the topic. Reports the truncation
@@ -167,8 +197,9 @@ pub(crate) fn report_truncated_log(audit: &AuditLog, data_dir: &Path, logger: &L
 #[cfg(test)]
 mod tests {
     use super::*;
-    use duramen_model::SystemClock;
+    use duramen_model::{SystemClock, Timestamp};
     use duramen_ops::audit;
+    use futures_util::FutureExt;
     use slog::o;
 
     const PATIENCE: Duration = Duration::from_secs(30);
@@ -188,6 +219,23 @@ mod tests {
         let mut whats = Vec::new();
         audit::read(audit.directory(), |entry| whats.push(entry.what)).unwrap();
         whats
+    }
+
+    #[test]
+    fn lines_are_copied_in_requests_that_the_leader_accepts() {
+        let records: Vec<_> = (0..11).map(|at| Record::of_value("line", Timestamp(at))).collect();
+        let mut stored = Vec::new();
+        let copied = append_in_parts(&records, |part| {
+            let outcome: Result<(), RoutedAppendError> = if part.len() > 3 {
+                Err(ProduceError::TooLarge { message: String::new() }.into())
+            } else {
+                stored.extend(part);
+                Ok(())
+            };
+            std::future::ready(outcome)
+        });
+        copied.now_or_never().unwrap().unwrap();
+        assert_eq!(stored, records);
     }
 
     #[test]

@@ -36,9 +36,8 @@ pub(super) struct CompactionAndIntegrityApis {
 impl NodeStartupDeps {
     /// Returns the router through which the node appends its own records to partitions.
     pub(super) fn route(&self, topics: &NodeTopicService) -> PartitionRouter {
-        let request_max = self.settings.rpc.message_bytes_max.len();
-        let forwarder = ProduceForwarder::new(request_max, self.links.clone());
-        let forwarder = self.settings.rpc.forward.then_some(forwarder);
+        // `rpc.forward` and this node's size limit apply only to clients, which can turn to the leader themselves.
+        let forwarder = Some(ProduceForwarder::new(usize::MAX, self.links.clone()));
         PartitionRouter {
             topics: Topics::new(topics.clone()),
             forwarder,

@@ -14,10 +14,15 @@ use tonic::Code;
 const KEY: &str = "202122232425262728292a2b2c2d2e2f303132333435363738393a3b3c3d3e3f";
 
 fn start(issuer: &Issuer) -> Cluster {
+    start_with_forwarding(issuer, true)
+}
+
+fn start_with_forwarding(issuer: &Issuer, forwards: bool) -> Cluster {
     let trusted = issuer.trusted();
     Cluster::start_with(3, move |settings: &mut Settings| {
         trusted(settings);
         settings.gossip.key = Value::read(KEY).expect("a key");
+        settings.rpc.forward = forwards;
     })
 }
 
@@ -75,7 +80,8 @@ fn a_restored_cluster_begins_new_logs_and_that_is_no_tampering() {
 #[test]
 fn the_topic_has_the_entries_of_each_node_and_reveals_a_recreated_file() {
     let issuer = Issuer::new();
-    let cluster = start(&issuer);
+    // A node's own records must reach their leader even if those of clients do not.
+    let cluster = start_with_forwarding(&issuer, false);
     issuer.enforce(cluster.node(1).rpc_addr(), "p, olga, *, observe");
     for (_, node) in cluster.nodes() {
         until("mallory is refused by each", || is_refused_by(&issuer, node, "mallory"));
