@@ -10,6 +10,7 @@ use duramen_guards::tls::ClientTls;
 use duramen_metadata::cluster::{NodeReport, Rejection, RejectionKind};
 use duramen_model::{NodeId, with_causes};
 use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::OnceCell;
@@ -30,15 +31,22 @@ type SharedConnection = OnceCell<Result<PeerClient, ControlError>>;
 /// needed a TLS handshake. Calls are otherwise rare, so a connection is closed when its last call ends, rather than
 /// being left to go stale.
 #[derive(Debug, Clone)]
-pub(super) struct ControllerPeerClient {
+pub(crate) struct ControllerPeerClient {
     tls: Option<ClientTls>,
     proof: PeerProof,
     newest: Arc<Mutex<(String, Weak<SharedConnection>)>>,
+    /// The members' names in the response that accepted this node. The released type [`Joined`] has no room for them.
+    member_names: Arc<Mutex<BTreeMap<NodeId, String>>>,
 }
 
 impl ControllerPeerClient {
     pub fn new(tls: Option<ClientTls>, proof: PeerProof) -> Self {
-        Self { tls, proof, newest: Arc::default() }
+        Self { tls, proof, newest: Arc::default(), member_names: Arc::default() }
+    }
+
+    /// Returns a member's name from the response to this node's join request, or an empty string if it gave none.
+    pub fn member_name(&self, node: NodeId) -> String {
+        self.member_names.lock().get(&node).cloned().unwrap_or_default()
     }
 
     /// Connects to `addr`. Other calls can share the connection as long as the returned `Arc` is held.
@@ -113,6 +121,8 @@ impl PeerCalls for ControllerPeerClient {
                 let message = format!("{addr} accepted this node without assigning it an id");
                 return Err(ControlError::Unknown { message });
             }
+            *calls.member_names.lock() =
+                response.members.iter().map(|m| (NodeId(m.node), m.name.clone())).collect();
             let members = response.members.into_iter();
             Ok(Answered::Here(Joined {
                 cluster_id: response.cluster_id,

@@ -5,7 +5,7 @@
 //! supervision tree, and `handover.rs` transfers leadership before the node stops.
 
 pub(crate) mod advertise;
-mod calls;
+pub(crate) mod calls;
 pub mod controller;
 pub(crate) mod handover;
 pub(crate) mod membership;
@@ -76,10 +76,11 @@ impl ClusterComponents {
         let meter = Arc::<OnceLock<PartitionUsageMeter>>::default();
         let replica_control: Arc<dyn ReplicaControl> =
             Arc::new(LocalRaftGroupAdmin(Arc::clone(groups), Arc::clone(&meter)));
+        let calls = ControllerPeerClient::new(context.tls.clone(), peer_proof(settings));
         let control = Control::new(ControlParts {
             leadership: Arc::clone(leadership),
             presence: presence.clone(),
-            calls: Arc::new(ControllerPeerClient::new(context.tls.clone(), peer_proof(settings))),
+            calls: Arc::new(calls.clone()),
             acts: Arc::clone(&replica_control),
             clock: Arc::clone(clock),
             logger: logger.new(o!("actor" => "node/controller")),
@@ -112,6 +113,7 @@ impl ClusterComponents {
             group: Mutex::default(),
             identity: Arc::clone(&identity),
             replicators,
+            calls,
         });
         let me = membership::local_node_info(settings, data_dir, rpc_addr);
         let maintenance = MaintenanceOptions {
@@ -204,6 +206,7 @@ pub(crate) struct ClusterComponentStarter {
     pub(crate) controller: Arc<OnceLock<PartitionHandle>>,
     identity: Arc<OnceLock<LocalIdentity>>,
     replicators: ReplicatorSpawnDeps,
+    calls: ControllerPeerClient,
 }
 
 struct ReplicatorSpawnDeps {
@@ -314,8 +317,8 @@ impl FormationHost for ClusterComponentStarter {
     fn meet(&self, members: &[(NodeId, String, String)]) {
         let members = members.iter().cloned();
         let listed = members.map(|(node, uuid, rpc_addr)| {
-            // The member's name arrives later with the catalogue.
-            (node, NodeLocation { uuid, rpc_addr, name: String::new() })
+            // Peers' certificates are checked against these names until the catalogue arrives.
+            (node, NodeLocation { uuid, rpc_addr, name: self.calls.member_name(node) })
         });
         self.replicators.addresses.set_listed(listed);
     }

@@ -48,6 +48,8 @@ mod switchable_disk;
 mod wait;
 
 #[cfg(test)]
+mod join_tests;
+#[cfg(test)]
 mod tests;
 
 /// Makes the examples in `docs/testing.md` run as doctests.

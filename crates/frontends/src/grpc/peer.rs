@@ -487,7 +487,12 @@ impl Peer for DrainablePeerService {
                 node: node.0,
                 members: members
                     .into_iter()
-                    .map(|(node, uuid, rpc_addr)| pb::Member { node: node.0, uuid, rpc_addr })
+                    .map(|(node, uuid, rpc_addr)| pb::Member {
+                        node: node.0,
+                        uuid,
+                        rpc_addr,
+                        name: self.service.deps.addresses.name_of(node).unwrap_or_default(),
+                    })
                     .collect(),
             },
         }))

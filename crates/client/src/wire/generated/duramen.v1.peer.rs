@@ -264,6 +264,9 @@ pub struct Member {
     pub uuid: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
     pub rpc_addr: ::prost::alloc::string::String,
+    /// The name that the member's certificate must have. Nodes of version 0.4.0 and earlier leave it empty.
+    #[prost(string, tag = "4")]
+    pub name: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ChangeRequest {
