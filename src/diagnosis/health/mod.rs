@@ -2,6 +2,7 @@
 //! keeps working while a shard thread or a disk hangs.
 
 mod problems;
+mod shared_settings;
 
 use crate::integrity::IntegrityChecker;
 use crate::log::SpaceAccount;
@@ -15,9 +16,10 @@ use duramen_frontends::cluster::health::HealthApi;
 use duramen_metadata::cluster::Catalogue;
 use duramen_metadata::cluster::view::ClusterSnapshot;
 use duramen_model::{GroupId, NodeId};
+use duramen_ops::settings::Settings;
 use duramen_supervision::{State, TreeHandle, TreeStatus};
 use problems::NodeHealthProblems;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::sync::Arc;
 
@@ -46,6 +48,7 @@ pub(crate) struct HealthCheck {
     tree: TreeHandle,
     checker: Arc<IntegrityChecker>,
     space: Arc<SpaceAccount>,
+    shared_settings: HashMap<String, String>,
 }
 
 impl fmt::Debug for HealthCheck {
@@ -61,8 +64,10 @@ impl HealthCheck {
         tree: TreeHandle,
         checker: Arc<IntegrityChecker>,
         space: Arc<SpaceAccount>,
+        settings: &Settings,
     ) -> Self {
-        Self { groups, partitions, tree, checker, space }
+        let shared_settings = shared_settings::values_in(settings);
+        Self { groups, partitions, tree, checker, space, shared_settings }
     }
 
     /// Returns the names of the lagging voters by node, for the Raft groups that this node leads.
@@ -144,6 +149,10 @@ impl HealthCheck {
 }
 
 impl HealthApi for HealthCheck {
+    fn shared_settings(&self) -> HashMap<String, String> {
+        self.shared_settings.clone()
+    }
+
     fn problems(&self) -> Vec<pb::NodeProblem> {
         let view = &self.groups.view;
         let catalogue = view.control.catalogue();

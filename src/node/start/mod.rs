@@ -472,6 +472,7 @@ impl NodeStartupDeps {
             self.root.handle(),
             Arc::clone(&metrics.checker),
             Arc::clone(&self.partition_context.space),
+            &self.settings,
         ))
     }
 

@@ -5,8 +5,10 @@ use duramen::log::batch::BatchBuilder;
 use duramen::model::{FIRST_TOPIC, Offset, Record, Timestamp};
 use duramen::ops::settings::{ByteSize, Settings};
 use duramen::testing::{Cluster, TestNode, block_on};
-use duramen::wire::client::Target;
+use duramen::wire::client::{ClientOptions, Target};
+use duramen_commands::cluster::health_as_json;
 use duramen_sim::simulate;
+use futures_util::FutureExt;
 
 /// More than the largest entry that a leader builds with [`lower_limits`].
 const LARGE_BYTES: usize = 1_200_000;
@@ -54,7 +56,9 @@ fn a_leader_rejects_a_record_that_it_could_not_replicate() {
         });
         let leader = cluster.node(cluster.leader_of(FIRST_TOPIC, 0));
         leader.until("it has a follower", |node| !node.log().published().leads_alone());
-        let outcome = leader.append(vec![0; 64 << 20]);
+        let record = Record::of_value(vec![0; 64 << 20], Timestamp(1));
+        let mut pending = leader.log().propose_records(vec![record]).unwrap();
+        let outcome = leader.until_some("it responds", |_| (&mut pending).now_or_never());
         assert!(matches!(outcome, Err(ProduceError::TooLarge { .. })), "{outcome:?}");
         assert_eq!(leader.append("small").unwrap().base_offset, Offset(0));
     });
@@ -88,5 +92,20 @@ fn a_forwarded_request_above_the_limit_of_the_leader_fails_alone() {
         assert!(error.to_string().contains("rpc.message_bytes_max"), "{error}");
         assert!(outcomes[0].is_ok() && outcomes[2].is_ok(), "{outcomes:?}");
         assert_eq!(cluster.node(1).values().unwrap().len(), 2);
+    });
+}
+
+#[test]
+fn health_notes_the_settings_that_differ() {
+    simulate(|| {
+        let cluster = unequal_pair();
+        let health = cluster.until_some("the cluster is healthy", |cluster| {
+            let health = block_on(health_as_json(cluster.client(2), ClientOptions::default()));
+            health.ok().filter(|health| health["healthy"] == true)
+        });
+        let notes = health["notes"].to_string();
+        let expected = "log.record_bytes_max differs between nodes: 16KiB (n1), 8MiB (n2)";
+        assert!(notes.contains(expected), "{notes}");
+        assert!(!notes.contains("log.durability"), "{notes}");
     });
 }

@@ -3,6 +3,7 @@
 use crate::cluster::ClusterView;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::cluster::NodeState;
+use std::collections::HashMap;
 use std::fmt;
 use std::time::Duration;
 
@@ -14,6 +15,11 @@ const CONFIRM_MAX: Duration = Duration::from_secs(1);
 pub trait HealthApi: Send + Sync + fmt::Debug {
     /// Returns the health problems that this node has detected, with one entry for each affected node and cause.
     fn problems(&self) -> Vec<pb::NodeProblem>;
+
+    /// Returns this node's values of the settings that should be the same on all nodes.
+    fn shared_settings(&self) -> HashMap<String, String> {
+        HashMap::new()
+    }
 }
 
 /// Returns the status of the cluster, which is healthy only if no node has a problem.
@@ -21,6 +27,7 @@ pub fn status(view: &ClusterView, health: &dyn HealthApi) -> pb::ClusterStatus {
     let mut status = view.status();
     status.node_problems = health.problems();
     status.reports_node_problems = true;
+    status.shared_settings = health.shared_settings();
     status.troubles.extend(status.node_problems.iter().map(|problem| problem.sentence.clone()));
     status.healthy = status.troubles.is_empty();
     status

@@ -275,6 +275,7 @@ impl ClusterView {
             backup_age_ms: None,
             node_problems: Vec::new(),
             reports_node_problems: false,
+            shared_settings: Default::default(),
         };
         add_notes(&mut status);
         status.notes.extend(blocked_placement_notes(&catalogue, snapshot));

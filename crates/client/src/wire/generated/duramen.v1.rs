@@ -2620,6 +2620,12 @@ pub struct ClusterStatus {
     /// False from earlier releases, which do not fill in `node_problems`.
     #[prost(bool, tag = "41")]
     pub reports_node_problems: bool,
+    /// The responding node's values of the settings that should be the same on all nodes. Empty from earlier releases.
+    #[prost(map = "string, string", tag = "50")]
+    pub shared_settings: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 /// A problem that impairs a node's ability to store or serve records.
 #[derive(serde::Serialize)]

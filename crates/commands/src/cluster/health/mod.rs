@@ -1,5 +1,6 @@
 //! `duramen cluster health`: checks whether a cluster has all the redundancy that it was configured with.
 
+mod settings;
 mod summary;
 #[cfg(test)]
 mod tests;

@@ -1,5 +1,6 @@
 //! Merges the reports of a cluster's members into one health summary, with one line for each cause.
 
+use super::settings::unequal_settings_notes;
 use super::tolerance::{FailureTolerance, UnavailableReplicas, unwritable_partitions};
 use super::zones::ZoneTolerance;
 use crate::Failure;
@@ -125,6 +126,7 @@ impl ClusterHealthSummary {
         let mut reports =
             HealthProblemCollector { self_reporting, ..HealthProblemCollector::default() };
         let mut notes = first.notes.clone();
+        notes.extend(unequal_settings_notes(&first.nodes, &current));
         reports.add(first, "");
         for (member, reply) in replies {
             match reply {
