@@ -21,6 +21,7 @@ use crate::actors::raft::Transfer;
 use crate::actors::replicator::{OutboxLimits, Peers, PeersParts, ReplicatorOptions};
 use crate::partition::groups::{Groups, TargetMembers};
 use crate::partition::handle::PartitionHandle;
+use crate::replicas::case_conflicts::ignores_case;
 use crate::replicas::files::CONTROLLER;
 use crate::replicas::partition::{ReplicaStartSpec, RunningReplica, SharedReplicaDeps};
 use crate::tree::{supervisor, task};
@@ -85,6 +86,7 @@ impl ClusterComponents {
             clock: Arc::clone(clock),
             logger: logger.new(o!("actor" => "node/controller")),
         });
+        control.set_disk_ignores_case(ignores_case(&settings.data_dir));
         control.use_connections(Arc::downgrade(&peers) as _);
         context.leadership.names().follow(control.watch());
         let shared: Arc<dyn ControlApi> = Arc::new(control.clone());

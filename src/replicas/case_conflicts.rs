@@ -6,6 +6,13 @@ use super::LocalReplicaRegistry;
 use super::files::ReplicaIdentityFile;
 use super::partition::{ReplicaStartSpec, SharedReplicaDeps};
 use duramen_model::TopicName;
+use std::path::Path;
+
+/// Returns whether the file system of an open data directory ignores case, by looking for its file `VERSION` under
+/// another spelling. Blocks on disk I/O.
+pub(crate) fn ignores_case(data_dir: &Path) -> bool {
+    data_dir.join("vERSION").exists()
+}
 
 /// Returns whether one of `names` differs from the name of the replica's topic only in case.
 pub(super) fn has_case_collision(plan: &ReplicaStartSpec, names: &[TopicName]) -> bool {

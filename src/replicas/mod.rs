@@ -5,7 +5,7 @@
 //! Start with `partition.rs`, which adds one replica to the supervision tree. `reconcile.rs` is the task that follows
 //! the catalogue, and `topics.rs` shows all topics to the front ends.
 
-mod case_conflicts;
+pub(crate) mod case_conflicts;
 mod changes;
 mod cold_plan;
 pub(crate) mod compaction;

@@ -73,6 +73,7 @@ mod temporary;
 mod tidy;
 mod tiering;
 mod tls;
+mod topic_checks;
 mod typed;
 mod unread_output;
 mod untrusted;

@@ -83,6 +83,8 @@ struct ControllerHandleState {
     is_current: AtomicBool,
     /// Whether another node has reported that this node was removed from the cluster.
     is_removed: AtomicBool,
+    /// Whether the file system of the data directory ignores the case of names.
+    disk_ignores_case: AtomicBool,
     /// The reason why this node stopped applying the controller's log, or `None` if it has not stopped.
     halt_reason: Mutex<Option<String>>,
     in_flight_permits: Semaphore,
@@ -116,6 +118,7 @@ impl Control {
             outcomes: Mutex::default(),
             is_current: AtomicBool::default(),
             is_removed: AtomicBool::new(false),
+            disk_ignores_case: AtomicBool::new(false),
             halt_reason: Mutex::default(),
             in_flight_permits: Semaphore::new(IN_FLIGHT_MAX),
             confirmations: CatalogueFreshnessChecker::default(),
@@ -176,6 +179,14 @@ impl Control {
     /// Whether another node has reported that this node was removed from the cluster.
     pub(super) fn is_removed(&self) -> bool {
         self.0.is_removed.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_disk_ignores_case(&self, ignores_case: bool) {
+        self.0.disk_ignores_case.store(ignores_case, Ordering::Relaxed);
+    }
+
+    pub(super) fn disk_ignores_case(&self) -> bool {
+        self.0.disk_ignores_case.load(Ordering::Relaxed)
     }
 
     /// Whether this node is the controller's leader.
@@ -305,6 +316,7 @@ impl Control {
         let catalogue = self.catalogue();
         if catalogue.is_founded() {
             commands.iter().try_for_each(|command| catalogue.check_protocol(command))?;
+            commands.iter().try_for_each(|command| self.check_case_conflict(command))?;
         }
         let protocol = catalogue.protocol;
         let snapshot = self.snapshot(&catalogue);

@@ -11,6 +11,7 @@ mod follow;
 mod formation;
 mod maintenance;
 mod route;
+mod topic_checks;
 
 pub use calls::{PeerCalls, ReplicaControl};
 pub use change::{Control, ControlParts};

@@ -126,6 +126,7 @@ impl Control {
         // know the commands for users, quotas or Kafka ACLs, and could not return a useful error.
         let record = match record {
             CatalogueRecord::Command { command, by, .. } => {
+                self.check_case_conflict(&command)?;
                 if matches!(command, Command::Access(_)) {
                     self.catalogue().check_protocol(&command)?;
                 }
