@@ -76,6 +76,7 @@ pub fn kafka(settings: &Settings) -> KafkaLimits {
             batch_bytes_max: log.batch_bytes_max.bytes(),
             durability: log.durability.to_string(),
             has_store: settings.store.url.is_some(),
+            enforces_ranges: kafka.reject_out_of_range_configs,
         },
         data_dir: std::path::absolute(&settings.data_dir)
             .unwrap_or_else(|_| settings.data_dir.clone())

@@ -55,6 +55,7 @@ impl Control {
                     if let Some(warning) = two_replicas_warning(replication_set_by(&record)) {
                         warn!(self.parts().logger, "a topic has two replicas"; "advice" => warning);
                     }
+                    self.warn_of_settings_out_of_range(&record);
                     let end = response.offset.next();
                     if !self.wait_until_applied(end).await {
                         self.record_unapplied_change(end);

@@ -339,7 +339,10 @@ pub(crate) fn as_text(topic: &TopicDescription, names: &NodeNamesById) -> String
     for (key, value) in &settings.0 {
         let is_idle = settings.is_without_effect(key)
             || key.starts_with("retention_") && !settings.has_retention();
-        let note = if is_idle { " (no effect)" } else { "" };
+        let mut note = String::from(if is_idle { " (no effect)" } else { "" });
+        if cluster::kafka_ranges::range_violation(key, value).is_some() {
+            note.push_str(" (out of range)");
+        }
         let value = if cluster::is_unlimited(key, value) { "none" } else { value.as_str() };
         writeln!(text, "  {key} = {value}{note}").expect("writing to a String cannot fail");
     }

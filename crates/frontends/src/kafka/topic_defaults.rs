@@ -19,4 +19,6 @@ pub struct TopicDefaults {
     pub durability: String,
     /// Whether this node has an object store.
     pub has_store: bool,
+    /// Whether a new value must be within the range that Apache Kafka allows.
+    pub enforces_ranges: bool,
 }

@@ -12,6 +12,8 @@ mod compaction;
 mod damage;
 mod hidden_settings;
 mod internal_topics;
+#[doc(hidden)]
+pub mod kafka_ranges;
 mod placement;
 #[doc(hidden)]
 pub mod planner;

@@ -115,6 +115,9 @@ settings! {
         /// transaction, the node rejects the first attempt with a retriable error. KafkaJS does not retry, so set this
         /// to false if KafkaJS must be able to commit after reconnecting.
         reject_late_end_txn: bool = true;
+        /// Rejects a Kafka client's new value for a topic setting if it is outside the range that Apache Kafka allows.
+        /// If false, the node accepts the value and logs a warning.
+        reject_out_of_range_configs: bool = false;
         /// Maximum size of a Kafka request. Requests larger than 2MiB share a memory pool of twice this size, and wait
         /// while it is full. Smaller requests have a separate pool of 64MiB. If this setting is at its default and
         /// rpc.message_bytes_max is larger, that value is used instead.

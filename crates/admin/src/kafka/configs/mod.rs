@@ -13,6 +13,7 @@ pub use types::ConfigValueType;
 
 use duramen_frontends::kafka::TopicDefaults;
 use duramen_frontends::kafka::admin::{Code, KafkaError};
+use duramen_metadata::cluster::kafka_ranges::range_violation;
 use duramen_metadata::cluster::{
     CLEANUP, CLEANUP_KEEP, CLEANUP_NONE, CLEANUP_SINCE, MESSAGE_BYTES_MAX, RENAMED, RecordRules,
     TopicSettings, UNLIMITED, check_settings, has_no_effect, is_topic_only, kafka_settings,
@@ -244,6 +245,11 @@ impl TopicSettingsWithDefaults<'_> {
         for name in names().filter(|name| own.get(name) != wanted.get(name)) {
             after.0.retain(|key, _| key != name && key != key_of(name));
             let Some(value) = wanted.get(name) else { continue };
+            if self.defaults.enforces_ranges
+                && let Some(problem) = range_violation(name, value)
+            {
+                return Err(invalid(problem));
+            }
             if native_setting_name(name).is_some() {
                 numbers::write(&mut after, name, value, self.defaults);
             } else {

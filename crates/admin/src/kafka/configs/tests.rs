@@ -140,6 +140,24 @@ fn numbers_read_back_as_given_and_have_the_nearest_effect() {
 }
 
 #[test]
+fn ranges_can_be_enforced_for_new_values_while_stored_ones_stay() {
+    let mut topic = TopicConfigFixture::new("flush.messages=0");
+    topic.defaults.enforces_ranges = true;
+    for wrong in [
+        "segment.index.bytes=3",
+        "retention.ms=-2",
+        "compression.gzip.level=0",
+        "max.message.bytes=2147483648",
+        "flush.messages=-1",
+    ] {
+        assert_eq!(topic.alter(wrong, false), Err(Code::InvalidConfig), "{wrong}");
+    }
+    topic.alter("segment.index.bytes=4", false).unwrap();
+    let described = topic.all();
+    topic.alter(&described, true).unwrap();
+}
+
+#[test]
 fn a_change_under_our_name_replaces_the_clients_number() {
     let mut topic =
         TopicConfigFixture::new(&format!("retention.ms={LONG_MAX} retention.bytes=5000000001"));
