@@ -221,7 +221,7 @@ impl NodeDiagnosticsCollector {
             free_bytes,
             full_for: trend.full_since().map(|since| now.saturating_sub(since)),
             lacks_inodes: self.space.lacks_inodes(),
-            full_in: trend.full_in(),
+            full_in: trend.full_in().filter(|_| !self.space.is_growth_contained()),
             certificate: certificate.map(|own| own.not_before..own.not_after),
             ca: ca.map(|ca| (ca.subject, ca.not_before..ca.not_after)),
             tls_problem: self.certificates.as_ref().and_then(|all| all.problem()),

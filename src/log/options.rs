@@ -63,7 +63,7 @@ impl LogOptions {
     pub(crate) const FRAME_BYTES_MAX: u64 = 1 << 30;
 
     /// The age at which a segment that holds records is closed.
-    pub(super) fn closing_age(&self) -> Option<Duration> {
+    pub(crate) fn closing_age(&self) -> Option<Duration> {
         self.segment_age_max.or(self.retention_age_max.map(|age| age / 2))
     }
 

@@ -5,6 +5,7 @@
 
 pub(crate) mod cluster;
 mod compaction;
+mod growth;
 pub(crate) mod instruments;
 pub(crate) mod journal;
 pub(crate) mod open_files;

@@ -1,6 +1,8 @@
 //! Measures the free space on the node's disk, even while no records are being appended.
 
+use super::growth::{ReplicaBytes, ReplicaGrowthHistory, ReplicaMeasurement};
 use crate::log::disk::{Disk, is_out_of_inodes};
+use crate::replicas::LocalReplicaRegistry;
 use crate::replicas::partition::SharedReplicaDeps;
 use crate::tree::task;
 use duramen_api::observe::DiskUsage;
@@ -21,6 +23,7 @@ pub(crate) struct DiskSpaceMonitor {
     /// The size of the file system at the last measurement.
     total_bytes: Mutex<Option<u64>>,
     lacks_inodes: AtomicBool,
+    growth: Mutex<ReplicaGrowthHistory>,
 }
 
 impl DiskSpaceMonitor {
@@ -32,11 +35,12 @@ impl DiskSpaceMonitor {
             last_measurement: Mutex::default(),
             total_bytes: Mutex::default(),
             lacks_inodes: AtomicBool::new(false),
+            growth: Mutex::default(),
         })
     }
 
     /// Measures the free space. There is no timeout, so the call waits for as long as the disk hangs.
-    pub async fn measure(&self, now: Duration) {
+    pub async fn measure(&self, replicas: &LocalReplicaRegistry, now: Duration) {
         let disk = Arc::clone(&self.disk);
         let directory = self.directory.clone();
         let measure = move || {
@@ -46,16 +50,23 @@ impl DiskSpaceMonitor {
         if let (Ok(free_bytes), total_bytes, lacks_inodes) = task::blocking(measure).await {
             self.lacks_inodes.store(lacks_inodes, Ordering::Relaxed);
             *self.total_bytes.lock() = total_bytes;
+            let usable_bytes = free_bytes.saturating_sub(self.reserve_bytes);
+            self.growth.lock().observe(usable_bytes, &measure_replicas(replicas), now);
             let mut known = self.last_measurement.lock();
             let (free, trend) = known.get_or_insert_default();
             *free = free_bytes;
-            trend.observe(free_bytes.saturating_sub(self.reserve_bytes), now);
+            trend.observe(usable_bytes, now);
         }
     }
 
     /// Returns whether the file system was out of inodes at the last measurement.
     pub fn lacks_inodes(&self) -> bool {
         self.lacks_inodes.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether retention is expected to keep the disk from filling within a day, despite the trend.
+    pub fn is_growth_contained(&self) -> bool {
+        self.growth.lock().is_contained()
     }
 
     /// Returns the last measured free bytes and their trend.
@@ -75,6 +86,19 @@ impl DiskSpaceMonitor {
             snapshot.number(&catalogue::DISK_FREE, &[], free_bytes as f64);
         }
     }
+}
+
+fn measure_replicas(replicas: &LocalReplicaRegistry) -> Vec<ReplicaMeasurement> {
+    let measured = replicas.all().into_iter().filter_map(|(_, _, local)| {
+        let running = local.started()?;
+        let bytes = ReplicaBytes {
+            stored: running.plan.published.size_bytes()?,
+            appended: running.metrics.appended_bytes.get(),
+        };
+        let options = running.plan.config().options.clone();
+        Some(ReplicaMeasurement { group: local.plan.group, bytes, options })
+    });
+    measured.collect()
 }
 
 /// Returns the size of a directory's file system, without the blocks that are reserved for root.

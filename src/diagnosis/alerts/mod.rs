@@ -86,7 +86,7 @@ impl AlertEvaluator {
     async fn measure_space(&self) {
         loop {
             self.until_next_check().await;
-            self.metrics.space.measure(self.clock.monotonic()).await;
+            self.metrics.space.measure(&self.metrics.partitions, self.clock.monotonic()).await;
         }
     }
 
