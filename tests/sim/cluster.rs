@@ -7,7 +7,7 @@ use crate::faults::network::LinkCuts;
 use crate::layout::ZONE_LABEL;
 use crate::node::{self, Excuse, Port, Process};
 use crate::plan::{Shape, pick, up_to};
-use crate::rights::{APPLICATION_RULE, STALE_AFTER, client_options};
+use crate::rights::{APPLICATION_RULE, client_options, stale_after};
 use crate::story::{self, LogFilter, PendingOperation};
 use crate::workloads::{Restored, Step};
 use duramen::ops::settings::Settings;
@@ -37,6 +37,7 @@ struct Member {
     process: Option<Process>,
     /// The faults that keep it down.
     holds: u32,
+    starts: u32,
 }
 
 pub struct Cluster {
@@ -161,7 +162,9 @@ impl Cluster {
         if let Some(bytes) = self.shape.layout.disk_bytes_of(number) {
             Machine::new(number).set_reported_disk_size(bytes);
         }
-        self.members.borrow_mut().insert(number, Member { settings, process: None, holds: 1 });
+        self.members
+            .borrow_mut()
+            .insert(number, Member { settings, process: None, holds: 1, starts: 0 });
         self.release(number);
         number
     }
@@ -192,10 +195,19 @@ impl Cluster {
         if member.holds == 0 {
             story::say(format!("n{node} starts"));
             let excuse = self.excuses.of_new_process(node);
-            member.process =
-                Some(Process::start(node, member.settings.clone(), self.filter, excuse));
+            let mut settings = member.settings.clone();
+            if let Some(unequal) = &self.shape.unequal_settings {
+                unequal.apply(node, member.starts, &mut settings);
+            }
+            member.starts += 1;
+            member.process = Some(Process::start(node, settings, self.filter, excuse));
             self.beginnings.send_replace(node);
         }
+    }
+
+    /// Returns how often the node has been started.
+    pub fn starts_of(&self, node: usize) -> u32 {
+        self.members.borrow()[&node].starts
     }
 
     pub fn process(&self, node: usize) -> Option<Process> {
@@ -327,7 +339,7 @@ impl Cluster {
         };
         if self.shape.is_secure {
             self.administer("the application's rule is added", add).await;
-            sleep(STALE_AFTER).await;
+            sleep(stale_after()).await;
         }
     }
 

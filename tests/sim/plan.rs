@@ -7,6 +7,7 @@ use crate::faults::{self, Fault, FaultKind};
 use crate::layout::Layout;
 use crate::operator::OperatorPlan;
 use crate::options::Options;
+use crate::unequal_settings::{UNEQUAL_SETTINGS, UnequalSettings};
 use crate::workloads::{self, Kind};
 use duramen::ops::settings::{ByteSize, Settings};
 use duramen::testing::Chance;
@@ -39,6 +40,9 @@ pub struct Shape {
     pub has_store: bool,
     /// The default for new topics and namespaces.
     pub replication_factor: u32,
+    pub unequal_settings: Option<UnequalSettings>,
+    /// Whether `access.stale_after` has its default, instead of a shorter time that makes the seed cheaper.
+    pub has_default_stale_after: bool,
     has_small_ballast: bool,
     /// Shortens the timers of the journal, the background check and the detection of stalled disks.
     has_short_timers: bool,
@@ -132,12 +136,24 @@ impl Plan {
             let is_even = chance.coin() || loses_two;
             shape.layout = Layout::draw(chance, shape.nodes, is_even);
         }
+        shape.unequal_settings =
+            UnequalSettings::draw(seed, shape.nodes).filter(|_| is_kept(UNEQUAL_SETTINGS));
+        shape.has_default_stale_after = chance_for(seed, "stale-after").below(4) == 0;
         let drill = options.drill.or_else(|| Drill::draw(&mut chance_for(seed, DRILL), &shape));
         let drill = drill.filter(|_| is_kept(DRILL));
         lasting.take_if(|_| !is_kept(LASTING));
         let seeded = workloads.into_iter().map(|kind| (kind, chance.next_u64()));
         let workloads = seeded.filter(|(kind, _)| is_kept(kind.name)).collect();
         Self { shape, timing, workloads, faults, point_faults, lasting, operator, drill }
+    }
+
+    /// Returns whether the seed has none of the parts that take the most CPU time.
+    pub fn is_cheap(&self) -> bool {
+        let has_backups = self.workloads.iter().any(|(kind, _)| kind.name == workloads::BACKUPS);
+        !has_backups
+            && self.lasting.is_none()
+            && self.drill.is_none()
+            && self.shape.nodes < LARGE_NODES_MIN
     }
 
     /// Returns the names by which `--without` drops the parts of this plan.
@@ -147,6 +163,7 @@ impl Plan {
         parts.extend(self.lasting.map(|_| LASTING.to_owned()));
         parts.extend(self.drill.map(|_| DRILL.to_owned()));
         parts.extend(self.shape.layout.has_shared_zones().then(|| LAYOUT.to_owned()));
+        parts.extend(self.shape.unequal_settings.map(|_| UNEQUAL_SETTINGS.to_owned()));
         parts.extend(self.operator.parts());
         parts.extend(self.workloads.iter().map(|(kind, _)| kind.name.to_owned()));
         parts.push(crate::knobs::ALL_KNOBS.to_owned());
@@ -210,6 +227,8 @@ impl Shape {
             is_fault_free: false,
             has_store: false,
             replication_factor: 3,
+            unequal_settings: None,
+            has_default_stale_after: false,
             has_small_ballast: true,
             has_short_timers: false,
             segment_age: None,
@@ -231,6 +250,8 @@ impl Shape {
             is_fault_free: false,
             has_store: chance.coin(),
             replication_factor: 3,
+            unequal_settings: None,
+            has_default_stale_after: false,
             has_small_ballast: chance.coin(),
             has_short_timers: chance.below(3) == 0,
             segment_age: (chance.below(3) == 0)

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::Duration;
 
-/// How long a node may keep enforcing a policy that has changed.
+/// The value of [`stale_after`] in all scripts, and in most seeds.
 pub const STALE_AFTER: Duration = Duration::from_secs(3);
 /// How long a connection may outlive the certificate with which a node accepted it.
 pub const ROTATION_GRACE: Duration = Duration::from_secs(2);
@@ -26,6 +26,7 @@ const VALID_DAYS: u32 = 30;
 const TOKEN_KEYS_FILE: &str = "certificates/token-keys.json";
 
 static AUTHORITIES: OnceLock<[(Authority, Issued); 3]> = OnceLock::new();
+static DRAWN_STALE_AFTER: OnceLock<Duration> = OnceLock::new();
 static ADMIN_OPTIONS: OnceLock<ClientOptions> = OnceLock::new();
 static APPLICATION_OPTIONS: OnceLock<ClientOptions> = OnceLock::new();
 
@@ -97,6 +98,16 @@ pub fn options_from(issuer: Ca, name: &str, trusted: &[Ca]) -> ClientOptions {
     ClientOptions { tls: Some(ClientTls::new(&credentials).unwrap()), ..ClientOptions::default() }
 }
 
+/// Returns how long a node may keep enforcing a policy that has changed.
+pub fn stale_after() -> Duration {
+    DRAWN_STALE_AFTER.get().copied().unwrap_or(STALE_AFTER)
+}
+
+/// Gives all nodes the default `access.stale_after`, during which several attempts to confirm the policy time out.
+pub fn use_default_stale_after() {
+    DRAWN_STALE_AFTER.get_or_init(|| Settings::default().access.stale_after.unwrap());
+}
+
 /// Gives a new node its certificate, if the seed has TLS.
 pub fn configure(name: &str, machine: Machine, settings: &mut Settings) {
     if AUTHORITIES.get().is_none() {
@@ -115,7 +126,7 @@ pub fn configure(name: &str, machine: Machine, settings: &mut Settings) {
     settings.tls.rotation_grace = ROTATION_GRACE;
     settings.gossip.key = Value::read(GOSSIP_KEY).unwrap();
     settings.access.admins = vec![ADMIN.into()];
-    settings.access.stale_after = Some(STALE_AFTER);
+    settings.access.stale_after = Some(stale_after());
 }
 
 /// Leaves `access.enabled` unset on future nodes, so that only their catalogue can turn access control on.

@@ -37,6 +37,9 @@ pub fn play(seed: u64, options: &Options) -> bool {
     if shape.is_secure {
         rights::secure();
     }
+    if shape.has_default_stale_after {
+        rights::use_default_stale_after();
+    }
     let level = options.log.unwrap_or(slog::Level::Warning);
     let filter = LogFilter { level, from_seconds: options.from_seconds };
     let mut chance = Chance::new(seed.rotate_left(32));
@@ -152,6 +155,12 @@ async fn run(plan: &Plan, cluster: &Rc<Cluster>, mut chance: Chance) {
     tokio::select! { biased; () = trial => {}, () = load => {} }
     story::say("the load has ended");
     check(cluster, &workloads).await;
+    if let Some(settings) = plan.shape.unequal_settings
+        && plan.is_cheap()
+    {
+        let check = Box::pin(settings.check_large_records(cluster));
+        within(PATIENCE, "size limits apply only to new records", check).await;
+    }
     if let Some(drill) = plan.drill {
         Box::pin(drill.run(cluster, &mut chance)).await;
     }

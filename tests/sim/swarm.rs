@@ -28,6 +28,7 @@ pub mod search;
 pub mod settings_changes;
 pub mod state_machines;
 pub mod story;
+pub mod unequal_settings;
 pub mod workloads;
 
 // Shared with the tests of real processes.

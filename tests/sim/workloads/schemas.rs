@@ -5,7 +5,7 @@ use super::access::{NEVER_DENIED, oldest_policy_time};
 use super::{Kind, Restored, Step, Workload};
 use crate::cluster::{ANSWER_MAX, Cluster, connect};
 use crate::node::{self, Port};
-use crate::rights::{STALE_AFTER, application_options, client_options};
+use crate::rights::{application_options, client_options, stale_after};
 use crate::{connection, story};
 use duramen::log::batch::BatchBuilder;
 use duramen::model::{Record, Timestamp};
@@ -65,7 +65,7 @@ impl Workload for Schemas {
     fn prepare(&self) -> Step<'_> {
         Box::pin(async {
             self.cluster.admit_application().await;
-            self.admitted_at.set(elapsed().saturating_sub(STALE_AFTER));
+            self.admitted_at.set(elapsed().saturating_sub(stale_after()));
             self.cluster.create_topic(TOPIC, 1, &[]).await;
         })
     }

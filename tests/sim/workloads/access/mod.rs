@@ -21,7 +21,7 @@ use super::{Kind, Restored, Step, Workload};
 use crate::cluster::{Cluster, connect, unless_it_exists};
 use crate::operator::control_thread_stood_still;
 use crate::plan::{chance_for, pick, up_to};
-use crate::rights::{self, STALE_AFTER, client_options};
+use crate::rights::{self, client_options};
 use crate::state_machines::group_permissions::GroupPermissionsRun;
 use crate::{kafka, state_machines, story};
 use credentials::{Credential, Credentials, Proof};
@@ -67,8 +67,6 @@ const ABSENT: &str = "guarded-absent";
 
 /// The time that a node may need to act on a timer, because its threads stall or its actors restart.
 const REACTION_TIME: Duration = Duration::from_millis(500);
-/// The time after which every node enforces a change, or rejects all requests.
-const PROPAGATION_TIME: Duration = STALE_AFTER.saturating_add(REACTION_TIME);
 const CHANGE_INTERVAL_MAX: Duration = Duration::from_secs(3);
 /// More changes would leave few permissions.
 const CHANGES_MAX: u32 = 12;
@@ -111,7 +109,12 @@ pub fn oldest_policy_time(cluster: &Cluster, node: usize, sent: Duration) -> Dur
     if control_thread_stood_still(cluster, node, sent.saturating_sub(REACTION_TIME)) {
         return Duration::ZERO;
     }
-    sent.saturating_sub(PROPAGATION_TIME)
+    sent.saturating_sub(propagation_time())
+}
+
+/// Returns the time after which every node enforces a change, or rejects all requests.
+fn propagation_time() -> Duration {
+    rights::stale_after() + REACTION_TIME
 }
 
 pub fn check_state_machines(seed: u64) {
@@ -139,7 +142,7 @@ impl Workload for Access {
                 cluster.until_whole().await;
             }
             Box::pin(self.create_resources()).await;
-            sleep(PROPAGATION_TIME).await;
+            sleep(propagation_time()).await;
             if self.features.groups {
                 let client = &mut kafka::Client::new(&self.cluster);
                 self.topic_id
@@ -178,7 +181,7 @@ impl Workload for Access {
             if chance.coin() {
                 self.credentials.revoke(&self.cluster).await;
             }
-            sleep(PROPAGATION_TIME).await;
+            sleep(propagation_time()).await;
             for (session, permitted) in self.sessions.iter().zip(permitted) {
                 for (node, probe) in permitted {
                     let now = elapsed()..=elapsed();
@@ -328,13 +331,13 @@ impl Access {
             // Prefer the requests that an outdated policy would decide differently.
             let now = elapsed();
             let has_changed = |probe: &&Probe| {
-                self.expectation(session, probe, &(now.saturating_sub(PROPAGATION_TIME)..=now))
+                self.expectation(session, probe, &(now.saturating_sub(propagation_time())..=now))
                     == Some(false)
                     && self
                         .expectation(
                             session,
                             probe,
-                            &(now.saturating_sub(5 * PROPAGATION_TIME)..=now),
+                            &(now.saturating_sub(5 * propagation_time())..=now),
                         )
                         .is_none()
             };
