@@ -284,8 +284,8 @@ fn rejection_to_failure(refusal: &Refusal) -> Failure {
 fn rejection_advice(refusal: &Refusal, class: FailureClass) -> Option<&'static str> {
     Some(match refusal.code {
         Code::Unauthenticated if refusal.has_reason(DetailedReason::Token) => {
-            "create another one with `duramen token new`; its key, issuer and audience must match the \
-             nodes' settings"
+            "get a token from your identity provider, or create another one with `duramen token new`; \
+             its key, issuer and audience must match the nodes' settings"
         }
         Code::Unauthenticated if refusal.has_reason(DetailedReason::Password) => {
             "check --user and the password; `duramen user add NAME` sets a new one"

@@ -8,6 +8,8 @@ use std::sync::Arc;
 
 /// How many verified tokens are cached, so that their signatures are not checked for each call.
 const TOKENS_MAX: usize = 4096;
+/// The maximum total size of the cached tokens.
+const CACHE_BYTES_MAX: usize = 16 << 20;
 
 /// A cache of the tokens that were verified with one set of keys.
 #[derive(Debug, Default)]
@@ -16,6 +18,8 @@ pub(super) struct TokenCache {
     /// this reference prevents new keys from being allocated at the same address.
     keys: Option<Arc<TokenKeys>>,
     verified: HashMap<Box<str>, VerifiedToken>,
+    /// The total size of the tokens in `verified`.
+    bytes: usize,
 }
 
 impl Authenticator {
@@ -43,7 +47,7 @@ impl Authenticator {
         {
             let mut good = self.verified_tokens.lock();
             if !are_these(&good.keys) {
-                *good = TokenCache { keys: Some(Arc::clone(keys)), verified: HashMap::new() };
+                *good = TokenCache { keys: Some(Arc::clone(keys)), ..TokenCache::default() };
             }
             if let Some(proven) = good.verified.get(token).filter(|proven| now < proven.until) {
                 return Ok(proven.clone());
@@ -54,11 +58,13 @@ impl Authenticator {
         match keys.verify(token, now) {
             Ok(proven) => {
                 let mut good = self.verified_tokens.lock();
-                if good.verified.len() >= TOKENS_MAX {
+                if good.verified.len() >= TOKENS_MAX || good.bytes >= CACHE_BYTES_MAX {
                     good.verified.clear();
+                    good.bytes = 0;
                 }
                 if are_these(&good.keys) {
                     good.verified.insert(token.into(), proven.clone());
+                    good.bytes += token.len();
                 }
                 Ok(proven)
             }

@@ -24,8 +24,9 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The maximum size of a token. Longer tokens are rejected.
-const TOKEN_BYTES_MAX: usize = 4 << 10;
+/// The maximum size of a token. It has room for the 200 groups that Microsoft Entra may list, and leaves 2 KiB of the
+/// gRPC port's limit for the other headers.
+const TOKEN_BYTES_MAX: usize = 14 << 10;
 
 /// The issuer and the audience that tokens must name.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -102,6 +103,9 @@ pub enum TokenError {
     /// The signature does not match the key.
     #[error("{THE_TOKEN}'s signature does not match")]
     Signature,
+    /// The token lacks the required claim with this name.
+    #[error("{THE_TOKEN} has no claim {0:?}: configure its issuer to include that claim")]
+    MissingClaim(&'static str),
     /// The token comes from another issuer, or is meant for another audience.
     #[error("{THE_TOKEN} is from another issuer, or for another audience")]
     Foreign,
@@ -175,11 +179,11 @@ struct UnverifiedJwtHeader {
 /// The claims that are checked in a token from any issuer (RFC 7519, sections 2 and 4.1).
 #[derive(Deserialize)]
 struct ReceivedJwtClaims {
-    sub: String,
-    iss: String,
-    aud: StringOrStringList,
+    sub: Option<String>,
+    iss: Option<String>,
+    aud: Option<StringOrStringList>,
     /// The expiry time in Unix seconds, which may be fractional.
-    exp: f64,
+    exp: Option<f64>,
     nbf: Option<f64>,
 }
 
@@ -279,6 +283,10 @@ impl TokenKeys {
         }
         let mark = self.signer(&head, content, signature)?;
         let ReceivedJwtClaims { sub, iss, aud, exp, nbf } = decode_segment(claims)?;
+        let sub = sub.ok_or(TokenError::MissingClaim("sub"))?;
+        let iss = iss.ok_or(TokenError::MissingClaim("iss"))?;
+        let aud = aud.ok_or(TokenError::MissingClaim("aud"))?;
+        let exp = exp.ok_or(TokenError::MissingClaim("exp"))?;
         let is_for_us = match &aud {
             StringOrStringList::One(one) => *one == self.terms.audience,
             StringOrStringList::Many(many) => many.contains(&self.terms.audience),

@@ -296,6 +296,24 @@ fn tokens_of_identity_providers_are_verified() {
 fn a_token_beyond_the_limit_is_called_too_long() {
     let secret = SigningKeys::generate(TokenSigningAlgorithm::EdDsa, "k1").unwrap();
     let keys = TokenKeys::read(&secret.for_nodes(), RequiredTokenClaims::default()).unwrap();
-    let error = keys.verify(&"a".repeat(5000), NOW).unwrap_err();
-    assert!(error.to_string().contains("too long: at most 4096 bytes"), "{error}");
+    let error = keys.verify(&"a".repeat(TOKEN_BYTES_MAX + 1), NOW).unwrap_err();
+    assert!(error.to_string().contains("too long: at most 14336 bytes"), "{error}");
+}
+
+#[test]
+fn a_token_with_200_groups_is_accepted() {
+    let mut claims: serde_json::Value = serde_json::from_str(CLAIMS).unwrap();
+    claims["groups"] = vec!["3f2504e0-4f89-41d3-9a0c-0305e82c3301"; 200].into();
+    claims["other"] = "x".repeat(2000).into();
+    let (keys, token) = foreign(r#","kid":"k1""#, HEAD, &claims.to_string());
+    assert_eq!(&*proven(&keys, &token).unwrap().subject, "alice");
+}
+
+#[test]
+fn the_error_names_a_missing_claim() {
+    for name in ["sub", "iss", "aud", "exp"] {
+        let (keys, token) = foreign(r#","kid":"k1""#, HEAD, &CLAIMS.replace(name, "other"));
+        let error = proven(&keys, &token).unwrap_err().to_string();
+        assert!(error.contains(&format!("has no claim {name:?}")), "{error}");
+    }
 }
