@@ -43,13 +43,22 @@ enum AclCommand {
     /// Replace the policy with the contents of a file in Casbin's CSV format.
     Load(AclLoadArgs),
     /// Enforce the policy: deny every request that no ACL rule allows. Lists nodes that do not confirm the change.
-    On(AclCommonArgs),
+    On(AclOnArgs),
     /// Stop enforcing the policy. The access settings of individual nodes still apply.
     Off(AclCommonArgs),
 }
 
 #[derive(Debug, Args)]
 struct AclCommonArgs {
+    #[command(flatten)]
+    common: ClusterCommonArgs,
+}
+
+#[derive(Debug, Args)]
+struct AclOnArgs {
+    /// Exit with code 69 unless every node confirms that it enforces the policy. The policy stays on either way.
+    #[arg(long)]
+    require_all: bool,
     #[command(flatten)]
     common: ClusterCommonArgs,
 }
@@ -132,7 +141,10 @@ fn policy(line: &AclEntryArgs) -> Result<Policy, Failure> {
 }
 
 fn change(common: &ClusterCommonArgs, change: Change) -> Result<(), Failure> {
-    let is_switched_on = change == Change::Switch(true);
+    change_and_print(common, change).map(drop)
+}
+
+fn change_and_print(common: &ClusterCommonArgs, change: Change) -> Result<AccessState, Failure> {
     let request = ChangeAccessRequest { change: Some(change) };
     let result = common.request_blocking(async |admin| admin.change_access(request).await);
     let state = result.map_err(|failure| match failure.class {
@@ -144,16 +156,21 @@ fn change(common: &ClusterCommonArgs, change: Change) -> Result<(), Failure> {
         _ => failure,
     })?;
     common.output_format.print(&state, as_text)?;
-    if is_switched_on {
-        // The change has already been applied, so a missing confirmation must not fail the command.
-        let notes =
-            block_on(unconfirmed_node_notes(common, state.generation)).unwrap_or_else(|failure| {
-                vec![format!(
-                    "could not check whether the other nodes enforce the policy: {}",
-                    failure.error
-                )]
-            });
-        notes.iter().for_each(|note| eprintln!("note: {}", one_line(note)));
+    Ok(state)
+}
+
+fn switch_on(args: &AclOnArgs) -> Result<(), Failure> {
+    let state = change_and_print(&args.common, Change::Switch(true))?;
+    let notes = block_on(unconfirmed_node_notes(&args.common, state.generation));
+    let notes = notes.unwrap_or_else(|failure| {
+        let error = failure.error;
+        vec![format!("could not check whether the other nodes enforce the policy: {error}")]
+    });
+    notes.iter().for_each(|note| eprintln!("note: {}", one_line(note)));
+    if args.require_all && !notes.is_empty() {
+        let error = "access control is on, but not every node has confirmed that it enforces it";
+        return Err(Failure::new(FailureClass::Unavailable, error)
+            .advice("repeat the command once every node is up and reachable"));
     }
     Ok(())
 }
@@ -213,7 +230,7 @@ pub fn run(args: AclArgs) -> Result<(), Failure> {
             change(&line.common, Change::Remove(policy(&line)?.to_string()))
         }
         AclCommand::Load(AclLoadArgs { file, common }) => load(&file, &common),
-        AclCommand::On(AclCommonArgs { common }) => change(&common, Change::Switch(true)),
+        AclCommand::On(args) => switch_on(&args),
         AclCommand::Off(AclCommonArgs { common }) => change(&common, Change::Switch(false)),
         AclCommand::Test(case) => {
             let decision = test(&case)?;

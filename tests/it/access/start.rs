@@ -28,6 +28,14 @@ fn acl_on_names_a_node_that_is_down_and_that_node_holds_clients_back_at_its_star
         output.status.success() && is_alone && notes.contains(&format!("{away}) was not reached"))
     });
 
+    let strict = ["acl", "on", "--require-all", "--addr", &address, "--token", &token];
+    until("--require-all fails because of that node", || {
+        let output = run(&strict, b"");
+        assert!(!output.status.success(), "{output:?}");
+        output.status.code() == Some(69)
+            && String::from_utf8_lossy(&output.stderr).contains("not every node has confirmed")
+    });
+
     // Alone, it cannot learn of the change: it serves, but only after it has waited for the others.
     cluster.crash(1);
     cluster.crash(2);
