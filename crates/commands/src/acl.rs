@@ -7,7 +7,9 @@ use duramen_client::wire::pb::duramen::v1::change_access_request::Change;
 use duramen_client::wire::pb::duramen::v1::{
     AccessState, ChangeAccessRequest, GetAccessRequest, TestAccessRequest, TestAccessResponse,
 };
-use duramen_metadata::access::{Effect, Membership, OPEN_TO_ALL, Policy, ROLE_PREFIX, Rule};
+use duramen_metadata::access::{
+    CANNOT_FORWARD, Effect, Membership, OPEN_TO_ALL, Policy, ROLE_PREFIX, Rule,
+};
 use duramen_model::DetailedReason;
 use duramen_model::escape::one_line;
 use futures_util::future::join_all;
@@ -161,6 +163,9 @@ fn change_and_print(common: &ClusterCommonArgs, change: Change) -> Result<Access
 
 fn switch_on(args: &AclOnArgs) -> Result<(), Failure> {
     let state = change_and_print(&args.common, Change::Switch(true))?;
+    if state.here.ends_with(CANNOT_FORWARD) {
+        eprintln!("warning: {CANNOT_FORWARD}");
+    }
     let notes = block_on(unconfirmed_node_notes(&args.common, state.generation));
     let notes = notes.unwrap_or_else(|failure| {
         let error = failure.error;

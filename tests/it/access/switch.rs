@@ -2,7 +2,7 @@
 
 use super::Issuer;
 use crate::harness::binary::{self, Binary};
-use duramen::testing::{TestNode, until};
+use duramen::testing::{Cluster, TestNode, until};
 use std::path::Path;
 
 /// Runs `duramen acl` at a node, with or without a token; returns the exit code and the output.
@@ -46,6 +46,22 @@ fn a_client_cannot_enable_a_policy_that_locks_it_out() {
     assert!(told.contains(", in force; at this node the policy decides"), "{told}");
     let (status, told) = acl(Some("root"), &["add", "ada", "orders", "admin"]);
     assert_eq!((status, told.contains("write '*' in place of orders")), (64, true), "{told}");
+}
+
+#[test]
+fn acl_on_warns_if_nodes_cannot_authenticate_each_other() {
+    let issuer = Issuer::new();
+    let cluster = Cluster::start_with(2, issuer.trusted());
+    let address = cluster.node(1).rpc_addr();
+    super::cluster::enforce_everywhere(&issuer, &cluster, "");
+    let mut output = String::new();
+    until("both nodes confirm", || {
+        let (status, text) =
+            acl(&issuer, &address.to_string(), Some("root"), &["on", "--require-all"]);
+        output = text;
+        status == 0
+    });
+    assert!(output.contains("warning: nodes cannot authenticate each other"), "{output}");
 }
 
 #[test]

@@ -22,6 +22,12 @@ const DECISIONS_MAX: usize = 8;
 /// compares it with the responses of nodes, which may run older versions.
 pub const OPEN_TO_ALL: &str = "everybody may do everything";
 
+/// The warning with which a node ends its description of access control if it cannot authenticate to other nodes. It
+/// must not change, because `duramen acl` looks for it in the responses of nodes.
+pub const CANNOT_FORWARD: &str = "nodes cannot authenticate each other, so they cannot forward \
+    requests, and anyone can pose as a node: set up TLS, or give all nodes the same \
+    --gossip-key-file";
+
 /// The reason why a node rejects requests once its policy has expired.
 pub const STALE_POLICY: &str = "it has not heard for too long (access.stale_after) that its policy \
     is the cluster's newest: it may be cut off, its disk may have stalled, or the controller has \

@@ -22,8 +22,8 @@ pub use audit::{
 };
 pub use evaluator::{BrokenPolicy, Evaluator};
 pub use gate::{
-    AuthorizationCache, Denied, Gate, OPEN_TO_ALL, Policies, PolicyState, STALE_POLICY,
-    truncate_object,
+    AuthorizationCache, CANNOT_FORWARD, Denied, Gate, OPEN_TO_ALL, Policies, PolicyState,
+    STALE_POLICY, truncate_object,
 };
 pub use policy::{
     ANYONE, Effect, Membership, Policy, PolicyError, ROLE_PREFIX, RULES_MAX, Rule, is_subject,

@@ -35,8 +35,8 @@ use duramen_frontends::net::authenticator::CallerAuthorizer;
 use duramen_frontends::refusal::Refusal;
 use duramen_frontends::storage::compaction::CompactionApi;
 use duramen_frontends::storage::integrity::IntegrityApi;
-use duramen_metadata::access::{ANYONE, Action, Effect, Named};
-use duramen_metadata::cluster::{AccessChange, Command, Outcome};
+use duramen_metadata::access::{ANYONE, Action, CANNOT_FORWARD, Effect, Named};
+use duramen_metadata::cluster::{AccessChange, Command, NodeState, Outcome};
 use duramen_model::DetailedReason;
 use duramen_model::released_texts::BUT_THIS_NODES;
 use std::sync::Arc;
@@ -131,7 +131,11 @@ impl AdminService {
         let access = &catalogue.access;
         let on = access.is_on;
         let generation = access.generation;
-        let here = auth.describe_policy_source(on, generation);
+        let mut here = auth.describe_policy_source(on, generation);
+        let members = catalogue.nodes.values().filter(|node| node.state != NodeState::Removed);
+        if auth.lacks_node_authentication() && members.count() > 1 {
+            here = format!("{here}; {CANNOT_FORWARD}");
+        }
         pb::AccessState { on, generation, policy: access.policy.to_string(), here }
     }
 }

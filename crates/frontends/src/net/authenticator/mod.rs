@@ -444,6 +444,14 @@ impl CallerAuthorizer {
         }
     }
 
+    /// Returns whether access control is on although nodes have neither certificates nor a shared secret. A leader then
+    /// rejects the requests that other nodes forward.
+    pub fn lacks_node_authentication(&self) -> bool {
+        self.authenticator.as_ref().is_some_and(|authenticator| {
+            !authenticator.is_open() && !authenticator.has_tls && !authenticator.proof.is_set()
+        })
+    }
+
     fn has_tls(&self) -> bool {
         self.authenticator.as_ref().is_some_and(|authenticator| authenticator.has_tls)
     }
