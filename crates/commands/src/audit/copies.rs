@@ -36,6 +36,12 @@ pub(super) struct AuditHashChainsByNode {
     restores: u64,
     problems: Vec<(AuditEntrySourceNode, String)>,
     omitted_problems: u64,
+    /// The offsets of the records at which `problems` were found.
+    problem_offsets: Vec<u64>,
+    /// The offsets whose inconsistencies an operator has acknowledged.
+    acknowledged_offsets: Vec<u64>,
+    /// The inconsistencies at those offsets, which are listed but do not fail the verification.
+    acknowledged_problems: Vec<(AuditEntrySourceNode, String)>,
 }
 
 /// The node that wrote a line of the audit log.
@@ -80,6 +86,11 @@ pub(super) fn hash_fingerprint(hash: &str) -> u64 {
 }
 
 impl AuditHashChainsByNode {
+    /// Creates a verifier that tolerates an inconsistency at each of these offsets of the topic.
+    pub fn acknowledging(offsets: Vec<u64>) -> Self {
+        Self { acknowledged_offsets: offsets, ..Self::default() }
+    }
+
     /// Reads the whole audit topic. Calls `each` once for every distinct audit line, with the node that wrote the line.
     ///
     /// # Errors
@@ -151,13 +162,14 @@ impl AuditHashChainsByNode {
         let entry = match verify_line(&mut chain, line) {
             Ok(entry) => entry,
             Err(problem) => {
-                self.record_problem(node, format!("offset {offset}: {problem}"));
+                self.record_problem(offset, node, format!("offset {offset}: {problem}"));
                 return None;
             }
         };
         let hash = chain.map(|chain| chain.hash).unwrap_or_default();
         if self.nodes.len() >= NODES_MAX && !self.nodes.contains_key(node) {
             self.record_problem(
+                offset,
                 node,
                 format!("offset {offset}: the topic has lines of more than {NODES_MAX} nodes"),
             );
@@ -174,6 +186,7 @@ impl AuditHashChainsByNode {
             let last = known.last();
             known.truncate_from(number);
             self.record_problem(
+                offset,
                 node,
                 format!(
                     "offset {offset}: line {number} comes after line {last} and \
@@ -185,9 +198,10 @@ impl AuditHashChainsByNode {
             let from = known.last() + 1;
             let to = number - 1;
             *known = AuditLogHashChain { first: number, ..AuditLogHashChain::default() };
-            self.record_problem(node, format!("lines {from} to {to} were not copied"));
+            self.record_problem(offset, node, format!("lines {from} to {to} were not copied"));
         } else if entry.previous != known.last_hash {
             self.record_problem(
+                offset,
                 node,
                 format!(
                     "offset {offset}: line {number} does not contain the hash of the \
@@ -201,10 +215,13 @@ impl AuditHashChainsByNode {
         Some(entry)
     }
 
-    fn record_problem(&mut self, node: &str, what: String) {
-        if self.problems.len() < PROBLEMS_MAX {
-            self.problems
-                .push((AuditEntrySourceNode { label: node.into(), restores: self.restores }, what));
+    fn record_problem(&mut self, offset: Offset, node: &str, what: String) {
+        let problem = (AuditEntrySourceNode { label: node.into(), restores: self.restores }, what);
+        if self.acknowledged_offsets.contains(&offset.0) {
+            self.acknowledged_problems.push(problem);
+        } else if self.problems.len() < PROBLEMS_MAX {
+            self.problems.push(problem);
+            self.problem_offsets.push(offset.0);
         } else {
             self.omitted_problems += 1;
         }
@@ -258,12 +275,18 @@ impl AuditHashChainsByNode {
             let each =
                 self.problems.iter().map(|(by, what)| format!("{}: {what}", self.display_name(by)));
             let faults = format!("{}{more}", each.collect::<Vec<_>>().join("; "));
+            let offsets: Vec<_> = self.problem_offsets.iter().map(u64::to_string).collect();
+            let advice = format!(
+                "compare with the nodes' own files: duramen audit verify --data-dir DIR; once you \
+                 know the cause, add --acknowledge {}",
+                offsets.join(",")
+            );
             return Err(Failure::new(
                 FailureClass::Io,
                 "the copies in the topic _audit are not consistent",
             )
             .cause(faults)
-            .advice("compare with the nodes' own files: duramen audit verify --data-dir DIR"));
+            .advice(advice));
         }
         let mut text = String::new();
         for (node, _, lines) in self.chains() {
@@ -275,6 +298,9 @@ impl AuditHashChainsByNode {
                 text,
                 "{node}: {count} lines, numbers {first} to {last}: the hash chain is intact"
             );
+        }
+        for (by, what) in &self.acknowledged_problems {
+            let _ = writeln!(text, "acknowledged: {}: {what}", self.display_name(by));
         }
         if text.is_empty() {
             text.push_str("nothing was copied yet\n");
@@ -400,6 +426,24 @@ mod tests {
             ) && !cause.contains("; "),
             "{cause}"
         );
+    }
+
+    #[test]
+    fn an_acknowledged_fork_passes_and_a_later_one_fails() {
+        let mut chain = AuditHashChain::default();
+        let kept = lines(&mut chain, 2, "a");
+        let branch = |what| lines(&mut chain.clone(), 2, what);
+        let topic = [kept, branch("lost"), branch("new"), branch("forged")].concat();
+        let report = |records: &[String], acknowledged| {
+            let mut copies = AuditHashChainsByNode::acknowledging(acknowledged);
+            for (offset, line) in (0..).zip(records) {
+                copies.check_line(Offset(offset), "n1", line);
+            }
+            copies.report().map_err(|failure| failure.advice.unwrap())
+        };
+        assert!(report(&topic[..6], Vec::new()).unwrap_err().ends_with("--acknowledge 4"));
+        assert!(report(&topic[..6], vec![4]).unwrap().contains("acknowledged: node 1: offset 4"));
+        assert!(report(&topic, vec![4]).unwrap_err().ends_with("--acknowledge 6"));
     }
 
     #[test]

@@ -59,6 +59,10 @@ enum AuditCommand {
         /// local log matches its copy and has not been truncated.
         #[arg(long)]
         cluster: bool,
+        /// Tolerate the known inconsistencies at these offsets of the topic _audit, separated by commas. They are still
+        /// listed, and any other one fails the check.
+        #[arg(long, value_name = "OFFSETS", value_delimiter = ',', requires = "cluster")]
+        acknowledge: Vec<u64>,
         #[command(flatten)]
         dir_args: AuditDirArgs,
         #[command(flatten)]
@@ -103,8 +107,8 @@ pub fn run(args: AuditArgs) -> Result<(), Failure> {
         AuditCommand::Tail { lines, json, cluster, dir_args, address } => {
             tail(lines, json, &dir_args, cluster.then_some(&address))
         }
-        AuditCommand::Verify { cluster: true, dir_args, address } => {
-            let mut copies = AuditHashChainsByNode::default();
+        AuditCommand::Verify { cluster: true, acknowledge, dir_args, address } => {
+            let mut copies = AuditHashChainsByNode::acknowledging(acknowledge);
             block_on(copies.read(&address, |_, _| {}))?;
             let mut same = String::new();
             // Compare the local log with its copies before building the report. The report fails for as long as the
