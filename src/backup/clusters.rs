@@ -18,6 +18,21 @@ pub struct LatestClusterBackup {
     pub records: u64,
 }
 
+/// Loads the manifest of a cluster's newest backup.
+///
+/// # Errors
+/// The cluster has no backup, a manifest that may be its newest cannot be read, or the store failed.
+pub async fn open_newest_of(store: &Store, cluster_id: &str) -> Result<Manifest, BackupError> {
+    for name in names(store).await?.iter().rev() {
+        match open(store, Some(name)).await {
+            Ok(manifest) if manifest.cluster_id == cluster_id => return Ok(manifest),
+            Ok(_) | Err(BackupError::Unknown { .. }) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Err(BackupError::NoBackup { place: format!("{} of the cluster {cluster_id}", store.name("")) })
+}
+
 /// Returns the newest backup of each cluster other than that of `chosen`, newest first. If an error may have left the
 /// list incomplete, that error is returned too.
 pub async fn other_clusters(

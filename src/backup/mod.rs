@@ -39,7 +39,7 @@ pub(crate) mod unfinished;
 mod writer;
 
 pub use check::{VerifyDepth, check, load, mark_damaged};
-pub use clusters::{LatestClusterBackup, other_clusters};
+pub use clusters::{LatestClusterBackup, open_newest_of, other_clusters};
 pub use create::create;
 pub use delete::{GarbageCollectionStats, collect, delete};
 pub use duramen_frontends::http::serve_metrics;

@@ -16,7 +16,7 @@ use duramen::backup::restore::{
     LoweredPosition, OnProgress, RestoreError, Restored, RestoredAccess, check_target,
     end_retention, restore,
 };
-use duramen::backup::{self, Manifest, other_clusters};
+use duramen::backup::{self, BackupError, Manifest, other_clusters};
 use duramen_commands::support::progress::ProgressLine;
 use duramen_commands::support::{path, stdout};
 use duramen_commands::{ClusterAddress, Failure, FailureClass, block_on};
@@ -52,6 +52,9 @@ pub struct RestoreArgs {
     /// The backup to restore, as shown by `duramen backup list` [default: the newest, of any cluster].
     #[arg(long, value_name = "NAME")]
     backup: Option<String>,
+    /// Restore the newest backup of this cluster, as shown by `duramen backup list`.
+    #[arg(long, value_name = "ID", allow_hyphen_values = true, conflicts_with_all = ["backup", "finish"])]
+    cluster_id: Option<String>,
     /// Restore only this topic and the consumer groups' committed offsets for it; repeatable. With --data-dir, all
     /// users and ACLs are still restored. To restore a work queue namespace, name the topic that stores it.
     #[arg(long, value_name = "TOPIC", value_parser = TopicName::new)]
@@ -81,7 +84,7 @@ pub struct RestoreArgs {
     #[arg(long, help_heading = INTO_CLUSTER_HEADING)]
     no_schemas: bool,
     /// Run as a standby: keep the data directory up to date with a cluster's newest backup. If the URL holds backups of
-    /// several clusters, select the cluster by passing one of its backups to --backup.
+    /// several clusters, select one with --cluster-id, or by passing one of its backups to --backup.
     #[arg(long, conflicts_with_all = ["into_cluster", "topic", "no_retention"], help_heading = STANDBY_HEADING)]
     follow: bool,
     /// Interval between checks for a newer backup [default: 2s].
@@ -124,11 +127,26 @@ pub fn run_restore(args: RestoreArgs) -> Result<(), Failure> {
 }
 
 impl RestoreArgs {
+    /// Returns whether the user has named a backup or its cluster.
+    fn names_source(&self) -> bool {
+        self.backup.is_some() || self.cluster_id.is_some()
+    }
+
+    /// Loads the backup that `--backup` or `--cluster-id` selects, or else the newest.
+    async fn open_backup(&self, store: &Store) -> Result<Manifest, BackupError> {
+        match &self.cluster_id {
+            Some(cluster_id) => backup::open_newest_of(store, cluster_id).await,
+            None => backup::open(store, self.backup.as_deref()).await,
+        }
+    }
+
     /// Loads the backup to restore, and checks that it has the requested topics.
     async fn load_manifest(&self, store: &Store) -> Result<Manifest, Failure> {
-        let manifest = backup::open(store, self.backup.as_deref()).await.map_err(backup_failure)?;
-        if self.backup.is_none() {
+        let manifest = self.open_backup(store).await.map_err(backup_failure)?;
+        if !self.names_source() {
             note_other_clusters(store, &manifest).await;
+        }
+        if self.backup.is_none() {
             notes::warn_of_later_attempt(store, &manifest).await;
         }
         let known = manifest.snapshot().map(|(catalogue, _)| catalogue.topics).unwrap_or_default();
@@ -206,7 +224,8 @@ async fn note_other_clusters(store: &Store, chosen: &Manifest) {
     let (others, fault) = other_clusters(store, chosen).await;
     if !others.is_empty() {
         eprintln!(
-            "note: there are backups of {} clusters. The newest is restored: {} of cluster {}, with {} records",
+            "warning: there are backups of {} clusters, and no --cluster-id. The newest is \
+             restored: {} of cluster {}, with {} records",
             others.len() + 1,
             chosen.name,
             one_line(&chosen.cluster_id),

@@ -192,8 +192,10 @@ async fn backup_named(
     store: &Store,
     has_one: bool,
 ) -> Result<Option<Manifest>, Failure> {
-    let Some(name) = &args.backup else { return Ok(None) };
-    match backup::open(store, Some(name)).await {
+    if !args.names_source() {
+        return Ok(None);
+    }
+    match args.open_backup(store).await {
         Err(_) if has_one => Ok(None),
         opened => opened.map(Some).map_err(backup_failure),
     }

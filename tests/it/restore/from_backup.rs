@@ -66,6 +66,10 @@ fn among_backups_of_several_clusters_the_newest_is_taken_and_the_others_are_name
     assert!(says([&format!("--backup {wanted}"), "with 3 records"]), "{text}");
     let (code, text) = restore(&format!("--backup {wanted}"), "b");
     assert!(code == 0 && !text.contains("note"), "{text}");
+    let cluster_id = real.node(1).cluster().control.catalogue().cluster_id.clone();
+    let (code, text) = restore(&format!("--cluster-id {cluster_id}"), "c");
+    assert!(code == 0 && text.contains(&wanted) && !text.contains(&newest), "{text}");
+    assert_eq!(restore("--cluster-id unknown", "d").0, 64);
 }
 
 #[test]
