@@ -14,7 +14,7 @@ use duramen_commands::support::path;
 use duramen_commands::{ClusterAddress, Failure, FailureClass};
 use duramen_ops::settings::ByteSize;
 use duramen_ops::signals::wait_for_stop_signal;
-use duramen_store::Store;
+use duramen_store::{Location, Store};
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
@@ -43,6 +43,9 @@ pub(super) struct CreateArgs {
     /// damaged new file fails the backup.
     #[arg(long)]
     verify: bool,
+    /// Fail unless the URL already holds a backup. This catches a disk that is not mounted, and a mistyped URL.
+    #[arg(long)]
+    require_existing: bool,
     /// Keep running and start a backup at this interval, for example to feed a standby. Press Ctrl-C to stop.
     #[arg(long, value_name = "TIME", value_parser = parse_interval, conflicts_with = "full")]
     every: Option<Duration>,
@@ -146,6 +149,7 @@ impl CreateArgs {
 pub(super) async fn run(args: CreateArgs) -> Result<(), Failure> {
     let origin = args.origin().await?;
     let store = args.place.open()?;
+    check_destination(&args, &store).await?;
     let mut runs = BackupRunner {
         args: &args,
         origin,
@@ -165,6 +169,35 @@ pub(super) async fn run(args: CreateArgs) -> Result<(), Failure> {
         _ = wait_for_stop_signal() => Ok(()),
         failure = runs.every(interval) => Err(failure),
     }
+}
+
+/// Checks for earlier backups. A directory without any may be the mount point of a missing disk.
+async fn check_destination(args: &CreateArgs, store: &Store) -> Result<(), Failure> {
+    let is_directory = Location::parse(&args.place.url).is_ok_and(|url| url.is_directory());
+    if !is_directory && !args.require_existing {
+        return Ok(());
+    }
+    let is_empty = match backup::names(store).await {
+        Ok(names) => names.is_empty(),
+        Err(BackupError::Store(error)) if error.is_missing_store() => true,
+        Err(error) if args.require_existing => return Err(failure::not_created(error)),
+        // The backup itself retries or reports this error.
+        Err(_) => false,
+    };
+    if !is_empty {
+        return Ok(());
+    }
+    let finding = format!("{} holds no earlier backup", store.name(""));
+    if args.require_existing {
+        return Err(Failure::new(FailureClass::Io, finding).advice(
+            "check the URL, and that its disk is mounted; take the first backup without \
+             --require-existing",
+        ));
+    }
+    note(&format!(
+        "{finding}. If it should, check that its disk is mounted; --require-existing makes this an error"
+    ));
+    Ok(())
 }
 
 struct BackupRunner<'a> {

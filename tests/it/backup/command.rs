@@ -70,3 +70,19 @@ fn the_commands_need_permission_leave_a_trace_and_name_what_is_damaged() {
     assert_eq!(backup(&["delete", url, name]).0, Some(0));
     assert!(!file.path().exists());
 }
+
+#[test]
+fn a_directory_without_backups_is_reported_or_rejected() {
+    let cluster = Cluster::start(1);
+    let mount_point = tempfile::tempdir().unwrap();
+    let directory = mount_point.path().join("backups");
+    let address = cluster.node(1).rpc_addr().to_string();
+    let plain = vec!["create", directory.to_str().unwrap(), "--addr", address.as_str()];
+    let strict = [plain.clone(), vec!["--require-existing"]].concat();
+    assert_eq!(backup(&strict).0, Some(74));
+    assert!(!directory.exists());
+    let (code, _, errors) = backup(&plain);
+    assert!(code == Some(0) && errors.contains("mounted"), "{errors}");
+    let (code, _, errors) = backup(&strict);
+    assert!(code == Some(0) && !errors.contains("mounted"), "{errors}");
+}
