@@ -77,6 +77,7 @@ pub(super) async fn run(args: &RestoreArgs, store: &Store) -> Result<(), Failure
         ),
         _ => failure,
     })?;
+    restored.topics.iter().for_each(warn_of_copied_offsets);
     let name = &manifest.name;
     let taken = Timestamp(manifest.taken_ms).rfc3339();
     if args.json {
@@ -98,6 +99,17 @@ pub(super) async fn run(args: &RestoreArgs, store: &Store) -> Result<(), Failure
         );
     }
     stdout::write_text(&text)
+}
+
+/// Warns if groups have received committed offsets for a renamed copy, which they may never read.
+fn warn_of_copied_offsets(RestoredTopic { topic, from, groups, .. }: &RestoredTopic) {
+    if topic != from && *groups > 0 {
+        eprintln!(
+            "warning: the groups of {from} now also have committed offsets in {topic}, which \
+             counts towards their lag. If they will not read it, run `duramen topic delete \
+             {topic}`, and restore it with --no-positions"
+        );
+    }
 }
 
 /// Warns that `retention_age` may remove restored records. `names` holds each topic's name in the backup and in the

@@ -166,3 +166,16 @@ fn a_share_group_brings_its_settings_unless_the_cluster_knows_it() {
     ask(&taken, "group reset work --topic log --to 0");
     ends(&taken, &restore, 0, "the other has it here");
 }
+
+#[test]
+fn a_renamed_copy_with_committed_offsets_causes_a_warning() {
+    let cluster = Cluster::start(1);
+    let node = cluster.node(1);
+    let directory = tempfile::tempdir().unwrap();
+    let url = directory.path().display();
+    ask(node, "produce log a");
+    ask(node, "consume log --group billing");
+    ask(node, &format!("backup create {url}"));
+    let restore = format!("restore {url} --into-cluster --topic log --as copy");
+    ends(node, &restore, 0, "counts towards their lag");
+}
