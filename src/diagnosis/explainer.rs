@@ -226,6 +226,10 @@ impl NodeDiagnosticsCollector {
             ca: ca.map(|ca| (ca.subject, ca.not_before..ca.not_after)),
             tls_problem: self.certificates.as_ref().and_then(|all| all.problem()),
             backup_age: self.backup.age_ms().map(Duration::from_millis),
+            first_backup_awaited_for: self
+                .backup
+                .uptime_without_backup()
+                .filter(|_| self.settings.alerts.expect_backups),
             backup_age_max: self.settings.alerts.backup_age_max,
         }
     }

@@ -273,7 +273,8 @@ groups:
       - alert: DuramenBackupOld
         expr: >-
           count by (namespace, job) (duramen_warnings{job!="", kind="backups_stopped"} > 0)
-          >= count by (namespace, job) (duramen_backup_age_seconds{job!=""})
+          unless count by (namespace, job) (duramen_backup_age_seconds{job!=""}
+          unless on (namespace, job, instance) duramen_warnings{job!="", kind="backups_stopped"} > 0)
         labels: {severity: warning}
         annotations:
           summary: The last backup is older than alerts.backup_age_max.

@@ -10,6 +10,7 @@ use duramen_observe::metrics::catalogue as of;
 use parking_lot::Mutex;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 const NAME: &str = "last-backup";
 const MAGIC: [u8; 4] = *b"DBKP";
@@ -21,6 +22,8 @@ pub(crate) struct LastBackupTimeFile {
     clock: Arc<dyn Clock>,
     holds: RetentionHoldCounter,
     taken_at: Mutex<Option<Timestamp>>,
+    /// The time of the node's start, on the monotonic clock.
+    started_at: Duration,
 }
 
 impl LastBackupTimeFile {
@@ -33,7 +36,8 @@ impl LastBackupTimeFile {
         let clock = Arc::clone(clock);
         let holds = context.history.backup_holds.clone();
         let at = Mutex::new(at.map(Timestamp));
-        Arc::new(Self { disk, path, clock, holds, taken_at: at })
+        let started_at = clock.monotonic();
+        Arc::new(Self { disk, path, clock, holds, taken_at: at, started_at })
     }
 
     /// Records in memory that a backup was taken at this time.
@@ -53,6 +57,12 @@ impl LastBackupTimeFile {
     pub fn age_ms(&self) -> Option<u64> {
         let at = (*self.taken_at.lock())?;
         Some(self.clock.wall().0.saturating_sub(at.0).max(0).unsigned_abs())
+    }
+
+    /// Returns how long the node has been running, if it has never taken part in a backup.
+    pub fn uptime_without_backup(&self) -> Option<Duration> {
+        let uptime = self.clock.monotonic().saturating_sub(self.started_at);
+        self.taken_at.lock().is_none().then_some(uptime)
     }
 
     pub fn collect_metrics(&self, snapshot: &mut Snapshot) {

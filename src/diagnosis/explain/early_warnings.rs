@@ -41,6 +41,8 @@ pub struct DiskTlsAndBackupStatus {
     pub tls_problem: Option<String>,
     /// The age of the last backup that the node knows of.
     pub backup_age: Option<Duration>,
+    /// The time for which a node that expects backups has been running without any.
+    pub first_backup_awaited_for: Option<Duration>,
     pub backup_age_max: Duration,
 }
 
@@ -149,12 +151,15 @@ fn tls_files(facts: &NodeDiagnosticSnapshot) -> Option<(&'static Kind, Explanati
 }
 
 fn backup(facts: &NodeDiagnosticSnapshot) -> Option<(&'static Kind, Explanation)> {
-    let age = facts.early_warning_inputs.backup_age?;
+    let inputs = &facts.early_warning_inputs;
+    let age = inputs.backup_age.or(inputs.first_backup_awaited_for)?;
+    let time = format_duration(age);
+    let sentence = match inputs.backup_age {
+        Some(_) => format!("the last backup that this node took part in is {time} old"),
+        None => format!("this node has run for {time}, and has never taken part in a backup"),
+    };
     let explanation = Explanation {
-        sentence: format!(
-            "the last backup that this node took part in is {} old",
-            format_duration(age)
-        ),
+        sentence,
         since: Some(age),
         next: "newer records are not backed up".into(),
         advice: "check the job that runs `duramen backup create`; for rarer backups, raise \
@@ -162,5 +167,5 @@ fn backup(facts: &NodeDiagnosticSnapshot) -> Option<(&'static Kind, Explanation)
             .into(),
         ..blank_explanation(facts.tree.path.as_str(), Reason::Serving)
     };
-    (age > facts.early_warning_inputs.backup_age_max).then_some((&BACKUPS_STOPPED, explanation))
+    (age > inputs.backup_age_max).then_some((&BACKUPS_STOPPED, explanation))
 }

@@ -1,8 +1,9 @@
 //! A damaged file does not pass from one backup to the next.
 
 use super::command::backup;
-use super::{all_whole, append, create, values};
-use duramen::backup::Manifest;
+use super::{all_whole, append, create, source, values};
+use crate::harness::bucket::{Bucket, Fault};
+use duramen::backup::{Manifest, ProgressReporter, ReadBack};
 use duramen::testing::{Cluster, block_on};
 use duramen_store::{Location, Store, StoreOptions};
 
@@ -54,4 +55,20 @@ fn the_command_finds_damage_in_the_files_that_it_would_reuse() {
         assert!(code == Some(0) && errors.contains("is copied again in full"), "{errors}");
         assert_eq!(all_whole(&store).len(), 1);
     }
+}
+
+#[test]
+fn a_backup_that_fails_its_verification_does_not_count() {
+    let cluster = Cluster::start(1);
+    let bucket = Bucket::start();
+    let store = bucket.store("p");
+    append(&cluster, "log", &["a"]);
+    bucket.disturb(|request| {
+        let reads_file = request.method == "GET" && request.key.ends_with(".cold");
+        reads_file.then_some(Fault::Reject(404, "NoSuchKey"))
+    });
+    let mut source = source(&cluster);
+    source.run.read_back = ReadBack::All;
+    block_on(duramen::backup::create(&store, &source, &ProgressReporter::default())).unwrap_err();
+    assert!(all_whole(&store).is_empty());
 }

@@ -310,6 +310,8 @@ settings! {
         throttle_floods: bool = false;
         /// Age of the latest backup above which the node warns. Applies only once the node has taken part in a backup.
         backup_age_max: Duration = hours(26), in secs(1)..=hours(87_600);
+        /// Also warns if the node has run for backup_age_max without ever taking part in a backup.
+        expect_backups: bool = false;
     }
 
     /// Gossip between nodes.

@@ -125,6 +125,18 @@ fn tls_files_that_were_not_applied_are_a_symptom() {
 }
 
 #[test]
+fn an_expected_first_backup_that_does_not_come_raises_the_alert() {
+    for (hours, count) in [(25, 0), (27, 1)] {
+        let found = kinds_with(|facts| {
+            let inputs = &mut facts.early_warning_inputs;
+            inputs.first_backup_awaited_for = Some(Duration::from_secs(hours * 3600));
+            inputs.backup_age_max = Duration::from_secs(26 * 3600);
+        });
+        assert_eq!(found, vec!["backups_stopped"; count]);
+    }
+}
+
+#[test]
 fn backups_have_stopped_only_if_there_was_one() {
     for (hours_ago, count) in [(None, 0), (Some(25), 0), (Some(27), 1)] {
         let found = kinds_with(|facts| {
