@@ -1,6 +1,6 @@
 //! Extracts the committed batches from a fetch response. This module does no I/O.
 
-use crate::log::batch::{self, BatchError, BatchHeader, BatchLimits};
+use crate::log::batch::{self, BatchError, BatchHeader, BatchLimits, DecompressedBatch};
 use bytes::Bytes;
 use duramen_model::Offset;
 use std::collections::BTreeSet;
@@ -32,6 +32,7 @@ pub(crate) fn extract_committed(
     mut aborted: Vec<(i64, i64)>,
     wanted: Range<Offset>,
     limits: &BatchLimits,
+    masks_header_keys: bool,
 ) -> Result<CommittedBatches, (Offset, BatchError)> {
     aborted.sort_unstable_by(|batch_bytes, other| other.cmp(batch_bytes));
     let mut found = CommittedBatches {
@@ -76,7 +77,9 @@ pub(crate) fn extract_committed(
             if header.is_control() {
                 aborting.remove(&header.producer_id);
             }
-        } else if let Some(kept) = batch::imported(&batch_bytes, found.next, limits).map_err(at)? {
+        } else if let Some(kept) =
+            import(&batch_bytes, found.next, limits, masks_header_keys).map_err(at)?
+        {
             found.records += u64::from(BatchHeader::parse(&kept).map_err(at)?.record_count);
             found.batches.push(kept);
         }
@@ -85,4 +88,22 @@ pub(crate) fn extract_committed(
         found.last = Some(batch_bytes);
     }
     Ok(found)
+}
+
+/// Validates a batch and converts it for a node. If `masks_header_keys` is set, header keys that are not UTF-8 are made
+/// valid, because a node could not read such records.
+fn import(
+    bytes: &Bytes,
+    from: Offset,
+    limits: &BatchLimits,
+    masks_header_keys: bool,
+) -> Result<Option<Bytes>, BatchError> {
+    match batch::imported(bytes, from, limits) {
+        Err(BatchError::MalformedRecord { .. }) if masks_header_keys => {
+            let header = batch::verify_crc(bytes)?;
+            let masked = DecompressedBatch::new(&header, bytes)?.with_masked_header_keys()?;
+            batch::imported(&masked, from, limits)
+        }
+        outcome => outcome,
+    }
 }

@@ -70,6 +70,8 @@ pub struct KafkaBackupOptions {
     /// Whether to require that Kafka is idle. If set, the backup fails when an end offset or a committed offset moves,
     /// or when a transaction is open.
     pub is_final: bool,
+    /// Whether `?` replaces the bytes of header keys that are not valid UTF-8. Otherwise such a key fails the backup.
+    pub masks_header_keys: bool,
     /// The limits on record and batch sizes that apply on the nodes to which the backup will be restored.
     pub limits: BatchLimits,
     /// The maximum time for which a failing request is retried.

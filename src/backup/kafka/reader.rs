@@ -171,9 +171,15 @@ impl<'r> PartitionReader<'r> {
         let aborted = partition.aborted_transactions.iter().flatten();
         let aborted = aborted.map(|it| (it.first_offset, it.producer_id.0)).collect();
         let records = partition.records.unwrap_or_default();
-        let found =
-            extract_committed(records, aborted, offsets.clone(), &self.brokers.source.limits)
-                .map_err(|(offset, error)| self.invalid_batch_error(offset, &error))?;
+        let source = self.brokers.source;
+        let found = extract_committed(
+            records,
+            aborted,
+            offsets.clone(),
+            &source.limits,
+            source.masks_header_keys,
+        )
+        .map_err(|(offset, error)| self.invalid_batch_error(offset, &error))?;
         if found.next > from {
             let stable = Offset(partition.last_stable_offset.try_into().unwrap_or(0));
             return Ok(Some(FetchOutcome::Batches(found, stable)));

@@ -3,7 +3,7 @@ use super::properties::{jaas_options, parse};
 use super::security::KafkaSecurityConfig;
 use crate::log::batch::{self, BatchBuilder, BatchError, BatchLimits, Marker};
 use bytes::Bytes;
-use duramen_model::{Chance, Offset, Record, Timestamp};
+use duramen_model::{Chance, Header, Offset, Record, Timestamp};
 
 const TRANSACTIONAL: u8 = 0x10;
 const DELETE_HORIZON: u8 = 0x40;
@@ -100,9 +100,14 @@ fn exactly_the_committed_records_are_kept_wherever_fetches_begin_and_end() {
         let mut found = Vec::new();
         while next.0 < log.end {
             let (bytes, aborted) = log.fetch(next.0, chance.below(600) as usize);
-            let kept =
-                extract_committed(bytes, aborted, next..Offset(log.end), &BatchLimits::default())
-                    .unwrap();
+            let kept = extract_committed(
+                bytes,
+                aborted,
+                next..Offset(log.end),
+                &BatchLimits::default(),
+                false,
+            )
+            .unwrap();
             assert!(kept.next > next, "seed {seed}");
             next = kept.next;
             for one in kept.batches {
@@ -141,7 +146,7 @@ fn old_formats_damage_and_large_batches_are_rejected_with_their_offset() {
         let bytes = [batch_at(5, 2, 2, -1, 0), second].concat();
         let limits = BatchLimits { batch_bytes_max, ..BatchLimits::default() };
         let (offset, error) =
-            extract_committed(bytes.into(), Vec::new(), Offset(5)..Offset(99), &limits)
+            extract_committed(bytes.into(), Vec::new(), Offset(5)..Offset(99), &limits, false)
                 .unwrap_err();
         assert_eq!(offset, Offset(7));
         error
@@ -236,4 +241,29 @@ fn what_cannot_be_used_is_named_without_its_value() {
         let reason = parse(text.as_bytes()).and_then(KafkaSecurityConfig::of).unwrap_err();
         assert!(reason.contains(named) && !reason.contains("secret"), "{reason}");
     }
+}
+
+#[test]
+fn invalid_bytes_of_header_keys_are_masked_on_request() {
+    let record = |key: &str| Record {
+        headers: ["größe", key].map(|key| Header { key: key.into(), value: None }).into(),
+        ..Record::of_value(vec![0xff_u8], Timestamp(1))
+    };
+    let mut builder = BatchBuilder::new();
+    builder.push(&record("first")).unwrap();
+    builder.push(&record("a#b")).unwrap();
+    let mut bytes = builder.finish().unwrap().stamped(Offset(5), 3).into_bytes().to_vec();
+    let at = bytes.iter().rposition(|byte| *byte == b'#').unwrap();
+    bytes[at] = 0xff;
+    let crc = crc32c::crc32c(&bytes[21..]);
+    bytes[17..21].copy_from_slice(&crc.to_be_bytes());
+
+    let limits = BatchLimits::default();
+    let extract = |masks| {
+        extract_committed(bytes.clone().into(), Vec::new(), Offset(5)..Offset(7), &limits, masks)
+    };
+    extract(false).unwrap_err();
+    let masked = extract(true).unwrap().batches.remove(0);
+    let records: Vec<_> = batch::records(masked, limits).map(Result::unwrap).collect();
+    assert_eq!(records, [(Offset(5), record("first")), (Offset(6), record("a?b"))]);
 }

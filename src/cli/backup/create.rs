@@ -75,6 +75,9 @@ struct KafkaArgs {
     /// open, or if an end offset or a group's committed offset changes while it runs.
     #[arg(long = "final", requires = "from_kafka", conflicts_with = "every", help_heading = KAFKA_HEADING)]
     is_final: bool,
+    /// Replace each byte of a header key that is not valid UTF-8 with a question mark, instead of failing.
+    #[arg(long, requires = "from_kafka", help_heading = KAFKA_HEADING)]
+    mask_invalid_header_keys: bool,
     /// The log.batch_bytes_max setting of the nodes that the backup will be restored to [default: 16MiB].
     #[arg(long, value_name = "SIZE", value_parser = parse_size_limit, requires = "from_kafka", help_heading = KAFKA_HEADING)]
     batch_bytes_max: Option<usize>,
@@ -136,6 +139,7 @@ impl CreateArgs {
             is_full: *is_full,
             run,
             is_final: kafka.is_final,
+            masks_header_keys: kafka.mask_invalid_header_keys,
             limits: BatchLimits {
                 batch_bytes_max,
                 record_bytes_max: kafka.record_bytes_max.unwrap_or(defaults.record_bytes_max),

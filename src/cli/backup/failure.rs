@@ -82,7 +82,8 @@ fn classify_kafka_error(fault: KafkaFault) -> (FailureClass, &'static str) {
         ),
         KafkaFault::Unsupported => (
             FailureClass::Config,
-            "leave the topic out with --exclude-topic, and move it with MirrorMaker",
+            "leave the topic out with --exclude-topic, and move it with MirrorMaker; for a header key \
+             that is not UTF-8, pass --mask-invalid-header-keys",
         ),
         KafkaFault::Changed => (
             FailureClass::Temporary,

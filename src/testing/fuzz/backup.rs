@@ -51,7 +51,8 @@ fn kafka_records(bytes: &[u8]) {
     }
     let wanted = Offset(1)..Offset(1 << 40);
     let limits = BatchLimits::default();
-    let Ok(found) = extract_committed(bytes.into(), vec![(0, 7)], wanted.clone(), &limits) else {
+    let Ok(found) = extract_committed(bytes.into(), vec![(0, 7)], wanted.clone(), &limits, true)
+    else {
         return;
     };
     let mut next = wanted.start;

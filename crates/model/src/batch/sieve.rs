@@ -1,10 +1,12 @@
 //! Inspects the keys of a stored batch, and rebuilds the batch without some of its records. Compaction and record
 //! deletion use this module. Nothing is allocated per record, and the retained contents are copied byte for byte.
 
+use super::cursor;
 use super::header::seal;
 use super::{BatchError, BatchHeader, HEADER_BYTES, sequence_after, varint};
 use crate::{Offset, Timestamp};
 use bytes::{Bytes, BytesMut};
+use std::ops::Range;
 
 /// A generous limit on the decompressed size of a stored batch. The configured limit is not used here, because it may
 /// have been lowered after the batch was validated and appended.
@@ -32,6 +34,8 @@ pub struct RawRecord<'b> {
     bytes: &'b [u8],
     /// The suffix of `bytes` that holds the key, the value and the headers.
     content: &'b [u8],
+    /// The position of the record's headers within the batch's records.
+    headers: Range<usize>,
 }
 
 impl DecompressedBatch {
@@ -139,6 +143,28 @@ impl DecompressedBatch {
         Ok(Some(target.into()))
     }
 
+    /// Returns a copy of the batch in which `?` replaces each byte of a header key that is not valid UTF-8.
+    ///
+    /// # Errors
+    /// Returns the same errors as [`DecompressedBatch::each`].
+    pub fn with_masked_header_keys(&self) -> Result<Bytes, BatchError> {
+        let mut target = vec![0; HEADER_BYTES];
+        target.extend_from_slice(&self.records);
+        self.each(&mut |record| {
+            let mut at = record.headers.start;
+            while let Ok((key, _)) = cursor::header(&self.records[..record.headers.end], &mut at) {
+                let mut position = HEADER_BYTES + key.start;
+                for chunk in self.records[key].utf8_chunks() {
+                    let invalid_at = position + chunk.valid().len();
+                    position = invalid_at + chunk.invalid().len();
+                    target[invalid_at..position].fill(b'?');
+                }
+            }
+        })?;
+        pack(self.header, &mut target)?;
+        Ok(target.into())
+    }
+
     fn parse(&self, start: usize) -> Option<RawRecord<'_>> {
         let mut at = start;
         let length = usize::try_from(varint::read_i32(&self.records, &mut at)?).ok()?;
@@ -168,6 +194,7 @@ impl DecompressedBatch {
             key,
             value,
             has_headers: varint::read_i32(bytes, &mut at)? != 0,
+            headers: at..bytes.len(),
             bytes: &bytes[start..],
             content,
         })

@@ -37,6 +37,7 @@ fn a_quota_slows_the_copy_and_does_not_end_it() {
         is_full: false,
         run: Default::default(),
         is_final: false,
+        masks_header_keys: false,
         limits: BatchLimits::default(),
         retry_timeout: Duration::ZERO,
     };
