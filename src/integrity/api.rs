@@ -1,12 +1,13 @@
 //! Serves requests from clients and other nodes to start integrity checks and to report their results.
 
+use super::tiered::TieredCheckState;
 use super::{IntegrityCheckRequestState, IntegrityChecker, ReplicaToCheckForDamage};
 use crate::replicas::topics::NodeTopicService;
 use duramen_api::partition::{PartitionApi, PartitionState};
 use duramen_api::topics::TopicsApi;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::peers::connection_pool::{ON_OWN_BEHALF, PeerConnectionPool};
-use duramen_frontends::storage::integrity::IntegrityApi;
+use duramen_frontends::storage::integrity::{CheckScope, IntegrityApi};
 use duramen_model::NodeId;
 use futures_util::future::BoxFuture;
 use pb::peer_client::PeerClient;
@@ -49,6 +50,12 @@ impl IntegrityCheckService {
             }
             Some(IntegrityCheckRequestState::Finished(Err(reason))) => ("failed", 0, reason),
         };
+        let (tiered_checked, tiered_damage) =
+            match self.checker.tiered_checks.lock().get(&target.key) {
+                None | Some(TieredCheckState::Requested) => (false, String::new()),
+                Some(TieredCheckState::Intact) => (true, String::new()),
+                Some(TieredCheckState::Damaged(reason)) => (true, reason.clone()),
+            };
         let copying = target.handle.as_ref().and_then(|handle| handle.compaction());
         pb::ReplicaCheck {
             group: target.key.0,
@@ -60,6 +67,8 @@ impl IntegrityCheckService {
             check: check.into(),
             checked_bytes: checked_bytes.min(size_bytes),
             check_error,
+            tiered_checked,
+            tiered_damage,
             damage: self.checker.damage_of(target),
             ..Default::default()
         }
@@ -85,12 +94,23 @@ impl IntegrityCheckService {
 }
 
 impl IntegrityApi for IntegrityCheckService {
-    fn local_status(&self, groups: RangeInclusive<u64>, start: bool) -> Vec<pb::ReplicaCheck> {
+    fn local_status(
+        &self,
+        groups: RangeInclusive<u64>,
+        start: Option<CheckScope>,
+    ) -> Vec<pb::ReplicaCheck> {
         let mut targets = self.checker.targets();
         let mut requests = self.checker.requests.lock();
         requests.retain(|key, _| targets.binary_search_by_key(key, |target| target.key).is_ok());
+        let mut tiered_checks = self.checker.tiered_checks.lock();
+        tiered_checks.retain(|key, _| requests.contains_key(key));
         targets.retain(|target| groups.contains(&target.key.0));
-        if start {
+        if start == Some(CheckScope::FilesAndTiered) {
+            tiered_checks
+                .extend(targets.iter().map(|target| (target.key, TieredCheckState::Requested)));
+        }
+        drop(tiered_checks);
+        if start.is_some() {
             requests.extend(
                 targets.iter().map(|target| (target.key, IntegrityCheckRequestState::Waiting)),
             );
@@ -105,7 +125,7 @@ impl IntegrityApi for IntegrityCheckService {
         &self,
         node: NodeId,
         groups: RangeInclusive<u64>,
-        start: bool,
+        start: Option<CheckScope>,
     ) -> BoxFuture<'_, Result<Vec<pb::ReplicaCheck>, String>> {
         Box::pin(async move {
             if self.topics.control().node() == Some(node) {
@@ -113,7 +133,13 @@ impl IntegrityApi for IntegrityCheckService {
             }
             let cluster_id = self.topics.control().catalogue().cluster_id.clone();
             let (first_group, last_group) = groups.into_inner();
-            let request = pb::CheckRequest { cluster_id, first_group, last_group, start };
+            let request = pb::CheckRequest {
+                cluster_id,
+                first_group,
+                last_group,
+                start: start.is_some(),
+                tiered: start == Some(CheckScope::FilesAndTiered),
+            };
             let address = self.topics.address_of(node);
             let response = self.request_remote_check(&address, request).await;
             let failed =

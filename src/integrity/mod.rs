@@ -9,6 +9,7 @@ mod reading;
 mod record;
 mod report;
 mod rounds;
+mod tiered;
 
 pub(crate) use api::IntegrityCheckService;
 
@@ -31,6 +32,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use tiered::TieredCheckState;
 use tokio::sync::Notify;
 
 /// The pause after checking files in which readers hit an error. It limits the work if readers keep hitting the same
@@ -57,6 +59,8 @@ pub(crate) struct IntegrityChecker {
     save_lock: Arc<tokio::sync::Mutex<()>>,
     /// The requested checks, at most one per replica.
     requests: Mutex<BTreeMap<CheckedReplicaKey, IntegrityCheckRequestState>>,
+    /// The requested checks that include the object store. If both locks are needed, `requests` is locked first.
+    tiered_checks: Mutex<BTreeMap<CheckedReplicaKey, TieredCheckState>>,
     requested: Notify,
     read_bytes: Counter,
     tree: TreeHandle,
@@ -143,6 +147,7 @@ impl IntegrityChecker {
             path,
             save_lock: Arc::default(),
             requests: Mutex::default(),
+            tiered_checks: Mutex::default(),
             requested: Notify::new(),
             read_bytes: Counter::default(),
             tree: root.handle(),
@@ -240,6 +245,7 @@ impl IntegrityChecker {
             }
         };
         let outcome = self.check_replica(target, &count).await;
+        let outcome = outcome.and(self.check_tiered_if_requested(target).await);
         // Do not overwrite a new request that arrived during this check, because it needs a check of its own.
         if let Some(request @ IntegrityCheckRequestState::Running { .. }) =
             self.requests.lock().get_mut(&target.key)

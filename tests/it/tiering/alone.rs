@@ -268,3 +268,22 @@ fn tiering_needs_a_store_and_an_ordinary_topic_and_stays_on() {
     }
     set(&node, "local_retention= local_retention_bytes=none").unwrap();
 }
+
+#[test]
+fn a_check_finds_a_corrupt_object_that_no_client_has_read() {
+    let (node, store, _faults) = tiered();
+    let address = node.rpc_addr().to_string();
+    let check = || run(&["partition", "check", "--tiered", "--addr", &address], b"");
+    let (key, object) = objects(&store).remove(2);
+    let intact = block_on(store.get(&key)).unwrap();
+    let mut flipped = intact.to_vec();
+    flipped[500] ^= 1;
+    block_on(store.put(&key, flipped.into())).unwrap();
+    let output = check();
+    assert_eq!(output.status.code(), Some(74), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stdout).contains(&object.name()), "{output:?}");
+
+    block_on(store.put(&key, intact)).unwrap();
+    node.until("the check passes", |_| check().status.success());
+    node.until("all is well", |node| status(node).state == TieringState::Working);
+}

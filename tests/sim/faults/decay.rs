@@ -98,8 +98,13 @@ pub async fn check(
 ) -> Result<pb::ReplicaCheck, String> {
     let topic = topic.into();
     let node = format!("n{node}");
-    let mut request =
-        pb::CheckReplicasRequest { topic, partition: Some(partition), node, start: true };
+    let mut request = pb::CheckReplicasRequest {
+        topic,
+        partition: Some(partition),
+        node,
+        start: true,
+        tiered: false,
+    };
     loop {
         let checks = admin.check_replicas(request.clone()).await.map_err(|it| it.to_string())?;
         let own = checks.replicas.into_iter().find(|replica| replica.node == checks.node);

@@ -20,6 +20,9 @@ pub(super) struct PartitionCheckArgs {
     /// Show only damage that was already detected, without reading any files.
     #[arg(long)]
     known: bool,
+    /// Also download and verify the records that are only in the object store.
+    #[arg(long, conflicts_with_all = ["known", "node"])]
+    tiered: bool,
     #[command(flatten)]
     common: ClusterCommonArgs,
 }
@@ -40,11 +43,15 @@ pub(super) fn run(args: &PartitionCheckArgs) -> Result<(), Failure> {
         return Err(Failure::new(FailureClass::Io, error)
             .advice(format!("duramen partition repair {place}")));
     }
+    if args.tiered {
+        report_tiered_damage(&all)?;
+    }
     match all
         .replicas
         .iter()
         .find(|replica| !replica.error.is_empty() || !replica.check_error.is_empty())
     {
+        None if args.tiered => require_tiered_checks(&all),
         None => Ok(()),
         Some(replica) => Err(Failure::new(
             FailureClass::Temporary,
@@ -55,13 +62,40 @@ pub(super) fn run(args: &PartitionCheckArgs) -> Result<(), Failure> {
     }
 }
 
+/// Fails if a check has found damage in the object store.
+fn report_tiered_damage(all: &ReplicaChecks) -> Result<(), Failure> {
+    let damaged = all.replicas.iter().filter(|replica| !replica.tiered_damage.is_empty());
+    let causes: Vec<_> =
+        damaged.map(|replica| format!("{}: {}", replica.name, replica.tiered_damage)).collect();
+    if causes.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::new(FailureClass::Io, "records in the object store are damaged")
+        .cause(causes.join("; "))
+        .advice("restore an intact version of the object, or restore the topic from a backup"))
+}
+
+/// Fails unless one replica of each partition has checked the records in the object store.
+fn require_tiered_checks(all: &ReplicaChecks) -> Result<(), Failure> {
+    for replicas in all.replicas.chunk_by(|one, next| one.group == next.group) {
+        if !replicas.iter().any(|replica| replica.tiered_checked) {
+            let error = format!("the tiered records of {} were not checked", replicas[0].name);
+            return Err(Failure::new(FailureClass::Temporary, error)
+                .cause("its leader has changed, is missing, or runs an older version")
+                .advice("`duramen cluster health` lists the problems; then check again"));
+        }
+    }
+    Ok(())
+}
+
 async fn check(
     args: &PartitionCheckArgs,
     progress: &ProgressLine,
 ) -> Result<(ReplicaChecks, NodeNamesById), Failure> {
-    let replicas =
+    let mut replicas =
         ReplicaIntegrityClient::connect(&args.common, args.place.as_ref(), args.node.as_ref())
             .await?;
+    replicas.request.tiered = args.tiered;
     let names = NodeNamesById::of(&replicas.cluster);
     let poll = async |start| {
         let mut all = replicas.fetch_checks(start).await?;

@@ -64,7 +64,8 @@ impl ReplicaIntegrityClient {
         let cluster = with_admin_timeout(common.cluster.connect(None)).await?;
         let (topic, partition) = place.cloned().unwrap_or_default();
         let node = node.cloned().unwrap_or_default();
-        Ok(Self { cluster, request: CheckReplicasRequest { topic, partition, node, start: false } })
+        let request = CheckReplicasRequest { topic, partition, node, start: false, tiered: false };
+        Ok(Self { cluster, request })
     }
 
     async fn admin(&self) -> Result<Admin, Failure> {

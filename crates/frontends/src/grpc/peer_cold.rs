@@ -1,6 +1,7 @@
 //! The `duramen.v1.Peer` calls for cold files, compaction and integrity checks.
 
 use super::{GrpcResult, PeerServiceDeps};
+use crate::storage::integrity::CheckScope;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{GroupId, TopicId};
 use prost::Message;
@@ -34,7 +35,8 @@ pub(super) fn check(
     request: &pb::CheckRequest,
 ) -> GrpcResult<pb::CheckResponse> {
     let integrity = for_member(parts, &request.cluster_id, parts.integrity.as_deref())?;
-    let replicas = integrity.local_status(request.first_group..=request.last_group, request.start);
+    let start = CheckScope::of_request(request.start, request.tiered);
+    let replicas = integrity.local_status(request.first_group..=request.last_group, start);
     let replicas = pb::ReplicaChecks { replicas, node: 0 }.encode_to_vec().into();
     Ok(Response::new(pb::CheckResponse { replicas }))
 }

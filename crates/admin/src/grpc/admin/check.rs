@@ -4,6 +4,7 @@ use super::AdminService;
 use super::arguments::{find_topic, topic_name};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::refusal::Refusal;
+use duramen_frontends::storage::integrity::CheckScope;
 use duramen_metadata::cluster::{Catalogue, ReplicaState};
 use duramen_model::{GroupId, NodeId, ReplicaId};
 use futures_util::future::join_all;
@@ -30,7 +31,8 @@ impl AdminService {
             none if none.is_empty() => None,
             node => Some(self.member(node, None).await?.0),
         };
-        let starts = |at: NodeId| args.start && node.is_none_or(|node| node == at);
+        let scope = CheckScope::of_request(args.start, args.tiered);
+        let starts = |at: NodeId| scope.filter(|_| node.is_none_or(|node| node == at));
         let replicas = self.checks_of(&catalogue, groups, &starts).await?;
         if args.start {
             let topic = if args.topic.is_empty() { "all topics" } else { &args.topic };
@@ -42,12 +44,12 @@ impl AdminService {
     }
 
     /// Returns the integrity check results of all replicas of the Raft groups `groups`, ordered by topic and partition.
-    /// Also starts a new check on each node for which `starts` returns true.
+    /// Also starts a new check on each node for which `starts` returns a scope.
     pub(super) async fn checks_of(
         &self,
         catalogue: &Catalogue,
         groups: RangeInclusive<u64>,
-        starts: &(dyn Fn(NodeId) -> bool + Sync),
+        starts: &(dyn Fn(NodeId) -> Option<CheckScope> + Sync),
     ) -> Result<Vec<pb::ReplicaCheck>, Refusal> {
         let integrity = self.integrity.as_ref();
         let integrity = integrity.ok_or_else(|| {

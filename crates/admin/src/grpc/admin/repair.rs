@@ -83,7 +83,7 @@ impl AdminService {
         let mut committed = None;
         for _ in 0..POLLS_MAX {
             let catalogue = self.view.control.catalogue();
-            let all = self.checks_of(&catalogue, group.raw()..=group.raw(), &|_| false).await?;
+            let all = self.checks_of(&catalogue, group.raw()..=group.raw(), &|_| None).await?;
             let highest = all.iter().map(|check| check.high_watermark).max().unwrap_or(0);
             let snapshot = self.view.snapshot(&catalogue);
             let can_store = |id: ReplicaId| snapshot.node(id.node()).condition.has_writable_disk();

@@ -375,6 +375,9 @@ pub struct CheckRequest {
     /// If true, starts a check of each replica in the range.
     #[prost(bool, tag = "4")]
     pub start: bool,
+    /// If true, these checks include the records in the object store.
+    #[prost(bool, tag = "5")]
+    pub tiered: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CheckResponse {

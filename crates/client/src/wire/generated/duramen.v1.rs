@@ -2744,6 +2744,9 @@ pub struct CheckReplicasRequest {
     pub node: ::prost::alloc::string::String,
     #[prost(bool, tag = "4")]
     pub start: bool,
+    /// With `start`: each partition's leader also reads the records that are only in the object store.
+    #[prost(bool, tag = "5")]
+    pub tiered: bool,
 }
 #[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2795,6 +2798,12 @@ pub struct ReplicaCheck {
     /// The damaged files that any check or read has found, at most 32.
     #[prost(message, repeated, tag = "14")]
     pub damage: ::prost::alloc::vec::Vec<DamagedFile>,
+    /// Whether this replica completed the last requested check of tiered records. In a tiered topic, only the leader does.
+    #[prost(bool, tag = "15")]
+    pub tiered_checked: bool,
+    /// The first damage that this check found in the object store, if any.
+    #[prost(string, tag = "16")]
+    pub tiered_damage: ::prost::alloc::string::String,
 }
 #[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
