@@ -162,6 +162,7 @@ impl NodeDiagnosticsCollector {
                 .map(throttled_client_info)
                 .collect(),
             duplicates: view.presence.duplicates(),
+            wrong_clocks: view.wrong_clocks(),
             remote_partitions: elsewhere.collect(),
             result_failures: self.result_failures.list(),
             damage: self.checker.facts(),

@@ -297,6 +297,15 @@ groups:
           summary: Background work is failing, such as compaction or key indexing.
           description: At {{ or $labels.name $labels.instance }}{{ with $labels.topic }}, for the topic {{ . }}{{ end }}.
           runbook: docs/runbooks.md#a-part-is-out-of-service
+      - alert: DuramenWrongClock
+        expr: >-
+          duramen_alert_culprit{job!="", kind="wrong_clock"}
+          or ignoring (node, name, topic, group, queue) duramen_warnings{job!="", kind="wrong_clock"} > 0
+        labels: {severity: warning}
+        annotations:
+          summary: A node's clock is far from the cluster's time.
+          description: At {{ or $labels.name $labels.instance }}.
+          runbook: docs/runbooks.md#a-clock-is-wrong
       - alert: DuramenSlowQueueShard
         expr: >-
           duramen_alert_culprit{job!="", kind="slow_queue_shard"}

@@ -7,7 +7,7 @@ use super::{Explanation, NodeDiagnosticSnapshot, Reason};
 use duramen_model::Timestamp;
 use duramen_observe::alerts::kinds::{
     BACKUPS_STOPPED, CERTIFICATE_DUE, CERTIFICATE_EXPIRING, CERTIFICATE_REJECTED, DISK_FILLING,
-    DISK_FULL, Kind,
+    DISK_FULL, Kind, WRONG_CLOCK,
 };
 use std::ops::Range;
 use std::time::Duration;
@@ -49,7 +49,7 @@ pub struct DiskTlsAndBackupStatus {
 /// Returns each early warning with its kind of alert. A warning does not mark the node as unhealthy as long as the node
 /// can still serve clients.
 pub(super) fn early_warnings(facts: &NodeDiagnosticSnapshot) -> Vec<(&'static Kind, Explanation)> {
-    [disk(facts), certificate(facts), ca(facts), tls_files(facts), backup(facts)]
+    [disk(facts), clock(facts), certificate(facts), ca(facts), tls_files(facts), backup(facts)]
         .into_iter()
         .flatten()
         .collect()
@@ -57,6 +57,24 @@ pub(super) fn early_warnings(facts: &NodeDiagnosticSnapshot) -> Vec<(&'static Ki
 
 fn between(earlier: Timestamp, later: Timestamp) -> Duration {
     Duration::from_millis(later.0.saturating_sub(earlier.0).max(0) as u64)
+}
+
+/// Reports this node's clock if it is wrong, or may be. A peer whose clock the majority has outvoted reports it itself.
+fn clock(facts: &NodeDiagnosticSnapshot) -> Option<(&'static Kind, Explanation)> {
+    let mut clocks = facts.cluster.wrong_clocks.iter();
+    let (clock, sentence) = clocks.find(|(clock, _)| clock.peer.is_none() || !clock.is_outvoted)?;
+    let next = if clock.is_outvoted {
+        "the node uses the cluster's time instead, but may reject valid certificates"
+    } else {
+        "no data expires, and consumer groups, transactions and queues may have to wait"
+    };
+    let wrong = Explanation {
+        sentence: sentence.clone(),
+        next: next.into(),
+        advice: "synchronize the clock with NTP; `timedatectl` shows whether that works".into(),
+        ..blank_explanation(facts.tree.path.as_str(), Reason::Serving)
+    };
+    Some((&WRONG_CLOCK, wrong))
 }
 
 fn disk(facts: &NodeDiagnosticSnapshot) -> Option<(&'static Kind, Explanation)> {

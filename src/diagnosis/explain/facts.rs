@@ -1,6 +1,7 @@
 //! The facts that explanations are derived from. They are gathered without sending a message to any actor.
 
 use crate::log::journal::JournalStatus;
+use duramen_api::cluster_time::WrongClock;
 use duramen_api::control::Joining;
 use duramen_api::observe::ShardsReport;
 use duramen_api::partition::PartitionStatus;
@@ -69,6 +70,8 @@ pub struct ClusterStateSeenByNode {
     pub throttled_clients: Vec<super::ThrottledClientInfo>,
     /// The nodes that are running more than once under the same identity.
     pub duplicates: Vec<Duplicate>,
+    /// The clocks that are far off, each with its description.
+    pub wrong_clocks: Vec<(WrongClock, String)>,
     /// Partitions that this node has no replica of.
     pub remote_partitions: Vec<RemotePartitionInfo>,
     /// The partitions to which the work queue on this node keeps failing to append job results.

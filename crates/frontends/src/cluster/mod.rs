@@ -6,6 +6,7 @@ mod problems;
 
 use crate::net::authenticator::CallerAuthorizer;
 use duramen_api::cluster_observer::ClusterObserver;
+use duramen_api::cluster_time::WrongClock;
 use duramen_api::confirm::is_confirmed;
 use duramen_api::control::{ControlApi, ControlError, until_complete};
 use duramen_api::leadership::Leadership;
@@ -107,6 +108,18 @@ pub struct ClusterView {
 }
 
 impl ClusterView {
+    /// Returns each clock that is far off, with a sentence that names its node.
+    #[doc(hidden)]
+    pub fn wrong_clocks(&self) -> Vec<(WrongClock, String)> {
+        let Some(me) = self.control.node() else { return Vec::new() };
+        let catalogue = self.control.catalogue();
+        let describe = |clock: WrongClock| {
+            let name = catalogue.node_name(clock.peer.unwrap_or(me));
+            (clock, clock.sentence(&name, &catalogue.node_name(me)))
+        };
+        self.leadership.cluster_time().wrong_clocks().into_iter().map(describe).collect()
+    }
+
     fn observer<'v>(&'v self, catalogue: &'v Catalogue) -> ClusterObserver<'v> {
         ClusterObserver {
             catalogue,
@@ -278,6 +291,7 @@ impl ClusterView {
             shared_settings: Default::default(),
         };
         add_notes(&mut status);
+        status.notes.extend(self.wrong_clocks().into_iter().map(|(_, sentence)| sentence));
         status.notes.extend(blocked_placement_notes(&catalogue, snapshot));
         let all = self.control.catalogue_with_restoring();
         status

@@ -114,6 +114,8 @@ kinds! {
     NOT_READY = "not_ready", Warning, "a-node-is-lost", 300;
     /// Background work is failing, such as compaction or the indexing of a table's keys.
     DEGRADED = "degraded", Warning, "a-part-is-out-of-service", 60;
+    /// A node's clock is far from the cluster's time.
+    WRONG_CLOCK = "wrong_clock", Warning, "a-clock-is-wrong", 20;
     /// A work queue shard responds so slowly that dequeue requests skip it.
     SLOW_QUEUE_SHARD = "slow_queue_shard", Warning, "a-queue-shard-is-slow", 60;
     /// Disk flushes or responses from replicas keep taking longer than 100 ms.
