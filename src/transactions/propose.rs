@@ -16,14 +16,14 @@ impl PartitionHandle {
         raw: Bytes,
         claim: BatchTransactionInfo,
     ) -> Result<PendingAck, AppendError> {
-        let bytes = raw.len();
-        check_request(&self.inner.limits, bytes)?;
+        check_request(&self.inner.limits, raw.len())?;
         let batch = validate_transactional(raw, &self.inner.limits).map_err(invalid)?;
         if batch.batch_count() > 1 {
             let message =
                 "a transactional batch goes alone in its request: send one request for each";
             return Err(ProduceError::Invalid { message: message.into() }.into());
         }
+        let bytes = batch.len_bytes();
         self.propose(ProposalBody::Transactional(batch, claim), bytes)
     }
 

@@ -40,6 +40,8 @@ pub(super) fn check_batches(
 ) -> Result<ValidBatches, ProduceError> {
     check_request(limits, raw.len())?;
     let whole = batch::validate(raw, limits).map_err(invalid)?;
+    // Validation may have compressed batches again.
+    check_request(limits, whole.len_bytes())?;
     if whole.batch_count() > 1 && whole.producers().next().is_some() {
         let message =
             "a batch with a producer id must be alone in its request: send one request for each";

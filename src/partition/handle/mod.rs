@@ -200,8 +200,9 @@ impl PartitionHandle {
         raw: Bytes,
         as_body: fn(ValidBatches) -> ProposalBody,
     ) -> Result<PendingAck, AppendError> {
-        let bytes = raw.len();
-        self.propose(as_body(check_batches(&self.inner.limits, raw)?), bytes)
+        let batches = check_batches(&self.inner.limits, raw)?;
+        let bytes = batches.len_bytes();
+        self.propose(as_body(batches), bytes)
     }
 
     pub(crate) fn propose(

@@ -2,6 +2,7 @@
 
 use super::BatchError;
 use bytes::Bytes;
+use lz4_flex::frame::{BlockMode, BlockSize, FrameDecoder, FrameEncoder, FrameInfo};
 use std::fmt;
 use std::io::{self, Read, Write};
 use std::str::FromStr;
@@ -75,17 +76,24 @@ impl Compression {
                 encoder.finish()
             }
             Self::Snappy => compress_xerial(plain),
-            Self::Lz4 => {
-                // Write independent LZ4 blocks, because Kafka's own reader rejects linked blocks.
-                let info = lz4_flex::frame::FrameInfo::new()
-                    .block_mode(lz4_flex::frame::BlockMode::Independent)
-                    .block_size(lz4_flex::frame::BlockSize::Max64KB);
-                let mut encoder = lz4_flex::frame::FrameEncoder::with_frame_info(info, Vec::new());
-                encoder.write_all(plain)?;
-                encoder.finish().map_err(io::Error::from)
-            }
+            Self::Lz4 => compress_lz4(plain, BlockSize::Max64KB),
             Self::Zstd => zstd::bulk::compress(plain, zstd::DEFAULT_COMPRESSION_LEVEL),
         }
+    }
+
+    /// Compresses records again, in a form that all consumers read.
+    pub(super) fn recompress(
+        self,
+        packed: &Bytes,
+        bytes_max: usize,
+    ) -> Result<Vec<u8>, BatchError> {
+        let plain = self.decompress(packed, bytes_max)?;
+        let repacked = match self {
+            // Large blocks keep the result about as small as linked blocks, so that it stays within the size limits.
+            Self::Lz4 => compress_lz4(&plain, BlockSize::Auto),
+            _ => self.compress(&plain),
+        };
+        repacked.map_err(|error| self.damaged(error))
     }
 
     /// Decompresses a batch's records to at most `bytes_max`. Uncompressed records are returned without a copy.
@@ -125,7 +133,9 @@ impl Compression {
             }
             Self::Gzip => Box::new(flate2::bufread::MultiGzDecoder::new(&packed[..])),
             Self::Lz4 if !ends_as_lz4_frame(packed) => return Err(self.undecompressable()),
-            Self::Lz4 => Box::new(lz4_flex::frame::FrameDecoder::new(&packed[..])),
+            Self::Lz4 => {
+                Box::new(Lz4Reader { decoder: FrameDecoder::new(&packed[..]), has_ended: false })
+            }
             // The limit on decompressed bytes also bounds resident memory. The decoder reserves the window size that
             // the frame declares (at most 128 MiB), but touches only the part that it fills with output.
             Self::Zstd => match zstd::stream::read::Decoder::with_buffer(&packed[..]) {
@@ -206,6 +216,35 @@ fn ends_as_lz4_frame(packed: &[u8]) -> bool {
     let checksum_bytes = if has_checksum { 4 } else { 0 };
     let end = packed.len().saturating_sub(checksum_bytes);
     packed[..end].ends_with(&END_MARK)
+}
+
+/// Writes independent blocks, because Kafka's own reader rejects linked blocks.
+fn compress_lz4(plain: &[u8], block_size: BlockSize) -> io::Result<Vec<u8>> {
+    let info = FrameInfo::new().block_mode(BlockMode::Independent).block_size(block_size);
+    let mut encoder = FrameEncoder::with_frame_info(info, Vec::new());
+    encoder.write_all(plain)?;
+    encoder.finish().map_err(io::Error::from)
+}
+
+/// A reader that continues after the end of an LZ4 frame, and after an empty block. At both, `lz4_flex` returns no bytes
+/// once, which callers would take for the end of the records.
+struct Lz4Reader<'p> {
+    decoder: FrameDecoder<&'p [u8]>,
+    has_ended: bool,
+}
+
+impl Read for Lz4Reader<'_> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        if self.has_ended || out.is_empty() {
+            return Ok(0);
+        }
+        let mut read = self.decoder.read(out)?;
+        if read == 0 {
+            read = self.decoder.read(out)?;
+        }
+        self.has_ended = read == 0;
+        Ok(read)
+    }
 }
 
 fn compress_xerial(plain: &[u8]) -> io::Result<Vec<u8>> {

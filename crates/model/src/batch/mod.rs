@@ -21,6 +21,7 @@ mod cursor;
 mod error;
 mod header;
 mod imported;
+mod portable;
 mod producer;
 mod records;
 mod shape;

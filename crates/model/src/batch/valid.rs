@@ -2,7 +2,8 @@
 
 use super::compression::{DecompressedRecords, too_large};
 use super::cursor::RecordCursor;
-use super::header::{set_append_time, set_max_timestamp};
+use super::header::{seal, set_append_time, set_max_timestamp};
+use super::portable::is_portable;
 use super::{
     BatchError, BatchFacts, BatchHeader, BatchLimits, HEADER_BYTES, Marker, ProducerBatch, batches,
     producer_batches, producers_of, stamp, verify_crc,
@@ -11,6 +12,7 @@ use crate::{Offset, Timestamp};
 use bytes::{Bytes, BytesMut};
 use std::fmt;
 use std::io::Read;
+use std::ops::Range;
 
 /// The number of bytes that are decompressed at a time.
 const PART_BYTES: u64 = 64 << 10;
@@ -30,8 +32,9 @@ pub struct ValidBatches {
     has_transactions: bool,
 }
 
-/// Validates a client's batches, and keeps them as they were sent. Only a wrong maximum timestamp is corrected, as
-/// Kafka's brokers do, because time-based retention relies on it.
+/// Validates a client's batches, and keeps them as they were sent, with two exceptions. A wrong maximum timestamp is
+/// corrected, as Kafka's brokers do, because time-based retention relies on it. Records that Kafka's consumers could not
+/// decompress are compressed again with the same codec, which changes the size of their batch.
 ///
 /// For each batch, this checks the magic, the lengths and the CRC. It checks that there is at least one record, that
 /// the record count matches the header, that offsets are dense, and that each record's size and framing are valid. Only
@@ -67,6 +70,7 @@ fn validate_as(
     let mut decompressed_bytes_left = limits.decompressed_bytes_max;
     let mut at = 0;
     let mut wrong = Vec::new();
+    let mut unportable = Vec::new();
     let mut valid = check_each_batch(bytes, |header, batch| {
         check_whole(header, batch, limits)?;
         if header.is_log_append_time()
@@ -75,7 +79,12 @@ fn validate_as(
         {
             return Err(BatchError::UnsupportedAttributes { attributes: header.attributes });
         }
+        let bytes_left_before = decompressed_bytes_left;
         let newest = check_records(header, batch, limits, &mut decompressed_bytes_left)?;
+        let plain_bytes = bytes_left_before - decompressed_bytes_left;
+        if !is_portable(header.compression()?, &batch[HEADER_BYTES..], plain_bytes) {
+            unportable.push(at..at + batch.len());
+        }
         if newest != header.max_timestamp {
             wrong.push((at..at + batch.len(), newest));
         }
@@ -89,7 +98,41 @@ fn validate_as(
         }
         valid.bytes = bytes.freeze();
     }
+    if !unportable.is_empty() {
+        valid.bytes = recompress(&valid.bytes, unportable, limits)?;
+    }
     Ok(valid)
+}
+
+/// Returns a copy of `bytes` in which the batches at `ranges` are compressed again.
+fn recompress(
+    bytes: &Bytes,
+    ranges: Vec<Range<usize>>,
+    limits: &BatchLimits,
+) -> Result<Bytes, BatchError> {
+    let BatchLimits { batch_bytes_max, decompressed_bytes_max, .. } = *limits;
+    let mut target: Vec<u8> = Vec::with_capacity(bytes.len());
+    let mut copied = 0;
+    for Range { start, end } in ranges {
+        let mut header = BatchHeader::parse(&bytes[start..end])?;
+        let packed = bytes.slice(start + HEADER_BYTES..end);
+        let packed = header.compression()?.recompress(&packed, decompressed_bytes_max)?;
+        let batch_bytes = HEADER_BYTES + packed.len();
+        if batch_bytes > batch_bytes_max {
+            return Err(BatchError::BatchTooLarge { batch_bytes, batch_bytes_max });
+        }
+        header.length_bytes = batch_bytes;
+        let mut encoded_header = [0; HEADER_BYTES];
+        header.write(&mut encoded_header);
+        target.extend_from_slice(&bytes[copied..start]);
+        let batch_start = target.len();
+        target.extend_from_slice(&encoded_header);
+        target.extend_from_slice(&packed);
+        seal(&mut target[batch_start..]);
+        copied = end;
+    }
+    target.extend_from_slice(&bytes[copied..]);
+    Ok(target.into())
 }
 
 /// Checks the batches that a follower receives from its leader for damage in transit. The leader has already validated

@@ -3,6 +3,7 @@
 mod interop;
 mod malformed;
 mod producers;
+mod recompression;
 mod round_trip;
 mod timestamps;
 mod transactions;
