@@ -269,6 +269,11 @@ impl TopicsApi for NodeTopicService {
         self.groups.view.snapshot(&self.control().catalogue())
     }
 
+    fn last_led_term(&self, topic: &str, partition: u32) -> Term {
+        let leadership = &self.groups.view.leadership;
+        self.group(topic, partition).map_or(Term(0), |group| leadership.last_led_term(group))
+    }
+
     fn leaderless_for(&self, topic: &str, partition: u32) -> Duration {
         let Some(group) = self.group(topic, partition) else { return Duration::ZERO };
         if let Some(since) = self.groups.view.leadership.leaderless_since(group) {

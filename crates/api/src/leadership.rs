@@ -40,6 +40,9 @@ pub struct Leadership {
     /// The Raft groups whose local leader has applied a membership that a crash could still undo. Code that needs both
     /// locks must lock `known` first.
     unsaved_members: Mutex<BTreeSet<GroupId>>,
+    /// The latest term in which each Raft group is known to have had a leader. Code that needs both locks must lock
+    /// `known` first.
+    led_terms: Mutex<BTreeMap<GroupId, Term>>,
     clock: Arc<dyn Clock>,
     /// A counter that increases whenever the table of known leaders changes, in order to wake subscribers.
     changes: watch::Sender<u64>,
@@ -93,6 +96,7 @@ impl Leadership {
             elections,
             unsaved_members: Mutex::default(),
             cluster_time: Arc::new(ClusterTime::new(Arc::clone(&clock))),
+            led_terms: Mutex::default(),
             clock,
             changes,
             election_permits_in_use,
@@ -218,6 +222,7 @@ impl Leadership {
         });
         if is_news {
             if new.leader.is_some() {
+                self.led_terms.lock().insert(group, new.term);
                 self.elections.lock().remove(&group);
             } else if known.get(&group).is_some_and(|old| old.term < new.term) {
                 self.elections.lock().insert(group, self.clock.monotonic());
@@ -274,6 +279,7 @@ impl Leadership {
     /// Discards the leadership state of a Raft group that no longer exists.
     pub fn forget(&self, group: GroupId) {
         self.lock_leaders().remove(&group);
+        self.led_terms.lock().remove(&group);
         self.unsaved_members.lock().remove(&group);
         self.elections.lock().remove(&group);
         self.set_has_leader(group, true);
@@ -282,6 +288,13 @@ impl Leadership {
     /// Returns what this node knows about the leader of a Raft group.
     pub fn of(&self, group: GroupId) -> Option<KnownLeader> {
         self.lock_leaders().get(&group).cloned()
+    }
+
+    /// Returns the latest term in which a Raft group is known to have had a leader, or 0. Unlike the term of an
+    /// election, which may never become durable, it cannot exceed the term of the next leader.
+    #[doc(hidden)]
+    pub fn last_led_term(&self, group: GroupId) -> Term {
+        self.led_terms.lock().get(&group).copied().unwrap_or_default()
     }
 
     /// Returns all Raft groups that this node leads, in ascending order of group id.

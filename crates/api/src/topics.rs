@@ -142,6 +142,12 @@ pub trait TopicsApi: Send + Sync + 'static {
         views.collect()
     }
 
+    /// Returns the latest term in which this node knows a partition to have had a leader, or 0.
+    #[doc(hidden)]
+    fn last_led_term(&self, _topic: &str, _partition: u32) -> Term {
+        Term(0)
+    }
+
     /// Returns how long a partition without a reachable leader has had none, as far as this node knows.
     #[doc(hidden)]
     fn leaderless_for(&self, _topic: &str, _partition: u32) -> Duration {

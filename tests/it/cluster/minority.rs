@@ -138,6 +138,7 @@ fn a_consumer_of_librdkafka_is_given_a_replica_while_there_is_no_leader() {
     simulate(|| {
         let mut cluster = Cluster::start(3);
         cluster.until_healthy();
+        let known_epoch = cluster.node(1).log().published().term().0 as i32;
         cluster.crash(2);
         cluster.crash(3);
         let describe = |software: &'static str, is_producer: bool| {
@@ -152,11 +153,12 @@ fn a_consumer_of_librdkafka_is_given_a_replica_while_there_is_no_leader() {
         cluster.until("the survivor misses the others", |cluster| {
             (2..=3).all(|id| !cluster.node(1).cluster().is_there(duramen::model::NodeId(id)))
         });
-        cluster.until("there is no leader", |_| {
-            describe("apache-kafka-java", false) == (-1, -1, code)
-        });
-        assert_eq!(describe("librdkafka", true), (-1, -1, code));
-        assert_eq!(describe("librdkafka", false), (1, -1, code));
-        assert_eq!(describe("confluent-kafka-python", false), (1, -1, code));
+        cluster.until("there is no leader", |_| describe("apache-kafka-java", false).0 == -1);
+        let (_, epoch, error_code) = describe("apache-kafka-java", false);
+        assert!(epoch >= known_epoch, "clients would forget their epoch at {epoch}");
+        assert_eq!(error_code, code);
+        assert_eq!(describe("librdkafka", true), (-1, epoch, code));
+        assert_eq!(describe("librdkafka", false), (1, epoch, code));
+        assert_eq!(describe("confluent-kafka-python", false), (1, epoch, code));
     });
 }

@@ -34,7 +34,7 @@ pub fn is_sender_of(request: &KafkaRequest) -> bool {
 }
 
 /// Reports a replica as the leader of each partition in an election, if a replica is among the `listed` brokers. The
-/// partitions keep their error code, and have no leader epoch. This must not be used for producers, which with `acks=0`
+/// partitions keep their error code and leader epoch. This must not be used for producers, which with `acks=0`
 /// would lose the records that they send to that replica.
 pub fn substitute_missing_leaders(
     described: &mut [MetadataResponseTopic],

@@ -70,7 +70,8 @@ pub async fn handle_metadata(
     let catalogue = session.app.control.catalogue();
     let snapshot = session.app.topics.cluster_snapshot();
     let described = found.into_iter().map(|found| match found {
-        Ok(topic) => {
+        Ok(mut topic) => {
+            session.add_last_led_terms(&mut topic);
             let id = Uuid::from_bytes(session.app.id_of(topic.id));
             let is_internal = session.app.is_internal(&topic.name);
             describe(topic, &listed, &there, &snapshot, &catalogue)
@@ -164,6 +165,14 @@ impl KafkaSession {
         !self.is_left_behind()
             && !topics.is_isolated()
             && is_confirmed(topics.confirm_catalogue()).await
+    }
+
+    /// Gives each partition without a leader the term of its last leader. If a response has no leader epoch, clients
+    /// forget the one that they know, and then believe any node with outdated metadata.
+    fn add_last_led_terms(&self, topic: &mut TopicView) {
+        for partition in topic.partitions.iter_mut().filter(|it| it.leader.is_none()) {
+            partition.term = self.app.topics.last_led_term(&topic.name, partition.partition);
+        }
     }
 
     fn add_operations(&self, topic: &mut MetadataResponseTopic) {
@@ -283,7 +292,7 @@ fn describe_one(
         .with_error_code(code)
         .with_partition_index(partition.partition as i32)
         .with_leader_id(BrokerId(leader.unwrap_or(-1)))
-        .with_leader_epoch(leader.map_or(-1, |_| epoch(partition.term)))
+        .with_leader_epoch(epoch(partition.term))
         .with_replica_nodes(replicas(&|_| true))
         .with_isr_nodes(in_sync)
         .with_offline_replicas(replicas(&|node| !is_reachable(node) && !is_in_sync(node)))
