@@ -2,6 +2,7 @@
 
 use crate::frontends::kafka::Client;
 use crate::frontends::kafka_groups as kafka;
+use duramen::api::partition::PartitionApi;
 use duramen::testing::{Cluster, PATIENCE, block_on};
 use duramen::wire::client::{
     ClientError, ClusterClient, ClusterOptions, Partitioning, ProducerOptions,
@@ -11,8 +12,10 @@ use duramen::wire::pb::log::v1::GetServersRequest;
 use duramen::wire::pb::log::v1::log_client::LogClient;
 use duramen_sim::simulate;
 use kafka_protocol::error::ResponseError as KafkaCode;
+use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{
     DescribeClusterRequest, FindCoordinatorRequest, ListGroupsRequest, MetadataRequest,
+    ProduceRequest, TopicName,
 };
 use std::time::Duration;
 use tokio::time::timeout;
@@ -160,5 +163,39 @@ fn a_consumer_of_librdkafka_is_given_a_replica_while_there_is_no_leader() {
         assert_eq!(describe("librdkafka", true), (-1, epoch, code));
         assert_eq!(describe("librdkafka", false), (1, epoch, code));
         assert_eq!(describe("confluent-kafka-python", false), (1, epoch, code));
+    });
+}
+
+/// Sends two records to `log` with `acks=0`, as librdkafka.
+fn produce_without_acks(cluster: &Cluster, node: usize) -> Client {
+    let mut client = block_on(Client::connect(cluster.node(node).kafka_addr()));
+    let greeting = kafka_protocol::messages::ApiVersionsRequest::default();
+    block_on(client.ask(3, &greeting.with_client_software_name("librdkafka".into())));
+    let partition = PartitionProduceData::default().with_records(Some(crate::access::batch("x")));
+    let topic = TopicProduceData::default()
+        .with_name(TopicName("log".into()))
+        .with_partition_data(vec![partition]);
+    let request = ProduceRequest::default().with_acks(0).with_topic_data(vec![topic]);
+    for number in 0..2 {
+        block_on(client.send(9, number, &request));
+    }
+    client
+}
+
+#[test]
+fn records_that_librdkafka_sends_without_acks_to_a_false_leader_are_stored() {
+    simulate(|| {
+        let cluster = Cluster::start(3);
+        cluster.until_healthy();
+        (1..=3).for_each(|node| cluster.isolate(node));
+        cluster.until("no replica knows a leader", |cluster| {
+            cluster.nodes().all(|(_, node)| node.log().describe().leader.is_none())
+        });
+        // One of the nodes wins the election, and the others must forward.
+        let _connections = [1, 2, 3].map(|node| produce_without_acks(&cluster, node));
+        cluster.heal();
+        cluster.until("all records are stored", |cluster| {
+            cluster.node(1).log().high_watermark().0 == 6
+        });
     });
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 pub struct BatchRejection {
     pub code: Code,
     pub message: String,
-    /// The delay before a retry, set if the partition is only temporarily overloaded.
+    /// The delay before a retry, set if the batches should wait for room or for a leader.
     pub retry_after: Option<Duration>,
     /// The records that caused the rejection. Clients report `code` for these records, and a different error for the
     /// rest of the batch. If the list is empty, they report `code` for all records.

@@ -45,6 +45,7 @@ pub async fn serve_stream(
     let app = Arc::new(SharedKafkaFrontendState {
         invalid_requests: None,
         topics,
+        router: None,
         control,
         admin,
         groups,

@@ -34,8 +34,8 @@ pub fn is_sender_of(request: &KafkaRequest) -> bool {
 }
 
 /// Reports a replica as the leader of each partition in an election, if a replica is among the `listed` brokers. The
-/// partitions keep their error code and leader epoch. This must not be used for producers, which with `acks=0`
-/// would lose the records that they send to that replica.
+/// partitions keep their error code and leader epoch. If the client turns out to be a producer with `acks=0`, that
+/// replica [forwards its records](super::misdirected).
 pub fn substitute_missing_leaders(
     described: &mut [MetadataResponseTopic],
     listed: &BTreeSet<i32>,

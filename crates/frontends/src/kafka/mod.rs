@@ -31,6 +31,7 @@ mod leader;
 mod librdkafka;
 mod memory;
 mod metadata;
+mod misdirected;
 mod offsets;
 mod operations;
 mod pipelines;

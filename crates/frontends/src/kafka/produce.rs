@@ -71,6 +71,9 @@ struct PartitionProduceState {
     /// The entry that tracks the batch while it is in flight, if the batch is idempotent.
     idempotent_batch: Option<InFlightIdempotentBatch>,
     kind: BatchTransactionMode,
+    /// Whether the batches are [forwarded](super::misdirected) if this node does not lead the partition.
+    may_forward: bool,
+    is_forwarded: bool,
 }
 
 impl PartitionProduceState {
@@ -126,7 +129,7 @@ async fn propose_all(
     for (topic, partitions) in topic_batches {
         let parts = partitions
             .into_iter()
-            .map(|(index, batches)| session.new_partition_state(&topic, index, batches));
+            .map(|(index, batches)| session.new_partition_state(&topic, index, batches, acks));
         let mut parts: Vec<PartitionProduceState> = parts.collect();
         if let Some(code) = injected.error_for(topic.name().ok()) {
             let refusal =
@@ -234,6 +237,7 @@ impl KafkaSession {
         topic: &RequestTopicRef,
         index: i32,
         batches: Bytes,
+        acks: i16,
     ) -> PartitionProduceState {
         let idempotent_batch =
             self.pipelines.begin(topic_identifier(topic), index, &batches, Instant::now());
@@ -247,6 +251,8 @@ impl KafkaSession {
             proposed,
             idempotent_batch,
             kind: BatchTransactionMode::Plain,
+            may_forward: acks == ACKS_NONE && self.is_librdkafka,
+            is_forwarded: false,
         }
     }
 
@@ -300,7 +306,7 @@ impl KafkaSession {
         }
     }
 
-    /// Tries once to propose all unsent batches. If any partition was overloaded, returns the delay before a retry.
+    /// Tries once to propose all unsent batches. If any of them must wait, returns the delay before a retry.
     fn propose_unsent(
         &mut self,
         topics: &mut [(RequestTopicRef, Vec<PartitionProduceState>)],
@@ -316,7 +322,7 @@ impl KafkaSession {
                 part.proposed = match overloaded.get(&place) {
                     // If a partition is listed twice, its later batches must not overtake the earlier ones.
                     Some(refusal) => Err(refusal.clone()),
-                    None => self.try_propose(topic, &batches, part),
+                    None => self.propose_or_forward(topic, &batches, part),
                 };
                 match (&part.proposed, topic.name()) {
                     (Err(refusal), _) if refusal.retry_after.is_some() => {
@@ -333,6 +339,23 @@ impl KafkaSession {
             }
         }
         overloaded.values().filter_map(|refusal| refusal.retry_after).min()
+    }
+
+    fn propose_or_forward(
+        &mut self,
+        topic: &RequestTopicRef,
+        batches: &Bytes,
+        part: &mut PartitionProduceState,
+    ) -> Result<PendingAck, BatchRejection> {
+        match (self.try_propose(topic, batches, part), topic.name()) {
+            (Err(rejection), Ok(name)) if part.may_forward && rejection.is_misdirected => {
+                let forwarded =
+                    self.forward_misdirected(name, part.index.cast_unsigned(), batches, rejection);
+                part.is_forwarded = forwarded.is_ok();
+                forwarded
+            }
+            (proposed, _) => proposed,
+        }
     }
 
     /// Proposes the batches for one partition, and records its start offset and timestamp type in `part`.
@@ -360,6 +383,11 @@ impl KafkaSession {
             LocalOrRemotePartition::Here(here) => {
                 part.log_start_offset = here.start_offset().0 as i64;
                 part.sets_timestamps = here.sets_timestamps();
+                if part.may_forward
+                    && let Some(term) = here.leads()
+                {
+                    self.delivery_terms.insert(name, partition, term);
+                }
                 let raw = batches.clone();
                 let append = match part.kind {
                     BatchTransactionMode::Plain if may_resume => AppendRequest::Resumed(raw),
@@ -427,8 +455,10 @@ async fn complete_without_response(
 ) -> Result<Option<ResponseFrame>, FatalRequestError> {
     let mut deadline = pin!(sleep_until(until));
     for (_, parts) in topics {
-        for PartitionProduceState { proposed, idempotent_batch: numbered, .. } in parts {
-            let refused = if is_large || numbered.is_some() {
+        for PartitionProduceState { proposed, idempotent_batch: numbered, is_forwarded, .. } in
+            parts
+        {
+            let refused = if is_large || is_forwarded || numbered.is_some() {
                 wait_for_ack(proposed, numbered, deadline.as_mut()).await.err()
             } else {
                 proposed.err()

@@ -106,6 +106,7 @@ impl KafkaFrontend {
         for named in &listeners {
             listener.sockets.push(named.socket.try_clone()?);
         }
+        let router = Some(backend.partition_router(true, limits.request_bytes_max));
         let FrontendDependencies {
             topics,
             authenticator,
@@ -125,6 +126,7 @@ impl KafkaFrontend {
         let app = Arc::new(SharedKafkaFrontendState {
             invalid_requests: Some(Arc::clone(&invalid_requests)),
             topics,
+            router,
             control,
             admin,
             groups,

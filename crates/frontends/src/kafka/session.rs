@@ -8,6 +8,7 @@ use super::fetch::{ConnectionFetchSessionCache, FetchSessionCache};
 use super::fields::FatalRequestError;
 use super::first_elections::FirstLeaderWaitPeriod;
 use super::groups::GroupClientConnection;
+use super::misdirected::DeliveryTerms;
 use super::pipelines::InFlightBatchTracker;
 use super::racks::SameRackReplicaCheckTimes;
 use super::sasl::SaslState;
@@ -24,6 +25,7 @@ use crate::net::authenticator::{CachedPermissions, CallerAuthorizer};
 use crate::net::drain::GracefulShutdownSignal;
 use crate::net::quota::ClientQuotaEnforcer;
 use crate::net::request_body::BodyMemoryBudget;
+use crate::route::PartitionRouter;
 use arc_swap::ArcSwapOption;
 use duramen_api::control::ControlApi;
 use duramen_api::end_offsets::EndOffsetsApi;
@@ -90,6 +92,8 @@ pub struct KafkaLimits {
 pub struct SharedKafkaFrontendState {
     /// Finds partitions and their leaders.
     pub topics: Topics,
+    /// Forwards the records of producers that cannot be redirected. `None` if there are no other nodes to reach.
+    pub(super) router: Option<PartitionRouter>,
     /// The API for reading and changing the catalogue.
     pub control: Arc<dyn ControlApi>,
     /// Serves the administrative requests.
@@ -150,6 +154,8 @@ pub struct KafkaSession {
     pub is_librdkafka: bool,
     /// Whether the client has sent a `Produce` request.
     pub has_produced: bool,
+    /// The terms in which records that librdkafka sent with `acks=0` reached their leaders.
+    pub(super) delivery_terms: DeliveryTerms,
     /// The schedule for checking whether a replica in the consumer's rack can serve it.
     pub racks: SameRackReplicaCheckTimes,
     /// The connection's fetch session, or the partitions of its last fetch.
@@ -183,6 +189,7 @@ impl KafkaSession {
             api_versions_time: ApiVersionsResponseTimestamp::default(),
             is_librdkafka: false,
             has_produced: false,
+            delivery_terms: DeliveryTerms::default(),
             racks: SameRackReplicaCheckTimes::default(),
             fetch: ConnectionFetchSessionCache::default(),
         }
