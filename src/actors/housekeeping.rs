@@ -160,7 +160,7 @@ impl HousekeepingActor {
             let is_turn = (*has_age_limit || *has_excess)
                 && (is_short
                     || round.is_multiple_of(IDLE_REMINDER_ROUNDS)
-                    || cold.state().awaits_settings());
+                    || cold.state().awaits_time());
             let is_due = (is_turn || cold.state().needs_periodic_housekeeping()) && has_records
                 || published.transactions().needs_housekeeping();
             let is_changed = before.flushes != now.flushes;

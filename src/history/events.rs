@@ -2,7 +2,7 @@
 
 use super::{
     ColdFileCopyOutcome, ColdFileCopySource, CompactionRunOutcome, LogHousekeepingOutcome,
-    TombstoneExpiryOffsetLimit, TopicCompactionPolicy,
+    RemovalApproval, TombstoneExpiryOffsetLimit, TopicCompactionPolicy,
 };
 use crate::log::cold::ColdList;
 use crate::log::{Local, LogError};
@@ -34,6 +34,8 @@ pub enum Event {
         floor: Option<Offset>,
     },
     Housekept(LogHousekeepingOutcome),
+    /// The response to [`RecordLifecycleCommand::ApproveRemoval`].
+    RemovalApproved(RemovalApproval),
     PassBegan,
     PassEnded(CompactionRunOutcome),
     /// The leader has sent a snapshot that lists these cold files.
@@ -74,6 +76,7 @@ impl Event {
             Self::SettingsChanged { .. } => "SettingsChanged",
             Self::TieringBegan { .. } => "TieringBegan",
             Self::Housekept(_) => "Housekept",
+            Self::RemovalApproved(_) => "RemovalApproved",
             Self::PassBegan => "PassBegan",
             Self::PassEnded(_) => "PassEnded",
             Self::Offered(_) => "CopyCold",
@@ -97,6 +100,8 @@ impl Event {
 pub enum RecordLifecycleCommand {
     /// Start a housekeeping run.
     RunHousekeeping,
+    /// Have the topic's settings confirmed, so that retention may remove the records below this offset.
+    ApproveRemoval(Offset),
     /// Ask the other replicas which tombstones may expire.
     RequestExpiryLimit,
     /// Queue a compaction run up to offset `until`, below which no transaction is open. The run keeps all tombstones at
@@ -140,10 +145,8 @@ pub struct RecordLifecycleInputs<'f> {
     /// Whether the node may write cold files and has caught up with the catalogue. Until then, a replica may be running
     /// with outdated settings.
     pub is_current: bool,
-    /// Whether the topic's settings have been confirmed as current since the node started or was last disconnected from
-    /// the cluster. If not, retention limits may have been raised, or compaction turned on or off, without its
-    /// knowledge.
-    pub has_current_settings: bool,
+    /// Whether `wall` is a time that the cluster has confirmed.
+    pub has_cluster_time: bool,
     /// The number of times that clients have requested compaction.
     pub compaction_requests: u64,
     /// Whether the log has so many aborted transactions that a compaction run should purge their records.

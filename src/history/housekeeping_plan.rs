@@ -1,13 +1,15 @@
 //! Decides what housekeeping may remove and whether a replica needs compaction, and records why compaction is waiting.
 
 use super::{
-    CompactionFailure, FollowerProgressTracker, RecordLifecycleCommand, RecordLifecycleInputs,
-    RecordLifecycleStateMachine, TombstoneExpiryOffsetLimit,
+    ClosingTimes, CompactionFailure, FollowerProgressTracker, RecordLifecycleCommand,
+    RecordLifecycleInputs, RecordLifecycleStateMachine, RemovalApproval,
+    TombstoneExpiryOffsetLimit,
 };
 use crate::log::compact::{CompactionBacklogSizes, Verdict, Wait};
 use crate::tiering::ReplicaTieringState;
 use duramen_api::compaction::CompactionState as State;
 use duramen_model::{NodeId, Offset, RaftIndex};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The delay before the next compaction run, if the previous run changed nothing.
@@ -38,9 +40,11 @@ pub struct RecordRemovalConstraints {
     /// If so, retention must not remove segments, which would leave a gap between the run's new cold files and the log.
     /// It must not remove cold files either, because the run of a busy topic might then never finish.
     pub is_compacting: bool,
-    /// Whether to enforce the retention limits on age and size. Records that a client has deleted, or that an internal
-    /// service no longer needs, are removed regardless.
-    pub applies_limits: bool,
+    /// The approval that a replica needs to enforce its retention limits, unless it is tiered and removes only local
+    /// copies. Records that a client has deleted, or that an internal service no longer needs, are removed regardless.
+    pub approval: Option<RemovalApproval>,
+    /// Whether records may expire by age.
+    pub has_cluster_time: bool,
     /// For a tiered replica, the offset below which records are known to be in the object store.
     pub uploaded_before: Option<Offset>,
 }
@@ -59,8 +63,9 @@ pub struct CompactionBacklogQuery {
 pub struct LogHousekeepingOutcome {
     /// Whether retention was skipped because a backup is running.
     pub is_held_by_backup: bool,
-    /// For a tiered replica, the offset below which local retention would remove records once they are uploaded.
+    /// The offset below which retention would remove more records, once they are uploaded or the removal is approved.
     pub retention_target: Option<Offset>,
+    pub closing_times: Option<Arc<ClosingTimes>>,
     /// The offset at which the active segment was closed, if a client's request for compaction required that.
     pub closed_at: Option<Offset>,
     /// The measured backlog, or `None` if the replica needs no compaction at all.
@@ -91,7 +96,7 @@ pub enum CompactionRunOutcome {
         has_changed: bool,
     },
     Failed(CompactionFailure),
-    /// The compactor stopped while the compaction run was queued.
+    /// The run never started, because its settings were not confirmed, or because the compactor stopped.
     Dropped,
     /// The compaction run could not be queued, because the compactor is out of service.
     Rejected(CompactionFailure),
@@ -135,15 +140,16 @@ impl RecordLifecycleStateMachine {
     ) -> (LogHousekeepingPlan, Vec<RecordLifecycleCommand>) {
         let mut plan = LogHousekeepingPlan::default();
         let mut commands = Vec::new();
+        // Retention removes nothing during a compaction run. A busy topic would waste each approval on such a time.
+        let approval = if self.compaction.is_some() { None } else { self.approval.begin_run() };
         if inputs.is_held_by_backup {
             return (plan, commands);
         }
         plan.discards_copies = self.forget_stale_copies(inputs.now);
-        // A tiered replica need not wait for current settings, because it removes only local copies of records that are
-        // in the object store.
-        self.awaits_settings = !inputs.has_current_settings && self.tier.is_none();
+        self.awaits_time = !inputs.has_cluster_time;
         plan.removal = Some(RecordRemovalConstraints {
-            applies_limits: !self.awaits_settings,
+            approval,
+            has_cluster_time: inputs.has_cluster_time,
             keeps_list: self.pending_copy.is_some() || self.is_copying,
             is_compacting: self.compaction.is_some(),
             uploaded_before: self.tier.as_ref().map(ReplicaTieringState::removable_before),
@@ -224,8 +230,12 @@ impl RecordLifecycleStateMachine {
             self.record_wait_reason(state, reason, measuring.hold_reason);
             return None;
         }
-        if !inputs.is_current || !inputs.has_current_settings {
-            let reason = "compaction waits until the node has caught up with the catalogue";
+        if !inputs.is_current || !inputs.has_cluster_time {
+            let reason = if inputs.is_current {
+                "compaction waits until the node knows the cluster's time"
+            } else {
+                "compaction waits until the node has caught up with the catalogue"
+            };
             self.record_wait_reason(State::Queued, reason.into(), measuring.hold_reason);
             return None;
         }

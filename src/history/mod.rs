@@ -6,6 +6,8 @@
 //! resets. After each event, the actor publishes a copy of the state for readers and status reports. The decisions
 //! about the object store are in [`crate::tiering`].
 
+mod approval;
+mod closing_times;
 mod copies;
 mod events;
 mod expiry;
@@ -15,6 +17,8 @@ pub(crate) mod runner;
 #[cfg(test)]
 mod tests;
 
+pub use approval::RemovalApproval;
+pub use closing_times::ClosingTimes;
 pub use copies::{ColdFileCopyOutcome, ColdFileCopySource};
 pub use events::{
     CompactionFailure, Event, LocalLogOffsetsAndSize, RecordLifecycleCommand, RecordLifecycleInputs,
@@ -28,6 +32,7 @@ pub use housekeeping_plan::{
 
 use crate::log::cold::ColdList;
 use crate::tiering::{ReplicaTieringState, TopicTieringSettings};
+use approval::ApprovalState;
 use copies::PendingColdFileCopy;
 use duramen_api::compaction::{CompactionState, CompactionStatus};
 use duramen_metadata::injected;
@@ -76,9 +81,9 @@ pub struct RecordLifecycleStateMachine {
     /// A description of the damage that a reader found in a cold file, including the file's name.
     damage: Option<String>,
     wants_reminder: bool,
-    /// Whether the last housekeeping run skipped the retention limits because the settings may be outdated. See
-    /// [`RecordLifecycleInputs::has_current_settings`].
-    awaits_settings: bool,
+    /// Whether the last housekeeping run lacked the cluster's time.
+    awaits_time: bool,
+    approval: ApprovalState,
     expiry: TombstoneExpiryState,
     tier: Option<ReplicaTieringState>,
 }
@@ -154,10 +159,16 @@ impl RecordLifecycleStateMachine {
                 self.with_tier(|tier| tier.on_log_opened(floor, inputs, out))
             }
             Event::Housekept(done) => {
-                self.with_tier(|tier| {
-                    tier.on_housekeeping_done(done.retention_target, inputs, out)
-                });
+                self.with_tier(|tier| tier.on_housekeeping_done(&done, inputs, out));
+                let due_before = done.retention_target.filter(|_| self.tier.is_none());
+                out.extend(
+                    self.approval.end_run(due_before).map(RecordLifecycleCommand::ApproveRemoval),
+                );
                 self.on_housekeeping_done(done, inputs, out);
+            }
+            Event::RemovalApproved(approval) => {
+                self.approval = ApprovalState::Received(approval);
+                out.push(RecordLifecycleCommand::RunHousekeeping);
             }
             Event::PassBegan => self.on_compaction_started(),
             Event::PassEnded(outcome) => self.on_compaction_ended(outcome, inputs, out),
@@ -254,9 +265,9 @@ impl RecordLifecycleStateMachine {
         self.wants_reminder
     }
 
-    /// Whether retention was put off until the replica's settings are known to be current.
-    pub fn awaits_settings(&self) -> bool {
-        self.awaits_settings
+    /// Whether retention was put off until the node knows the cluster's time.
+    pub fn awaits_time(&self) -> bool {
+        self.awaits_time
     }
 
     /// Returns whether cold file damage with this description has already been recorded.

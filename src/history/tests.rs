@@ -51,7 +51,7 @@ struct RetentionAndTieringSimulation {
     disk: FakeLocalLogOffsets,
     store: PartitionObjectListing,
     is_held: bool,
-    has_current_settings: bool,
+    has_cluster_time: bool,
     leads: bool,
     requests: u64,
     has_faults: bool,
@@ -77,7 +77,7 @@ impl RetentionAndTieringSimulation {
             disk: FakeLocalLogOffsets { start: Offset(0), closed_end: Offset(0) },
             store: PartitionObjectListing::default(),
             is_held: false,
-            has_current_settings: true,
+            has_cluster_time: true,
             leads: true,
             requests: 0,
             has_faults: true,
@@ -101,7 +101,7 @@ impl RetentionAndTieringSimulation {
             is_held_by_backup: self.is_held,
             names: &duramen_api::names::NodeNameLookup::default(),
             is_current: true,
-            has_current_settings: self.has_current_settings,
+            has_cluster_time: self.has_cluster_time,
             compaction_requests: self.requests,
             wants_purge: false,
             cold: &ColdList::default(),
@@ -263,7 +263,7 @@ impl RetentionAndTieringSimulation {
             retention_target: granted.map(|_| end),
             closed_at: plan.closes_segment.then_some(end),
             measurement: plan.measure.map(|_| Box::new(measured)),
-            failure: None,
+            ..LogHousekeepingOutcome::default()
         }))
     }
 
@@ -352,15 +352,15 @@ fn local_records_go_only_when_stored_and_the_store_ends_within_its_limit() {
 }
 
 #[test]
-fn neither_retention_nor_a_pass_runs_on_settings_that_may_be_outdated() {
+fn nothing_expires_or_is_compacted_without_the_clusters_time() {
     let mut world = RetentionAndTieringSimulation::new(1, false);
     for is_current in [false, true] {
-        world.has_current_settings = is_current;
+        world.has_cluster_time = is_current;
         let followers = FollowerProgressTracker::default();
         let (plan, _) = world.decide(|history, facts| history.plan_housekeeping(&followers, facts));
-        assert_eq!(plan.removal.unwrap().applies_limits, is_current);
+        assert_eq!(plan.removal.unwrap().has_cluster_time, is_current);
         assert_eq!(plan.measure.is_some(), is_current);
-        assert_eq!(world.history.awaits_settings(), !is_current);
+        assert_eq!(world.history.awaits_time(), !is_current);
     }
 }
 
@@ -393,4 +393,18 @@ fn a_confirmation_does_not_count_for_settings_that_came_meanwhile() {
     }
     assert!(world.counts["SettingsConfirmed"] > 0);
     assert_eq!(world.store.start(), Offset(0));
+}
+
+#[test]
+fn each_removal_needs_an_approval_of_its_own() {
+    let mut state = ApprovalState::default();
+    let due = Some(Offset(10));
+    assert_eq!((state.begin_run(), state.end_run(due)), (None, due));
+    assert_eq!((state.begin_run(), state.end_run(due)), (None, None), "one request at a time");
+    for (is_confirmed, next_request) in [(false, due), (true, None)] {
+        let approval = RemovalApproval { before: Offset(10), is_confirmed };
+        state = ApprovalState::Received(approval);
+        assert_eq!((state.begin_run(), state.end_run(due)), (Some(approval), next_request));
+        assert_eq!(state.begin_run(), None);
+    }
 }

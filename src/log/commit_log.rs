@@ -401,7 +401,8 @@ impl Log {
 
     /// True when the active segment holds records and has reached its maximum age.
     pub(crate) fn is_aged(&self) -> bool {
-        let age_ms = self.clock.wall().0.saturating_sub(self.active.created_at.0);
+        // A segment that was created while the clock was far ahead must not stay open until that day.
+        let age_ms = self.clock.wall().0.abs_diff(self.active.created_at.0);
         let holds_records = self.next_offset() > self.active.segment.base;
         let too_old = |max: std::time::Duration| i128::from(age_ms) >= max.as_millis() as i128;
         holds_records && self.options.closing_age().is_some_and(too_old)

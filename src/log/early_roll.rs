@@ -1,7 +1,7 @@
 //! Rolls segments before they reach `segment_bytes_max` if the log's retention size is small. Retention removes only
 //! whole segments, so it could not enforce a small limit with large segments.
 //!
-//! A segment that already exceeds the reduced size is exempt, because retention would remove all its records at once.
+//! A segment that already exceeds the reduced size is exempt, and grows to its full size.
 
 use super::commit_log::Log;
 use super::view::LogView;
@@ -16,6 +16,25 @@ const EARLY_ROLL_BYTES_MIN: u64 = 64 << 10;
 /// Returns the size at which to roll segments, so that retention can keep the log close to `retention_bytes`.
 pub(crate) fn segment_bytes_for(retention_bytes: u64) -> u64 {
     (retention_bytes / FILES_PER_RETENTION).max(EARLY_ROLL_BYTES_MIN)
+}
+
+/// Returns whether retention by size should delete the oldest file of a partition whose total size is `size_bytes`.
+///
+/// Normally it should as soon as the partition exceeds its limit. A file that is larger than a segment for this limit
+/// may hold most of the records. As in Kafka, it is deleted only if the whole limit remains afterwards.
+pub(crate) fn is_surplus(oldest_bytes: u64, size_bytes: u64, limit_bytes: u64) -> bool {
+    if oldest_bytes <= segment_bytes_for(limit_bytes) {
+        size_bytes > limit_bytes
+    } else {
+        size_bytes.saturating_sub(oldest_bytes) >= limit_bytes
+    }
+}
+
+/// Like [`is_surplus`], for a segment. A limit below the smallest segment size cannot keep any closed segment, so it is
+/// a request to empty the partition, and spares no large segment either.
+pub(crate) fn is_surplus_segment(oldest_bytes: u64, size_bytes: u64, limit_bytes: u64) -> bool {
+    limit_bytes < EARLY_ROLL_BYTES_MIN && size_bytes > limit_bytes
+        || is_surplus(oldest_bytes, size_bytes, limit_bytes)
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -75,6 +94,12 @@ impl LogView {
         self.segments.load().last().map_or((0, segment_bytes_max), |open| {
             (open.extent().bytes, self.bytes_max_of(open.base, segment_bytes_max))
         })
+    }
+
+    /// Returns the size of the oldest segment, if it is closed.
+    pub(crate) fn oldest_closed_bytes(&self) -> Option<u64> {
+        let segments = self.segments.load();
+        (segments.len() > 1).then(|| segments[0].extent().bytes)
     }
 
     fn early_roll(&self) -> Option<EarlySegmentRollThreshold> {

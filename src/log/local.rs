@@ -33,6 +33,17 @@ impl Local {
         self.log.segments.load().last().map_or(Offset(0), |open| open.base)
     }
 
+    /// Returns the end offset and the newest timestamp of each cold file and closed segment. Skips segments whose time
+    /// index is not in memory, until retention has reached them.
+    pub(crate) fn closed_files(&self) -> Vec<(Offset, Timestamp)> {
+        let cold = self.cold.list().files.iter().map(|file| (file.end, file.newest));
+        let segments = self.log.segments.load();
+        let closed = segments[..segments.len() - 1]
+            .iter()
+            .filter_map(|segment| Some((segment.extent().next, segment.time_index()?.newest()?)));
+        cold.chain(closed).collect()
+    }
+
     /// Estimates the size in bytes of the locally stored records from offset `from` on.
     pub fn bytes_from(&self, from: Offset) -> u64 {
         let files = self.cold.list().files.iter();

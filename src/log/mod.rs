@@ -84,7 +84,9 @@ mod zeros;
 
 pub use commit_log::Log;
 pub use duramen_model::batch;
-pub(crate) use early_roll::{FILES_PER_RETENTION, segment_bytes_for};
+pub(crate) use early_roll::{
+    FILES_PER_RETENTION, is_surplus, is_surplus_segment, segment_bytes_for,
+};
 pub use entry::{
     Appended, Chunk, Entry, EntryPayload, Placed, ReadMode, ReadOutcome, Recovered, Removed,
     ResetTo, StoredEntry, Synced, Written,
@@ -98,6 +100,7 @@ pub use options::LogOptions;
 pub(crate) use space::FreeSpaceWaiter;
 pub(crate) use space::RESUME_BYTES;
 pub use space::{Priority, SpaceAccount, SpaceClaim};
+pub(crate) use trim::RetentionInputs;
 pub use view::LogView;
 
 #[cfg(test)]

@@ -8,6 +8,7 @@
 
 use super::checkpoint::{DurableLogPosition, LogRecoveryCheckpoint};
 use super::commit_log::{ActiveSegment, Log, sync_failed, write_failed};
+use super::early_roll::is_surplus_segment;
 use super::entry::Removed;
 use super::error::LogError;
 use super::frame::FrameHeader;
@@ -20,6 +21,17 @@ use duramen_metadata::coverage_point;
 use duramen_model::{Offset, RaftIndex, Timestamp};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+
+/// What one run of retention goes by, besides the log's limits.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct RetentionInputs {
+    /// The time at which ages are measured. With `None`, nothing expires by its timestamp.
+    pub now: Option<Timestamp>,
+    /// The records below this offset have expired, whatever their timestamps say.
+    pub expired_before: Offset,
+    /// Whether the size limit removes a large segment even if much less than the limit remains.
+    pub removes_oversized: bool,
+}
 
 impl Log {
     /// Removes all entries after `index` to resolve a Raft conflict. Those entries must be uncommitted. Blocks until
@@ -80,25 +92,47 @@ impl Log {
     /// record at or above `committed` are kept. Also closes the active segment once it reaches its maximum age, so that
     /// it can expire. Blocks on disk I/O.
     ///
+    /// A segment of more than a quarter of the size limit stays until the newer records alone reach that limit, unless
+    /// the disk is nearly full or the limit is below 64 KiB.
+    ///
     /// A segment whose timestamps cannot be read is removed once a later segment expires. Otherwise one bad sector
     /// could stop retention and let the disk fill up.
     ///
     /// # Errors
     /// As [`Log::truncate_before`].
     pub fn retain(&mut self, committed: Offset) -> Result<Removed, LogError> {
+        let now = Some(self.clock.wall());
+        self.retain_by(
+            RetentionInputs {
+                now,
+                expired_before: Offset(0),
+                removes_oversized: self.space.is_short(),
+            },
+            committed,
+        )
+    }
+
+    /// Like [`Log::retain`], for a log in a cluster.
+    pub(crate) fn retain_by(
+        &mut self,
+        inputs: RetentionInputs,
+        committed: Offset,
+    ) -> Result<Removed, LogError> {
         self.check_alive()?;
         if self.is_aged() {
             self.roll_if_space_allows()?;
         }
-        let (count, unjudged) = self.count_to_drop(committed);
+        let (count, unjudged) = self.count_to_drop(inputs, committed);
         let outcome = self.drop_front(count);
         let removed = self.poison_unless_full(outcome)?;
         Ok(Removed { unjudged, ..removed })
     }
 
-    /// Returns the offset at which the log would start after [`Log::retain`]. Blocks on disk I/O.
-    pub(crate) fn expired_end(&self, committed: Offset) -> Offset {
-        self.view.segments.load()[self.count_to_drop(committed).0].base
+    /// Returns the offset at which the log would start after [`Log::retain_by`], and the number of segments that would
+    /// stay because they cannot be read. Blocks on disk I/O.
+    pub(crate) fn expired_end(&self, inputs: RetentionInputs, committed: Offset) -> (Offset, u32) {
+        let (count, unjudged) = self.count_to_drop(inputs, committed);
+        (self.view.segments.load()[count].base, unjudged)
     }
 
     /// Removes whole segments whose records all lie below `offset`, since those records are no longer needed. If the
@@ -136,7 +170,7 @@ impl Log {
     /// Returns whether the oldest segment has exceeded the retention time. Blocks on disk I/O.
     pub(crate) fn has_expired_records(&self) -> bool {
         match &self.view.segments.load()[..] {
-            [oldest, _, ..] => self.is_expired(oldest) == Some(true),
+            [oldest, _, ..] => self.is_expired(oldest, self.clock.wall()) == Some(true),
             _ => self.is_active_expired(),
         }
     }
@@ -185,7 +219,7 @@ impl Log {
 
     /// Returns how many segments retention would remove from the start of the log, and how many old segments must be
     /// kept because they cannot be read.
-    fn count_to_drop(&self, committed: Offset) -> (usize, u32) {
+    fn count_to_drop(&self, inputs: RetentionInputs, committed: Offset) -> (usize, u32) {
         let segments = self.view.segments.load_full();
         let mut size = self.view.size_bytes();
         let mut count = 0;
@@ -195,8 +229,20 @@ impl Log {
             if !self.may_remove(segment, committed) {
                 break;
             }
-            let too_large = self.options.retention_bytes_max.is_some_and(|max| size > max);
-            let goes = if too_large { Some(true) } else { self.is_expired(segment) };
+            let too_large = self.options.retention_bytes_max.is_some_and(|max| {
+                if inputs.removes_oversized {
+                    size > max
+                } else {
+                    is_surplus_segment(extent.bytes, size, max)
+                }
+            });
+            let is_overdue =
+                segment.base < inputs.expired_before && extent.next <= inputs.expired_before;
+            let goes = if too_large || is_overdue {
+                Some(true)
+            } else {
+                inputs.now.map_or(Some(false), |now| self.is_expired(segment, now))
+            };
             match goes {
                 Some(false) => break,
                 // The last segment to remove must be readable, because the log has to remember its last entry's term.
@@ -211,11 +257,10 @@ impl Log {
 
     /// Returns whether all of a segment's records are older than the retention time, or `None` if their timestamps
     /// cannot be read.
-    fn is_expired(&self, segment: &Segment) -> Option<bool> {
+    fn is_expired(&self, segment: &Segment, now: Timestamp) -> Option<bool> {
         if self.options.retention_age_max.is_none() {
             return Some(false);
         }
-        let now = self.clock.wall();
         let is_old = |newest| self.exceeds_retention_age(newest, now);
         let earliest = legacy_newest_timestamp(self.disk.as_ref(), segment, &self.directory);
         if earliest.is_some_and(|newest| !is_old(newest)) {

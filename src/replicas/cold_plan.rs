@@ -50,6 +50,7 @@ pub(super) fn log_config(
             && times.into_iter().flatten().any(|time| time < SHORT_PERIOD_THRESHOLD),
     };
     LogConfig {
+        topic: plan.group.partition().map(|(topic, _)| topic),
         options,
         frame_bytes_max: LogOptions::FRAME_BYTES_MAX,
         durability: settings.durability,

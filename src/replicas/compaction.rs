@@ -160,13 +160,24 @@ impl ColdFilePeerClient for NodeCompactionService {
         self.topics.is_current()
     }
 
-    fn is_isolated(&self) -> bool {
-        // A mirror is not a member of a cluster, so it cannot be cut off from one.
+    fn has_cluster_time(&self) -> bool {
+        // Until it has read a catalogue, a member does not know that it has peers. A mirror has none.
+        let view = &self.topics.groups.view;
+        self.topics.read_only.is_some()
+            || view.control.catalogue().is_founded()
+                && view.leadership.cluster_time().is_confirmed()
+    }
+
+    fn is_upgraded_topic(&self, topic: TopicId) -> Option<bool> {
+        // A mirror cannot tell when its source stored a record.
         if self.topics.read_only.is_some() {
-            return false;
+            return Some(true);
         }
-        let leadership = &self.topics.groups.view.leadership;
-        leadership.leaderless_since(GroupId::CONTROLLER).is_some() || self.topics.is_isolated()
+        self.topics.control().catalogue().is_upgraded_topic(topic)
+    }
+
+    fn confirm_settings(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.topics.groups.view.leadership.target_confirmations().until_current())
     }
 
     fn read(

@@ -5,6 +5,7 @@ use crate::tree::task;
 use duramen_api::control::{ControlApi, until_catalogue};
 use duramen_metadata::cluster::Catalogue;
 use duramen_model::with_causes;
+use duramen_ops::data_dir::FORMAT_VERSION;
 use duramen_supervision::Supervisor;
 use slog::{Logger, warn};
 use std::sync::Arc;
@@ -32,9 +33,7 @@ pub(crate) fn spawn(
 async fn follow(partitions: Partitions, control: Arc<dyn ControlApi>, logger: Logger) {
     let mut catalogues = control.watch_with_restoring();
     let mut before: Option<Arc<Catalogue>> = None;
-    let history = Arc::clone(&partitions.0.context.history);
     let targets = partitions.0.context.leadership.target_confirmations();
-    let mut is_confirmed = false;
     let mut served_request = None;
     let mut is_current = false;
     loop {
@@ -56,12 +55,10 @@ async fn follow(partitions: Partitions, control: Arc<dyn ControlApi>, logger: Lo
         };
         step.end(followed.is_ok());
         // The replicas' settings count as current even if reconciliation failed, because one replica's problem must not
-        // stop retention for all others. The exception is a failure to write to the data directory, after which a
-        // replica may lack some of its new settings.
-        let has_settings = !matches!(followed, Err(ReconcileError::Record(_)));
-        if has_settings && std::mem::take(&mut is_confirmed) {
-            history.note_current_settings();
-        }
+        // stop retention for all others. The exception is a failure to raise the data directory's format, which comes
+        // before any setting is applied.
+        let has_settings = !matches!(followed, Err(ReconcileError::Record(_)))
+            || partitions.0.data_dir.has_format(FORMAT_VERSION);
         if has_settings && let Some(request) = served_request.take() {
             targets.confirm(request);
         }
@@ -76,10 +73,6 @@ async fn follow(partitions: Partitions, control: Arc<dyn ControlApi>, logger: Lo
                 }
             }
         };
-        let confirmed = async {
-            history.until_settings_awaited().await;
-            until_confirmed(&*control).await;
-        };
         let targets_confirmed = async {
             targets.until_requested().await;
             let request = targets.latest_request();
@@ -89,7 +82,6 @@ async fn follow(partitions: Partitions, control: Arc<dyn ControlApi>, logger: Lo
         tokio::select! {
             changed = catalogues.changed() => if changed.is_err() { return },
             () = again => {}
-            () = confirmed, if !is_confirmed => is_confirmed = true,
             request = targets_confirmed, if served_request.is_none() => served_request = Some(request),
         }
     }

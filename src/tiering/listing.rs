@@ -3,7 +3,7 @@
 
 use super::object::{TieredObject, conflict_name, parse_conflict, parse_start, start_name};
 use crate::log::cold::is_older;
-use crate::log::segment_bytes_for;
+use crate::log::is_surplus;
 use duramen_model::{Offset, Timestamp};
 use std::cmp::Reverse;
 use std::ops::Range;
@@ -173,7 +173,8 @@ impl PartitionObjectListing {
         let mut start = self.start();
         for object in &self.needed {
             let is_too_old = limits.age_max.is_some_and(|age| is_older(object.newest, age, now));
-            let is_surplus = limits.bytes_max.is_some_and(|max| is_surplus(object, size, max));
+            let is_surplus =
+                limits.bytes_max.is_some_and(|max| is_surplus(object.bytes, size, max));
             if !is_too_old && !is_surplus {
                 break;
             }
@@ -189,17 +190,5 @@ impl PartitionObjectListing {
         let objects = below.filter(|object| object.end <= self.start()).map(TieredObject::name);
         let starts = self.starts.iter().filter(|start| **start < self.start());
         objects.chain(starts.copied().map(start_name)).take(count).collect()
-    }
-}
-
-/// Returns whether size-based retention should delete the oldest object of a partition whose total size is `size`.
-///
-/// Normally it should as soon as `size` exceeds `limit`. A restore can produce objects that are larger than the segment
-/// size for this limit. Such an object is deleted only if at least `limit` bytes remain afterwards.
-fn is_surplus(oldest: &TieredObject, size: u64, limit: u64) -> bool {
-    if oldest.bytes <= segment_bytes_for(limit) {
-        size > limit
-    } else {
-        size.saturating_sub(oldest.bytes) >= limit
     }
 }

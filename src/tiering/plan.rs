@@ -127,8 +127,12 @@ impl ReplicaTieringState {
         // Retention must not pass a gap in the listing until a second listing has confirmed the gap. The missing object
         // may still exist, and its records may have newer timestamps than those after it.
         let seen = if self.gap.is_some() { listing.end() } else { covered };
-        let retained =
-            listing.retention_start(self.retention, pending, inputs.wall).min(seen).max(deleted);
+        let overdue = self.closing_times.expired_before(first, self.retention.age_max, inputs.wall);
+        let retained = listing
+            .retention_start(self.retention, pending, inputs.wall)
+            .max(overdue)
+            .min(seen)
+            .max(deleted);
         let awaits_leader = led.is_none() && (self.retention_target > covered || retained > first);
         let pause = self.listing_interval(covered, local.start(), awaits_leader);
         let lists = now - listed_at >= pause

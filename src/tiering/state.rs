@@ -2,8 +2,10 @@
 //! are due, and `sync_cycle.rs` issues them one after another.
 
 use super::sync_cycle::TieringSyncCycle;
-use crate::history::{RecordLifecycleCommand, RecordLifecycleInputs};
-use crate::tiering::{PartitionObjectListing, TieredRetentionLimits};
+use crate::history::{
+    ClosingTimes, LogHousekeepingOutcome, RecordLifecycleCommand, RecordLifecycleInputs,
+};
+use crate::tiering::{PartitionObjectListing, TieredObject, TieredRetentionLimits};
 use duramen_model::{Offset, Term};
 use std::ops::Range;
 use std::sync::Arc;
@@ -39,6 +41,7 @@ pub struct TopicTieringSettings {
 #[derive(Debug, Clone, Default)]
 pub struct ReplicaTieringState {
     pub(super) retention: TieredRetentionLimits,
+    pub(super) closing_times: Arc<ClosingTimes>,
     pub(super) has_store: bool,
     /// Whether the log has been opened since the replica last restarted.
     pub(super) is_open: bool,
@@ -118,6 +121,10 @@ impl ReplicaTieringState {
         self.floor.max(deleted) < local_start
     }
 
+    pub(crate) fn objects(&self) -> &[TieredObject] {
+        self.listing.objects()
+    }
+
     pub(crate) fn removable_before(&self) -> Offset {
         self.removable_before
     }
@@ -135,10 +142,14 @@ impl ReplicaTieringState {
 
     pub(crate) fn on_housekeeping_done(
         &mut self,
-        wanted: Option<Offset>,
+        done: &LogHousekeepingOutcome,
         inputs: &RecordLifecycleInputs<'_>,
         out: &mut Vec<RecordLifecycleCommand>,
     ) {
+        if let Some(times) = &done.closing_times {
+            self.closing_times = Arc::clone(times);
+        }
+        let wanted = done.retention_target;
         if wanted > Some(self.retention_target) {
             self.poll_interval = Duration::ZERO;
         }

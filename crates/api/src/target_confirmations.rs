@@ -1,4 +1,5 @@
-//! Lets a leader make sure that its target replicas come from a current catalogue.
+//! Lets a leader make sure that its target replicas come from a current catalogue. Retention does the same for a
+//! topic's settings.
 //!
 //! A stale catalogue can still list a replica that an earlier leader has removed. That replica's node deletes it as soon
 //! as it learns of the removal, so making it a voter again can cost the Raft group its majority for good.
@@ -13,6 +14,7 @@ pub struct TargetConfirmations {
     requested: AtomicU64,
     confirmed: AtomicU64,
     new_request: Notify,
+    new_confirmation: Notify,
 }
 
 /// The sequence number of a request to [`TargetConfirmations`].
@@ -32,6 +34,19 @@ impl TargetConfirmations {
         self.confirmed.load(Ordering::Acquire) >= request.0
     }
 
+    /// Makes a request, and resolves once it is confirmed.
+    #[doc(hidden)]
+    pub async fn until_current(&self) {
+        let request = self.request();
+        loop {
+            let confirmation = self.new_confirmation.notified();
+            if self.is_confirmed(request) {
+                return;
+            }
+            confirmation.await;
+        }
+    }
+
     /// Resolves once there is an unconfirmed request. Only one task may wait at a time.
     pub async fn until_requested(&self) {
         while self.is_confirmed(self.latest_request()) {
@@ -47,6 +62,7 @@ impl TargetConfirmations {
     /// Confirms `request` and all earlier ones.
     pub fn confirm(&self, request: ConfirmationRequest) {
         self.confirmed.fetch_max(request.0, Ordering::AcqRel);
+        self.new_confirmation.notify_waiters();
     }
 }
 

@@ -14,12 +14,14 @@ use crate::log::{LogOptions, loss_marker};
 use crate::tiering::{ReplicaTieringDeps, TopicTieringSettings};
 use actix::Context;
 use arc_swap::ArcSwap;
-use duramen_model::Durability;
+use duramen_model::{Durability, TopicId};
 use std::sync::Arc;
 
 /// A snapshot of a log's configuration. It is replaced as a whole when a setting changes.
 #[derive(Debug)]
 pub(crate) struct LogConfig {
+    /// `None` for the controller's log, and for a log outside a node.
+    pub topic: Option<TopicId>,
     /// The log's options. In a tiered replica, the retention limits here apply only to the local disk.
     pub options: LogOptions,
     /// The frame size limit of the open log, which overrides the one in `options`. A log must be able to store any
@@ -43,6 +45,7 @@ impl LogConfig {
         Self {
             frame_bytes_max: options.frame_bytes_max,
             options,
+            topic: None,
             durability,
             early_roll_bytes: None,
             rules: TopicCompactionRules::new(CompactionMode::DropAborted),

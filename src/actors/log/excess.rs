@@ -1,6 +1,7 @@
 //! Describes how far a replica exceeds its size limit, and how its open segment contributes to that.
 
 use super::plan::LogPlan;
+use crate::log::is_surplus_segment;
 
 /// A replica that is larger than `retention_bytes` or `local_retention_bytes` allows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,6 +22,8 @@ pub struct OversizedReplicaReport {
     /// The size of the oldest cold file. It is set only if retention keeps that file because the replica would be
     /// smaller than its size limit without it.
     pub kept_file_bytes: Option<u64>,
+    /// The size of the oldest segment, if retention keeps it for the same reason.
+    pub kept_segment_bytes: Option<u64>,
 }
 
 impl LogPlan {
@@ -45,6 +48,9 @@ impl LogPlan {
             closes_for_store: limit_bytes < open_bytes && open_bytes <= total_bytes,
             rolls_early: config.early_roll_bytes.is_some(),
             kept_file_bytes: self.kept_file_bytes(limit_bytes),
+            kept_segment_bytes: log.oldest_closed_bytes().filter(|bytes| {
+                config.tier.is_none() && !is_surplus_segment(*bytes, size_bytes, limit_bytes)
+            }),
         })
     }
 

@@ -18,6 +18,7 @@ use super::saved_state::{read_hard_state, recover_producers};
 use super::worker::{LogWorker, LogWorkerFailure};
 use crate::actors::inspection::inspect_log;
 use crate::actors::raft::{LogReady, WaitOver};
+use crate::history::ClosingTimes;
 use crate::history::runner::RecordLifecycleTaskDeps;
 use crate::log::{FreeSpaceWaiter, Log, Priority, RESUME_BYTES, Recovered, loss_marker};
 use crate::partition::published::Phase;
@@ -44,6 +45,8 @@ pub(crate) struct OpenLogWithJobState {
     pub fence: FenceToken,
     pub log: Log,
     pub cold: Arc<RecordLifecycleTaskDeps>,
+    /// Loaded by housekeeping.
+    pub closing_times: Option<Arc<ClosingTimes>>,
     /// The append that is waiting for the journal's next sync round. No other job begins until its result is reported.
     pub(super) staged: Option<AppendAwaitingJournalSync>,
     /// The time of the oldest unsynced write, if the durability is `interval`.
@@ -227,6 +230,7 @@ impl OpenLogWithJobState {
             fence,
             log,
             cold,
+            closing_times: None,
             staged: None,
             dirty_since: None,
             has_loss_marker,

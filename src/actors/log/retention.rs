@@ -8,7 +8,7 @@ use crate::actors::inspection::inspect_log;
 use crate::history::{LogHousekeepingOutcome, LogHousekeepingPlan, RecordRemovalConstraints};
 use crate::log::cold::ColdList;
 use crate::log::producers::ProducerTable;
-use crate::log::{LogError, Priority, Removed};
+use crate::log::{LogError, Priority, Removed, RetentionInputs};
 use duramen_metadata::{coverage_point, knob};
 use duramen_model::{Disposition, Offset, RaftIndex, with_causes};
 use duramen_observe::Wait;
@@ -44,6 +44,7 @@ impl OpenLogWithJobState {
             && !self.cold.is_held()
         {
             done.retention_target = self.remove_old(removal)?;
+            done.closing_times.clone_from(&self.closing_times);
         } else {
             done.is_held_by_backup = true;
         }
@@ -68,24 +69,25 @@ impl OpenLogWithJobState {
         Ok(())
     }
 
-    /// Removes old records. A tiered replica keeps expired records until the object store has them, so for such a
-    /// replica this returns the offset up to which retention wants to remove records.
+    /// Removes old records. Retention keeps them until the object store has them, or until their removal is approved.
+    /// Returns the offset up to which it wants to remove more.
     fn remove_old(
         &mut self,
-        mut removal: RecordRemovalConstraints,
+        removal: RecordRemovalConstraints,
     ) -> Result<Option<Offset>, LogError> {
-        // When disk space is short, apply the retention limits even if they may be out of date. A node with a full disk
-        // may be unable to learn newer settings until retention has made room.
-        removal.applies_limits = removal.applies_limits || self.is_short_of_space();
-        // Do not apply the limits if a newer configuration is waiting, because it may have raised them. Housekeeping
-        // runs again once the log has adopted that configuration.
-        removal.applies_limits = removal.applies_limits && self.plan.is_newest(&self.config);
+        let (inputs, granted) = self.retention_inputs(removal);
         let published = &self.plan.published;
         let committed = published.removable();
         self.log.keep_after(published.committed_index());
         let needed_from = published.needed_from();
         let deleted = published.deleted_before();
-        let mut wanted = self.trim_cold(deleted.max(needed_from).min(committed), removal)?;
+        let mut wanted = None;
+        if !removal.keeps_list && !self.cold.store.view().is_empty() {
+            self.delete_cold(deleted.max(needed_from).min(committed))?;
+            if !removal.is_compacting {
+                wanted = Some(self.retain_cold(inputs, granted)?);
+            }
+        }
         if deleted > self.log.view().start() {
             coverage_point!("retention.releasing-deleted-records");
             let released = self.log.release(deleted.min(committed));
@@ -102,9 +104,7 @@ impl OpenLogWithJobState {
         let has_cold = removal.is_compacting || !self.cold.store.view().is_empty();
         let retained = match needed_from.min(committed) {
             _ if has_cold => self.release_to_cold(committed),
-            Offset(0) if removal.applies_limits => {
-                self.retain_segments(committed, removal.uploaded_before, &mut wanted)
-            }
+            Offset(0) => self.retain_segments(inputs, committed, granted, &mut wanted),
             needed_from => self.log.release(needed_from),
         };
         let removed = self.unless_fatal(retained, "retention removed nothing")?;
@@ -122,31 +122,60 @@ impl OpenLogWithJobState {
             info!(self.plan.logger, "retention removed segments"; "segments" => removed.segments,
                 "bytes" => removed.bytes, "log_start" => self.log.view().start().0);
         }
-        Ok(wanted)
+        let start = self.cold.store.view().start_with(self.log.view().start());
+        Ok(wanted.filter(|wanted| *wanted > start || self.config.tier.is_some()))
+    }
+
+    /// Returns what retention goes by, and the offset below which it may remove records now.
+    fn retention_inputs(&mut self, removal: RecordRemovalConstraints) -> (RetentionInputs, Offset) {
+        let options = &self.config.options;
+        let has_limits =
+            options.retention_age_max.is_some() || options.retention_bytes_max.is_some();
+        let is_short = has_limits && self.is_short_of_space();
+        let now = removal.has_cluster_time.then(|| self.plan.clock.wall());
+        let inputs = RetentionInputs {
+            now,
+            expired_before: now.map_or(Offset(0), |now| self.update_closing_times(now)),
+            // A full disk takes no newer records, for which a large segment would otherwise wait.
+            removes_oversized: is_short || self.config.tier.is_some(),
+        };
+        // A node with a full disk may be unable to learn newer settings until retention has made room.
+        let approval = removal.approval.filter(|approval| approval.is_confirmed || is_short);
+        let granted = removal.uploaded_before.or(approval.map(|approval| approval.before));
+        // A newer configuration may have raised the limits. Housekeeping runs again once the log has adopted it.
+        (inputs, granted.filter(|_| self.plan.is_newest(&self.config)).unwrap_or_default())
     }
 
     /// Returns whether the free disk space is at most twice the reserve. At the same threshold, a running backup stops
     /// suspending the removal of records.
     fn is_short_of_space(&self) -> bool {
         let free_bytes_min = self.plan.options.reserve_free_bytes.saturating_mul(2);
-        self.plan.disk.free_bytes(&self.plan.directory).is_ok_and(|free| free <= free_bytes_min)
+        self.log.space().is_short()
+            || self
+                .plan
+                .disk
+                .free_bytes(&self.plan.directory)
+                .is_ok_and(|free| free <= free_bytes_min)
     }
 
-    /// Removes the segments that exceed the retention limits. A tiered replica removes only records before `granted`,
-    /// which the object store is known to have. It sets `wanted` to the offset at which the expired records end.
+    /// Removes the segments that exceed the retention limits and end at or before `granted`. Sets `wanted` to the offset
+    /// at which the expired records end.
     fn retain_segments(
         &mut self,
+        inputs: RetentionInputs,
         committed: Offset,
-        granted: Option<Offset>,
+        granted: Offset,
         wanted: &mut Option<Offset>,
     ) -> Result<Removed, LogError> {
-        let Some(granted) = granted else { return self.log.retain(committed) };
         if self.plan.excess().is_some_and(|excess| excess.closes_for_store) {
             self.log.roll_if_space_allows()?;
         }
-        let removed = self.log.retain(committed.min(granted))?;
-        *wanted = Some(self.log.expired_end(committed));
-        Ok(removed)
+        // A segment without records ends where the log starts, and needs no approval.
+        let granted = granted.max(self.log.view().start());
+        let removed = self.log.retain_by(inputs, committed.min(granted))?;
+        let (expired_end, unjudged) = self.log.expired_end(inputs, committed);
+        *wanted = Some(expired_end);
+        Ok(Removed { unjudged, ..removed })
     }
 
     /// Tolerates a non-fatal error of a housekeeping step, which the next housekeeping run retries. Such an error is

@@ -3,18 +3,20 @@
 use super::wording::{blank_explanation, format_size};
 use super::{Explanation, NodeDiagnosticSnapshot, PartitionFacts, Reason};
 
-/// Reports a record with a future timestamp, which keeps its segment and all later ones from expiring.
+/// Reports a record with a future timestamp, which can keep its segment and all later ones from expiring.
 pub(super) fn explain_future_timestamp(partition_facts: &PartitionFacts) -> Option<Explanation> {
     let (offsets, timestamp) = partition_facts.future_timestamp.clone()?;
     let first = offsets.start;
     let end = offsets.end;
     Some(Explanation {
         sentence: format!(
-            "retention by age stops at offset {first}: a record from there to before {end} has the \
+            "retention by age may stop at offset {first}: a record from there to before {end} has the \
              timestamp {}, which is in the future",
             timestamp.rfc3339()
         ),
-        next: "that record and all later ones stay until it is old enough".into(),
+        next: "its age counts from when its segment closes, unless it was stored before cluster \
+               protocol 17: then it and all later records stay until its timestamp is old enough"
+            .into(),
         advice: format!(
             "delete the records before offset {end} (kafka-delete-records), or set retention_bytes; \
              the topic setting message.timestamp.after.max.ms rejects such records"
@@ -34,20 +36,19 @@ pub(super) fn too_large(
     let open = format_size(excess.open_bytes);
     let closes_at = format_size(excess.open_bytes_max);
     let mut advice = String::new();
-    let next = if let Some(file_bytes) = excess.kept_file_bytes {
+    let next = if let Some(file_bytes) = excess.kept_file_bytes.or(excess.kept_segment_bytes) {
         advice = format!(
             "to remove all records of the topic now: duramen topic alter {topic} --set \
              retention_age=1s, and once they are gone, set retention_age back"
         );
         format!(
-            "its oldest file of restored or compacted records has {}, and stays until the newer \
-             records alone reach the limit",
+            "its oldest file has {}, and stays until the newer records alone reach the limit",
             format_size(file_bytes)
         )
     } else if excess.open_bytes > excess.limit_bytes && !excess.closes_for_store {
         advice = format!(
-            "to remove all records of that segment now: duramen topic alter {topic} --set \
-             segment_age_max=1s, and once they are gone, --set segment_age_max="
+            "to close that segment now, which on a nearly full disk removes all its records: \
+             duramen topic alter {topic} --set segment_age_max=1s, and afterwards --set segment_age_max="
         );
         if !excess.rolls_early {
             advice +=
@@ -55,11 +56,11 @@ pub(super) fn too_large(
         }
         if excess.open_bytes < excess.open_bytes_max {
             format!(
-                "the open segment has {open}, and its space is freed when it is closed, at \
+                "the open segment has {open}, and stays at least until it is closed, at \
                  {closes_at} or by its age"
             )
         } else {
-            format!("the open segment has {open}, and is deleted after the next append")
+            format!("the open segment has {open}, and is closed by the next append")
         }
     } else if partition_facts.tiering.is_some() {
         "space is freed as soon as the oldest segments are in the store".into()

@@ -11,11 +11,16 @@ use duramen_observe::Mail;
 use duramen_supervision::{ActorRef, AskError, Receives, Refused, Reply};
 use std::sync::Arc;
 
-/// Asks the compactor to execute a compaction run.
+/// Asks the compactor to execute a compaction run, once the controller has confirmed the topic's settings.
 pub(super) async fn run_compaction(
     compactor: ActorRef<CompactorActor>,
     task: CompactionRunTask,
 ) -> CompactionRunOutcome {
+    if !task.session.node().confirm_settings().await
+        || task.session.worker.plan.config().rules != task.rules
+    {
+        return CompactionRunOutcome::Dropped;
+    }
     match call(compactor, |reply| QueuePass { task, reply }).await {
         Ok(outcome) => outcome,
         // The compactor is out of service. Fail instead of waiting for it, because a queued run blocks retention.

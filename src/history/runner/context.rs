@@ -4,20 +4,30 @@
 use crate::actors::compactor::Compactor;
 use bytes::Bytes;
 use duramen_api::names::NodeNameLookup;
-use duramen_model::{GroupId, NodeId};
+use duramen_model::{GroupId, NodeId, TopicId};
 use futures_util::future::BoxFuture;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
 use tokio::sync::Notify;
 
-/// The cluster operations that cold files depend on.
+/// How long a replica waits for the controller to confirm its settings.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The cluster operations that retention and cold files depend on.
 pub(crate) trait ColdFilePeerClient: Send + Sync {
     /// Whether the node has caught up with the catalogue.
     fn is_current(&self) -> bool;
 
-    /// Returns whether this node is cut off from enough peers that they could change the catalogue without it.
-    fn is_isolated(&self) -> bool;
+    /// Returns whether records may expire by this node's clock.
+    fn has_cluster_time(&self) -> bool;
+
+    /// Returns whether a topic may hold records from before cluster protocol 17, or `None` if that is not known yet.
+    fn is_upgraded_topic(&self, topic: TopicId) -> Option<bool>;
+
+    /// Resolves once the node's replicas have all settings that were committed before the first poll.
+    fn confirm_settings(&self) -> BoxFuture<'_, ()>;
 
     /// Reads bytes of a cold file from the group's replica on another node. Returns no bytes at the end of the file.
     fn read(
@@ -40,21 +50,13 @@ pub(crate) struct NodeWideRecordLifecycleState {
     /// the replicas, which own this context.
     peers: OnceLock<Weak<dyn ColdFilePeerClient>>,
     are_cold_files_allowed: AtomicBool,
-    /// Whether the topics' settings have yet to be confirmed as current, after the node started or was disconnected.
-    awaits_settings: AtomicBool,
-    settings_awaited: Notify,
     /// Notified when a replica asks which of its tombstones may expire.
     pub expiry_limit_requested: Notify,
 }
 
 impl NodeWideRecordLifecycleState {
     pub fn new(names: NodeNameLookup, compactor: Compactor) -> Self {
-        Self {
-            compactor: Some(compactor),
-            names,
-            awaits_settings: AtomicBool::new(true),
-            ..Self::default()
-        }
+        Self { compactor: Some(compactor), names, ..Self::default() }
     }
 
     pub fn connect(&self, peers: Weak<dyn ColdFilePeerClient>) {
@@ -66,28 +68,32 @@ impl NodeWideRecordLifecycleState {
         self.are_cold_files_allowed.store(true, Ordering::Release);
     }
 
-    /// Waits until the replicas need to have their settings confirmed against a current catalogue.
-    pub async fn until_settings_awaited(&self) {
-        while !self.awaits_settings.load(Ordering::Acquire) {
-            self.settings_awaited.notified().await;
+    /// Has the replicas' settings brought up to date, and returns whether that has succeeded in time.
+    pub(super) async fn confirm_settings(&self) -> bool {
+        if self.is_outside_node() {
+            return true;
         }
+        let confirmed = async {
+            match self.peers.get().and_then(Weak::upgrade) {
+                Some(peers) => peers.confirm_settings().await,
+                None => std::future::pending().await,
+            }
+        };
+        tokio::time::timeout(CONFIRM_TIMEOUT, confirmed).await.is_ok()
     }
 
-    /// Records that the replicas have received their settings from a catalogue that was confirmed as current.
-    pub fn note_current_settings(&self) {
-        self.awaits_settings.store(false, Ordering::Release);
+    pub(super) fn has_cluster_time(&self) -> bool {
+        self.is_outside_node()
+            || self.peers.get().and_then(Weak::upgrade).is_some_and(|it| it.has_cluster_time())
     }
 
-    /// Returns whether the topics' settings on this node are known to be current.
-    ///
-    /// After the node has been disconnected, this returns `false` until [`NodeWideRecordLifecycleState::note_current_settings`] is
-    /// called. Reconnecting is not enough, because the catalogue catches up only later.
-    pub(super) fn has_current_settings(&self) -> bool {
-        if self.peers.get().and_then(Weak::upgrade).is_some_and(|peers| peers.is_isolated()) {
-            self.awaits_settings.store(true, Ordering::Release);
-            self.settings_awaited.notify_one();
-        }
-        !self.awaits_settings.load(Ordering::Acquire)
+    /// Returns whether the log has no other source of settings or time. A starting node has one, but no `peers` yet.
+    fn is_outside_node(&self) -> bool {
+        self.compactor.is_none()
+    }
+
+    pub(super) fn is_upgraded_topic(&self, topic: TopicId) -> Option<bool> {
+        self.peers.get()?.upgrade()?.is_upgraded_topic(topic)
     }
 
     /// Returns access to the other nodes, or `None` while this node is not yet allowed to write cold files.

@@ -3,9 +3,9 @@
 use super::ColdFileListChangeRequest;
 use crate::actors::log::open_log::OpenLogWithJobState;
 use crate::actors::log::worker::LogWorkerFailure;
-use crate::history::{Event, RecordRemovalConstraints};
+use crate::history::Event;
 use crate::log::cold::{Change, ColdList};
-use crate::log::{Local, LogError, Removed, ResetTo};
+use crate::log::{Local, LogError, Removed, ResetTo, RetentionInputs};
 use duramen_model::{Disposition, Offset};
 use duramen_observe::Wait;
 use slog::info;
@@ -32,33 +32,32 @@ impl OpenLogWithJobState {
         }
     }
 
-    /// Removes the records in cold files that are below `deleted` or exceed the retention limits. For a tiered replica,
-    /// returns the offset up to which retention could remove records once they are in the object store.
-    pub(crate) fn trim_cold(
+    /// Removes the records in cold files that are below `deleted`.
+    pub(crate) fn delete_cold(&self, deleted: Offset) -> Result<(), LogError> {
+        self.remove_cold(self.cold.store.view().remove_before(deleted))
+    }
+
+    /// Removes the records in cold files that exceed the retention limits and are below `granted`. Returns the offset up
+    /// to which records exceed the limits.
+    pub(crate) fn retain_cold(
         &self,
-        deleted: Offset,
-        removal: RecordRemovalConstraints,
-    ) -> Result<Option<Offset>, LogError> {
-        if removal.keeps_list || self.cold.store.view().is_empty() {
-            return Ok(None);
-        }
-        self.remove_cold(self.cold.store.view().remove_before(deleted))?;
-        if removal.is_compacting || !removal.applies_limits {
-            return Ok(None);
-        }
-        let age_max = self.config.options.retention_age_max;
+        inputs: RetentionInputs,
+        granted: Offset,
+    ) -> Result<Offset, LogError> {
+        let age_max = inputs.now.and(self.config.options.retention_age_max);
         let bytes_max = self.config.options.retention_bytes_max;
-        let now = self.plan.clock.wall();
+        let now = inputs.now.unwrap_or_default();
         let view = self.cold.store.view();
-        let Some(granted) = removal.uploaded_before else {
+        let change = if self.config.tier.is_some() {
+            view.evict(age_max, bytes_max, self.log.view().size_bytes(), now)
+        } else {
             let local = Local { log: self.log.view(), cold: Arc::clone(&view) };
-            let change = view.retain(age_max, bytes_max, local.bytes_after_cold(), now);
-            return self.remove_cold(change).map(|()| None);
+            view.retain(age_max, bytes_max, local.bytes_after_cold(), now)
         };
-        let change = view.evict(age_max, bytes_max, self.log.view().size_bytes(), now);
         let wanted = change.map_or(view.start(), |change| change.list().start);
-        self.remove_cold(view.remove_before(wanted.min(granted)))?;
-        Ok(Some(wanted))
+        let wanted = wanted.max(inputs.expired_before.min(view.end()));
+        self.delete_cold(wanted.min(granted))?;
+        Ok(wanted)
     }
 
     fn remove_cold(&self, change: Option<Change>) -> Result<(), LogError> {

@@ -10,7 +10,7 @@ use crate::actors::tiering::SharedObjectStoreHandle;
 use crate::history::{
     ColdFileCopyOutcome, ColdFileCopySource, CompactionRunOutcome, Event, FollowerProgressTracker,
     LocalLogOffsetsAndSize, LogHousekeepingPlan, RecordLifecycleCommand, RecordLifecycleInputs,
-    RecordLifecycleStateMachine,
+    RecordLifecycleStateMachine, RemovalApproval,
 };
 use crate::log::cold::ColdList;
 use crate::log::compact::CompactionRunProgress;
@@ -171,7 +171,7 @@ impl LogActor {
             is_held_by_backup: node.backup_holds.is_held(),
             names: &node.names,
             is_current: node.peers().is_some_and(|peers| peers.is_current()),
-            has_current_settings: node.has_current_settings(),
+            has_cluster_time: node.has_cluster_time(),
             compaction_requests: published.history().requests(),
             wants_purge: published.wants_purge(&bounds),
             cold: local.as_ref().map_or(&no_files, |local| local.cold.list()),
@@ -200,6 +200,9 @@ impl LogActor {
         for command in commands {
             match command {
                 RecordLifecycleCommand::RunHousekeeping => self.run_retention(),
+                RecordLifecycleCommand::ApproveRemoval(before) => {
+                    self.approve_removal(before, context)
+                }
                 RecordLifecycleCommand::RequestExpiryLimit => {
                     self.plan.shared.history.expiry_limit_requested.notify_one()
                 }
@@ -218,6 +221,13 @@ impl LogActor {
                 RecordLifecycleCommand::Log(note) => self.log_note(note),
             }
         }
+    }
+
+    fn approve_removal(&self, before: Offset, context: &mut Context<Self>) {
+        let node = Arc::clone(&self.plan.shared.history);
+        let approval =
+            async move { RemovalApproval { before, is_confirmed: node.confirm_settings().await } };
+        self.report_when_done(approval, Event::RemovalApproved, context);
     }
 
     /// Resets the published progress before a compaction run or a copy of cold files starts. Returns the session and a

@@ -8,6 +8,7 @@
 //! list of cold files yet. That list is changed only by log jobs ([`list`]), so its changes are ordered with the log's
 //! other writes.
 
+mod ages;
 mod calls;
 pub(crate) mod compaction_run;
 mod context;

@@ -59,3 +59,18 @@ fn only_a_segment_beyond_the_limit_is_closed_into_the_reserve() {
         log.append(&[data(3, 1, &[value(3, 700)])]).unwrap_err();
     }
 }
+
+#[test]
+fn an_oversized_segment_stays_until_the_newer_records_reach_the_size_limit() {
+    let options = LogOptions {
+        retention_bytes_max: Some(100_000),
+        segment_bytes_max: 200_000,
+        frame_bytes_max: 200_000,
+        ..LogOptions::default()
+    };
+    let (mut log, _) = open(&SimDisk::new(), &options).unwrap();
+    assert_eq!(append(&mut log, &[60_000; 4]), 2);
+    assert_eq!(log.retain(log.next_offset()).unwrap().segments, 0);
+    append(&mut log, &[60_000]);
+    assert_eq!(log.retain(log.next_offset()).unwrap().segments, 1);
+}

@@ -1,6 +1,7 @@
 //! Fuzzes the small files of a node: votes, the producers' checkpoint, the metadata files of its data directory, and
 //! the audit log's lines.
 
+use crate::history::ClosingTimes;
 use crate::log::disk::{Disk, SimDisk};
 use crate::log::producers::{self, ProducerTable};
 use crate::log::{LogError, stable};
@@ -22,7 +23,10 @@ pub(super) fn run(bytes: &[u8]) {
         0 => vote(bytes),
         1 => drop(HardState::decode(1, ME, bytes)),
         2 => vote_file(bytes),
-        3 => checkpoint(bytes),
+        3 => {
+            checkpoint(bytes);
+            closing_times(bytes);
+        }
         4 => check_json_round_trip::<Cluster>(bytes),
         5 => replicas(bytes),
         6 => check_json_round_trip::<MirrorOf>(bytes),
@@ -68,6 +72,15 @@ fn checkpoint(bytes: &[u8]) {
         Err(LogError::ProducersDamaged { .. }) => {}
         Err(error) => panic!("{error}"),
     }
+}
+
+/// Wraps the bytes in a file with a valid checksum, and loads that file as a replica's closing times.
+fn closing_times(bytes: &[u8]) {
+    let disk = disk_with("closed", &stable::encode(*b"DCLO", 1, bytes));
+    let directory = Path::new(DIRECTORY);
+    let Ok(Some(times)) = ClosingTimes::read(&disk, directory) else { return };
+    times.save(&disk, directory).expect("nothing fails");
+    assert_eq!(ClosingTimes::read(&disk, directory).expect("written by us"), Some(times));
 }
 
 fn disk_with(name: &str, bytes: &[u8]) -> SimDisk {

@@ -177,7 +177,7 @@ fn only_the_policy_delete_expires_records_and_explain_names_a_timestamp_that_pre
     until("the newest topic has expired", || start("both") == Offset(1));
     assert_eq!(kept.map(|(topic, _)| start(topic)), [Offset(0); 3]);
     let explained = typed(&node, "explain partition future/0");
-    assert!(explained.contains("retention by age stops at offset 0"), "{explained}");
+    assert!(explained.contains("retention by age may stop at offset 0"), "{explained}");
 }
 
 #[test]

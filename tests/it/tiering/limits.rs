@@ -54,7 +54,7 @@ fn an_open_segment_beyond_retention_bytes_stays_and_the_commands_say_how_to_free
     let said = typed(&node, &format!("topic alter t {limits}"));
     let advice = "t --set segment_age_max=1s";
     assert!(said.contains("stays until it is full") && said.contains(advice), "{said}");
-    until_explained(&node, "is freed when it is closed, at 256.0 MiB");
+    until_explained(&node, "until it is closed, at 256.0 MiB");
     until_explained(&node, advice);
     append(&node, 12..14);
     node.await_message("t/0/log/flush", "Tend", duramen::observe::Outcome::Done);

@@ -389,11 +389,11 @@ fn space_note(topic: &TopicDescription, key: &str) -> Option<String> {
             return Some(format!("{key} frees no space while the topic's cleanup lacks delete"));
         }
         "retention_bytes" => format!(
-            "closed segments beyond this limit are deleted within a minute. An open segment that \
-             is larger stays until it is full (segment_bytes_max), and is then deleted with all \
-             its records. To remove it now: duramen topic alter {name} --set segment_age_max=1s, \
-             and once it is gone, --set segment_age_max=\n      A file of restored or compacted \
-             records stays until the newer records alone reach the limit"
+            "closed segments beyond this limit are deleted within a minute. A file of more than a \
+             quarter of the limit stays until the newer records alone reach the limit.\n      \
+             The open segment stays until it is full (segment_bytes_max). On a nearly full disk, \
+             this deletes it with all its records: duramen topic alter {name} --set \
+             segment_age_max=1s, and once it is gone, --set segment_age_max="
         ),
         _ => return None,
     };

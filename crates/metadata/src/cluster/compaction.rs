@@ -7,7 +7,7 @@
 
 use super::catalogue::{INTERNAL, TopicSettings};
 use super::command::Rejection;
-use super::hidden_settings::STORE_MARKER;
+use super::hidden_settings::describes_cluster;
 use super::tiering::REMOTE_STORAGE;
 use super::topic_settings::{CLEANUP, CLEANUP_KEEP, has_no_effect};
 use duramen_model::COLD_FILES_SINCE;
@@ -80,7 +80,7 @@ impl TopicSettings {
     #[must_use]
     pub fn for_replica(&self, protocol: u32) -> Self {
         let mut settings = self.clone();
-        settings.0.remove(STORE_MARKER);
+        settings.0.retain(|key, _| !describes_cluster(key));
         if protocol >= COLD_FILES_SINCE && self.asks_compaction() {
             settings.0.insert(MAY_COMPACT.into(), "true".into());
         }

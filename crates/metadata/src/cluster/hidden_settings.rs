@@ -7,7 +7,7 @@ use super::catalogue::{Catalogue, TopicSettings};
 use super::check::TopicSettingValueType;
 use super::command::Command;
 use super::tables::TABLE_PARTITIONS;
-use duramen_model::{FIRST_TOPIC, TABLES_SINCE, TopicName};
+use duramen_model::{CLUSTER_VIEW_SINCE, FIRST_TOPIC, TABLES_SINCE, TopicId, TopicName};
 
 /// The first cluster protocol version in which a marker object identifies the cluster's object store.
 pub const STORE_MARKER_SINCE: u32 = 12;
@@ -16,11 +16,13 @@ const EARLY_ROLL_SINCE: u32 = 12;
 
 /// The key for the id of the marker object that identifies the cluster's object store. It is set on the topic `log`,
 /// because that topic is never deleted.
-pub(super) const STORE_MARKER: &str = "store_marker";
+const STORE_MARKER: &str = "store_marker";
 /// The key that makes segments roll at a fraction of the topic's `retention_bytes`. It is present only if that limit
 /// was set under protocol [`EARLY_ROLL_SINCE`] or later. Older limits are exempt, because smaller segments would let
 /// retention remove records that it has kept so far, and an upgrade must not delete anything.
 const EARLY_ROLL: &str = "early_roll";
+/// The key for the highest id of a topic that existed before protocol 17. It is set on the topic `log` by the upgrade.
+const LAST_UPGRADED_TOPIC: &str = "last_upgraded_topic";
 const RETENTION_BYTES: &str = "retention_bytes";
 
 /// Returns whether `name` is a hidden setting.
@@ -28,11 +30,17 @@ pub fn is_hidden_setting(name: &str) -> bool {
     kind_of(name).is_some()
 }
 
+/// Returns whether the hidden setting `name` describes the cluster, rather than the topic that holds it.
+pub(super) fn describes_cluster(name: &str) -> bool {
+    [STORE_MARKER, LAST_UPGRADED_TOPIC].contains(&name)
+}
+
 /// Returns the type of the hidden setting `name`, and the first protocol version that accepts it.
 pub(super) fn kind_of(name: &str) -> Option<(TopicSettingValueType, u32)> {
     match name {
         STORE_MARKER => Some((TopicSettingValueType::Service, STORE_MARKER_SINCE)),
         EARLY_ROLL => Some((TopicSettingValueType::OneOf(&["true"]), EARLY_ROLL_SINCE)),
+        LAST_UPGRADED_TOPIC => Some((TopicSettingValueType::Count, CLUSTER_VIEW_SINCE)),
         TABLE_PARTITIONS => Some((TopicSettingValueType::Count, TABLES_SINCE)),
         _ => None,
     }
@@ -62,6 +70,20 @@ impl TopicSettings {
 }
 
 impl Catalogue {
+    /// Returns whether a topic existed when the cluster was upgraded to protocol 17, or `None` before that upgrade.
+    #[doc(hidden)]
+    pub fn is_upgraded_topic(&self, topic: TopicId) -> Option<bool> {
+        let last = self.topics.get(FIRST_TOPIC)?.settings.0.get(LAST_UPGRADED_TOPIC);
+        let last = last.and_then(|id| id.parse::<u32>().ok());
+        (self.protocol >= CLUSTER_VIEW_SINCE).then(|| last.is_some_and(|last| topic.0 <= last))
+    }
+
+    pub(super) fn mark_topics_as_upgraded(&mut self) {
+        if let Some(first) = self.topics.get_mut(FIRST_TOPIC) {
+            first.settings.0.insert(LAST_UPGRADED_TOPIC.into(), self.last_topic.to_string());
+        }
+    }
+
     /// Returns the id of the marker object that identifies the cluster's object store, or `None` until a node has
     /// stored a marker.
     pub fn store_marker(&self) -> Option<&str> {

@@ -13,7 +13,7 @@ use super::catalogue::{
     Catalogue, INTERNAL, NodeState, Placement, Replica, ReplicaState, Topic, TopicSettings,
 };
 use super::command::{Outcome, Rejection, RejectionKind};
-use super::hidden_settings::STORE_MARKER;
+use super::hidden_settings::describes_cluster;
 use super::placement::majority;
 use super::tables::TABLE_PARTITIONS;
 use crate::injected::{InjectedBug, is_injected};
@@ -175,7 +175,7 @@ impl Catalogue {
             return Err(Rejection::invalid("only the node itself makes a topic internal"));
         }
         let mut settings = settings.clone();
-        settings.0.retain(|key, _| key != STORE_MARKER && key != TABLE_PARTITIONS);
+        settings.0.retain(|key, _| !describes_cluster(key) && key != TABLE_PARTITIONS);
         let mut topic = self.new_topic(name, partitions, replication_factor, &settings)?;
         // Skip the adjustments that a new topic's settings get, so that restored settings keep their original meaning.
         topic.settings = settings.with_partitions(partitions);

@@ -171,6 +171,9 @@ impl Catalogue {
         if (self.protocol + 1..=protocol).contains(&duramen_model::COLD_FILES_SINCE) {
             self.topics.values_mut().for_each(|topic| topic.settings.keep_uncompacted());
         }
+        if (self.protocol + 1..=protocol).contains(&duramen_model::CLUSTER_VIEW_SINCE) {
+            self.mark_topics_as_upgraded();
+        }
         self.protocol = self.protocol.max(protocol);
         Ok(Outcome::Done)
     }

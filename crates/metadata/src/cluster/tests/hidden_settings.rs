@@ -31,7 +31,7 @@ fn only_a_size_limit_that_is_set_after_the_upgrade_makes_segments_smaller() {
     assert!(alter(&mut catalogue, "retention_bytes", "1MiB"));
     assert!(alter(&mut catalogue, "retention_age", ""));
     assert!(!alter(&mut catalogue, "retention_bytes", ""));
-    assert_eq!(catalogue.topics["log"].settings, TopicSettings::default());
+    assert_eq!(catalogue.topics["log"].settings.for_replica(PROTOCOL), TopicSettings::default());
 }
 
 #[test]
@@ -44,4 +44,15 @@ fn the_first_marker_of_the_store_stays_and_restarts_no_replica() {
         assert_eq!(catalogue.store_marker(), Some("first"));
     }
     assert_eq!(catalogue.topics["log"].settings.for_replica(PROTOCOL), TopicSettings::default());
+}
+
+#[test]
+fn only_the_topics_that_existed_at_the_upgrade_count_as_upgraded() {
+    let ids = [1, 2].map(duramen_model::TopicId);
+    assert_eq!(ids.map(|id| founded().is_upgraded_topic(id)), [Some(false); 2]);
+    let mut catalogue = at_protocol_11();
+    assert_eq!(catalogue.is_upgraded_topic(ids[0]), None);
+    catalogue.apply(&Command::RaiseProtocol { protocol: PROTOCOL }).unwrap();
+    assert_eq!(ids.map(|id| catalogue.is_upgraded_topic(id)), [Some(true), Some(false)]);
+    assert_eq!(catalogue.fault(), None);
 }
