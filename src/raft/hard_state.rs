@@ -25,7 +25,7 @@ pub struct HardState {
     pub term: Term,
     /// The replica that got this replica's vote in the current term.
     pub vote: Option<ReplicaId>,
-    /// A lower bound of the commit index. It may lag, because the file is rewritten only when another field changes.
+    /// A lower bound of the commit index. It is saved only when another field changes, and with checkpoints.
     pub commit: RaftIndex,
     /// The members of the Raft group. Empty while a new replica waits to hear from its first leader.
     pub membership: Membership,

@@ -129,7 +129,13 @@ impl GroupState {
             ReplicaStateEvent::Recovered { hard_state, producers, log_start } => {
                 self.may_have_forgotten_producers |=
                     producers.applied_end() == Offset(0) && log_start > Offset(0);
-                let was_written = hard_state.is_some_and(|state| writes.candidates.contains(state));
+                // Checkpoints raise the commit index. It is checked against the committed entries when Raft starts.
+                let was_written = hard_state.is_some_and(|state| {
+                    writes.candidates.iter().any(|written| {
+                        let commit = written.commit.max(state.commit);
+                        *state == HardState { commit, ..written.clone() }
+                    })
+                });
                 ensure(was_written || !writes.is_any_durable, DURABLE_HARD_STATE, || {
                     format!("it has {hard_state:?} instead of one of {:?}", writes.candidates)
                 })

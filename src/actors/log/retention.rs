@@ -3,6 +3,7 @@
 use super::background::Work;
 use super::jobs::{Report, RetentionDone};
 use super::open_log::OpenLogWithJobState;
+use super::saved_state::read_hard_state;
 use super::worker::LogWorkerFailure;
 use crate::actors::inspection::inspect_log;
 use crate::history::{LogHousekeepingOutcome, LogHousekeepingPlan, RecordRemovalConstraints};
@@ -56,6 +57,7 @@ impl OpenLogWithJobState {
         if self.log.space().has_room(Priority::Upkeep) {
             let written = self.log.checkpoint();
             self.unless_fatal(written, "no checkpoint written")?;
+            self.unless_fatal(self.save_commit_index(), "the commit index was not saved")?;
         }
         if !done.is_held_by_backup {
             self.prepare_compaction(plan, &mut done)?;
@@ -144,6 +146,19 @@ impl OpenLogWithJobState {
         let granted = removal.uploaded_before.or(approval.map(|approval| approval.before));
         // A newer configuration may have raised the limits. Housekeeping runs again once the log has adopted it.
         (inputs, granted.filter(|_| self.plan.is_newest(&self.config)).unwrap_or_default())
+    }
+
+    /// Raises the commit index in the vote file, so that the replica can serve its records after a restart without a
+    /// majority. The published index covers only entries that this log has written.
+    fn save_commit_index(&self) -> Result<(), LogError> {
+        // A running replica does not need the file, so an unreadable one is reported only at the next start.
+        let Ok(Some(mut state)) = read_hard_state(&self.plan) else { return Ok(()) };
+        let commit = self.plan.published.committed_index();
+        if commit <= state.commit || state.membership.is_only_voter(self.plan.me) {
+            return Ok(());
+        }
+        state.commit = commit;
+        self.write_hard_state(&state)
     }
 
     /// Returns whether the free disk space is at most twice the reserve. At the same threshold, a running backup stops

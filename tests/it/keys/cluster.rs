@@ -215,3 +215,30 @@ fn a_stale_read_says_why_a_node_that_restarted_without_a_majority_cannot_serve_i
         }
     });
 }
+
+#[test]
+fn after_a_restart_without_a_majority_a_stale_read_sees_the_last_checkpoint() {
+    const COMMIT_INDEX_IN_VOTE_FILE: std::ops::Range<usize> = 40..48;
+    simulate(|| {
+        let mut cluster = Cluster::start(3);
+        cluster.until_healthy();
+        let leader = cluster.node(cluster.leader_of("log", 0)).log();
+        append(leader, vec![record("k", Some("v"), 1)]);
+        let committed = leader.published().committed_index().0;
+        let vote = cluster.node(1).partitions().directory("log", 0).unwrap().join("vote");
+        cluster.until("the commit index is saved", |_| {
+            let bytes = std::fs::read(&vote).unwrap();
+            u64::from_be_bytes(bytes[COMMIT_INDEX_IN_VOTE_FILE].try_into().unwrap()) >= committed
+        });
+        (1..=3).for_each(|node| cluster.crash(node));
+        cluster.restart_unsettled(1);
+
+        let client = cluster.client(1);
+        cluster.until("the key is found", |_| {
+            let keys = vec!["k".into()];
+            let request =
+                pb::GetKeysRequest { topic: "log".into(), keys, partition: None, stale: true };
+            block_on(client.keys().get_keys(request)).is_ok_and(|response| response.keys[0].found)
+        });
+    });
+}
