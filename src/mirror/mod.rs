@@ -8,6 +8,7 @@
 mod control;
 mod copy;
 mod holes;
+mod resume;
 
 pub(crate) use control::ReadOnlyMirrorCatalogue;
 
@@ -16,7 +17,7 @@ use crate::log::{Log, ResetTo};
 use crate::replicas::files::{self, ReplicaIdentityFile};
 use crate::replicas::partition::{ReplicaStartSpec, SharedReplicaDeps, log_options};
 use crate::replicas::{LocalReplicaRegistry, plan_from};
-use crate::tree::task::{blocking, until_stopped};
+use crate::tree::task::{self, blocking, until_stopped};
 use crate::tree::{CLOSE_GRACE, supervisor};
 use duramen_client::{
     Bearer, BreakerListener, ClientError, ClientOptions, ClusterClient, ClusterOptions,
@@ -72,8 +73,8 @@ impl MirrorPlan {
         let source = self.source();
         format!(
             "there is no topic {topic} at {source}, or this mirror has no permission to see it: \
-             create it there, or run `duramen acl add USER {topic} describe,consume` there; then \
-             restart this mirror, or run `duramen actor release node/mirror/{topic} --addr MIRROR`"
+             create it there, or run `duramen acl add USER {topic} describe,consume` there; \
+             this mirror then resumes by itself"
         )
     }
 
@@ -211,6 +212,12 @@ impl TopicMirrorTask {
         let settings = Arc::clone(&self.context.settings);
         let name = self.plan.topic.to_string();
         let mirror = Arc::new(self);
+        let watched = Arc::clone(&mirror);
+        let tree = root.handle();
+        let path = root.path().child("mirror").child(&name);
+        task::spawn(root, "mirror-resume", move || {
+            resume::run(Arc::clone(&watched), tree.clone(), path.clone())
+        });
         let serve = TaskFutureFactory::or_out_of_service(move |draining| {
             let run = Arc::clone(&mirror).run();
             until_stopped(draining, async { Err(run.await) })
@@ -551,6 +558,6 @@ mod tests {
         let plan = MirrorPlan { from: vec!["n1:8400".into()], topic, token: Bearer::default() };
         let message = plan.topic_not_visible();
         assert!(message.contains("acl add USER orders describe,consume"), "{message}");
-        assert!(message.contains("actor release node/mirror/orders"), "{message}");
+        assert!(message.contains("resumes by itself"), "{message}");
     }
 }

@@ -387,3 +387,19 @@ fn a_mirror_is_not_warned_about_the_node_name_in_its_certificate() {
     assert!(logged.contains("certificates are in force"), "{logged}");
     assert!(!logged.contains("will not talk"), "{logged}");
 }
+
+/// To a mirror, a topic that it may not see looks the same as a missing one.
+#[test]
+fn a_mirror_resumes_once_the_source_lists_its_topic() {
+    let source = TestNode::start();
+    let directory = TempDir::new().unwrap();
+    on_a_system(async {
+        let node = mirror(directory.path(), &source.rpc_addr().to_string(), "orders");
+        let reason = stopped(&node, "orders").await;
+        assert!(reason.contains("no permission to see it"), "{reason}");
+        holes::done(&source, "topic create orders --partitions 1", "");
+        holes::done(&source, "produce orders", "one\n");
+        until_async("it is copied", async || end(&node, "orders", 0) == 1).await;
+        node.shutdown(GRACE).await;
+    });
+}
