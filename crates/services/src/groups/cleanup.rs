@@ -9,6 +9,9 @@ use std::time::Duration;
 
 /// The interval between two cleanup rounds over all groups.
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(10 * 60);
+/// The time for which a new coordinator lets no offset expire, as in Kafka. The cluster may have been off for longer
+/// than the retention period, and its consumers need time to return.
+const EXPIRY_GRACE_PERIOD: Duration = Duration::from_secs(10 * 60);
 /// The maximum number of consumer groups that one step of the offset cleanup examines.
 const GROUPS_MAX: usize = 1_000;
 /// The number of changed records after which a cleanup step stops visiting further groups.
@@ -21,11 +24,13 @@ pub(super) struct OffsetCleanupProgress {
     pub due: Duration,
     /// The group at which the current round resumes, or `None` between rounds.
     next: Option<Bound<Arc<str>>>,
+    /// The monotonic time before which no offset expires.
+    expires_from: Duration,
 }
 
 impl OffsetCleanupProgress {
     pub fn from(due: Duration) -> Self {
-        Self { due, next: None }
+        Self { due, next: None, expires_from: due + EXPIRY_GRACE_PERIOD }
     }
 
     pub fn next_due(&self, has_groups: bool) -> Option<Duration> {
@@ -37,10 +42,8 @@ impl GroupCoordinatorState {
     /// Cleans up the committed offsets of the next batch of groups, if a scan over all groups is due or in progress.
     pub(super) fn clean(&mut self, step: &mut GroupEventInputsAndEffects) {
         if self.cleanup.next.is_none() && self.cleanup.due <= step.now.monotonic {
-            self.cleanup = OffsetCleanupProgress {
-                due: step.now.monotonic + CLEANUP_INTERVAL,
-                next: Some(Bound::Unbounded),
-            };
+            self.cleanup.due = step.now.monotonic + CLEANUP_INTERVAL;
+            self.cleanup.next = Some(Bound::Unbounded);
         }
         for _ in 0..GROUPS_MAX {
             let room = CHANGES_MAX.saturating_sub(step.output.changes.len());
@@ -51,7 +54,9 @@ impl GroupCoordinatorState {
             let id = Arc::clone(id);
             let is_done = group.is_unreadable || {
                 group.reconcile(step);
-                group.expire(step);
+                if step.now.monotonic >= self.cleanup.expires_from {
+                    group.expire(step);
+                }
                 group.store_topic_ids(room, step)
             };
             self.reschedule_group(&id);

@@ -358,7 +358,8 @@ impl ServiceStateMachine for TransactionCoordinatorState {
     }
 
     fn become_leader(&mut self, now: MonotonicAndWallTime) {
-        self.expiry_due = now.monotonic;
+        // The cluster may have been off for a long time, so give the producers time to return.
+        self.expiry_due = now.monotonic + EXPIRY_INTERVAL;
         if is_injected(InjectedBug::ForgetTransactions) {
             return;
         }

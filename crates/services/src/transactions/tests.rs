@@ -483,3 +483,15 @@ fn under_failovers_and_late_requests_each_transaction_ends_once_and_as_its_clien
     }
     assert!(committed > 500, "only {committed} commits were answered");
 }
+
+#[test]
+fn after_a_long_outage_producers_have_time_to_return() {
+    let mut world = TransactionHarness::new(1);
+    world.ask(init(None)).unwrap();
+    world.now += 2 * IDLE_MAX;
+    world.fail_over();
+    world.pass(EXPIRY_INTERVAL / 2);
+    assert_eq!(world.log.len(), 1);
+    world.pass(EXPIRY_INTERVAL / 2);
+    assert!(world.log.is_empty());
+}

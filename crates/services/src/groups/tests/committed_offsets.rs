@@ -189,3 +189,16 @@ fn groups_are_listed_with_their_type_and_state() {
         .collect();
     assert_eq!(listed, [("g", "consumer", GroupState::Stable), ("plain", "", GroupState::Empty)]);
 }
+
+#[test]
+fn after_a_long_outage_consumers_have_ten_minutes_to_return() {
+    let mut world = GroupHarness::new(1);
+    world.ask(commit(None, "t", 6)).unwrap();
+    world.now += 2 * GroupCoordinatorOptions::default().retention;
+    world.change_coordinator();
+    world.send(GroupCoordinatorRequest::CleanUp);
+    world.pass(seconds(599));
+    assert_eq!(world.positions(), [("t".into(), 0, 6)]);
+    world.pass(seconds(1));
+    assert_eq!(world.positions(), []);
+}
