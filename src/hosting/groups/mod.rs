@@ -47,6 +47,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// The first cluster protocol whose nodes can read committed offsets that include a topic id.
 const TOPIC_IDS_SINCE_PROTOCOL: u32 = 7;
+/// The first cluster protocol whose nodes can read records that include the authenticated client of each member.
+const MEMBER_OWNERS_SINCE_PROTOCOL: u32 = 17;
 /// The maximum time that a request waits for coordinators that are loading or being elected.
 const LOADING_TIMEOUT: Duration = Duration::from_secs(1);
 /// The interval at which a group listing polls coordinators that are still loading.
@@ -515,6 +517,7 @@ impl TopicLookup for NodeTopicService {
             deleted: (catalogue.last_topic as usize).saturating_sub(catalogue.topics.len()),
             stores_topic_ids: catalogue.protocol >= TOPIC_IDS_SINCE_PROTOCOL,
             stores_epochs: catalogue.protocol >= ASSIGNMENT_EPOCHS_SINCE,
+            stores_owners: catalogue.protocol >= MEMBER_OWNERS_SINCE_PROTOCOL,
         }
     }
 }

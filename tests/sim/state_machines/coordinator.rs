@@ -60,6 +60,7 @@ impl TopicLookup for SharedCatalogue {
             deleted: catalogue.newest as usize - catalogue.ids.len(),
             stores_topic_ids: true,
             stores_epochs: true,
+            stores_owners: true,
         }
     }
 

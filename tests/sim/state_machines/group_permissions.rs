@@ -107,15 +107,11 @@ fn check_consumer_group(client: &Principal, topics: &[&str], chance: &mut Chance
     let is_classic = chance.coin();
     let mut coordinator = Coordinator::with_offsets();
     let by = add_member(&mut coordinator, is_classic);
-    let is_owner_forgotten = chance.below(4) == 0;
-    if is_owner_forgotten {
+    if chance.below(4) == 0 {
         coordinator.driver.fail_over();
     }
-    let may_affect = if is_owner_forgotten || client.name == OWNER {
-        client.reads_any(&TOPICS)
-    } else {
-        client.reads_all(&TOPICS)
-    };
+    let may_affect =
+        if client.name == OWNER { client.reads_any(&TOPICS) } else { client.reads_all(&TOPICS) };
     let may_join = may_affect && client.reads_any(topics);
     let partitions = topics.iter().copied().map(first_partition);
 

@@ -21,7 +21,7 @@ pub(super) struct ClassicMemberState {
     /// The subscription parsed from `protocols`. Meaningful only in a group of consumers.
     pub subscription: Subscription,
     /// The authenticated client that sent the member's join request. It is `None` if access control is off, or if the
-    /// member joined before this node became the coordinator.
+    /// member was read from a record without owners.
     pub owner: Option<MemberPrincipal>,
     pub assignment: Payload,
     /// The monotonic time at which the session expires unless it is renewed.

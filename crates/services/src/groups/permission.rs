@@ -11,12 +11,12 @@ use duramen_api::groups::{GroupClientPermissions, GroupError, GroupRequest, Join
 use duramen_model::TopicName;
 use std::collections::BTreeSet;
 
-/// The authenticated client that sent a member's join request. It is kept only in memory.
+/// The authenticated client that sent a member's join request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct MemberPrincipal {
-    name: String,
-    /// The subscribed topics that the client was permitted to consume.
-    readable_topics: Vec<TopicName>,
+    pub name: String,
+    /// The subscribed topics that the client was permitted to consume, sorted.
+    pub readable_topics: Vec<TopicName>,
 }
 
 impl ConsumerGroupWithOffsets {
@@ -77,7 +77,7 @@ impl ConsumerGroupWithOffsets {
                 check_consume_all(&owner.readable_topics, client)
             }
             Some(_) => check_own_subscription(subscribed, client),
-            // The member joined before this node became the coordinator, so its owner is unknown.
+            // The member joined without access control, or was stored in a format that has no owner.
             None => check_consume_any(subscribed, client),
         })
     }

@@ -5,6 +5,7 @@
 use super::committed_offsets::CommittedOffsetEntry;
 use super::group::ConsumerGroupWithOffsets;
 use super::member::{ClassicMemberState, Subscription};
+use super::permission::MemberPrincipal;
 use bytes::{Buf, BufMut, Bytes, TryGetError};
 use duramen_api::groups::{
     AssignmentProtocol, CommittedOffset, MEMBERS_MAX, PROTOCOLS_MAX, TopicPartition,
@@ -20,6 +21,8 @@ const MEMBER: u8 = 4;
 const VERSION: u8 = 1;
 /// The format version of committed-offset records that include a topic id.
 const VERSION_WITH_TOPIC_ID: u8 = 2;
+/// The format version of group records that include each member's owner. Version 2 is a KIP-848 group.
+const VERSION_WITH_OWNERS: u8 = 3;
 
 /// The error for a record that was written by a newer release, or is damaged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -113,8 +116,10 @@ pub(super) fn read_offset(value: &[u8]) -> Result<CommittedOffsetEntry, Unreadab
     reader.end(CommittedOffsetEntry { committed: position, committed_at: at, topic, stores_topic })
 }
 
-pub(super) fn encode_group(group: &ConsumerGroupWithOffsets) -> Bytes {
-    let mut value = vec![VERSION];
+pub(super) fn encode_group(group: &ConsumerGroupWithOffsets, may_store_owners: bool) -> Bytes {
+    let has_owners =
+        may_store_owners && group.members.values().any(|member| member.owner.is_some());
+    let mut value = vec![if has_owners { VERSION_WITH_OWNERS } else { VERSION }];
     value.put_i32(group.generation);
     value.put_i64(group.stored_at.0);
     for text in [&group.protocol_type, &group.protocol, &group.leader] {
@@ -135,13 +140,29 @@ pub(super) fn encode_group(group: &ConsumerGroupWithOffsets) -> Bytes {
             put(&mut value, &protocol.metadata);
         }
         put(&mut value, &member.assignment);
+        if has_owners {
+            put_owner(&mut value, member);
+        }
     }
     value.into()
 }
 
+/// Encodes a member's owner. Each subscribed topic gets a flag, because repeating the names could double the record.
+fn put_owner(value: &mut Vec<u8>, member: &ClassicMemberState) {
+    value.put_u8(member.owner.is_some().into());
+    let Some(owner) = &member.owner else { return };
+    put(value, owner.name.as_bytes());
+    put_len(value, member.subscription.topics.len());
+    for topic in &member.subscription.topics {
+        value.put_u8(owner.readable_topics.binary_search(topic).is_ok().into());
+    }
+}
+
 /// Decodes a record written by [`encode_group`]. Fields that are not stored get their default values.
 pub(super) fn read_group(value: Bytes) -> Result<ConsumerGroupWithOffsets, UnreadableGroupRecord> {
-    let mut reader = RecordValueReader::new(value, VERSION)?;
+    let has_owners = value.first() == Some(&VERSION_WITH_OWNERS);
+    let version = if has_owners { VERSION_WITH_OWNERS } else { VERSION };
+    let mut reader = RecordValueReader::new(value, version)?;
     let mut group = ConsumerGroupWithOffsets {
         generation: reader.0.try_get_i32()?,
         stored_at: Timestamp(reader.0.try_get_i64()?),
@@ -152,7 +173,10 @@ pub(super) fn read_group(value: Bytes) -> Result<ConsumerGroupWithOffsets, Unrea
     };
     for _ in 0..reader.count(MEMBERS_MAX)? {
         let id = reader.text()?;
-        let member = reader.member()?;
+        let mut member = reader.member()?;
+        if has_owners {
+            member.owner = reader.owner(&member.subscription.topics)?;
+        }
         group.members.insert(id, member);
     }
     reader.end(group)
@@ -226,6 +250,20 @@ impl RecordValueReader {
             pending_request: waits,
             has_synced,
         })
+    }
+
+    fn owner(
+        &mut self,
+        subscribed: &[TopicName],
+    ) -> Result<Option<MemberPrincipal>, UnreadableGroupRecord> {
+        if self.0.try_get_u8()? == 0 {
+            return Ok(None);
+        }
+        let name = self.text()?;
+        let flags = self.bytes()?;
+        let readable = subscribed.iter().zip(flags).filter(|(_, flag)| *flag != 0);
+        let readable_topics = readable.map(|(topic, _)| topic.clone()).collect();
+        Ok(Some(MemberPrincipal { name, readable_topics }))
     }
 
     /// Finishes decoding, and returns the decoded result `read`. Fails if the record's value has unread bytes left.

@@ -33,6 +33,8 @@ pub struct TopicMetadataVersion {
     pub stores_topic_ids: bool,
     /// Whether all nodes can read member records that include the epoch of each partition.
     pub stores_epochs: bool,
+    /// Whether all nodes can read records that include the authenticated client of each member.
+    pub stores_owners: bool,
 }
 
 impl ConsumerGroupWithOffsets {

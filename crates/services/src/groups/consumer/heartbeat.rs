@@ -111,6 +111,12 @@ impl ConsumerGroupState {
             member.stores_epochs = step.topics.version().stores_epochs;
             member.advance(self.generation, changed == HeartbeatEffectOnMember::Released);
         }
+        let stores_owner =
+            member.owner.is_some() && member.stores_epochs && step.topics.version().stores_owners;
+        if stores_owner != member.stores_owner {
+            member.stores_owner = stores_owner;
+            changed = changed.max(HeartbeatEffectOnMember::Record);
+        }
         let response = self.heartbeat_response(id.clone(), &member, heartbeat, step);
         self.members.insert(id, member);
         if changed > HeartbeatEffectOnMember::Nothing {

@@ -14,7 +14,7 @@ use std::time::Duration;
 /// about to start reading it.
 pub(super) const CONFIRMATION_WAIT: Duration = Duration::from_secs(15);
 
-/// A member of a KIP-848 group. The fields up to `assigned_in` are persisted, and the others exist only in memory.
+/// A member of a KIP-848 group. Only `owner` and the fields up to `assigned_in` are persisted.
 #[derive(Debug, Default)]
 pub(super) struct ConsumerMemberState {
     pub instance: Option<String>,
@@ -43,8 +43,10 @@ pub(super) struct ConsumerMemberState {
     pub stores_epochs: bool,
     pub target: TopicIdPartitionSet,
     /// The authenticated name of the member's client. It is `None` if access control is off, or if the member has not
-    /// sent a heartbeat since the coordinator changed.
+    /// sent a heartbeat since it was read from a record without an owner.
     pub owner: Option<String>,
+    /// Whether the member's stored record includes `owner`. Such a record also includes `assigned_in`.
+    pub stores_owner: bool,
     /// The monotonic time of the last heartbeat.
     pub last_heartbeat_at: Duration,
     /// The monotonic deadline by which the member must release the partitions in `revoking`, or else be removed.

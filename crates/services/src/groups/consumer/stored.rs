@@ -16,6 +16,16 @@ pub(super) const GROUP_VERSION: u8 = 2;
 const MEMBER_VERSION: u8 = 1;
 /// The format version of a member record that also stores the epoch in which each partition was assigned.
 const MEMBER_VERSION_WITH_EPOCHS: u8 = 2;
+/// The format version of a member record that stores both those epochs and the member's owner.
+const MEMBER_VERSION_WITH_OWNER: u8 = 3;
+
+fn member_version(stores_epochs: bool, stores_owner: bool) -> u8 {
+    match (stores_epochs, stores_owner) {
+        (_, true) => MEMBER_VERSION_WITH_OWNER,
+        (true, false) => MEMBER_VERSION_WITH_EPOCHS,
+        (false, false) => MEMBER_VERSION,
+    }
+}
 
 pub(super) fn encode_group(consumers: &ConsumerGroupState, at: Timestamp) -> Bytes {
     let mut value = vec![GROUP_VERSION];
@@ -41,8 +51,7 @@ pub(super) fn read_group(
 
 pub(super) fn encode_member(member: &ConsumerMemberState) -> Bytes {
     let Subscription { names, pattern, topics, .. } = &member.subscription;
-    let mut value =
-        vec![if member.stores_epochs { MEMBER_VERSION_WITH_EPOCHS } else { MEMBER_VERSION }];
+    let mut value = vec![member_version(member.stores_epochs, member.stores_owner)];
     for epoch in [member.epoch, member.previous_epoch, member.commits_from] {
         value.put_i32(epoch);
     }
@@ -71,15 +80,20 @@ pub(super) fn encode_member(member: &ConsumerMemberState) -> Bytes {
             value.put_i32(member.assigned_in.get(at).copied().unwrap_or(member.commits_from));
         }
     }
+    if member.stores_owner {
+        put(&mut value, member.owner.as_deref().unwrap_or_default().as_bytes());
+    }
     value.into()
 }
 
 pub(super) fn read_member(value: Bytes) -> Result<ConsumerMemberState, UnreadableGroupRecord> {
-    let stores_epochs = value.first() == Some(&MEMBER_VERSION_WITH_EPOCHS);
-    let version = if stores_epochs { MEMBER_VERSION_WITH_EPOCHS } else { MEMBER_VERSION };
+    let stores_owner = value.first() == Some(&MEMBER_VERSION_WITH_OWNER);
+    let stores_epochs = stores_owner || value.first() == Some(&MEMBER_VERSION_WITH_EPOCHS);
+    let version = member_version(stores_epochs, stores_owner);
     let mut reader = RecordValueReader::new(value, version)?;
     let mut member = ConsumerMemberState {
         stores_epochs,
+        stores_owner,
         epoch: reader.0.try_get_i32()?,
         previous_epoch: reader.0.try_get_i32()?,
         commits_from: reader.0.try_get_i32()?,
@@ -110,6 +124,9 @@ pub(super) fn read_member(value: Bytes) -> Result<ConsumerMemberState, Unreadabl
     for at in member.assigned.union(&member.revoking) {
         let epoch = if stores_epochs { reader.0.try_get_i32()? } else { member.commits_from };
         member.assigned_in.insert(*at, epoch);
+    }
+    if stores_owner {
+        member.owner = Some(reader.text()?);
     }
     reader.end(member)
 }

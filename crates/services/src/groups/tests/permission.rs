@@ -1,7 +1,9 @@
 //! Tests of which clients may change a group.
 
+use super::consumer_world::{SimulatedConsumer, names};
 use super::world::*;
 use crate::groups::GroupCoordinatorRequest;
+use duramen_api::groups::assigned::ConsumerGroupError;
 use duramen_api::groups::*;
 use duramen_model::TopicName;
 use std::sync::Arc;
@@ -76,7 +78,7 @@ fn a_member_is_disturbed_only_by_clients_that_may_consume_what_it_reads() {
 }
 
 #[test]
-fn a_new_coordinator_goes_by_the_subscription() {
+fn a_member_without_an_owner_is_judged_by_its_subscription() {
     let mut world = GroupHarness::new(1);
     let place = world.stable(reader(&["t", "v"]));
     world.change_coordinator();
@@ -114,5 +116,38 @@ fn a_group_without_topics_needs_the_permission_for_any() {
     for request in [heartbeat(&place), join(worker), leave(&place.member, None)] {
         assert!(is_denied(&mut world, &[], request.clone()), "{request:?}");
         assert!(!is_denied(&mut world, &["u"], request.clone()), "{request:?}");
+    }
+}
+
+#[test]
+fn a_new_coordinator_knows_what_a_classic_member_reads_once_the_upgrade_is_finished() {
+    for is_upgraded in [true, false] {
+        let mut world = GroupHarness::new(1);
+        world.catalogue.lock().stores_owners = is_upgraded;
+        let place = joined(ask(&mut world, &["t", "u"], join(reader(&["t", "u", "v"]))).unwrap());
+        world.ask(sync(&place, &[])).unwrap();
+        world.change_coordinator();
+        assert!(!is_denied(&mut world, &["t"], heartbeat(&place)), "the owner has lost a topic");
+        assert!(!is_denied(&mut world, &["u", "t"], heartbeat(&place)), "nobody reads v");
+        assert_eq!(is_denied(&mut world, &["u"], join(reader(&["u"]))), is_upgraded);
+    }
+}
+
+#[test]
+fn a_new_coordinator_knows_the_owner_of_a_consumer_once_the_upgrade_is_finished() {
+    let consumer = |id: &str, topics: &'static [&'static str]| SimulatedConsumer {
+        by: Some(Arc::new(ConsumePermissions(topics)) as _),
+        ..SimulatedConsumer::with(id, |heartbeat| heartbeat.names = names(topics))
+    };
+    for is_upgraded in [true, false] {
+        let mut world = GroupHarness::new(1);
+        world.catalogue.lock().stores_owners = is_upgraded;
+        let mut member = consumer("a", &["t", "u"]);
+        world.settle([&mut member]);
+        world.change_coordinator();
+        let outcome = consumer("b", &["u"]).beat(&mut world);
+        let was_denied = matches!(outcome, Err(ConsumerGroupError::Group(GroupError::Denied(_))));
+        assert_eq!(was_denied, is_upgraded, "{outcome:?}");
+        member.beat(&mut world).unwrap();
     }
 }

@@ -38,6 +38,7 @@ pub struct FakeTopicLookup {
     pub partitions: BTreeMap<TopicId, u32>,
     pub stores_numbers: bool,
     pub stores_epochs: bool,
+    pub stores_owners: bool,
 }
 
 impl FakeTopicLookup {
@@ -63,7 +64,9 @@ impl TopicLookup for Mutex<FakeTopicLookup> {
     }
 
     fn version(&self) -> TopicMetadataVersion {
-        let FakeTopicLookup { numbers, newest, stores_numbers, stores_epochs, .. } = &*self.lock();
+        let FakeTopicLookup {
+            numbers, newest, stores_numbers, stores_epochs, stores_owners, ..
+        } = &*self.lock();
         let deleted = *newest as usize - numbers.len();
         let stores_numbers = *stores_numbers;
         TopicMetadataVersion {
@@ -71,6 +74,7 @@ impl TopicLookup for Mutex<FakeTopicLookup> {
             deleted,
             stores_topic_ids: stores_numbers,
             stores_epochs: *stores_epochs,
+            stores_owners: *stores_owners,
         }
     }
 
@@ -115,6 +119,7 @@ impl GroupHarness {
             newest: 0,
             stores_numbers: true,
             stores_epochs: true,
+            stores_owners: true,
         };
         catalogue.create("t");
         catalogue.create("u");
