@@ -242,6 +242,10 @@ fn a_large_backlog_behind_a_rejected_result_is_explained_and_arrives_whole() {
     let expected = (0..32).filter(|number| *number != 2).map(|number| number.to_string());
     assert_eq!(site.records("out", 31), expected.collect::<Vec<_>>());
     until("explain is silent", || !is_explained());
+
+    let dead = site.json("queue dequeue work/_results.dead");
+    assert!(dead["payload"] == padded(2, 2 << 20), "the rejected result is kept whole");
+    assert!(dead["dead"]["error"].as_str().unwrap().contains("out/0"), "{}", dead["dead"]);
 }
 
 #[test]

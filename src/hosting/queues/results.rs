@@ -18,7 +18,8 @@ use duramen_model::{Chance, Clock, Record, TopicName, with_causes};
 use duramen_services::host::ServiceHandle;
 use duramen_services::queue::{
     JobResultDeliveryReport, JobResultRejectionCause, OutgoingJobResult, QueueShard,
-    QueueShardRequest, QueueShardResponse, RejectedJobResult, ResultPartition,
+    QueueShardRequest, QueueShardResponse, REJECTED_RESULTS_QUEUE, RejectedJobResult,
+    ResultPartition,
 };
 use futures_util::future::join_all;
 use slog::{Logger, warn};
@@ -181,16 +182,19 @@ impl JobResultAppender {
             };
             let cause = error.cause();
             let mut error = with_causes(&error);
+            let reason = format!("partition {}: {error}", self.partition());
             let renumbers = matches!(
                 cause,
                 Some(JobResultRejectionCause::OutOfSequence | JobResultRejectionCause::Fenced)
             );
             if cause == Some(JobResultRejectionCause::Rejected) {
-                warn!(logger, "the result of a message is dropped";
+                warn!(logger, "the result of a message becomes a dead letter";
+                    "queue" => REJECTED_RESULTS_QUEUE,
                     "partition" => self.partition(), "message" => %first.id, "error" => error);
                 series = None;
             } else if cause == Some(JobResultRejectionCause::Deleted) {
-                warn!(logger, "the results that wait for a partition are dropped";
+                warn!(logger, "the results that wait for a partition become dead letters";
+                    "queue" => REJECTED_RESULTS_QUEUE,
                     "partition" => self.partition(), "first" => %first.id, "error" => error);
                 series = None;
             } else if !renumbers || is_renumbered {
@@ -207,10 +211,8 @@ impl JobResultAppender {
                 sleep(POLL_INTERVAL).await;
             }
             is_renumbered = renumbers;
-            refused = cause.map(|cause| RejectedJobResult {
-                id: first.id.xid,
-                epoch: first.epoch,
-                cause,
+            refused = cause.map(|cause| {
+                (RejectedJobResult { id: first.id.xid, epoch: first.epoch, cause }, reason)
             });
         }
     }
@@ -220,14 +222,16 @@ impl JobResultAppender {
     async fn advance(
         &self,
         appended: Vec<TimeOrderedUniqueId>,
-        refused: Option<RejectedJobResult>,
+        refused: Option<(RejectedJobResult, String)>,
     ) -> Option<Vec<OutgoingJobResult>> {
         let _permit = self.request_permits.acquire().await.ok()?;
         let is_upgraded = self.is_upgraded();
+        let (rejected, error) = refused.unzip();
         let progress = JobResultDeliveryReport {
             target: self.target,
             appended,
-            rejected: refused,
+            rejected,
+            error: error.unwrap_or_default(),
             is_upgraded,
         };
         match self.host.request(QueueShardRequest::Appended(progress)).await {

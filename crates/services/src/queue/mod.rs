@@ -18,6 +18,7 @@ mod lane;
 mod outbox;
 mod polls;
 mod recent;
+mod rejected_results;
 mod replay_check;
 mod request;
 mod settle;
@@ -34,6 +35,7 @@ pub use outbox::{
     ResultPartition,
 };
 pub use recent::RecentMessageCache;
+pub use rejected_results::REJECTED_RESULTS_QUEUE;
 pub use request::{MessageLeasedFromShard, QueueShardRequest, QueueShardResponse};
 pub use sweep::PurgeOrRedriveCursor;
 
@@ -446,7 +448,8 @@ impl ServiceStateMachine for QueueShard {
                 QueueShardResponse::Targets(self.number, self.outbox.targets())
             }
             QueueShardRequest::Appended(progress) => {
-                self.outbox.advance(&progress, &mut step.changes);
+                let rejected = self.outbox.advance(&progress, &mut step.changes);
+                self.dead_letter_results(rejected, &progress.error, now, &mut step);
                 QueueShardResponse::Outgoing(self.outbox.next(progress.target, self.number))
             }
             QueueShardRequest::Peek(queue, limit) => {

@@ -6,7 +6,7 @@
 //! after a crash is recognised as a duplicate. Each result is a separate batch, and only a few are in flight, because
 //! partitions remember only a producer's last batches.
 //!
-//! The target partition rejects a sequence number if an earlier result was dropped, or if the partition has lost the
+//! The target partition rejects a sequence number if an earlier result was rejected, or if the partition has lost the
 //! end of its log or forgotten the producer. The outbox then begins a new producer epoch with the first pending result.
 
 use super::changes::removal;
@@ -24,8 +24,10 @@ use std::ops::Bound;
 /// The maximum number of job results in flight to one partition. It equals the number of batches that a partition
 /// remembers for each producer, so that every resent result is recognised as a duplicate.
 const IN_FLIGHT_MAX: usize = 5;
-/// The maximum number of pending results that one step discards after their target topic has been deleted.
-const DROPPED_MAX: usize = 1_000;
+/// The maximum number of pending results that one step gives up after their target topic has been deleted.
+const REJECTED_MAX: usize = 1_000;
+/// The total size at which one step gives up no further results, because their dead letters must fit into one append.
+const REJECTED_BYTES_MAX: usize = 1 << 20;
 /// The key prefix of the record with a partition's sequence numbers. Message ids begin with their creation time, so
 /// none can have this prefix before the year 2106.
 const SEQUENCE_KEY_PREFIX: [u8; 4] = [0xff; 4];
@@ -75,6 +77,8 @@ pub struct JobResultDeliveryReport {
     pub appended: Vec<TimeOrderedUniqueId>,
     /// The first pending result, if the partition rejected it.
     pub rejected: Option<RejectedJobResult>,
+    /// A human-readable reason for the rejection, which names the partition.
+    pub error: String,
     /// Whether all nodes can read sequence records in which an epoch begins at a result number other than 0.
     pub is_upgraded: bool,
 }
@@ -93,9 +97,9 @@ pub struct RejectedJobResult {
 /// The reason why a partition rejected a result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum JobResultRejectionCause {
-    /// The result will never be accepted, and is dropped.
+    /// The result will never be accepted, and becomes a dead letter.
     Rejected,
-    /// The topic was deleted, so this result and all later ones are dropped.
+    /// The topic was deleted, so this result and all later ones become dead letters.
     Deleted,
     /// The partition expects another sequence number.
     OutOfSequence,
@@ -233,52 +237,72 @@ impl JobResultOutbox {
     }
 
     /// Removes the results that `progress` reports as appended or permanently rejected. Begins a new producer epoch if
-    /// the target partition no longer accepts the current epoch or its sequence numbers.
+    /// the target partition no longer accepts the current epoch or its sequence numbers. Returns the permanently
+    /// rejected results.
     pub fn advance(
         &mut self,
         progress: &JobResultDeliveryReport,
         changes: &mut Vec<KeyValueUpdate>,
-    ) {
+    ) -> Vec<(TimeOrderedUniqueId, StoredJobResult)> {
         coverage_point!("queue.results-appended", !progress.appended.is_empty());
         let appended = progress.appended.iter().filter(|id| self.remove(**id));
         changes.extend(appended.map(|id| removal(*id)));
         let target = progress.target;
         let numbers = self.numbers(progress.target);
-        let Some(RejectedJobResult { id, epoch, cause }) = progress.rejected else { return };
+        let Some(RejectedJobResult { id, epoch, cause }) = progress.rejected else {
+            return Vec::new();
+        };
         // Ignore a stale rejection. Another leader may have sent further results in the meantime, and those must keep
         // their sequence numbers.
         let first = self.waiting(target).next().filter(|(first, _)| *first == id);
-        let Some((_, first)) = first else { return };
+        let Some((_, first)) = first else { return Vec::new() };
         if epoch != numbers.epoch {
-            return;
+            return Vec::new();
         }
         let first = first.number;
-        if cause == JobResultRejectionCause::Rejected {
-            self.remove(id);
-            changes.push(removal(id));
+        let rejected = match cause {
+            // The remaining results need no new sequence numbers, because they are never sent.
+            JobResultRejectionCause::Deleted => {
+                return self.take_oldest(target, REJECTED_MAX, changes);
+            }
+            JobResultRejectionCause::Rejected => self.take_oldest(target, 1, changes),
+            JobResultRejectionCause::OutOfSequence | JobResultRejectionCause::Fenced => Vec::new(),
+        };
+        if !progress.is_upgraded {
+            self.rewrite(target, changes);
+            return rejected;
         }
         let last = match cause {
-            JobResultRejectionCause::Deleted => return self.drop_some(target, changes),
-            _ if !progress.is_upgraded => return self.rewrite(target, changes),
             // Keep the epoch, because the partition may already have stored later results. If it has not, it will
             // reject the next result as out of sequence, and a new epoch begins then.
-            JobResultRejectionCause::Rejected => return,
+            JobResultRejectionCause::Rejected | JobResultRejectionCause::Deleted => {
+                return rejected;
+            }
             JobResultRejectionCause::OutOfSequence => epoch,
             JobResultRejectionCause::Fenced => epoch | (EPOCHS - 1),
         };
         let numbers = JobResultProducerState { epoch: last.wrapping_add(1), first, ..numbers };
         self.set_numbers(target, numbers, changes);
+        rejected
     }
 
-    /// Discards up to `DROPPED_MAX` of the oldest results whose target partition has been deleted. The remaining
-    /// results need no new sequence numbers, because they are never sent.
-    fn drop_some(&mut self, target: ResultPartition, changes: &mut Vec<KeyValueUpdate>) {
-        let ids: Vec<TimeOrderedUniqueId> =
-            self.waiting(target).take(DROPPED_MAX).map(|(id, _)| *id).collect();
-        for id in ids {
+    /// Removes and returns up to `count` of the oldest results for `target`.
+    fn take_oldest(
+        &mut self,
+        target: ResultPartition,
+        count: usize,
+        changes: &mut Vec<KeyValueUpdate>,
+    ) -> Vec<(TimeOrderedUniqueId, StoredJobResult)> {
+        let mut taken = Vec::new();
+        let mut taken_bytes = 0;
+        while taken.len() < count && taken_bytes < REJECTED_BYTES_MAX {
+            let Some((id, result)) = self.waiting(target).next().cloned() else { break };
             self.remove(id);
             changes.push(removal(id));
+            taken_bytes += bytes(&result);
+            taken.push((id, result));
         }
+        taken
     }
 
     /// Begins a new producer epoch in a way that nodes with cluster protocol 6 understand. Renumbers all pending

@@ -27,7 +27,8 @@ impl QueueShard {
         generation: u64,
         step: &mut StateChangesAndResponses<QueueShardResponse>,
     ) -> bool {
-        let is_empty = self.messages.len() == 0;
+        // A pending result can still become a dead letter, which nobody would see in a retired shard.
+        let is_empty = self.messages.len() == 0 && self.outbox.targets().is_empty();
         if is_empty {
             // Store the seal record even if the shard is already sealed. Committing a record proves that this replica
             // still leads, and therefore that the shard really is empty.

@@ -3,7 +3,7 @@
 use super::world::*;
 use crate::queue::{
     JobResultDeliveryReport, JobResultRejectionCause, OutgoingJobResult, QueueShardRequest,
-    QueueShardResponse, RejectedJobResult, ResultPartition,
+    QueueShardResponse, REJECTED_RESULTS_QUEUE, RejectedJobResult, ResultPartition,
 };
 use duramen_api::queue::*;
 use duramen_model::Payload;
@@ -168,7 +168,11 @@ fn before_the_upgrade_is_finished_a_small_backlog_is_stored_again_and_a_large_on
     let first = appended(&mut world, &[]);
     let end = *world.log.keys().last().unwrap();
     refused(&mut world, &first[0], JobResultRejectionCause::Rejected, false);
-    assert_eq!(world.log.range(end.next()..).count(), 3, "two results and the numbers");
+    assert_eq!(
+        world.log.range(end.next()..).count(),
+        4,
+        "two results, the numbers and a dead letter"
+    );
     world.change_leader();
     let next = appended(&mut world, &[]);
     assert_eq!((next[0].id, numbers(&next)), (ids[1], vec![(1, 0), (1, 1)]));
@@ -201,7 +205,7 @@ fn a_full_backlog_refuses_results_and_nothing_else() {
 }
 
 #[test]
-fn results_for_a_deleted_topic_are_removed_in_batches_and_never_stored_again() {
+fn results_for_a_deleted_topic_are_removed_in_batches_and_never_renumbered() {
     for is_upgraded in [false, true] {
         let (mut world, ids) = with_results(1_002, 1);
         let other = world.add(message("q", "a"));
@@ -219,4 +223,33 @@ fn results_for_a_deleted_topic_are_removed_in_batches_and_never_stored_again() {
             QueueShardResponse::Targets(NUMBER, vec![(4, 0)])
         );
     }
+}
+
+#[test]
+fn a_result_that_cannot_be_appended_becomes_a_dead_letter_once() {
+    for (cause, count) in
+        [(JobResultRejectionCause::Rejected, 1), (JobResultRejectionCause::Deleted, 3)]
+    {
+        let (mut world, ids) = with_results(3, 2);
+        let first = appended(&mut world, &[]);
+        for _ in 0..2 {
+            refused(&mut world, &first[0], cause, true);
+            world.change_leader();
+        }
+        assert!(!world.settle(ids[0], LeasedMessageAction::Done), "the job stays finished");
+        let dead = world.lease(REJECTED_RESULTS_QUEUE, 10);
+        assert_eq!(dead.len(), count);
+        assert_eq!(world.payload(&dead[0]).as_bytes(), [7, 7]);
+        let failure = dead[0].status.failure.as_ref().unwrap();
+        assert!(failure.is_dead && failure.error.contains(&ids[0].to_string()), "{failure:?}");
+    }
+}
+
+#[test]
+fn a_shard_is_not_retired_while_a_result_waits() {
+    let (mut world, _) = with_results(1, 1);
+    assert_eq!(world.ask(QueueShardRequest::Seal(1)), QueueShardResponse::Sealed(false));
+    let next = appended(&mut world, &[]);
+    appended(&mut world, &next);
+    assert_eq!(world.ask(QueueShardRequest::Seal(1)), QueueShardResponse::Sealed(true));
 }
