@@ -121,6 +121,8 @@ fn members_share_partitions_and_the_others_go_on_where_one_was_killed() {
     one.child.signal("INT");
     until("it has left", || world.members("billing").0 == "Empty");
     assert_eq!(world.describe("billing")["lag"], 0, "it has committed before");
+    let cause = world.describe("billing")["rebalanced_because"].to_string();
+    assert!(cause.contains("its stream ended"), "{cause}");
 }
 
 #[test]
@@ -154,6 +156,8 @@ fn a_group_continues_where_it_stopped_and_its_positions_can_be_set() {
     }
     drop(member);
     until("it has left", || world.members("new").0 == "Empty");
+    let cause = world.describe("new")["rebalanced_because"].to_string();
+    assert!(cause.contains("its connection was lost"), "{cause}");
     // `consume --group` would take the backlog from the group's real consumers.
     let described = world.describe("new").to_string();
     assert!(

@@ -8,7 +8,9 @@ use duramen_api::end_offsets::EndOffsetsApi;
 use duramen_api::groups::share::{
     PROTOCOL_TYPE, ShareGroup, ShareGroupRequest, ShareGroupResponse,
 };
-use duramen_api::groups::{DescribedGroup, GroupResponse, GroupState, GroupsApi, ListedGroup};
+use duramen_api::groups::{
+    DescribedGroup, GroupResponse, GroupState, GroupsApi, ListedGroup, MemberDepartureReason,
+};
 use duramen_api::lag::{
     self, GroupDiagnosis, GroupDiagnosisKind, GroupLagHistory, GroupPartitionProgress,
     LOOK_INTERVAL, LagHistoryApi, OffsetTimestampCache,
@@ -52,6 +54,8 @@ struct GroupMetricsSnapshot {
     is_full: bool,
     /// The active alerts, by group name.
     alerts: BTreeMap<String, StuckGroupAlert>,
+    /// For each group whose last member has failed, the monotonic time since which records have been waiting.
+    unattended_since: BTreeMap<String, Duration>,
 }
 
 enum DescribedConsumerOrShareGroup {
@@ -308,9 +312,19 @@ impl GroupMetricsSnapshot {
         findings: Vec<GroupDiagnosis>,
         now: Duration,
     ) {
+        let has_waiting_records = findings
+            .iter()
+            .any(|one| one.kind == GroupDiagnosisKind::NoMembers && !one.partitions.is_empty());
+        let mut unattended_for = None;
+        if has_waiting_records && group.last_exit == Some(MemberDepartureReason::TimedOut) {
+            let since = before.unattended_since.get(name).copied().unwrap_or(now);
+            self.unattended_since.insert(name.to_owned(), since);
+            unattended_for = Some(now.saturating_sub(since));
+        }
         let activity = LastGroupActivity {
             exit: group.last_exit,
             commit_age: self.commit_ages.get(name).copied(),
+            unattended_for,
         };
         let alert = StuckGroupAlert::next(before.alerts.get(name), name, activity, findings, now);
         self.alerts.extend(alert.map(|alert| (name.to_owned(), alert)));
@@ -538,6 +552,39 @@ mod tests {
     #[test]
     fn a_member_that_never_committed_raises_an_alert_only_when_new_records_wait() {
         assert_eq!(alerts_without_commits(Some(3)), [0, 0, 0, 0, 1]);
+    }
+
+    /// Returns the number of alerts for a group without members at each of five checks, a minute apart. A record
+    /// arrives before the third check.
+    fn alerts_after_exit(exit: MemberDepartureReason) -> Vec<usize> {
+        let group = DescribedGroup {
+            state: GroupState::Empty,
+            members: Vec::new(),
+            last_exit: Some(exit),
+            ..described()
+        };
+        let mut before = GroupMetricsSnapshot::default();
+        let mut raised = Vec::new();
+        for (minute, end) in (0..).zip([5, 5, 6, 6, 6]) {
+            let partitions = [GroupPartitionProgress {
+                committed_offset: Some(5),
+                extent: Some(PartitionOffsetBounds::from_end_offset(Offset(end))),
+                ..GroupPartitionProgress::new(at("a", 0))
+            }];
+            let mut gathered = GroupMetricsSnapshot::default();
+            let now = ALERT_AFTER * minute;
+            gathered.update_group(&before, "g".into(), &group, &partitions, now, Timestamp(0));
+            raised.push(gathered.alerts.len());
+            before = gathered;
+        }
+        raised
+    }
+
+    #[test]
+    fn a_group_whose_consumers_have_all_crashed_raises_an_alert_when_records_wait() {
+        assert_eq!(alerts_after_exit(MemberDepartureReason::TimedOut), [0, 0, 0, 1, 1]);
+        let closed = MemberDepartureReason::Left { poll_interval: ALERT_AFTER };
+        assert_eq!(alerts_after_exit(closed), [0; 5]);
     }
 
     #[test]

@@ -17,6 +17,8 @@ pub(crate) struct LastGroupActivity {
     pub exit: Option<MemberDepartureReason>,
     /// The time since the group last committed an offset.
     pub commit_age: Option<Duration>,
+    /// The time for which records have been waiting since the group's last member failed.
+    pub unattended_for: Option<Duration>,
 }
 
 /// The state of an active `stuck_group` alert for one consumer group.
@@ -50,6 +52,11 @@ impl StuckGroupAlert {
                     if !diagnosis.partitions.is_empty() && !before.was_closed(activity, now) =>
                 {
                     before.stuck_since
+                }
+                (GroupDiagnosisKind::NoMembers, None)
+                    if activity.unattended_for >= Some(ALERT_AFTER) =>
+                {
+                    now.saturating_sub(activity.unattended_for.unwrap_or_default())
                 }
                 _ => return None,
             };
@@ -119,7 +126,7 @@ mod tests {
             let now = stuck_for + Duration::from_secs(seconds);
             let empty = finding(GroupDiagnosisKind::NoMembers, None);
             let commit_age = Some(Duration::from_secs(commit_seconds + seconds));
-            let activity = LastGroupActivity { exit: Some(exit), commit_age };
+            let activity = LastGroupActivity { exit: Some(exit), commit_age, unattended_for: None };
             alert = StuckGroupAlert::next(alert.as_ref(), "g", activity, empty, now);
             alert.is_some()
         })

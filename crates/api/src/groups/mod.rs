@@ -50,6 +50,9 @@ pub const POSITIONS_MAX: usize = 10_000;
 pub const POSITION_TEXT_BYTES_MAX: usize = 4096;
 /// The maximum size of an offset commit, in bytes.
 pub const COMMIT_BYTES_MAX: usize = 4 << 20;
+/// The reason with which a node removes a gRPC member whose client has vanished without closing its stream.
+#[doc(hidden)]
+pub const CONNECTION_LOST_REASON: &str = "its connection was lost";
 /// The minimum session timeout that a member may request.
 pub const SESSION_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// The maximum session timeout that a member may request.

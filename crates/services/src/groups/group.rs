@@ -9,8 +9,8 @@ use super::topics::TopicMetadataVersion;
 use bytes::Bytes;
 use duramen_api::groups::assigned::GroupType;
 use duramen_api::groups::{
-    DescribedGroup, DescribedMember, GroupError, GroupMemberIdentity, GroupResponse, GroupState,
-    LeavingMember, ListedGroup, MemberDepartureReason, TopicPartition,
+    CONNECTION_LOST_REASON, DescribedGroup, DescribedMember, GroupError, GroupMemberIdentity,
+    GroupResponse, GroupState, LeavingMember, ListedGroup, MemberDepartureReason, TopicPartition,
 };
 use duramen_model::Timestamp;
 use std::collections::BTreeMap;
@@ -194,10 +194,11 @@ impl ConsumerGroupWithOffsets {
         for LeavingMember { member, instance, reason } in members {
             let has_left = match self.resolve_leaving_member(member, instance.as_deref()) {
                 Ok(Some(id)) => {
-                    let has_hung =
-                        reason.as_ref().is_some_and(|it| it.contains(POLL_TIMEOUT_REASON));
+                    let has_failed = reason.as_deref().is_some_and(|it| {
+                        it.contains(POLL_TIMEOUT_REASON) || it == CONNECTION_LOST_REASON
+                    });
                     self.last_exit = match self.members.get(&id) {
-                        Some(member) if !has_hung => Some(MemberDepartureReason::Left {
+                        Some(member) if !has_failed => Some(MemberDepartureReason::Left {
                             poll_interval: member.rebalance_timeout,
                         }),
                         _ => Some(MemberDepartureReason::TimedOut),

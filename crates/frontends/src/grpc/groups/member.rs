@@ -8,9 +8,9 @@ use crate::net::authenticator::CachedPermissions;
 use crate::refusal::Refusal;
 use duramen_api::confirm::catch_up_if_unknown;
 use duramen_api::groups::{
-    AssignmentProtocol, CommitGroupOffsetsRequest, GroupError, GroupMemberIdentity, GroupRequest,
-    GroupResponse, JoinGroupOutcome, JoinGroupParams, LeavingMember, SyncGroupParams,
-    TopicPartition, consumer,
+    AssignmentProtocol, CONNECTION_LOST_REASON, CommitGroupOffsetsRequest, GroupError,
+    GroupMemberIdentity, GroupRequest, GroupResponse, JoinGroupOutcome, JoinGroupParams,
+    LeavingMember, SyncGroupParams, TopicPartition, consumer,
 };
 use duramen_api::topics::TopicError;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -60,8 +60,10 @@ pub struct GrpcGroupMember {
 /// The reason a client's stream ends.
 #[derive(Debug)]
 enum MemberExitReason {
-    /// The client closed the stream or disconnected.
+    /// The client closed the stream.
     Left,
+    /// The stream broke, for example because the client crashed.
+    Disconnected,
     /// An error occurred that must be reported to the client.
     Refused(Refusal),
     /// Another node coordinates the group, or soon will. The member stays in the group.
@@ -122,7 +124,10 @@ impl GrpcGroupMember {
         };
         if !matches!(end, MemberExitReason::Moved(_)) && !self.id.is_empty() {
             let member = self.id.clone();
-            let reason = Some("its stream ended".to_owned());
+            let reason = Some(match end {
+                MemberExitReason::Disconnected => CONNECTION_LOST_REASON.to_owned(),
+                _ => "its stream ended".to_owned(),
+            });
             let leave = GroupRequest::Leave(vec![LeavingMember { member, instance: None, reason }]);
             // Skip the permission check if the member has joined, so that it can leave even after its permission was
             // revoked. Before the join (generation 0), the member id is unverified and could be another client's, so
@@ -451,6 +456,7 @@ fn read(received: Result<Option<pb::MemberRequest>, Status>) -> Result<Request, 
     match received {
         Ok(Some(pb::MemberRequest { request: Some(request) })) => Ok(request),
         Ok(Some(_)) => Err(Refusal::invalid("the request is empty, or of a newer version").into()),
-        Ok(None) | Err(_) => Err(MemberExitReason::Left),
+        Ok(None) => Err(MemberExitReason::Left),
+        Err(_) => Err(MemberExitReason::Disconnected),
     }
 }

@@ -272,3 +272,12 @@ fn a_group_knows_whether_its_last_member_left_or_timed_out() {
     world.pass(client("a").session_timeout + seconds(1));
     assert_eq!(world.described().last_exit, Some(MemberDepartureReason::TimedOut));
 }
+
+#[test]
+fn a_member_whose_connection_was_lost_has_not_left_on_purpose() {
+    let mut world = GroupHarness::new(1);
+    let member = world.stable(client("a")).member;
+    let reason = Some(CONNECTION_LOST_REASON.to_owned());
+    world.ask(GroupRequest::Leave(vec![LeavingMember { member, instance: None, reason }])).unwrap();
+    assert_eq!(world.described().last_exit, Some(MemberDepartureReason::TimedOut));
+}
