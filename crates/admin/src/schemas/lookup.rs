@@ -130,11 +130,39 @@ impl RegistryRequestHandler<'_> {
         if candidate.id.is_some() {
             return SchemaSearchResult::Absent;
         }
+        self.search_spellings(newest_first(), candidate, &mut SchemaWorkBudget::for_search())
+    }
+
+    /// Continues a search that gave up at the version `newest`. Only the request's timeout limits this work, so it is
+    /// reserved for clients that may change the subject.
+    pub fn finish_search(
+        &self,
+        subject: &str,
+        candidate: &CandidateSchema,
+        mut newest: i32,
+    ) -> RegistryResult<Option<(i32, SubjectVersion)>> {
+        while !(self.is_abandoned)() {
+            let left = self.live(subject).rev().filter(move |(number, _)| *number <= newest);
+            match self.search_spellings(left, candidate, &mut SchemaWorkBudget::default()) {
+                // Skip a version that exhausts a whole budget alone. No request can parse it.
+                SchemaSearchResult::GaveUpAt(number) => newest = number.min(newest - 1),
+                finished => return Ok(finished.version()),
+            }
+        }
+        Err(RegistryApiError::new(50002, "the request timed out"))
+    }
+
+    /// Finds the first of `versions` whose text is equivalent to the request's schema.
+    fn search_spellings(
+        &self,
+        versions: impl Iterator<Item = (i32, SubjectVersion)>,
+        candidate: &CandidateSchema,
+        budget: &mut SchemaWorkBudget,
+    ) -> SchemaSearchResult {
         let Some(schema) = candidate.parsed() else { return SchemaSearchResult::Absent };
         let normalize = self.normalizes();
         let wanted = schema.lookup_form(normalize);
-        let budget = &mut SchemaWorkBudget::for_search();
-        for (number, version) in newest_first() {
+        for (number, version) in versions {
             let Some(stored) = self.registry.schema(version.id) else { continue };
             if !may_be_equivalent(&stored.definition, &candidate.stored.definition) {
                 continue;

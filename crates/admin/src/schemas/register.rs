@@ -287,7 +287,13 @@ impl RegistryRequestHandler<'_> {
         };
         // Look for an existing version before requiring write permission. Serializers also register every schema that
         // their own schema references, even if they have only read permission for it.
-        let existing = self.search(subject, &candidate, false).version();
+        let existing = match self.search(subject, &candidate, false) {
+            SchemaSearchResult::GaveUpAt(number) => {
+                self.check(Action::Produce, subject)?;
+                self.finish_search(subject, &candidate, number)?
+            }
+            finished => finished.version(),
+        };
         // Do not reuse the existing id if the imported schema has ambiguous message indexes and the stored one does
         // not. In that case, fall through to the import, which rejects the request.
         let loses_ambiguity = candidate

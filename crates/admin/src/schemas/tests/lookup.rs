@@ -73,7 +73,7 @@ fn normalize_holds_for_a_request_a_subject_or_all() {
 }
 
 #[test]
-fn a_lookup_says_so_if_it_did_not_search_all_versions() {
+fn in_a_large_subject_a_lookup_says_that_it_gave_up_and_a_registration_searches_on() {
     let mut api = RegistryFixture::default();
     api.load("a", 1, 1, json!({"schema": r#"{"type":"int","doc":"d"}"#}), "first");
     let wanted = json!({"schema": r#""int""#});
@@ -85,6 +85,7 @@ fn a_lookup_says_so_if_it_did_not_search_all_versions() {
     assert_eq!(api.look_up("a", &wanted), Err(40403));
     let error = super::super::lookup::SchemaSearchResult::GaveUpAt(2).into_result().unwrap_err();
     assert!(error.message().contains("version 2 and older"));
+    assert_eq!(api.register("a", &wanted), Ok(1));
 }
 
 #[test]
