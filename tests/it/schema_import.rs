@@ -304,3 +304,22 @@ fn a_source_that_rejects_the_limit_is_paged_by_offset() {
     assert_eq!(get(&node, "/subjects"), json!(["a", "b", "c"]));
     assert!(!notes.contains("nothing proves"), "{notes}");
 }
+
+#[test]
+fn a_repeated_import_keeps_local_deletions_on_request_and_warns_of_each_that_it_undoes() {
+    let node = TestNode::start();
+    let mut versions = vec![version("a", 1, 1), version("b", 1, 2)];
+    import(&node, Source::of(versions.clone()), 0);
+    printed(&node, "schema delete a", "");
+    printed(&node, "schema delete b", "");
+    versions.push(json!({"subject": "c", "version": 1, "id": 3, "schema": "[\"F2\"]",
+        "references": [{"name": "F2", "subject": "b", "version": 1}]}));
+
+    let url = Source::of(versions.clone()).start();
+    let (code, notes) = command(&node, &format!("schema import --keep-deleted --from {url}"), "");
+    assert!(code == 0 && notes.contains("version 1 of b is active again"), "{notes}");
+    assert_eq!(get(&node, "/subjects"), json!(["b", "c"]));
+
+    let notes = import(&node, Source::of(versions), 0);
+    assert!(notes.contains("version 1 of a is active again"), "{notes}");
+}

@@ -28,9 +28,14 @@ pub struct SchemaImportSummary {
 pub fn run(
     source: &RegistryClient,
     destination: &RegistryClient,
+    keep_deleted: bool,
 ) -> Result<SchemaImportSummary, Failure> {
     let mode = destination.get::<Value>("/mode")?["mode"].clone();
-    let snapshot = source::read(source)?;
+    let mut snapshot = source::read(source)?;
+    let deleted_here = deleted_versions(destination, &snapshot)?;
+    if keep_deleted {
+        keep_deletions(&mut snapshot, &deleted_here);
+    }
     // Reserve all schema ids that the source has assigned. Old records may carry the id of a schema that is not
     // imported, and the cluster must never give that id to a different schema.
     let target = format!("/mode?force=true&reserveIds={}", snapshot.last_id);
@@ -52,6 +57,11 @@ pub fn run(
     restored.map_err(|failure| {
         failure.advice("repeat the command: the registry is still in import mode")
     })?;
+    for key in deleted_here.difference(&writer.rejected_versions) {
+        if !snapshot.versions[key].deleted {
+            warn_of_reactivation(key, keep_deleted);
+        }
+    }
     writer.check_complete(&snapshot)?;
     let subjects = snapshot.versions.keys().map(|(subject, _)| subject);
     let subjects: Vec<_> = subjects.filter(|subject| *subject != UNLISTED_SUBJECT).collect();
@@ -59,6 +69,50 @@ pub fn run(
         versions: subjects.len(),
         subjects: BTreeSet::from_iter(subjects).len(),
     })
+}
+
+/// Returns the versions of `snapshot` that are soft-deleted in `destination`.
+fn deleted_versions(
+    destination: &RegistryClient,
+    snapshot: &RegistrySnapshot,
+) -> Result<BTreeSet<SubjectVersionKey>, Failure> {
+    let imported: BTreeSet<&String> =
+        snapshot.versions.keys().map(|(subject, _)| subject).collect();
+    let known: Vec<String> = destination.get("/subjects?deleted=true")?;
+    let mut deleted = BTreeSet::new();
+    for subject in known.iter().filter(|subject| imported.contains(subject)) {
+        let target = format!("/subjects/{}/versions?deletedOnly=true", escaped(subject));
+        let numbers: Vec<i32> = destination.get(&target)?;
+        let keys = numbers.into_iter().map(|number| (subject.clone(), number));
+        deleted.extend(keys.filter(|key| snapshot.versions.contains_key(key)));
+    }
+    Ok(deleted)
+}
+
+/// Marks the versions in `deleted_here` as deleted in `snapshot`, except those that an active version refers to.
+fn keep_deletions(snapshot: &mut RegistrySnapshot, deleted_here: &BTreeSet<SubjectVersionKey>) {
+    let referrers_first: Vec<SubjectVersionKey> =
+        in_dependency_order(&snapshot.versions).into_iter().rev().cloned().collect();
+    let mut needed = BTreeSet::<SubjectVersionKey>::new();
+    for key in referrers_first {
+        let Some(version) = snapshot.versions.get_mut(&key) else { continue };
+        if deleted_here.contains(&key) && !needed.contains(&key) {
+            version.deleted = true;
+        }
+        if !version.deleted {
+            needed.extend(version.referenced());
+        }
+    }
+}
+
+fn warn_of_reactivation((subject, number): &SubjectVersionKey, keep_deleted: bool) {
+    let reason = if keep_deleted {
+        "an active version refers to it"
+    } else {
+        "the source has it, and --keep-deleted was not given"
+    };
+    let subject = one_line(subject);
+    eprintln!("warning: the deleted version {number} of {subject} is active again: {reason}");
 }
 
 fn note(text: &str) {
