@@ -31,14 +31,23 @@ impl Groups {
     /// # Errors
     /// Fails if the node cannot be reached.
     pub async fn list(&mut self) -> Result<Vec<pb::GroupSummary>, ClientError> {
+        let mut groups = Vec::new();
+        self.list_into(&mut groups).await?;
+        Ok(groups)
+    }
+
+    /// Adds the node's groups to `groups`. A node that cannot list all its groups sends the others before its error.
+    pub(super) async fn list_into(
+        &mut self,
+        groups: &mut Vec<pb::GroupSummary>,
+    ) -> Result<(), ClientError> {
         let result = self.grpc.list_groups(self.client.request(pb::ListGroupsRequest {})).await;
         let mut lists = self.client.unwrap_response(result)?;
-        let mut groups = Vec::new();
         loop {
             let list = lists.message().await;
             match list.map_err(|status| ClientError::of(status, self.client.address()))? {
                 Some(list) => groups.extend(list.groups),
-                None => return Ok(groups),
+                None => return Ok(()),
             }
         }
     }

@@ -471,14 +471,21 @@ impl GroupsApi for LocalGroupCoordinators {
     }
 
     fn list_with_types(&self) -> GroupFuture<Vec<(ListedGroup, GroupType)>> {
+        let available = self.list_available();
+        Box::pin(async move {
+            let (listed, is_complete) = available.await?;
+            if is_complete { Ok(listed) } else { Err(GroupError::Loading) }
+        })
+    }
+
+    fn list_available(&self) -> GroupFuture<(Vec<(ListedGroup, GroupType)>, bool)> {
         let groups = self.clone();
         Box::pin(async move {
             let until = Instant::now() + LOADING_TIMEOUT;
             loop {
                 match groups.list_local_groups(LeadershipCheckMode::Needed).await {
-                    (listed, true) => return Ok(listed),
-                    _ if Instant::now() >= until => return Err(GroupError::Loading),
-                    _ => sleep(LOADING_POLL_INTERVAL).await,
+                    (_, false) if Instant::now() < until => sleep(LOADING_POLL_INTERVAL).await,
+                    available => return Ok(available),
                 }
             }
         })

@@ -9,6 +9,7 @@ use duramen::wire::pb::duramen::v1::member_request::{JoinAs, Request};
 use duramen::wire::pb::duramen::v1::{
     DeleteTopicRequest, GroupDescription, MemberRequest, PartitionPosition,
 };
+use duramen_services::groups::{PARTITIONS as OFFSETS_PARTITIONS, partition_of_group};
 use duramen_sim::simulate;
 use std::time::Duration;
 use tokio::runtime::Builder;
@@ -189,5 +190,28 @@ fn positions_do_not_outlive_a_topic_that_was_created_anew_while_no_coordinator_r
             block_on(cluster.client(1).groups().describe("billing")).ok()
         });
         assert_eq!(group.partitions.iter().map(|at| &*at.topic).collect::<Vec<_>>(), ["log"]);
+    });
+}
+
+#[test]
+fn an_offsets_partition_without_a_leader_hides_no_other_group() {
+    simulate(|| {
+        let cluster = Cluster::start(1);
+        let start = PartitionPosition { topic: "log".into(), partition: 0, offset: Some(0) };
+        cluster.until("the group exists", |cluster| {
+            block_on(cluster.client(1).groups().commit("billing", vec![start.clone()])).is_ok()
+        });
+        cluster.until_healthy();
+        let other = (partition_of_group("billing", OFFSETS_PARTITIONS) + 1) % OFFSETS_PARTITIONS;
+        let node = cluster.node(1);
+        let replica = node.path(&format!("partitions/__consumer_offsets/{other}"));
+        block_on(node.tree().quarantine(&replica, "a test")).unwrap();
+        cluster.until("the node says that its list is incomplete", |cluster| {
+            block_on(cluster.client(1).groups().list()).is_err()
+        });
+
+        let client = block_on(client_of(&[node.rpc_addr().to_string()]));
+        let listed = block_on(client.groups()).unwrap();
+        assert_eq!((listed.groups.len(), listed.missing.len()), (1, 1));
     });
 }

@@ -73,10 +73,13 @@ export async function allGroups(cluster) {
   /** @type {string[]} */
   const missing = [];
   const lists = cluster.nodes.map(async ({ id: node }) => {
-    const parts = await Array.fromAsync(stream("Groups/ListGroups", {}, { node })).catch((error) => {
-      missing.push(`The groups of ${nodeName(cluster, node)} are missing: ${error.message}`);
-      return [];
-    });
+    const parts = [];
+    try {
+      for await (const part of stream("Groups/ListGroups", {}, { node })) parts.push(part);
+    } catch (error) {
+      const { message } = /** @type {Error} */ (error);
+      missing.push(`${parts.length ? "Some" : "The"} groups of ${nodeName(cluster, node)} are missing: ${message}`);
+    }
     return parts.flatMap(({ groups }) => groups.map((group) => ({ ...group, node })));
   });
   const offsets = cluster.topics.find(({ name }) => name === OFFSETS_TOPIC);

@@ -82,6 +82,14 @@ pub trait GroupsApi: Send + Sync + fmt::Debug {
         assigned::all_classic(self.list())
     }
 
+    /// Like `list_with_types`, but omits the groups whose coordinator is unavailable instead of failing. Also returns
+    /// whether the list is complete.
+    #[doc(hidden)]
+    fn list_available(&self) -> GroupFuture<(Vec<(ListedGroup, GroupType)>, bool)> {
+        let listed = self.list_with_types();
+        Box::pin(async move { Ok((listed.await?, true)) })
+    }
+
     /// Like [`GroupsApi::send_group_request`], for a `ConsumerGroupRequest`. The default implementation treats all groups as classic.
     fn send_consumer_request(
         &self,

@@ -15,8 +15,8 @@ const LOADING_MAX: Duration = Duration::from_secs(5);
 pub struct GroupList {
     /// The groups, in order of their names.
     pub groups: Vec<pb::GroupSummary>,
-    /// The nodes that did not respond, or had not loaded their groups yet. The groups that they coordinate are missing
-    /// from the list.
+    /// The nodes that did not respond, or had not loaded all their groups yet. Groups that they coordinate may be
+    /// missing from the list.
     pub missing: Vec<String>,
 }
 
@@ -53,24 +53,22 @@ impl ClusterClient {
         let mut failed = None;
         let mut retry_after = None;
         for address in &addresses {
-            let listed = async { self.node(address).await?.groups().list().await };
+            let listed =
+                async { self.node(address).await?.groups().list_into(&mut list.groups).await };
             let is_only_node = addresses.len() == 1;
             let listed = if is_only_node {
                 listed.await
             } else {
                 self.with_node_timeout(address, listed).await
             };
-            match listed {
-                Ok(groups) => list.groups.extend(groups),
-                Err(error) => {
-                    list.missing.push(address.clone());
-                    retry_after = retry_after.or(error.retry_after());
-                    failed = Some(error);
-                }
+            if let Err(error) = listed {
+                list.missing.push(address.clone());
+                retry_after = retry_after.or(error.retry_after());
+                failed = Some(error);
             }
         }
         match failed {
-            Some(error) if list.missing.len() == addresses.len() => {
+            Some(error) if list.missing.len() == addresses.len() && list.groups.is_empty() => {
                 return (Err(error), retry_after);
             }
             _ => {}

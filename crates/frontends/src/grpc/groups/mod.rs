@@ -25,6 +25,7 @@ use duramen_api::topics::Topics;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::access::Action;
 use duramen_model::{NodeId, Term, TopicName};
+use futures_util::StreamExt;
 use lag_report::{GroupLagReport, millis};
 use member::GrpcGroupMember;
 use std::collections::BTreeMap;
@@ -276,8 +277,9 @@ impl pb::groups_server::Groups for GroupsService {
         request: Request<pb::ListGroupsRequest>,
     ) -> GrpcResult<Self::ListGroupsStream> {
         let auth = CallerAuthorizer::of(request.extensions());
-        let listed = self.deps.groups.list_with_types().await;
-        let mut groups = visible(listed, &caller_permissions(&auth)).map_err(Refusal::from)?;
+        let (listed, is_complete) =
+            self.deps.groups.list_available().await.map_err(Refusal::from)?;
+        let mut groups = visible(Ok(listed), &caller_permissions(&auth)).map_err(Refusal::from)?;
         groups.sort_unstable_by(|a, b| b.0.group.cmp(&a.0.group));
         let state = (self.clone(), groups, auth);
         let lists = futures_util::stream::unfold(state, |(service, mut left, auth)| async {
@@ -290,7 +292,10 @@ impl pb::groups_server::Groups for GroupsService {
             let listed = groups.map(|groups| pb::ListGroupsResponse { groups });
             Some((listed.map_err(Status::from), (service, left, auth)))
         });
-        Ok(Response::new(Box::pin(lists)))
+        // An incomplete list ends with an error, so that no client takes a missing group for a deleted one.
+        let error = (!is_complete).then(|| Status::from(Refusal::from(GroupError::Loading)));
+        let end = futures_util::stream::iter(error.map(Err));
+        Ok(Response::new(Box::pin(lists.chain(end))))
     }
 
     async fn describe_group(
