@@ -234,3 +234,17 @@ fn a_member_that_ends_after_one_record_leaves_a_position_in_every_partition() {
         serde_json::from_slice::<Value>(&ok("group describe billing")).unwrap()["lag"] == 2
     });
 }
+
+#[test]
+fn a_reset_creates_a_share_group_on_request() {
+    let world = World::new("1");
+    world.produce("0", "a\nb\n");
+    world.ok(&["group", "reset", "workers", "--topic", "orders", "--to", "1", "--share"]);
+    let described = world.describe("workers");
+    assert_eq!(described["group_type"], "share");
+    assert_eq!(described["partitions"][0]["position"], 1);
+
+    world.ok(&["group", "reset", "billing", "--topic", "orders", "--to", "1"]);
+    let error = world.fails(64, &["group", "reset", "billing", "--to", "0", "--share"]);
+    assert!(error.contains("a consumer group has this name"), "{error}");
+}

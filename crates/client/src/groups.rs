@@ -71,9 +71,19 @@ impl Groups {
         group: &str,
         offsets: Vec<pb::PartitionPosition>,
     ) -> Result<(), ClientError> {
-        let request = pb::CommitPositionsRequest { group: group.into(), positions: offsets };
+        let request =
+            pb::CommitPositionsRequest { group: group.into(), positions: offsets, share: false };
+        self.commit_positions(request).await.map(drop)
+    }
+
+    /// Like [`Groups::commit`], but with all fields of the request and the response.
+    #[doc(hidden)]
+    pub async fn commit_positions(
+        &mut self,
+        request: pb::CommitPositionsRequest,
+    ) -> Result<pb::CommitPositionsResponse, ClientError> {
         let result = self.grpc.commit_positions(self.client.request(request)).await;
-        self.client.unwrap_response(result).map(drop)
+        self.client.unwrap_response(result)
     }
 
     /// Deletes a group that has no members, including its committed offsets.

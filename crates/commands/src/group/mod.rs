@@ -12,8 +12,8 @@ use crate::support::time::now;
 use crate::{Failure, FailureClass, block_on};
 use clap::{Args, Subcommand};
 use duramen_client::wire::pb::duramen::v1::{
-    Explanation, GroupDescription, GroupMember, GroupPartition, ListGroupsResponse,
-    PartitionPosition,
+    CommitPositionsRequest, Explanation, GroupDescription, GroupMember, GroupPartition,
+    ListGroupsResponse, PartitionPosition,
 };
 use duramen_client::{ClientError, ClusterClient, GroupList, Position, Target};
 use duramen_model::escape::one_line;
@@ -75,6 +75,9 @@ struct GroupResetArgs {
     /// to the log's offset range.
     #[arg(long, value_name = "POSITION", value_parser = reset_target, allow_hyphen_values = true)]
     to: OffsetResetTarget,
+    /// If the group does not exist, create a share group instead of a consumer group.
+    #[arg(long)]
+    share: bool,
     /// Only show what would change.
     #[arg(long)]
     dry_run: bool,
@@ -252,7 +255,7 @@ fn with_group_advice(failure: Failure, name: &str) -> Failure {
 }
 
 fn reset(reset: GroupResetArgs) -> Result<(), Failure> {
-    let GroupResetArgs { name, places, to, dry_run, common } = reset;
+    let GroupResetArgs { name, places, to, share, dry_run, common } = reset;
     let changes = block_on(common.request_cluster(async |cluster| {
         let known = match fetch_description(cluster, &name).await {
             Err(error) if error.code() == Some(Code::NotFound) => Vec::new(),
@@ -273,16 +276,28 @@ fn reset(reset: GroupResetArgs) -> Result<(), Failure> {
                 after,
             });
         }
-        if !dry_run && !changes.is_empty() {
-            cluster
-                .change_at_any(RETRY_TIMEOUT, async |client| {
-                    client.groups().commit(&name, offsets_to_commit(&changes)).await
-                })
-                .await?;
+        if dry_run || changes.is_empty() {
+            return Ok((changes, None));
         }
-        Ok(changes)
+        let request = CommitPositionsRequest {
+            group: name.clone(),
+            positions: offsets_to_commit(&changes),
+            share,
+        };
+        let response = cluster
+            .change_at_any(RETRY_TIMEOUT, async |client| {
+                client.groups().commit_positions(request.clone()).await
+            })
+            .await?;
+        Ok((changes, Some(response)))
     }));
-    let positions = changes.map_err(|failure| with_group_advice(failure, &name))?;
+    let (positions, response) = changes.map_err(|failure| with_group_advice(failure, &name))?;
+    if share && response.is_some_and(|response| !response.share) {
+        let error = format!("the offsets were set, but {name} may be a consumer group");
+        return Err(Failure::new(FailureClass::Runtime, error)
+            .cause("its coordinator runs an earlier release, which ignores --share")
+            .advice(format!("`duramen group describe {name}` shows its type")));
+    }
     if positions.is_empty() {
         return Err(Failure::new(
             FailureClass::BadInput,

@@ -151,7 +151,7 @@ fn accessed_resources(
             pb::FetchRequest { topic, .. } => Ok((None, [topic].into())),
         },
         COMMIT => {
-            let pb::CommitPositionsRequest { group, positions } = only_message(body)?;
+            let pb::CommitPositionsRequest { group, positions, .. } = only_message(body)?;
             Ok((Some(group), positions.into_iter().map(|commit| commit.topic).collect()))
         }
         _ => Ok((None, BTreeSet::new())),

@@ -4750,6 +4750,9 @@ pub struct CommitPositionsRequest {
     pub group: ::prost::alloc::string::String,
     #[prost(message, repeated, tag = "2")]
     pub positions: ::prost::alloc::vec::Vec<PartitionPosition>,
+    /// Creates a share group if the group does not exist, and fails if it is a consumer group.
+    #[prost(bool, tag = "3")]
+    pub share: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PartitionPosition {
@@ -4762,7 +4765,11 @@ pub struct PartitionPosition {
     pub offset: ::core::option::Option<u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct CommitPositionsResponse {}
+pub struct CommitPositionsResponse {
+    /// Repeats the request's `share`. Always false from older releases, which ignore that field.
+    #[prost(bool, tag = "1")]
+    pub share: bool,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeleteGroupRequest {
     #[prost(string, tag = "1")]
@@ -4946,7 +4953,8 @@ pub mod groups_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Lists the groups that the responding node coordinates. Call every node to list all groups.
+        /// Lists the groups that the responding node coordinates. Call every node to list all groups. If some coordinators
+        /// are unavailable, the stream has the other groups, and then ends with UNAVAILABLE.
         pub async fn list_groups(
             &mut self,
             request: impl tonic::IntoRequest<super::ListGroupsRequest>,
@@ -5056,7 +5064,8 @@ pub mod groups_server {
             >
             + std::marker::Send
             + 'static;
-        /// Lists the groups that the responding node coordinates. Call every node to list all groups.
+        /// Lists the groups that the responding node coordinates. Call every node to list all groups. If some coordinators
+        /// are unavailable, the stream has the other groups, and then ends with UNAVAILABLE.
         async fn list_groups(
             &self,
             request: tonic::Request<super::ListGroupsRequest>,

@@ -314,7 +314,7 @@ impl pb::groups_server::Groups for GroupsService {
     ) -> GrpcResult<pb::CommitPositionsResponse> {
         let time = deadline::at_most(self.wait_max, request.metadata());
         let auth = CallerAuthorizer::of(request.extensions());
-        let pb::CommitPositionsRequest { group, positions: wanted } = request.into_inner();
+        let pb::CommitPositionsRequest { group, positions: wanted, share } = request.into_inner();
         let mut offsets = Vec::new();
         for entry in wanted {
             auth.check(Action::Consume, &entry.topic).map_err(Refusal::from)?;
@@ -326,6 +326,9 @@ impl pb::groups_server::Groups for GroupsService {
         let commit =
             GroupRequest::Commit(CommitGroupOffsetsRequest { by: None, offsets: offsets.clone() });
         let committing = async {
+            if share {
+                return self.set_start_offsets(&group, offsets, &auth).await;
+            }
             match self
                 .deps
                 .groups
@@ -347,7 +350,7 @@ impl pb::groups_server::Groups for GroupsService {
         let outcome = committed.as_ref().map_or_else(ToString::to_string, |_| "done".into());
         auth.audit_client_change(format!("set positions of the group {group:?}"), outcome);
         committed?;
-        Ok(Response::new(pb::CommitPositionsResponse {}))
+        Ok(Response::new(pb::CommitPositionsResponse { share }))
     }
 
     async fn delete_group(

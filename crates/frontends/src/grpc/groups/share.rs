@@ -27,10 +27,14 @@ impl GroupsService {
         request: ShareGroupRequest,
         auth: &CallerAuthorizer,
     ) -> Result<ShareGroupResponse, Refusal> {
+        let sets_offsets = matches!(request, ShareGroupRequest::SetStarts(_));
         let response =
             self.deps.groups.send_share_request(group, request, caller_permissions(auth)).await;
         response.map_err(|error| match error {
             ShareGroupError::Group(error) => self.to_rejection(group, error),
+            ShareGroupError::OtherType if sets_offsets => Refusal::invalid(
+                "a consumer group has this name: delete it, or choose another name",
+            ),
             ShareGroupError::OtherType => GroupError::UnknownGroup.into(),
             other => Refusal::invalid(other.to_string()),
         })
