@@ -321,6 +321,32 @@ fn a_slow_shard_raises_an_alert() {
 }
 
 #[test]
+fn without_workers_the_alert_follows_the_slow_shard() {
+    simulate(|| {
+        let (cluster, link, mut work) = with_slow_link();
+        let mut observer = cluster.client(1).observer();
+        // The shard must be slow for a minute, which is longer than `until` waits.
+        let mut until_alert = |is_active: bool| {
+            for _ in 0..60 {
+                let alerts = block_on(observer.alerts()).unwrap().alerts;
+                let mut active = alerts.iter().filter(|one| one.ended_ms.is_none());
+                if active.any(|one| one.kind == "slow_queue_shard") == is_active {
+                    return;
+                }
+                std::thread::sleep(Duration::from_secs(3));
+            }
+            panic!("the alert should be active: {is_active}");
+        };
+        block_on(work.add_keyed(30));
+        link.delay(Duration::from_millis(300));
+        block_on(work.take(1));
+        until_alert(true);
+        link.delay(Duration::ZERO);
+        until_alert(false);
+    });
+}
+
+#[test]
 fn a_slow_shard_delivers_whether_or_not_the_others_have_messages() {
     simulate(|| {
         let (_cluster, link, mut work) = with_slow_link();

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The time for which a queue shard counts as slow after a late response. Busy workers poll a slow shard several times
+/// The time for which a queue shard counts as slow after a late response. The node probes a slow shard several times
 /// within this period.
 const SLOW_PERIOD: Duration = Duration::from_secs(30);
 

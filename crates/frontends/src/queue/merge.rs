@@ -42,6 +42,8 @@ type DequeueResult = Result<Vec<pb::DeliveredMessage>, Refusal>;
 pub struct CrossShardDequeueState {
     seed_counter: AtomicU64,
     pub(super) slow_shards: Mutex<SlowShardTracker>,
+    /// The slow shards that a task is probing, by namespace id and shard number.
+    pub(super) probed_shards: Mutex<HashSet<(u32, u32)>>,
     /// The dequeue requests that are waiting for messages, by namespace id and queue name.
     wait_lists: Mutex<HashMap<(u32, String), Weak<DequeueWaiters>>>,
 }

@@ -7,6 +7,7 @@ mod inspect;
 mod merge;
 mod order;
 mod previews;
+mod probes;
 mod remote_shard;
 mod shard;
 mod slow_shards;

@@ -135,6 +135,7 @@ impl QueueRouter {
                     .lock()
                     .record_skipped((namespace, shard), clock.monotonic());
                 self.queue.record_preview_delay(&scope.namespace, shard, true, clock.monotonic());
+                self.start_probing(scope, shard);
             }
             tokio::spawn(async move {
                 while let Some((shard, offer)) = pending.next().await {
@@ -177,6 +178,9 @@ impl QueueRouter {
             let now = self.clock.monotonic();
             let is_late = now.saturating_sub(sent_at) >= LATE_AFTER;
             self.queue.record_preview_delay(&scope.namespace, shard, is_late, now);
+            if is_late {
+                self.start_probing(scope, shard);
+            }
             response
         });
         join_all(pending).await.into_iter().flatten().collect()
