@@ -164,21 +164,38 @@ impl<S: ServiceStateMachine> PerPartitionServiceActors<S> {
         replication_factor: u32,
         by: Option<OnBehalf>,
     ) -> Result<TopicId, CreateServiceTopicError> {
+        self.propose_topic(name.clone(), partitions, replication_factor, by).await?;
+        self.wait_for_topic(name).await
+    }
+
+    /// Asks the controller to create an internal topic for the service. Returns false if the name was already in use.
+    pub async fn propose_topic(
+        &self,
+        name: TopicName,
+        partitions: u32,
+        replication_factor: u32,
+        by: Option<OnBehalf>,
+    ) -> Result<bool, CreateServiceTopicError> {
         until_complete(self.topics.control()).await;
         let control = self.topics.control();
         if control.catalogue().protocol < INTERNAL_SINCE {
             return Err(CreateServiceTopicError::UpgradeRequired);
         }
         let settings = TopicSettings([(INTERNAL.to_owned(), self.service.to_owned())].into());
-        let command =
-            Command::CreateTopic { name: name.clone(), partitions, replication_factor, settings };
+        let command = Command::CreateTopic { name, partitions, replication_factor, settings };
         match control.change_for(by, command).await {
-            Err(ControlError::Rejected(known)) if known.kind == RejectionKind::Exists => {}
-            created => {
-                created?;
-            }
+            Err(ControlError::Rejected(known)) if known.kind == RejectionKind::Exists => Ok(false),
+            Err(error) => Err(error.into()),
+            Ok(_) => Ok(true),
         }
-        let mut catalogues = control.watch();
+    }
+
+    /// Waits until this node's catalogue has a topic of this name, and returns its id if it belongs to the service.
+    pub async fn wait_for_topic(
+        &self,
+        name: TopicName,
+    ) -> Result<TopicId, CreateServiceTopicError> {
+        let mut catalogues = self.topics.control().watch();
         let Ok(catalogue) =
             catalogues.wait_for(|it| it.topics.contains_key(&name)).await.map(|it| Arc::clone(&it))
         else {

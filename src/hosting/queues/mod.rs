@@ -46,8 +46,9 @@ use tokio::sync::Notify;
 
 /// The interval at which the leader of a draining queue shard checks whether the shard is empty.
 const RETIRE_INTERVAL: Duration = Duration::from_millis(500);
-/// The maximum time to wait for a newly created queue namespace to become usable.
-const CREATION_TIMEOUT: Duration = Duration::from_secs(10);
+/// The maximum time to wait for a newly created queue namespace to become usable. It exceeds the time for which
+/// a catalogue change waits to be applied, so that a lagging node can report that the change was committed.
+const CREATION_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Identifies a queue shard by the topic id of its namespace and its shard number.
 type QueueShardKey = (TopicId, u32);
@@ -220,15 +221,13 @@ impl WorkQueueService {
             let advice = CreateServiceTopicError::UpgradeRequired;
             return Err(QueueError::NotNow(format!("several shards cannot be used yet: {advice}")));
         }
-        let created =
-            self.hosts.create_topic(name.clone(), shards, self.replication_factor, by).await;
-        created.map_err(|error| match error {
-            CreateServiceTopicError::NameTaken => QueueError::NameTaken,
-            CreateServiceTopicError::UpgradeRequired => {
-                QueueError::NotNow(format!("the work queue cannot be used yet: {error}"))
-            }
-            CreateServiceTopicError::Refused(error) => namespace_change_error(error),
-        })?;
+        let proposed =
+            self.hosts.propose_topic(name.clone(), shards, self.replication_factor, by).await;
+        let is_new = proposed.map_err(creation_error)?;
+        if is_new && !self.topics.control().has_applied_own_changes() {
+            return Err(QueueError::NotKnownYet);
+        }
+        self.hosts.wait_for_topic(name.clone()).await.map_err(creation_error)?;
         self.wait_until_started(&name).await
     }
 
@@ -245,6 +244,16 @@ impl WorkQueueService {
             }
         }
         Ok(namespace)
+    }
+}
+
+fn creation_error(error: CreateServiceTopicError) -> QueueError {
+    match error {
+        CreateServiceTopicError::NameTaken => QueueError::NameTaken,
+        CreateServiceTopicError::UpgradeRequired => {
+            QueueError::NotNow(format!("the work queue cannot be used yet: {error}"))
+        }
+        CreateServiceTopicError::Refused(error) => namespace_change_error(error),
     }
 }
 

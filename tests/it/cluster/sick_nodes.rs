@@ -2,7 +2,7 @@
 
 use crate::frontends::kafka::Client;
 use crate::frontends::kafka_groups::metadata;
-use crate::harness::binary::http;
+use crate::harness::binary::{http, run};
 use duramen::api::partition::{PartitionApi, PendingAck, ProduceError, ReadError};
 use duramen::log::disk::SimDisk;
 use duramen::model::{NodeId, Offset, Record, Timestamp};
@@ -211,12 +211,34 @@ fn a_node_that_cannot_apply_a_change_does_not_respond_with_the_old_state() {
 
         let request = pb::ResizeNamespaceRequest { name: "jobs".into(), shards: 2 };
         let error = block_on(queue.resize_namespace(request)).unwrap_err();
-        assert!(error.to_string().contains("this node has not caught up"), "{error}");
+        assert!(error.to_string().contains("the namespace was resized"), "{error}");
+        assert_eq!(error.code(), Some(tonic::Code::Unavailable), "another node has the result");
 
         let catalogue = cluster.node(1).cluster().control.catalogue();
         assert_eq!(catalogue.topics["jobs"].shards().active, 2);
         assert_eq!(catalogue.topics[TOPIC].partitions.len(), 2);
         assert!(catalogue.access.policy.to_string().contains(rule));
+    });
+}
+
+#[test]
+fn commands_at_a_lagging_node_report_that_their_change_was_made() {
+    let cluster = Cluster::start(3);
+    cluster.until_healthy();
+    let leader = cluster.until_some("the controller has a leader", |cluster| {
+        cluster.node(1).cluster().control.leader()
+    });
+    let lagging = cluster.node(if leader == NodeId(3) { 2 } else { 3 });
+    block_on(lagging.tree().quarantine(&lagging.path("controller/group"), "a test")).unwrap();
+    let address = lagging.rpc_addr().to_string();
+    let expect = |line: &str, text: &str| {
+        let arguments: Vec<&str> = line.split(' ').chain(["--addr", address.as_str()]).collect();
+        let errors = String::from_utf8(run(&arguments, b"").stderr).unwrap();
+        assert!(errors.contains("the change was made") && errors.contains(text), "{errors}");
+    };
+    std::thread::scope(|scope| {
+        scope.spawn(|| expect("queue namespace create jobs", "the namespace was created"));
+        expect("topic create new --replication-factor 2", "warning: ");
     });
 }
 

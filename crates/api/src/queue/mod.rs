@@ -58,7 +58,7 @@ pub type QueueFuture<T> = Pin<Box<dyn Future<Output = Result<T, QueueError>> + S
 /// The interface through which front ends use the work queue. Callable from any thread.
 pub trait QueueApi: Send + Sync + fmt::Debug {
     /// Creates a namespace on behalf of a client, or returns the existing namespace of this name. The namespace is
-    /// usable immediately.
+    /// usable immediately. [`QueueError::NotKnownYet`] means that it was created, but this node does not show it yet.
     fn create_namespace(
         &self,
         name: TopicName,
@@ -67,7 +67,8 @@ pub trait QueueApi: Send + Sync + fmt::Debug {
     ) -> QueueFuture<Namespace>;
 
     /// Changes a namespace's number of shards on behalf of a client. To shrink the namespace, the shards with the
-    /// highest indexes are drained.
+    /// highest indexes are drained. [`QueueError::NotKnownYet`] means that the change was committed, but this node does
+    /// not show it yet.
     fn resize_namespace(
         &self,
         name: TopicName,

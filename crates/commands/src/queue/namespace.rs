@@ -2,12 +2,15 @@
 
 use super::{change, send_idempotent};
 use crate::Failure;
-use crate::support::admin::ClusterCommonArgs;
+use crate::support::admin::{ClusterCommonArgs, committed_change_failure};
 use crate::support::consent::UserConfirmation;
 use crate::support::table::align;
 use clap::{Args, Subcommand};
 use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::{ClientError, Queue};
+use duramen_model::DetailedReason;
 use serde::Serialize;
+use std::cell::Cell;
 
 #[derive(Debug, Args)]
 pub struct NamespaceArgs {
@@ -65,15 +68,18 @@ pub fn run(NamespaceArgs { action }: NamespaceArgs) -> Result<(), Failure> {
     match action {
         NamespaceCommand::Create { name, shards, common } => {
             let request = pb::CreateNamespaceRequest { name, shards };
-            let created =
-                change(&common, async |queue| queue.create_namespace(request.clone()).await)?;
+            let created = create_or_resize(&common, async |queue| {
+                queue.create_namespace(request.clone()).await
+            })?;
             common.output_format.print(&created, |created| {
                 format!("namespace {} has id {}\n", created.name, created.id)
             })
         }
         NamespaceCommand::Resize { name, shards, common } => {
             let request = pb::ResizeNamespaceRequest { name, shards };
-            let now = change(&common, async |queue| queue.resize_namespace(request.clone()).await)?;
+            let now = create_or_resize(&common, async |queue| {
+                queue.resize_namespace(request.clone()).await
+            })?;
             common.output_format.print(&now, |now| as_table(std::slice::from_ref(now)))
         }
         NamespaceCommand::Delete { name, yes, common } => {
@@ -93,6 +99,29 @@ pub fn run(NamespaceArgs { action }: NamespaceArgs) -> Result<(), Failure> {
             common.output_format.print(&list, |list| as_table(&list.namespaces))
         }
     }
+}
+
+/// Like [`change`]. A lagging node commits the change and asks for a retry, because it cannot show the result. If no
+/// retry succeeds, this function reports that the change was made.
+fn create_or_resize(
+    common: &ClusterCommonArgs,
+    request: impl AsyncFn(&mut Queue) -> Result<pb::Namespace, ClientError>,
+) -> Result<pb::Namespace, Failure> {
+    let committed = Cell::new(None::<String>);
+    let outcome = change(common, async |queue| {
+        let response = request(queue).await;
+        if let Err(ClientError::Refused(refusal)) = &response
+            && refusal.code == tonic::Code::Unavailable
+            && refusal.has_reason(DetailedReason::NotApplied)
+        {
+            committed.set(Some(refusal.message.clone()));
+        }
+        response
+    });
+    outcome.map_err(|failure| match committed.take() {
+        Some(cause) => committed_change_failure(failure.cause(cause)),
+        None => failure,
+    })
 }
 
 fn as_table(namespaces: &[pb::Namespace]) -> String {

@@ -84,12 +84,7 @@ pub fn admin_failure(error: ClientError) -> Failure {
     let code = error.code();
     let failure = Failure::from(error);
     match code {
-        _ if failure.is_committed_change() => {
-            let error = "the change was made, but its result cannot be shown".into();
-            Failure { class: FailureClass::Temporary, error, ..failure }.advice(
-                "do not repeat it; `duramen cluster health` shows what is wrong with the node",
-            )
-        }
+        _ if failure.is_committed_change() => committed_change_failure(failure),
         Some(Code::NotFound) => {
             failure.advice("`duramen topic list` and `duramen node list` show all topics and nodes")
         }
@@ -107,6 +102,13 @@ pub fn admin_failure(error: ClientError) -> Failure {
         }
         _ => failure,
     }
+}
+
+/// Rewords the failure of a node that has committed a change, but could not return the result.
+pub(crate) fn committed_change_failure(failure: Failure) -> Failure {
+    let error = "the change was made, but its result cannot be shown".into();
+    Failure { class: FailureClass::Temporary, error, ..failure }
+        .advice("do not repeat it; `duramen cluster health` shows what is wrong with the node")
 }
 
 /// Like [`admin_failure`], but for a request that changes the cluster's state. If the request may have taken effect

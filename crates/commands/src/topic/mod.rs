@@ -157,11 +157,16 @@ pub fn run(args: TopicArgs) -> Result<(), Failure> {
         }) => {
             let settings = Some(TopicSettings { values: settings.into_iter().collect() });
             let replication_factor = replication_factor.unwrap_or(0);
-            let request = CreateTopicRequest { name, partitions, replication_factor, settings };
+            let request =
+                CreateTopicRequest { name: name.clone(), partitions, replication_factor, settings };
             let retry_timeout = if no_wait { Duration::ZERO } else { LEADER_WAIT_TIMEOUT };
-            let (created, names) = common.request_blocking_with_names(async |admin| {
+            let created = common.request_blocking_with_names(async |admin| {
                 admin.create_led_topic(request, retry_timeout).await
-            })?;
+            });
+            if created.as_ref().is_err_and(Failure::is_committed_change) {
+                warn_of_two_replicas(&name, replication_factor);
+            }
+            let (created, names) = created?;
             warn_of_two_replicas(&created.name, created.replication_factor);
             names.print(common.output_format, &created, as_text)?;
             if no_wait { Ok(()) } else { check_has_leaders(&created) }

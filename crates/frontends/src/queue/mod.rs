@@ -37,7 +37,7 @@ use duramen_client::partition_of_key;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::access::Action;
 use duramen_metadata::injected::{InjectedBug, is_injected};
-use duramen_model::released_texts::NO_TOPIC;
+use duramen_model::released_texts::{BUT_THIS_NODES, NO_TOPIC};
 use duramen_model::{Clock, DetailedReason, Payload, TopicName};
 use duramen_observe::{TraceContext, Tracer};
 use futures_util::future::join_all;
@@ -86,6 +86,19 @@ impl WorkQueueCallerIdentity {
     fn auth(&self) -> &CallerAuthorizer {
         self.permissions.auth()
     }
+}
+
+/// Converts an error from the change to a namespace that `verb` names. If only this node lags, the error says that the
+/// change was made. It stays retriable, because repeating the request at another node returns the result.
+fn namespace_change_refusal(error: QueueError, verb: &str) -> Refusal {
+    if !matches!(error, QueueError::NotKnownYet) {
+        return error.into();
+    }
+    let message = format!(
+        "the namespace was {verb}{BUT_THIS_NODES}catalogue does not show it: run `duramen queue \
+         namespace list` at another node"
+    );
+    Refusal::unavailable(message).with_detailed_reason(DetailedReason::NotApplied)
 }
 
 /// Routes requests to the work queue. Cheap to clone.
@@ -162,6 +175,7 @@ impl QueueRouter {
         let shards = shard_count(request.shards.max(1))?;
         let what = format!("create the namespace {name}");
         let created = self.queue.create_namespace(name, shards, auth.on_behalf()).await;
+        let created = created.map_err(|error| namespace_change_refusal(error, "created"));
         let outcome = created.as_ref().map_or_else(ToString::to_string, |_| "done".into());
         auth.audit_admin_action(what, outcome);
         Ok(wire_namespace(created?))
@@ -182,6 +196,7 @@ impl QueueRouter {
         let auth = client.auth();
         let what = format!("resize the namespace {name} to {shards} shards");
         let resized = self.queue.resize_namespace(name, shards, auth.on_behalf()).await;
+        let resized = resized.map_err(|error| namespace_change_refusal(error, "resized"));
         auth.audit_admin_action(
             what,
             resized.as_ref().map_or_else(ToString::to_string, |_| "done".into()),
