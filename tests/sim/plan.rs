@@ -1,6 +1,7 @@
 //! What a seed stands for. It is drawn before the run, so that dropping one part leaves the others as they are.
 
 use crate::availability::{LastingFault, LastingFaultKind};
+use crate::clocks::{CLOCKS, WrongClocks};
 use crate::drills::Drill;
 use crate::faults::aimed::PointFault;
 use crate::faults::{self, Fault, FaultKind};
@@ -62,6 +63,7 @@ pub struct Plan {
     /// Begins after all of `faults` and the operator's actions have ended.
     pub lasting: Option<LastingFault>,
     pub operator: OperatorPlan,
+    pub wrong_clocks: Option<WrongClocks>,
     /// Follows the checks of the workloads.
     pub drill: Option<Drill>,
 }
@@ -144,7 +146,18 @@ impl Plan {
         lasting.take_if(|_| !is_kept(LASTING));
         let seeded = workloads.into_iter().map(|kind| (kind, chance.next_u64()));
         let workloads = seeded.filter(|(kind, _)| is_kept(kind.name)).collect();
-        Self { shape, timing, workloads, faults, point_faults, lasting, operator, drill }
+        let wrong_clocks = WrongClocks::draw(seed, &shape).filter(|_| is_kept(CLOCKS));
+        Self {
+            shape,
+            timing,
+            workloads,
+            faults,
+            point_faults,
+            lasting,
+            operator,
+            wrong_clocks,
+            drill,
+        }
     }
 
     /// Returns whether the seed has none of the parts that take the most CPU time.
@@ -164,6 +177,7 @@ impl Plan {
         parts.extend(self.drill.map(|_| DRILL.to_owned()));
         parts.extend(self.shape.layout.has_shared_zones().then(|| LAYOUT.to_owned()));
         parts.extend(self.shape.unequal_settings.map(|_| UNEQUAL_SETTINGS.to_owned()));
+        parts.extend(self.wrong_clocks.map(|_| CLOCKS.to_owned()));
         parts.extend(self.operator.parts());
         parts.extend(self.workloads.iter().map(|(kind, _)| kind.name.to_owned()));
         parts.push(crate::knobs::ALL_KNOBS.to_owned());

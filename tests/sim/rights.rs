@@ -3,6 +3,7 @@
 //! Clients have their own CA, and trust both of the nodes' CAs. Their options therefore stay valid while the operator
 //! rotates the nodes' CA. The files are on no machine's disk, so no fault hits them.
 
+use crate::clocks::{DAY_MS, ERROR_DAYS_MAX};
 use duramen::guards::tls::{Authority, CertificateOwner, ClientTls, Issued, TlsFiles};
 use duramen::model::{Clock, SystemClock, Timestamp};
 use duramen::ops::settings::{Settings, Value};
@@ -22,7 +23,7 @@ const ADMIN: &str = "root";
 /// The clients of Kafka's port and of the queue have their permissions from the cluster's policy.
 pub const APPLICATION_RULE: &str = "p, application, *, *";
 const GOSSIP_KEY: &str = "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f";
-const VALID_DAYS: u32 = 30;
+const VALID_DAYS: u32 = 3 * ERROR_DAYS_MAX as u32;
 const TOKEN_KEYS_FILE: &str = "certificates/token-keys.json";
 
 static AUTHORITIES: OnceLock<[(Authority, Issued); 3]> = OnceLock::new();
@@ -69,7 +70,7 @@ thread_local! {
 
 /// From now on, all nodes and clients use TLS, and all nodes check permissions.
 pub fn secure() {
-    let create = |ca: Ca| Authority::new(&format!("{ca:?}"), yesterday(), VALID_DAYS).unwrap();
+    let create = |ca: Ca| Authority::new(&format!("{ca:?}"), issue_time(), VALID_DAYS).unwrap();
     AUTHORITIES.get_or_init(|| Ca::ALL.map(create));
     ADMIN_OPTIONS.get_or_init(|| options_of(ADMIN));
     APPLICATION_OPTIONS.get_or_init(|| options_of("application"));
@@ -162,7 +163,7 @@ pub fn revoke(nodes: &[usize], client: &str) {
     let file = directory(client).join("client.pem");
     let certificate = std::fs::read(&file).unwrap();
     let revoked = [(file.as_path(), certificate.as_slice())];
-    let (list, _) = Ca::Clients.authority().0.revoke(&[], &revoked, yesterday()).unwrap();
+    let (list, _) = Ca::Clients.authority().0.revoke(&[], &revoked, issue_time()).unwrap();
     for node in nodes {
         replace_file(&directory(&format!("n{node}")).join("crl.pem"), &list);
     }
@@ -185,7 +186,7 @@ fn issue_to_node(name: &str, machine: Machine) {
 }
 
 fn issue(issuer: Ca, name: &str, role: &str, owner: &CertificateOwner) {
-    let issued = issuer.authority().0.issue(owner, yesterday(), VALID_DAYS).unwrap();
+    let issued = issuer.authority().0.issue(owner, issue_time(), VALID_DAYS).unwrap();
     replace_file(&directory(name).join(format!("{role}.pem")), &issued.certificate);
     replace_file(&directory(name).join(format!("{role}-key.pem")), &issued.key);
 }
@@ -203,6 +204,6 @@ fn replace_file(file: &Path, text: &str) {
 }
 
 /// Returns the time at which credentials are issued, so that a clock that has jumped back accepts them too.
-pub fn yesterday() -> Timestamp {
-    Timestamp(SystemClock::new().wall().0 - 24 * 3600 * 1000)
+pub fn issue_time() -> Timestamp {
+    Timestamp(SystemClock::new().wall().0 - (ERROR_DAYS_MAX + 1) * DAY_MS)
 }

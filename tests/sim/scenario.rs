@@ -101,6 +101,9 @@ async fn run(plan: &Plan, cluster: &Rc<Cluster>, mut chance: Chance) {
         if !plan.shape.changes_members {
             cluster.until_whole().await;
         }
+        if let Some(clocks) = plan.wrong_clocks {
+            clocks.set(cluster);
+        }
         story::say("the load begins");
         prepared.send_replace(true);
         cluster.run_load(all(|workload| workload.load())).await;
@@ -174,6 +177,10 @@ async fn cut_off_one_node(plan: &Plan, cluster: &Cluster, progress: Step<'_>) {
     // A topic that was created or restored while a node was down needs both of its replicas until it has a third.
     if plan.workloads.iter().any(|(kind, _)| [BACKUPS, RESTORES].contains(&kind.name)) {
         within(PATIENCE, "a new topic gets all its replicas", cluster.until_replicated()).await;
+    }
+    // After a restart of all nodes, a right and a wrong clock alone could not agree on the time.
+    if plan.wrong_clocks.is_some() {
+        within(PATIENCE, "a healed cluster becomes whole", cluster.until_whole()).await;
     }
     let node = cluster.any_node();
     story::say(format!("all is healed, but n{node} is cut off"));

@@ -5,6 +5,7 @@ pub mod agreement;
 pub mod arguments;
 pub mod availability;
 pub mod bugs;
+pub mod clocks;
 pub mod cluster;
 pub mod connection;
 pub mod counters;

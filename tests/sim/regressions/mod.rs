@@ -7,6 +7,7 @@ pub mod outages;
 mod placement;
 mod power_cuts;
 mod records;
+mod retention;
 mod services;
 mod stale_nodes;
 pub mod stalls;
@@ -260,6 +261,7 @@ pub fn all() -> impl Iterator<Item = &'static Regression> {
         operations::ALL,
         placement::ALL,
         records::ALL,
+        retention::ALL,
         services::ALL,
         tiering::ALL,
     ]

@@ -165,7 +165,7 @@ fn install_signing_key() -> SigningKeys {
 fn issue_token(subject: &'static str, validity: Option<Duration>) -> Rc<Credential> {
     let key = install_signing_key();
     let claims = RequiredTokenClaims::default();
-    let issued_at = rights::yesterday();
+    let issued_at = rights::issue_time();
     let age = Duration::from_millis((SystemClock::new().wall().0 - issued_at.0) as u64);
     let time_to_live = age + validity.unwrap_or(LONG_VALIDITY) - claims.leeway;
     let token = new_token(&key, subject, &claims, issued_at, time_to_live).unwrap();

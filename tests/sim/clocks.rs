@@ -1,0 +1,44 @@
+//! Gives a minority of the nodes clocks that are far off, for a whole seed. No check allows for these errors, because the
+//! cluster's time must hide them.
+
+use crate::cluster::Cluster;
+use crate::plan::{Shape, chance_for, pick};
+use crate::story;
+use duramen::testing::Chance;
+use duramen_sim::Machine;
+
+/// The name by which `--without` drops the wrong clocks.
+pub const CLOCKS: &str = "clocks";
+pub const DAY_MS: i64 = 24 * HOUR_MS;
+pub const ERROR_DAYS_MAX: i64 = 365;
+
+const HOUR_MS: i64 = 3_600_000;
+const SEEDS_ONE_IN: u64 = 2;
+const ERRORS_MS: [i64; 5] =
+    [HOUR_MS / 6, HOUR_MS, 2 * DAY_MS, 30 * DAY_MS, ERROR_DAYS_MAX * DAY_MS];
+
+#[derive(Debug, Clone, Copy)]
+pub struct WrongClocks {
+    seed: u64,
+}
+
+impl WrongClocks {
+    pub fn draw(seed: u64, shape: &Shape) -> Option<Self> {
+        let chance = &mut chance_for(seed, CLOCKS);
+        // While members come and go, a minority could become half of the cluster.
+        let has_minority = shape.nodes >= 3 && !shape.changes_members;
+        (has_minority && chance.below(SEEDS_ONE_IN) == 0).then(|| Self { seed: chance.next_u64() })
+    }
+
+    pub fn set(self, cluster: &Cluster) {
+        let chance = &mut Chance::new(self.seed);
+        let nodes = cluster.nodes();
+        for _ in 0..(nodes.len() - 1) / 2 {
+            let node = pick(chance, &nodes);
+            let offset_ms = pick(chance, &ERRORS_MS) * pick(chance, &[-1, 1]);
+            story::say(format!("the clock of n{node} is off by {offset_ms} ms from now on"));
+            story::count("wrong clocks", 1);
+            Machine::new(node).set_clock_offset(offset_ms);
+        }
+    }
+}
