@@ -9,6 +9,15 @@ use duramen_model::Offset;
 use std::ops::Range;
 
 impl PartitionHandle {
+    /// Returns whether every offset certainly holds a visible record. Tiered objects and restored cold files may contain
+    /// transaction markers even if this replica has never seen a transaction.
+    pub(crate) fn is_plain(&self, bounds: &Settled) -> bool {
+        let published = &self.inner.published;
+        !bounds.has_transactions
+            && published.tier().is_none()
+            && published.history().view().is_none()
+    }
+
     pub(crate) async fn read_visible(
         &self,
         from: Offset,
@@ -20,12 +29,7 @@ impl PartitionHandle {
             self.readable()?;
         }
         let bounds = self.inner.published.settled();
-        // Skip the filtering only if there can be no transaction markers. Tiered objects and restored cold files may
-        // contain some even if this replica has never seen a transaction.
-        let is_plain = !bounds.has_transactions
-            && self.inner.published.tier().is_none()
-            && self.inner.published.history().view().is_none();
-        if is_plain || isolation == Isolation::Everything {
+        if self.is_plain(&bounds) || isolation == Isolation::Everything {
             return self.read_stored(from, bounds.high_watermark, max_bytes).await;
         }
         // Read up to the high watermark and filter afterwards, because the log returns whole entries and the last

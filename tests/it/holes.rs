@@ -214,3 +214,18 @@ fn a_linearizable_read_names_the_open_transaction_that_it_waits_for() {
         assert!(error.to_string().contains("open transaction"), "{error}");
     });
 }
+
+#[test]
+fn more_than_ten_thousand_records_are_counted_back_across_holes() {
+    let node = TestNode::start();
+    begin(&node, 1, 10_010);
+    end(&node, 1, true);
+    begin(&node, 2, 5);
+    end(&node, 2, false);
+    assert_eq!(consumed(&node, "-o -10001 -n 1"), [9]);
+
+    let position = Some(Position::BeforeEnd(100));
+    let continued =
+        pb::FetchRequest { position, count_before: Some(500), max_records: 1, ..from(0) };
+    assert_eq!(offsets(&fetch(&node, continued).unwrap()), [400]);
+}

@@ -151,6 +151,12 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
         None
     }
 
+    /// Returns whether compaction or transactions may have left offsets without a visible record.
+    #[doc(hidden)]
+    fn may_have_holes(&self) -> bool {
+        false
+    }
+
     /// The first offset on this replica's disk, if its topic is tiered. Earlier records are only in the object store.
     fn disk_start(&self) -> Option<Offset> {
         None

@@ -113,6 +113,7 @@ forward_methods! {
         fn start_offset(&self) -> Offset;
         fn known_start(&self) -> Result<Offset, ReadError>;
         fn tiering(&self) -> Option<TieringStatus>;
+        fn may_have_holes(&self) -> bool;
         fn disk_start(&self) -> Option<Offset>;
         fn high_watermark(&self) -> Offset;
         fn stable_offset(&self) -> Offset;

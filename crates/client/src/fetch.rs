@@ -94,6 +94,8 @@ pub(super) struct ResolvedStartOffset {
     pub offset: Offset,
     /// The topic id, or 0 if the node is too old to send it.
     pub topic_id: u32,
+    /// Set if `offset` is only an upper bound, because the node has not counted all of the last N records yet.
+    pub remaining_count: Option<pb::RemainingCount>,
 }
 
 impl From<Position> for WirePosition {
@@ -148,6 +150,7 @@ pub(super) async fn open(
         uncommitted: selection.is_uncommitted,
         keys: selection.keys.clone(),
         encoded_keys: selection.has_encoded_keys,
+        count_before: None,
     };
     let address = client.address.clone();
     let opened = client.grpc.fetch(request(client, message)).await;
@@ -155,18 +158,24 @@ pub(super) async fn open(
     Ok(Chunks { address, responses, next: None, topic_id })
 }
 
-/// Resolves a position to its current offset. Never waits for records.
+/// Resolves a position to its current offset. Never waits for records. If `earlier` has a remaining count, the node
+/// continues that count instead.
 pub(super) async fn locate(
     client: &mut Client,
     target: &Target,
     position: Position,
     consistency: Consistency,
+    earlier: Option<ResolvedStartOffset>,
 ) -> Result<ResolvedStartOffset, ClientError> {
+    let remaining = earlier.and_then(|earlier| earlier.remaining_count);
+    let position = remaining.map_or(position, |count| Position::BeforeEnd(count.before_end));
     let message = pb::FetchRequest {
         topic: target.topic.clone(),
         partition: target.partition,
         consistency: pb::Consistency::from(consistency).into(),
         position: Some(position.into()),
+        count_before: remaining.map(|count| count.count_before),
+        topic_id: earlier.map_or(0, |earlier| earlier.topic_id),
         max_bytes: 1,
         max_records: 1,
         format: pb::FetchFormat::Records.into(),
@@ -175,8 +184,10 @@ pub(super) async fn locate(
     };
     let result = client.grpc.fetch_once(request(client, message)).await;
     let response = result.map_err(|status| ClientError::of(status, &client.address))?;
-    let response = response.into_inner();
-    Ok(ResolvedStartOffset { offset: Offset(response.base_offset), topic_id: response.topic_id })
+    let pb::FetchResponse { base_offset, topic_id, remaining_count, .. } = response.into_inner();
+    // An older node ignores `count_before`, so the earlier bound may be the better one.
+    let offset = earlier.map_or(base_offset, |earlier| earlier.offset.0.min(base_offset));
+    Ok(ResolvedStartOffset { offset: Offset(offset), topic_id, remaining_count })
 }
 
 impl Chunk {

@@ -272,7 +272,11 @@ impl Client {
         position: Position,
         consistency: Consistency,
     ) -> Result<Offset, ClientError> {
-        Ok(fetch::locate(self, target, position, consistency).await?.offset)
+        let mut located = fetch::locate(self, target, position, consistency, None).await?;
+        while located.remaining_count.is_some() {
+            located = fetch::locate(self, target, position, consistency, Some(located)).await?;
+        }
+        Ok(located.offset)
     }
 
     /// Fetches the metadata of topics and their leaders. An empty list requests all topics.

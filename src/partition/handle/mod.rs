@@ -412,6 +412,10 @@ impl PartitionApi for PartitionHandle {
         self.inner.published.tiering()
     }
 
+    fn may_have_holes(&self) -> bool {
+        !self.is_plain(&self.inner.published.settled())
+    }
+
     fn disk_start(&self) -> Option<Offset> {
         self.inner.published.tier()?;
         Some(self.local_start(&*self.inner.published.view()?))

@@ -44,6 +44,8 @@ pub struct ClusterChunks {
     is_near_end: bool,
     /// Whether a replica has confirmed that the next offset to read exists.
     is_located: bool,
+    /// The latest result of counting the last N records, while that count needs further requests.
+    unfinished_count: Option<ResolvedStartOffset>,
     selection: FetchFilter,
     /// Whether the read was opened successfully at least once.
     has_begun: bool,
@@ -118,6 +120,7 @@ impl ClusterChunks {
             topic_id: 0,
             is_near_end: matches!(options.position, Position::End | Position::BeforeEnd(_)),
             is_located: false,
+            unfinished_count: None,
             selection: FetchFilter::default(),
             has_begun: false,
             retry_timeout,
@@ -156,10 +159,15 @@ impl ClusterChunks {
             }
             return Ok(None);
         }
-        let located = match self.locate_newest(position).await {
+        let mut located = match self.locate_newest(position).await {
             Some(located) => located,
             None => self.locate_as(position, self.options.consistency).await?,
         };
+        while located.remaining_count.is_some() {
+            self.unfinished_count = Some(located);
+            located = self.locate_as(position, Consistency::Committed).await?;
+        }
+        self.unfinished_count = None;
         self.topic_id = located.topic_id;
         self.options.position = Position::Offset(located.offset);
         self.is_located = true;
@@ -215,7 +223,8 @@ impl ClusterChunks {
     ) -> Result<ResolvedStartOffset, ClientError> {
         let mut client = self.replica().await?;
         let address = client.address().to_owned();
-        let lookup = fetch::locate(&mut client, &self.target, position, consistency);
+        let lookup =
+            fetch::locate(&mut client, &self.target, position, consistency, self.unfinished_count);
         let result = match tokio::time::timeout(OPEN_TIMEOUT, lookup).await {
             Ok(result) => result,
             Err(_) => Err(self.no_response_error(client, consistency).await),
@@ -227,7 +236,8 @@ impl ClusterChunks {
     /// is probed first to see whether it is alive, because even a healthy replica may have to delay such a read.
     async fn no_response_error(&self, mut client: Client, consistency: Consistency) -> ClientError {
         let address = client.address().to_owned();
-        let probe = fetch::locate(&mut client, &self.target, Position::End, Consistency::Committed);
+        let probe =
+            fetch::locate(&mut client, &self.target, Position::End, Consistency::Committed, None);
         if consistency != Consistency::Linearizable
             || !matches!(tokio::time::timeout(PROBE_TIMEOUT, probe).await, Ok(Ok(_)))
         {

@@ -1,8 +1,9 @@
 //! Serves a fetch: finds its starting offset, limits the size of each response, and decides when to wait or finish.
 
+use super::count_back::count_back;
 use super::cursor::{PartitionReadCursor, end_for};
 use super::deleted::without_deleted;
-use super::holes::{before_end, before_hole};
+use super::holes::before_hole;
 use super::key_filter::KeyFilter;
 use super::message_limit::ClientMessageSizeLimit;
 use super::{ConnectedClient, GrpcResponseStream};
@@ -61,6 +62,8 @@ pub struct GrpcFetchState {
     end: Option<Offset>,
     /// The number of records still wanted, or `None` if there is no limit.
     remaining_records: Option<u64>,
+    /// How the client can continue to count records, if its position before the end was only estimated.
+    remaining_count: Option<pb::RemainingCount>,
     bytes_max: usize,
     topic_id: u32,
     message_limit: ClientMessageSizeLimit,
@@ -94,12 +97,21 @@ impl GrpcFetchState {
         if let Some(Position::Offset(offset)) = request.position {
             catch_up_to(&partition, Offset(offset)).await?;
         }
+        if let Some(offset) = request.count_before {
+            catch_up_to(&partition, Offset(offset)).await?;
+        }
         let start = partition.start_offset();
         let end = end_for(&partition, isolation);
+        let mut remaining_count = None;
         let next = match request.position {
             None | Some(Position::Start(_)) => partition.known_start()?,
             Some(Position::End(_)) => end.max(start),
-            Some(Position::BeforeEnd(count)) => before_end(&partition, start..end, count).await,
+            Some(Position::BeforeEnd(count)) => {
+                let before = request.count_before.map_or(end, |offset| Offset(offset).min(end));
+                let (offset, remaining) = count_back(&partition, start..before, count).await?;
+                remaining_count = remaining;
+                offset
+            }
             Some(Position::TimestampMs(at)) => partition.find_time(Timestamp(at)).await?,
             Some(Position::Offset(offset)) => {
                 let offset = Offset(offset);
@@ -128,6 +140,7 @@ impl GrpcFetchState {
             accepts_holes: has_holes,
             end,
             remaining_records: wanted,
+            remaining_count,
             bytes_max,
             topic_id,
             message_limit: message,
@@ -183,6 +196,7 @@ impl GrpcFetchState {
             next_offset: self.cursor.next.0,
             high_watermark: self.cursor.end().0,
             topic_id: self.topic_id,
+            remaining_count: self.remaining_count,
             ..Default::default()
         }
     }

@@ -1,19 +1,8 @@
-//! Handles holes, which are offsets without a record. Holes matter to clients that expect consecutive offsets, and to
-//! fetches that count records back from the end of a partition.
+//! Handles holes, which are offsets without a record, for clients that expect consecutive offsets.
 
 use crate::refusal::Refusal;
-use duramen_api::partition::{Chunk, Partition, PartitionApi};
+use duramen_api::partition::Chunk;
 use duramen_model::{Offset, batch};
-use std::ops::Range;
-
-/// The maximum number of records that a fetch of "the last N records" reads in order to find its start offset.
-const COUNTED_RECORDS_MAX: u64 = 10_000;
-/// The maximum number of bytes that a fetch reads to count records back from the end of a partition.
-const COUNTED_BYTES_MAX: usize = 16 << 20;
-/// The maximum number of reads that a fetch makes to count records back from the end of a partition.
-const COUNTING_READS_MAX: usize = 256;
-/// The size of each read when a fetch counts records back from the end of a partition, in bytes.
-const COUNTING_READ_BYTES: usize = 256 << 10;
 
 /// Truncates a chunk that was read at `from` to the batches before its first hole (an offset without a record).
 ///
@@ -45,58 +34,6 @@ pub fn before_hole(chunk: Chunk, from: Offset) -> Result<Chunk, Refusal> {
         return Err(Refusal::hole(from));
     }
     Ok(Chunk { batches: chunk.batches.slice(bytes), base, next, records: next.0 - base.0 })
-}
-
-/// Returns the offset from which to read the last `count` records in the range `log`, or `log.start` if there are
-/// fewer.
-///
-/// Some offsets may have no record, so this function reads the log backwards to count the records. If the scan exceeds
-/// its limits or a read fails, it assumes that every remaining offset holds a record.
-pub async fn before_end(partition: &Partition, log: Range<Offset>, count: u64) -> Offset {
-    let back = |from: Offset, count: u64| Offset(from.0.saturating_sub(count)).max(log.start);
-    let mut end = log.end;
-    let mut missing = count;
-    let mut step = count;
-    let mut budget = BackwardScanBudget { bytes: COUNTED_BYTES_MAX, reads: COUNTING_READS_MAX };
-    while (1..=COUNTED_RECORDS_MAX).contains(&missing) && end > log.start {
-        let from = back(end, step);
-        let Some(found) = offsets_in(partition, from..end, &mut budget).await else { break };
-        if let Some(first) = found.len().checked_sub(missing as usize) {
-            return found[first];
-        }
-        end = from;
-        missing -= found.len() as u64;
-        step = step.saturating_mul(2);
-    }
-    back(end, missing)
-}
-
-/// The bytes and reads that a fetch may still use to count records back from the end of a partition.
-struct BackwardScanBudget {
-    bytes: usize,
-    reads: usize,
-}
-
-/// Returns the offsets in a range that hold a record, or `None` if a read fails or the budget runs out.
-async fn offsets_in(
-    partition: &Partition,
-    range: Range<Offset>,
-    budget: &mut BackwardScanBudget,
-) -> Option<Vec<Offset>> {
-    let mut offsets = Vec::new();
-    let mut next = range.start;
-    while next < range.end {
-        budget.reads = budget.reads.checked_sub(1)?;
-        let records_max = (range.end.0 - next.0).min(COUNTED_RECORDS_MAX) as usize;
-        let page = partition.read_page(next, records_max, COUNTING_READ_BYTES).await.ok()?;
-        let bytes: usize = page.records.iter().map(|(_, record)| record.len_bytes()).sum();
-        budget.bytes = budget.bytes.checked_sub(bytes)?;
-        offsets.extend(page.records.iter().map(|(offset, _)| *offset).filter(|at| *at < range.end));
-        next = Some(page.next).filter(|after| *after > next)?;
-        // Reads from the page cache never wait, so yield to the other tasks on this thread.
-        tokio::task::yield_now().await;
-    }
-    Some(offsets)
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@
 
 mod acks;
 mod admin;
+mod count_back;
 mod cursor;
 pub mod deadline;
 mod deleted;

@@ -143,6 +143,9 @@ pub struct FetchRequest {
     /// With `keys`, also returns records whose key begins with a zero byte, as keys in Confluent's wire format do.
     #[prost(bool, tag = "17")]
     pub encoded_keys: bool,
+    /// With `before_end`, counts back from this offset instead of from the end.
+    #[prost(uint64, optional, tag = "18")]
+    pub count_before: ::core::option::Option<u64>,
     #[prost(oneof = "fetch_request::Position", tags = "3, 4, 5, 6, 7")]
     pub position: ::core::option::Option<fetch_request::Position>,
 }
@@ -162,8 +165,8 @@ pub mod fetch_request {
         /// After the newest readable record. If a transaction is open, this is the first offset of the oldest open one.
         #[prost(bool, tag = "6")]
         End(bool),
-        /// This many records before the end, or the start if there are fewer. Offsets without a record are skipped for
-        /// counts up to 10,000 within the last 16 MiB. Beyond that, every offset counts.
+        /// This many records before the end, or the start if there are fewer. Offsets without a record are skipped. A long
+        /// count takes several requests: see `FetchResponse.remaining_count`.
         #[prost(uint64, tag = "7")]
         BeforeEnd(u64),
     }
@@ -187,6 +190,18 @@ pub struct FetchResponse {
     /// The topic's id, which a cluster never reuses. 0 if the node does not report it.
     #[prost(uint32, tag = "6")]
     pub topic_id: u32,
+    /// Set if the node stopped counting records for `before_end`, and assumed that each earlier offset has a record. To get
+    /// the exact position, repeat the request with these values.
+    #[prost(message, optional, tag = "7")]
+    pub remaining_count: ::core::option::Option<RemainingCount>,
+}
+/// The fields of a `FetchRequest` that continues to count records backwards.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemainingCount {
+    #[prost(uint64, tag = "1")]
+    pub before_end: u64,
+    #[prost(uint64, tag = "2")]
+    pub count_before: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DescribeRequest {
