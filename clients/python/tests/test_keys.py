@@ -3,11 +3,13 @@
 import re
 import sys
 from pathlib import Path
+from typing import Any
 
 import pytest
 from support import output
 
 from duramen import Client, Conflict, Rejected
+from duramen._http import Endpoint, NoResponse, Response
 from duramen.testing import Node
 
 
@@ -40,6 +42,27 @@ def test_a_conflict_tells_the_version(duramen_client: Client, table: str) -> Non
     with pytest.raises(Conflict) as conflict:
         duramen_client.put(table, "k", "3", if_version=second)
     assert conflict.value.version is None
+
+
+def test_a_conditional_write_whose_answer_is_lost_is_stored_once(
+    duramen_client: Client, table: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    send = Endpoint.send
+    paths: set[str] = set()
+
+    def lose_first_answer(endpoint: Endpoint, method: str, path: str, *rest: Any) -> Response:
+        response = send(endpoint, method, path, *rest)
+        if path not in paths:
+            paths.add(path)
+            raise NoResponse(ConnectionResetError(), sent=True)
+        return response
+
+    monkeypatch.setattr(Endpoint, "send", lose_first_answer)
+    for length in range(1, 13):
+        version = duramen_client.put(table, "k" * length, "v", if_absent=True)
+        duramen_client.delete(table, "k" * length, if_version=version)
+    producers = set(re.findall(r"producer_id=\d+", " ".join(paths)))
+    assert len(producers) <= 4, "one for each partition, and one before their number is known"
 
 
 def test_mistakes_are_no_missing_keys(duramen_client: Client) -> None:

@@ -147,3 +147,17 @@ fn the_commands_say_that_keys_with_a_schema_do_not_match_their_text() {
         });
     }
 }
+
+#[test]
+fn a_repeated_http_write_with_a_producer_id_does_not_conflict_with_itself() {
+    let node = node_with(2, TABLE);
+    let create_key = |producer_id: u32| {
+        let line = format!("PUT /v1/topics/t/keys/k?producer_id={producer_id}&sequence=0");
+        let (status, _, body) = http(&node, &line, "if-none-match: *", b"v");
+        (status, serde_json::from_slice::<Value>(&body).unwrap())
+    };
+    let first = create_key(7);
+    assert_eq!((first.0, &first.1["partitions"]), (200, &json!(2)));
+    assert_eq!(create_key(7), first);
+    assert_eq!(create_key(8).0, 412);
+}

@@ -6,7 +6,7 @@ import ssl
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 
-from . import _keys
+from . import _keys, _writer
 from ._cluster import Cluster, Request
 from ._errors import Error
 from ._http import Endpoint, tls_context
@@ -47,6 +47,7 @@ class Client:
         security = _tls(tls or os.environ.get("DURAMEN_TLS_DIR") or None)
         self.timeout, self.deadline = timeout, deadline
         self._cluster = Cluster([Endpoint(url, security) for url in urls], _authorization(token, user, password))
+        self._writer = _writer.KeyWriter(self._cluster)
 
     def __enter__(self) -> "Client":
         return self
@@ -68,16 +69,17 @@ class Client:
         """Writes a key, and returns its new version.
 
         In a table, `if_version` and `if_absent` raise `Conflict` unless the key has that version, or does not exist.
-        A write whose outcome is unknown is not repeated: it raises `OutcomeUnknown`.
+        Such a write is repeated until `deadline` if its outcome is unknown, and is stored once. Other writes raise
+        `OutcomeUnknown` at once.
         """
         condition = _keys.condition(if_version, if_absent)
         request = _keys.request("PUT", topic, key, to_bytes(value), condition, (self.timeout, self.deadline))
-        return _keys.version(self._cluster.ask(request))
+        return _keys.version(self._writer.write(topic, key, request))
 
     def delete(self, topic: str, key: str | bytes, *, if_version: str | None = None) -> None:
         """Deletes a key, by a record without a value. The errors are those of `put`."""
         request = _keys.request("DELETE", topic, key, b"", _keys.condition(if_version), (self.timeout, self.deadline))
-        _keys.version(self._cluster.ask(request))
+        _keys.version(self._writer.write(topic, key, request))
 
     def create_namespace(self, name: str) -> None:
         """Creates a namespace, unless it exists."""

@@ -39,6 +39,8 @@ class Request:
     headers: Mapping[str, str] = field(default_factory=lambda: {"Content-Type": "application/json"})
     key: str = ""
     """Follows the path. Errors leave it out."""
+    unanswered: threading.Event = field(default_factory=threading.Event)
+    """Is set once an attempt has had an unknown outcome."""
 
 
 @dataclass(frozen=True)
@@ -119,6 +121,8 @@ class Cluster:
                 self._current = node
                 return outcome
             failures[node], unknown = outcome, unknown or (outcome.unknown and request.method != "GET")
+            if unknown:
+                request.unanswered.set()
             if self._current == node:
                 self._current = (node + 1) % count
             if outcome.final or sum(failure.tls_rejected for failure in failures.values()) == count:
@@ -132,7 +136,7 @@ class Cluster:
         if not unknown:
             raise Unavailable(f"no node accepted {request.path} within {request.deadline:g} s: {reasons}")
         advice = ". Read the key" if request.key else ". With a unique_key, a message is sent again by itself"
-        advice = "" if request.repeatable else advice
+        advice = "" if request.repeatable and not request.key else advice
         raise OutcomeUnknown(f"whether {request.path} had an effect is unknown: {reasons}{advice}")
 
     def _ask_node(self, node: int, request: Request, body: bytes, timeout: float) -> Json | Failure:
@@ -165,7 +169,7 @@ class Cluster:
         if failure.tls_rejected:
             text += ". Check the URL's scheme and host name, and the certificates in tls or DURAMEN_TLS_DIR"
         # Callers take `Rejected` to mean that nothing was stored.
-        if unknown and request.expects == "msgIds":
+        if unknown and request.expects in ("msgIds", "version"):
             return OutcomeUnknown(f"whether {request.path} had an effect is unknown; its repetition got {text}")
         error = Rejected(text)
         error.status = failure.status

@@ -33,7 +33,7 @@ class Entry:
 def request(
     method: str, topic: str, key: str | bytes, body: bytes, headers: dict[str, str], limits: tuple[float, float]
 ) -> Request:
-    """A write is not repeated: it could replace a later one, or conflict with itself."""
+    """An unnumbered write is not repeated: it could replace a later one, or conflict with itself."""
     if not key:
         raise ValueError("the key is empty")
     path = f"/v1/topics/{quote(topic, safe='')}/keys/"

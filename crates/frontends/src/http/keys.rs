@@ -40,6 +40,15 @@ pub struct GetKeyQuery {
     stale: bool,
 }
 
+/// The query parameters that make a write idempotent. They are not headers, because older nodes would ignore those.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct WriteKeyQuery {
+    producer_id: Option<i64>,
+    #[serde(default)]
+    sequence: i32,
+}
+
 /// Returns the topic and the key in a path, still percent-encoded.
 pub fn split_key_path(path: &str) -> Option<(&str, &str)> {
     let (topic, rest) = path.strip_prefix("/v1/topics/")?.split_once('/')?;
@@ -122,11 +131,14 @@ pub async fn write(
     let (topic, key) = decode_key_path(&uri);
     // Check the permission before reading the body. The write checks the permission again.
     auth.check(Action::Produce, &topic)?;
-    if uri.query().is_some_and(|query| !query.is_empty()) {
+    let query = Query::<WriteKeyQuery>::try_from_uri(&uri).ok();
+    let is_plain = uri.query().is_none_or(str::is_empty);
+    let query = query.filter(|query| is_plain || query.producer_id.is_some());
+    let Some(Query(WriteKeyQuery { producer_id, sequence })) = query else {
         return Err(HttpError::invalid(
-            "a write takes no query string: encode a ? in a key as %3F",
+            "a write's query takes only producer_id and sequence: encode a ? in a key as %3F",
         ));
-    }
+    };
     if headers.get(header::CONTENT_ENCODING).is_some_and(|it| it != "identity")
         || headers.contains_key(header::CONTENT_RANGE)
     {
@@ -140,19 +152,30 @@ pub async fn write(
         if method == Method::PUT { Some(body::read_raw(body, &app.limits).await?) } else { None };
     let record = Some(pb::Record { key: Some(key), value, ..Default::default() });
     let by = request_context(&app, &auth);
-    let written = app
-        .keys
-        .put(&by, pb::PutKeyRequest { topic, record, condition, ..Default::default() })
-        .await?;
+    let request = pb::PutKeyRequest {
+        topic: topic.clone(),
+        record,
+        condition,
+        producer_id,
+        sequence,
+        no_forward: false,
+    };
+    let written = app.keys.put(&by, request).await?;
     if !written.stored {
         return Ok(conflict(&written.version));
     }
-    let response = json!({
+    let mut response = json!({
         "version": Some(&written.version).filter(|it| !it.is_empty()),
         "partition": written.partition,
         "offset": written.offset,
         "durability": durability_from_wire(written.durability).map(|it| it.name()),
     });
+    // Sequence numbers count per partition, so the client must be able to compute the partition of its next key.
+    if producer_id.is_some()
+        && let Some(layout) = app.keys.route.topics.keyed_topic(&topic)
+    {
+        response["partitions"] = layout.partitions.into();
+    }
     Ok(with_etag(Json(response).into_response(), &written.version))
 }
 
