@@ -71,6 +71,9 @@ pub(crate) struct AccessControlManager {
     /// The deadline until which clients must wait for a current catalogue. It is set if access control was last known
     /// to be off, because it may have been turned on while the node was down.
     clients_wait_until: Option<Instant>,
+    /// The time from which a restarted member that is still not current authorizes `/metrics` with its saved policy.
+    /// The delay lets it replay the controller's log first, because a part of that log may have much older ACLs.
+    saved_policy_from: Option<Instant>,
     logger: Logger,
 }
 
@@ -80,6 +83,8 @@ enum AccessPolicyStatus {
     Off,
     On,
     Unknown,
+    /// Like `Unknown`, for a member that has restarted during an outage. Its saved policy authorizes only `/metrics`.
+    Saved,
     /// Access control was last known to be off, but may have been turned on since. Clients wait until this node's
     /// catalogue is current.
     Awaited,
@@ -136,6 +141,7 @@ impl AccessControlManager {
             clock,
             starts_unknown,
             clients_wait_until,
+            saved_policy_from: data_dir.cluster().map(|_| Instant::now() + START_HOLD_MAX),
             logger,
         };
         let _read_again_soon = access.read_tokens();
@@ -187,10 +193,12 @@ impl AccessControlManager {
         is_doubtful: bool,
     ) -> AccessPolicyStatus {
         let clients_wait = || self.clients_wait_until.is_some_and(|until| Instant::now() < until);
+        let uses_saved = || self.saved_policy_from.is_some_and(|from| Instant::now() >= from);
         match (is_current, is_on) {
             (true, true) if is_doubtful => AccessPolicyStatus::Doubtful,
             (true, true) => AccessPolicyStatus::On,
             (true, false) => AccessPolicyStatus::Off,
+            (false, true) if uses_saved() => AccessPolicyStatus::Saved,
             (false, is_on) if is_on || self.starts_unknown => AccessPolicyStatus::Unknown,
             (false, _) if clients_wait() => AccessPolicyStatus::Awaited,
             (false, _) => AccessPolicyStatus::Off,
@@ -318,9 +326,7 @@ impl AccessControlManager {
             AccessPolicyStatus::On | AccessPolicyStatus::Doubtful => {
                 Some(confirmed_at? + self.settings.stale_after?)
             }
-            AccessPolicyStatus::Off | AccessPolicyStatus::Unknown | AccessPolicyStatus::Awaited => {
-                None
-            }
+            _ => None,
         }
     }
 
@@ -339,7 +345,9 @@ impl AccessControlManager {
     async fn wait_for_next_check(&self, state: AccessPolicyStatus, is_current: bool) {
         match state {
             AccessPolicyStatus::Awaited => tokio::time::sleep(POLL_INTERVAL_WHILE_WAITING).await,
-            AccessPolicyStatus::Unknown => tokio::time::sleep(POLL_INTERVAL_WHILE_DENYING).await,
+            AccessPolicyStatus::Unknown | AccessPolicyStatus::Saved => {
+                tokio::time::sleep(POLL_INTERVAL_WHILE_DENYING).await
+            }
             _ if !is_current || self.names_files() => tokio::time::sleep(POLL_INTERVAL).await,
             _ => std::future::pending().await,
         }
@@ -348,7 +356,8 @@ impl AccessControlManager {
     fn apply(&self, state: AccessPolicyStatus, catalogue: &Catalogue, control: &dyn ControlApi) {
         let policies =
             |state| self.policies(state, &catalogue.access.policy, catalogue.access.generation);
-        let is_doubtful = state == AccessPolicyStatus::Doubtful;
+        let is_doubtful = matches!(state, AccessPolicyStatus::Doubtful | AccessPolicyStatus::Saved)
+            && catalogue.is_founded();
         let last_known = is_doubtful.then(|| (policies(AccessPolicyStatus::On), control.users()));
         self.authenticator.set_last_known(last_known);
         self.gate.set(policies(state));
@@ -357,7 +366,9 @@ impl AccessControlManager {
     fn policies(&self, state: AccessPolicyStatus, policy: &Policy, generation: u64) -> Policies {
         let cluster = match state {
             AccessPolicyStatus::Off => PolicyState::Off,
-            AccessPolicyStatus::Unknown | AccessPolicyStatus::Awaited => {
+            AccessPolicyStatus::Unknown
+            | AccessPolicyStatus::Saved
+            | AccessPolicyStatus::Awaited => {
                 PolicyState::Unknown("its catalogue is not up to date yet".into())
             }
             AccessPolicyStatus::Doubtful => PolicyState::Unknown(STALE_POLICY.into()),

@@ -150,6 +150,30 @@ fn a_node_that_is_cut_off_denies_once_its_policy_may_be_old_and_permits_when_it_
 }
 
 #[test]
+fn a_node_that_restarts_during_an_outage_serves_only_metrics_by_its_saved_policy() {
+    simulate(|| {
+        let issuer = Issuer::new();
+        let mut cluster = start_with(&issuer, 3, |_| {});
+        cluster.until_healthy();
+        enforce_everywhere(&issuer, &cluster, "p, prometheus, *, observe");
+        // The time is simulated. It covers a round of checkpoints, which saves the controller's commit index.
+        std::thread::sleep(Duration::from_secs(10));
+        (1..=3).for_each(|node| cluster.crash(node));
+        cluster.restart_unsettled(1);
+        let status = |subject: &str, path: &str| {
+            let token = issuer.token(subject);
+            super::ports::http(cluster.node(1).http_addr(), "GET", path, Some(&token), "").0
+        };
+        until("it serves its metrics", || {
+            std::thread::sleep(Duration::from_millis(500));
+            status("prometheus", "/metrics") == 200
+        });
+        assert_eq!(status("mallory", "/metrics"), 403);
+        assert_eq!(status("prometheus", "/observe/tree"), 503);
+    });
+}
+
+#[test]
 fn the_policy_expires_while_the_control_thread_hangs() {
     const STALE_AFTER: Duration = Duration::from_secs(1);
     simulate(|| {
