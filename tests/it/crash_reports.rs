@@ -290,7 +290,7 @@ fn a_report_survives_a_power_cut() {
                 path: RAFT.into(),
                 event: CrashEvent::Exit,
                 generation: 1,
-                reason: CrashReason::new("panic", "a bug"),
+                reason: CrashReason::new("panic", &"a bug"),
                 suppressed: 0,
                 restarts: 0,
                 mailbox: 0,

@@ -44,8 +44,7 @@ mod tests {
 
     #[test]
     fn each_key_is_a_setting_that_the_manual_lists() {
-        let manual = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/settings.md");
-        let manual = std::fs::read_to_string(manual).unwrap();
+        let manual = include_str!("../../../docs/settings.md");
         for key in KEYS {
             assert!(fields::find(key).is_some() && manual.contains(&format!("`{key}`")), "{key}");
         }
