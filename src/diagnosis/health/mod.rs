@@ -93,6 +93,7 @@ impl HealthCheck {
         let view = &self.groups.view;
         let mut problems = NodeHealthProblems {
             is_disk_full: self.space.is_full(),
+            is_time_disputed: view.leadership.cluster_time().is_disputed(),
             is_disk_stalled: view.leadership.conditions().own().is_disk_stalled,
             // An access policy that the node has yet to learn is not broken. It is reported as a cluster problem.
             is_policy_broken: view.gate.rejects_all().is_some() && view.gate.waits_for().is_none(),

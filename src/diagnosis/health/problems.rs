@@ -12,6 +12,8 @@ pub(super) struct NodeHealthProblems {
     pub is_disk_stalled: bool,
     /// Whether the node's access policy is unusable, so that it rejects all clients except administrators.
     pub is_policy_broken: bool,
+    /// Whether the node cannot tell which clock is right, so that its services wait.
+    pub is_time_disputed: bool,
     pub damaged: Vec<String>,
     pub quarantined: Vec<String>,
     /// Replicas that are starting, restarting or stopped.
@@ -67,6 +69,10 @@ impl NodeHealthProblems {
                 let what = format!("has {what} out of service ({})", join_names(&parts));
                 problems.push(problem(cause, &what));
             }
+        }
+        if self.is_time_disputed {
+            let what = "serves no groups, transactions or queues until the nodes' clocks agree";
+            problems.push(problem("time_disputed", what));
         }
         if self.is_policy_broken {
             problems.push(problem("policy_broken", "cannot use its access policy"));

@@ -2,7 +2,7 @@
 
 use super::{RETENTION_RUNS, Regression, TOPIC, append, isolate, leader_of, restart};
 use crate::clocks::DAY_MS;
-use crate::cluster::{Cluster, connect, rpc_address};
+use crate::cluster::{Cluster, connect, rpc_address, status};
 use crate::rights::client_options;
 use crate::{read, settings_changes};
 use duramen::log::batch::BatchBuilder;
@@ -13,6 +13,12 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 pub static ALL: &[Regression] = &[
+    Regression {
+        name: "two-nodes-dispute-the-time",
+        nodes: 2,
+        seeds: 1..=1,
+        script: |cluster, _| Box::pin(disputed_time(cluster)),
+    },
     Regression {
         name: "node-with-a-wrong-date",
         nodes: 3,
@@ -56,6 +62,23 @@ async fn wrong_date(cluster: &Cluster) {
         if alerts.contains("wrong_clock") { Ok(()) } else { Err(alerts) }
     };
     cluster.retry("the node raises an alert", is_alerted).await;
+}
+
+/// Neither of two restarted nodes can tell whose clock is right. Nothing expires, and health says what is wrong.
+async fn disputed_time(cluster: &Cluster) {
+    cluster.create_topic(TOPIC, 1, &[("retention_age", "1d")]).await;
+    append(cluster, 1, 0, 10).await;
+    cluster.until_whole().await;
+    cluster.hold(1);
+    Machine::new(2).set_clock_offset(2 * DAY_MS);
+    restart(cluster, 2);
+    cluster.release(1);
+    sleep(2 * RETENTION_RUNS).await;
+    let troubles = status(1).await.unwrap().troubles;
+    assert!(troubles.iter().any(|it| it.contains("clocks agree")), "{troubles:?}");
+    Machine::new(2).set_clock_offset(0);
+    cluster.until_whole().await;
+    assert_eq!([records_at(1).await, records_at(2).await], [1, 1]);
 }
 
 /// Each record gets a segment of its own. Retention must keep up with them, and still keep each for its time.

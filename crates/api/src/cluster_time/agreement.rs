@@ -138,7 +138,7 @@ impl ClockAgreement {
             self.agreed_origin_ms = None;
             return TimeSource::Machine;
         }
-        self.agreed_origin_ms = self.agree(&origins, members / 2 + 1, now);
+        self.agreed_origin_ms = self.agree(&origins, members, now);
         let latest = origins[origins.len() - 1];
         match self.agreed_origin_ms {
             _ if self.has_old_protocol => TimeSource::Machine,
@@ -152,17 +152,20 @@ impl ClockAgreement {
 
     /// Returns the origin of the cluster's time, given the sorted origins of the known clocks. A time that was agreed
     /// before changes only as far as a majority contradicts it.
-    fn agree(&self, origins: &[i64], majority: usize, now: LocalTime) -> Option<i64> {
+    fn agree(&self, origins: &[i64], members: usize, now: LocalTime) -> Option<i64> {
+        let majority = members / 2 + 1;
         let of_peers = self.recent_peers(now).filter_map(|(_, clock)| clock.agreed_origin_ms);
         let known = self.agreed_origin_ms.or_else(|| of_peers.min());
         if origins.len() < majority {
             return known;
         }
-        let reached_by_majority = origins[origins.len() - majority];
-        let unpassed_by_majority = origins[majority - 1];
-        let is_close = reached_by_majority.abs_diff(unpassed_by_majority) <= DISPUTE_MS_MIN;
-        let origin_ms = known.or(is_close.then_some(reached_by_majority))?;
-        Some(origin_ms.clamp(reached_by_majority, unpassed_by_majority))
+        // The latest time that `count` clocks have reached, and the earliest that as many have not passed.
+        let bounds = |count: usize| (origins[origins.len() - count], origins[count - 1]);
+        // Half of the members are no minority, so they may set the first time if they outnumber the other known clocks.
+        let (earliest, latest) = bounds(members.div_ceil(2).max(origins.len() / 2 + 1));
+        let first = (earliest.abs_diff(latest) <= DISPUTE_MS_MIN).then_some(earliest);
+        let (earliest, latest) = bounds(majority);
+        Some(known.or(first)?.clamp(earliest, latest))
     }
 
     pub fn wrong_clocks(&self, now: LocalTime) -> Vec<WrongClock> {

@@ -99,3 +99,16 @@ fn a_single_node_and_a_cluster_with_older_nodes_use_their_own_clocks() {
     let sentence = node.time.wrong_clocks()[0].sentence("n1", "n1");
     assert_eq!(sentence, "the clock of n1 is 2 days ahead of the cluster's time");
 }
+
+#[test]
+fn two_clocks_outvote_a_third_among_four_nodes_but_not_among_five() {
+    for days in [-30, 30] {
+        let [of_four, of_five] = [4, 5].map(|members| TestNode::new(members, 0));
+        for node in [&of_four, &of_five] {
+            node.hear(2, days);
+            node.hear(3, 0);
+        }
+        assert!(of_four.time.is_confirmed() && of_five.time.is_disputed());
+        assert_eq!(of_four.days_ahead(), 0);
+    }
+}
