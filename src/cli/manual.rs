@@ -33,6 +33,7 @@ pub static PAGES: ManualPages = pages![
     "kafka-differences",
     "kafka-users",
     "keys",
+    "known-issues",
     "kubernetes",
     "metrics",
     "migrate",
