@@ -51,7 +51,8 @@ async fn wrong_date(cluster: &Cluster) {
     cluster.until_whole().await;
     Machine::new(WRONG).set_clock_offset(2 * DAY_MS);
     restart(cluster, WRONG);
-    sleep(2 * RETENTION_RUNS).await;
+    // An idle partition applies retention once a minute.
+    sleep(Duration::from_secs(60) + RETENTION_RUNS).await;
     let notes = cluster.until_whole().await.notes;
     assert_eq!(records_at(WRONG).await, 1, "the records at the node with the wrong date");
     let names_it = |note: &String| note.contains("clock of n3") && note.contains("2 days ahead");

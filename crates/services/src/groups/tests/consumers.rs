@@ -242,6 +242,11 @@ fn positions_of_subscribed_topics_stay_and_the_others_expire() {
     world.now += week;
     world.load();
     world.settle([&mut a]);
+    assert_eq!(world.positions().len(), 2, "a new coordinator waits ten minutes");
+    for _ in 0..60 {
+        world.pass(seconds(10));
+        world.settle([&mut a]);
+    }
     assert_eq!(world.positions(), [("t".into(), 0, 5)]);
     a.stop(LEAVES, &mut world).unwrap();
     world.pass(week - seconds(1));
