@@ -46,7 +46,7 @@ async fn records_at(node: usize) -> usize {
 /// A node starts with its clock two days ahead. It keeps a fresh record, and is named by health and by an alert.
 async fn wrong_date(cluster: &Cluster) {
     const WRONG: usize = 3;
-    cluster.create_topic(TOPIC, 1, &[("retention_age", "1d")]).await;
+    cluster.create_topic(TOPIC, 1, &[("retention_age", "1d"), ("segment_age_max", "1s")]).await;
     append(cluster, 1, 0, 10).await;
     cluster.until_whole().await;
     Machine::new(WRONG).set_clock_offset(2 * DAY_MS);
