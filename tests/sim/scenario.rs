@@ -178,10 +178,6 @@ async fn cut_off_one_node(plan: &Plan, cluster: &Cluster, progress: Step<'_>) {
     if plan.workloads.iter().any(|(kind, _)| [BACKUPS, RESTORES].contains(&kind.name)) {
         within(PATIENCE, "a new topic gets all its replicas", cluster.until_replicated()).await;
     }
-    // After a restart of all nodes, a right and a wrong clock alone could not agree on the time.
-    if plan.wrong_clocks.is_some() {
-        within(PATIENCE, "a healed cluster becomes whole", cluster.until_whole()).await;
-    }
     let node = cluster.any_node();
     story::say(format!("all is healed, but n{node} is cut off"));
     let _cut = cluster.cuts.cut(faults::network::links_of(cluster, node));

@@ -28,6 +28,7 @@ impl SentReports {
             frame.clock = Some(pb::ClockReport {
                 machine_ms: report.machine.0,
                 agreed_ms: report.agreed.map(|time| time.0),
+                former_error_ms: report.former_error_ms,
             });
         }
         let condition = leadership.conditions().own();

@@ -3,6 +3,7 @@
 //!
 //! The task waits for no actor and no disk, so it keeps working while the disk or a shard thread hangs.
 
+pub(crate) mod clock_error;
 pub(super) mod lag;
 mod peers;
 mod replicas;
@@ -92,7 +93,14 @@ impl NodeConditionMonitor {
     async fn run(self, actors: ServingActors) {
         let _withdrawal = NodeConditionResetGuard(&self);
         let capacity_bytes = Cell::default();
-        tokio::join!(self.measure_capacity(&capacity_bytes), self.report(&actors, &capacity_bytes));
+        let disk_work = async {
+            until_catalogue(&*self.view.control, |catalogue| catalogue.nodes.len() > 1).await;
+            tokio::join!(
+                self.measure_capacity(&capacity_bytes),
+                clock_error::keep_saved(&self.context, &self.logger)
+            );
+        };
+        tokio::join!(disk_work, self.report(&actors, &capacity_bytes));
     }
 
     async fn report(&self, actors: &ServingActors, capacity_bytes: &Cell<Option<u64>>) {
@@ -174,7 +182,6 @@ impl NodeConditionMonitor {
     /// Keeps measuring [`NodeStatusReport::capacity_bytes`]. This runs beside the other measurements, because it calls the
     /// disk, which may hang.
     async fn measure_capacity(&self, capacity_bytes: &Cell<Option<u64>>) {
-        until_catalogue(&*self.view.control, |catalogue| catalogue.nodes.len() > 1).await;
         loop {
             let space = Arc::clone(&self.context.space);
             let room_bytes = task::blocking(move || space.room_for_records()).await;

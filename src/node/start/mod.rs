@@ -17,7 +17,7 @@ use crate::clustering::handover::ShutdownLeadershipTransfer;
 use crate::clustering::membership::advertised_rpc;
 use crate::clustering::{ClusterComponents, advertise, peer_proof};
 use crate::diagnosis::alerts::AlertEvaluator;
-use crate::diagnosis::condition::NodeConditionMonitor;
+use crate::diagnosis::condition::{NodeConditionMonitor, clock_error};
 use crate::diagnosis::explainer::{NodeDiagnosticsCollector, NodeLogLevelControl};
 use crate::diagnosis::health::HealthCheck;
 use crate::diagnosis::observer::NodeObservabilityService;
@@ -333,6 +333,7 @@ impl NodeStartupDeps {
     fn partitions(&self, is_mirror: bool) -> Result<Partitions, NodeError> {
         let context = self.partition_context.clone();
         let data_dir = Arc::clone(&self.data_dir);
+        context.leadership.cluster_time().set_former_error(clock_error::read(&context));
         rollback::spawn(&self.root, &context)?;
         let partitions = Partitions::start_recorded(&self.root, context, data_dir)?;
         journal::spawn(&self.root, &partitions);

@@ -20,6 +20,12 @@ pub static ALL: &[Regression] = &[
         script: |cluster, _| Box::pin(disputed_time(cluster)),
     },
     Regression {
+        name: "cold-start-with-a-wrong-clock-and-a-node-down",
+        nodes: 3,
+        seeds: 1..=2,
+        script: |cluster, seed| Box::pin(cold_start(cluster, seed)),
+    },
+    Regression {
         name: "node-with-a-wrong-date",
         nodes: 3,
         seeds: 1..=1,
@@ -65,7 +71,25 @@ async fn wrong_date(cluster: &Cluster) {
     cluster.retry("the node raises an alert", is_alerted).await;
 }
 
-/// Neither of two restarted nodes can tell whose clock is right. Nothing expires, and health says what is wrong.
+/// All nodes stop, and only one with a right clock and one with a wrong clock return. They still agree on the time.
+async fn cold_start(cluster: &Cluster, seed: u32) {
+    cluster.until_whole().await;
+    Machine::new(2).set_clock_offset(if seed == 1 { 2 * DAY_MS } else { -2 * DAY_MS });
+    let is_outvoted = async || {
+        let notes = status(1).await.map_err(|error| format!("{error:?}"))?.notes;
+        let names_it =
+            |note: &String| note.contains("clock of n2") && note.contains("the cluster's time");
+        if notes.iter().any(names_it) { Ok(()) } else { Err(format!("{notes:?}")) }
+    };
+    cluster.retry("the wrong clock is outvoted", is_outvoted).await;
+    sleep(RETENTION_RUNS).await;
+    (1..=3).for_each(|node| cluster.hold(node));
+    (1..=2).for_each(|node| cluster.release(node));
+    cluster.retry("the wrong clock is outvoted after the restart", is_outvoted).await;
+    cluster.release(3);
+}
+
+/// Neither of two restarted nodes can tell whose clock is right. Nothing expires, and health names the cause.
 async fn disputed_time(cluster: &Cluster) {
     cluster.create_topic(TOPIC, 1, &[("retention_age", "1d")]).await;
     append(cluster, 1, 0, 10).await;

@@ -29,6 +29,8 @@ pub struct ClockReport {
     pub machine: Timestamp,
     /// The cluster's time, if the node knows it.
     pub agreed: Option<Timestamp>,
+    /// How far `machine` was ahead of the cluster's time before the node restarted.
+    pub former_error_ms: i64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,7 +58,7 @@ pub(super) enum TimeSource {
     Agreed {
         origin_ms: i64,
     },
-    /// The latest clock that the node knows. What is stamped by it cannot expire early.
+    /// The latest clock that the node knows. Records with its timestamps cannot expire early.
     Unconfirmed {
         origin_ms: i64,
         is_disputed: bool,
@@ -69,12 +71,15 @@ pub(super) struct ClockAgreement {
     has_old_protocol: bool,
     peers: BTreeMap<NodeId, PeerClock>,
     agreed_origin_ms: Option<i64>,
+    /// This node's [`ClockReport::former_error_ms`].
+    pub former_error_ms: i64,
 }
 
 #[derive(Debug)]
 struct PeerClock {
     origin_ms: i64,
     agreed_origin_ms: Option<i64>,
+    former_error_ms: i64,
     reported_at: Duration,
     /// The arrival of the first of the consecutive reports that were behind `origin_ms`.
     behind_since: Option<Duration>,
@@ -123,6 +128,7 @@ impl ClockAgreement {
         let clock = PeerClock {
             origin_ms,
             agreed_origin_ms: report.agreed.map(|time| now.origin_of(time)),
+            former_error_ms: report.former_error_ms,
             reported_at: now.monotonic,
             behind_since: None,
         };
@@ -159,13 +165,28 @@ impl ClockAgreement {
         if origins.len() < majority {
             return known;
         }
-        // The latest time that `count` clocks have reached, and the earliest that as many have not passed.
-        let bounds = |count: usize| (origins[origins.len() - count], origins[count - 1]);
-        // Half of the members are no minority, so they may set the first time if they outnumber the other known clocks.
-        let (earliest, latest) = bounds(members.div_ceil(2).max(origins.len() / 2 + 1));
-        let first = (earliest.abs_diff(latest) <= DISPUTE_MS_MIN).then_some(earliest);
-        let (earliest, latest) = bounds(majority);
-        Some(known.or(first)?.clamp(earliest, latest))
+        let time = known
+            .or_else(|| first_agreement(origins, members))
+            .or_else(|| first_agreement(&self.corrected_origins(now), members))?;
+        let (earliest, latest) = bounds(origins, majority);
+        Some(time.clamp(earliest, latest))
+    }
+
+    /// Returns the sorted origins that the known clocks would have without the errors that they had before a restart.
+    fn corrected_origins(&self, now: LocalTime) -> Vec<i64> {
+        let peers =
+            self.recent_peers(now).map(|(_, clock)| (clock.origin_ms, clock.former_error_ms));
+        let clocks = peers.chain([(now.origin_of(now.wall), self.former_error_ms)]);
+        let mut origins: Vec<i64> =
+            clocks.map(|(origin_ms, error_ms)| origin_ms.saturating_sub(error_ms)).collect();
+        origins.sort_unstable();
+        origins
+    }
+
+    /// Returns how far this node's clock is ahead of the cluster's time, if that differs much from `saved_ms`.
+    pub fn changed_error_ms(&self, saved_ms: i64, now: LocalTime) -> Option<i64> {
+        let error_ms = now.origin_of(now.wall).saturating_sub(self.agreed_origin_ms?);
+        (error_ms.abs_diff(saved_ms) > WRONG_MS_MIN).then_some(error_ms)
     }
 
     pub fn wrong_clocks(&self, now: LocalTime) -> Vec<WrongClock> {
@@ -189,6 +210,18 @@ impl ClockAgreement {
             now.monotonic.saturating_sub(clock.reported_at) <= REPORT_AGE_MAX
         })
     }
+}
+
+/// Returns the latest time that `count` of the sorted clocks have reached, and the earliest that as many have not passed.
+fn bounds(origins: &[i64], count: usize) -> (i64, i64) {
+    (origins[origins.len() - count], origins[count - 1])
+}
+
+/// Returns the time on which the sorted clocks of a majority agree, when no node knows the cluster's time yet.
+fn first_agreement(origins: &[i64], members: usize) -> Option<i64> {
+    // Half of the members are no minority, so they may set the time if they outnumber the other known clocks.
+    let (earliest, latest) = bounds(origins, members.div_ceil(2).max(origins.len() / 2 + 1));
+    (earliest.abs_diff(latest) <= DISPUTE_MS_MIN).then_some(earliest)
 }
 
 impl WrongClock {

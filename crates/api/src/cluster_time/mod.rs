@@ -61,7 +61,21 @@ impl ClusterTime {
     /// Returns what to send to a peer now.
     pub fn report(&self) -> ClockReport {
         let is_agreed = matches!(self.update(|_, _| {}), TimeSource::Agreed { .. });
-        ClockReport { machine: self.machine.wall(), agreed: is_agreed.then(|| self.wall()) }
+        ClockReport {
+            machine: self.machine.wall(),
+            agreed: is_agreed.then(|| self.wall()),
+            former_error_ms: self.agreement.lock().former_error_ms,
+        }
+    }
+
+    /// Sets how far the machine's clock was ahead before the node restarted. Call this before the first report.
+    pub fn set_former_error(&self, error_ms: i64) {
+        self.agreement.lock().former_error_ms = error_ms;
+    }
+
+    /// Returns the error of the machine's clock that the node should save for its next start, unless `saved_ms` will do.
+    pub fn changed_error_ms(&self, saved_ms: i64) -> Option<i64> {
+        self.agreement.lock().changed_error_ms(saved_ms, self.local_time())
     }
 
     pub fn learn(&self, peer: NodeId, report: ClockReport) {

@@ -23,7 +23,7 @@ impl TestNode {
 
     fn hear(&self, peer: u32, days_ahead: i64) {
         let machine = Timestamp(self.truth.wall().0 + days_ahead * DAY_MS);
-        self.time.learn(NodeId(peer), ClockReport { machine, agreed: None });
+        self.time.learn(NodeId(peer), ClockReport { machine, agreed: None, former_error_ms: 0 });
     }
 
     fn wait(&self, time: Duration) {
@@ -110,5 +110,22 @@ fn two_clocks_outvote_a_third_among_four_nodes_but_not_among_five() {
         }
         assert!(of_four.time.is_confirmed() && of_five.time.is_disputed());
         assert_eq!(of_four.days_ahead(), 0);
+    }
+}
+
+#[test]
+fn a_former_error_settles_a_dispute_only_if_it_explains_the_difference() {
+    for (days, former_days, is_confirmed) in
+        [(2, 2, true), (-2, -2, true), (0, 2, true), (9, 2, false)]
+    {
+        let [right, other] = [0, days].map(|days| TestNode::new(3, days));
+        other.time.set_former_error(former_days * DAY_MS);
+        right.time.learn(NodeId(2), other.time.report());
+        other.hear(1, 0);
+        for node in [&right, &other] {
+            assert_eq!(node.time.is_confirmed(), is_confirmed);
+            assert_eq!(node.days_ahead(), if is_confirmed { 0 } else { days });
+        }
+        assert_eq!(other.time.changed_error_ms(former_days * DAY_MS), (days == 0).then_some(0));
     }
 }

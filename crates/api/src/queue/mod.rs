@@ -449,7 +449,10 @@ pub enum QueueError {
     #[error("the shard's leader is busy, or another node is about to lead: try again in a moment")]
     Busy,
     /// The shard's leader stepped down while an enqueue was in progress.
-    #[error("the shard's leader has changed, and the messages may have been stored anyway")]
+    #[error(
+        "the shard's leader has changed or cannot serve, and the messages may have been stored \
+         anyway; if this lasts, `duramen cluster health` names the cause"
+    )]
     Interrupted,
     /// The cluster does not allow the request at the moment.
     #[error("{0}")]

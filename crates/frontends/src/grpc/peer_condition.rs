@@ -39,7 +39,11 @@ pub(super) fn from_pb(report: pb::NodeCondition) -> NodeSelfReportedHealth {
 }
 
 pub(super) fn clock_from_pb(clock: pb::ClockReport) -> ClockReport {
-    ClockReport { machine: Timestamp(clock.machine_ms), agreed: clock.agreed_ms.map(Timestamp) }
+    ClockReport {
+        machine: Timestamp(clock.machine_ms),
+        agreed: clock.agreed_ms.map(Timestamp),
+        former_error_ms: clock.former_error_ms,
+    }
 }
 
 /// Applies a change to the status that a peer has reported so far. Returns the Raft groups that the peer no longer

@@ -32,6 +32,9 @@ pub struct ClockReport {
     /// The time on which the cluster agrees, if the sender knows it.
     #[prost(sfixed64, optional, tag = "2")]
     pub agreed_ms: ::core::option::Option<i64>,
+    /// How far the machine was ahead of the cluster's time before the sender restarted.
+    #[prost(sint64, tag = "3")]
+    pub former_error_ms: i64,
 }
 /// What a node has measured about its disk, links and replicas. Nodes before protocol 17 neither send nor read it.
 #[derive(Clone, PartialEq, ::prost::Message)]
