@@ -50,6 +50,8 @@ mod wait;
 #[cfg(test)]
 mod join_tests;
 #[cfg(test)]
+mod retention_tests;
+#[cfg(test)]
 mod tests;
 
 /// Makes the examples in `docs/testing.md` run as doctests.

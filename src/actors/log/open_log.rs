@@ -23,12 +23,14 @@ use crate::history::runner::RecordLifecycleTaskDeps;
 use crate::log::{FreeSpaceWaiter, Log, Priority, RESUME_BYTES, Recovered, loss_marker};
 use crate::partition::published::Phase;
 use crate::raft::RunLengthEncodedRaftTerms;
-use duramen_model::{Durability, LogThrottle};
+use duramen_api::partition::ReadError;
+use duramen_model::{Durability, LogThrottle, Offset};
 use duramen_observe::Wait;
 use duramen_supervision::FenceToken;
 use slog::{info, warn};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::oneshot;
 
 /// The maximum time that a restarted log actor waits for the writes of its previous incarnation to finish.
 const FENCE_WAIT: Duration = Duration::from_secs(5);
@@ -47,6 +49,8 @@ pub(crate) struct OpenLogWithJobState {
     pub cold: Arc<RecordLifecycleTaskDeps>,
     /// Loaded by housekeeping.
     pub closing_times: Option<Arc<ClosingTimes>>,
+    /// The pending request for the offset from which `closing_times` apply.
+    pub confirmed_end: Option<oneshot::Receiver<Result<Offset, ReadError>>>,
     /// The append that is waiting for the journal's next sync round. No other job begins until its result is reported.
     pub(super) staged: Option<AppendAwaitingJournalSync>,
     /// The time of the oldest unsynced write, if the durability is `interval`.
@@ -231,6 +235,7 @@ impl OpenLogWithJobState {
             log,
             cold,
             closing_times: None,
+            confirmed_end: None,
             staged: None,
             dirty_since: None,
             has_loss_marker,

@@ -1,11 +1,13 @@
 //! The housekeeping step that keeps a replica's [`ClosingTimes`] up to date.
 
 use crate::actors::log::open_log::OpenLogWithJobState;
+use crate::actors::raft::ReadIndex;
 use crate::history::ClosingTimes;
 use crate::log::Local;
 use duramen_model::{Offset, Timestamp, with_causes};
 use slog::warn;
 use std::sync::Arc;
+use tokio::sync::oneshot::{self, error::TryRecvError};
 
 impl OpenLogWithJobState {
     /// Notes the files that have been closed since the last call. Returns the offset below which the local records have
@@ -38,7 +40,7 @@ impl OpenLogWithJobState {
     }
 
     /// Returns `None` until the replica knows which of its records were stored before the upgrade to protocol 17.
-    fn load_closing_times(&self) -> Option<ClosingTimes> {
+    fn load_closing_times(&mut self) -> Option<ClosingTimes> {
         let is_upgraded = self.cold.node().is_upgraded_topic(self.config.topic?)?;
         match ClosingTimes::read(&*self.plan.disk, &self.plan.directory) {
             Ok(Some(saved)) => return Some(saved),
@@ -50,14 +52,24 @@ impl OpenLogWithJobState {
         if !is_upgraded {
             return Some(ClosingTimes::default());
         }
-        // A replica that is still copying may receive more of the old records.
-        let replica = self.plan.published.replica();
-        if replica.leader.is_none() || !replica.members.is_voter(self.plan.me) {
-            return None;
-        }
-        let times = ClosingTimes::new(self.log.next_offset());
+        let times = ClosingTimes::new(self.poll_confirmed_end()?);
         self.save_closing_times(&times);
         Some(times)
+    }
+
+    /// Requests the partition's end offset from its leader, and returns it in a later call. This replica's own end would
+    /// not do, because it may lack some of the old records.
+    fn poll_confirmed_end(&mut self) -> Option<Offset> {
+        match self.confirmed_end.as_mut().map(oneshot::Receiver::try_recv) {
+            Some(Ok(Ok(end))) => return Some(end),
+            Some(Err(TryRecvError::Empty)) => {}
+            None | Some(Ok(Err(_)) | Err(TryRecvError::Closed)) => {
+                let (answer, response) = oneshot::channel();
+                self.worker.reports.to_raft(ReadIndex { answer });
+                self.confirmed_end = Some(response);
+            }
+        }
+        None
     }
 
     /// A failure only makes records stay longer after a restart, and must not keep retention from freeing a full disk.

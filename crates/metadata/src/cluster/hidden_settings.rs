@@ -7,7 +7,7 @@ use super::catalogue::{Catalogue, TopicSettings};
 use super::check::TopicSettingValueType;
 use super::command::Command;
 use super::tables::TABLE_PARTITIONS;
-use duramen_model::{CLUSTER_VIEW_SINCE, FIRST_TOPIC, TABLES_SINCE, TopicId, TopicName};
+use duramen_model::{CLUSTER_VIEW_SINCE, FIRST_TOPIC, TABLES_SINCE, TERM_STEP, TopicId, TopicName};
 
 /// The first cluster protocol version in which a marker object identifies the cluster's object store.
 pub const STORE_MARKER_SINCE: u32 = 12;
@@ -70,12 +70,16 @@ impl TopicSettings {
 }
 
 impl Catalogue {
-    /// Returns whether a topic existed when the cluster was upgraded to protocol 17, or `None` before that upgrade.
+    /// Returns whether a topic may hold records from before protocol 17, because it existed at the upgrade or comes from a
+    /// backup. Returns `None` before that upgrade, and for an unknown topic.
     #[doc(hidden)]
     pub fn is_upgraded_topic(&self, topic: TopicId) -> Option<bool> {
         let last = self.topics.get(FIRST_TOPIC)?.settings.0.get(LAST_UPGRADED_TOPIC);
         let last = last.and_then(|id| id.parse::<u32>().ok());
-        (self.protocol >= CLUSTER_VIEW_SINCE).then(|| last.is_some_and(|last| topic.0 <= last))
+        let partitions = &self.topics.values().find(|it| it.id == topic)?.partitions;
+        let is_restored = partitions.first().is_some_and(|placement| placement.term.0 >= TERM_STEP);
+        (self.protocol >= CLUSTER_VIEW_SINCE)
+            .then(|| is_restored || last.is_some_and(|last| topic.0 <= last))
     }
 
     pub(super) fn mark_topics_as_upgraded(&mut self) {

@@ -47,12 +47,25 @@ fn the_first_marker_of_the_store_stays_and_restarts_no_replica() {
 }
 
 #[test]
-fn only_the_topics_that_existed_at_the_upgrade_count_as_upgraded() {
-    let ids = [1, 2].map(duramen_model::TopicId);
-    assert_eq!(ids.map(|id| founded().is_upgraded_topic(id)), [Some(false); 2]);
+fn only_topics_from_before_the_upgrade_or_from_a_backup_count_as_upgraded() {
+    let ids = [1, 2, 3, 4].map(duramen_model::TopicId);
+    assert_eq!(founded().is_upgraded_topic(ids[0]), Some(false));
     let mut catalogue = at_protocol_11();
     assert_eq!(catalogue.is_upgraded_topic(ids[0]), None);
     catalogue.apply(&Command::RaiseProtocol { protocol: PROTOCOL }).unwrap();
-    assert_eq!(ids.map(|id| catalogue.is_upgraded_topic(id)), [Some(true), Some(false)]);
+    catalogue.apply(&create("new", 1, 1)).unwrap();
+    let restore = RestoreStep::Begin {
+        name: TopicName::new("restored").unwrap(),
+        origin: "a backup".into(),
+        partitions: 1,
+        replication_factor: 1,
+        settings: TopicSettings::default(),
+        term: Term(7).after_restore(),
+    };
+    catalogue.restore(&restore).unwrap();
+    assert_eq!(
+        ids.map(|id| catalogue.is_upgraded_topic(id)),
+        [Some(true), Some(false), Some(true), None]
+    );
     assert_eq!(catalogue.fault(), None);
 }
