@@ -144,7 +144,7 @@ impl OpenLogWithJobState {
     ) -> Result<Option<Appended>, LogError> {
         self.set_wait_reason(Wait::Write);
         if let Some(state) = hard_state {
-            self.write_hard_state(state)?;
+            self.write_hard_state(state.clone())?;
             coverage_point!("membership.change-saved", !state.pending.is_empty());
         }
         if let Some(SnapshotToInstall { start, producers, cold, is_copying }) =

@@ -22,7 +22,7 @@ use crate::history::ClosingTimes;
 use crate::history::runner::RecordLifecycleTaskDeps;
 use crate::log::{FreeSpaceWaiter, Log, Priority, RESUME_BYTES, Recovered, loss_marker};
 use crate::partition::published::Phase;
-use crate::raft::RunLengthEncodedRaftTerms;
+use crate::raft::{HardState, RunLengthEncodedRaftTerms};
 use duramen_api::partition::ReadError;
 use duramen_model::{Durability, LogThrottle, Offset};
 use duramen_observe::Wait;
@@ -47,6 +47,8 @@ pub(crate) struct OpenLogWithJobState {
     pub fence: FenceToken,
     pub log: Log,
     pub cold: Arc<RecordLifecycleTaskDeps>,
+    /// The content of the vote file.
+    pub(super) saved_hard_state: Option<HardState>,
     /// Loaded by housekeeping.
     pub closing_times: Option<Arc<ClosingTimes>>,
     /// The pending request for the offset from which `closing_times` apply.
@@ -219,7 +221,7 @@ impl OpenLogWithJobState {
         plan.published.publish_log_view(log.view());
         let Recovered { terms, last_index, previous_term, next_offset, .. } = recovered;
         let ready = Box::new(LogReady {
-            hard_state,
+            hard_state: hard_state.clone(),
             terms: RunLengthEncodedRaftTerms::recovered(terms, last_index)
                 .with_previous_term(previous_term),
             next_offset,
@@ -234,6 +236,7 @@ impl OpenLogWithJobState {
             fence,
             log,
             cold,
+            saved_hard_state: hard_state,
             closing_times: None,
             confirmed_end: None,
             staged: None,

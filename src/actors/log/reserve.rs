@@ -33,17 +33,19 @@ impl OpenLogWithJobState {
 
     /// Replaces the file that holds the replica's term and vote. This may use the disk reserve, because the extra space
     /// is needed only until the new file has replaced the old one.
-    pub fn write_hard_state(&self, state: &HardState) -> Result<(), LogError> {
+    pub fn write_hard_state(&mut self, state: HardState) -> Result<(), LogError> {
         let path = self.plan.directory.join(HARD_STATE_FILE);
         let disk = self.plan.disk.as_ref();
         let content = state.encode();
         let write = || stable::write(disk, &path, HARD_STATE_MAGIC, HARD_STATE_VERSION, &content);
         match write() {
             Err(error) if error.is_disk_full() => {
-                self.log.space().using_ballast(self.priority_of_commits(), write)
+                self.log.space().using_ballast(self.priority_of_commits(), write)?;
             }
-            outcome => outcome,
+            outcome => outcome?,
         }
+        self.saved_hard_state = Some(state);
+        Ok(())
     }
 
     /// Saves the producer table, and returns whether it did so. When the disk reserve runs low, the table is saved only

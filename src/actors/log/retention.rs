@@ -3,13 +3,13 @@
 use super::background::Work;
 use super::jobs::{Report, RetentionDone};
 use super::open_log::OpenLogWithJobState;
-use super::saved_state::read_hard_state;
 use super::worker::LogWorkerFailure;
 use crate::actors::inspection::inspect_log;
 use crate::history::{LogHousekeepingOutcome, LogHousekeepingPlan, RecordRemovalConstraints};
 use crate::log::cold::ColdList;
 use crate::log::producers::ProducerTable;
 use crate::log::{LogError, Priority, Removed, RetentionInputs};
+use crate::raft::HardState;
 use duramen_metadata::{coverage_point, knob};
 use duramen_model::{Disposition, Offset, RaftIndex, with_causes};
 use duramen_observe::Wait;
@@ -57,7 +57,8 @@ impl OpenLogWithJobState {
         if self.log.space().has_room(Priority::Upkeep) {
             let written = self.log.checkpoint();
             self.unless_fatal(written, "no checkpoint written")?;
-            self.unless_fatal(self.save_commit_index(), "the commit index was not saved")?;
+            let saved = self.save_commit_index();
+            self.unless_fatal(saved, "the commit index was not saved")?;
         }
         if !done.is_held_by_backup {
             self.prepare_compaction(plan, &mut done)?;
@@ -130,10 +131,7 @@ impl OpenLogWithJobState {
 
     /// Returns what retention goes by, and the offset below which it may remove records now.
     fn retention_inputs(&mut self, removal: RecordRemovalConstraints) -> (RetentionInputs, Offset) {
-        let options = &self.config.options;
-        let has_limits =
-            options.retention_age_max.is_some() || options.retention_bytes_max.is_some();
-        let is_short = has_limits && self.is_short_of_space();
+        let is_short = self.log.space().is_within_twice_the_reserve();
         let now = removal.has_cluster_time.then(|| self.plan.clock.wall());
         let inputs = RetentionInputs {
             now,
@@ -150,27 +148,16 @@ impl OpenLogWithJobState {
 
     /// Raises the commit index in the vote file, so that the replica can serve its records after a restart without a
     /// majority. The published index covers only entries that this log has written.
-    fn save_commit_index(&self) -> Result<(), LogError> {
-        // A running replica does not need the file, so an unreadable one is reported only at the next start.
-        let Ok(Some(mut state)) = read_hard_state(&self.plan) else { return Ok(()) };
+    fn save_commit_index(&mut self) -> Result<(), LogError> {
         let commit = self.plan.published.committed_index();
-        if commit <= state.commit || state.membership.is_only_voter(self.plan.me) {
-            return Ok(());
+        match &self.saved_hard_state {
+            Some(saved)
+                if commit > saved.commit && !saved.membership.is_only_voter(self.plan.me) =>
+            {
+                self.write_hard_state(HardState { commit, ..saved.clone() })
+            }
+            _ => Ok(()),
         }
-        state.commit = commit;
-        self.write_hard_state(&state)
-    }
-
-    /// Returns whether the free disk space is at most twice the reserve. At the same threshold, a running backup stops
-    /// suspending the removal of records.
-    fn is_short_of_space(&self) -> bool {
-        let free_bytes_min = self.plan.options.reserve_free_bytes.saturating_mul(2);
-        self.log.space().is_short()
-            || self
-                .plan
-                .disk
-                .free_bytes(&self.plan.directory)
-                .is_ok_and(|free| free <= free_bytes_min)
     }
 
     /// Removes the segments that exceed the retention limits and end at or before `granted`. Sets `wanted` to the offset

@@ -165,6 +165,15 @@ impl SpaceAccount {
         self.ledger.lock().free_bytes().is_some_and(|free| free < floor_bytes)
     }
 
+    /// Returns whether so little space was free at the last measurement that retention must not wait. At the same
+    /// threshold, a running backup stops suspending the removal of records. Does not block.
+    pub(crate) fn is_within_twice_the_reserve(&self) -> bool {
+        self.ledger
+            .lock()
+            .free_bytes()
+            .is_some_and(|free| free <= self.reserve_bytes.saturating_mul(2))
+    }
+
     /// Measures the space that is left for records, without changing the account. Blocks on I/O.
     pub(crate) fn room_for_records(&self) -> io::Result<u64> {
         Ok(self.disk.free_bytes(&self.directory)?.saturating_sub(self.reserve_bytes))
