@@ -33,7 +33,7 @@ pub struct Manifest {
     /// The series within which this backup is pruned, or `None` for the unnamed series.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub series: Option<String>,
-    /// The topics that a copy of Kafka was told to include. It is `None` in other backups and in older copies.
+    /// The topics that were selected for a copy of Kafka. It is `None` in other backups and in older copies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub selection: Option<TopicSelection>,
     /// One entry for each partition in the catalogue, sorted by topic id and partition.

@@ -108,7 +108,7 @@ impl<'a> PartitionFileWriter<'a> {
         self.upload.spawn(async move {
             store.put(&key, bytes.clone()).await?;
             if is_verified && store.get(&key).await? != bytes {
-                let reason = "it differs from what was just uploaded".into();
+                let reason = "it differs from the uploaded bytes".into();
                 return Err(BackupError::Damaged { object: store.name(&key), reason });
             }
             notes.add(NewlyUploadedPartitionFiles { kept, partition });

@@ -108,7 +108,7 @@ pub fn admin_failure(error: ClientError) -> Failure {
 pub(crate) fn committed_change_failure(failure: Failure) -> Failure {
     let error = "the change was made, but its result cannot be shown".into();
     Failure { class: FailureClass::Temporary, error, ..failure }
-        .advice("do not repeat it; `duramen cluster health` shows what is wrong with the node")
+        .advice("do not repeat it; `duramen cluster health` names the node's problem")
 }
 
 /// Like [`admin_failure`], but for a request that changes the cluster's state. If the request may have taken effect

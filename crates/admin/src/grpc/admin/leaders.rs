@@ -70,7 +70,7 @@ impl AdminService {
         };
         Err(Refusal::effect_not_seen(format!(
             "{successor} does not lead {partition} after {wait:.0?}: it is behind, or no majority \
-             can elect it. {outcome}; `duramen cluster health` shows what is wrong"
+             can elect it. {outcome}; `duramen cluster health` names the cause"
         )))
     }
 
@@ -110,7 +110,7 @@ impl AdminService {
         successor.map(|replica| replica.id).ok_or_else(|| {
             Refusal::failed_precondition(format!(
                 "partition {} has no other member that is reachable and healthy; `duramen cluster \
-                 health` shows what is wrong",
+                 health` names the cause",
                 catalogue.name_of(group)
             ))
         })
