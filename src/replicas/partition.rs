@@ -36,6 +36,7 @@ use duramen_api::partition::Partition as PartitionObject;
 use duramen_guards::tls::ClientTls;
 use duramen_metadata::cluster::{INTERNAL, TopicSettings};
 use duramen_metadata::knob;
+use duramen_model::memory::MemoryBudget;
 use duramen_model::{Clock, Durability, GroupId, ReplicaId, TopicName};
 use duramen_observe::Instruments;
 use duramen_observe::metrics::LogMetrics;
@@ -76,6 +77,7 @@ pub(crate) struct SharedReplicaDeps {
     pub shards: Arc<NodeShardThreads>,
     pub io_pool: Arc<IoPool>,
     pub history: Arc<NodeWideRecordLifecycleState>,
+    pub memory: MemoryBudget,
     pub index_memory: Arc<IndexMemory>,
     /// The node's access to the object store, or `None` if it has no store.
     pub store: Option<Arc<SharedObjectStoreHandle>>,

@@ -15,6 +15,8 @@ pub mod escape;
 mod identity;
 mod key;
 mod membership;
+#[doc(hidden)]
+pub mod memory;
 mod peer;
 mod record;
 #[doc(hidden)]

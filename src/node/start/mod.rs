@@ -257,6 +257,7 @@ impl NodeStartupDeps {
         // Certificates, traces and crash reports keep the machine's clock. All other components get the cluster's.
         let clock = Arc::clone(leadership.cluster_time()) as Arc<dyn Clock>;
         let compactor = Compactor::spawn(&root);
+        let memory = crate::memory::budget(&settings);
         let partition_context = SharedReplicaDeps {
             settings: Arc::clone(&settings),
             uploads: Arc::new(RestoreStagingArea::new(
@@ -276,6 +277,7 @@ impl NodeStartupDeps {
                 leadership.names().clone(),
                 compactor,
             )),
+            memory: memory.clone(),
             index_memory: Arc::new(IndexMemory::new(settings.tables.index_bytes_max.len())),
             store: settings.store.url.as_ref().map(|_| Arc::default()),
             suspect_files: Arc::default(),
