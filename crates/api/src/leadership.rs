@@ -4,6 +4,7 @@
 use super::cluster_time::ClusterTime;
 use super::conditions::NodeHealthTable;
 use super::names::NodeNameLookup;
+use super::pacing::CopyPacer;
 use super::target_confirmations::TargetConfirmations;
 use duramen_model::{Clock, GroupId, Membership, NodeId, ReplicaId, SystemClock, Term};
 use parking_lot::{Mutex, MutexGuard};
@@ -54,6 +55,7 @@ pub struct Leadership {
     conditions: NodeHealthTable,
     target_confirmations: TargetConfirmations,
     cluster_time: Arc<ClusterTime>,
+    copies: CopyPacer,
 }
 
 /// A permit to stand for election, which is released when dropped.
@@ -97,6 +99,7 @@ impl Leadership {
             unsaved_members: Mutex::default(),
             cluster_time: Arc::new(ClusterTime::new(Arc::clone(&clock))),
             led_terms: Mutex::default(),
+            copies: CopyPacer::default(),
             clock,
             changes,
             election_permits_in_use,
@@ -111,6 +114,12 @@ impl Leadership {
     #[doc(hidden)]
     pub fn conditions(&self) -> &NodeHealthTable {
         &self.conditions
+    }
+
+    /// Returns the pacer for the copies that bring replicas up to date.
+    #[doc(hidden)]
+    pub fn copies(&self) -> &CopyPacer {
+        &self.copies
     }
 
     /// Returns the time of day on which the cluster agrees.

@@ -30,6 +30,8 @@ pub mod leadership;
 #[doc(hidden)]
 pub mod names;
 pub mod observe;
+#[doc(hidden)]
+pub mod pacing;
 pub mod partition;
 mod partition_errors;
 mod partition_object;
