@@ -39,8 +39,8 @@ pub const MEMBER_TEXT_BYTES_MAX: usize = 1024;
 pub const PROTOCOLS_MAX: usize = 32;
 /// The maximum number of members in a group.
 pub const MEMBERS_MAX: usize = 1_000;
-/// The maximum total size of the metadata of a group's members, in bytes. The same limit applies separately to their
-/// assignments.
+/// The maximum total size of the metadata of a group's members, in bytes. Only the largest protocol of each member
+/// counts. The same limit applies separately to their assignments.
 pub const GROUP_BYTES_MAX: usize = 2 << 20;
 /// The maximum number of groups that one partition of the group coordinator's internal topic may store.
 pub const GROUPS_MAX: usize = 100_000;

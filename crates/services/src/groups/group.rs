@@ -9,10 +9,12 @@ use super::topics::TopicMetadataVersion;
 use bytes::Bytes;
 use duramen_api::groups::assigned::GroupType;
 use duramen_api::groups::{
-    CONNECTION_LOST_REASON, DescribedGroup, DescribedMember, GroupError, GroupMemberIdentity,
-    GroupResponse, GroupState, LeavingMember, ListedGroup, MemberDepartureReason, TopicPartition,
+    CONNECTION_LOST_REASON, DescribedGroup, DescribedMember, GROUP_BYTES_MAX, GroupError,
+    GroupMemberIdentity, GroupResponse, GroupState, LeavingMember, ListedGroup,
+    MemberDepartureReason, TopicPartition,
 };
 use duramen_model::Timestamp;
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -119,6 +121,19 @@ impl ConsumerGroupWithOffsets {
         let record = stored::encode_group(self, step.topics.version().stores_owners);
         self.record = Some(record.clone());
         step.change(stored::group_key(&self.id), Some(record));
+    }
+
+    /// Returns the members as the group's record holds them. If their protocols do not all fit, it has only the chosen
+    /// one, as in Kafka. A new coordinator then learns the others when the members rejoin.
+    pub fn stored_members(&self) -> impl Iterator<Item = (&String, Cow<'_, ClassicMemberState>)> {
+        let bytes: usize = self.members.values().map(ClassicMemberState::bytes).sum();
+        self.members.iter().map(move |(id, member)| {
+            if bytes <= GROUP_BYTES_MAX {
+                (id, Cow::Borrowed(member))
+            } else {
+                (id, Cow::Owned(member.with_only(&self.protocol)))
+            }
+        })
     }
 
     /// Returns whether the group has no state, so that it need not be kept.

@@ -2,7 +2,7 @@
 //! member that has its instance id.
 
 use super::group::{ConsumerGroupWithOffsets, RebalancePhase, format_rebalance_cause};
-use super::member::{ClassicMemberState, PendingJoinOrSync, bytes_of};
+use super::member::{ClassicMemberState, PendingJoinOrSync, bytes_of, bytes_of_largest};
 use super::step::GroupEventInputsAndEffects;
 use crate::state_machine::PendingRequestId;
 use duramen_api::groups::{
@@ -11,6 +11,8 @@ use duramen_api::groups::{
 
 /// The maximum number of characters of the client's name that are used as the prefix of a generated member id.
 const ID_CLIENT_CHARS_MAX: usize = 100;
+/// The maximum size of all protocols that the members of a group offer. Kafka has four built-in assignors.
+const OFFERED_BYTES_MAX: usize = 4 * GROUP_BYTES_MAX;
 
 impl ConsumerGroupWithOffsets {
     /// Handles a join request. Returns `None` if the response is deferred until the next generation begins.
@@ -62,8 +64,13 @@ impl ConsumerGroupWithOffsets {
         if !others.is_empty() && !fits {
             return Err(GroupError::InconsistentProtocol);
         }
-        let bytes: usize = others.iter().map(|member| member.bytes()).sum();
-        if bytes + bytes_of(&join.protocols) > GROUP_BYTES_MAX {
+        // The group's record needs room for whichever protocol is chosen. The other protocols only take memory.
+        let stored_bytes: usize =
+            others.iter().map(|member| member.bytes_with_one_protocol()).sum();
+        let offered_bytes: usize = others.iter().map(|member| member.bytes()).sum();
+        if stored_bytes + bytes_of_largest(&join.protocols) > GROUP_BYTES_MAX
+            || offered_bytes + bytes_of(&join.protocols) > OFFERED_BYTES_MAX
+        {
             return Err(GroupError::GroupFull);
         }
         Ok(())

@@ -122,11 +122,33 @@ impl ClassicMemberState {
         found.map(|known| known.metadata.clone()).unwrap_or_default()
     }
 
-    /// Returns the approximate size that the member adds to the group's record, excluding its assignment.
+    /// Returns the member's approximate size with all its protocols, excluding its assignment.
     pub fn bytes(&self) -> usize {
-        let instance = self.instance.as_ref().map_or(0, String::len);
-        instance + self.client.len() + self.host.len() + bytes_of(&self.protocols)
+        self.text_bytes() + bytes_of(&self.protocols)
     }
+
+    /// Like [`Self::bytes`], but counts only the largest protocol.
+    pub fn bytes_with_one_protocol(&self) -> usize {
+        self.text_bytes() + bytes_of_largest(&self.protocols)
+    }
+
+    fn text_bytes(&self) -> usize {
+        self.instance.as_ref().map_or(0, String::len) + self.client.len() + self.host.len()
+    }
+
+    /// Returns a copy of the member that offers only the given protocol.
+    pub fn with_only(&self, protocol: &str) -> Self {
+        let protocols = vec![AssignmentProtocol {
+            name: protocol.to_owned(),
+            metadata: self.metadata(protocol),
+        }];
+        Self { subscription: Subscription::of(&protocols), protocols, ..self.clone() }
+    }
+}
+
+/// Returns the size of the largest protocol's name and metadata.
+pub(super) fn bytes_of_largest(protocols: &[AssignmentProtocol]) -> usize {
+    protocols.chunks(1).map(bytes_of).max().unwrap_or(0)
 }
 
 /// Returns the total size of the protocols' names and metadata.
@@ -156,7 +178,7 @@ pub(super) fn check(join: &JoinGroupParams) -> Result<(), GroupError> {
     {
         return Err(GroupError::InvalidMember);
     }
-    if bytes_of(&join.protocols) > GROUP_BYTES_MAX {
+    if bytes_of_largest(&join.protocols) > GROUP_BYTES_MAX {
         return Err(GroupError::GroupFull);
     }
     Ok(())

@@ -50,7 +50,7 @@ fn compare_classic(leader: &ConsumerGroupWithOffsets, successor: &ConsumerGroupW
         }
     }
     assert_same_items("members", leader.members.keys(), successor.members.keys());
-    for (member, restored) in leader.members.values().zip(successor.members.values()) {
+    for ((_, member), restored) in leader.stored_members().zip(successor.members.values()) {
         assert_restored!(member, restored, [instance, client, host, assignment]);
         assert_restored!(member, restored, [session_timeout, rebalance_timeout]);
         assert_restored!(member, restored, [protocols, subscription]);

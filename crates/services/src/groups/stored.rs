@@ -126,7 +126,7 @@ pub(super) fn encode_group(group: &ConsumerGroupWithOffsets, may_store_owners: b
         put(&mut value, text.as_bytes());
     }
     put_len(&mut value, group.members.len());
-    for (id, member) in &group.members {
+    for (id, member) in group.stored_members() {
         put(&mut value, id.as_bytes());
         value.put_u8(member.instance.is_some().into());
         for text in member.instance.iter().chain([&member.client, &member.host]) {
@@ -141,7 +141,7 @@ pub(super) fn encode_group(group: &ConsumerGroupWithOffsets, may_store_owners: b
         }
         put(&mut value, &member.assignment);
         if has_owners {
-            put_owner(&mut value, member);
+            put_owner(&mut value, &member);
         }
     }
     value.into()

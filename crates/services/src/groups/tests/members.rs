@@ -223,6 +223,29 @@ fn a_leader_that_joins_again_has_partitions_assigned_anew() {
 }
 
 #[test]
+fn only_one_assignor_of_each_member_counts_towards_the_size_of_a_group() {
+    let mut world = GroupHarness::new(1);
+    let metadata = "x".repeat(GROUP_BYTES_MAX * 2 / 201);
+    let protocols = ["range", "roundrobin", "sticky"].map(|name| protocol(name, &metadata));
+    let member = JoinGroupParams { protocols: protocols.to_vec(), ..client("a") };
+    let tickets: Vec<_> = (0..100).map(|_| world.begin(join(member.clone()))).collect();
+    assert_eq!(world.ask(join(member)), Err(GroupError::GroupFull));
+    world.pass(seconds(1));
+    let places: Vec<_> =
+        tickets.into_iter().map(|ticket| joined(world.answer(ticket).unwrap())).collect();
+    let leader = places.iter().find(|place| place.member == place.leader).unwrap();
+    assert_eq!(synced(world.ask(sync(leader, &[(leader.member.as_str(), "all")]))), "all");
+    let record = world.log.last().unwrap().value.as_ref().unwrap();
+    assert!(record.len() < GROUP_BYTES_MAX * 11 / 10, "{}", record.len());
+
+    world.change_coordinator();
+    assert_eq!(world.ask(heartbeat(leader)), Ok(GroupResponse::Done));
+    let members = world.described().members;
+    assert_eq!(members.len(), 100);
+    assert!(members.iter().all(|member| member.metadata.len() == metadata.len()));
+}
+
+#[test]
 fn requests_that_break_a_limit_say_so() {
     let mut world = GroupHarness::new(1);
     let short = JoinGroupParams { session_timeout: seconds(0), ..client("a") };
