@@ -20,6 +20,7 @@ use kafka_protocol::messages::{
     DescribeAclsRequest, DescribeAclsResponse,
 };
 use kafka_protocol::protocol::StrBytes;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The filter value that matches any resource type, pattern type, operation or permission type.
@@ -154,20 +155,52 @@ fn matches(filter: &Filter, binding: &Binding) -> bool {
         && text(&filter.host_filter, &binding.host)
 }
 
+/// Returns the principal and the resource name that an ACL must have to match the filter, as far as it fixes them.
+fn required_principal_and_name(filter: &Filter) -> (Option<&str>, Option<&str>) {
+    let name = filter.resource_name_filter.as_deref();
+    (filter.principal_filter.as_deref(), name.filter(|_| filter.pattern_type_filter != MATCH))
+}
+
 /// Returns the ACLs of `policy` that match at least one valid filter. Also returns, for each filter, the matching ACLs
 /// as Kafka bindings. An ACL that matches several filters is listed only under the first.
 fn select(policy: &Policy, filters: &[Filter]) -> (Policy, Vec<Vec<Binding>>) {
     let mut selected = Policy::default();
     let mut found = vec![Vec::new(); filters.len()];
+    // Tools send one filter for each ACL that they delete, so testing every pair would take quadratic time.
+    let mut by_key: BTreeMap<_, Vec<usize>> = BTreeMap::new();
+    for (position, filter) in filters.iter().enumerate() {
+        if check_filter(filter).is_ok() {
+            by_key.entry(required_principal_and_name(filter)).or_default().push(position);
+        }
+    }
     for rule in &policy.rules {
         let Some(binding) = binding_of(rule) else { continue };
-        let is_it = |filter: &Filter| matches(filter, &binding) && check_filter(filter).is_ok();
-        if let Some(first) = filters.iter().position(is_it) {
+        let principal = Some(&*binding.principal);
+        let name = Some(&*binding.resource_name);
+        let keys = [(principal, name), (principal, None), (None, name), (None, None)];
+        let first = keys
+            .iter()
+            .filter_map(|key| {
+                let mut positions = by_key.get(key)?.iter().copied();
+                positions.find(|position| matches(&filters[*position], &binding))
+            })
+            .min();
+        if let Some(first) = first {
             selected.rules.insert(rule.clone());
             found[first].push(binding);
         }
     }
     (selected, found)
+}
+
+/// Runs [`select`] on the cluster's policy. It uses a blocking thread, because partitions share the connection's thread.
+async fn select_in_cluster(
+    session: &KafkaSession,
+    filters: Vec<Filter>,
+) -> (Policy, Vec<Vec<Binding>>) {
+    let catalogue = session.app.control.catalogue();
+    let selected = tokio::task::spawn_blocking(move || select(&catalogue.access.policy, &filters));
+    selected.await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
 }
 
 async fn change_policy(session: &KafkaSession, change: AccessChange) -> Result<(), ControlError> {
@@ -181,7 +214,8 @@ async fn find_acls(session: &KafkaSession, filter: Filter) -> Result<Vec<Binding
     session.may_describe_cluster()?;
     check_filter(&filter)?;
     until_confirmed(session).await?;
-    Ok(select(&session.app.control.catalogue().access.policy, &[filter]).1.concat())
+    let (_, mut found) = select_in_cluster(session, vec![filter]).await;
+    Ok(found.pop().unwrap_or_default())
 }
 
 async fn delete_matching_acls(
@@ -191,7 +225,7 @@ async fn delete_matching_acls(
     session.may_administer()?;
     for _ in 0..TRIES_MAX {
         until_confirmed(session).await?;
-        let (rules, found) = select(&session.app.control.catalogue().access.policy, filters);
+        let (rules, found) = select_in_cluster(session, filters.to_vec()).await;
         if rules.is_empty() {
             return Ok(found);
         }
@@ -245,15 +279,17 @@ pub async fn describe(
     let found = find_acls(session, filter).await;
     let (code, message) = code_and_text(&found);
     let mut resources: Vec<DescribeAclsResource> = Vec::new();
+    let mut positions = BTreeMap::new();
     for binding in found.unwrap_or_default() {
         let entry = AclDescription::default()
             .with_principal(binding.principal)
             .with_host(binding.host)
             .with_operation(binding.operation)
             .with_permission_type(binding.permission_type);
-        let key = (binding.resource_type, binding.pattern_type, &binding.resource_name);
-        let mut known = resources.iter_mut();
-        match known.find(|one| (one.resource_type, one.pattern_type, &one.resource_name) == key) {
+        let key =
+            (binding.resource_type, binding.pattern_type, String::from(&*binding.resource_name));
+        let position = *positions.entry(key).or_insert(resources.len());
+        match resources.get_mut(position) {
             Some(resource) => resource.acls.push(entry),
             None => resources.push(
                 DescribeAclsResource::default()

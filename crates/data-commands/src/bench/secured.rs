@@ -1,5 +1,5 @@
-//! Benchmark nodes with security enabled. They use fresh certificates, a token, and an access policy of the maximum
-//! size, in which the ACL that permits the benchmark is among the last to be checked.
+//! Benchmark nodes with security enabled. They use fresh certificates, a token, and an access policy of 1,000
+//! ACLs, in which the ACL that permits the benchmark is among the last to be checked.
 
 use super::BenchError;
 use super::process::{
@@ -10,8 +10,8 @@ use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::{Bearer, Client, ClientError, ClientOptions};
 use duramen_guards::tls::{Authority, CertificateOwner, ClientTls, Host, TlsFiles};
 use duramen_metadata::access::{
-    Effect, Membership, Policy, RULES_MAX, RequiredTokenClaims, Rule, SigningKeys,
-    TokenSigningAlgorithm, new_token,
+    Effect, Membership, Policy, RequiredTokenClaims, Rule, SigningKeys, TokenSigningAlgorithm,
+    new_token,
 };
 use duramen_model::{Clock, SystemClock};
 use pb::change_access_request::Change;
@@ -58,6 +58,7 @@ pub struct SecuredBenchNodes {
 /// The client name under which the benchmark authenticates.
 const CLIENT: &str = "bench-client";
 const NODE: &str = "bench";
+const ACLS: usize = 1_000;
 const ROLES: usize = 20;
 const ACLS_PER_ROLE: usize = 40;
 const MEMBERS_PER_ROLE: usize = 8;
@@ -140,7 +141,7 @@ fn put(file: &Path, text: &str) -> Result<(), BenchError> {
     written.map_err(BenchError::io(format!("cannot write {}", file.display())))
 }
 
-/// Returns a worst-case access policy of the maximum size, covering many topics and clients. The benchmark's client
+/// Returns a worst-case access policy of [`ACLS`] lines, covering many topics and clients. The benchmark's client
 /// gets access to its topics only through a prefix ACL in the policy's last role.
 fn policy() -> Policy {
     let rule = |subject: String, object: String, action: &str, effect| {
@@ -168,7 +169,7 @@ fn policy() -> Policy {
             policy.members.insert(Membership { subject: CLIENT.into(), role });
         }
     }
-    for at in policy.rules.len() + policy.members.len()..RULES_MAX {
+    for at in policy.rules.len() + policy.members.len()..ACLS {
         let subject = format!("alone-{at:03}");
         let object = format!("own-{at:03}-*");
         policy.rules.insert(rule(subject, object, "*", Effect::Allow));
@@ -217,9 +218,9 @@ mod tests {
     use duramen_metadata::access::{Action, Evaluator};
 
     #[test]
-    fn the_policy_is_as_large_as_one_may_be_and_lets_the_benchmark_in_by_a_prefix() {
+    fn the_policy_is_large_and_lets_the_benchmark_in_by_a_prefix() {
         let policy = policy();
-        assert_eq!(policy.rules.len() + policy.members.len(), RULES_MAX);
+        assert_eq!(policy.rules.len() + policy.members.len(), ACLS);
         policy.check().unwrap();
         let judge = Evaluator::of(&policy).unwrap();
         for action in [Action::Produce, Action::Consume, Action::Describe] {

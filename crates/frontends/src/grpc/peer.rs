@@ -23,7 +23,8 @@ use duramen_api::replicas::PeerMessageInbox;
 use duramen_api::transactions::TransactionsApi;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::wire::peer::{
-    FRAME_BYTES_MAX, PROTOCOL_MAX, PROTOCOL_MIN, commit_from_pb, message_from_pb,
+    COMMAND_BYTES_MAX, ENTRIES_HEADER, FLOW_CONTROL_HEADER, FRAME_BYTES_MAX, MessageAssembler,
+    PROTOCOL_MAX, PROTOCOL_MIN, commit_from_pb, message_from_pb,
 };
 use duramen_metadata::cluster::view::NodeStatusReport;
 use duramen_metadata::cluster::{NodeReport, Rejection, RejectionKind};
@@ -53,8 +54,6 @@ const REJECTED_NODES_MAX: usize = 64;
 const TEXT_BYTES_MAX: usize = 1024;
 /// The maximum number of labels accepted from a node.
 const LABELS_MAX: usize = 64;
-/// The maximum size of a command that another node sends to change the catalogue.
-const COMMAND_BYTES_MAX: usize = 1 << 20;
 
 /// The `duramen.v1.Peer` service. Clones share their state.
 #[derive(Clone)]

@@ -1,14 +1,14 @@
 //! A strict parser for the text of a policy, which is in casbin's CSV format. casbin's own parser skips lines that it
 //! does not understand, whereas here one invalid line invalidates the whole text.
 
-use super::policy::{Effect, Membership, Policy, PolicyError, Rule};
+use super::policy::{Effect, Membership, Policy, PolicyError, RULES_MAX, Rule};
 use duramen_model::lines_of;
 use std::str::FromStr;
 
-/// The maximum size of a policy's text.
-const TEXT_BYTES_MAX: usize = 1 << 20;
-/// The maximum number of lines in a policy, excluding empty lines and comments.
-const LINES_MAX: usize = 10_000;
+/// The maximum size of a policy's text, which is enough for [`RULES_MAX`] lines with the longest names.
+const TEXT_BYTES_MAX: usize = 12 << 20;
+/// The maximum number of lines in a policy, excluding empty lines and comments. Lines may be repeated.
+const LINES_MAX: usize = 2 * RULES_MAX;
 /// The accepted field separators. Spreadsheets write semicolons in locales with a decimal comma, and tabs when cells
 /// are copied.
 const SEPARATORS: [char; 3] = [',', ';', '\t'];

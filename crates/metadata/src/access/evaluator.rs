@@ -10,6 +10,7 @@
 use super::acl::{AclResourceType, KafkaAcl, Named, matches};
 use super::action::{Action, Actions};
 use super::csv;
+use super::pattern_index::PatternIndex;
 use super::policy::{ANYONE, Effect, Policy, covers, is_name, is_subject};
 use casbin::{Adapter, CoreApi, DefaultModel, Enforcer, MemoryAdapter, Model};
 use futures_util::FutureExt;
@@ -50,16 +51,15 @@ pub enum Evaluator {
 /// The cluster's ACLs by subject, and the roles of each subject.
 #[derive(Debug)]
 pub struct Index {
-    rules: HashMap<String, Vec<(String, Actions, Effect)>>,
+    rules: HashMap<String, PatternIndex<(Actions, Effect)>>,
     roles: HashMap<String, Vec<String>>,
-    named: Vec<GroupOrTransactionalIdAcl>,
+    named: PatternIndex<GroupOrTransactionalIdAcl>,
 }
 
 /// An ACL for groups or transactional ids.
 #[derive(Debug)]
 struct GroupOrTransactionalIdAcl {
     kind: Named,
-    pattern: String,
     subject: String,
     actions: Vec<Action>,
     effect: Effect,
@@ -113,21 +113,16 @@ impl Evaluator {
             let of_subject: &mut Vec<_> = rules.entry(rule.subject.clone()).or_default();
             let effect = rule.effect;
             match KafkaAcl::of(rule) {
-                None => of_subject.push((rule.object.clone(), rule.action, effect)),
+                None => of_subject.push((rule.object.clone(), (rule.action, effect))),
                 Some(acl @ KafkaAcl { resource: AclResourceType::Named(kind), pattern, .. }) => {
                     let pattern = pattern.to_owned();
                     let subject = rule.subject.clone();
                     let actions = acl.actions(effect).collect();
-                    named.push(GroupOrTransactionalIdAcl {
-                        kind,
-                        pattern,
-                        subject,
-                        actions,
-                        effect,
-                    });
+                    let entry = GroupOrTransactionalIdAcl { kind, subject, actions, effect };
+                    named.push((pattern, entry));
                 }
                 Some(acl) => of_subject.extend(acl.actions(effect).filter_map(|action| {
-                    Some((acl.object(action)?.to_owned(), Actions::One(action), effect))
+                    Some((acl.object(action)?.to_owned(), (Actions::One(action), effect)))
                 })),
             }
         }
@@ -135,7 +130,9 @@ impl Evaluator {
             let subject_roles: &mut Vec<_> = roles.entry(member.subject.clone()).or_default();
             subject_roles.push(member.role.clone());
         }
-        Ok(Self::Own(Index { rules, roles, named }))
+        let rules =
+            rules.into_iter().map(|(subject, own)| (subject, PatternIndex::new(own))).collect();
+        Ok(Self::Own(Index { rules, roles, named: PatternIndex::new(named) }))
     }
 
     /// Creates an evaluator for a model and a policy in casbin's own formats. The object of every request is `*`.
@@ -210,8 +207,8 @@ impl Evaluator {
         let roles = index.roles.get(subject).map(Vec::as_slice).unwrap_or_default();
         let mut is_reserved = false;
         let mut is_given = false;
-        for rule in &index.named {
-            if rule.kind != named || !matches(&rule.pattern, name) {
+        for (pattern, rule) in index.named.candidates(name) {
+            if rule.kind != named || !matches(pattern, name) {
                 continue;
             }
             let is_own = rule.subject == subject && is_subject(subject);
@@ -231,15 +228,16 @@ impl Evaluator {
     /// reserved name is no longer open to every client.
     pub fn reserves(&self, named: Named, name: &str) -> bool {
         let Self::Own(index) = self else { return false };
-        let mut allowing = index.named.iter().filter(|rule| rule.effect == Effect::Allow);
-        allowing.any(|rule| rule.kind == named && matches(&rule.pattern, name))
+        index.named.candidates(name).any(|(pattern, rule)| {
+            rule.effect == Effect::Allow && rule.kind == named && matches(pattern, name)
+        })
     }
 
     /// Returns some object on which the subject may perform `action`, if there is any. Only the objects of the ACLs
     /// that apply to the subject are considered, so a policy from casbin files always gives `None`.
     pub fn some_object(&self, subject: &str, action: Action) -> Option<&str> {
         let Self::Own(index) = self else { return None };
-        let mut objects = index.rules_of(subject).map(|(object, ..)| object.as_str());
+        let mut objects = index.rules_of(subject).flat_map(|rules| rules.patterns());
         objects.find(|object| self.permits(subject, action, object))
     }
 
@@ -255,17 +253,18 @@ impl Index {
     fn rules_of<'i>(
         &'i self,
         subject: &str,
-    ) -> impl Iterator<Item = &'i (String, Actions, Effect)> {
+    ) -> impl Iterator<Item = &'i PatternIndex<(Actions, Effect)>> {
         let roles = self.roles.get(subject).into_iter().flatten();
         let of_roles = roles.filter_map(|role| self.rules.get(role));
         let own = [self.rules.get(subject), self.rules.get(ANYONE)];
-        own.into_iter().flatten().chain(of_roles).flatten()
+        own.into_iter().flatten().chain(of_roles)
     }
 
     /// Returns whether at least one ACL allows the request and none denies it.
     fn permits(&self, subject: &str, action: Action, object: &str) -> bool {
         let mut is_given = false;
-        for (rule, actions, effect) in self.rules_of(subject) {
+        let candidates = self.rules_of(subject).flat_map(|rules| rules.candidates(object));
+        for (rule, (actions, effect)) in candidates {
             if actions.cover(action) && covers(rule, object) {
                 match effect {
                     Effect::Deny => return false,

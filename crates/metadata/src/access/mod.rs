@@ -10,6 +10,7 @@ mod audit;
 mod csv;
 mod evaluator;
 mod gate;
+mod pattern_index;
 mod policy;
 pub mod scram;
 mod token;

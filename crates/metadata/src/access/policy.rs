@@ -6,11 +6,11 @@ use super::action::{Action, Actions};
 use super::audit::AUDIT_TOPIC;
 use duramen_model::Disposition;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 /// The maximum total number of ACLs and role assignments in one policy.
-pub const RULES_MAX: usize = 1_000;
+pub const RULES_MAX: usize = 20_000;
 /// The prefix of all role names. A subject's name may not begin with it, so that a client cannot obtain a role's
 /// permissions with a certificate in that role's name.
 pub const ROLE_PREFIX: &str = "role:";
@@ -237,13 +237,7 @@ impl Policy {
     /// # Errors
     /// [`PolicyError`]: an invalid rule or membership, or too many of them.
     pub fn check(&self) -> Result<(), PolicyError> {
-        let count = self.rules.len() + self.members.len();
-        if count > RULES_MAX {
-            return Err(PolicyError(format!(
-                "{count} ACLs and roles are too many, a policy has at most {RULES_MAX}: use roles \
-                 and prefixes (orders-*)"
-            )));
-        }
+        Self::check_count(self.count(), RULES_MAX)?;
         self.rules.iter().try_for_each(Rule::check)?;
         self.members.iter().try_for_each(Membership::check)
     }
@@ -256,25 +250,47 @@ impl Policy {
         self.rules.iter().try_for_each(Rule::check_applies)
     }
 
-    /// Returns whether an ACL names this subject, one of its roles, or `*`.
-    fn matches_subject(&self, rule: &Rule, subject: &str) -> bool {
-        let plays = |role: &str| {
-            let membership = Membership { subject: subject.to_owned(), role: role.to_owned() };
-            self.members.contains(&membership)
-        };
-        rule.subject == ANYONE
-            || rule.subject == subject
-            || rule.subject.starts_with(ROLE_PREFIX) && plays(&rule.subject)
+    /// Returns the number of ACLs and role assignments.
+    pub(crate) fn count(&self) -> usize {
+        self.rules.len() + self.members.len()
+    }
+
+    pub(crate) fn check_count(count: usize, count_max: usize) -> Result<(), PolicyError> {
+        if count > count_max {
+            return Err(PolicyError(format!(
+                "{count} ACLs and roles are too many, a policy has at most {count_max}: use roles \
+                 and prefixes (orders-*)"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Returns the names by which an ACL can refer to a subject: its own, those of its roles, and `*`.
+    fn names_of<'a>(&'a self, subject: &'a str) -> BTreeSet<&'a str> {
+        let first = Membership { subject: subject.to_owned(), role: String::new() };
+        let own = self.members.range(first..).take_while(|member| member.subject == subject);
+        let roles = own.map(|member| member.role.as_str());
+        roles.filter(|role| role.starts_with(ROLE_PREFIX)).chain([subject, ANYONE]).collect()
     }
 
     /// Returns the ACLs that apply to a request. If there are none, the request is denied.
     pub fn speaking(&self, subject: &str, action: Action, object: &str) -> Vec<&Rule> {
-        let speaks =
-            |rule: &&Rule| rule.applies_to(action, object) && self.matches_subject(rule, subject);
         if !is_subject(subject) {
             return Vec::new();
         }
-        self.rules.iter().filter(speaks).collect()
+        let mut found = Vec::new();
+        for name in self.names_of(subject) {
+            // ACLs are sorted by subject and then by object, and no object is empty.
+            let first = Rule {
+                subject: name.to_owned(),
+                object: String::new(),
+                action: Actions::All,
+                effect: Effect::Allow,
+            };
+            let own = self.rules.range(first..).take_while(|rule| rule.subject == name);
+            found.extend(own.filter(|rule| rule.applies_to(action, object)));
+        }
+        found
     }
 
     /// Returns whether the rules permit the request. The result is the same as casbin's.
@@ -286,14 +302,17 @@ impl Policy {
     /// Returns whether at least one subject has the `admin` permission, and could therefore still change the policy.
     /// That includes subjects that only have the permission through an ACL for `*`.
     pub fn has_admin(&self) -> bool {
-        let decides = |rule: &&Rule| rule.applies_to(Action::Admin, ANYONE);
-        let deciding: Vec<&Rule> = self.rules.iter().filter(decides).collect();
+        let mut is_allowed_by_name: BTreeMap<&str, bool> = BTreeMap::new();
+        for rule in self.rules.iter().filter(|rule| rule.applies_to(Action::Admin, ANYONE)) {
+            *is_allowed_by_name.entry(&rule.subject).or_insert(true) &=
+                rule.effect == Effect::Allow;
+        }
         let is_admin = |subject: &str| {
-            let mut matching =
-                deciding.iter().filter(|rule| self.matches_subject(rule, subject)).peekable();
-            matching.peek().is_some() && matching.all(|rule| rule.effect == Effect::Allow)
+            let names = self.names_of(subject).into_iter();
+            let mut matching = names.filter_map(|name| is_allowed_by_name.get(name)).peekable();
+            matching.peek().is_some() && matching.all(|is_allowed| *is_allowed)
         };
-        let of_rules = deciding.iter().map(|rule| rule.subject.as_str());
+        let of_rules = is_allowed_by_name.keys().copied();
         let of_members = self.members.iter().map(|member| member.subject.as_str());
         let named: BTreeSet<&str> =
             of_rules.chain(of_members).filter(|name| is_subject(name)).collect();

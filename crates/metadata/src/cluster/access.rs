@@ -1,10 +1,19 @@
 //! Access control of the cluster: the policy that all nodes agree on, and whether it is in force.
 
 use super::command::{Command, Rejection, RejectionKind};
-use crate::access::{ANYONE, Action, Actions, Denied, Effect, Policy, PolicyError, Rule};
+use crate::access::{
+    ANYONE, Action, Actions, Denied, Effect, Policy, PolicyError, RULES_MAX, Rule,
+};
 use duramen_model::Caller;
 use duramen_model::released_texts::NO_ACL;
 use serde::{Deserialize, Serialize};
+use std::mem::replace;
+
+/// The first cluster protocol version in which a policy can have [`RULES_MAX`] ACLs.
+const LARGE_POLICY_SINCE: u32 = 17;
+/// The limit under earlier protocols. Commands that it rejected stay in the controller's log, and must be rejected again
+/// at every replay.
+const EARLIER_RULES_MAX: usize = 1_000;
 
 /// The cluster's replicated access control state: the policy, and whether it is enforced.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -101,40 +110,88 @@ impl Access {
         Err(Rejection::new(RejectionKind::Denied, denied.to_string()))
     }
 
-    pub(super) fn apply(&mut self, change: &AccessChange) -> Result<(), Rejection> {
-        let mut next = self.clone();
+    /// Applies a change that was stored under the given cluster protocol. A rejected change has no effect.
+    pub(super) fn apply(&mut self, change: &AccessChange, protocol: u32) -> Result<(), Rejection> {
+        let Some(change) = self.effective_change(change, protocol)? else {
+            return self.check_has_admin();
+        };
+        // Change the policy in place, because copying a large one for each command would slow a replay down.
+        let undo = self.perform(change);
+        if let Err(rejection) = self.check_has_admin() {
+            self.perform(undo);
+            return Err(rejection);
+        }
+        self.generation += 1;
+        Ok(())
+    }
+
+    /// Validates a change, and returns the part of it that is not in effect yet, if any.
+    fn effective_change(
+        &self,
+        change: &AccessChange,
+        protocol: u32,
+    ) -> Result<Option<AccessChange>, Rejection> {
+        let count_max = if protocol >= LARGE_POLICY_SINCE { RULES_MAX } else { EARLIER_RULES_MAX };
+        let has = &self.policy;
         match change {
             AccessChange::Add(more) => {
-                next.policy.rules.extend(more.rules.iter().cloned());
-                next.policy.members.extend(more.members.iter().cloned());
+                let new = Policy {
+                    rules: &more.rules - &has.rules,
+                    members: &more.members - &has.members,
+                };
+                Policy::check_count(has.count() + new.count(), count_max)?;
+                new.check()?;
+                Ok((!new.is_empty()).then_some(AccessChange::Add(new)))
             }
             AccessChange::Remove(less) => {
-                let has = &self.policy;
-                let is_known =
-                    less.rules.is_subset(&has.rules) && less.members.is_subset(&has.members);
-                if !is_known {
+                if !less.rules.is_subset(&has.rules) || !less.members.is_subset(&has.members) {
                     return Err(Rejection::new(
                         RejectionKind::NotFound,
                         format!("{NO_ACL}; nothing was removed"),
                     ));
                 }
-                next.policy.rules.retain(|rule| !less.rules.contains(rule));
-                next.policy.members.retain(|member| !less.members.contains(member));
+                Ok((!less.is_empty()).then(|| change.clone()))
             }
-            AccessChange::Load(policy) => next.policy = policy.clone(),
-            AccessChange::Switch { on } => next.is_on = *on,
+            AccessChange::Load(policy) => {
+                Policy::check_count(policy.count(), count_max)?;
+                policy.check()?;
+                Ok((policy != has).then(|| change.clone()))
+            }
+            AccessChange::Switch { on } => Ok((*on != self.is_on).then(|| change.clone())),
         }
-        next.policy.check()?;
-        if next.is_on && !next.policy.has_admin() {
+    }
+
+    /// Makes an effective change, and returns the change that undoes it.
+    fn perform(&mut self, change: AccessChange) -> AccessChange {
+        match change {
+            AccessChange::Add(more) => {
+                self.policy.rules.extend(more.rules.iter().cloned());
+                self.policy.members.extend(more.members.iter().cloned());
+                AccessChange::Remove(more)
+            }
+            AccessChange::Remove(less) => {
+                for rule in &less.rules {
+                    self.policy.rules.remove(rule);
+                }
+                for member in &less.members {
+                    self.policy.members.remove(member);
+                }
+                AccessChange::Add(less)
+            }
+            AccessChange::Load(policy) => AccessChange::Load(replace(&mut self.policy, policy)),
+            AccessChange::Switch { on } => {
+                AccessChange::Switch { on: replace(&mut self.is_on, on) }
+            }
+        }
+    }
+
+    fn check_has_admin(&self) -> Result<(), Rejection> {
+        if self.is_on && !self.policy.has_admin() {
             return Err(Rejection::new(
                 RejectionKind::NotNow,
                 "nobody could change the policy any more: give somebody admin first, as in \
                  `duramen acl add NAME '*' admin`; a deny ACL takes precedence",
             ));
-        }
-        if next != *self {
-            next.generation += 1;
-            *self = next;
         }
         Ok(())
     }

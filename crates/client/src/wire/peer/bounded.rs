@@ -14,8 +14,11 @@ use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 const INTRODUCTION_BYTES_MAX: usize = 16 << 10;
 /// The maximum size in bytes of a request to join the cluster.
 const JOIN_BYTES_MAX: usize = 256 << 10;
+/// The maximum size in bytes of a command that one node forwards to another. It may hold a whole access policy.
+#[doc(hidden)]
+pub const COMMAND_BYTES_MAX: usize = 8 << 20;
 /// The maximum size in bytes of a request to change the catalogue.
-const CHANGE_BYTES_MAX: usize = (1 << 20) + (64 << 10);
+const CHANGE_BYTES_MAX: usize = COMMAND_BYTES_MAX + (64 << 10);
 /// The maximum size in bytes of a request for the end offsets of partitions.
 const ENDS_BYTES_MAX: usize = 4 << 20;
 /// The maximum size in bytes of a request about compaction, integrity checks, or cold files (the immutable files that
@@ -404,6 +407,9 @@ mod tests {
         let request = pb::JoinRequest { name: "n".repeat(JOIN_BYTES_MAX), ..Default::default() };
         let refused = pb::JoinRequest::check(&request.encode_to_vec(), true).unwrap_err();
         assert!(matches!(refused, MessageBoundsError::Bytes { .. }), "{refused}");
+        let large_policy = Bytes::from(vec![0; 20_000 * 200]);
+        let request = pb::ChangeRequest { command: large_policy, ..Default::default() };
+        assert_eq!(pb::ChangeRequest::check(&request.encode_to_vec(), true), Ok(()));
         let command = Bytes::from(vec![0; CHANGE_BYTES_MAX]);
         let request = pb::ChangeRequest { command, ..Default::default() };
         assert!(pb::ChangeRequest::check(&request.encode_to_vec(), true).is_err());

@@ -6,8 +6,8 @@ mod convert;
 mod proof;
 
 pub use bounded::{
-    BoundedPeerMessageDecoder, CONDITION_REPLICAS_MAX, ENDS_MAX, MessageBoundsError, PeerCodec,
-    SizeLimitedPeerMessage,
+    BoundedPeerMessageDecoder, COMMAND_BYTES_MAX, CONDITION_REPLICAS_MAX, ENDS_MAX,
+    MessageBoundsError, PeerCodec, SizeLimitedPeerMessage,
 };
 pub use connection::{FrameAckStream, PROCESS_HEADER, PeerClient, PeerRequestRejection};
 pub use convert::{

@@ -96,7 +96,9 @@ impl Catalogue {
             Command::Remove { node } => self.remove(*node),
             Command::RaiseProtocol { protocol } => self.raise_protocol(*protocol),
             Command::Restore(step) => self.restore(step),
-            Command::Access(change) => self.access.apply(change).map(|()| Outcome::Done),
+            Command::Access(change) => {
+                self.access.apply(change, self.protocol).map(|()| Outcome::Done)
+            }
         }
     }
 

@@ -2,7 +2,7 @@
 //! even if the node that received the request knew a different policy.
 
 use super::*;
-use crate::access::{Action, Policy};
+use crate::access::{Action, Effect, Policy, Rule};
 use duramen_model::Offset;
 
 /// An in-memory stand-in for the controller's log, with the catalogue that its records build.
@@ -13,8 +13,12 @@ struct CatalogueLogFixture {
 
 impl CatalogueLogFixture {
     fn new() -> Self {
+        Self::founded_by(node_self(1, None))
+    }
+
+    fn founded_by(node: NodeReport) -> Self {
         let mut log = Self { replay: CatalogueLogReplayer::from(Offset(0)), records: Vec::new() };
-        let found = Command::Found { cluster_id: "c1".into(), node: node_self(1, None) };
+        let found = Command::Found { cluster_id: "c1".into(), node };
         log.fold(found, None).unwrap();
         log
     }
@@ -161,4 +165,57 @@ fn rules_in_kafkas_terms_wait_for_the_upgrade() {
     assert!(catalogue.apply(&add).unwrap_err().message.contains("finish-upgrade"));
     catalogue.protocol += 1;
     assert_eq!(catalogue.apply(&add), Ok(Outcome::Done));
+}
+
+fn add_acls(numbers: std::ops::Range<usize>) -> Command {
+    let rule = |number| Rule::read(&format!("s{number:05}"), "t", "*", Effect::Allow).unwrap();
+    let rules = numbers.map(rule).collect();
+    Command::Access(AccessChange::Add(Policy { rules, ..Policy::default() }))
+}
+
+#[test]
+fn an_acl_beyond_the_earlier_limit_stays_rejected_after_the_upgrade() {
+    let mut log =
+        CatalogueLogFixture::founded_by(NodeReport { protocol_max: 16, ..node_self(1, None) });
+    log.fold(add_acls(0..1_000), None).unwrap();
+    assert_eq!(kind(log.fold(add_acls(1_000..1_001), None)), Some(RejectionKind::Invalid));
+    log.fold(Command::Register(node_self(1, None)), None).unwrap();
+    assert_eq!(kind(log.fold(add_acls(1_000..1_001), None)), Some(RejectionKind::Invalid));
+    log.fold(Command::RaiseProtocol { protocol: 17 }, None).unwrap();
+    log.fold(add_acls(1_001..1_002), None).unwrap();
+
+    let mut restarted = CatalogueLogReplayer::from(Offset(0));
+    for record in &log.records {
+        restarted.apply_record(restarted.next(), record).unwrap();
+    }
+    let access = &restarted.catalogue().unwrap().access;
+    assert_eq!((access.generation, access.policy.rules.len()), (2, 1_001));
+    assert!(!access.policy.permits("s01000", Action::Consume, "t"));
+    assert!(access.policy.permits("s01001", Action::Consume, "t"));
+}
+
+#[test]
+fn a_cluster_holds_twenty_thousand_acls() {
+    let mut catalogue = founded();
+    catalogue.apply(&add_acls(0..20_000)).unwrap();
+    catalogue.apply(&add_acls(0..1)).unwrap();
+    assert_eq!(kind(catalogue.apply(&add_acls(20_000..20_001))), Some(RejectionKind::Invalid));
+    let snapshot = CatalogueRecord::Snapshot { catalogue, users: Users::default(), at: Offset(0) };
+    assert!(CatalogueRecord::decode(&snapshot.encode()) == Ok(snapshot));
+}
+
+#[test]
+fn a_change_that_locks_out_all_administrators_leaves_no_trace() {
+    let mut log = CatalogueLogFixture::new();
+    log.policy("p, role:ops, *, *\ng, root, role:ops\np, alice, a, consume");
+    log.switch(true);
+    let before = log.replay.catalogue().cloned();
+    for change in [
+        AccessChange::Add("p, alice, a, consume\np, *, *, admin, deny".parse().unwrap()),
+        AccessChange::Remove("p, alice, a, consume\ng, root, role:ops".parse().unwrap()),
+        AccessChange::Load(Policy::default()),
+    ] {
+        assert_eq!(kind(log.fold(Command::Access(change), None)), Some(RejectionKind::NotNow));
+        assert_eq!(log.replay.catalogue(), before.as_ref());
+    }
 }
