@@ -38,6 +38,8 @@ pub enum ReplicaStateEvent<'a> {
     Published { index: RaftIndex, end: Option<Offset>, high_watermark: Offset },
     /// The replica has applied committed entries to its producer table.
     ProducersUpdated { producers: &'a ProducerTable, log_start: Offset },
+    /// The replica may have forgotten the producers whose last batches begin below this offset.
+    ProducersForgotten { before: Offset },
 }
 
 static INSPECTOR: OnceLock<&'static dyn ReplicaInspector> = OnceLock::new();

@@ -5,7 +5,7 @@
 
 use super::commit_log::Log;
 use super::view::LogView;
-use duramen_model::Offset;
+use duramen_model::{Offset, RaftIndex};
 use std::sync::Arc;
 
 /// The minimum number of files into which the retention size is divided, because retention removes only whole files.
@@ -100,6 +100,12 @@ impl LogView {
     pub(crate) fn oldest_closed_bytes(&self) -> Option<u64> {
         let segments = self.segments.load();
         (segments.len() > 1).then(|| segments[0].extent().bytes)
+    }
+
+    /// Returns the last entry and the end offset of the oldest segment, if it is closed.
+    pub(crate) fn oldest_closed_end(&self) -> Option<(RaftIndex, Offset)> {
+        let segments = self.segments.load();
+        (segments.len() > 1).then(|| (segments[0].last_index(), segments[0].extent().next))
     }
 
     fn early_roll(&self) -> Option<EarlySegmentRollThreshold> {

@@ -276,6 +276,7 @@ impl RunningReplica {
             wanted: Arc::clone(&members),
             planned_incarnation: Arc::clone(&context.groups.planned_incarnation),
             rollback: Arc::clone(&context.rollback),
+            producer_memory: context.memory.producers.clone(),
             post: Arc::clone(&context.peer_sender),
             options: raft_options(settings, &log_settings, context.seed),
             instruments: instruments.clone(),

@@ -6,6 +6,7 @@ use crate::log::producers::ProducerTable;
 use actix::prelude::*;
 use duramen_api::partition::ProduceError;
 use duramen_api::producers::ProducerState;
+use duramen_metadata::coverage_point;
 use duramen_model::{Clock, Disposition, RaftIndex, Timestamp};
 
 impl RaftActor {
@@ -13,6 +14,7 @@ impl RaftActor {
     /// past those entries.
     pub(crate) fn apply_producers(&mut self, index: RaftIndex) {
         let (commits, aborts) = self.sequences.commit(index);
+        self.charge_producers();
         self.plan.published.transactions().count_markers(commits, aborts);
         self.publish_transactions();
     }
@@ -49,28 +51,56 @@ impl RaftActor {
         if self.is_table_ahead() {
             return None;
         }
-        self.sequences.take_unsaved()
+        if self.is_retention_waiting_for_table() {
+            coverage_point!("producers.saved-for-retention", self.sequences.may_defer_save());
+            self.sequences.mark_unsaved();
+        }
+        let unsaved = self.sequences.take_unsaved();
+        self.plan.published.transactions().set_replay_from(self.sequences.replay_from());
+        unsaved
     }
 
-    /// Prunes the producer table after retention has run. Drops idle producers, and the aborted transactions whose
-    /// records are no longer in the log.
+    /// Returns whether the records that would be removed next must stay until the producer table is saved again.
+    fn is_retention_waiting_for_table(&self) -> bool {
+        let published = &self.plan.published;
+        let oldest_segment = self.view.as_ref().and_then(|view| view.oldest_closed_end());
+        let (last_index, end) = oldest_segment.unwrap_or_default();
+        let end = end.max(published.needed_from()).max(published.deleted_before());
+        let is_covered =
+            end.min(published.high_watermark()) <= published.transactions().saved_end();
+        self.sequences.would_replay(last_index)
+            || self.sequences.committed().has_transactions() && !is_covered
+    }
+
+    /// Prunes the producer table after retention has run, and decides whether housekeeping must run again.
     pub(crate) fn after_retention(&mut self) {
-        let Some(view) = &self.view else { return };
-        if !self.sequences.committed().has_transactions() || self.is_table_ahead() {
+        if self.is_table_ahead() {
             return;
         }
+        if self.sequences.committed().has_transactions() {
+            self.prune_transactions();
+        }
+        let is_due = self.sequences.needs_housekeeping() || self.is_retention_waiting_for_table();
+        self.plan.published.transactions().set_needs_housekeeping(is_due);
+    }
+
+    /// Drops idle transactional producers, and the aborted transactions whose records are no longer in the log.
+    fn prune_transactions(&mut self) {
+        let Some(view) = &self.view else { return };
         let time = self.plan.leadership.cluster_time();
         // At the time 0, no producer has been idle.
         let now = if time.is_confirmed() { time.wall() } else { Timestamp(0) };
         self.sequences.forget_old(view.start(), now);
+        self.charge_producers();
         self.publish_transactions();
         let published = &self.plan.published;
         // Have the producer table saved again if the saved copy is behind, because an outdated copy blocks retention.
         // This happens if the last save failed, or if entries were committed after it.
-        if published.transactions().saved_end() < published.high_watermark() {
+        if published.transactions().saved_end() < published.high_watermark()
+            && !self.sequences.may_defer_save()
+        {
             self.sequences.mark_unsaved();
         }
-        published.transactions().set_needs_housekeeping(self.sequences.needs_housekeeping());
     }
 
     /// Handles the pending proposals while the disk is full. Records are rejected, but a leader still stores

@@ -3,7 +3,7 @@
 use crate::log::producers::{Aborted, PartitionTransactionsSnapshot};
 use crate::partition::published::Published;
 use duramen_metadata::knob;
-use duramen_model::Offset;
+use duramen_model::{Offset, RaftIndex};
 use parking_lot::RwLock;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -19,6 +19,8 @@ pub struct PublishedTransactions {
     view: RwLock<Option<Arc<PartitionTransactionsSnapshot>>>,
     /// The offset below which all records are covered by the saved producer table.
     saved_end: AtomicU64,
+    /// The first entry that a restart needs besides the saved producer table, or 0 if it needs none.
+    replay_from: AtomicU64,
     needs_housekeeping: AtomicBool,
     commits: AtomicU64,
     aborts: AtomicU64,
@@ -61,12 +63,16 @@ impl PublishedTransactions {
         self.saved_end.store(end.0, Ordering::Relaxed);
     }
 
+    pub(super) fn set_replay_from(&self, first: Option<RaftIndex>) {
+        self.replay_from.store(first.map_or(0, |first| first.0), Ordering::Relaxed);
+    }
+
     /// Returns whether the producer table needs housekeeping even if nothing more is appended.
     pub(crate) fn needs_housekeeping(&self) -> bool {
         self.needs_housekeeping.load(Ordering::Relaxed)
     }
 
-    pub(super) fn set_needs_housekeeping(&self, is_needed: bool) {
+    pub(crate) fn set_needs_housekeeping(&self, is_needed: bool) {
         self.needs_housekeeping.store(is_needed, Ordering::Relaxed);
     }
 
@@ -104,6 +110,15 @@ impl Published {
     pub fn removable(&self) -> Offset {
         let Settled { stable, has_transactions, .. } = self.settled();
         if has_transactions { stable.min(self.transactions().saved_end()) } else { stable }
+    }
+
+    /// Returns the last entry that may be removed from the log. Later entries are uncommitted, or a restart needs them
+    /// to bring the saved producer table up to date.
+    pub(crate) fn removable_index(&self) -> RaftIndex {
+        match self.transactions().replay_from.load(Ordering::Relaxed) {
+            0 => self.committed_index(),
+            first => self.committed_index().min(RaftIndex(first - 1)),
+        }
     }
 
     /// Returns whether it is time to remove the records of aborted transactions. It is once more than `ABORTED_PURGE_THRESHOLD`

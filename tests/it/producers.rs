@@ -6,15 +6,17 @@ use crate::harness::cluster::BinaryCluster;
 use crate::holes::done;
 use bytes::Bytes;
 use duramen::api::partition::{Ack, PartitionApi, ProduceError};
+use duramen::cluster::Command;
 use duramen::log::batch::{BatchBuilder, BatchLimits, records};
 use duramen::log::producers::PRODUCERS_MAX;
-use duramen::model::{Record, Timestamp};
+use duramen::model::{Record, Timestamp, TopicName};
 use duramen::observe::MessageFault;
 use duramen::testing::{TestNode, block_on, runtime, until, until_ok};
 use duramen::wire::client::{
     Client, ClientError, ClientOptions, ClusterClient, ClusterOptions, ClusterProducer,
     Consistency, FetchOptions, Partitioning, Position, ProducerOptions, Target,
 };
+use duramen_sim::simulate;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -136,18 +138,43 @@ fn a_table_that_was_saved_and_the_entries_behind_it_are_known_after_a_restart() 
 }
 
 #[test]
-fn a_forgotten_producer_gets_an_error_that_says_so() {
+fn an_unknown_producer_gets_an_error_that_says_so() {
     let node = TestNode::start();
-    let old = batch(0, 0, &["old"]);
-    send(&node, &old).unwrap();
-    let others = (1..=i64::from(PRODUCERS_MAX)).map(|producer| batch(producer, 0, &["x"]));
-    let pending: Vec<_> = others.map(|batch| node.log().propose_batches(batch).unwrap()).collect();
-    for pending in pending {
-        block_on(pending).unwrap();
-    }
     let error = send(&node, &batch(0, 1, &["next"])).unwrap_err();
     assert!(error.to_string().contains("whether it is stored is unknown"), "{error}");
-    assert_eq!(send(&node, &batch(1, 1, &["next"])).unwrap().base_offset.0, 1001);
+}
+
+/// A large table is not saved at every checkpoint, so retention has to wait for it.
+#[test]
+fn a_retry_among_many_producers_is_recognised_after_its_segment_is_removed_and_a_crash() {
+    simulate(|| {
+        let node = TestNode::start();
+        let delete_all = || {
+            let end = node.log().high_watermark();
+            let name = TopicName::new("log").unwrap();
+            let command = Command::DeleteRecords { name, before: [(0, end)].into() };
+            block_on(node.cluster().control.change(command)).unwrap();
+            node.until("the segment is removed", |node| {
+                node.log().published().view().unwrap().start() == end
+            });
+        };
+        let first = batch(0, 0, &["first"]);
+        send(&node, &first).unwrap();
+        let others = (1..=i64::from(PRODUCERS_MAX)).map(|producer| batch(producer, 0, &["x"]));
+        let pending: Vec<_> =
+            others.map(|batch| node.log().propose_batches(batch).unwrap()).collect();
+        for pending in pending {
+            block_on(pending).unwrap();
+        }
+        delete_all();
+        let last = batch(5000, 0, &["last"]);
+        send(&node, &last).unwrap();
+        delete_all();
+
+        let node = node.crash().start();
+        let offsets = [first, last].map(|batch| send(&node, &batch).unwrap().base_offset.0);
+        assert_eq!(offsets, [0, 1001]);
+    });
 }
 
 async fn producer(addresses: &[String], topic: &str, idempotent: bool) -> ClusterProducer {

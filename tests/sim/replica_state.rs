@@ -109,6 +109,8 @@ struct GroupState {
     /// Whether a replica has restarted without a saved producer table. It has then forgotten the batches that retention
     /// had removed, and its snapshots can pass that on.
     may_have_forgotten_producers: bool,
+    /// The offset below which some replica has expired producers. The others do so a little later.
+    forgotten_before: Offset,
 }
 
 #[derive(Default)]
@@ -163,6 +165,10 @@ impl GroupState {
             ReplicaStateEvent::ProducersUpdated { producers, log_start } => {
                 self.check_producers(producers, log_start)
             }
+            ReplicaStateEvent::ProducersForgotten { before } => {
+                self.forgotten_before = self.forgotten_before.max(before);
+                Ok(())
+            }
         }
     }
 
@@ -203,9 +209,8 @@ impl GroupState {
         }
         let (known, known_start) =
             self.producers.entry(table.applied_end()).or_insert_with(|| (table.clone(), log_start));
-        ensure(table.agrees_with(known, log_start.max(*known_start)), SAME_PRODUCERS, || {
-            format!("it has {table:?} instead of {known:?}")
-        })
+        let agrees = table.agrees_with(known, log_start.max(*known_start), self.forgotten_before);
+        ensure(agrees, SAME_PRODUCERS, || format!("it has {table:?} instead of {known:?}"))
     }
 }
 

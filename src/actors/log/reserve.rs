@@ -11,6 +11,9 @@ use crate::raft::{HARD_STATE_FILE, HARD_STATE_MAGIC, HARD_STATE_VERSION, HardSta
 use duramen_model::RaftIndex;
 use std::sync::Arc;
 
+/// The disk space that the file of an empty producer table takes.
+const TABLE_OVERHEAD_BYTES: u64 = 4096;
+
 impl OpenLogWithJobState {
     /// Appends entries. If the disk is full, retries with the disk reserve for entries that are needed to commit or to
     /// free space.
@@ -57,7 +60,10 @@ impl OpenLogWithJobState {
     ) -> Result<bool, LogError> {
         let space = Arc::clone(self.log.space());
         let priority = if self.can_free_space() { Priority::Freeing } else { Priority::Upkeep };
-        if priority == Priority::Upkeep && !space.has_room(priority) {
+        // A large table has megabytes. Its file is smaller than its memory.
+        let bytes = table.memory_bytes() as u64 + TABLE_OVERHEAD_BYTES;
+        let claim = (priority == Priority::Upkeep).then(|| space.claim(bytes, priority));
+        if matches!(&claim, Some(Err(error)) if error.is_disk_full()) {
             return Ok(false);
         }
         space.using_ballast(priority, || self.save_producers(upto, table)).map(|()| true)

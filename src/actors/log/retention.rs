@@ -81,7 +81,7 @@ impl OpenLogWithJobState {
         let (inputs, granted) = self.retention_inputs(removal);
         let published = &self.plan.published;
         let committed = published.removable();
-        self.log.keep_after(published.committed_index());
+        self.log.keep_after(published.removable_index());
         let needed_from = published.needed_from();
         let deleted = published.deleted_before();
         let mut wanted = None;

@@ -232,7 +232,7 @@ impl actix::Handler<RetentionDue> for RaftActor {
 impl actix::Handler<RetentionDone> for RaftActor {
     type Result = ();
 
-    fn handle(&mut self, done: RetentionDone, _: &mut Self::Context) {
+    fn handle(&mut self, done: RetentionDone, context: &mut Self::Context) {
         if let Some(raft) = &mut self.raft {
             raft.compact(done.first_index);
         }
@@ -240,6 +240,7 @@ impl actix::Handler<RetentionDone> for RaftActor {
             self.sequences.mark_unsaved();
         }
         self.after_retention();
+        self.start_producer_expiry(context);
         // Free spare capacity, or thousands of rarely used replicas would each keep memory for entries.
         self.persisted_entries.shrink_to_fit();
         self.tail.borrow_mut().shrink();

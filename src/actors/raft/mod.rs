@@ -15,6 +15,7 @@ mod invariants;
 mod members;
 mod messages;
 mod plan;
+mod producer_expiry;
 mod proposals;
 mod reads;
 mod receive;
@@ -57,7 +58,7 @@ use crate::raft::{
     CatchUpRound, HardState, LogStartAfterSnapshot, PartitionRaft, RaftEntryContent,
     RaftEntryToAppend, RaftError, RaftStepEffects, Role,
 };
-use crate::transactions::sequences::ProducerSequenceTracker;
+use crate::transactions::sequences::{ProducerExpiry, ProducerSequenceTracker};
 use actix::prelude::*;
 use duramen_api::leadership::ElectionPermit;
 use duramen_api::target_confirmations::ConfirmationRequest;
@@ -115,6 +116,8 @@ pub struct RaftActor {
     persisted_entries: VecDeque<PersistedUncommittedEntry>,
     /// The state of idempotent producers.
     pub(crate) sequences: ProducerSequenceTracker,
+    producer_expiry: ProducerExpiry,
+    is_expiry_scheduled: bool,
     /// The index of the newest entry that is both committed and written to this replica's log.
     applied: RaftIndex,
     reads: PendingReadQueue,
@@ -170,6 +173,8 @@ impl RaftActor {
         let tail = RecentRaftEntryCache::new(plan.options.tail_bytes_max, RaftIndex(0));
         Self {
             proposals: ProposalQueue::new(&plan),
+            producer_expiry: ProducerExpiry::new(&plan.producer_memory),
+            is_expiry_scheduled: false,
             env,
             log,
             plan,

@@ -7,6 +7,7 @@ use crate::partition::peers::PeerPost;
 use crate::partition::published::Published;
 use crate::partition::rollback::RollbackFlag;
 use duramen_api::leadership::Leadership;
+use duramen_model::memory::MemoryPool;
 use duramen_model::{Durability, GroupId, NodeId, ReplicaId};
 use duramen_observe::Instruments;
 use duramen_observe::metrics::LogMetrics;
@@ -78,6 +79,8 @@ pub struct RaftPlan {
     /// `wanted`.
     pub planned_incarnation: Arc<AtomicU32>,
     pub(crate) rollback: Arc<RollbackFlag>,
+    /// The memory that the producer tables of all replicas on this node share.
+    pub(crate) producer_memory: MemoryPool,
     /// Sends messages to the replica's peers.
     pub post: Arc<dyn PeerPost>,
     pub options: RaftOptions,

@@ -2,6 +2,7 @@
 
 use super::ProducerTable;
 use super::aborted::AbortedTransactionRange;
+use super::table::RecentProducerBatch;
 use duramen_model::Offset;
 
 impl ProducerTable {
@@ -12,15 +13,26 @@ impl ProducerTable {
     }
 
     /// Returns whether the tables are equal, except for the parts in which replicas may differ. These are the start
-    /// times of open transactions, and the aborted transactions below `log_start`.
+    /// times of open transactions, the aborted transactions below `log_start`, and the batches below
+    /// `forgotten_before`, whose producers some replica may have expired.
     #[doc(hidden)]
-    pub fn agrees_with(&self, other: &Self, log_start: Offset) -> bool {
-        self.producers == other.producers
-            && self.by_last_offset == other.by_last_offset
+    pub fn agrees_with(&self, other: &Self, log_start: Offset, forgotten_before: Offset) -> bool {
+        self.batches_from(forgotten_before).eq(other.batches_from(forgotten_before))
+            && self
+                .by_last_offset
+                .range(forgotten_before..)
+                .eq(other.by_last_offset.range(forgotten_before..))
             && self.transactions.producers == other.transactions.producers
             && self.transactions.idle == other.transactions.idle
             && self.open_without_times().eq(other.open_without_times())
             && self.aborted_from(log_start).eq(other.aborted_from(log_start))
+    }
+
+    fn batches_from(&self, start: Offset) -> impl Iterator<Item = (i64, i16, RecentProducerBatch)> {
+        let all = self.producers.iter().flat_map(|(id, producer)| {
+            producer.recent_batches.iter().map(move |batch| (*id, producer.epoch, *batch))
+        });
+        all.filter(move |(_, _, batch)| batch.base_offset >= start)
     }
 
     fn open_without_times(&self) -> impl Iterator<Item = (i64, i16, Offset)> {

@@ -1,17 +1,23 @@
 //! The producer table, which checks the sequences of new batches and remembers the batches that were stored.
 
+use super::eviction::base_limit;
 use super::transactions::PartitionTransactionTable;
 use crate::log::batch::{BatchFacts, sequence_after};
+use duramen_metadata::coverage_point;
 use duramen_metadata::injected::{InjectedBug, is_injected};
-use duramen_metadata::{coverage_point, knob};
 use duramen_model::{Offset, Timestamp};
 use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
 
-/// The default maximum number of producers in a table.
+/// The default maximum number of producers in a table. A node's partitions always remember this many, and raise their
+/// limit to hold further producers for a day.
 pub const PRODUCERS_MAX: u32 = 1000;
 
 /// The number of batches remembered for each producer. A client has at most this many in flight.
 pub const BATCHES_KEPT: usize = 5;
+
+/// The `Debug` output of a larger table shows only its size, because taps format the messages that carry a table.
+const SHOWN_PRODUCERS_MAX: usize = 100;
 
 /// The result of checking a batch's epoch and sequence numbers against the producer table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,7 +72,7 @@ impl ProducerSequenceState {
 
 /// The state of a partition's producers. The table is bounded: it evicts the producer whose last batch is the oldest in
 /// the log. Producers that use transactions have a separate limit.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct ProducerTable {
     pub(super) producers_max: u32,
     /// The offset below which all batches of the log have been applied to this table.
@@ -77,9 +83,24 @@ pub struct ProducerTable {
     pub(super) transactions: PartitionTransactionTable,
 }
 
+impl fmt::Debug for ProducerTable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut shown = f.debug_struct("ProducerTable");
+        shown.field("producers_max", &self.producers_max).field("applied", &self.applied);
+        if self.len() > SHOWN_PRODUCERS_MAX {
+            return shown.field("len", &self.len()).finish_non_exhaustive();
+        }
+        shown
+            .field("producers", &self.producers)
+            .field("by_last_offset", &self.by_last_offset)
+            .field("transactions", &self.transactions)
+            .finish()
+    }
+}
+
 impl Default for ProducerTable {
     fn default() -> Self {
-        Self::new(knob!("producers.table-size", PRODUCERS_MAX, [4, 8]))
+        Self::new(base_limit())
     }
 }
 
@@ -155,14 +176,19 @@ impl ProducerTable {
             base_offset,
             max_timestamp: batch.max_timestamp,
         };
-        let fresh =
-            || ProducerSequenceState { epoch: batch.epoch, recent_batches: VecDeque::new() };
+        let fresh = || ProducerSequenceState {
+            epoch: batch.epoch,
+            recent_batches: VecDeque::with_capacity(BATCHES_KEPT),
+        };
         let producer = self.producers.entry(batch.producer_id).or_insert_with(fresh);
         if let Some(newest) = producer.recent_batches.back() {
             self.by_last_offset.remove(&newest.base_offset);
-        }
-        if producer.epoch != batch.epoch {
-            *producer = fresh();
+            // A batch out of sequence was stored by a leader that had forgotten the producer. The earlier batches must
+            // be forgotten here too, or new batches with the same sequence numbers would count as their duplicates.
+            let is_next = batch.first_sequence == sequence_after(newest.last_sequence, 1);
+            if producer.epoch != batch.epoch || !is_next {
+                *producer = fresh();
+            }
         }
         let batches_kept =
             if is_injected(InjectedBug::RememberFourBatches) { 4 } else { BATCHES_KEPT };

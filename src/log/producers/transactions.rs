@@ -2,6 +2,7 @@
 //! producer's last transaction marker.
 
 use super::aborted::{Aborted, AbortedTransactionRange};
+use super::eviction::base_limit;
 use super::table::ProducerTable;
 use crate::log::batch::{BatchFacts, BatchKind, OpenTransaction, ProducerBatch};
 use duramen_model::{Offset, Timestamp};
@@ -158,13 +159,14 @@ impl ProducerTable {
         }
     }
 
-    /// Evicts idle transactional producers, oldest first, while there are more than `producers_max` of them. A producer
+    /// Evicts idle transactional producers, oldest first, while there are more than `idle_limit` of them. A producer
     /// is kept for an hour after its last transaction marker, unless more than `MARKERS_MAX` producers are idle.
     /// Returns whether any were evicted.
     pub(crate) fn forget_idle(&mut self, now: Timestamp) -> bool {
+        let limit = self.idle_limit();
         let PartitionTransactionTable { producers, idle, .. } = &mut self.transactions;
         let before = idle.len();
-        while idle.len() > self.producers_max as usize
+        while idle.len() > limit
             && let Some(&(marked_at, id)) = idle.first()
             && (idle.len() > MARKERS_MAX
                 || now.0.saturating_sub(marked_at.0) >= MARKER_RETENTION_MS)
@@ -179,7 +181,12 @@ impl ProducerTable {
     /// Returns whether more transactional producers are idle than the limit allows. If so,
     /// [`ProducerTable::forget_idle`] will eventually remove some.
     pub(crate) fn is_over_limit(&self) -> bool {
-        self.transactions.idle.len() > self.producers_max as usize
+        self.transactions.idle.len() > self.idle_limit()
+    }
+
+    /// Returns how many idle transactional producers are kept regardless of their age. This does not grow with the table.
+    fn idle_limit(&self) -> usize {
+        self.producers_max.min(base_limit()) as usize
     }
 
     /// Forgets the aborted transactions that lie below the log's start. Returns whether there were any.

@@ -2,11 +2,15 @@
 //! covers committed batches, uncommitted batches in the log, and batches that the leader has in flight. This module
 //! does no I/O.
 //!
-//! The producer table is built only from committed entries, in log order, so it is identical on every replica. A leader
+//! The producer table is built only from committed entries, in log order, so all replicas build the same one. A leader
 //! tracks its in-flight batches separately, and forgets them when it steps down, because the next leader's table shows
-//! their outcome.
+//! their outcome. Replicas differ only in the moment at which they forget an old producer (`expiry.rs`).
 
+mod expiry;
 mod rules;
+mod saving;
+
+pub(crate) use expiry::ProducerExpiry;
 
 use crate::log::batch::{BatchFacts, BatchKind, ProducerBatch, sequence_after};
 use crate::log::producers::{
@@ -18,10 +22,6 @@ use duramen_api::partition::{ProduceError, SequenceFault};
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::{Offset, RaftIndex, Timestamp};
 use std::collections::{BTreeMap, VecDeque};
-
-/// The number of applied entries after which the producer table is saved even if it is empty. This bounds the entries
-/// that recovery must scan, and still lets a partition without idempotent producers write the table only rarely.
-const SAVE_EMPTY_AFTER: u64 = 1024;
 
 /// The state of idempotent producers that recovery finds on disk.
 #[derive(Debug, Default)]
@@ -82,6 +82,8 @@ pub(crate) struct ProducerSequenceTracker {
     complete_at_index: RaftIndex,
     /// The last entry that the producer table covered when it was last handed out for saving.
     saved_index: RaftIndex,
+    /// The work that saving the producer table would spare a restart, as a number of bytes to read.
+    replay_bytes: u64,
     /// Whether the producer table must be saved again, even if no further entry is applied.
     is_unsaved: bool,
     /// Whether the open or aborted transactions have changed since they were last published to readers.
@@ -131,6 +133,8 @@ impl ProducerSequenceTracker {
             applied_index: upto,
             uncommitted,
             saved_index: upto,
+            // Do not defer the first save, or the entries to replay would add up over several restarts.
+            replay_bytes: u64::MAX,
             is_unpublished,
             ..Self::default()
         }
@@ -151,6 +155,7 @@ impl ProducerSequenceTracker {
     pub fn append(&mut self, index: RaftIndex, payload: &EntryPayload) {
         self.forget_from(index);
         let facts = facts_of(payload);
+        self.add_replay_work(1 + facts.len(), payload.len_bytes());
         if !facts.is_empty() {
             self.uncommitted.push_back(UncommittedProducerBatches {
                 index,
@@ -186,6 +191,7 @@ impl ProducerSequenceTracker {
         {
             let base = uncommitted.base.expect("what is committed here is in the log");
             for batch in &uncommitted.batches {
+                self.committed.make_room();
                 let is_new =
                     self.committed.apply_batch(batch, base.plus(batch.facts.relative_offset));
                 self.is_unpublished |= batch.kind != BatchKind::Plain;
@@ -216,19 +222,8 @@ impl ProducerSequenceTracker {
     pub fn forget_old(&mut self, log_start: Offset, now: Timestamp) {
         let has_dropped = self.committed.forget_aborted(log_start);
         self.is_unpublished |= has_dropped;
-        self.is_unsaved |= self.committed.forget_idle(now) || has_dropped;
-    }
-
-    /// Makes [`ProducerSequenceTracker::take_unsaved`] return the producer table again, for example after a failed
-    /// save.
-    pub fn mark_unsaved(&mut self) {
-        self.is_unsaved = true;
-    }
-
-    /// Returns whether the producer table needs housekeeping even if nothing more is appended, because the table has
-    /// unsaved changes or exceeds its size limit.
-    pub fn needs_housekeeping(&self) -> bool {
-        self.is_unsaved || self.committed.is_over_limit()
+        let has_shrunk = self.committed.forget_idle(now) || has_dropped;
+        self.is_unsaved |= has_shrunk && !self.may_defer_save();
     }
 
     fn arrived(&mut self, batch: &ProducerBatch) {
@@ -349,19 +344,6 @@ impl ProducerSequenceTracker {
             stored @ Verdict::Duplicate { .. } if batch.epoch == newest.epoch => stored,
             _ => Verdict::OutOfOrder { expected },
         }
-    }
-
-    /// Returns the producer table and the index of the last entry that it covers, so that the caller can save the table
-    /// before retention removes entries. Returns `None` if the saved table is recent enough.
-    pub fn take_unsaved(&mut self) -> Option<(RaftIndex, ProducerTable)> {
-        let since = self.applied_index.0.saturating_sub(self.saved_index.0);
-        let is_empty = self.committed.is_empty() && !self.committed.has_transactions();
-        let is_recent = since == 0 || is_empty && since < SAVE_EMPTY_AFTER;
-        if !std::mem::take(&mut self.is_unsaved) && is_recent {
-            return None;
-        }
-        self.saved_index = self.applied_index;
-        Some((self.applied_index, self.committed.clone()))
     }
 }
 

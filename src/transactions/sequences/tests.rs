@@ -1,8 +1,13 @@
 //! Tests of the rules for sequence numbers.
 
+use super::expiry::{AGE_MAX, LOW_MEMORY_AGE_MAX, STEP_PRODUCERS_MAX};
+use super::saving::SAVE_EMPTY_AFTER;
 use super::*;
 use crate::log::batch::{BatchBuilder, ValidBatches};
+use crate::log::producers::PRODUCER_MEMORY_BYTES;
+use duramen_model::memory::MemoryPool;
 use duramen_model::{Record, Timestamp};
+use std::time::Duration;
 
 fn batch(id: i64, epoch: i16, sequence: i32, records: usize) -> ValidBatches {
     let mut builder = BatchBuilder::new().with_producer(id, epoch, sequence);
@@ -155,4 +160,74 @@ fn an_empty_table_is_saved_only_now_and_then() {
     store(&mut sequences, 2000, 0, vec![batch(1, 0, 0, 1)]);
     sequences.commit(RaftIndex(2000));
     assert!(sequences.take_unsaved().is_some_and(|(_, table)| table.len() == 1));
+}
+
+/// Commits one entry with the first batches of `count` new producers. Each producer's id is its offset.
+fn add_producers(sequences: &mut ProducerSequenceTracker, count: usize) {
+    let base = sequences.committed.applied_end().0;
+    let index = sequences.applied_index.next();
+    let batches = (base as i64..).take(count).map(|id| batch(id, 0, 0, 1));
+    store(sequences, index.0, base, batches.collect());
+    sequences.commit(index);
+}
+
+fn remembers(sequences: &ProducerSequenceTracker, id: i64) -> bool {
+    matches!(sequences.committed.check(&facts(id, 0, 0, 1).facts), Verdict::Duplicate { .. })
+}
+
+#[test]
+fn producers_expire_after_a_day_in_bounded_steps_except_for_the_most_recent() {
+    let pool = MemoryPool::default();
+    let mut expiry = ProducerExpiry::new(&pool);
+    let mut sequences = ProducerSequenceTracker::default();
+    add_producers(&mut sequences, STEP_PRODUCERS_MAX + 50);
+    let usual_delay = expiry.step(&mut sequences, Duration::ZERO).unwrap();
+    add_producers(&mut sequences, 1100);
+    expiry.step(&mut sequences, AGE_MAX - Duration::from_secs(1));
+    assert!(remembers(&sequences, 0));
+
+    assert!(expiry.step(&mut sequences, AGE_MAX).unwrap() < usual_delay);
+    assert_eq!(sequences.committed.len(), 1150);
+    assert_eq!(expiry.step(&mut sequences, AGE_MAX), Some(usual_delay));
+    assert_eq!(sequences.committed.len(), 1100);
+    assert!(!remembers(&sequences, 0));
+
+    sequences.take_unsaved();
+    assert_eq!(expiry.step(&mut sequences, AGE_MAX * 2), None);
+    assert_eq!(pool.used_bytes(), 1000 * PRODUCER_MEMORY_BYTES);
+    assert_eq!(sequences.take_unsaved().unwrap().1.len(), 1000, "the file shrinks too");
+}
+
+#[test]
+fn a_table_stays_within_its_memory_pool_and_then_expires_sooner() {
+    let pool = MemoryPool::new(1200 * PRODUCER_MEMORY_BYTES);
+    let mut expiry = ProducerExpiry::new(&pool);
+    let mut sequences = ProducerSequenceTracker::default();
+    for (count, shortages) in [(1200, 0), (10, 1)] {
+        add_producers(&mut sequences, count);
+        expiry.charge(&mut sequences);
+        assert_eq!((pool.used_bytes(), pool.shortages()), (pool.bytes_max(), shortages));
+    }
+    assert_eq!([9, 10].map(|id| remembers(&sequences, id)), [false, true]);
+    expiry.step(&mut sequences, Duration::ZERO);
+    expiry.step(&mut sequences, LOW_MEMORY_AGE_MAX);
+    assert_eq!(sequences.committed.len(), 1000);
+}
+
+#[test]
+fn a_large_table_is_saved_only_when_the_log_has_grown_in_proportion() {
+    let mut sequences = ProducerSequenceTracker::default();
+    add_producers(&mut sequences, 1100);
+    sequences.mark_unsaved();
+    assert!(sequences.take_unsaved().is_some());
+    let mut saves = 0;
+    for sequence in 1..=1500 {
+        let index = sequences.applied_index.next();
+        store(&mut sequences, index.0, 1099 + sequence as u64, vec![batch(0, 0, sequence, 1)]);
+        sequences.commit(index);
+        let is_saved = sequences.take_unsaved().is_some();
+        assert_eq!(sequences.would_replay(index), !is_saved);
+        saves += u32::from(is_saved);
+    }
+    assert_eq!(saves, 1);
 }

@@ -1,0 +1,45 @@
+//! Runs the expiry of idempotent producers. Only a replica that remembers many producers has a timer for it.
+
+use super::RaftActor;
+use crate::actors::inspection::ReplicaStateEvent;
+use actix::prelude::*;
+
+impl RaftActor {
+    /// Charges the producer table to the node's memory budget. Call this after the table has changed.
+    pub(crate) fn charge_producers(&mut self) {
+        let before = self.producer_expiry.forgotten_before();
+        self.producer_expiry.charge(&mut self.sequences);
+        if self.producer_expiry.forgotten_before() > before {
+            self.report_forgotten_producers();
+        }
+    }
+
+    /// Starts the timer if any producer can expire. Housekeeping calls this, and follows every write to the log.
+    pub(super) fn start_producer_expiry(&mut self, context: &mut Context<Self>) {
+        if !self.is_expiry_scheduled && self.sequences.committed().has_grown() {
+            self.expire_producers(context);
+        }
+    }
+
+    fn expire_producers(&mut self, context: &mut Context<Self>) {
+        self.is_expiry_scheduled = false;
+        // A snapshot's table must not be saved before the log is reset. The next housekeeping restarts the timer.
+        if self.resets.is_pending() {
+            return;
+        }
+        let now = self.env.clock().monotonic();
+        if let Some(delay) = self.producer_expiry.step(&mut self.sequences, now) {
+            self.is_expiry_scheduled = true;
+            context.run_later(delay, Self::expire_producers);
+        }
+        self.report_forgotten_producers();
+        if self.sequences.needs_housekeeping() {
+            self.plan.published.transactions().set_needs_housekeeping(true);
+        }
+    }
+
+    fn report_forgotten_producers(&self) {
+        let before = self.producer_expiry.forgotten_before();
+        self.report_state(ReplicaStateEvent::ProducersForgotten { before });
+    }
+}
