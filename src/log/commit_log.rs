@@ -8,11 +8,11 @@
 
 use super::checkpoint::{DurableLogPosition, LogRecoveryCheckpoint};
 use super::control::{InjectedLogBug, is_injected};
-use super::disk::Disk;
+use super::disk::{Disk, DiskFile};
 use super::entry::{Appended, Entry, EntryPayload, Placed, Recovered, Synced, Written};
 use super::error::{LogError, is_full};
 use super::frame::{self, FrameEncoder};
-use super::index::IndexEntry;
+use super::index::{IndexEntry, SegmentIndex};
 use super::journal::PerLogJournalHandle;
 use super::options::LogOptions;
 use super::recovery;
@@ -34,6 +34,9 @@ const ZERO_STEP_BYTES: u64 = 4 << 10;
 #[derive(Debug)]
 pub(super) struct ActiveSegment {
     pub segment: Arc<Segment>,
+    /// The segment's data file. It and the index stay open until the segment is sealed.
+    pub store: Arc<dyn DiskFile>,
+    pub index: Arc<SegmentIndex>,
     /// The end of the region that has been preallocated with zeros.
     pub zeroed_bytes: u64,
     pub zero_step_bytes: u64,
@@ -46,8 +49,12 @@ pub(super) struct ActiveSegment {
 
 impl ActiveSegment {
     pub fn new(segment: Arc<Segment>, zeroed_bytes: u64, since: Timestamp) -> Self {
+        let files = segment.store.get().zip(segment.index.get());
+        let (store, index) = files.expect("only the files of sealed segments are closed");
         Self {
             segment,
+            store: Arc::clone(&*store),
+            index,
             zeroed_bytes,
             zero_step_bytes: ZERO_STEP_BYTES,
             created_at: since,
@@ -431,7 +438,7 @@ impl Log {
         });
         // Write the index before the frames, so that a full disk cannot fail the append once the frames are written.
         // If writing the frames fails, the next append simply overwrites the surplus index entries.
-        segment
+        self.active
             .index
             .append(extent.entries, entries)
             .map_err(|source| self.io_error("write", &segment.index.path, source))?;
@@ -464,18 +471,18 @@ impl Log {
         let claim = (wanted > 0).then(|| self.space.claim(wanted, Priority::Optional));
         let ahead = if matches!(claim, Some(Ok(_))) { wanted } else { 0 };
         let parts = self.encoder.parts();
-        let mut outcome = zeros::write_after(&*segment.store, &parts, ahead, position);
+        let mut outcome = zeros::write_after(&*self.active.store, &parts, ahead, position);
         let mut zeroed = end + ahead;
         if ahead > 0 && outcome.as_ref().is_err_and(is_full) {
             // Preallocation is optional, so retry the write without the zeros.
-            outcome = segment.store.write_at(&parts, position);
+            outcome = self.active.store.write_at(&parts, position);
             zeroed = end;
         }
         if let Err(source) = outcome {
             if is_full(&source) && !is_injected(InjectedLogBug::LeaveHalfAWrite) {
                 // Remove the partial write. Otherwise a later, shorter write would overwrite only some of it, and
                 // recovery would find the rest.
-                segment
+                self.active
                     .store
                     .set_len(position)
                     .map_err(|source| write_failed("cut", &segment.path, source))?;
@@ -509,7 +516,7 @@ impl Log {
     pub(super) fn sync_active(&mut self) -> Result<(), LogError> {
         let mark = self.active.mark();
         let segment = &self.active.segment;
-        segment.store.sync_data().map_err(|source| sync_failed(&segment.path, source))?;
+        self.active.store.sync_data().map_err(|source| sync_failed(&segment.path, source))?;
         self.durable = mark;
         self.active.has_unsynced_truncation = false;
         self.journal_membership.iter_mut().for_each(PerLogJournalHandle::segment_synced);
@@ -522,7 +529,7 @@ impl Log {
         let same = self.durable.base == segment.base;
         if same {
             // Recovery can start at the checkpoint's position only if the index up to there is on disk.
-            let index = &segment.index;
+            let index = &self.active.index;
             index.flush().map_err(|source| self.io_error("write", &index.path, source))?;
             index.sync().map_err(|source| sync_failed(&index.path, source))?;
         }

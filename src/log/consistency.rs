@@ -4,7 +4,7 @@
 //! recovery without a crash, and notices a change that was made only in memory or only on disk.
 
 use super::disk::Disk;
-use super::index::IndexEntry;
+use super::index::{IndexEntry, SegmentIndex};
 use super::recovery_plan::{LogDirectoryInspector, SegmentRecoveryFindings};
 use super::scan::{self, FrameScanStart, ScannedFrame};
 use super::segment::{Segment, SegmentFileKind, TIME_MAGIC, TIME_VERSION};
@@ -12,7 +12,9 @@ use super::time_index::TimeIndex;
 use super::{Log, LogView, stable};
 use duramen_model::{RaftIndex, Term, Timestamp};
 use std::fmt::Debug;
+use std::io;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 /// The number of segments, counted from the log's end, whose frames are read. Older ones were read by earlier checks.
@@ -91,17 +93,19 @@ impl Log {
         segment: &Segment,
         found: &SegmentRecoveryFindings,
     ) -> Result<(), String> {
-        let frames = self.read_frames(found)?;
+        let frames = self.read_frames(disk, found)?;
         expect_equal("the number of entries", segment.extent().entries, frames.len() as u64)?;
         let mut terms: Vec<_> = frames.iter().map(|it| (it.header.index, it.header.term)).collect();
         terms.dedup_by_key(|(_, term)| *term);
         expect_equal("the recovered list of terms", &found.terms, &terms)?;
 
+        let index = index_of(disk, directory, segment).map_err(|error| error.to_string())?;
+        let entries = index.entries(segment.extent().entries);
         for (number, frame) in frames.iter().enumerate() {
             let relative_offset = (frame.header.base.0 - segment.base.0) as u32;
             let entry = IndexEntry { relative_offset, position_bytes: frame.position_bytes };
             if !segment.is_index_suspect.load(Ordering::Relaxed) {
-                expect_equal("an index entry", segment.index_entry(number as u64), entry)?;
+                expect_equal("an index entry", entries.get(number as u64), entry)?;
             }
         }
 
@@ -118,7 +122,11 @@ impl Log {
         Ok(())
     }
 
-    fn read_frames(&self, found: &SegmentRecoveryFindings) -> Result<Vec<ScannedFrame>, String> {
+    fn read_frames(
+        &self,
+        disk: &dyn Disk,
+        found: &SegmentRecoveryFindings,
+    ) -> Result<Vec<ScannedFrame>, String> {
         let start = FrameScanStart {
             position_bytes: 0,
             index: Some(found.first_index),
@@ -127,7 +135,8 @@ impl Log {
             durable: RaftIndex(0),
             identity: Some(self.identity()),
         };
-        let scanned = scan::scan(found.store.1.as_ref(), found.extent.bytes, start, &mut |_| {});
+        let (_, store) = found.open_store(disk).map_err(|error| error.to_string())?;
+        let scanned = scan::scan(store.as_ref(), found.extent.bytes, start, &mut |_| {});
         scanned.map(|scanned| scanned.frames).map_err(|error| error.to_string())
     }
 }
@@ -137,6 +146,16 @@ impl LogView {
     pub(crate) fn has_suspect_index(&self) -> bool {
         self.segments.load().iter().any(|segment| segment.is_index_suspect.load(Ordering::Relaxed))
     }
+}
+
+/// Returns the index that a reader would use, without adding it to the node's file cache.
+fn index_of(disk: &dyn Disk, directory: &Path, segment: &Segment) -> io::Result<Arc<SegmentIndex>> {
+    if let Some(index) = segment.index.peek() {
+        return Ok(index);
+    }
+    let path = SegmentFileKind::Index.path(directory, segment.base);
+    let file = disk.open(&path)?;
+    SegmentIndex::open_sealed(path, file).map(Arc::new)
 }
 
 /// Returns whether a search for the frame's newest timestamp would skip the segment, or begin after the frame.

@@ -15,7 +15,7 @@ impl Log {
     /// Releases the data that the last append, of `appended_bytes`, has moved out of the active segment's cached tail.
     pub(crate) fn drop_behind(&self, appended_bytes: u64) {
         let segment = &self.active.segment;
-        segment.store.release_cache(released_range(segment.extent().bytes, appended_bytes));
+        self.active.store.release_cache(released_range(segment.extent().bytes, appended_bytes));
     }
 }
 

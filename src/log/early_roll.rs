@@ -77,7 +77,8 @@ impl Log {
         let extent = self.active.segment.extent();
         let records = extent.next.0 - segment.base.0;
         let mut end_bytes = extent.bytes;
-        for place in (0..extent.entries).rev().map(|number| segment.index_entry(number)) {
+        let entries = self.active.index.entries(extent.entries);
+        for place in (0..extent.entries).rev().map(|number| entries.get(number)) {
             if u64::from(place.relative_offset) < records {
                 return end_bytes > bytes
                     && (place.relative_offset > 0 || segment.base == Offset(0));

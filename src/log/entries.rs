@@ -1,10 +1,10 @@
 //! Reads the log by Raft index, to send entries to followers and to find the offset at which an entry ends. Queries
-//! that need no entry content are served from the segment index in memory.
+//! that need no entry content are served from the segment index in memory, unless a node's file cache has closed it.
 //!
 //! The writer may truncate and replace uncommitted entries while they are being read. It publishes a new list of
 //! segments before it truncates, and a failed read is retried on that list, so the race is never reported as damage.
 
-use super::entry::StoredEntry;
+use super::entry::{ReadMode, StoredEntry};
 use super::error::LogError;
 use super::frame::{self, FrameHeader, FrameKind, HEADER_BYTES};
 use super::segment::Segment;
@@ -14,11 +14,16 @@ use duramen_model::{Offset, RaftIndex};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+/// The maximum number of the newest entries whose end offsets [`LogView::keep_ends_from`] keeps.
+const KEPT_ENDS_MAX: u64 = 1024;
+
 type Segments = Vec<Arc<Segment>>;
 
 impl LogView {
     /// Returns how many leading entries of `low..high` fit into `bytes_max`, including frame headers. The first entry
     /// always counts, so the result is 0 only if the range is empty or `low` is not in the log. Never blocks.
+    ///
+    /// In a node, the result may be too low for a segment whose files are closed. Reading an entry opens them.
     pub fn fit(&self, low: RaftIndex, high: RaftIndex, bytes_max: u64) -> u64 {
         let segments = self.segments.load();
         let mut next = low;
@@ -29,8 +34,15 @@ impl LogView {
         {
             let extent = segment.extent();
             let number = next.0 - segment.first_index.0;
-            let index = segment.index.entries(extent.entries);
             let count_max = high.0 - next.0;
+            let Some(index) = segment.index.get() else {
+                // Without the index, only the size of the whole segment is known.
+                if extent.bytes <= left {
+                    count += count_max.min(extent.entries - number);
+                }
+                break;
+            };
+            let index = index.entries(extent.entries);
             let fits = index.fit(number, count_max, left, extent.bytes);
             if fits == 0 {
                 break;
@@ -50,7 +62,40 @@ impl LogView {
     /// Returns the offset that follows all records up to and including the entry at `index`. If `index` directly
     /// precedes the log's first entry, this is the first segment's base offset. Returns `None` for any other index
     /// outside the log. Served from memory, so it never blocks.
+    ///
+    /// In a node, the result may also be `None` in the middle of a segment whose files are closed.
     pub fn end_of(&self, index: RaftIndex) -> Option<Offset> {
+        self.find_end(index, ReadMode::Cached)
+    }
+
+    /// Like [`LogView::end_of`], but reopens the segment's index if necessary, which blocks.
+    pub(crate) fn load_end_of(&self, index: RaftIndex) -> Option<Offset> {
+        self.find_end(index, ReadMode::Blocking)
+    }
+
+    /// Lets [`LogView::end_of`] find the ends of `commit` and of the newest entries after it, even if their files are
+    /// closed. A restarted replica needs them to publish its high watermark without blocking. If it commits an entry in
+    /// between, the high watermark follows with a later commit. Only the log's writer may call this, and it blocks.
+    pub(crate) fn keep_ends_from(&self, commit: RaftIndex) {
+        let last = self.last_index().0;
+        let newest = commit.0.max(last.saturating_sub(KEPT_ENDS_MAX)).saturating_add(1)..=last;
+        let indexes = std::iter::once(commit).chain(newest.map(RaftIndex));
+        let ends = indexes.filter_map(|index| Some((index, self.load_end_of(index)?))).collect();
+        *self.kept_ends.lock() = ends;
+    }
+
+    /// Forgets the kept end offsets of the entries after `index`, which are about to be replaced.
+    pub(super) fn forget_ends_after(&self, index: RaftIndex) {
+        self.kept_ends.lock().retain(|(kept, _)| *kept <= index);
+    }
+
+    fn kept_end(&self, index: RaftIndex) -> Option<Offset> {
+        let ends = self.kept_ends.lock();
+        let place = ends.binary_search_by_key(&index, |(kept, _)| *kept).ok()?;
+        Some(ends[place].1)
+    }
+
+    fn find_end(&self, index: RaftIndex, mode: ReadMode) -> Option<Offset> {
         let segments = self.segments.load();
         let first = segments.first()?;
         if index.next() == first.first_index {
@@ -62,7 +107,8 @@ impl LogView {
         if next >= extent.entries {
             return Some(extent.next);
         }
-        let relative = segment.index.entries(extent.entries).get(next).relative_offset;
+        let Ok(Some(segment_index)) = segment.index_for(mode) else { return self.kept_end(index) };
+        let relative = segment_index.entries(extent.entries).get(next).relative_offset;
         Some(segment.base.plus(u64::from(relative)).min(extent.next))
     }
 
@@ -108,12 +154,12 @@ impl LogView {
 
     /// Runs `read` on the current list of segments. If it fails, and the list has
     /// changed meanwhile, runs it again on the new list.
-    fn read_with_retry<T>(
+    pub(super) fn read_with_retry<T>(
         &self,
         read: impl Fn(&Segments) -> Result<T, LogError>,
     ) -> Result<T, LogError> {
         loop {
-            let segments = self.segments.load_full();
+            let segments = self.segments.load();
             let outcome = read(&segments);
             if outcome.is_ok() || Arc::ptr_eq(&segments, &self.segments.load()) {
                 return outcome;
@@ -146,7 +192,10 @@ fn read_run(
         segment_containing(segments, first).ok_or_else(|| out_of_range(segments, first))?;
     let extent = segment.extent();
     let number = first.0 - segment.first_index.0;
-    let index = segment.index.entries(extent.entries);
+    let Some(index) = segment.index_for(ReadMode::Blocking)? else {
+        return Ok(vec![read_one(segment, first)?]);
+    };
+    let index = index.entries(extent.entries);
     let count = index.fit(number, count_max, bytes_max, extent.bytes);
     let begin = index.get(number).position_bytes;
     let end = match count {
@@ -161,10 +210,7 @@ fn read_run(
     let length = end - begin;
     // A pooled read buffer is not used here, because entries wait in queues and would keep all of its memory alive.
     let mut bytes = vec![0; length as usize];
-    segment
-        .store
-        .read_at(&mut bytes, begin)
-        .map_err(|source| segment.read_failed(begin, source))?;
+    segment.read_at(&mut bytes, begin)?;
     let bytes = Bytes::from(bytes);
     let mut found = Vec::with_capacity(count as usize);
     let mut at = 0;
@@ -186,7 +232,7 @@ fn read_run(
 
 /// Reads one entry of a segment. Uses the index, and walks the frames if the index is wrong.
 fn read_one(segment: &Segment, index: RaftIndex) -> Result<StoredEntry, LogError> {
-    let hinted = segment.index_entry(index.0 - segment.first_index.0).position_bytes;
+    let hinted = segment.position_hint(index)?;
     let right = |header: &FrameHeader| header.index == index;
     let (position, header) = match segment.header_at(hinted) {
         Ok(header) if right(&header) => (hinted, header),
@@ -201,10 +247,7 @@ fn read_one(segment: &Segment, index: RaftIndex) -> Result<StoredEntry, LogError
         return Err(segment.corrupt(position, "the frame extends past the segment"));
     }
     let mut bytes = vec![0; header.frame_bytes as usize];
-    segment
-        .store
-        .read_at(&mut bytes, position)
-        .map_err(|source| segment.read_failed(position, source))?;
+    segment.read_at(&mut bytes, position)?;
     let header = frame::verify(&bytes).map_err(|fault| segment.corrupt(position, fault))?;
     if !right(&header) {
         return Err(segment.corrupt(position, "the frame is out of sequence"));

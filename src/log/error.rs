@@ -113,6 +113,12 @@ impl LogError {
         matches!(self, Self::DiskFull { .. })
     }
 
+    /// Returns whether a read needed to reopen a segment that the node had removed meanwhile.
+    pub(crate) fn is_stale_read(&self) -> bool {
+        let Self::ReadFailed { source, .. } = self else { return false };
+        source.kind() == io::ErrorKind::StaleNetworkFileHandle
+    }
+
     /// True when the process or the system had reached its limit of open files.
     pub fn is_out_of_files(&self) -> bool {
         match self {

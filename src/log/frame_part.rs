@@ -69,7 +69,8 @@ pub(super) fn read(
     mode: ReadMode,
 ) -> Option<ReadOutcome> {
     let extent = segment.extent();
-    let entries = segment.index.entries(extent.entries);
+    let index = segment.index_for(mode).ok().flatten()?;
+    let entries = index.entries(extent.entries);
     let number = entries.entry_containing(u32::try_from(from.0 - segment.base.0).ok()?)?;
     let entry = entries.get(number);
     let end = entries.end_of(number, extent.bytes);

@@ -42,9 +42,9 @@ impl Log {
 
     /// Frees the memory of the indexes and the encoder's buffers, for a log that will not be used for a while.
     pub fn rest(&mut self) {
-        for segment in self.view.segments.load().iter() {
+        for index in self.view.segments.load().iter().filter_map(|segment| segment.index.peek()) {
             // The error is ignored, because the only consequence is that the index pages stay in memory.
-            let _ = segment.index.release_memory();
+            let _ = index.release_memory();
         }
         self.encoder.free_buffers();
     }
@@ -61,7 +61,7 @@ impl Log {
         let segment = self.active.segment.clone();
         let room = self.active_bytes_max() - self.active.zeroed_bytes;
         let step = budget.min(self.options.zero_ahead_bytes).min(room);
-        zeros::write_after(&*segment.store, &[], step, self.active.zeroed_bytes)
+        zeros::write_after(&*self.active.store, &[], step, self.active.zeroed_bytes)
             .map_err(|source| self.io_error("write", &segment.path, source))?;
         self.active.zeroed_bytes += step;
         // Sync now, so that the next append's sync is fast.

@@ -86,6 +86,12 @@ impl SegmentIndex {
         Ok(Self { path, file, map, buffered, written, may_trim: true })
     }
 
+    /// Opens the index of a sealed segment again after the cache has closed it. The file is not shrunk, because the
+    /// segment may once have been truncated.
+    pub fn open_sealed(path: PathBuf, file: Arc<dyn DiskFile>) -> io::Result<Self> {
+        Ok(Self { may_trim: false, ..Self::open(path, file)? })
+    }
+
     /// Reopens the index for a truncated segment. The file is not shrunk, because earlier readers may still read beyond
     /// the new end.
     pub fn reopened(&self) -> io::Result<Self> {

@@ -12,7 +12,7 @@ use super::options::LogOptions;
 use super::producers;
 use super::recovery_plan::{LogDirectoryInspector, LogRecoveryPlan, SegmentRecoveryFindings};
 use super::roll::{self, BLOCK_BYTES, NewSegmentMetadata};
-use super::segment::{Segment, SegmentFileKind};
+use super::segment::{Segment, SegmentFileKind, StoreFile};
 use duramen_metadata::coverage_point;
 use duramen_metadata::injected::{self, InjectedBug};
 use duramen_model::{Clock, Offset, RaftIndex, Term};
@@ -191,7 +191,7 @@ impl LogRecoveryRunner<'_> {
     /// Truncates an incomplete write at the end of a segment, so that none of it is left behind the frames appended
     /// later. Returns the number of bytes removed.
     fn truncate_torn_tail(&self, inspection: &SegmentRecoveryFindings) -> Result<u64, LogError> {
-        let (path, file) = &inspection.store;
+        let (path, file) = &inspection.open_store(self.disk)?;
         file.set_len(inspection.extent.bytes)
             .map_err(|source| write_failed("cut", path, source))?;
         file.sync_data().map_err(|source| sync_failed(path, source))?;
@@ -206,11 +206,12 @@ impl LogRecoveryRunner<'_> {
         from: u64,
         to: u64,
     ) -> Result<u64, LogError> {
-        let (path, file) = &inspection.store;
+        let store = inspection.open_store(self.disk)?;
+        let (path, file) = &store;
         let mut position = from;
         let mut is_room_left = true;
         while position < to && is_room_left {
-            let bytes = read(inspection, position, to)?;
+            let bytes = read(&store, position, to)?;
             match file.write_at(&[&bytes], position) {
                 Ok(()) => position += bytes.len() as u64,
                 // An overwrite runs out of space only on a copy-on-write file system.
@@ -219,7 +220,7 @@ impl LogRecoveryRunner<'_> {
             }
         }
         file.sync_data().map_err(|source| sync_failed(path, source))?;
-        if !is_room_left && !is_on_disk(inspection, position, to)? {
+        if !is_room_left && !is_on_disk(&store, position, to)? {
             return Err(self.io_error("write", path, io::ErrorKind::StorageFull.into()));
         }
         Ok(position - from)
@@ -246,7 +247,7 @@ impl LogRecoveryRunner<'_> {
                 Err(error) => return Err(failed(error)),
             }
         }
-        let store = &inspection.store;
+        let store = inspection.open_store(self.disk)?;
         let bytes = inspection.extent.bytes;
         if !is_active && inspection.rebuilt_index.is_some() {
             // A crash interrupted the sealing of this segment, so trim the preallocated zeros after its last entry.
@@ -254,10 +255,13 @@ impl LogRecoveryRunner<'_> {
                 .map_err(|source| write_failed("trim", &store.0, source))?;
         }
         let index = SegmentIndex::open(path.clone(), file).map_err(failed)?;
-        let SegmentRecoveryFindings { base, first_index, extent, store, time_index: times, .. } =
+        let SegmentRecoveryFindings { base, first_index, extent, time_index: times, .. } =
             inspection;
-        let segment = Segment::new(base, first_index, store, index, times, extent);
+        let segment = Segment::new(self.disk, base, first_index, store, index, times, extent);
         segment.is_index_suspect.store(is_behind, Ordering::Relaxed);
+        if !is_active {
+            segment.allow_closing();
+        }
         Ok(segment)
     }
 
@@ -294,12 +298,8 @@ impl LogRecoveryRunner<'_> {
 }
 
 /// Reads up to 1 MiB of a segment's data file, starting at `position_bytes` and ending no later than `to`.
-fn read(
-    inspection: &SegmentRecoveryFindings,
-    position_bytes: u64,
-    to: u64,
-) -> Result<Vec<u8>, LogError> {
-    let (path, file) = &inspection.store;
+fn read(store: &StoreFile, position_bytes: u64, to: u64) -> Result<Vec<u8>, LogError> {
+    let (path, file) = store;
     let mut bytes = vec![0; (to - position_bytes).min(1 << 20) as usize];
     file.read_at(&mut bytes, position_bytes).map_err(|source| LogError::ReadFailed {
         file: path.display().to_string(),
@@ -310,18 +310,18 @@ fn read(
 }
 
 /// Returns whether the bytes `from..to` of a segment's data file are the same on the device as in the page cache.
-fn is_on_disk(inspection: &SegmentRecoveryFindings, from: u64, to: u64) -> Result<bool, LogError> {
+fn is_on_disk(store: &StoreFile, from: u64, to: u64) -> Result<bool, LogError> {
     let checksum = || {
         let mut sum = 0;
         let mut position = from;
         while position < to {
-            let bytes = read(inspection, position, to)?;
+            let bytes = read(store, position, to)?;
             sum = crc32c::crc32c_append(sum, &bytes);
             position += bytes.len() as u64;
         }
         Ok(sum)
     };
-    let (path, file) = &inspection.store;
+    let (path, file) = store;
     let shown = checksum()?;
     file.drop_cache().map_err(|source| sync_failed(path, source))?;
     Ok(checksum()? == shown)

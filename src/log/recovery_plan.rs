@@ -23,7 +23,8 @@ pub(super) struct SegmentRecoveryFindings {
     pub base: Offset,
     pub first_index: RaftIndex,
     pub extent: SegmentEndPosition,
-    pub store: StoreFile,
+    /// The path of the data file. The file is not kept open, because a log may have any number of segments.
+    pub path: PathBuf,
     /// The length of the data file. It exceeds `extent.bytes` if zeros or a torn write follow the last frame.
     pub store_bytes: u64,
     /// The index entries as rebuilt during the inspection, or `None` if the existing index file can be used as it is.
@@ -33,6 +34,11 @@ pub(super) struct SegmentRecoveryFindings {
 }
 
 impl SegmentRecoveryFindings {
+    pub fn open_store(&self, disk: &dyn Disk) -> Result<StoreFile, LogError> {
+        let file = disk.open(&self.path).map_err(|source| read_failed(&self.path, 0, source))?;
+        Ok((self.path.clone(), file))
+    }
+
     pub fn last_index(&self) -> RaftIndex {
         RaftIndex(self.first_index.0 + self.extent.entries - 1)
     }
@@ -199,7 +205,7 @@ impl LogDirectoryInspector<'_> {
                 base,
                 first_index,
                 extent,
-                store,
+                path: store.0,
                 store_bytes,
                 rebuilt_index: rebuilt,
                 time_index: times,
@@ -450,7 +456,7 @@ impl LogDirectoryInspector<'_> {
             base,
             first_index,
             extent,
-            store,
+            path: store.0,
             store_bytes,
             rebuilt_index: rebuilt,
             time_index: times,

@@ -100,6 +100,7 @@ impl Log {
         self.persisted = checkpoint;
         self.last_term = start.term;
         self.previous_term = start.term;
+        self.view.forget_ends_after(start.index);
         self.view.segments.store(Arc::new(vec![active.segment.clone()]));
         self.view.set_start(start.offset);
         self.durable = active.mark();

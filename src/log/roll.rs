@@ -69,25 +69,27 @@ impl Log {
             }
         };
         coverage_point!("log.rolled-before-seal");
-        self.seal(&old)?;
+        self.seal_active()?;
         let mut segments = self.view.segments.load_full().to_vec();
         segments.push(active.segment.clone());
         self.view.segments.store(Arc::new(segments));
         self.active = active;
         self.durable = self.active.mark();
+        old.allow_closing();
         Ok(())
     }
 
-    /// Trims the unused space from a closed segment's files. Disk-full errors are ignored, because untrimmed files only
+    /// Trims the unused space from the old segment's files. Disk-full errors are ignored, because untrimmed files only
     /// make the next recovery slower.
-    fn seal(&self, old: &Segment) -> Result<(), LogError> {
+    fn seal_active(&self) -> Result<(), LogError> {
+        let ActiveSegment { segment: old, store, index, .. } = &self.active;
         let extent = old.extent();
-        ignore_disk_full(old.index.seal(extent.entries))
-            .map_err(|source| write_failed("trim", &old.index.path, source))?;
-        ignore_disk_full(old.store.set_len(extent.bytes))
+        ignore_disk_full(index.seal(extent.entries))
+            .map_err(|source| write_failed("trim", &index.path, source))?;
+        ignore_disk_full(store.set_len(extent.bytes))
             .map_err(|source| write_failed("trim", &old.path, source))?;
         self.write_times(old)?;
-        old.store.sync_data().map_err(|source| sync_failed(&old.path, source))
+        store.sync_data().map_err(|source| sync_failed(&old.path, source))
     }
 
     /// Saves the time indexes that were rebuilt in memory, so that they need not be rebuilt again after a restart.
@@ -141,6 +143,7 @@ pub(super) fn create(
     let extent = SegmentEndPosition { entries: 0, bytes: 0, next: start.base };
     let times = TimeIndex::new(options.segment_bytes_max);
     let store: StoreFile = (path, file);
-    let segment = Segment::new(start.base, start.first_index, store, index, Some(times), extent);
+    let segment =
+        Segment::new(disk, start.base, start.first_index, store, index, Some(times), extent);
     Ok(ActiveSegment::new(Arc::new(segment), zeroed_bytes, start.created_at))
 }

@@ -12,6 +12,7 @@ use super::view::LogView;
 use duramen_model::{Offset, Timestamp};
 use std::ops::Range;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 /// The number of bytes to read at a time while searching for a record.
@@ -34,8 +35,17 @@ impl LogView {
         first: Offset,
         until: Offset,
     ) -> Result<Offset, LogError> {
-        let segments = self.segments.load();
-        for segment in segments.iter() {
+        self.read_with_retry(|segments| self.find_time_in(segments, at, first, until))
+    }
+
+    fn find_time_in(
+        &self,
+        segments: &[Arc<Segment>],
+        at: Timestamp,
+        first: Offset,
+        until: Offset,
+    ) -> Result<Offset, LogError> {
+        for segment in segments {
             let extent = segment.extent();
             if extent.next <= self.start().max(first) || extent.entries == 0 {
                 continue;
@@ -147,7 +157,7 @@ fn covers_first_batch(times: &TimeIndex, segment: &Segment) -> bool {
     // The batch header contradicts the time index, but the header itself may be damaged. Reject the index only if the
     // frame passes verification.
     let mut bytes = vec![0; header.frame_bytes as usize];
-    segment.store.read_at(&mut bytes, position).is_err() || frame::verify(&bytes).is_err()
+    segment.read_at(&mut bytes, position).is_err() || frame::verify(&bytes).is_err()
 }
 
 /// Returns a lower bound for the segment's newest timestamp, taken from a time index file of the old format version 1.
@@ -200,9 +210,6 @@ fn newest_in_frame(segment: &Segment, mut position: u64, end: u64) -> Result<Tim
 
 fn batch_header_at(segment: &Segment, position: u64) -> Result<batch::BatchHeader, LogError> {
     let mut bytes = [0; batch::HEADER_BYTES];
-    segment
-        .store
-        .read_at(&mut bytes, position)
-        .map_err(|source| segment.read_failed(position, source))?;
+    segment.read_at(&mut bytes, position)?;
     batch::BatchHeader::parse(&bytes).map_err(|error| segment.corrupt(position, error))
 }

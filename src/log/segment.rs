@@ -4,12 +4,14 @@
 //! Invariant: the writer writes the data file and the index before it publishes a new extent. A reader loads the extent
 //! first, so everything within that extent is complete.
 
-use super::disk::{Disk, DiskFile};
+use super::disk::{CachedFile, Disk, DiskFile};
+use super::entry::ReadMode;
 use super::error::LogError;
 use super::frame::{FrameHeader, HEADER_BYTES};
 use super::frame_part::ReadPositionCache;
-use super::index::{IndexEntry, SegmentIndex, SegmentIndexView};
+use super::index::SegmentIndex;
 use super::time_index::TimeIndex;
+use duramen_metadata::coverage_point;
 use duramen_model::{Offset, RaftIndex};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -69,8 +71,8 @@ pub(super) struct Segment {
     pub base: Offset,
     pub first_index: RaftIndex,
     pub path: PathBuf,
-    pub store: Arc<dyn DiskFile>,
-    pub index: SegmentIndex,
+    pub store: CachedFile<Arc<dyn DiskFile>>,
+    pub index: CachedFile<SegmentIndex>,
     /// The time index. It is loaded on first use, and always present for the active segment.
     time_index: OnceLock<TimeIndex>,
     /// Whether a reader has found a wrong position in the index. If so, the next checkpoint rebuilds the index.
@@ -128,6 +130,7 @@ pub(super) struct SegmentEndPosition {
 
 impl Segment {
     pub fn new(
+        disk: &dyn Disk,
         base: Offset,
         first_index: RaftIndex,
         store: StoreFile,
@@ -142,9 +145,9 @@ impl Segment {
         Self {
             base,
             first_index,
-            path: store.0,
-            store: store.1,
-            index,
+            path: store.0.clone(),
+            store: CachedFile::new(disk, store.0, store.1),
+            index: CachedFile::new(disk, index.path.clone(), index),
             time_index: cell,
             is_index_suspect: AtomicBool::new(false),
             has_unsaved_time_index: AtomicBool::new(false),
@@ -163,9 +166,46 @@ impl Segment {
         self.published.store(extent);
     }
 
-    /// Returns a view of the index entries that are visible to readers.
-    pub fn entries(&self) -> SegmentIndexView<'_> {
-        self.index.entries(self.extent().entries)
+    /// Lets the disk's cache close the files of this segment, which must be sealed. Blocks.
+    pub fn allow_closing(&self) {
+        self.store.allow_closing();
+        // An index that a full disk has kept from flushing stays open, because closing it would lose entries.
+        if self.index.peek().is_some_and(|index| index.written() == u64::MAX) {
+            self.index.allow_closing();
+        }
+    }
+
+    /// Returns the data file, and reopens it first if necessary, which blocks.
+    pub fn open_store(&self) -> io::Result<Arc<dyn DiskFile>> {
+        let store = self.store.get_or_open(|_, file| {
+            coverage_point!("log.segment-reopened");
+            Ok(file)
+        })?;
+        Ok(Arc::clone(&*store))
+    }
+
+    /// Returns the index, and reopens it first if necessary, which blocks.
+    pub fn open_index(&self) -> io::Result<Arc<SegmentIndex>> {
+        self.index.get_or_open(|path, file| SegmentIndex::open_sealed(path.to_owned(), file))
+    }
+
+    /// Returns the index for a read. Returns `None` if it is closed and `mode` forbids blocking, or if its file is lost
+    /// or unreadable, in which case the caller can still walk the frames.
+    pub fn index_for(&self, mode: ReadMode) -> Result<Option<Arc<SegmentIndex>>, LogError> {
+        if mode == ReadMode::Cached {
+            return Ok(self.index.get());
+        }
+        match self.open_index().map_err(|source| self.read_failed(0, source)) {
+            Err(error) if error.is_stale_read() || error.is_out_of_files() => Err(error),
+            opened => Ok(opened.ok()),
+        }
+    }
+
+    /// Fills `buffer` from the data file. Blocks on disk I/O.
+    pub fn read_at(&self, buffer: &mut [u8], position_bytes: u64) -> Result<(), LogError> {
+        self.open_store()
+            .and_then(|store| store.read_at(buffer, position_bytes))
+            .map_err(|source| self.read_failed(position_bytes, source))
     }
 
     /// Returns the index of the last Raft entry visible to readers, or `first_index - 1` if the segment is empty.
@@ -183,9 +223,11 @@ impl Segment {
         self.time_index.get_or_init(|| times)
     }
 
-    /// Returns the index entry of the frame `number`, without checking it against the data file.
-    pub fn index_entry(&self, number: u64) -> IndexEntry {
-        self.entries().get(number)
+    /// Returns the position of an entry's frame according to the index, or 0 if the index is unreadable. The caller
+    /// must check the frame that it finds there. Blocks on disk I/O.
+    pub fn position_hint(&self, entry: RaftIndex) -> Result<u64, LogError> {
+        let Some(index) = self.index_for(ReadMode::Blocking)? else { return Ok(0) };
+        Ok(index.entries(self.extent().entries).get(entry.0 - self.first_index.0).position_bytes)
     }
 
     /// Reads the header of the frame at `position_bytes`.
@@ -194,9 +236,7 @@ impl Segment {
         if position_bytes + HEADER_BYTES as u64 > self.extent().bytes {
             return Err(self.corrupt(position_bytes, "no frame fits here"));
         }
-        self.store
-            .read_at(&mut bytes, position_bytes)
-            .map_err(|source| self.read_failed(position_bytes, source))?;
+        self.read_at(&mut bytes, position_bytes)?;
         FrameHeader::parse(&bytes).map_err(|fault| self.corrupt(position_bytes, fault))
     }
 
@@ -237,7 +277,11 @@ impl Segment {
         if source.kind() == io::ErrorKind::UnexpectedEof {
             return self.corrupt(position_bytes, "the file ends early");
         }
-        LogError::ReadFailed { file: self.path.display().to_string(), position_bytes, source }
+        let file = self.path.display().to_string();
+        if source.kind() == io::ErrorKind::NotFound {
+            return LogError::FileMissing { file };
+        }
+        LogError::ReadFailed { file, position_bytes, source }
     }
 
     /// Removes the segment's files. Open handles can still read them.

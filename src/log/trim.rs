@@ -337,7 +337,7 @@ impl Log {
         if outcome.as_ref().is_err_and(LogError::is_disk_full) {
             let segment = &self.active.segment;
             let bytes = segment.extent().bytes;
-            segment
+            self.active
                 .store
                 .set_len(bytes)
                 .map_err(|source| write_failed("trim", &segment.path, source))?;
@@ -402,6 +402,7 @@ impl Log {
         let segment = self.reopen_truncated(kept, extent, &times)?;
         let mut list = segments[..position].to_vec();
         list.push(segment.clone());
+        self.view.forget_ends_after(index);
         self.view.segments.store(Arc::new(list));
         // The kept segment will receive new records, so remove its time index file, or a crash during its next sealing
         // could leave that stale file in use. If the segment was sealed, the loop below makes this removal durable.
@@ -414,14 +415,15 @@ impl Log {
                 .sync_dir(&self.directory)
                 .map_err(|source| sync_failed(&self.directory, source))?;
         }
-        for end_bytes in truncation_steps(kept, extent) {
-            let store = &segment.store;
+        let active = ActiveSegment::new(segment.clone(), extent.bytes, since);
+        for end_bytes in truncation_steps(kept, extent)? {
+            let store = &active.store;
             store
                 .set_len(end_bytes)
                 .map_err(|source| write_failed("cut", &segment.path, source))?;
             store.sync_data().map_err(|source| sync_failed(&segment.path, source))?;
         }
-        self.active = ActiveSegment::new(segment, extent.bytes, since);
+        self.active = active;
         self.durable = mark;
         coverage_point!("log.truncated");
         Ok(())
@@ -450,16 +452,27 @@ impl Log {
         times: &[u8],
     ) -> Result<Arc<Segment>, LogError> {
         let index = segment
-            .index
-            .reopened()
+            .open_index()
+            .and_then(|index| index.reopened())
             .map_err(|source| write_failed("look-up", &segment.index.path, source))?;
         let segment_bytes = self.options.segment_bytes_max;
         let times = TimeIndex::decode(times, segment_bytes, extent.bytes);
         let times = times.expect("encoded by this program");
-        let store = (segment.path.clone(), segment.store.clone());
+        let file = segment
+            .open_store()
+            .map_err(|source| write_failed("look-up", &segment.path, source))?;
+        let store = (segment.path.clone(), file);
         let base = segment.base;
         let first = segment.first_index;
-        Ok(Arc::new(Segment::new(base, first, store, index, Some(times), extent)))
+        Ok(Arc::new(Segment::new(
+            self.disk.as_ref(),
+            base,
+            first,
+            store,
+            index,
+            Some(times),
+            extent,
+        )))
     }
 
     /// Rebuilds each segment index in which a reader has found an entry that points to the wrong position.
@@ -478,13 +491,16 @@ impl Log {
                 continue; // readers of that place get an error; the rest of the log is intact
             }
             let path = &segment.index.path;
+            // Another program may have deleted the file while it was closed.
+            let recreate = |_| self.disk.create_new(path).and_then(|_| segment.open_index());
+            let Ok(index) = segment.open_index().or_else(recreate) else { continue };
             let count = entries.len() as u64;
-            segment.index.write(0, entries.into_iter()).map_err(|source| {
+            index.write(0, entries.into_iter()).map_err(|source| {
                 segment.is_index_suspect.store(true, Ordering::Relaxed);
                 self.io_error("repair", path, source)
             })?;
             let is_active = segment.base == self.active.segment.base;
-            let synced = if is_active { segment.index.sync() } else { segment.index.seal(count) };
+            let synced = if is_active { index.sync() } else { index.seal(count) };
             synced.map_err(|source| sync_failed(path, source))?;
         }
         Ok(())
@@ -495,14 +511,18 @@ impl Log {
 ///
 /// A crash during a step may damage any of the frames that the step removes. If one of them recorded another as synced,
 /// recovery could report that damage as corruption, so such frames are removed in separate steps.
-fn truncation_steps(segment: &Segment, extent: SegmentEndPosition) -> Vec<u64> {
+fn truncation_steps(segment: &Segment, extent: SegmentEndPosition) -> Result<Vec<u64>, LogError> {
     let mut steps = Vec::new();
     let mut claimed = RaftIndex(0);
     let mut end_bytes = 0;
     for number in (extent.entries..segment.extent().entries).rev() {
         // Unreadable frames are skipped, because recovery cannot learn from them which entries were synced.
         let index = segment.first_index.plus(number);
-        let Ok((position, header)) = locate(segment, index) else { continue };
+        let (position, header) = match locate(segment, index) {
+            Ok(found) => found,
+            Err(error) if error.is_out_of_files() => return Err(error),
+            Err(_) => continue,
+        };
         if claimed >= index {
             steps.push(end_bytes);
             claimed = RaftIndex(0);
@@ -511,12 +531,12 @@ fn truncation_steps(segment: &Segment, extent: SegmentEndPosition) -> Vec<u64> {
         end_bytes = position;
     }
     steps.push(extent.bytes);
-    steps
+    Ok(steps)
 }
 
 /// Returns the position and header of an entry's frame. Scans the frame headers if the segment index is wrong.
 fn locate(segment: &Segment, index: RaftIndex) -> Result<(u64, FrameHeader), LogError> {
-    let position = segment.index_entry(index.0 - segment.first_index.0).position_bytes;
+    let position = segment.position_hint(index)?;
     match segment.header_at(position) {
         Ok(header) if header.index == index => Ok((position, header)),
         _ => {

@@ -1,7 +1,7 @@
 //! Reads the log from any thread, without a lock and without involving the writer.
 //!
-//! A view is a list of segments behind an atomic pointer. A reader that holds the list keeps the
-//! files open, so its read still succeeds if retention deletes a segment meanwhile.
+//! A view is a list of segments behind an atomic pointer. If retention deletes a segment during a read, the read still
+//! succeeds on the open files. If the disk's cache had closed them, the read is repeated on the new list.
 
 use super::buffer::PooledReadBuffer;
 use super::chunk::{BatchesReadFromFrames, OffsetRangeToRead, extract_batches, truncate_chunk};
@@ -10,10 +10,12 @@ use super::early_roll::EarlySegmentRollThreshold;
 use super::entry::{ReadMode, ReadOutcome};
 use super::error::LogError;
 use super::frame_part;
+use super::index::SegmentIndex;
 use super::scrub::DamagedFileReporter;
 use super::segment::Segment;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use duramen_model::{Offset, RaftIndex};
+use parking_lot::Mutex;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -25,6 +27,8 @@ pub struct LogView {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) directory: PathBuf,
     pub(super) early_roll: ArcSwapOption<EarlySegmentRollThreshold>,
+    /// The end offsets of some entries, in ascending order. See [`LogView::keep_ends_from`].
+    pub(super) kept_ends: Mutex<Vec<(RaftIndex, Offset)>>,
     start: AtomicU64,
     damage: DamagedFileReporter,
 }
@@ -54,7 +58,15 @@ impl LogView {
         let segments = ArcSwap::from_pointee(segments);
         let start = AtomicU64::new(start.0);
         let damage = DamagedFileReporter::default();
-        Self { segments, disk, directory, early_roll: ArcSwapOption::empty(), start, damage }
+        Self {
+            segments,
+            disk,
+            directory,
+            early_roll: ArcSwapOption::empty(),
+            kept_ends: Mutex::default(),
+            start,
+            damage,
+        }
     }
 
     pub(super) fn set_start(&self, start: Offset) {
@@ -149,24 +161,25 @@ impl LogView {
         &self,
         from: Offset,
         until: Offset,
-        read: impl FnOnce(&Segment) -> Result<ReadOutcome, LogError>,
+        read: impl Fn(&Segment) -> Result<ReadOutcome, LogError>,
     ) -> Result<ReadOutcome, LogError> {
-        let segments = self.segments.load();
-        // Take the end offset from `segments`, not from `self.next_offset()`, which could include a newer segment that
-        // this list lacks.
-        let start = self.start();
-        let next = segments.last().map_or(start, |segment| segment.extent().next);
-        if from < start || from > next {
-            return Err(LogError::OffsetOutOfRange { offset: from, start, next });
-        }
-        if from >= until.min(next) {
-            return Ok(ReadOutcome::AtEnd);
-        }
-        let place = segments.partition_point(|segment| segment.base <= from);
-        let Some(segment) = place.checked_sub(1).and_then(|place| segments.get(place)) else {
-            return Err(LogError::OffsetOutOfRange { offset: from, start, next });
-        };
-        read(segment)
+        self.read_with_retry(|segments| {
+            // Take the end offset from `segments`, not from `self.next_offset()`, which could include a newer segment
+            // that this list lacks.
+            let start = self.start();
+            let next = segments.last().map_or(start, |segment| segment.extent().next);
+            if from < start || from > next {
+                return Err(LogError::OffsetOutOfRange { offset: from, start, next });
+            }
+            if from >= until.min(next) {
+                return Ok(ReadOutcome::AtEnd);
+            }
+            let place = segments.partition_point(|segment| segment.base <= from);
+            let Some(segment) = place.checked_sub(1).and_then(|place| segments.get(place)) else {
+                return Err(LogError::OffsetOutOfRange { offset: from, start, next });
+            };
+            read(segment)
+        })
     }
 }
 
@@ -179,7 +192,10 @@ fn read_segment(
     max_bytes: usize,
     mode: ReadMode,
 ) -> Result<ReadOutcome, LogError> {
-    let mut planned = plan(segment, from, until, max_bytes, mode);
+    let segment_index = segment.index_for(mode)?;
+    let segment_index = segment_index.as_deref();
+    let mut planned =
+        segment_index.and_then(|index| plan(segment, index, from, until, max_bytes, mode));
     loop {
         let run = match planned {
             Some(run) => run,
@@ -211,7 +227,8 @@ fn read_segment(
             None => {}
         }
         // The frames read so far held no records, so continue with the frames after them.
-        planned = plan_at(segment, run.first + frames, until, max_bytes, mode);
+        planned = segment_index
+            .and_then(|index| plan_at(segment, index, run.first + frames, until, max_bytes, mode));
         if run.first + frames >= segment.extent().entries {
             return Ok(ReadOutcome::AtEnd);
         }
@@ -225,36 +242,38 @@ pub(super) fn fill(
     position: u64,
     mode: ReadMode,
 ) -> Result<bool, LogError> {
-    let outcome = match mode {
-        ReadMode::Cached => segment.store.read_cached_at(bytes, position),
-        ReadMode::Blocking => segment.store.read_at(bytes, position).map(|()| true),
-    };
-    outcome.map_err(|source| segment.read_failed(position, source))
+    if mode == ReadMode::Blocking {
+        return segment.read_at(bytes, position).map(|()| true);
+    }
+    let Some(store) = segment.store.get() else { return Ok(false) };
+    store.read_cached_at(bytes, position).map_err(|source| segment.read_failed(position, source))
 }
 
 /// Uses the segment index to compute the byte range to read for the records from `from` on. Returns `None` if the index
 /// is inconsistent, or if verifying it needs a blocking read that `mode` forbids.
 fn plan(
     segment: &Segment,
+    index: &SegmentIndex,
     from: Offset,
     until: Offset,
     max_bytes: usize,
     mode: ReadMode,
 ) -> Option<SegmentReadRange> {
     let relative = u32::try_from(from.0 - segment.base.0).ok()?;
-    let first = segment.entries().entry_containing(relative)?;
-    plan_at(segment, first, until, max_bytes, mode)
+    let first = index.entries(segment.extent().entries).entry_containing(relative)?;
+    plan_at(segment, index, first, until, max_bytes, mode)
 }
 
 fn plan_at(
     segment: &Segment,
+    index: &SegmentIndex,
     first: u64,
     until: Offset,
     max_bytes: usize,
     mode: ReadMode,
 ) -> Option<SegmentReadRange> {
     let extent = segment.extent();
-    let entries = segment.index.entries(extent.entries);
+    let entries = index.entries(extent.entries);
     if first >= entries.count() {
         return None;
     }

@@ -1,10 +1,13 @@
-//! The process's open files: the count, the limit, and whether the settings fit the limit.
+//! The process's open files: the count, the limit, the file cache's share, and whether the settings fit the limit.
 
+use crate::log::disk::{Disk, FileCachingDisk};
 use crate::ports::RunningFrontendPorts;
-use duramen_guards::Usage;
+use duramen_guards::{FileClaim, OpenFiles, Usage};
+use duramen_model::Clock;
 use duramen_ops::settings::Settings;
 use rustix::process::{Resource, getrlimit};
 use slog::{Logger, warn};
+use std::sync::Arc;
 
 /// The number of files that a mostly idle log keeps open: its segment and its index.
 const FILES_PER_LOG: usize = 2;
@@ -13,7 +16,7 @@ const FILES_OF_NODE: usize = 64;
 
 /// Returns the process's open file count and limit, or `None` if the system does not expose them.
 pub(crate) fn usage() -> Option<Usage> {
-    let limit = usize::try_from(getrlimit(Resource::Nofile).current?).ok()?;
+    let limit = limit()?;
     // Since Linux 6.2, the size of `/proc/self/fd` is the number of open files. Older kernels report 0.
     let size = std::fs::metadata("/proc/self/fd").ok()?.len();
     let open = match usize::try_from(size).ok()? {
@@ -22,6 +25,21 @@ pub(crate) fn usage() -> Option<Usage> {
         open => open,
     };
     Some(Usage { open, limit })
+}
+
+fn limit() -> Option<usize> {
+    usize::try_from(getrlimit(Resource::Nofile).current?).ok()
+}
+
+/// Adds the node's file cache to `disk`. Like a client, the cache cannot use the descriptors that are reserved for logs
+/// and other nodes.
+pub(crate) fn with_cache(
+    disk: Arc<dyn Disk>,
+    files: Arc<OpenFiles>,
+    clock: Arc<dyn Clock>,
+) -> Arc<dyn Disk> {
+    let may_grow = move || files.admit(FileClaim::Client, clock.monotonic());
+    Arc::new(FileCachingDisk::new(disk, limit().unwrap_or(usize::MAX), Arc::new(may_grow)))
 }
 
 /// Logs a warning if the settings may need more open files than the process is allowed.

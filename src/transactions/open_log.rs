@@ -41,7 +41,7 @@ impl OpenLogWithJobState {
             let _synced = self.log.sync()?;
         }
         producers::save(self.plan.disk.as_ref(), &self.plan.directory, upto, table)?;
-        if let Some(end) = self.log.view().end_of(upto) {
+        if let Some(end) = self.log.view().load_end_of(upto) {
             self.plan.published.transactions().set_saved_end(end);
         }
         Ok(())

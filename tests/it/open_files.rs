@@ -86,3 +86,22 @@ fn partitions_beyond_the_open_files_wait_and_open_by_themselves() {
     assert_eq!(metric(&node, "duramen_logs_short_of_files", ""), 0.0);
     assert_eq!(metric(&node, "duramen_actor_restarts_total", ""), 0.0);
 }
+
+#[test]
+fn a_node_stores_and_recovers_more_segments_than_it_can_keep_open() {
+    let home = tempfile::tempdir().unwrap();
+    let node = Binary::start_with_files(home.path(), 160);
+    let (is_created, said) =
+        admin(&node, &["topic", "create", "events", "--set", "segment_bytes_max=64KiB"]);
+    assert!(is_created, "{said}");
+    // Each record needs a segment of its own.
+    let records = format!("{}\n", "x".repeat(33_000)).repeat(85);
+    let produce = ["produce", "events", "--batch=1", "--outstanding=1", "--rpc-addr", &node.rpc];
+    let output = run(&produce, records.as_bytes());
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    assert!(node.stop("TERM").success());
+
+    let node = Binary::start_with_files(home.path(), 160);
+    let output = run(&["consume", "events", "--rpc-addr", &node.rpc], b"");
+    assert!(output.stdout == records.as_bytes(), "{}", String::from_utf8_lossy(&output.stderr));
+}

@@ -1,6 +1,6 @@
 //! Budgets the process's file descriptors, and reserves the last ones for open logs.
 //!
-//! Every connection is an open file, and so is every segment of every log. A log that cannot open a file cannot save a
+//! Every connection is an open file, and so is each log's active segment. A log that cannot open a file cannot save a
 //! vote or start a segment. The last descriptors are therefore reserved for logs that are already open. When only that
 //! reserve is left, new connections are refused and no more logs are opened. While there are few connections, a new log
 //! must also leave some descriptors free for future connections.

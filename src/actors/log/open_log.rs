@@ -206,6 +206,12 @@ impl OpenLogWithJobState {
         log.reconfigure(&config.running_options(), config.early_roll_bytes)?;
         let cold = RecordLifecycleTaskDeps::open(&worker, &fence, &log)?;
         let hard_state = read_hard_state(&plan)?;
+        // The only voter commits its whole log at once, unless the log holds a change of the members.
+        if let Some(state) = &hard_state
+            && !(state.membership.is_only_voter(plan.me) && state.pending.is_empty())
+        {
+            log.view().keep_ends_from(state.commit);
+        }
         let producers = recover_producers(&plan, &log.view(), &recovered)?;
         if config.durability < Durability::Fsync {
             create_loss_marker()?;

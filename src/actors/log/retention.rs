@@ -189,6 +189,8 @@ impl OpenLogWithJobState {
     ) -> Result<Option<T>, LogError> {
         match outcome {
             Ok(value) => Ok(Some(value)),
+            // Restart the log now, because its next write would quarantine it for a temporary shortage.
+            Err(error) if error.is_out_of_files() && self.log.is_poisoned() => Err(error),
             Err(error) if error.disposition() == Disposition::TellCaller => {
                 warn!(self.plan.logger, "{message}"; "error" => with_causes(&error));
                 Ok(None)

@@ -4,6 +4,7 @@ use super::overlay::CopyOnWriteDisk;
 use super::replica::{BatchCallback, STEP_BYTES};
 use crate::log::batch::{BatchHeader, producer_batches};
 use crate::log::cold::{ColdFile, ColdFileStore};
+use crate::log::disk::FileCachingDisk;
 use crate::log::journal::{JournalFiles, LogKey};
 use crate::log::producers::{self, PartitionTransactionsSnapshot};
 use crate::log::{Local, Log, LogError, LogOptions, LogView};
@@ -36,7 +37,7 @@ impl SurvivingReplicaLog {
         key: LogKey,
         deleted: Offset,
     ) -> Result<Self, LogError> {
-        let disk = Arc::new(CopyOnWriteDisk::default());
+        let disk = Arc::new(FileCachingDisk::minimal(Arc::new(CopyOnWriteDisk::default())));
         let clock = Arc::new(SystemClock::new());
         let options = LogOptions {
             segment_bytes_max: FRAME_BYTES_MAX,

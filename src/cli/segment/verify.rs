@@ -1,7 +1,6 @@
 //! `duramen segment verify`: checks a store file, a cold file, a log, or all logs of a data directory.
 
 use super::{cold, file_name, unreadable};
-use crate::cli::serve::raise_open_files;
 use duramen::log::disk::RealDisk;
 use duramen::log::inspect::{self, StoreReport, Tail};
 use duramen::log::{LogError, producers};
@@ -21,8 +20,6 @@ const ADVICE_NEWER: &str = "a newer version of duramen wrote it: use that versio
 
 /// Verifies the logs or files at `path`, and prints the result for each file. This function blocks.
 pub fn run(path: &Path, as_json: bool) -> Result<(), Failure> {
-    // Raise the limit on open files, because verifying a log opens all its segments at once.
-    raise_open_files(&slog::Logger::root(slog::Discard, slog::o!()));
     if DATA_DIR_ENTRIES.iter().any(|name| path.join(name).exists()) {
         return verify_all_logs(path, as_json).and(super::journal::verify(path, as_json));
     }

@@ -230,8 +230,8 @@ fn log_warnings(logger: &Logger, loaded: &Loaded) {
     }
 }
 
-/// Raises the soft limit on open files to the hard limit. Every segment and connection needs a file descriptor, and the
-/// usual soft limit of 1,024 is a relic of `select`.
+/// Raises the soft limit on open files to the hard limit. Every partition and connection needs file descriptors, and
+/// the usual soft limit of 1,024 is a relic of `select`.
 pub(super) fn raise_open_files(logger: &Logger) {
     let limit = getrlimit(Resource::Nofile);
     if limit.current == limit.maximum {

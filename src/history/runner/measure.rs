@@ -58,7 +58,8 @@ impl OpenLogWithJobState {
         let cold = self.cold.store.view();
         let now = self.plan.clock.wall();
         // Clamp the follower's index to this log, because a follower may persist an entry before its leader does.
-        let follower = follower.map(|(node, last)| (node, log.end_of(last.min(log.last_index()))));
+        let follower =
+            follower.map(|(node, last)| (node, log.load_end_of(last.min(log.last_index()))));
         // Do not compact records that the slowest follower lacks. If it is copying the cold files, leave those
         // unchanged.
         let needed = follower.map_or(committed, |(_, end)| end.unwrap_or(Offset(0)));

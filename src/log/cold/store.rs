@@ -9,7 +9,7 @@ use super::{
     ColdFile, ColdFileWriter, ColdList, ColdView, ColdWriterLimits, FinishedColdFile, remove,
 };
 use crate::log::commit_log::{sync_failed, write_failed};
-use crate::log::disk::Disk;
+use crate::log::disk::{Disk, OpenFileQueue, cold_file_queue};
 use crate::log::{LogError, Priority, ReadMode, ReadOutcome, SpaceAccount};
 use arc_swap::ArcSwap;
 use duramen_metadata::coverage_point;
@@ -29,6 +29,7 @@ pub struct ColdFileStore {
     pub(super) directory: PathBuf,
     pub(super) space: Arc<SpaceAccount>,
     view: ArcSwap<ColdView>,
+    open_files: Arc<OpenFileQueue>,
     /// A lock that is held while file names in the directory change. Readers never take it.
     pub(super) directory_lock: Mutex<()>,
 }
@@ -71,7 +72,9 @@ impl ColdFileStore {
             ArcSwap::from_pointee(ColdView { disk: disk.clone(), list, files, generation: 0 });
         let space = Arc::new(SpaceAccount::new(Arc::clone(&disk), directory, 0));
         let directory = directory.to_owned();
-        let store = Self { disk, directory, space, view, directory_lock: Mutex::new(()) };
+        let open_files = cold_file_queue(disk.as_ref());
+        let store =
+            Self { disk, directory, space, view, open_files, directory_lock: Mutex::new(()) };
         store.reload()?;
         Ok(store)
     }
@@ -233,9 +236,9 @@ impl ColdFileStore {
     /// Publishes `list` to readers as a new view. Reuses the handles in `known`, so that open files stay open.
     fn publish(&self, list: ColdList, known: &[Arc<ColdFileHandle>]) -> Arc<ColdView> {
         let listed = |file: &ColdFile| {
-            find(known, file)
-                .cloned()
-                .unwrap_or_else(|| ColdFileHandle::new(&self.directory, *file))
+            find(known, file).cloned().unwrap_or_else(|| {
+                ColdFileHandle::new(&self.directory, *file, Arc::clone(&self.open_files))
+            })
         };
         let files = list.files.iter().map(listed).collect();
         let generation = self.view().generation + 1;

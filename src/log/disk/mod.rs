@@ -9,6 +9,7 @@
 //!
 //! One conformance suite, in `tests`, checks both implementations.
 
+mod cache;
 #[cfg(target_os = "linux")]
 mod direct;
 mod inodes;
@@ -19,6 +20,8 @@ pub mod sim;
 mod stall_tracking;
 mod write_behind;
 
+pub(crate) use cache::FileCachingDisk;
+pub(in crate::log) use cache::{CachedFile, FileSlot, OpenFileQueue, cold_file_queue};
 pub(crate) use inodes::is_out_of_inodes;
 pub use patient::PatientDisk;
 pub use real::RealDisk;
@@ -54,6 +57,11 @@ pub trait Disk: Send + Sync + fmt::Debug + 'static {
     /// Returns the bytes available to this process on the file system of `path`, or `u64::MAX` if that is unknown.
     /// A file system that has run out of inodes has 0 bytes available.
     fn free_bytes(&self, path: &Path) -> io::Result<u64>;
+    /// Returns the cache of open files that the logs on this disk share. Without one, a log keeps all segments open.
+    #[doc(hidden)]
+    fn file_cache(&self) -> Option<&FileCachingDisk> {
+        None
+    }
 }
 
 /// An open file. Shared between one writer and many readers.

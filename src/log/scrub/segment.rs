@@ -122,7 +122,8 @@ impl SegmentIntegrityCheck {
     /// Returns whether the index file differs from `expected`, the encoded index entries from number `first` on.
     /// Entries that the writer is still buffering are not compared.
     fn index_differs(&self, first: u64, expected: &[u8]) -> bool {
-        let written = self.segment.index.written().saturating_sub(first);
+        let written = self.segment.index.peek().map_or(u64::MAX, |index| index.written());
+        let written = written.saturating_sub(first);
         let written_bytes = written.saturating_mul(INDEX_ENTRY_BYTES as u64);
         let expected = &expected[..written_bytes.min(expected.len() as u64) as usize];
         let mut found = vec![0; expected.len()];

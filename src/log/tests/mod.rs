@@ -10,6 +10,7 @@ mod crash;
 mod damage;
 mod early_roll;
 mod faults;
+mod file_cache;
 mod format;
 mod harness;
 mod journal;

@@ -232,6 +232,7 @@ impl NodeStartupDeps {
         let Surroundings { disk, clock, logger, log_control, seed, mirror: _ } = surroundings;
         let pending_writes = Arc::<DiskWriteStallTracker>::default();
         let disk: Arc<dyn Disk> = Arc::new(StallTrackingDisk::new(disk, &pending_writes));
+        let disk = open_files::with_cache(disk, Arc::clone(&files), Arc::clone(&clock));
         let own = logger.new(o!("actor" => "node"));
         let rpc_addr = ports.addr("rpc").unwrap_or(settings.rpc.addr);
         let settings = Arc::new(advertise::with_advertised_addresses(

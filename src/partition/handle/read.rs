@@ -138,6 +138,9 @@ impl PartitionHandle {
             LogError::Corrupt { .. } | LogError::Undecodable { .. } => {
                 ReadError::Corrupt { message }
             }
+            _ if error.is_stale_read() || error.is_out_of_files() => {
+                ReadError::Unavailable { message, retry_after: RETRY_AFTER }
+            }
             _ => ReadError::Io { message },
         }
     }
