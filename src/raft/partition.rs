@@ -36,6 +36,8 @@ use std::rc::Rc;
 /// The maximum number of reads that wait for a majority to confirm the leader. More are dropped, and their callers
 /// retry.
 const READS_MAX: usize = 1024;
+/// A snapshot gets another election timeout to arrive for each multiple of this size.
+const SNAPSHOT_BYTES_PER_TIMEOUT: usize = 512 << 10;
 
 /// One replica of one Raft group. Not `Send`: it lives inside its actor.
 pub struct PartitionRaft {
@@ -63,6 +65,8 @@ pub struct PartitionRaft {
     pub(super) followers: FollowerSendTracker,
     /// The ticks since a snapshot was sent, for each replica that has not responded to it yet.
     snapshot_waits: BTreeMap<u64, usize>,
+    /// The size of the last snapshot that was sent.
+    snapshot_bytes: usize,
 }
 
 impl std::fmt::Debug for PartitionRaft {
@@ -137,6 +141,7 @@ impl PartitionRaft {
             postponed_ticks: 0,
             followers: FollowerSendTracker::default(),
             snapshot_waits: BTreeMap::new(),
+            snapshot_bytes: 0,
         };
         started.draw_timeout();
         Ok(started)
@@ -386,6 +391,11 @@ impl PartitionRaft {
         self.engine.report_unreachable(replica.raw());
     }
 
+    /// Reports the size of a snapshot that is being sent, so that a large one is not resent while it is under way.
+    pub(crate) fn report_snapshot_size(&mut self, bytes: usize) {
+        self.snapshot_bytes = bytes;
+    }
+
     /// Resends snapshots that were not acknowledged in time, because a snapshot can be lost without any error report.
     fn retry_snapshots(&mut self) {
         let prs = self.engine.raft.prs();
@@ -394,7 +404,8 @@ impl PartitionRaft {
         for (id, _) in prs.iter().filter(|(id, _)| waiting(id)) {
             *self.snapshot_waits.entry(*id).or_default() += 1;
         }
-        let timeout_ticks = 2 * self.config.election_ticks;
+        let timeouts = 2 + self.snapshot_bytes / SNAPSHOT_BYTES_PER_TIMEOUT;
+        let timeout_ticks = timeouts * self.config.election_ticks;
         let overdue = self.snapshot_waits.iter().filter(|(_, ticks)| **ticks >= timeout_ticks);
         for id in overdue.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.snapshot_waits.remove(&id);

@@ -69,7 +69,7 @@ impl RaftActor {
     }
 
     /// Attaches to an outgoing Raft message those payloads of its entries that are still in memory.
-    fn attach_payloads(&self, mut message: PeerMessage) -> Option<Outgoing> {
+    fn attach_payloads(&mut self, mut message: PeerMessage) -> Option<Outgoing> {
         if let Some(snapshot) = &mut message.snapshot {
             let view = self.view.as_ref()?;
             // Retention may have removed the snapshot's entry in the meantime. The message is then dropped, and the
@@ -77,6 +77,9 @@ impl RaftActor {
             let offset = view.end_of(snapshot.index)?;
             let state = snapshot_state(offset, self.sequences.committed());
             snapshot.state = self.with_cold_files(state, offset);
+            if let Some(raft) = &mut self.raft {
+                raft.report_snapshot_size(snapshot.state.len());
+            }
         }
         let tail = self.tail.borrow();
         let mut is_whole = true;

@@ -254,15 +254,18 @@ fn a_snapshot_that_got_lost_is_sent_again() {
     assert_eq!((start.index, start.term), (RaftIndex(49), Term(1)));
     assert!(raft.progress().iter().any(|p| p.replica == replica(3) && p.needs_snapshot));
 
-    let mut again = Vec::new();
-    for _ in 0..40 {
-        raft.tick();
-        for from in [2, 3] {
-            raft.receive(&message(PeerKind::HeartbeatAnswer, from, 1, 2)).expect("fine");
+    for (bytes, is_resent) in [(16 << 20, false), (100, true)] {
+        raft.report_snapshot_size(bytes);
+        let mut again = Vec::new();
+        for _ in 0..40 {
+            raft.tick();
+            for from in [2, 3] {
+                raft.receive(&message(PeerKind::HeartbeatAnswer, from, 1, 2)).expect("fine");
+            }
+            again.extend(settle(&mut raft));
         }
-        again.extend(settle(&mut raft));
+        assert_eq!(kinds(&again).contains(&PeerKind::Snapshot), is_resent, "{bytes} bytes");
     }
-    assert!(kinds(&again).contains(&PeerKind::Snapshot));
     raft.report_unreachable(replica(3));
     raft.receive(&message(PeerKind::HeartbeatAnswer, 3, 1, 2)).expect("fine");
     assert!(kinds(&settle(&mut raft)).contains(&PeerKind::Snapshot), "at once when it is known");
