@@ -2,8 +2,10 @@
 
 use crate::boundary::unobserved;
 use crate::kernel::files::{PowerCutDataLoss, ROOT, SimulatedDiskFault};
+use crate::kernel::net::LimitedLink;
 use crate::kernel::{self, Kernel};
 use std::net::Ipv4Addr;
+use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -176,6 +178,13 @@ impl Machine {
     /// Adds `delay` to the latency of each packet that this machine sends to `other` from now on.
     pub fn set_link_delay(self, other: Self, delay: Duration) {
         with_kernel_mut(|kernel| kernel.machine(self).link_delays[other.number()] = delay);
+    }
+
+    /// Limits the bandwidth of the link from this machine to `other`, in this direction only. All connections and
+    /// datagrams share it. `None` lifts the limit.
+    pub fn set_bandwidth(self, other: Self, bits_per_second: Option<NonZeroU64>) {
+        let link = bits_per_second.map(LimitedLink::new);
+        with_kernel_mut(|kernel| kernel.machine(self).limited_links[other.number()] = link);
     }
 
     /// Cuts or restores the link from this machine to `other`, in this direction only. While it is cut, TCP data is

@@ -63,6 +63,8 @@ pub(crate) struct SimulatedMachineState {
     pub(crate) is_cut_from: [bool; Machine::COUNT],
     /// The additional latency of this machine's packets to each other machine.
     pub(crate) link_delays: [Duration; Machine::COUNT],
+    /// The link from this machine to each other machine, if its bandwidth is limited.
+    pub(crate) limited_links: [Option<net::LimitedLink>; Machine::COUNT],
 }
 
 impl SimulatedMachineState {

@@ -6,6 +6,7 @@ use duramen_sim::{
 };
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream, UdpSocket};
+use std::num::NonZeroU64;
 use std::sync::mpsc;
 use std::thread;
 use std::time::SystemTime;
@@ -200,5 +201,58 @@ fn a_slow_link_delays_one_direction() {
         stream.write_all(b"b").unwrap();
         assert_eq!(read(&stream), Ok(b"b".to_vec()));
         assert!((millis(300)..millis(310)).contains(&(elapsed() - sent_at)));
+    });
+}
+
+#[test]
+fn connections_share_the_bandwidth_and_have_bounded_buffers() {
+    simulate(|| {
+        start_echo_server();
+        let mut echo = connect();
+        let listener = TcpListener::bind("0.0.0.0:8").unwrap();
+        SERVER.set_bandwidth(Machine::TEST, NonZeroU64::new(8_000_000));
+        let start = elapsed();
+        let payload = || b"0123456".repeat(70_000);
+        let transfers = [(); 2].map(|()| {
+            let sender = SERVER.spawn(move || {
+                let mut stream = TcpStream::connect((Machine::TEST.address(), 8)).unwrap();
+                stream.write_all(&payload()).unwrap();
+                elapsed() - start
+            });
+            let (mut stream, _) = listener.accept().unwrap();
+            let receiver = thread::spawn(move || {
+                let mut received = Vec::new();
+                stream.read_to_end(&mut received).unwrap();
+                assert!(received == payload());
+                elapsed() - start
+            });
+            (sender, receiver)
+        });
+        thread::sleep(millis(200));
+        let sent_at = elapsed();
+        echo.write_all(b"b").unwrap();
+        assert_eq!(read(&echo), Ok(b"b".to_vec()));
+        assert!((millis(20)..millis(50)).contains(&(elapsed() - sent_at)));
+        for (sender, receiver) in transfers {
+            assert!(sender.join().unwrap() > millis(400), "a full buffer blocks the sender");
+            assert!((millis(950)..millis(1100)).contains(&receiver.join().unwrap()));
+        }
+    });
+}
+
+#[test]
+fn a_full_link_drops_datagrams() {
+    simulate(|| {
+        let socket = UdpSocket::bind("0.0.0.0:9").unwrap();
+        socket.set_read_timeout(Some(millis(1000))).unwrap();
+        SERVER.set_bandwidth(Machine::TEST, NonZeroU64::new(1_000_000));
+        SERVER.spawn(|| {
+            let sender = UdpSocket::bind("0.0.0.0:0").unwrap();
+            for _ in 0..50 {
+                sender.send_to(&[0; 1200], (Machine::TEST.address(), 9)).unwrap();
+            }
+        });
+        let received = std::iter::from_fn(|| socket.recv_from(&mut [0; 1200]).ok()).count();
+        assert!((10..=12).contains(&received), "{received}");
     });
 }

@@ -1,4 +1,5 @@
-//! Simulated UDP. Datagrams can be reordered, and are lost at random, on a cut link, or when the receive queue is full.
+//! Simulated UDP. Datagrams can be reordered, and are lost at random, on a cut link, or when the queue of the link or
+//! of the receiver is full.
 
 use super::{NetworkEvent, SocketId, SocketKind, UNBOUND, destination};
 use crate::Machine;
@@ -41,7 +42,14 @@ impl Kernel {
         if self.reaches(sender, machine) && !self.rng.one_in(self.timing.datagram_loss_one_in) {
             let datagram =
                 Datagram { from: self.net.source(id, to), to, machine, bytes: bytes.to_vec() };
-            let at = self.arrival_time(sender, machine);
+            let mut at = self.arrival_time(sender, machine);
+            let now = self.timeline.now;
+            if let Some(link) = &mut self.machine(sender).limited_links[machine.number()] {
+                if link.is_queue_full(now) {
+                    return bytes.len() as i64;
+                }
+                at += link.enqueue(bytes.len(), now) - now;
+            }
             self.schedule_network_event(at, NetworkEvent::Datagram(datagram));
         }
         bytes.len() as i64

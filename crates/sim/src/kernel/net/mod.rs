@@ -1,11 +1,13 @@
 //! TCP and UDP over IPv4, epoll and eventfd, all in memory. No call on a socket reaches the real kernel.
 
+mod bandwidth;
 mod calls;
 mod datagram;
 mod delay;
 mod readiness;
 mod stream;
 
+pub(crate) use bandwidth::LimitedLink;
 pub(super) use calls::serve;
 pub use delay::{DelayedTrafficDirection, InjectedTcpDelayGuard};
 pub(super) use readiness::poll;

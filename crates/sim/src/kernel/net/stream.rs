@@ -16,6 +16,8 @@ const RETRANSMISSION_INTERVAL: Duration = Duration::from_millis(200);
 enum SimulatedTcpPacket {
     Connect,
     Data(Vec<u8>),
+    /// Data that has entered the queue of a link with limited bandwidth.
+    Burst(Vec<u8>),
     Fin,
     Reset,
 }
@@ -58,6 +60,23 @@ impl TcpState {
 
     pub(super) fn is_sending(&self) -> bool {
         !self.outbox.is_empty()
+    }
+
+    /// Removes up to `bytes_max` bytes of the data that is due from the front of the outbox.
+    fn take_due_data(&mut self, bytes_max: usize, now: Duration) -> Vec<u8> {
+        let mut taken = Vec::new();
+        while taken.len() < bytes_max
+            && let Some((at, SimulatedTcpPacket::Data(bytes))) = self.outbox.front_mut()
+            && *at <= now
+        {
+            let count = bytes.len().min(bytes_max - taken.len());
+            taken.extend_from_slice(&bytes[..count]);
+            bytes.drain(..count);
+            if bytes.is_empty() {
+                self.outbox.pop_front();
+            }
+        }
+        taken
     }
 
     fn take_error(&mut self) -> Option<i64> {
@@ -217,6 +236,9 @@ impl Kernel {
                 let at = if is_open { at } else { self.timeline.now + RETRANSMISSION_INTERVAL };
                 return self.schedule_network_event(at, NetworkEvent::Deliver(id));
             }
+            if self.queue_burst(id, near, far) {
+                continue;
+            }
             match (self.net[id].stream.outbox.pop_front(), peer) {
                 (Some((_, packet)), Some(peer)) => self.handle_packet(peer, packet),
                 _ => return self.handle_connect(id, far),
@@ -224,13 +246,31 @@ impl Kernel {
         }
     }
 
+    /// Moves the stream's next bytes into the link's queue. Returns `false` if the oldest packet need not wait for the
+    /// link.
+    fn queue_burst(&mut self, id: SocketId, near: Machine, far: Machine) -> bool {
+        let Some(link) = &mut self.machines[near.number()].limited_links[far.number()] else {
+            return false;
+        };
+        let stream = &mut self.net[id].stream;
+        let burst = stream.take_due_data(link.burst_bytes_max(), self.timeline.now);
+        if burst.is_empty() {
+            return false;
+        }
+        let at = link.enqueue(burst.len(), self.timeline.now);
+        stream.outbox.push_front((at, SimulatedTcpPacket::Burst(burst)));
+        true
+    }
+
     fn handle_packet(&mut self, id: SocketId, packet: SimulatedTcpPacket) {
         let is_gone = self.net[id].references == 0 || self.net[id].stream.is_broken;
         match packet {
-            SimulatedTcpPacket::Data(_) if is_gone => {
+            SimulatedTcpPacket::Data(_) | SimulatedTcpPacket::Burst(_) if is_gone => {
                 return self.queue_packet(id, SimulatedTcpPacket::Reset);
             }
-            SimulatedTcpPacket::Data(bytes) => self.net[id].stream.inbox.extend(&bytes),
+            SimulatedTcpPacket::Data(bytes) | SimulatedTcpPacket::Burst(bytes) => {
+                self.net[id].stream.inbox.extend(&bytes)
+            }
             SimulatedTcpPacket::Fin => self.net[id].stream.has_received_fin = true,
             SimulatedTcpPacket::Reset | SimulatedTcpPacket::Connect => {
                 self.break_stream(id, libc::ECONNRESET)
