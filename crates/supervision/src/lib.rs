@@ -98,6 +98,7 @@ mod reply;
 mod run;
 mod shard;
 mod slot;
+mod slow_threads;
 mod spec;
 mod status;
 mod supervisor;

@@ -102,6 +102,12 @@ impl Shard {
         current.thread.as_ref().map(|thread| Arc::clone(&thread.polls)).unwrap_or_default()
     }
 
+    /// Returns the OS id of the shard's newest thread, if it is known.
+    pub(super) fn system_id(&self) -> Option<u32> {
+        let id = self.threads.newest.load(Ordering::Relaxed);
+        (id != 0).then_some(id)
+    }
+
     /// Abandons the thread of the given generation, so that the next [`Shard::current`] starts a new one. Returns
     /// `false` if it was already abandoned.
     pub fn abandon(&self, generation: u64) -> bool {

@@ -8,8 +8,12 @@
 //! - It has been inside a single call all that time.
 //! - It was polled but could not reply, because it is waiting for itself.
 //! - Its whole thread made no progress.
+//!
+//! Even then, a thread is kept if `slow_threads.rs` finds that it is only slow.
 
 use super::instance::ActorLivenessCounters;
+use super::shard::Shard;
+use super::slow_threads::{SlowThreadDetector, ThreadSamples};
 use slog::Logger;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
@@ -85,6 +89,8 @@ pub(super) struct ActorWatchdog {
     reply_staleness: UnchangedValueTimer<(u64, u64)>,
     call_staleness: UnchangedValueTimer<(bool, u64)>,
     thread_staleness: UnchangedValueTimer<u64>,
+    thread_since_ping: SlowThreadDetector,
+    thread_since_abort: SlowThreadDetector,
 }
 
 impl ActorWatchdog {
@@ -98,11 +104,29 @@ impl ActorWatchdog {
             reply_staleness: UnchangedValueTimer::UNSEEN,
             call_staleness: UnchangedValueTimer::UNSEEN,
             thread_staleness: UnchangedValueTimer::UNSEEN,
+            thread_since_ping: SlowThreadDetector::default(),
+            thread_since_abort: SlowThreadDetector::default(),
         }
     }
 
     pub(super) fn interval(&self) -> Duration {
         (self.hang_after / CHECKS_UNTIL_HUNG).max(Duration::from_millis(1))
+    }
+
+    /// Returns whether the reply to a ping is late on a thread that is only slow. Call this after each check.
+    pub(super) fn is_slow_to_reply(&mut self, shard: &Shard, samples: &mut ThreadSamples) -> bool {
+        let UnchangedValueTimer { value, checks, .. } = self.reply_staleness;
+        let is_late = checks > 0 && value.is_some_and(|(acked, _)| acked < self.last_sent_ping);
+        if !is_late {
+            self.thread_since_ping = SlowThreadDetector::default();
+            return false;
+        }
+        self.thread_since_ping.check(shard, self.hang_after, samples)
+    }
+
+    /// Returns whether the thread of an actor that should have stopped is only slow.
+    pub(super) fn is_slow_to_stop(&mut self, shard: &Shard, samples: &mut ThreadSamples) -> bool {
+        self.thread_since_abort.check(shard, self.hang_after, samples)
     }
 
     pub(super) fn check(

@@ -3,6 +3,9 @@
 use super::*;
 use std::sync::atomic::Ordering;
 
+/// The shortest time between two checks of an aborted actor that has not exited yet.
+const STOP_CHECK_INTERVAL_MIN: Duration = Duration::from_millis(100);
+
 impl SupervisionTree {
     pub(super) fn carry_out(&mut self, supervisor: u64, decision: SupervisorDecision) {
         match decision {
@@ -54,7 +57,7 @@ impl SupervisionTree {
                     Ok(handle) => {
                         let watch = ActorWatchdog::new(*hang_after, id);
                         let interval = watch.interval();
-                        *instance = Some((handle, watch));
+                        *instance = Some((handle, Box::new(watch)));
                         let check = SupervisionTimerEvent::Check { id, generation };
                         self.timers.push(Reverse((next_aligned_check(now, interval), check)));
                     }
@@ -88,8 +91,14 @@ impl SupervisionTree {
     }
 
     /// Handles an instance that has not stopped in time. The first timeout aborts it, and the second abandons its
-    /// thread.
-    pub(super) fn handle_stop_timeout(&mut self, id: u64, generation: u64, aborted: bool) {
+    /// thread, unless that thread is only slow.
+    pub(super) fn handle_stop_timeout(
+        &mut self,
+        id: u64,
+        generation: u64,
+        aborted: bool,
+        samples: &mut ThreadSamples,
+    ) {
         let Some(TreeNode {
             kind: TreeNodeKind::Actor { shutdown_grace, instance, .. },
             slot_state,
@@ -98,12 +107,14 @@ impl SupervisionTree {
         else {
             return;
         };
-        let Some((handle, _)) =
+        let Some((handle, watch)) =
             instance.as_mut().filter(|(handle, _)| handle.generation == generation)
         else {
             return;
         };
         let grace = *shutdown_grace;
+        let is_slow =
+            handle.thread.as_ref().is_some_and(|(shard, _)| watch.is_slow_to_stop(shard, samples));
         if !aborted {
             handle.state.set_reason(ExitReason::Killed);
             if let Some(kill) = handle.kill.take() {
@@ -112,6 +123,11 @@ impl SupervisionTree {
             }
             return self
                 .arm(grace, SupervisionTimerEvent::StopTimeout { id, generation, aborted: true });
+        }
+        // If the control thread is behind, the report of the exit may be waiting in the inbox.
+        if is_slow || !self.inbox.is_empty() {
+            let timeout = SupervisionTimerEvent::StopTimeout { id, generation, aborted: true };
+            return self.arm(grace.max(STOP_CHECK_INTERVAL_MIN), timeout);
         }
         match handle.thread.clone() {
             Some((shard, thread)) => {
@@ -130,7 +146,7 @@ impl SupervisionTree {
     }
 
     /// Runs the watchdog's periodic check of whether an actor instance has hung.
-    pub(super) fn check_progress(&mut self, id: u64, generation: u64) {
+    pub(super) fn check_progress(&mut self, id: u64, generation: u64, samples: &mut ThreadSamples) {
         let now = self.now();
         let Some(TreeNode { kind: TreeNodeKind::Actor { instance, .. }, .. }) =
             self.nodes.get_mut(id)
@@ -145,8 +161,12 @@ impl SupervisionTree {
         let snapshot =
             ActorProgressSnapshot::take(&handle.progress, handle.state.account.finished());
         let interval = watch.interval();
-        match watch.check(snapshot, now) {
+        let decision = watch.check(snapshot, now);
+        let is_slow =
+            handle.thread.as_ref().is_some_and(|(shard, _)| watch.is_slow_to_reply(shard, samples));
+        match decision {
             WatchdogDecision::Wait => {}
+            WatchdogDecision::Hung(_) if is_slow => {}
             WatchdogDecision::Ping(number) => {
                 drop(handle.control.unbounded_send(SupervisorToActorCommand::Ping(number)))
             }

@@ -14,6 +14,7 @@ use super::policy::{
 };
 use super::shard::Shard;
 use super::slot::UntypedActorSlot;
+use super::slow_threads::ThreadSamples;
 use super::tree::{SharedSupervisionTreeState, TreePhase};
 use super::watchdog::{
     ActorProgressSnapshot, ActorWatchdog, CONTROL_HEARTBEAT_INTERVAL, ControlThreadWatchdog,
@@ -118,7 +119,7 @@ enum TreeNodeKind {
         runner: Box<dyn StartableChildActor>,
         hang_after: Duration,
         shutdown_grace: Duration,
-        instance: Option<(ActorInstanceHandle, ActorWatchdog)>,
+        instance: Option<(ActorInstanceHandle, Box<ActorWatchdog>)>,
         /// The generation of the latest instance of this actor that is known to have exited.
         last_exited_generation: u64,
     },
@@ -307,6 +308,7 @@ impl SupervisionTree {
 
     fn fire_timers(&mut self) {
         let now = self.now();
+        let samples = &mut ThreadSamples::default();
         while self.timers.peek().is_some_and(|Reverse((at, _))| *at <= now) {
             let Some(Reverse((_, timer))) = self.timers.pop() else { return };
             match timer {
@@ -314,10 +316,10 @@ impl SupervisionTree {
                     self.decide(supervisor, RestartPolicyStateMachine::wake)
                 }
                 SupervisionTimerEvent::StopTimeout { id, generation, aborted } => {
-                    self.handle_stop_timeout(id, generation, aborted);
+                    self.handle_stop_timeout(id, generation, aborted, samples);
                 }
                 SupervisionTimerEvent::Check { id, generation } => {
-                    self.check_progress(id, generation)
+                    self.check_progress(id, generation, samples)
                 }
                 SupervisionTimerEvent::Heartbeat => {
                     self.watchdog.beat();

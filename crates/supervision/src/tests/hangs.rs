@@ -257,3 +257,47 @@ fn a_stop_that_is_refused_becomes_an_abort_and_one_that_hangs_an_abandonment() {
         assert!(matches!(exit(hangs.path()), Some(ExitReason::Hung { .. })));
     });
 }
+
+/// A thread that stays runnable while the manual clock races ahead gets hardly any CPU time, as if it were starved. It
+/// must survive both the watchdog's checks and the timeouts for stopping its actor.
+#[cfg(target_os = "linux")]
+#[test]
+fn a_thread_that_lacks_cpu_time_is_not_abandoned() {
+    use std::sync::atomic::{AtomicBool, Ordering};
+    on_system(async {
+        let clock = Arc::new(ManualClock::at(Timestamp(0)));
+        let environment = Environment { clock: Arc::clone(&clock) as _, ..Environment::default() };
+        let root = Supervisor::new(plan("node", Strategy::OneForOne, 9), environment);
+        let shard = Shard::new("shard-0");
+        let slow = root.child(spec("slow"), ActorThread::Shard(Arc::clone(&shard)), adder());
+        let other = root.child(spec("other"), ActorThread::Control, adder());
+        let watched = TreeWithEventLog::start(&root).await;
+        let is_busy = Arc::new(AtomicBool::new(false));
+        let stays_busy = Arc::clone(&is_busy);
+        shard.current().1.spawn_fn(move || {
+            stays_busy.store(true, Ordering::Release);
+            while stays_busy.load(Ordering::Acquire) {
+                std::thread::yield_now();
+            }
+        });
+        while !is_busy.load(Ordering::Acquire) {
+            tokio::task::yield_now().await;
+        }
+        let pass_time = async || {
+            for _ in 0..5 * watchdog::CHECKS_UNTIL_HUNG {
+                clock.advance(LONG);
+                // The command wakes the supervision tree, which then fires the timers that are due.
+                watched.tree.release(other.path()).await.unwrap_err();
+                add(&other, 1).await.unwrap();
+            }
+        };
+        pass_time().await;
+        let (stopped, ()) = tokio::join!(watched.tree.quarantine(slow.path(), "a test"), async {
+            pass_time().await;
+            is_busy.store(false, Ordering::Release);
+        });
+        stopped.unwrap();
+        assert_eq!(shard.abandoned(), 0);
+        watched.tree.shutdown().await.unwrap();
+    });
+}
