@@ -21,6 +21,7 @@ use super::membership::RaftMembership;
 use super::membership::{ChangeError, MemberStep, Membership, MembershipChange};
 use super::messages::{self, InvalidPeerMessage, ReceivingReplicaState};
 use super::outbox::RaftMessageOutbox;
+use super::starvation::StarvationBackoff;
 use super::storage::{RaftStorageState, SharedRaftStorage};
 use super::suspicion::LeaderFailureSuspicion;
 use bytes::Bytes;
@@ -62,6 +63,7 @@ pub struct PartitionRaft {
     pub(super) suspicion: Option<LeaderFailureSuspicion>,
     /// The ticks that were not counted towards the current election timeout, because the node was starved of CPU time.
     pub(super) postponed_ticks: usize,
+    pub(super) starvation: StarvationBackoff,
     pub(super) followers: FollowerSendTracker,
     /// The ticks since a snapshot was sent, for each replica that has not responded to it yet.
     snapshot_waits: BTreeMap<u64, usize>,
@@ -139,6 +141,7 @@ impl PartitionRaft {
             election_attempts: 0,
             suspicion: None,
             postponed_ticks: 0,
+            starvation: StarvationBackoff::default(),
             followers: FollowerSendTracker::default(),
             snapshot_waits: BTreeMap::new(),
             snapshot_bytes: 0,
@@ -162,6 +165,7 @@ impl PartitionRaft {
             return;
         }
         self.tick_suspicion();
+        self.starvation.tick(self.config.election_ticks);
         if !self.is_timeout_due() {
             self.postponed_ticks = 0;
         }

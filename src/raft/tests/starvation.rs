@@ -1,4 +1,4 @@
-//! Tests that a replica on a CPU-starved node waits exactly one extra election timeout to hear from its peers.
+//! Tests how much longer a replica on a CPU-starved node waits to hear from its peers.
 
 use super::*;
 
@@ -38,4 +38,45 @@ fn a_broken_connection_is_not_waited_for() {
     let mut raft = follower_of_two();
     raft.suspect_leader([1, 3].map(replica).into(), false);
     assert_eq!(ticks_until_it_gives_up(&mut raft, PartitionRaft::tick_starved), 1);
+}
+
+fn hear_leader(raft: &mut PartitionRaft) {
+    raft.receive(&message(PeerKind::Heartbeat, 2, 1, 1)).expect("fine");
+    settle(raft);
+}
+
+/// Returns how many election timeouts a starved replica waits, beyond the usual 10 to 19 ticks.
+fn extra_timeouts(raft: &mut PartitionRaft) -> usize {
+    ticks_until_it_gives_up(raft, PartitionRaft::tick_starved) / 10 - 1
+}
+
+#[test]
+fn the_wait_doubles_with_each_timeout_until_the_starvation_ends() {
+    let mut raft = follower_of_two();
+    for expected in [1, 2, 4, 8, 8] {
+        assert_eq!(extra_timeouts(&mut raft), expected);
+        hear_leader(&mut raft);
+    }
+    for _ in 0..100 {
+        raft.tick();
+        hear_leader(&mut raft);
+    }
+    assert_eq!(extra_timeouts(&mut raft), 1);
+}
+
+#[test]
+fn each_failed_election_gives_the_next_one_more_time() {
+    let mut raft = follower_of_two();
+    raft.campaign().expect("stands");
+    settle(&mut raft);
+    for (term, extra_timeouts) in [(2, 0), (3, 1), (4, 3), (5, 7)] {
+        raft.receive(&message(PeerKind::PreVoteAnswer, 3, 1, term)).expect("fine");
+        settle(&mut raft);
+        let starts_again = |_: &usize| {
+            raft.tick_starved();
+            kinds(&settle(&mut raft)).contains(&PeerKind::PreVote)
+        };
+        let ticks = (1..100).find(starts_again).expect("the election times out");
+        assert_eq!(ticks / 10 - 1, extra_timeouts);
+    }
 }
