@@ -124,27 +124,32 @@ impl SharedSupervisionTreeState {
 
     fn status(&self) -> Option<TreeStatus> {
         let now = self.environment.clock.monotonic();
-        let registry = self.registry.lock();
+        // Hold the lock only to copy the list, because the control thread needs it too.
+        let members: Vec<_> = {
+            let registry = self.registry.lock();
+            let all = registry.members.iter();
+            all.map(|(id, it)| (*id, it.parent, it.kind, Arc::clone(&it.slot_state))).collect()
+        };
         let mut below: HashMap<u64, Vec<TreeStatus>> = HashMap::new();
         // Build the status from the leaves up. Children have greater ids than their parents, so descending order visits
         // every child before its parent.
-        for (id, member) in registry.members.iter().rev() {
-            let lifecycle = member.slot_state.lifecycle().clone();
-            let mut children = below.remove(id).unwrap_or_default();
+        for (id, parent, kind, slot) in members.into_iter().rev() {
+            let lifecycle = slot.lifecycle().clone();
+            let mut children = below.remove(&id).unwrap_or_default();
             children.reverse();
             let status = TreeStatus {
-                path: member.slot_state.path.clone(),
-                kind: member.kind,
+                path: slot.path.clone(),
+                kind,
                 state: lifecycle.state,
                 generation: lifecycle.generation,
                 restarts: lifecycle.restarts,
                 last_exit: lifecycle.last_exit.map(|exit| *exit),
                 uptime: lifecycle.started_at.map(|at| now.saturating_sub(at)),
-                in_flight: member.slot_state.in_flight(),
-                refused: member.slot_state.refused(),
+                in_flight: slot.in_flight(),
+                refused: slot.refused(),
                 children,
             };
-            match member.parent {
+            match parent {
                 Some(parent) => below.entry(parent).or_default().push(status),
                 None => return Some(status),
             }

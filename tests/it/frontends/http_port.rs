@@ -155,3 +155,11 @@ async fn a_node_that_drains_is_not_ready() {
     assert_eq!(answer.status, 503);
     assert!(answer.body.contains("the node is stopping"), "{}", answer.body);
 }
+
+#[tokio::test]
+async fn a_scrape_does_not_occupy_the_thread_of_the_port() {
+    let server = HttpServer::start().await;
+    assert_eq!(server.send("GET", "/metrics", "").await.status, 200);
+    let threads = server.scrapes.0.lock().unwrap();
+    assert_ne!(threads[0], std::thread::current().id());
+}

@@ -10,10 +10,11 @@ use duramen::frontends::http::{HttpFrontend, HttpLimits, PROTOCOL};
 use duramen::net::drain::{GracefulShutdownSignal, GracefulShutdownTrigger};
 use duramen::net::listener::ConnectionCounters;
 use duramen::net::quota::ClientQuotaEnforcer;
-use duramen::observe::metrics::{Metrics, Outcome, ProtocolMetrics};
+use duramen::observe::metrics::{MetricsSource, Outcome, ProtocolMetrics, Snapshot};
 use duramen_admin::http::AdminRouteDependencies;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::{Arc, Mutex};
+use std::thread::ThreadId;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
@@ -36,6 +37,17 @@ impl ReadinessReporter for ReportedReadiness {
     }
 }
 
+/// A source without metrics that records the thread of each scrape.
+#[derive(Default)]
+pub struct ScrapeThreads(pub Mutex<Vec<ThreadId>>);
+
+impl MetricsSource for ScrapeThreads {
+    fn snapshot(&self) -> Snapshot {
+        self.0.lock().unwrap().push(std::thread::current().id());
+        Snapshot::default()
+    }
+}
+
 pub struct HttpServer {
     pub partition: MemoryPartition,
     pub topics: MemoryTopics,
@@ -43,6 +55,7 @@ pub struct HttpServer {
     pub readiness: Arc<ReportedReadiness>,
     pub counters: Arc<ConnectionCounters>,
     pub metrics: Arc<ProtocolMetrics>,
+    pub scrapes: Arc<ScrapeThreads>,
     pub drain: GracefulShutdownTrigger,
     pub serving: JoinHandle<std::io::Result<()>>,
 }
@@ -92,18 +105,18 @@ impl HttpServer {
         let reported = Arc::clone(&readiness) as Arc<dyn ReadinessReporter>;
         let backend = FrontendDependencies { readiness: reported, quotas, ..backend };
         let (drain_switch, drain) = GracefulShutdownSignal::channel();
-        let measure = Arc::<Metrics>::default();
+        let scrapes = Arc::<ScrapeThreads>::default();
         let frontend = HttpFrontend {
             backend,
             limits,
-            metrics_source: measure,
+            metrics_source: Arc::clone(&scrapes) as Arc<dyn MetricsSource>,
             queue: None,
             grpc: None,
             admin: Arc::new(AdminRouteDependencies::default()),
         };
         let serving = tokio::spawn(frontend.serve(socket, drain));
         let drain = drain_switch;
-        Self { partition, topics, address, readiness, counters, metrics, drain, serving }
+        Self { partition, topics, address, readiness, counters, metrics, scrapes, drain, serving }
     }
 
     /// How many requests of a method ended so.

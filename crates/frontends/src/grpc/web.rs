@@ -8,7 +8,7 @@ use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Method, Request, Response};
 use http_body::Frame;
-use http_body_util::BodyExt;
+use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Incoming;
 use hyper::service::Service;
 use std::sync::{Arc, LazyLock};
@@ -61,6 +61,26 @@ const WEB_METHODS: &[&str] = &[
     "Observe/ListDnsFaults",
 ];
 
+/// The unary methods whose cost grows with the number of partitions, groups or ACLs.
+const REPORT_METHODS: &[&str] = &[
+    "Log/Describe",
+    "Log/Metadata",
+    "Admin/DescribeTopic",
+    "Admin/ListTopics",
+    "Admin/ClusterStatus",
+    "Admin/GetAccess",
+    "Admin/ChangeAccess",
+    "Admin/ListUsers",
+    "Admin/ListQuotas",
+    "Groups/ListGroups",
+    "Groups/DescribeGroup",
+    "Transactions/ListTransactions",
+    "Observe/Tree",
+    "Observe/Explain",
+    "Observe/Alerts",
+    "Observe/Usage",
+];
+
 type BoxedLazyLock<S> = LazyLock<S, Box<dyn FnOnce() -> S + Send>>;
 
 /// The gRPC-Web endpoint. Clones share the services, which are built on the first call because most nodes never receive
@@ -77,6 +97,30 @@ impl GrpcWebEndpoint {
     pub fn serves(&self, request: &Request<Incoming>) -> bool {
         let is_web = |kind: &HeaderValue| kind == MEDIA_TYPE || kind == "application/grpc-web";
         request.method() == Method::POST && request.headers().get(CONTENT_TYPE).is_some_and(is_web)
+    }
+
+    /// Returns whether the cost of a call grows with the cluster.
+    pub(crate) fn is_report(request: &Request<Incoming>) -> bool {
+        let method = request.uri().path().strip_prefix("/duramen.v1.");
+        method.is_some_and(|method| REPORT_METHODS.contains(&method))
+    }
+
+    /// Handles a unary call, and also encodes its response, which is otherwise left to the thread that sends it.
+    pub(crate) async fn call_buffered(
+        self,
+        client: ConnectedClient,
+        request: Request<Incoming>,
+    ) -> Response<Body> {
+        let (head, mut body) = self.call(client, request).await.into_parts();
+        let mut frames = Vec::new();
+        while let Some(frame) = body.frame().await {
+            let has_failed = frame.is_err();
+            frames.push(frame);
+            if has_failed {
+                break;
+            }
+        }
+        Response::from_parts(head, Body::new(StreamBody::new(futures_util::stream::iter(frames))))
     }
 
     /// Handles a gRPC-Web call.

@@ -15,6 +15,7 @@ mod keys;
 mod log_v1;
 mod metrics_only;
 mod multi_partition;
+mod offload;
 pub mod openapi;
 mod origin;
 mod overload;

@@ -2,6 +2,7 @@
 
 use super::admin::AdminRoutes;
 use super::error::InvalidRequestReason;
+use super::offload::RequestOffloader;
 use super::origin::AllowedHostNames;
 use super::overload::{HttpOverloadLimiter, PROBE_CONNECTIONS, with_connection_close};
 use super::queue::{enqueue, inspect, namespaces, work};
@@ -169,6 +170,8 @@ impl HttpFrontend {
             ),
             web: grpc.map(|grpc| grpc.web(app.drain.clone())),
             router: router(app, admin),
+            reports: RequestOffloader::new(),
+            probes: RequestOffloader::new(),
         });
         listener
             .run(
@@ -267,6 +270,9 @@ struct HttpPortHandler {
     overload_limiter: HttpOverloadLimiter,
     web: Option<GrpcWebEndpoint>,
     router: Router,
+    reports: RequestOffloader,
+    /// Readiness probes have their own threads, so that they never wait behind reports.
+    probes: RequestOffloader,
 }
 
 impl HttpPortHandler {
@@ -292,6 +298,17 @@ impl HttpPortHandler {
         Ok(if is_reserved { with_connection_close(reply) } else { reply })
     }
 
+    /// Returns the offloader for a route whose cost grows with the cluster.
+    fn offloader_for(&self, path: &str) -> Option<&RequestOffloader> {
+        match path {
+            "/metrics" | "/observe/tree" | "/observe/explain" | "/observe/alerts" => {
+                Some(&self.reports)
+            }
+            "/readyz" => Some(&self.probes),
+            _ => None,
+        }
+    }
+
     /// Passes a request and its client's identity to the handler, and records invalid requests.
     async fn handle_request(
         &self,
@@ -314,10 +331,20 @@ impl HttpPortHandler {
         let reply = if let Err(foreign) = origin::check(request.headers(), names, checked) {
             foreign.into_response()
         } else if let Some(web) = self.web.as_ref().filter(|web| web.serves(&request)) {
-            return Ok(web.call(client, request).await.into_response());
+            let reply = if GrpcWebEndpoint::is_report(&request) {
+                self.reports.run(Box::pin(web.clone().call_buffered(client, request))).await
+            } else {
+                web.call(client, request).await
+            };
+            return Ok(reply.into_response());
         } else {
             request.extensions_mut().insert(client.clone());
-            self.router.clone().oneshot(request.map(DrainOnDropBody::new)).await?
+            let offloader = self.offloader_for(request.uri().path());
+            let replying = self.router.clone().oneshot(request.map(DrainOnDropBody::new));
+            match offloader {
+                Some(offloader) => offloader.run(Box::pin(replying)).await?,
+                None => replying.await?,
+            }
         };
         if let Some(InvalidRequestReason(reason)) = reply.extensions().get() {
             client.invalid_requests.note(client.peer, reason);
