@@ -14,13 +14,14 @@ use crate::log::SpaceAccount;
 use crate::partition::handle::PartitionHandle;
 use actix::prelude::*;
 use duramen_api::readers::ReaderWait;
-use duramen_model::{Offset, Term, with_causes};
+use duramen_model::{Clock, Offset, Term, with_causes};
 use duramen_supervision::{ActorEnv, ActorPath, ActorRef, ChildSpec, Restart};
-use slog::{debug, warn};
+use slog::{Logger, debug, warn};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::{Instant, sleep_until};
 
 /// Returns the housekeeping actor's restart policy: always restart, because it holds no state that matters.
 pub fn spec() -> ChildSpec {
@@ -77,6 +78,14 @@ pub struct HousekeepingActor {
     /// consecutive failures is logged.
     has_space_error: bool,
     interval: Duration,
+}
+
+/// The loop that finds the logs with work to do, and reminds them.
+struct HousekeepingRounds {
+    partitions: ListPartitions,
+    space: Arc<SpaceAccount>,
+    clock: Arc<dyn Clock>,
+    logger: Logger,
     round: u64,
     /// The state of each partition when its log was last told to run housekeeping. This lets the actor skip idle
     /// partitions, whose flush count and term have not changed since.
@@ -98,18 +107,7 @@ impl HousekeepingActor {
         space: Arc<SpaceAccount>,
         interval: Duration,
     ) -> Self {
-        let reminded = BTreeMap::new();
-        let reported = BTreeSet::new();
-        Self {
-            env,
-            partitions,
-            space,
-            has_space_error: false,
-            interval,
-            round: 0,
-            last_reminders: reminded,
-            stuck_readers: reported,
-        }
+        Self { env, partitions, space, has_space_error: false, interval }
     }
 
     /// Measures the free disk space and restores the ballast file. Then schedules the next call, one interval later.
@@ -126,6 +124,33 @@ impl HousekeepingActor {
             actor.has_space_error = outcome.is_err();
             context.run_later(actor.interval, Self::maintain_space);
         }));
+    }
+}
+
+impl HousekeepingRounds {
+    async fn run(mut self, interval: Duration) {
+        let mut begun_at = Instant::now();
+        loop {
+            sleep_until(begun_at + interval).await;
+            begun_at = Instant::now();
+            // With thousands of partitions, a scan would delay the other actors on the control thread.
+            let scanning = blocking(move || {
+                let partitions = (self.partitions)();
+                self.watch_readers(&partitions);
+                let due = self.due(&partitions);
+                (self, due)
+            });
+            let due;
+            (self, due) = scanning.await;
+            // The reminders are spaced out, but fit into one interval.
+            let apart = (interval / (due.len() as u32 + 1)).min(REMINDER_GAP_MAX);
+            let mut next = Instant::now();
+            for (log, state) in due {
+                self.send_reminder(&log, state);
+                next += apart;
+                sleep_until(next).await;
+            }
+        }
     }
 
     /// Returns the logs that should apply retention and write a checkpoint in this round, with their current state.
@@ -192,31 +217,17 @@ impl HousekeepingActor {
         due
     }
 
-    /// Tells each log that is due to run housekeeping. The requests are spaced out, but fit into one interval.
-    fn remind(&mut self, partitions: &[HousekeepingTarget], context: &mut Context<Self>) {
-        let due = self.due(partitions);
-        let apart = (self.interval / (due.len() as u32 + 1)).min(REMINDER_GAP_MAX);
-        let turns = actix::fut::wrap_stream::<_, Self>(futures_util::stream::iter(due));
-        let mut next = tokio::time::Instant::now();
-        let reminding = turns.then(move |(log, now), actor, _| {
-            actor.send_reminder(&log, now);
-            next += apart;
-            tokio::time::sleep_until(next).into_actor(actor)
-        });
-        context.spawn(reminding.finish());
-    }
-
     fn send_reminder(&mut self, log: &ActorRef<LogActor>, now: StateAtLastHousekeeping) {
         match log.tell(RunRetention) {
             Ok(()) => _ = self.last_reminders.insert(log.path().clone(), now),
             Err(refused) => {
-                debug!(self.env.logger(), "housekeeping skipped a log"; "refused" => %refused);
+                debug!(self.logger, "housekeeping skipped a log"; "refused" => %refused);
             }
         }
     }
 
     fn watch_readers(&mut self, partitions: &[HousekeepingTarget]) {
-        let now = self.env.clock().monotonic();
+        let now = self.clock.monotonic();
         let mut stuck = BTreeSet::new();
         for HousekeepingTarget { log, handle, .. } in partitions {
             for reader in handle.published().readers().list() {
@@ -227,7 +238,7 @@ impl HousekeepingActor {
                 let key = (log.path().clone(), reader.number);
                 if !self.stuck_readers.contains(&key) {
                     let peer = reader.peer.map_or("in this process".into(), |p| p.to_string());
-                    warn!(self.env.logger(), "a consumer is not reading"; "peer" => peer,
+                    warn!(self.logger, "a consumer is not reading"; "peer" => peer,
                         "log" => %log.path(), "next_offset" => reader.next.0,
                         "waited_ms" => waited.as_millis() as u64);
                 }
@@ -244,10 +255,15 @@ impl Actor for HousekeepingActor {
 
     fn started(&mut self, context: &mut Self::Context) {
         context.run_later(BALLAST_AFTER, Self::maintain_space);
-        context.run_interval(self.interval, |actor, context| {
-            let partitions = (actor.partitions)();
-            actor.remind(&partitions, context);
-            actor.watch_readers(&partitions);
-        });
+        let rounds = HousekeepingRounds {
+            partitions: Arc::clone(&self.partitions),
+            space: Arc::clone(&self.space),
+            clock: self.env.clock().clone(),
+            logger: self.env.logger().clone(),
+            round: 0,
+            last_reminders: BTreeMap::new(),
+            stuck_readers: BTreeSet::new(),
+        };
+        context.spawn(rounds.run(self.interval).into_actor(self));
     }
 }

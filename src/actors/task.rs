@@ -5,6 +5,7 @@
 //! connection closes only that connection. A crash of this actor closes all connections, and clients then reconnect.
 
 use actix::prelude::*;
+use duramen_metadata::knob;
 use duramen_model::Disposition;
 use duramen_observe::{Answer, MailLoad, Receipt, Recorder, Stamp};
 use duramen_supervision::{ActorEnv, Backoff, ChildSpec, Restart};
@@ -14,6 +15,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
+
+/// The number of partitions or ACLs up to which visiting them all is too quick to be worth another thread.
+const INLINE_ITEMS_MAX: usize = 200;
 
 /// Returns a task actor's restart policy: always restart. The actor holds no state, so a restart costs nothing.
 pub fn spec(name: &'static str, drain: Duration) -> ChildSpec {
@@ -163,4 +167,30 @@ impl TracedTaskStep {
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     let done = tokio::task::spawn_blocking(work).await;
     done.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
+}
+
+/// Runs a computation over `items` partitions or ACLs. If they are many, it runs on a separate thread, so that it does not
+/// delay the other actors on the caller's thread.
+pub(crate) async fn blocking_if_large<T: Send + 'static>(
+    items: usize,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> T {
+    if is_large(items) { blocking(work).await } else { work() }
+}
+
+/// Returns whether visiting this many partitions or ACLs takes too long for an actor's thread.
+pub(crate) fn is_large(items: usize) -> bool {
+    items > knob!("control.inline-items", INLINE_ITEMS_MAX, [0])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_large_computations_leave_the_thread() {
+        let thread = || std::thread::current().id();
+        assert_eq!(blocking_if_large(INLINE_ITEMS_MAX, thread).await, thread());
+        assert_ne!(blocking_if_large(INLINE_ITEMS_MAX + 1, thread).await, thread());
+    }
 }

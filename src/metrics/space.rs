@@ -48,10 +48,12 @@ impl DiskSpaceMonitor {
         };
         // Errors are ignored here, because the partitions report file system failures.
         if let (Ok(free_bytes), total_bytes, lacks_inodes) = task::blocking(measure).await {
+            let replicas = replicas.clone();
+            let measured = task::blocking(move || measure_replicas(&replicas)).await;
             self.lacks_inodes.store(lacks_inodes, Ordering::Relaxed);
             *self.total_bytes.lock() = total_bytes;
             let usable_bytes = free_bytes.saturating_sub(self.reserve_bytes);
-            self.growth.lock().observe(usable_bytes, &measure_replicas(replicas), now);
+            self.growth.lock().observe(usable_bytes, &measured, now);
             let mut known = self.last_measurement.lock();
             let (free, trend) = known.get_or_insert_default();
             *free = free_bytes;

@@ -31,7 +31,7 @@ pub(crate) mod topics;
 use crate::log::Priority;
 use crate::partition::handle::PartitionHandle;
 use crate::tree::supervisor;
-use crate::tree::task::blocking;
+use crate::tree::task::{blocking, is_large};
 use changes::{PlannedReplicas, changed_topics};
 use duramen_metadata::cluster::{CLEANUP_SINCE, Catalogue, Hosted, Placement};
 use duramen_metadata::coverage_point;
@@ -114,7 +114,7 @@ struct SharedLocalReplicasState {
     registry: LocalReplicaRegistry,
     /// The newest replica incarnation seen, as recorded in `replicas.json`. The lock is held during a change of
     /// replicas, so that changes run one after another.
-    seen_incarnation: tokio::sync::Mutex<u32>,
+    seen_incarnation: Arc<tokio::sync::Mutex<u32>>,
     logger: Logger,
 }
 
@@ -154,7 +154,7 @@ impl Partitions {
             recovered.push((known.topic.clone(), known.partition, local));
         }
         let registry = LocalReplicaRegistry::new(&recovered);
-        let seen_incarnation = tokio::sync::Mutex::new(record.seen_incarnation);
+        let seen_incarnation = Arc::new(tokio::sync::Mutex::new(record.seen_incarnation));
         Ok(Self(Arc::new(SharedLocalReplicasState {
             context,
             data_dir,
@@ -255,7 +255,7 @@ impl Partitions {
         if catalogue.cluster_id.is_empty() {
             return Ok(());
         }
-        let mut seen = self.0.seen_incarnation.lock().await;
+        let seen = Arc::clone(&self.0.seen_incarnation).lock_owned().await;
         let names = before.and_then(|before| changed_topics(before, catalogue, *seen));
         let names = names.unwrap_or_else(|| {
             catalogue.topics.keys().cloned().chain(self.0.registry.topics()).collect()
@@ -304,9 +304,10 @@ impl Partitions {
             place.is_some_and(|(topic, n)| self.0.registry.local(topic.as_str(), *n).is_some())
         };
         if !new.is_empty() && !new.iter().any(is_taken) {
-            failed = failed.and(self.add(&mut seen, catalogue.last_incarnation, new).await);
+            failed = failed.and(self.add(seen, catalogue.last_incarnation, new).await);
+        } else {
+            drop(seen);
         }
-        drop(seen);
         for (_, _, local) in self.0.registry.of_topics(&names) {
             if let (Some(started), Some(placement)) =
                 (local.started(), placements.get(&local.plan.group))
@@ -340,7 +341,7 @@ impl Partitions {
     /// Writes the marker files of new replicas, records the replicas in `replicas.json`, and then starts them.
     async fn add(
         &self,
-        seen: &mut u32,
+        mut seen: tokio::sync::OwnedMutexGuard<u32>,
         seen_incarnation: u32,
         new: Vec<ReplicaStartSpec>,
     ) -> Result<(), ReconcileError> {
@@ -348,27 +349,39 @@ impl Partitions {
         let change = ReplicasChange { seen_incarnation, put, removed: Vec::new() };
         self.record(change, new.clone()).await?;
         *seen = seen_incarnation.max(*seen);
-        let mut started = Vec::with_capacity(new.len());
         let mut names = self.0.registry.topics();
         names.extend(new.iter().filter_map(|plan| Some(plan.topic_partition.as_ref()?.0.clone())));
         names.dedup();
+        if !is_large(new.len()) && !new.iter().any(|plan| needs_file_check(plan, &names)) {
+            self.start_all(new, &names);
+            return Ok(());
+        }
+        let partitions = self.clone();
+        blocking(move || {
+            partitions.start_all(new, &names);
+            // The thread holds the lock, because it keeps running if the caller is restarted.
+            drop(seen);
+        })
+        .await;
+        Ok(())
+    }
+
+    /// Starts and registers new replicas. Blocks on disk I/O for each one that [`needs_file_check`].
+    fn start_all(&self, new: Vec<ReplicaStartSpec>, names: &[TopicName]) {
+        let SharedLocalReplicasState { parent, context, registry, logger, .. } = &*self.0;
+        let mut started = Vec::with_capacity(new.len());
         for plan in new {
-            info!(self.0.logger, "a replica was assigned to this node"; "partition" => plan.name(),
+            info!(logger, "a replica was assigned to this node"; "partition" => plan.name(),
                 "replica" => %plan.replica_id);
             let Some((topic, partition)) = plan.topic_partition.clone() else { continue };
-            let inner = Arc::clone(&self.0);
-            let local = if plan.starts_from_uploaded_files()
-                || case_conflicts::has_case_collision(&plan, &names)
-            {
-                // Check the files first: the replica must not start empty, nor on the files of another replica.
-                blocking(move || recover(&inner.parent, &inner.context, plan)).await
+            let local = if needs_file_check(&plan, names) {
+                recover(parent, context, plan)
             } else {
-                start(&inner.parent, &inner.context, plan)
+                start(parent, context, plan)
             };
             started.push((topic, partition, local));
         }
-        self.0.registry.put(started);
-        Ok(())
+        registry.put(started);
     }
 
     /// Stops replicas, and deletes their files and their entries in `replicas.json`. A replica that does not close its
@@ -518,6 +531,11 @@ fn delete(
         plan.remove_directory(context);
         Ok(())
     })
+}
+
+/// Returns whether a new replica could wrongly start empty, or on the files of one of the topics in `names`.
+fn needs_file_check(plan: &ReplicaStartSpec, names: &[TopicName]) -> bool {
+    plan.starts_from_uploaded_files() || case_conflicts::has_case_collision(plan, names)
 }
 
 /// Applies `change` to the directories of several replicas in parallel. This is faster because most of the time goes

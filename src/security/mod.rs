@@ -281,7 +281,7 @@ impl AccessControlManager {
                     let saved = tokio::time::timeout(MARKER_WAIT_MAX, &mut marker_update).await;
                     saved_is_on = saved.ok().flatten();
                 }
-                self.apply(state, &catalogue, &*control);
+                self.apply(state, &catalogue, &*control).await;
                 let is_open_start = known
                     .is_none_or(|(was, ..)| was == AccessPolicyStatus::Awaited)
                     && matches!(state, AccessPolicyStatus::Off | AccessPolicyStatus::Awaited);
@@ -294,7 +294,7 @@ impl AccessControlManager {
             } else if has_other_users {
                 // Only the users have changed. Apply the same policy again, because that makes open streams recheck
                 // their user as well as their permissions.
-                self.apply(state, &catalogue, &*control);
+                self.apply(state, &catalogue, &*control).await;
             }
             // Extend the expiry last, so that a confirmation never prolongs the policy that it has replaced.
             self.gate.set_expiry(self.policy_expiry(state, confirmed_at));
@@ -353,14 +353,24 @@ impl AccessControlManager {
         }
     }
 
-    fn apply(&self, state: AccessPolicyStatus, catalogue: &Catalogue, control: &dyn ControlApi) {
-        let policies =
-            |state| self.policies(state, &catalogue.access.policy, catalogue.access.generation);
+    async fn apply(
+        &self,
+        state: AccessPolicyStatus,
+        catalogue: &Arc<Catalogue>,
+        control: &dyn ControlApi,
+    ) {
         let is_doubtful = matches!(state, AccessPolicyStatus::Doubtful | AccessPolicyStatus::Saved)
             && catalogue.is_founded();
-        let last_known = is_doubtful.then(|| (policies(AccessPolicyStatus::On), control.users()));
-        self.authenticator.set_last_known(last_known);
-        self.gate.set(policies(state));
+        let manager = self.clone();
+        let catalogue = Arc::clone(catalogue);
+        let building = task::blocking_if_large(catalogue.access.policy.count(), move || {
+            let access = &catalogue.access;
+            let policies = |state| manager.policies(state, &access.policy, access.generation);
+            (is_doubtful.then(|| policies(AccessPolicyStatus::On)), policies(state))
+        });
+        let (last_known, current) = building.await;
+        self.authenticator.set_last_known(last_known.map(|policies| (policies, control.users())));
+        self.gate.set(current);
     }
 
     fn policies(&self, state: AccessPolicyStatus, policy: &Policy, generation: u64) -> Policies {

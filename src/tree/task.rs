@@ -9,7 +9,7 @@ use duramen_supervision::{ActorThread, Supervisor, TreeError};
 use futures_util::FutureExt;
 use std::future::Future;
 
-pub(crate) use crate::actors::task::{TracedTaskStep, blocking};
+pub(crate) use crate::actors::task::{TracedTaskStep, blocking, blocking_if_large, is_large};
 
 /// Spawns a task on the control thread, as a child of `root`. `work` is called each time the task starts or restarts.
 pub(crate) fn spawn<F: Future<Output = ()> + 'static>(

@@ -41,7 +41,7 @@ const STARTUP_POLLS: (Duration, u32) = (Duration::from_millis(1), 100);
 /// The delay before retrying a catalogue change that failed because the controller was unavailable.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 
-type CommandApplyResult = Result<Outcome, Rejection>;
+pub(super) type CommandApplyResult = Result<Outcome, Rejection>;
 
 /// A handle for reading and changing the catalogue. It is cheap to clone, and can be used on any thread that has a
 /// tokio runtime.
@@ -205,6 +205,7 @@ impl Control {
     pub(super) fn publish(
         &self,
         replay: &CatalogueLogReplayer,
+        catalogue: Option<Arc<Catalogue>>,
         outcomes: Vec<(Offset, CommandApplyResult)>,
     ) {
         let mut kept = self.0.outcomes.lock();
@@ -217,16 +218,19 @@ impl Control {
         if replay.next() < *self.0.applied.borrow() {
             return;
         }
-        if let Some(catalogue) = replay.catalogue() {
-            self.0.parts.leadership.cluster_time().follow(catalogue, self.is_current());
+        if let Some(catalogue) = catalogue {
+            self.0.parts.leadership.cluster_time().follow(&catalogue, self.is_current());
             let has_other_users = self.users().generation != replay.users().generation;
             if has_other_users {
                 *self.0.users.lock() = Arc::new(replay.users().clone());
             }
             self.update_catalogue(has_other_users, |known| {
-                Some(self.with_own_removal(catalogue))
-                    .filter(|new| **new != *known)
-                    .map(Cow::into_owned)
+                match self.with_own_removal(&catalogue) {
+                    Cow::Borrowed(new) => {
+                        (!std::ptr::eq(new, known)).then(|| Arc::clone(&catalogue))
+                    }
+                    Cow::Owned(new) => (new != *known).then(|| Arc::new(new)),
+                }
             });
         }
         *self.0.halt_reason.lock() = None;
@@ -237,12 +241,12 @@ impl Control {
     fn update_catalogue(
         &self,
         has_other_users: bool,
-        change: impl FnOnce(&Catalogue) -> Option<Catalogue>,
+        change: impl FnOnce(&Catalogue) -> Option<Arc<Catalogue>>,
     ) {
         let is_news = self
             .0
             .with_restoring
-            .send_if_modified(|known| change(known).map(|new| *known = Arc::new(new)).is_some());
+            .send_if_modified(|known| change(known).map(|new| *known = new).is_some());
         self.0.catalogue.send_if_modified(|known| {
             if is_news {
                 let all = self.catalogue_with_restoring();
@@ -512,7 +516,7 @@ impl ControlApi for Control {
         self.0.is_removed.store(true, Ordering::Release);
         self.update_catalogue(false, |known| match self.with_own_removal(known) {
             Cow::Borrowed(_) => None,
-            Cow::Owned(updated) => Some(updated),
+            Cow::Owned(updated) => Some(Arc::new(updated)),
         });
     }
 }

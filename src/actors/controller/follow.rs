@@ -1,11 +1,16 @@
 //! Reads the committed records of the controller's Raft group in order, and publishes the resulting catalogue.
 
-use super::change::Control;
+use super::change::{CommandApplyResult, Control};
+use crate::actors::task::blocking_if_large;
 use crate::partition::handle::PartitionHandle;
+use duramen_api::control::ControlApi;
 use duramen_api::partition::{PartitionApi, ReadError};
-use duramen_metadata::cluster::{CatalogueLogReplayer, RecordReplayOutcome, ReplayError};
+use duramen_metadata::cluster::{
+    Catalogue, CatalogueLogReplayer, RecordReplayOutcome, ReplayError,
+};
 use duramen_metadata::{coverage_point, knob};
 use duramen_model::{Offset, Record};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The maximum number of records that are read before the catalogue is published again.
@@ -19,6 +24,9 @@ const RECOVERY_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// The number of records to wait before retrying a catalogue snapshot. A snapshot is valid only at the offset for which
 /// it was made, so it fails if another record is appended first.
 const SNAPSHOT_AGAIN_AFTER: u64 = 100;
+
+/// The approximate size of one partition or ACL in a record.
+const ITEM_BYTES: usize = 100;
 
 /// Applies committed records to the catalogue. Returns only if a record cannot be replayed.
 pub(super) async fn follow(control: Control) -> ReplayError {
@@ -39,9 +47,10 @@ pub(super) async fn follow(control: Control) -> ReplayError {
         match handle.read_records(replay.next(), RECORDS_MAX, BYTES_MAX).await {
             Ok(records) if records.is_empty() => tokio::time::sleep(RETRY_AFTER).await,
             Ok(records) => {
-                if let Err(error) = apply_records(&control, &mut replay, records) {
-                    return error;
-                }
+                replay = match apply_and_publish(&control, replay, records).await {
+                    Ok(advanced) => advanced,
+                    Err(error) => return error,
+                };
                 if let Some(written_at) = replay.snapshot_offset() {
                     handle.release_before(written_at);
                 }
@@ -61,38 +70,82 @@ pub(super) async fn follow(control: Control) -> ReplayError {
         // This knob shares its name with the snapshot threshold, because neither has an effect without the other.
         let again_after = knob!("controller.snapshot-commands", SNAPSHOT_AGAIN_AFTER, [4, 10]);
         let is_new = replay.next() >= snapshot_proposed_at.plus(again_after);
-        if replay.next() >= end
-            && is_new
-            && control.leads()
-            && let Some(record) = replay.snapshot_due()
-        {
+        if replay.next() < end || !is_new || !control.leads() {
+            continue;
+        }
+        // A snapshot that is proposed late is harmless, because it is valid only at its own offset.
+        let proposer = control.clone();
+        let proposing = blocking_if_large(item_count(&replay), move || {
+            let is_proposed = propose_snapshot_if_due(&proposer, &replay);
+            (replay, is_proposed)
+        });
+        let (unchanged, is_proposed) = proposing.await;
+        replay = unchanged;
+        if is_proposed {
             snapshot_proposed_at = replay.next();
-            control.propose_snapshot(record.encode());
             coverage_point!("controller.snapshot-proposed");
         }
     }
 }
 
-fn apply_records(
+fn propose_snapshot_if_due(control: &Control, replay: &CatalogueLogReplayer) -> bool {
+    let Some(record) = replay.snapshot_due() else { return false };
+    control.propose_snapshot(record.encode());
+    true
+}
+
+/// Returns the number of partitions and ACLs, which determines the cost of copying the catalogue.
+fn item_count(replay: &CatalogueLogReplayer) -> usize {
+    replay.catalogue().map_or(0, |it| it.partition_count() + it.access.policy.count())
+}
+
+async fn apply_and_publish(
     control: &Control,
+    mut replay: CatalogueLogReplayer,
+    records: Vec<(Offset, Record)>,
+) -> Result<CatalogueLogReplayer, ReplayError> {
+    let values = records.iter().filter_map(|(_, record)| record.value.as_ref());
+    let bytes: usize = values.map(|value| value.len()).sum();
+    let published = control.catalogue_with_restoring();
+    let applying = blocking_if_large(item_count(&replay) + bytes / ITEM_BYTES, move || {
+        let applied = apply_records(&mut replay, records, published);
+        (replay, applied)
+    });
+    let (replay, AppliedRecords { catalogue, outcomes, result }) = applying.await;
+    // Publish only here, because the other thread keeps running if this actor is restarted.
+    control.publish(&replay, catalogue, outcomes);
+    result.map(|()| replay)
+}
+
+struct AppliedRecords {
+    /// A copy of the resulting catalogue. If that equals the published one, this is the same allocation.
+    catalogue: Option<Arc<Catalogue>>,
+    outcomes: Vec<(Offset, CommandApplyResult)>,
+    result: Result<(), ReplayError>,
+}
+
+fn apply_records(
     replay: &mut CatalogueLogReplayer,
     records: Vec<(Offset, Record)>,
-) -> Result<(), ReplayError> {
+    published: Arc<Catalogue>,
+) -> AppliedRecords {
     let mut outcomes = Vec::new();
-    let mut stopped = Ok(());
+    let mut result = Ok(());
     for (offset, record) in records {
         let value = record.value.unwrap_or_default();
         match replay.apply_record(offset, &value) {
             Ok(RecordReplayOutcome::Applied(outcome)) => outcomes.push((offset, outcome)),
             Ok(RecordReplayOutcome::Skipped) => {}
             Err(error) => {
-                stopped = Err(error);
+                result = Err(error);
                 break;
             }
         }
     }
-    control.publish(replay, outcomes);
-    stopped
+    let catalogue = replay
+        .catalogue()
+        .map(|new| if *new == *published { published } else { Arc::new(new.clone()) });
+    AppliedRecords { catalogue, outcomes, result }
 }
 
 /// Waits until the log has been recovered. Its start and end offsets are unknown until then.

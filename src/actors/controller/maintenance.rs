@@ -2,6 +2,7 @@
 //! leads. The controller's leader also plans the placement of replicas, and sets the members of its own Raft group.
 
 use super::change::Control;
+use crate::actors::task::blocking_if_large;
 use crate::raft::Membership;
 use duramen_api::control::{ControlApi, ControlError};
 use duramen_metadata::cluster::planner::{ControllerTargets, PlannerInputs};
@@ -157,8 +158,12 @@ impl ClusterMaintenanceTask {
         {
             return;
         }
-        self.balance.scope = self.balancer.update_with(&catalogue, &inputs, now);
+        self.update_balancer(&catalogue, &inputs, now).await;
         let mut steps = self.plan_steps(&catalogue, &inputs, now).await;
+        if self.controller_term() != self.confirmed_term {
+            // Another node may have led the controller while this one was planning.
+            return;
+        }
         steps.extend(raised.map(|protocol| Command::RaiseProtocol { protocol }));
         if steps.is_empty() {
             self.last_empty_plan = Some(EmptyPlan { catalogue, inputs, made_at: now });
@@ -200,21 +205,40 @@ impl ClusterMaintenanceTask {
         info!(self.logger, "placement"; "step" => ?step, "node" => name);
     }
 
+    async fn update_balancer(
+        &mut self,
+        catalogue: &Arc<Catalogue>,
+        inputs: &PlannerInputs,
+        now: Duration,
+    ) {
+        let mut balancer = std::mem::take(&mut self.balancer);
+        let catalogue = Arc::clone(catalogue);
+        let inputs = inputs.clone();
+        let updating = blocking_if_large(catalogue.partition_count(), move || {
+            let scope = balancer.update_with(&catalogue, &inputs, now);
+            (balancer, scope)
+        });
+        (self.balancer, self.balance.scope) = updating.await;
+    }
+
     /// Plans the next placement steps. Repairs come first, and never wait for other nodes to report their usage.
     async fn plan_steps(
         &mut self,
-        catalogue: &Catalogue,
+        catalogue: &Arc<Catalogue>,
         inputs: &PlannerInputs,
         now: Duration,
     ) -> Vec<Command> {
-        let plan = |catalogue: &Catalogue, balance: &BalanceParameters| {
-            inputs.plan(catalogue, balance, STEPS_MAX)
+        let plan = |catalogue: Arc<Catalogue>, balance: BalanceParameters| {
+            let inputs = inputs.clone();
+            blocking_if_large(catalogue.partition_count(), move || {
+                inputs.plan(&catalogue, &balance, STEPS_MAX)
+            })
         };
-        let repairs = plan(catalogue, &ClusterBalancingMode::Nothing.into());
+        let repairs = plan(Arc::clone(catalogue), ClusterBalancingMode::Nothing.into()).await;
         if !repairs.is_empty() || self.balance.scope == ClusterBalancingMode::Nothing {
             return repairs;
         }
-        let moves = plan(catalogue, &self.balance);
+        let moves = plan(Arc::clone(catalogue), self.balance.clone()).await;
         let is_recent = self.measured_at.is_some_and(|at| now.saturating_sub(at) < USAGE_AGE_MAX);
         if moves.is_empty() || is_recent {
             return moves;
@@ -225,7 +249,7 @@ impl ClusterMaintenanceTask {
             self.balance.usage = usage;
         }
         // Plan with the latest catalogue, because it may have changed while the usage statistics were being collected.
-        plan(&self.control.catalogue_with_restoring(), &self.balance)
+        plan(self.control.catalogue_with_restoring(), self.balance.clone()).await
     }
 
     fn log_failure(&self, what: &'static str, error: &ControlError) {
@@ -289,24 +313,13 @@ impl ClusterMaintenanceTask {
     }
 
     /// Sends the controller the actual members of each Raft group that this node leads, if the catalogue differs.
-    async fn report(&self, catalogue: &Catalogue) {
-        // A removed replica is deleted as soon as this report is applied, so no crash may bring back the old members.
-        let led = self.control.parts().leadership.led_here_with_saved_members();
-        // Walk the catalogue once, and binary-search `led`, which is sorted by group id. Searching the catalogue for
-        // each Raft group instead would take quadratic time.
-        let partitions = catalogue.partitions().map(|(group, .., known)| (group, Some(known)));
-        let all = std::iter::once((GroupId::CONTROLLER, None)).chain(partitions);
-        let news = all.filter_map(|(group, placement)| {
-            let (_, known) = &led[led.binary_search_by_key(&group, |(group, _)| *group).ok()?];
-            changed_group_report(
-                catalogue,
-                group,
-                placement,
-                known.term,
-                known.led_here.as_deref()?,
-            )
-        });
-        let groups: Vec<GroupReport> = news.take(REPORTS_MAX).collect();
+    async fn report(&self, catalogue: &Arc<Catalogue>) {
+        let control = self.control.clone();
+        let catalogue = Arc::clone(catalogue);
+        let partitions = catalogue.partition_count();
+        let groups =
+            blocking_if_large(partitions, move || changed_group_reports(&control, &catalogue))
+                .await;
         if groups.is_empty() {
             return;
         }
@@ -331,7 +344,7 @@ impl EmptyPlan {
         inputs: &PlannerInputs,
         now: Duration,
     ) -> bool {
-        let partitions: usize = catalogue.topics.values().map(|topic| topic.partitions.len()).sum();
+        let partitions = catalogue.partition_count();
         let is_recent = now < self.made_at + REPLAN_AFTER_PER_PARTITION * partitions as u32;
         let is_similar = || {
             self.inputs.snapshot.has_same_conditions(&inputs.snapshot)
@@ -366,6 +379,21 @@ impl PendingProtocolUpgrade {
     fn due(&self, after: Duration) -> Option<u32> {
         self.protocol.filter(|_| self.last_seen_at.saturating_sub(self.first_seen_at) >= after)
     }
+}
+
+/// Returns the reports of the Raft groups that this node leads, as far as they would change the catalogue.
+fn changed_group_reports(control: &Control, catalogue: &Catalogue) -> Vec<GroupReport> {
+    // A removed replica is deleted as soon as this report is applied, so no crash may bring back the old members.
+    let led = control.parts().leadership.led_here_with_saved_members();
+    // Walk the catalogue once, and binary-search `led`, which is sorted by group id. Searching the catalogue for
+    // each Raft group instead would take quadratic time.
+    let partitions = catalogue.partitions().map(|(group, .., known)| (group, Some(known)));
+    let all = std::iter::once((GroupId::CONTROLLER, None)).chain(partitions);
+    let news = all.filter_map(|(group, placement)| {
+        let (_, known) = &led[led.binary_search_by_key(&group, |(group, _)| *group).ok()?];
+        changed_group_report(catalogue, group, placement, known.term, known.led_here.as_deref()?)
+    });
+    news.take(REPORTS_MAX).collect()
 }
 
 /// Returns the membership report for a Raft group, or `None` if the report would not change the catalogue. `placement`
@@ -462,7 +490,8 @@ mod tests {
             clock: Arc::new(SystemClock::new()),
             logger: logger.clone(),
         });
-        control.publish(&founded_cluster(), Vec::new());
+        let replay = founded_cluster();
+        control.publish(&replay, replay.catalogue().cloned().map(Arc::new), Vec::new());
         assert!(control.catalogue().is_founded());
         ClusterMaintenanceTask::new(control, logger)
     }

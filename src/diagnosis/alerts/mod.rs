@@ -110,9 +110,16 @@ impl AlertEvaluator {
             tokio::time::sleep(self.settings.interval).await;
             let step = task::TracedTaskStep::named("JudgeAlerts");
             stops.observe(self.explainer.groups.view.stopped(), self.clock.monotonic());
+            let evaluator = self.clone();
+            let partitions = self.control.catalogue().partition_count();
+            let diagnosing = task::blocking_if_large(partitions, move || {
+                let findings = evaluator.diagnose_partitions(&mut watches, &stops);
+                (findings, watches, stops)
+            });
+            let findings;
+            (findings, watches, stops) = diagnosing.await;
             let mut alerts = Alerts::clone(&self.metrics.alerts.load());
-            let mut changed =
-                alerts.update(self.diagnose_partitions(&mut watches, &stops), self.clock.wall());
+            let mut changed = alerts.update(findings, self.clock.wall());
             for alert in alerts.active.values_mut().chain(&mut changed) {
                 if let Cause::LaggingFollower(node) = alert.worst.cause {
                     alert.client = Some(self.control.catalogue().node_name(node));

@@ -17,7 +17,6 @@ use crate::replicas::partition::SharedReplicaDeps;
 use crate::tree::task::{self, TracedTaskStep};
 use duramen_api::conditions::{NodeHealthTable, NodeImpairment, NodeSelfReportedHealth};
 use duramen_api::control::until_catalogue;
-use duramen_api::partition::PartitionState;
 use duramen_frontends::cluster::ClusterView;
 use duramen_metadata::cluster::Catalogue;
 use duramen_metadata::cluster::view::NodeStatusReport;
@@ -26,12 +25,14 @@ use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::{GroupId, NodeId};
 use duramen_observe::alerts::Cause;
 use duramen_supervision::{ActorPath, State, Supervisor, TreeHandle};
+use futures_util::future::{Fuse, FusedFuture, FutureExt};
 use peers::LastingDifference;
 use replicas::{HostedReplica, ReplicaMeter};
 use slog::{Logger, info, warn};
 use stall::{LeaderEligibilityBackoff, StallDetector};
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::time::MissedTickBehavior;
@@ -110,6 +111,7 @@ impl NodeConditionMonitor {
         let mut condition = NodeSelfReportedHealth::default();
         let mut status = NodeStatusReport::default();
         let mut meter = ReplicaMeter::default();
+        let mut scan = pin!(Fuse::terminated());
         let mut broken_link = LastingDifference::default();
         let mut not_serving = LastingDifference::default();
         let mut runs_services = true;
@@ -136,12 +138,23 @@ impl NodeConditionMonitor {
                 && self.metrics.alerts.load().active.contains_key(&Cause::SlowDisk);
             condition.ports_out_of_service = actors.ports_out_of_service();
             condition.damaged_replicas = self.metrics.checker.damaged_groups();
-            if round.is_multiple_of(ROUNDS_PER_REPLICA_SCAN) {
-                let hosted = self.hosted_replicas();
-                condition.is_disk_full = self.context.space.is_full();
-                replicas::add_failures(&hosted, &mut condition);
-                if self.has_peers() {
-                    status.replicas = Arc::new(meter.measure(&hosted, now));
+            if round.is_multiple_of(ROUNDS_PER_REPLICA_SCAN) && scan.is_terminated() {
+                let has_peers = self.has_peers();
+                let mut meter = std::mem::take(&mut meter);
+                let scanning = self.scan_replicas(move |hosted| {
+                    let mut failures = NodeSelfReportedHealth::default();
+                    replicas::add_failures(hosted, &mut failures);
+                    (failures, has_peers.then(|| meter.measure(hosted, now)), meter)
+                });
+                scan.set(scanning.fuse());
+            }
+            // Do not wait for the scan, because a stalled disk may occupy all blocking threads.
+            if let Some((failures, statuses, updated_meter)) = scan.as_mut().now_or_never() {
+                meter = updated_meter;
+                condition.is_disk_full = failures.is_disk_full || self.context.space.is_full();
+                condition.failed_replicas = failures.failed_replicas;
+                if let Some(statuses) = statuses {
+                    status.replicas = Arc::new(statuses);
                     runs_services = actors.runs_services(&self.view.control.catalogue())
                         && !condition.failed_replicas.contains(&GroupId::CONTROLLER);
                 }
@@ -169,6 +182,16 @@ impl NodeConditionMonitor {
         self.view.control.catalogue().nodes.len() > 1
     }
 
+    /// Calls `scan` with this node's replicas, on another thread if they may be many.
+    async fn scan_replicas<T: Send + 'static>(
+        &self,
+        scan: impl FnOnce(&[HostedReplica]) -> T + Send + 'static,
+    ) -> T {
+        let monitor = self.clone();
+        let partitions = self.view.control.catalogue().partition_count();
+        task::blocking_if_large(partitions, move || scan(&monitor.hosted_replicas())).await
+    }
+
     fn hosted_replicas(&self) -> Vec<HostedReplica> {
         let partitions = self.metrics.partitions.all().into_iter();
         let partitions = partitions.map(|(_, _, local)| {
@@ -185,13 +208,8 @@ impl NodeConditionMonitor {
         loop {
             let space = Arc::clone(&self.context.space);
             let room_bytes = task::blocking(move || space.room_for_records()).await;
-            let hosted = self.hosted_replicas();
-            let started = || hosted.iter().filter_map(|(_, handle)| handle.as_ref());
-            // The files of a replica that is still starting would count as a smaller disk.
-            let is_starting =
-                started().any(|handle| handle.state().0 == PartitionState::Recovering);
-            if let (Ok(room_bytes), false) = (room_bytes, is_starting) {
-                let used_bytes: u64 = started().filter_map(replicas::size_bytes).sum();
+            let used_bytes = self.scan_replicas(replicas::total_bytes).await;
+            if let (Ok(room_bytes), Some(used_bytes)) = (room_bytes, used_bytes) {
                 capacity_bytes.set(Some(replicas::rounded(used_bytes.saturating_add(room_bytes))));
             }
             let pause =

@@ -47,6 +47,13 @@ pub(super) fn size_bytes(replica: &PartitionHandle) -> Option<u64> {
     replica.published().size_bytes().map(rounded)
 }
 
+/// Returns the size of all replicas, or `None` while one is starting, because its files would count as a smaller disk.
+pub(super) fn total_bytes(replicas: &[HostedReplica]) -> Option<u64> {
+    let started = || replicas.iter().filter_map(|(_, handle)| handle.as_ref());
+    let is_starting = started().any(|handle| handle.state().0 == PartitionState::Recovering);
+    (!is_starting).then(|| started().filter_map(size_bytes).sum())
+}
+
 #[derive(Debug, Default)]
 pub(super) struct ReplicaMeter {
     log_ends: BTreeMap<GroupId, LogEndSamples>,

@@ -134,6 +134,8 @@ impl GroupMetrics {
         let (now, wall_time) = self.now();
         let mut consumer_groups = Vec::new();
         for ((name, description), partitions) in described.into_iter().zip(partitions) {
+            // Offset commits share this thread, so they must not wait for all groups.
+            tokio::task::yield_now().await;
             match description {
                 DescribedConsumerOrShareGroup::Share(group) => {
                     gathered.add_share_series(&name, &group, &partitions, wall_time);
@@ -154,6 +156,7 @@ impl GroupMetrics {
         });
         let mut room = LAG_HISTORIES_MAX;
         for (name, group, partitions) in consumer_groups {
+            tokio::task::yield_now().await;
             if let Some(left) = room.checked_sub(partitions.len()) {
                 room = left;
                 gathered.update_group(&before, name, &group, &partitions, now, wall_time);

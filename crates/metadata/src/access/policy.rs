@@ -251,7 +251,8 @@ impl Policy {
     }
 
     /// Returns the number of ACLs and role assignments.
-    pub(crate) fn count(&self) -> usize {
+    #[doc(hidden)]
+    pub fn count(&self) -> usize {
         self.rules.len() + self.members.len()
     }
 

@@ -206,6 +206,12 @@ impl Catalogue {
         !self.cluster_id.is_empty()
     }
 
+    /// Returns the number of partitions of all topics.
+    #[doc(hidden)]
+    pub fn partition_count(&self) -> usize {
+        self.topics.values().map(|topic| topic.partitions.len()).sum()
+    }
+
     /// Returns all partitions, each with its Raft group id, its topic and its placement.
     pub fn partitions(&self) -> impl Iterator<Item = (GroupId, &TopicName, &Topic, &Placement)> {
         self.topics.iter().flat_map(|(name, topic)| {

@@ -33,6 +33,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
+/// The maximum number of timers that fire before other tasks get the control thread. Actors that started together are
+/// also checked together, and there may be tens of thousands.
+const TIMERS_PER_TURN_MAX: usize = 256;
+
 type CommandReplySender = oneshot::Sender<Result<(), TreeError>>;
 
 /// The sending end of the tree's input channel.
@@ -309,7 +313,10 @@ impl SupervisionTree {
     fn fire_timers(&mut self) {
         let now = self.now();
         let samples = &mut ThreadSamples::default();
-        while self.timers.peek().is_some_and(|Reverse((at, _))| *at <= now) {
+        for _ in 0..TIMERS_PER_TURN_MAX {
+            if self.timers.peek().is_none_or(|Reverse((at, _))| *at > now) {
+                return;
+            }
             let Some(Reverse((_, timer))) = self.timers.pop() else { return };
             match timer {
                 SupervisionTimerEvent::Wake { supervisor } => {
