@@ -241,6 +241,7 @@ const EXAMPLES: &[(&str, &str)] = &[
         "\
   duramen quota set alice --write-bytes 1MiB --read-bytes 4MiB
   duramen quota set --default --write-bytes 10MiB       for each client without its own quota
+  duramen quota copies 20MiB                            for new and lagging replicas
   duramen quota list
   duramen quota delete alice",
     ),

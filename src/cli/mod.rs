@@ -168,7 +168,7 @@ enum Command {
     Acl(acl::AclArgs),
     /// Add, list and delete password-authenticated users.
     User(user::UserArgs),
-    /// Limit a user's read and write rates, in bytes per second.
+    /// Limit the bytes per second of users and of replica copies.
     Quota(quota::QuotaArgs),
     /// Create access tokens, and the keys that sign and verify them.
     Token(token::TokenCommandArgs),

@@ -4,6 +4,7 @@
 use duramen_api::control::{Answering, ControlApi, ControlError};
 use duramen_frontends::cluster::await_and_audit;
 use duramen_frontends::net::authenticator::CallerAuthorizer;
+use duramen_metadata::cluster::options::OptionChange;
 use duramen_metadata::cluster::{Outcome, QuotaChange, UserChange, Users};
 use std::sync::Arc;
 use std::time::Duration;
@@ -52,6 +53,18 @@ pub(crate) async fn change_quota(
         time,
     )
     .await
+}
+
+/// Changes an option of the cluster on a client's behalf, with `time` as the timeout.
+pub(crate) async fn change_option(
+    control: &dyn ControlApi,
+    auth: &CallerAuthorizer,
+    change: OptionChange,
+    time: Duration,
+) -> Result<(), ControlError> {
+    let what = change.to_string();
+    let response = control.change_option(auth.on_behalf(), change);
+    audit_and_await_change(control, auth, what, response, time).await
 }
 
 /// Records a change to a user or quota in the audit log, and waits until the change takes effect on this node.

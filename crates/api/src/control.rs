@@ -2,6 +2,7 @@
 
 use super::partition::PartitionStatus;
 use bytes::Bytes;
+use duramen_metadata::cluster::options::OptionChange;
 use duramen_metadata::cluster::{
     Catalogue, Command, NodeReport, OnBehalf, Outcome, QuotaChange, Rejection, UserChange, Users,
 };
@@ -112,6 +113,13 @@ pub trait ControlApi: Send + Sync + fmt::Debug {
     /// be read with [`ControlApi::users`].
     fn change_quota(&self, _by: Option<OnBehalf>, _change: QuotaChange) -> Answering<Outcome> {
         let message = "this node belongs to no cluster, and stores no quotas".into();
+        Box::pin(std::future::ready(Err(ControlError::Invalid { message })))
+    }
+
+    /// Changes an option of the cluster, like [`ControlApi::change_quota`].
+    #[doc(hidden)]
+    fn change_option(&self, _by: Option<OnBehalf>, _change: OptionChange) -> Answering<Outcome> {
+        let message = "this node belongs to no cluster, and stores no options of one".into();
         Box::pin(std::future::ready(Err(ControlError::Invalid { message })))
     }
 

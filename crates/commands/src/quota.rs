@@ -1,13 +1,14 @@
-//! `duramen quota`: manages the per-user limits on bytes written and read per second, through `duramen.v1.Admin`.
+//! `duramen quota`: manages the limits on bytes per second, for users and for copies of replicas.
 
-use crate::Failure;
 use crate::support::admin::ClusterCommonArgs;
 use crate::support::table::{align, dash};
+use crate::{Failure, FailureClass};
 use clap::{ArgGroup, Args, Subcommand};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::DetailedReason;
 use duramen_model::escape::one_line;
 use duramen_ops::settings::ByteSize;
+use tonic::Code;
 
 /// Arguments of `duramen quota`.
 #[derive(Debug, Args)]
@@ -29,6 +30,17 @@ enum QuotaCommand {
         /// Maximum record bytes read per second, such as 4MiB; `none` removes the limit.
         #[arg(long, value_name = "SIZE", value_parser = rate, group = "rates")]
         read_bytes: Option<u64>,
+        #[command(flatten)]
+        common: ClusterCommonArgs,
+    },
+    /// Limit the rate at which each node copies records for new and lagging replicas.
+    ///
+    /// Without a limit, copies use the bandwidth that other traffic leaves. A replica that its partition needs for a
+    /// majority is never slowed down.
+    Copies {
+        /// Maximum bytes per second, such as 20MiB; `none` removes the limit.
+        #[arg(value_name = "SIZE", value_parser = copy_rate)]
+        bytes_per_second: u64,
         #[command(flatten)]
         common: ClusterCommonArgs,
     },
@@ -68,6 +80,10 @@ fn rate(text: &str) -> Result<u64, String> {
     }
 }
 
+fn copy_rate(text: &str) -> Result<u64, String> {
+    rate(text).map_err(|_| "expected a size above zero, such as 20MiB, or none".into())
+}
+
 /// Runs the subcommand.
 pub fn run(args: QuotaArgs) -> Result<(), Failure> {
     match args.command {
@@ -77,9 +93,13 @@ pub fn run(args: QuotaArgs) -> Result<(), Failure> {
                 is_default: user_args.default,
                 write_bytes_per_second: write_bytes,
                 read_bytes_per_second: read_bytes,
+                copy_bytes_per_second: None,
             };
             let quota = common.request_blocking(async |admin| admin.set_quota(request).await)?;
             common.output_format.print(&quota, sentence)
+        }
+        QuotaCommand::Copies { bytes_per_second, common } => {
+            set_copy_rate(bytes_per_second, &common)
         }
         QuotaCommand::Delete { user_args, common } => {
             let user = user_args.name.unwrap_or_default();
@@ -99,6 +119,29 @@ pub fn run(args: QuotaArgs) -> Result<(), Failure> {
             common.output_format.print(&listed, table)
         }
     }
+}
+
+fn set_copy_rate(rate: u64, common: &ClusterCommonArgs) -> Result<(), Failure> {
+    let request = pb::SetQuotaRequest { copy_bytes_per_second: Some(rate), ..Default::default() };
+    let is_supported =
+        common.request_blocking(async |admin| match admin.set_quota(request).await {
+            // An older node ignores the rate, and so finds the request empty.
+            Err(error) if error.code() == Some(Code::InvalidArgument) => Ok(false),
+            outcome => outcome.map(|_| true),
+        })?;
+    if !is_supported {
+        let error = "this node cannot store a quota for copies".to_owned();
+        return Err(Failure::new(FailureClass::Unavailable, error)
+            .advice("upgrade all nodes, then run `duramen cluster finish-upgrade`"));
+    }
+    let rate = (rate > 0).then_some(rate);
+    let json = serde_json::json!({ "copy_bytes_per_second": rate });
+    common.output_format.print(&json, |_| copy_sentence(rate))
+}
+
+fn copy_sentence(rate: Option<u64>) -> String {
+    let limit = rate.map_or_else(|| "no limit".to_owned(), per_second);
+    format!("the quota for copies of replicas on each node: {limit}\n")
 }
 
 fn with_advice(failure: Failure) -> Failure {
@@ -125,8 +168,10 @@ fn sentence(quota: &pb::UserQuota) -> String {
 }
 
 fn table(listed: &pb::ListQuotasResponse) -> String {
+    let copies = listed.copy_bytes_per_second.map(|rate| copy_sentence(Some(rate)));
     if listed.quotas.is_empty() {
-        return "no quotas; `duramen quota set USER --write-bytes 1MiB` sets one\n".into();
+        let hint = "no quotas; `duramen quota set USER --write-bytes 1MiB` sets one\n";
+        return copies.unwrap_or_else(|| hint.into());
     }
     let mut rows = vec![["USER", "WRITE", "READ"].map(str::to_owned).to_vec()];
     for quota in &listed.quotas {
@@ -135,7 +180,7 @@ fn table(listed: &pb::ListQuotasResponse) -> String {
             .map(|rate| rate.map_or_else(dash, per_second));
         rows.push(vec![user, write, read]);
     }
-    align(&rows)
+    format!("{}{}", align(&rows), copies.unwrap_or_default())
 }
 
 #[cfg(test)]
@@ -156,7 +201,8 @@ mod tests {
         let text = "the quota of ada on each node: 1MiB/s for writing, the default for reading\n";
         assert_eq!(sentence(&ada), text);
         assert!(sentence(&default).ends_with("no limit for reading\n"));
-        let text = table(&pb::ListQuotasResponse { quotas: vec![default, ada] });
+        let text =
+            table(&pb::ListQuotasResponse { quotas: vec![default, ada], ..Default::default() });
         assert_eq!(text, "USER       WRITE   READ\n(default)  1MiB/s  -\nada        1MiB/s  -\n");
     }
 }

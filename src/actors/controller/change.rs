@@ -12,6 +12,7 @@ use duramen_api::control::{
 use duramen_api::leadership::Leadership;
 use duramen_api::partition::{PartitionApi, PendingAck, ProduceError, ReadError};
 use duramen_api::presence::{Connections, PresenceBoard};
+use duramen_metadata::cluster::options::{ControllerRecord, OptionChange};
 use duramen_metadata::cluster::planner::nodes_to_avoid;
 use duramen_metadata::cluster::view::ClusterSnapshot;
 use duramen_metadata::cluster::{
@@ -222,6 +223,8 @@ impl Control {
             self.0.parts.leadership.cluster_time().follow(&catalogue, self.is_current());
             let has_other_users = self.users().generation != replay.users().generation;
             if has_other_users {
+                let copy_rate = replay.users().options().copy_bytes_per_second;
+                self.0.parts.leadership.copies().limiter().set_rate(copy_rate);
                 *self.0.users.lock() = Arc::new(replay.users().clone());
             }
             self.update_catalogue(has_other_users, |known| {
@@ -473,7 +476,7 @@ impl ControlApi for Control {
     fn change_for(&self, by: Option<OnBehalf>, command: Command) -> Answering<Outcome> {
         let control = self.clone();
         let record = CatalogueRecord::Command { command, absent: Vec::new(), by };
-        Box::pin(async move { control.change_anywhere(record).await })
+        Box::pin(async move { control.change_anywhere(record.into()).await })
     }
 
     fn has_applied_own_changes(&self) -> bool {
@@ -486,14 +489,20 @@ impl ControlApi for Control {
 
     fn change_users(&self, by: Option<OnBehalf>, change: UserChange) -> Answering<Outcome> {
         let control = self.clone();
-        Box::pin(
-            async move { control.change_anywhere(CatalogueRecord::Users { change, by }).await },
-        )
+        Box::pin(async move {
+            control.change_anywhere(CatalogueRecord::Users { change, by }.into()).await
+        })
     }
 
     fn change_quota(&self, by: Option<OnBehalf>, change: QuotaChange) -> Answering<Outcome> {
         let control = self.clone();
         let record = CatalogueRecord::Quota { change, by };
+        Box::pin(async move { control.change_anywhere(record.into()).await })
+    }
+
+    fn change_option(&self, by: Option<OnBehalf>, change: OptionChange) -> Answering<Outcome> {
+        let control = self.clone();
+        let record = ControllerRecord::Options { change, by };
         Box::pin(async move { control.change_anywhere(record).await })
     }
 

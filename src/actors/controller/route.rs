@@ -4,6 +4,7 @@ use super::change::{Control, POLL_INTERVAL, unavailable};
 use bytes::Bytes;
 use duramen_api::control::{Answered, ControlApi, ControlError, Joined, NodeJoinRequest};
 use duramen_client::wire::notes::two_replicas_warning;
+use duramen_metadata::cluster::options::ControllerRecord;
 use duramen_metadata::cluster::{
     CLUSTER_NODES_MAX, CatalogueRecord, Command, ForwardedCommandResponse, NodeState, Outcome,
     Rejection, RejectionKind,
@@ -35,7 +36,7 @@ fn replication_set_by(record: &CatalogueRecord) -> Option<(&str, u32)> {
 impl Control {
     pub(super) async fn change_anywhere(
         &self,
-        record: CatalogueRecord,
+        record: ControllerRecord,
     ) -> Result<Outcome, ControlError> {
         let _permit = self.admit()?;
         let mut leaders = self.parts().leadership.changes();
@@ -51,11 +52,9 @@ impl Control {
                     return Err(rejection.into());
                 }
                 Ok(Ok(response)) => {
-                    // The warning is logged here, because neither Kafka's responses nor gRPC's can carry a warning.
-                    if let Some(warning) = two_replicas_warning(replication_set_by(&record)) {
-                        warn!(self.parts().logger, "a topic has two replicas"; "advice" => warning);
+                    if let ControllerRecord::Catalogue(record) = &record {
+                        self.log_warnings(record);
                     }
-                    self.warn_of_settings_out_of_range(&record);
                     let end = response.offset.next();
                     if !self.wait_until_applied(end).await {
                         self.record_unapplied_change(end);
@@ -87,6 +86,14 @@ impl Control {
         Err(unavailable(format!("{reason}; nothing was changed: check `duramen cluster status`")))
     }
 
+    /// Logs the warnings about a change, because neither Kafka's responses nor gRPC's can carry them.
+    fn log_warnings(&self, record: &CatalogueRecord) {
+        if let Some(warning) = two_replicas_warning(replication_set_by(record)) {
+            warn!(self.parts().logger, "a topic has two replicas"; "advice" => warning);
+        }
+        self.warn_of_settings_out_of_range(record);
+    }
+
     /// Waits until this node has applied the controller's records before `end`. Returns `false` on timeout. Also
     /// returns `false` as soon as this node's disk stalls, because no records can be applied during a stall.
     async fn wait_until_applied(&self, end: Offset) -> bool {
@@ -105,10 +112,15 @@ impl Control {
     /// Makes one attempt to change the catalogue through the controller's leader, which may be this node.
     async fn change_once(
         &self,
-        record: CatalogueRecord,
+        record: ControllerRecord,
     ) -> Result<ForwardedCommandResponse, ControlError> {
-        let founds =
-            matches!(record, CatalogueRecord::Command { command: Command::Found { .. }, .. });
+        let founds = matches!(
+            record,
+            ControllerRecord::Catalogue(CatalogueRecord::Command {
+                command: Command::Found { .. },
+                ..
+            })
+        );
         if !self.catalogue().is_founded() && !founds {
             return Err(unavailable("this node does not know its cluster's catalogue yet"));
         }
@@ -119,29 +131,10 @@ impl Control {
             unavailable("this node is not a member of a cluster yet: it is still joining")
         })?;
         let mut addr = self.leader_addr()?;
-        let (cluster_id, protocol) = {
-            let catalogue = self.catalogue();
-            (catalogue.cluster_id.clone(), catalogue.protocol)
-        };
-        // Check on this node that the cluster protocol supports the command. A leader with an older release does not
-        // know the commands for users, quotas or Kafka ACLs, and could not return a useful error.
-        let record = match record {
-            CatalogueRecord::Command { command, by, .. } => {
-                self.check_case_conflict(&command)?;
-                if matches!(command, Command::Access(_)) {
-                    self.catalogue().check_protocol(&command)?;
-                }
-                CatalogueRecord::command(command, Vec::new(), by, protocol).encode()
-            }
-            of_quota @ CatalogueRecord::Quota { .. } => {
-                self.catalogue().check_stores_quotas()?;
-                of_quota.encode()
-            }
-            of_users => {
-                self.catalogue().check_stores_users()?;
-                of_users.encode()
-            }
-        };
+        let cluster_id = self.catalogue().cluster_id.clone();
+        // Check the protocol on this node too. A leader with an older release does not know the newer kinds of record,
+        // and could not return a useful error.
+        let record = self.encode_checked(record)?;
         for _ in 0..HOPS_MAX {
             let calls = &self.parts().calls;
             match calls.change(addr, cluster_id.clone(), me, record.clone()).await? {
@@ -161,24 +154,38 @@ impl Control {
         Err(unavailable("the controller's leader is changing"))
     }
 
+    /// Encodes a change, if the cluster protocol supports it.
+    fn encode_checked(&self, record: ControllerRecord) -> Result<Bytes, ControlError> {
+        let catalogue = self.catalogue();
+        match record {
+            ControllerRecord::Catalogue(CatalogueRecord::Command { command, by, .. }) => {
+                self.check_case_conflict(&command)?;
+                if matches!(command, Command::Access(_)) {
+                    catalogue.check_protocol(&command)?;
+                }
+                let record = CatalogueRecord::command(command, Vec::new(), by, catalogue.protocol);
+                return Ok(record.encode());
+            }
+            ControllerRecord::Catalogue(CatalogueRecord::Quota { .. }) => {
+                catalogue.check_stores_quotas()?
+            }
+            ControllerRecord::Catalogue(_) => catalogue.check_stores_users()?,
+            ControllerRecord::Options { ref change, .. } => change.check_protocol(&catalogue)?,
+        }
+        Ok(record.encode())
+    }
+
     /// Makes one attempt to change the catalogue locally, when this node is the controller's leader.
     async fn change_here_once(
         &self,
-        record: CatalogueRecord,
+        record: ControllerRecord,
     ) -> Result<ForwardedCommandResponse, ControlError> {
         let responses = match record {
-            CatalogueRecord::Command { command, by, .. } => {
+            ControllerRecord::Catalogue(CatalogueRecord::Command { command, by, .. }) => {
                 self.change_all(by, vec![command]).await?
             }
-            CatalogueRecord::Users { .. } => {
-                self.catalogue().check_stores_users()?;
-                self.commit(vec![record.encode()]).await?
-            }
-            CatalogueRecord::Quota { .. } => {
-                self.catalogue().check_stores_quotas()?;
-                self.commit(vec![record.encode()]).await?
-            }
-            CatalogueRecord::Snapshot { .. } => Vec::new(),
+            ControllerRecord::Catalogue(CatalogueRecord::Snapshot { .. }) => Vec::new(),
+            other => self.commit(vec![self.encode_checked(other)?]).await?,
         };
         responses.into_iter().next().ok_or_else(|| unavailable("nothing was proposed"))
     }
@@ -203,8 +210,8 @@ impl Control {
         command: Bytes,
     ) -> Result<Answered<Bytes>, ControlError> {
         let invalid = |message: String| ControlError::Invalid { message };
-        let record = match CatalogueRecord::decode(&command) {
-            Ok(CatalogueRecord::Snapshot { .. }) => {
+        let record = match ControllerRecord::decode(&command) {
+            Ok(ControllerRecord::Catalogue(CatalogueRecord::Snapshot { .. })) => {
                 return Err(invalid("a command is expected, not a snapshot".into()));
             }
             Ok(record) => record,

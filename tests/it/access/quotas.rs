@@ -12,9 +12,14 @@ use duramen::wire::pb::duramen::v1 as pb;
 use kafka_protocol::error::ResponseError as KafkaCode;
 use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use kafka_protocol::messages::describe_client_quotas_request::ComponentData;
+use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use kafka_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{
-    AlterClientQuotasRequest, DescribeClientQuotasRequest, ProduceRequest,
+    AlterClientQuotasRequest, DescribeClientQuotasRequest, DescribeConfigsRequest,
+    IncrementalAlterConfigsRequest, ProduceRequest,
 };
 use tonic::Code;
 
@@ -52,6 +57,7 @@ fn rates(user: &str, write: Option<u64>, read: Option<u64>) -> pb::SetQuotaReque
         is_default: user.is_empty(),
         write_bytes_per_second: write,
         read_bytes_per_second: read,
+        copy_bytes_per_second: None,
     }
 }
 
@@ -241,4 +247,60 @@ fn kafkas_clients_are_slowed_down_and_not_failed() {
         assert_eq!((code, bytes / large().len()), (0, batches), "{user}");
         assert_eq!(answer.throttle_time_ms > 0, is_slowed, "{user}");
     }
+}
+
+const THROTTLES: [&str; 2] =
+    ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
+const BROKER: i8 = 4;
+
+/// Sets or deletes the brokers' default throttles, and returns the error code.
+fn throttle(client: &mut Kafka, values: [Option<&'static str>; 2], is_trial: bool) -> i16 {
+    // Kafka's reassignment tool deletes this throttle too.
+    let of_log_dirs = [("replica.alter.log.dirs.io.max.bytes.per.second", None)];
+    let configs = THROTTLES.into_iter().zip(values).chain(of_log_dirs).map(|(name, value)| {
+        AlterableConfig::default()
+            .with_name(name.into())
+            .with_config_operation(i8::from(value.is_none()))
+            .with_value(value.map(Into::into))
+    });
+    let resource =
+        AlterConfigsResource::default().with_resource_type(BROKER).with_configs(configs.collect());
+    let request = IncrementalAlterConfigsRequest::default()
+        .with_resources(vec![resource])
+        .with_validate_only(is_trial);
+    block_on(client.ask(1, &request)).responses[0].error_code
+}
+
+fn throttles(client: &mut Kafka) -> Vec<String> {
+    let keys = THROTTLES.into_iter().map(Into::into).collect();
+    let resource = DescribeConfigsResource::default()
+        .with_resource_type(BROKER)
+        .with_configuration_keys(Some(keys));
+    let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
+    let configs = block_on(client.ask(4, &request)).results.remove(0).configs;
+    configs.into_iter().map(|config| config.value.unwrap().to_string()).collect()
+}
+
+#[test]
+fn kafkas_replication_throttles_are_the_quota_for_copies() {
+    let issuer = Issuer::new();
+    let cluster = three_nodes(&issuer);
+    let node = cluster.node(follower(&cluster));
+    let root = &mut signed_in(&issuer, node, "root");
+    let olga = &mut signed_in(&issuer, node, "olga");
+    let rates = [Some("9000000"), Some("7000000")];
+    assert_eq!(throttle(olga, rates, false), KafkaCode::ClusterAuthorizationFailed.code());
+    assert_eq!(throttle(root, [Some("0"), None], false), KafkaCode::InvalidConfig.code());
+    assert_eq!(throttle(root, rates, true), 0);
+    assert!(throttles(root).is_empty());
+
+    assert_eq!(throttle(root, rates, false), 0);
+    assert_eq!(throttles(root), ["7000000"; 2]);
+    let listed = block_on(issuer.admin(node.rpc_addr()).list_quotas(pb::ListQuotasRequest {}));
+    assert_eq!(listed.unwrap().copy_bytes_per_second, Some(7_000_000));
+    let audit = || std::fs::read_to_string(node.data_dir().join("audit/current.jsonl"));
+    until("it is audited", || audit().is_ok_and(|log| log.contains("quota for copies: 7000000")));
+
+    assert_eq!(throttle(root, [None; 2], false), 0);
+    assert!(throttles(root).is_empty());
 }

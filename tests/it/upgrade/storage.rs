@@ -83,7 +83,9 @@ fn assert_it_continues(nodes: &[Binary], fixture: &Path, protocol: u64) {
 fn assert_services_are_kept(node: &Binary, fixture: &Path) {
     assert_eq!(ask(node, &["consume", "orders", "--decode"]), b"{\"id\":1}\n");
     assert_eq!(ask(node, &["get", "counters", "hits"]), b"7\n");
-    assert_eq!(lines(&ask(node, &["quota", "list", "--json"]))[0], file(fixture, "quotas.json"));
+    let mut quotas = file(fixture, "quotas.json");
+    quotas["copy_bytes_per_second"] = serde_json::Value::Null;
+    assert_eq!(lines(&ask(node, &["quota", "list", "--json"]))[0], quotas);
     let workers = lines(&ask(node, &["group", "describe", "workers", "--json"])).remove(0);
     assert_eq!(workers["partitions"][0]["position"], 1, "{workers}");
     assert_eq!(records(node, "ticks-again", 0), expected(fixture, "ticks", 0));

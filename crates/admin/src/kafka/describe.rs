@@ -2,7 +2,7 @@
 
 use super::configs::{ConfigEdit, ConfigEdits, KafkaConfigEntry, TopicSettingsWithDefaults};
 use super::group_settings::{alter_group, configs_of_group, configured_groups};
-use super::operators::configs_of_node;
+use super::operators::{alter_node, configs_of_node};
 use super::topics::{check_may_change, until_current};
 use duramen_frontends::kafka::admin::{
     Code, KafkaError, KafkaSession, code_and_text, control_error_code, denial_error_code,
@@ -32,6 +32,9 @@ const GROUP: i8 = 32;
 const WITHOUT_SETTINGS: [i8; 2] = [8, 16];
 /// Kafka's `ConfigSource` code for a value that is set on a consumer or share group.
 const SOURCE_GROUP: i8 = 8;
+/// The codes for a value that was set at run time, on one broker and on all brokers.
+const SOURCE_NODE: i8 = 2;
+const SOURCE_ALL_NODES: i8 = 3;
 /// Kafka's codes for the operations of `IncrementalAlterConfigs`.
 const SET: i8 = 0;
 const DELETE: i8 = 1;
@@ -107,7 +110,7 @@ async fn resources(session: &KafkaSession, kind: i8) -> Result<Vec<String>, Code
     }
 }
 
-/// Changes settings of a topic or a group.
+/// Changes settings of a topic, a group or a node.
 async fn alter(
     session: &KafkaSession,
     kind: i8,
@@ -119,9 +122,11 @@ async fn alter(
     if kind == GROUP {
         return alter_group(session, name, edits, is_whole, is_trial).await;
     }
+    if kind == NODE {
+        return alter_node(session, name, edits, is_whole, is_trial).await;
+    }
     if kind != TOPIC {
-        let message = "a node's settings are in its own configuration: duramen config show";
-        return Err((Code::InvalidRequest, message.into()));
+        return Err((Code::InvalidRequest, "only topics, groups and nodes have settings".into()));
     }
     let topic: TopicName = check_may_change(session, Action::Alter, name)?;
     until_current(session).await?;
@@ -163,9 +168,14 @@ pub async fn describe_configs(
             wanted.as_ref().is_none_or(|keys| keys.iter().any(|key| **key == *config.name))
         };
         let configs = found.unwrap_or_default().into_iter().filter(is_wanted);
-        let configs = configs.map(|config| {
-            config_to_result(config, resource.resource_type, request.include_synonyms)
-        });
+        let override_source = match resource.resource_type {
+            GROUP => Some(SOURCE_GROUP),
+            NODE if resource.resource_name.is_empty() => Some(SOURCE_ALL_NODES),
+            NODE => Some(SOURCE_NODE),
+            _ => None,
+        };
+        let configs = configs
+            .map(|config| config_to_result(config, override_source, request.include_synonyms));
         DescribeConfigsResult::default()
             .with_error_code(code)
             .with_error_message(message)
@@ -178,22 +188,22 @@ pub async fn describe_configs(
 
 fn config_to_result(
     config: KafkaConfigEntry,
-    kind: i8,
+    override_source: Option<i8>,
     with_synonyms: bool,
 ) -> DescribeConfigsResourceResult {
-    let of_group = (kind == GROUP && config.is_override).then_some(SOURCE_GROUP);
+    let own_source = override_source.filter(|_| config.is_override);
     let mut synonyms = Vec::new();
     if with_synonyms {
         synonyms.extend(config.synonyms().map(|(name, value, source)| {
             DescribeConfigsSynonym::default()
                 .with_name(StrBytes::from_static_str(name))
                 .with_value(Some(value.to_owned().into()))
-                .with_source(of_group.unwrap_or(source))
+                .with_source(own_source.unwrap_or(source))
         }));
     }
     DescribeConfigsResourceResult::default()
         .with_name(StrBytes::from_static_str(config.name))
-        .with_config_source(of_group.unwrap_or(config.source()))
+        .with_config_source(own_source.unwrap_or(config.source()))
         .with_read_only(config.is_read_only)
         .with_config_type(config.kind as i8)
         .with_synonyms(synonyms)

@@ -14,6 +14,8 @@ mod hidden_settings;
 mod internal_topics;
 #[doc(hidden)]
 pub mod kafka_ranges;
+#[doc(hidden)]
+pub mod options;
 mod placement;
 #[doc(hidden)]
 pub mod planner;

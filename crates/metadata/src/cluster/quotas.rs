@@ -210,7 +210,7 @@ impl UserQuotas {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::RateChange::{Keep, Remove, Set};
     use super::*;
     use crate::cluster::{
@@ -256,12 +256,12 @@ mod tests {
         assert!(quotas.are_valid());
     }
 
-    fn snapshot(protocol: u32, users: &Users) -> bytes::Bytes {
+    pub fn snapshot(protocol: u32, users: &Users) -> bytes::Bytes {
         let catalogue = Catalogue { cluster_id: "c".into(), protocol, ..Catalogue::default() };
         CatalogueRecord::Snapshot { catalogue, users: users.clone(), at: Offset(5) }.encode()
     }
 
-    fn replay(protocol: u32, users: &Users) -> CatalogueLogReplayer {
+    pub fn replay(protocol: u32, users: &Users) -> CatalogueLogReplayer {
         let mut replay = CatalogueLogReplayer::from(Offset(5));
         replay.apply_record(Offset(5), &snapshot(protocol, users)).unwrap();
         replay

@@ -16,7 +16,7 @@ pub use duramen_model::{PROTOCOL, PROTOCOL_MIN};
 const ON_BEHALF_SINCE: u32 = 3;
 
 /// The format version of the records that this release writes.
-const FORMAT: u32 = 1;
+pub(super) const FORMAT: u32 = 1;
 /// The maximum size of a record. Larger records are not parsed.
 const BYTES_MAX: usize = 32 << 20;
 /// The maximum number of unreachable nodes that a command record may list in its `absent` field.
@@ -120,11 +120,13 @@ struct SerializedCatalogueRecord<C, S> {
     users: Option<Users>,
 }
 
-fn json(value: &impl Serialize) -> Bytes {
+pub(super) fn json(value: &impl Serialize) -> Bytes {
     serde_json::to_vec(value).expect("plain values whose keys are strings or numbers").into()
 }
 
-fn read<T: for<'a> Deserialize<'a>>(bytes: &[u8]) -> Result<T, CatalogueRecordDecodeError> {
+pub(super) fn read<T: for<'a> Deserialize<'a>>(
+    bytes: &[u8],
+) -> Result<T, CatalogueRecordDecodeError> {
     let unknown =
         |reason: String| CatalogueRecordDecodeError::Unknown { bytes: bytes.len(), reason };
     if bytes.len() > BYTES_MAX {

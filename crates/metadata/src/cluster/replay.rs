@@ -1,7 +1,9 @@
 //! Builds the catalogue by replaying the controller's log, either from its beginning or from a snapshot record.
 
+use super::access::OnBehalf;
 use super::catalogue::Catalogue;
 use super::command::{Outcome, Rejection};
+use super::options::{ControllerRecord, OptionChange};
 use super::record::{CatalogueRecord, CatalogueRecordDecodeError};
 use super::users::Users;
 use crate::access::{ANYONE, Action};
@@ -121,8 +123,15 @@ impl CatalogueLogReplayer {
         if offset != self.next {
             return Err(ReplayError::Gap { expected: self.next, found: offset });
         }
-        let decoded = CatalogueRecord::decode(record)
+        let decoded = ControllerRecord::decode(record)
             .map_err(|source| ReplayError::Record { offset, source })?;
+        let decoded = match decoded {
+            ControllerRecord::Catalogue(decoded) => decoded,
+            ControllerRecord::Options { change, by } => {
+                self.next = offset.next();
+                return Ok(self.apply_option(&change, by.as_ref(), record.len()));
+            }
+        };
         let folded = match (decoded, &mut self.catalogue) {
             (CatalogueRecord::Command { command, absent, by }, Some(catalogue)) => {
                 self.commands += 1;
@@ -179,6 +188,23 @@ impl CatalogueLogReplayer {
         };
         self.next = offset.next();
         Ok(folded)
+    }
+
+    fn apply_option(
+        &mut self,
+        change: &OptionChange,
+        by: Option<&OnBehalf>,
+        record_bytes: usize,
+    ) -> RecordReplayOutcome {
+        let Some(catalogue) = &self.catalogue else { return RecordReplayOutcome::Skipped };
+        self.commands += 1;
+        self.bytes += record_bytes as u64;
+        let authorized = by.map_or(Ok(()), |by| catalogue.access.check(by, Action::Admin, ANYONE));
+        let allowed = authorized.and_then(|()| change.check_protocol(catalogue));
+        if allowed.is_ok() {
+            self.users.apply_option(change);
+        }
+        RecordReplayOutcome::Applied(allowed.map(|()| Outcome::Done))
     }
 
     /// Returns a snapshot record if enough commands have been applied since the last snapshot.

@@ -3,6 +3,7 @@
 
 use super::catalogue::Catalogue;
 use super::command::{Rejection, RejectionKind};
+use super::options::{ClusterOptions, OptionChange};
 use super::quotas::{QuotaChange, UserQuotas};
 use crate::access::is_subject;
 use crate::access::scram::{SaltedKeys, Scram, SecretBytes};
@@ -30,6 +31,9 @@ pub struct Users {
     /// The users' quotas. The field is not serialized while it is empty, because older nodes cannot read it.
     #[serde(default, skip_serializing_if = "UserQuotas::is_empty")]
     quotas: UserQuotas,
+    /// The cluster's options, which are likewise omitted while none is set.
+    #[serde(default, skip_serializing_if = "ClusterOptions::is_default")]
+    options: ClusterOptions,
 }
 
 /// The stored credentials of a user who authenticates with a password.
@@ -178,6 +182,16 @@ impl Users {
         let has_changed = self.quotas.apply(change)?;
         self.generation = self.generation.saturating_add(has_changed.into());
         Ok(())
+    }
+
+    #[doc(hidden)]
+    pub fn options(&self) -> &ClusterOptions {
+        &self.options
+    }
+
+    pub(super) fn apply_option(&mut self, change: &OptionChange) {
+        let has_changed = self.options.apply(change);
+        self.generation = self.generation.saturating_add(has_changed.into());
     }
 
     /// Returns whether a sequence of valid changes could have produced these users.

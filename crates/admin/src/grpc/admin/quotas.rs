@@ -6,7 +6,9 @@ use crate::users;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::grpc::{GrpcResult, deadline};
 use duramen_frontends::refusal::Refusal;
+use duramen_metadata::cluster::options::OptionChange;
 use duramen_metadata::cluster::{ByteRates, QuotaChange, RateChange};
+use std::num::NonZeroU64;
 use tonic::{Request, Response};
 
 pub(super) async fn set(
@@ -14,6 +16,9 @@ pub(super) async fn set(
     request: Request<pb::SetQuotaRequest>,
 ) -> GrpcResult<pb::UserQuota> {
     let (caller, args) = admin.split_mutating_request(request)?;
+    if args.copy_bytes_per_second.is_some() {
+        return set_copy_rate(admin, &caller, args).await;
+    }
     let user = user_of(args.user, args.is_default)?;
     let [write, read] =
         [args.write_bytes_per_second, args.read_bytes_per_second].map(|rate| match rate {
@@ -30,6 +35,22 @@ pub(super) async fn set(
     }
     let rates = admin.view.control.users().quotas().stored(user.as_deref());
     Ok(Response::new(quota_to_pb(user, rates)))
+}
+
+async fn set_copy_rate(
+    admin: &AdminService,
+    caller: &AdminCaller,
+    mut args: pb::SetQuotaRequest,
+) -> GrpcResult<pb::UserQuota> {
+    let rate = args.copy_bytes_per_second.take().and_then(NonZeroU64::new);
+    if args != pb::SetQuotaRequest::default() {
+        return Err(Refusal::invalid("set the quota for copies in a request of its own").into());
+    }
+    let time = deadline::at_most(admin.wait_max, &caller.metadata);
+    users::change_option(&*admin.view.control, &caller.auth, OptionChange::CopyRate(rate), time)
+        .await
+        .map_err(Refusal::from)?;
+    Ok(Response::new(pb::UserQuota::default()))
 }
 
 pub(super) async fn delete(
@@ -52,7 +73,10 @@ pub(super) async fn list(
     let all = users.quotas();
     let default = (!all.default.is_empty()).then(|| quota_to_pb(None, all.default));
     let named = all.by_name.iter().map(|(user, rates)| quota_to_pb(Some(user.clone()), *rates));
-    Ok(Response::new(pb::ListQuotasResponse { quotas: default.into_iter().chain(named).collect() }))
+    Ok(Response::new(pb::ListQuotasResponse {
+        quotas: default.into_iter().chain(named).collect(),
+        copy_bytes_per_second: users.options().copy_bytes_per_second.map(NonZeroU64::get),
+    }))
 }
 
 async fn change(

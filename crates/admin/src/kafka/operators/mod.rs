@@ -7,6 +7,7 @@ mod node_configs;
 mod quorum;
 mod quotas;
 mod reassignments;
+mod throttles;
 
 pub use elections::elect_leaders;
 pub use features::update_features;
@@ -15,6 +16,7 @@ pub use node_configs::configs_of_node;
 pub use quorum::describe_quorum;
 pub use quotas::{alter_quotas, describe_quotas};
 pub use reassignments::{alter_reassignments, list_reassignments};
+pub use throttles::alter_node;
 
 use duramen_api::control::ControlError;
 use duramen_frontends::kafka::admin::{Code, KafkaError, KafkaSession, control_error_code};

@@ -1,5 +1,6 @@
 //! Reports this node's settings under the names of the equivalent Kafka broker configs.
 
+use super::throttles::throttle_entries;
 use crate::kafka::configs::ConfigValueType::{self, Boolean, Int, List, Text};
 use crate::kafka::configs::{KafkaConfigEntry, TopicSettingsWithDefaults};
 use duramen_api::groups::{
@@ -19,13 +20,8 @@ pub fn configs_of_node(
     session: &KafkaSession,
     name: &str,
 ) -> Result<Vec<KafkaConfigEntry>, KafkaError> {
-    let id = session.own_id();
+    check_is_own_node(session, name)?;
     let limits = &session.app.limits;
-    if !name.is_empty() && name.parse::<i32>() != Ok(id) {
-        let message =
-            format!("this is node {id}: request each node's settings from that node, by its id");
-        return Err((Code::InvalidRequest, message));
-    }
     let catalogue = session.app.control.catalogue();
     let nodes = catalogue.active_nodes().count();
     let of_new_topic = TopicSettingsWithDefaults {
@@ -40,7 +36,19 @@ pub fn configs_of_node(
         Some((name, of_topics.kind, value))
     });
     let all = node_entries(session).into_iter().chain(coordinator_entries(session)).chain(defaults);
-    Ok(all.map(|(name, kind, value)| KafkaConfigEntry::of_node(name, kind, value)).collect())
+    let fixed = all.map(|(name, kind, value)| KafkaConfigEntry::of_node(name, kind, value));
+    Ok(fixed.chain(throttle_entries(session)).collect())
+}
+
+/// Checks that a config resource names this node, or the default of all nodes.
+pub(super) fn check_is_own_node(session: &KafkaSession, name: &str) -> Result<(), KafkaError> {
+    let id = session.own_id();
+    if name.is_empty() || name.parse::<i32>() == Ok(id) {
+        return Ok(());
+    }
+    let message =
+        format!("this is node {id}: request each node's settings from that node, by its id");
+    Err((Code::InvalidRequest, message))
 }
 
 fn node_entries(session: &KafkaSession) -> Vec<BrokerConfigEntry> {

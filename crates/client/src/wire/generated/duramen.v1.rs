@@ -2972,6 +2972,10 @@ pub struct SetQuotaRequest {
     pub write_bytes_per_second: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "4")]
     pub read_bytes_per_second: ::core::option::Option<u64>,
+    /// Sets the quota for copies instead: the rate at which each node may copy records for new and lagging replicas. 0
+    /// removes it. All other fields must then be unset, and the response is empty.
+    #[prost(uint64, optional, tag = "5")]
+    pub copy_bytes_per_second: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeleteQuotaRequest {
@@ -2991,6 +2995,9 @@ pub struct ListQuotasResponse {
     /// The default quota comes first. The others are sorted by user.
     #[prost(message, repeated, tag = "1")]
     pub quotas: ::prost::alloc::vec::Vec<UserQuota>,
+    /// The rate at which each node may copy records for new and lagging replicas. Unset if there is no limit.
+    #[prost(uint64, optional, tag = "2")]
+    pub copy_bytes_per_second: ::core::option::Option<u64>,
 }
 /// The rates, in record bytes per second, at which a user may write and read on each node.
 #[derive(serde::Serialize)]

@@ -1,0 +1,153 @@
+//! The options of the whole cluster that change without a restart, and the records that change them.
+//!
+//! The catalogue's types are part of the stable public API and cannot grow. The options are therefore stored with the
+//! [`Users`](super::Users), and [`ControllerRecord`] extends the kinds of record in the controller's log.
+
+use super::access::OnBehalf;
+use super::catalogue::Catalogue;
+use super::command::Rejection;
+use super::record::{CatalogueRecord, CatalogueRecordDecodeError, FORMAT, json, read};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::num::NonZeroU64;
+
+/// The first cluster protocol version that stores a rate limit for copies.
+const COPY_RATE_SINCE: u32 = 17;
+
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct ClusterOptions {
+    /// The rate at which each node may copy records for new and lagging replicas.
+    pub copy_bytes_per_second: Option<NonZeroU64>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub enum OptionChange {
+    /// Sets or removes [`ClusterOptions::copy_bytes_per_second`].
+    CopyRate(Option<NonZeroU64>),
+}
+
+/// Any record of the controller's log.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(clippy::large_enum_variant, reason = "nearly all records are of the large kind")]
+pub enum ControllerRecord {
+    Catalogue(CatalogueRecord),
+    Options {
+        change: OptionChange,
+        /// The client that requested the change.
+        by: Option<OnBehalf>,
+    },
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct SerializedOptionRecord {
+    v: u32,
+    option_change: OptionChange,
+    by: Option<OnBehalf>,
+}
+
+impl ClusterOptions {
+    pub(super) fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Applies a change, and returns whether the options changed.
+    pub(super) fn apply(&mut self, change: &OptionChange) -> bool {
+        let OptionChange::CopyRate(rate) = change;
+        std::mem::replace(&mut self.copy_bytes_per_second, *rate) != *rate
+    }
+}
+
+impl OptionChange {
+    /// Checks that all nodes can read this change. This is also called before the change is proposed.
+    ///
+    /// # Errors
+    /// Fails if the cluster's protocol version is too old.
+    pub fn check_protocol(&self, catalogue: &Catalogue) -> Result<(), Rejection> {
+        match self {
+            Self::CopyRate(_) => catalogue.check_stores("a quota for copies", COPY_RATE_SINCE),
+        }
+    }
+}
+
+/// Formats the change for the audit log.
+impl fmt::Display for OptionChange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::CopyRate(Some(rate)) => write!(f, "quota for copies: {rate} bytes per second"),
+            Self::CopyRate(None) => f.write_str("quota for copies: delete"),
+        }
+    }
+}
+
+impl From<CatalogueRecord> for ControllerRecord {
+    fn from(record: CatalogueRecord) -> Self {
+        Self::Catalogue(record)
+    }
+}
+
+impl ControllerRecord {
+    pub fn encode(&self) -> Bytes {
+        match self {
+            Self::Catalogue(record) => record.encode(),
+            Self::Options { change, by } => json(&SerializedOptionRecord {
+                v: FORMAT,
+                option_change: change.clone(),
+                by: by.clone(),
+            }),
+        }
+    }
+
+    /// Reads what [`ControllerRecord::encode`] wrote.
+    ///
+    /// # Errors
+    /// Fails if the record is newer than this release, or is not a record of the controller.
+    pub fn decode(bytes: &[u8]) -> Result<Self, CatalogueRecordDecodeError> {
+        CatalogueRecord::decode(bytes).map(Self::Catalogue).or_else(|error| {
+            let record: SerializedOptionRecord = read(bytes).map_err(|_| error)?;
+            Ok(Self::Options { change: record.option_change, by: record.by })
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::quotas::tests::{replay, snapshot};
+    use super::super::{CatalogueLogReplayer, RecordReplayOutcome, RejectionKind, Users};
+    use super::*;
+
+    fn set(
+        replay: &mut CatalogueLogReplayer,
+        rate: u64,
+        by: Option<OnBehalf>,
+    ) -> Option<RejectionKind> {
+        let change = OptionChange::CopyRate(NonZeroU64::new(rate));
+        let record = ControllerRecord::Options { change, by }.encode();
+        match replay.apply_record(replay.next(), &record).unwrap() {
+            RecordReplayOutcome::Applied(outcome) => outcome.err().map(|rejection| rejection.kind),
+            RecordReplayOutcome::Skipped => panic!("a change is applied or rejected"),
+        }
+    }
+
+    #[test]
+    fn the_copy_rate_needs_the_protocol_and_the_permission_and_is_in_snapshots() {
+        let none = Users::default();
+        let mut early = replay(COPY_RATE_SINCE - 1, &none);
+        assert_eq!(set(&mut early, 5, None), Some(RejectionKind::NotNow));
+        let mut first = replay(COPY_RATE_SINCE, &none);
+        let eve = Some(OnBehalf { subject: Some("eve".into()), always: true });
+        assert_eq!(set(&mut first, 5, eve), Some(RejectionKind::Denied));
+        assert_eq!(set(&mut first, 5, None), None);
+        let second = replay(COPY_RATE_SINCE, first.users());
+        assert_eq!(second.users().options().copy_bytes_per_second, NonZeroU64::new(5));
+
+        assert_eq!(set(&mut first, 0, None), None);
+        let written = snapshot(COPY_RATE_SINCE, first.users());
+        assert!(!String::from_utf8_lossy(&written).contains("options"), "older nodes reject it");
+    }
+}
