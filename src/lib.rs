@@ -42,6 +42,7 @@ pub mod diagnosis;
 pub mod history;
 mod hosting;
 mod integrity;
+mod memory;
 mod metrics;
 mod mirror;
 #[doc(hidden)]

@@ -6,9 +6,9 @@ use crate::actors::tiering::SharedObjectStoreHandle;
 use crate::backup::node::LastBackupTimeFile;
 use crate::clustering::advertise::is_loopback;
 use crate::diagnosis::explain::{
-    ClusterStateSeenByNode, DiskTlsAndBackupStatus, Explanation, NodeDiagnosticSnapshot,
-    PartitionFacts, PortConnectionUsage, RemotePartitionInfo, Subject, ThrottledClientInfo,
-    explain, symptoms,
+    ClusterStateSeenByNode, DiskTlsAndBackupStatus, Explanation, MemoryPoolUsage,
+    NodeDiagnosticSnapshot, PartitionFacts, PortConnectionUsage, RemotePartitionInfo, Subject,
+    ThrottledClientInfo, explain, symptoms,
 };
 use crate::history::runner::NodeWideRecordLifecycleState;
 use crate::hosting::groups::metrics::GroupMetrics;
@@ -30,6 +30,7 @@ use duramen_frontends::kafka::{KAFKA_ADVERTISED_LABEL, KAFKA_LABEL, listener_lab
 use duramen_frontends::net::quota::{ClientQuotaEnforcer, ClientQuotaIdentity, ThrottledClient};
 use duramen_metadata::cluster::{Catalogue, INTERNAL, NodeState};
 use duramen_model::GroupId;
+use duramen_model::memory::MemoryBudget;
 use duramen_observe::alerts::Symptom;
 use duramen_observe::{Hub, InvalidRequestLog};
 use duramen_ops::logger::{LevelSpec, LogControl};
@@ -77,6 +78,7 @@ pub(crate) struct NodeDiagnosticsCollector {
     pub ports: RunningFrontendPorts,
     pub shards: ShardThreadsView,
     pub io_pool: Arc<IoPool>,
+    pub memory: MemoryBudget,
     pub quotas: ClientQuotaEnforcer,
     pub space: Arc<DiskSpaceMonitor>,
     pub throughput: AppendThroughputCounter,
@@ -148,6 +150,7 @@ impl NodeDiagnosticsCollector {
             nodes: names.collect(),
             is_behind: !(view.control.is_current() && catalogue.is_founded()),
             is_removed: state == Some(NodeState::Removed),
+            memory: MemoryPoolUsage::of_all(&self.memory),
             is_disk_stalled: view.leadership.conditions().is_own_disk_stalled(),
             is_on_probation: view.leadership.conditions().own().is_on_probation,
             leaving: leaves.map(|me| describe_handover(&catalogue, me)),

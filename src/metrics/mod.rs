@@ -30,6 +30,7 @@ use crate::transactions;
 use arc_swap::ArcSwap;
 use duramen_api::partition::{PartitionState, PartitionStatus};
 use duramen_frontends::net::authenticator::Authenticator;
+use duramen_model::memory::MemoryBudget;
 use duramen_model::{Timestamp, TopicName};
 use duramen_observe::alerts::Alerts;
 use duramen_observe::metrics::catalogue as of;
@@ -66,6 +67,7 @@ pub(crate) struct NodeMetrics {
     pub log_control: Option<LogControl>,
     pub ports: RunningFrontendPorts,
     pub shards: ShardThreadsView,
+    pub memory: MemoryBudget,
     pub limits: NodeWideRequestLimits,
     pub started_at: Timestamp,
     pub io_pool: Arc<IoPool>,
@@ -109,6 +111,11 @@ impl NodeMetrics {
             snapshot.number(&of::NODE_INFO, &[&node.label(), &name], 1.0);
         }
         snapshot.number(&of::START_TIME, &[], self.started_at.0 as f64 / 1000.0);
+        for (name, pool) in self.memory.pools() {
+            snapshot.number(&of::MEMORY_USED, &[name], pool.used_bytes() as f64);
+            snapshot.number(&of::MEMORY_LIMIT, &[name], pool.bytes_max() as f64);
+            snapshot.number(&of::MEMORY_SHORTAGES, &[name], pool.shortages() as f64);
+        }
         let usage = process::usage();
         let files = open_files::usage();
         for (family, value) in [

@@ -32,7 +32,8 @@ pub(super) fn log_config(
     let mut options = log_options(settings);
     let early_roll_bytes = early_roll_bytes(&plan.settings, &options);
     let tier = tier(plan, &mut options, context);
-    let rules = rules(&plan.settings, &options, early_roll_bytes);
+    let mut rules = rules(&plan.settings, &options, early_roll_bytes);
+    rules.map_bytes_max = rules.map_bytes_max.min(compaction_bytes_max(context));
     let has_passes = rules.mode != CompactionMode::DropAborted;
     if has_passes {
         let by_retention = options.retention_age_max.map_or(SEGMENT_AGE, |age| age / 2);
@@ -59,6 +60,12 @@ pub(super) fn log_config(
         policy,
         tier,
     }
+}
+
+/// Returns the memory for a compaction run. On a node with an object store, uploads get half of the pool.
+fn compaction_bytes_max(context: &SharedReplicaDeps) -> usize {
+    let pool_bytes = context.memory.maintenance.bytes_max();
+    if context.store.is_some() { pool_bytes / 2 } else { pool_bytes }
 }
 
 /// Returns the size at which new segments are rolled early in order to enforce the topic's `retention_bytes`, or `None`

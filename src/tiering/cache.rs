@@ -5,6 +5,7 @@ use crate::log::cold::{ColdFileBlockIndex, ColdFileBlockRange, ColdFileReader};
 use crate::partition::published::Published;
 use crate::tiering::TieredObject;
 use duramen_api::partition::ReadError;
+use duramen_model::memory::{MemoryCharge, MemoryPool};
 use duramen_model::{GroupId, Offset, Timestamp};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
@@ -15,7 +16,8 @@ use tokio::time::Instant;
 
 /// The number of bytes of an object that are fetched at a time. A fetch may exceed this to include a whole last block.
 pub(crate) const PART_BYTES: u64 = 4 << 20;
-/// The maximum total size of all cached object ranges, including those being fetched.
+/// The maximum total size of all cached object ranges, including those being fetched. On a small node, the cache
+/// takes half of its pool instead.
 const CACHE_BYTES_MAX: u64 = 64 << 20;
 /// A cached range counts as at least this size against the cache's limit, which bounds the number of cached ranges.
 const PART_BYTES_MIN: u64 = 256 << 10;
@@ -73,6 +75,7 @@ struct ObjectCacheEntry {
     used_at: Instant,
     /// Whether the most recent reader has reached the end of this range, so that the range may be evicted.
     is_consumed: bool,
+    _memory: MemoryCharge,
 }
 
 impl ObjectCacheEntry {
@@ -92,6 +95,7 @@ struct ObjectCacheState {
 
 #[derive(Debug, Default)]
 pub(crate) struct TieredObjectCache {
+    memory: MemoryPool,
     content: Mutex<ObjectCacheState>,
     /// Wakes the tiering actor when a reader has queued a load.
     pub load_requested: Notify,
@@ -100,6 +104,10 @@ pub(crate) struct TieredObjectCache {
 }
 
 impl TieredObjectCache {
+    pub fn new(memory: &MemoryPool) -> Self {
+        Self { memory: memory.clone(), ..Self::default() }
+    }
+
     /// Returns the cached object range for `wanted`, and the offset to start reading at. On a cache miss, requests
     /// a load from the object store and returns `None`.
     pub fn get(
@@ -155,8 +163,9 @@ impl TieredObjectCache {
         let index = same.map(|entry| Arc::clone(&entry.range.index));
         let reserved =
             load.bytes() + content.running.iter().map(ObjectRangeRequest::bytes).sum::<u64>();
+        let bytes_max = (self.memory.bytes_max() as u64 / 2).clamp(2 * PART_BYTES, CACHE_BYTES_MAX);
         while reserved + content.entries.iter().map(ObjectCacheEntry::bytes).sum::<u64>()
-            > CACHE_BYTES_MAX
+            > bytes_max
         {
             let all = content.entries.iter().enumerate();
             let free =
@@ -176,11 +185,13 @@ impl TieredObjectCache {
         content.running.retain(|running| running.key() != key);
         match outcome.map(Arc::new) {
             Ok(range) => {
+                let bytes = range.part.bytes.end - range.part.bytes.start;
                 content.entries.push(ObjectCacheEntry {
                     key,
                     range,
                     used_at: Instant::now(),
                     is_consumed: false,
+                    _memory: self.memory.charge(bytes as usize),
                 });
             }
             Err(error) => content.fail(key, error),

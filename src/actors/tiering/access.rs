@@ -4,6 +4,7 @@
 use super::activities::ActiveStoreRequests;
 use super::{TieringActor, UPLOADS_MAX};
 use crate::tiering::TieredObjectCache;
+use duramen_model::memory::{MemoryBudget, MemoryCharge, MemoryPool};
 use duramen_supervision::ActorRef;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -21,21 +22,28 @@ pub(crate) struct SharedObjectStoreHandle {
     actor: OnceLock<ActorRef<TieringActor>>,
     maintenance: Arc<Semaphore>,
     uploads: Arc<Semaphore>,
+    upload_memory: MemoryPool,
 }
 
-impl Default for SharedObjectStoreHandle {
-    fn default() -> Self {
+impl SharedObjectStoreHandle {
+    pub fn new(memory: &MemoryBudget) -> Self {
         Self {
-            cache: TieredObjectCache::default(),
+            cache: TieredObjectCache::new(&memory.caches),
+            upload_memory: memory.maintenance.clone(),
             activities: ActiveStoreRequests::default(),
             actor: OnceLock::new(),
             maintenance: Arc::new(Semaphore::new(MAINTENANCE_MAX)),
             uploads: Arc::new(Semaphore::new(UPLOADS_MAX)),
         }
     }
-}
 
-impl SharedObjectStoreHandle {
+    /// Reserves the memory in which an upload builds its object: `wanted_bytes`, or less on a small node. Uploads leave
+    /// half of their pool to compaction.
+    pub fn reserve_upload(&self, wanted_bytes: usize) -> MemoryCharge {
+        let share_bytes = self.upload_memory.bytes_max() / 2 / UPLOADS_MAX;
+        self.upload_memory.charge(wanted_bytes.min(share_bytes))
+    }
+
     pub fn connect(&self, actor: ActorRef<TieringActor>) {
         self.actor.get_or_init(|| actor);
     }

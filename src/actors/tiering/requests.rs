@@ -155,7 +155,9 @@ impl StoreRequestExecutor<'_> {
             return Ok(ObjectStoreResponse::Unanswered);
         };
         let end = offsets.end;
-        let bytes_max = self.tier.config.load().object_bytes_max();
+        let wanted_bytes = self.tier.config.load().object_bytes_max();
+        let memory = self.node.access.reserve_upload(wanted_bytes as usize);
+        let bytes_max = memory.bytes() as u64;
         let now = self.node.clock.wall();
         let made = blocking(move || local.object(offsets, &aborted, bytes_max, now)).await;
         let made = made.map_err(|error| {

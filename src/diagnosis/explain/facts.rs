@@ -51,6 +51,8 @@ pub struct ClusterStateSeenByNode {
     /// Whether this node's catalogue may be stale, because it has not been confirmed as current since the node started.
     pub is_behind: bool,
     pub is_removed: bool,
+    /// The pools of this node's memory budget.
+    pub memory: Vec<super::MemoryPoolUsage>,
     /// Whether any disk call on this node has been pending for at least `cluster.disk_stall_after`.
     pub is_disk_stalled: bool,
     /// Whether this node has recovered, but has not been healthy for long enough to regain leaderships.

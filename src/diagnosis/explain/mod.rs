@@ -11,6 +11,7 @@ mod early_warnings;
 mod facts;
 mod group;
 mod journal;
+mod memory;
 mod partition;
 mod quotas;
 mod retention;
@@ -31,6 +32,7 @@ pub use facts::{
     RemotePartitionInfo, StuckTransactionMarker, TransactionNames,
 };
 pub use group::{RaftGroupProblem, group_problem};
+pub use memory::MemoryPoolUsage;
 pub use partition::{CLIENT_STUCK, SLOW_FLUSH};
 pub use quotas::ThrottledClientInfo;
 pub use rules::explain;

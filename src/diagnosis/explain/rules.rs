@@ -7,7 +7,7 @@ use super::partition::{longest_job, partition, partition_at};
 use super::shards::{unresponsive_shards, with_shard};
 use super::wording::{blank_explanation, format_duration, plural};
 use super::{
-    Explanation, NodeDiagnosticSnapshot, Reason, Subject, damage, early_warnings, journal,
+    Explanation, NodeDiagnosticSnapshot, Reason, Subject, damage, early_warnings, journal, memory,
 };
 use crate::actors::log::{SlowFlush, Work};
 use duramen_observe::ClientInvalidRequestStats;
@@ -48,6 +48,7 @@ fn explain_subject(subject: &Subject, facts: &NodeDiagnosticSnapshot) -> Option<
         Subject::Node => {
             let mut whole = node(facts);
             whole.also.extend(probation(facts));
+            whole.also.extend(memory::holders(facts));
             Some(super::quotas::with_throttled_clients(whole, facts))
         }
         Subject::Partition(name) => {
@@ -111,6 +112,7 @@ pub(super) fn diagnose_components(facts: &NodeDiagnosticSnapshot) -> Vec<Explana
         journal::journal_problem(facts).into_iter().chain(journal::explain_retained_files(facts)),
     );
     found.extend(unresponsive_shards(facts));
+    found.extend(memory::full_pools(facts));
     found.extend(
         facts
             .invalid_requests

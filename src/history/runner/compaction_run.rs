@@ -5,7 +5,9 @@ use crate::actors::log::Work;
 use crate::actors::log::jobs::Report;
 use crate::history::{CompactionFailure, CompactionRunOutcome, Event};
 use crate::log::cold::Change;
-use crate::log::compact::{CompactionRun, CompactionStepOutcome, TopicCompactionRules};
+use crate::log::compact::{
+    CompactionMode, CompactionRun, CompactionStepOutcome, TopicCompactionRules,
+};
 use crate::log::producers::Aborted;
 use crate::log::{LogError, LogView};
 use duramen_model::Offset;
@@ -119,6 +121,8 @@ impl CompactionRunTask {
     fn run_steps(&self) -> Result<bool, LogError> {
         let session = &*self.session;
         session.report(Event::PassBegan);
+        let _key_map = (self.rules.mode == CompactionMode::ByKey)
+            .then(|| session.node().memory.charge(self.rules.map_bytes_max));
         let log = Arc::clone(&self.log);
         let store = Arc::clone(&session.store);
         let aborted = self.aborted.within(log.start()..self.until);

@@ -4,6 +4,7 @@
 use crate::actors::compactor::Compactor;
 use bytes::Bytes;
 use duramen_api::names::NodeNameLookup;
+use duramen_model::memory::MemoryPool;
 use duramen_model::{GroupId, NodeId, TopicId};
 use futures_util::future::BoxFuture;
 use std::fmt;
@@ -44,6 +45,8 @@ pub(crate) trait ColdFilePeerClient: Send + Sync {
 pub(crate) struct NodeWideRecordLifecycleState {
     /// The node's compactor. It is `None` for a standalone log outside a node, which never requests compaction.
     pub compactor: Option<Compactor>,
+    /// The pool that compaction runs charge for their key maps.
+    pub memory: MemoryPool,
     pub backup_holds: RetentionHoldCounter,
     pub names: NodeNameLookup,
     /// Access to the rest of the cluster. The reference is weak to avoid a cycle, because the cluster's components own
@@ -55,8 +58,8 @@ pub(crate) struct NodeWideRecordLifecycleState {
 }
 
 impl NodeWideRecordLifecycleState {
-    pub fn new(names: NodeNameLookup, compactor: Compactor) -> Self {
-        Self { compactor: Some(compactor), names, ..Self::default() }
+    pub fn new(names: NodeNameLookup, compactor: Compactor, memory: MemoryPool) -> Self {
+        Self { compactor: Some(compactor), memory, names, ..Self::default() }
     }
 
     pub fn connect(&self, peers: Weak<dyn ColdFilePeerClient>) {

@@ -12,6 +12,7 @@ use super::{ClusterView, MirrorPlan, Node, Surroundings, housekeeping};
 use crate::actors::compactor::Compactor;
 use crate::actors::log::IoPool;
 use crate::actors::replicator::Peers;
+use crate::actors::tiering::SharedObjectStoreHandle;
 use crate::backup::restore::uploads::RestoreStagingArea;
 use crate::clustering::handover::ShutdownLeadershipTransfer;
 use crate::clustering::membership::advertised_rpc;
@@ -277,10 +278,15 @@ impl NodeStartupDeps {
             history: Arc::new(NodeWideRecordLifecycleState::new(
                 leadership.names().clone(),
                 compactor,
+                memory.maintenance.clone(),
             )),
             memory: memory.clone(),
-            index_memory: Arc::new(IndexMemory::new(settings.tables.index_bytes_max.len())),
-            store: settings.store.url.as_ref().map(|_| Arc::default()),
+            index_memory: Arc::new(IndexMemory::new(memory.indexes.clone())),
+            store: settings
+                .store
+                .url
+                .is_some()
+                .then(|| Arc::new(SharedObjectStoreHandle::new(&memory))),
             suspect_files: Arc::default(),
             rollback: Arc::default(),
             groups: Arc::<Groups>::default(),
@@ -522,6 +528,7 @@ impl NodeStartupDeps {
             self.instruments.metrics.protocol(state.port.protocol);
         }
         let metrics = Arc::new(NodeMetrics {
+            memory: context.memory.clone(),
             partitions: registry.clone(),
             instruments: self.instruments.clone(),
             checker: IntegrityChecker::spawn(&self.root, context, registry.clone(), controller),
@@ -564,6 +571,7 @@ impl NodeStartupDeps {
         metrics: &NodeMetrics,
     ) -> Arc<NodeDiagnosticsCollector> {
         Arc::new(NodeDiagnosticsCollector {
+            memory: metrics.memory.clone(),
             tree: self.root.handle(),
             hub: Arc::clone(&self.hub),
             partitions: metrics.partitions.clone(),

@@ -5,20 +5,22 @@
 //! tables that do not fit together would keep evicting each other.
 
 use super::Table;
+use duramen_model::memory::{MemoryCharge, MemoryPool};
 use parking_lot::Mutex;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
 #[derive(Debug)]
 pub struct IndexMemory {
     pub bytes_max: usize,
-    used: AtomicUsize,
+    pool: MemoryPool,
+    charge: Mutex<MemoryCharge>,
     tables: Mutex<Vec<Weak<Table>>>,
 }
 
 impl IndexMemory {
-    pub fn new(bytes_max: usize) -> Self {
-        Self { bytes_max, used: AtomicUsize::new(0), tables: Mutex::default() }
+    pub fn new(pool: MemoryPool) -> Self {
+        let charge = Mutex::new(pool.charge(0));
+        Self { bytes_max: pool.bytes_max(), pool, charge, tables: Mutex::default() }
     }
 
     pub(super) fn add(&self, table: &Arc<Table>) {
@@ -30,17 +32,21 @@ impl IndexMemory {
     }
 
     pub(super) fn free_bytes(&self) -> usize {
-        self.bytes_max.saturating_sub(self.used.load(Ordering::Relaxed))
+        self.pool.free_bytes()
     }
 
     /// Updates the total memory use after a key index has changed its size from `before` to `after` bytes.
     pub(super) fn record_resize(&self, before: usize, after: usize) {
-        self.used.fetch_add(after.wrapping_sub(before), Ordering::Relaxed);
+        if before != after {
+            let mut charge = self.charge.lock();
+            let total = charge.bytes() - before + after;
+            charge.resize(total);
+        }
     }
 
     /// Evicts key indexes until their total memory use is within the limit. The caller must not hold any index's lock.
     pub(super) fn enforce(&self) {
-        let is_over = || self.used.load(Ordering::Relaxed) > self.bytes_max;
+        let is_over = || self.pool.used_bytes() > self.bytes_max;
         if !is_over() {
             return;
         }
@@ -50,6 +56,7 @@ impl IndexMemory {
             let victim =
                 in_memory.max_by_key(|table| (table.is_rebuilding_after_eviction(), table.bytes()));
             let Some(victim) = victim else { return };
+            self.pool.count_shortage();
             victim.evict();
         }
     }

@@ -61,7 +61,8 @@ impl IndexState {
                     bytes.div_ceil(1024),
                     bytes_max / 1024
                 ),
-                "raise tables.index_bytes_max to 64 bytes for each key on the node, and restart the node".into(),
+                "raise tables.index_bytes_max to 64 bytes for each key on the node, or give the node more \
+                 memory if that setting is at its default; then restart the node".into(),
             )),
             Self::Failed(reason) => Some((
                 format!("the index of its keys cannot be built: {reason}"),

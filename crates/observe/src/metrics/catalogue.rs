@@ -72,6 +72,12 @@ catalogue! {
         "Open files and sockets of the process.";
     MAX_FDS = "process_max_fds" Gauge "{file}" []
         "Maximum number of files and sockets that the process may have open (ulimit -n).";
+    MEMORY_USED = "duramen_memory_used_bytes" Gauge "By" ["pool"]
+        "Memory that is charged to a pool of the node's budget (`node.memory_bytes`).";
+    MEMORY_LIMIT = "duramen_memory_limit_bytes" Gauge "By" ["pool"]
+        "Size of a pool of the node's memory budget.";
+    MEMORY_SHORTAGES = "duramen_memory_shortages_total" Counter "{shortage}" ["pool"]
+        "Times that the node delayed, reduced or rejected work because a pool of its memory budget was full.";
     LOGS_SHORT = "duramen_logs_short_of_files" Gauge "{log}" []
         "Partition logs that cannot be opened yet because the process has too many open files.";
     LOG_THREADS = "duramen_log_threads" Gauge "{thread}" []

@@ -35,6 +35,10 @@ settings! {
         /// Size of the file BALLAST, which reserves space in the data directory. If another program fills the disk, the
         /// node shrinks this file so that it can still delete records and topics. 0 disables the file.
         ballast_bytes: ByteSize = mib(8), in ByteSize(0)..=gib(64);
+        /// Memory budget for requests, responses, replication, caches, table indexes and the state of the work queue
+        /// and other services. If none, it is 60% of the memory limit of the node's cgroup, or of the machine's memory.
+        /// The process needs further memory beyond its budget.
+        memory_bytes: Option<ByteSize> = None, in mib(16)..=gib(1 << 14);
     }
 
     /// The gRPC front end.
@@ -267,7 +271,7 @@ settings! {
     tables: TableSettings {
         /// Maximum memory for the key indexes of all tables on this node. A key takes up to 64 bytes. Above the limit,
         /// the largest index is dropped: reads by key then scan that partition's records, and conditional writes to it
-        /// are rejected.
+        /// are rejected. While this setting is at its default, the limit is at most 22% of node.memory_bytes.
         index_bytes_max: ByteSize = gib(1), in kib(64)..=gib(1 << 10);
     }
 
