@@ -4,6 +4,7 @@
 //! Each host is an actor below `services`, so a panic restarts only that host. A host serves only while the service's
 //! task runs, so taking the task out of service stops all its hosts.
 
+use super::memory;
 use crate::actors::task::recorder;
 use crate::replicas::topics::NodeTopicService;
 use crate::tree::task::{self, TracedTaskStep};
@@ -13,6 +14,7 @@ use duramen_api::partition::Partition;
 use duramen_metadata::cluster::{
     Catalogue, Command, INTERNAL, INTERNAL_SINCE, OnBehalf, RejectionKind, Topic, TopicSettings,
 };
+use duramen_model::memory::MemoryBudget;
 use duramen_model::{GroupId, TopicId, TopicName, with_causes};
 use duramen_services::host::{self, ServiceHandle};
 use duramen_services::state_machine::ServiceStateMachine;
@@ -50,22 +52,23 @@ pub(crate) enum CreateServiceTopicError {
 type HostedPartition = (TopicId, u32);
 type RunningServiceHandles<S> = BTreeMap<HostedPartition, ServiceHandle<S>>;
 
-/// The supervisor and the thread for a service's hosts, the actors that each run the service on one partition.
+/// The supervisor, thread and memory for a service's hosts, the actors that each run the service on one partition.
 #[derive(Debug, Clone)]
 pub(crate) struct ServiceActorPlacement {
     parent: Supervisor,
     /// The shard thread, or `None` for the control thread. The reference is weak because a task on that thread holds
     /// this value, so a strong reference would keep the thread running for ever.
     shard: Option<Weak<Shard>>,
+    budget: MemoryBudget,
 }
 
 impl ServiceActorPlacement {
-    pub fn new(parent: Supervisor, thread: &ActorThread) -> Self {
+    pub fn new(parent: Supervisor, thread: &ActorThread, budget: MemoryBudget) -> Self {
         let shard = match thread {
             ActorThread::Control => None,
             ActorThread::Shard(shard) => Some(Arc::downgrade(shard)),
         };
-        Self { parent, shard }
+        Self { parent, shard, budget }
     }
 
     /// Returns the thread on which the service runs. Falls back to the control thread if the shard thread is gone,
@@ -285,9 +288,10 @@ impl<S: ServiceStateMachine> PerPartitionServiceActors<S> {
             let name = format!("{topic}-{}", hosted.1);
             let hosted = *hosted;
             let this = Arc::clone(self);
+            let budget = placement.budget.clone();
             let path = parent.path().child(&name);
             if task::try_spawn(parent, name, placement.thread(), move || {
-                Arc::clone(&this).run_host(hosted)
+                Arc::clone(&this).run_host(hosted, budget.clone())
             })
             .is_ok()
             {
@@ -298,21 +302,21 @@ impl<S: ServiceStateMachine> PerPartitionServiceActors<S> {
     }
 
     /// Runs the service on one partition, whenever the service's task is running and this node has a replica.
-    async fn run_host(self: Arc<Self>, hosted: HostedPartition) {
+    async fn run_host(self: Arc<Self>, hosted: HostedPartition, budget: MemoryBudget) {
         let mut task = self.task_incarnation.subscribe();
         while task.wait_for(Option::is_some).await.is_ok() {
             tokio::select! {
                 biased;
                 _ = task.changed() => {}
                 // `serve` returns when the replica has been removed from this node.
-                () = self.serve(hosted) => tokio::time::sleep(RESTART_DELAY).await,
+                () = self.serve(hosted, &budget) => tokio::time::sleep(RESTART_DELAY).await,
             }
         }
     }
 
-    async fn serve(&self, hosted: HostedPartition) {
-        let replica =
-            self.topics.partitions.until_started(GroupId::partition_of(hosted.0, hosted.1)).await;
+    async fn serve(&self, hosted: HostedPartition, budget: &MemoryBudget) {
+        let group = GroupId::partition_of(hosted.0, hosted.1);
+        let replica = self.topics.partitions.until_started(group).await;
         let (handle, requests) = host::channel(recorder());
         self.update(|running| drop(running.insert(hosted, handle.clone())));
         let _listed = RunOnDropGuard(|| {
@@ -320,7 +324,8 @@ impl<S: ServiceStateMachine> PerPartitionServiceActors<S> {
         });
         let create = || (self.create)(hosted.0, hosted.1);
         let time = Arc::clone(self.topics.groups.view.leadership.cluster_time());
-        host::run(Partition::new(replica), create, requests, time).await;
+        let memory = memory::account(self.service, group, budget, self.topics.groups.view.clone());
+        host::run(Partition::new(replica), create, requests, time, memory).await;
     }
 
     fn update(&self, change: impl Fn(&mut RunningServiceHandles<S>)) {

@@ -94,6 +94,12 @@ impl SchemaRegistryHandle {
     ) -> Result<bool, RegistryUnavailableError> {
         let Some((name, id)) = self.topic() else { return self.create().await.map(|()| false) };
         match self.host(&name, id)?.request(SchemaStoreRequest::Write(seen, edits)).await {
+            Ok(SchemaStoreResponse::OutOfMemory) => Err(RegistryUnavailableError::NotNow(
+                "a replica of the registry has no memory for more schemas: delete some with \
+                 `duramen schema delete SUBJECT --permanent`, or give the nodes more memory \
+                 (node.memory_bytes)"
+                    .into(),
+            )),
             Ok(response) => Ok(matches!(response, SchemaStoreResponse::Written)),
             Err(ServiceUnavailable::Busy) => Err(RegistryUnavailableError::NoLeader),
             Err(ServiceUnavailable::NotLeader) => Err(RegistryUnavailableError::Unknown),

@@ -7,6 +7,7 @@ use duramen::api::partition::{Partition, PartitionApi, ProduceError};
 use duramen::model::{Record, SystemClock, Term, Timestamp};
 use duramen::ops::settings::ByteSize;
 use duramen::services::host::{self, ServiceHandle, ServiceUnavailable};
+use duramen::services::memory::ServiceMemory;
 use duramen::services::state_machine::{
     KeyValueUpdate, MonotonicAndWallTime, PendingRequestId, ServiceStateMachine,
     StateChangesAndResponses,
@@ -75,7 +76,13 @@ pub fn serve(partition: impl PartitionApi) -> ServiceHandle<Counters> {
     let (handle, requests) = host::channel(None);
     let partition = Partition::new(partition);
     let time = duramen_api::cluster_time::ClusterTime::new(Arc::new(SystemClock::new()));
-    tokio::spawn(host::run(partition, Counters::default, requests, Arc::new(time)));
+    tokio::spawn(host::run(
+        partition,
+        Counters::default,
+        requests,
+        Arc::new(time),
+        ServiceMemory::default(),
+    ));
     handle
 }
 

@@ -300,8 +300,8 @@ pub enum TransactionError {
     #[error("a transaction has at most {PARTITIONS_MAX} partitions and {GROUPS_MAX} groups")]
     TooLarge,
     #[error(
-        "this coordinator has {IDS_MAX} transactional ids, which is the maximum: reuse ids, or \
-         wait until idle ones expire"
+        "this coordinator has no memory for more transactional ids, or the maximum of {IDS_MAX}: \
+         reuse ids, wait until idle ones expire, or give the nodes more memory (node.memory_bytes)"
     )]
     TooManyIds,
     #[error("the transactional id belongs to another subject: use another id")]

@@ -7,6 +7,7 @@
 //! Requests, and rounds that store something, appear as messages in the flight recorder of the actor that runs the
 //! service, so that `duramen tap` shows them.
 
+use super::memory::ServiceMemory;
 use super::replay_check::ReplayCheck;
 use super::state_machine::{
     KeyValueUpdate, LatestOffsetByKey, MonotonicAndWallTime, PendingRequestId, ServiceStateMachine,
@@ -159,10 +160,12 @@ pub async fn run<S: ServiceStateMachine>(
     create: impl Fn() -> S,
     mut requests: ServiceRequestReceiver<S>,
     clock: Arc<ClusterTime>,
+    mut memory: ServiceMemory,
 ) {
     let mut first = None;
     loop {
         let mut replica = ServiceStateMachineRunner {
+            memory,
             service: create(),
             live: LatestOffsetByKey::from(partition.start_offset()),
             reader: partition.reader(None, partition.start_offset()),
@@ -183,6 +186,7 @@ pub async fn run<S: ServiceStateMachine>(
             FollowerLoopExitReason::LogTruncated(request) => first = request,
             FollowerLoopExitReason::Gone => return,
         }
+        memory = replica.memory;
     }
 }
 
@@ -211,6 +215,7 @@ struct ServiceStateMachineRunner<S: ServiceStateMachine> {
     partition: Partition,
     service: S,
     live: LatestOffsetByKey<S::Key>,
+    memory: ServiceMemory,
     /// Lists the service among the partition's readers, and detects when the partition is gone.
     reader: Option<Reader>,
     committed: watch::Receiver<Offset>,
@@ -311,15 +316,20 @@ impl<S: ServiceStateMachine> ServiceStateMachineRunner<S> {
             // Reads from the page cache never wait, so yield to the other tasks on this thread.
             tokio::task::yield_now().await;
         }
+        self.charge_memory();
         self.partition.release_before(self.live.needed_from());
         LogApplyOutcome::Done
+    }
+
+    fn charge_memory(&mut self) {
+        self.memory.resize(self.service.memory_bytes(self.live.live_records()));
     }
 
     fn apply_record(&mut self, offset: Offset, record: Record) {
         let key = record.key.unwrap_or_default().0;
         let value = record.value;
         self.service.apply(&key, value.as_deref());
-        self.live.track_record(offset, &key, value.is_none());
+        self.live.track_record(offset, &key, value.as_deref());
         let change = KeyValueUpdate { key, value: value.map(|value| value.0) };
         self.replay_check.track_record(offset, &change);
     }
@@ -346,6 +356,7 @@ impl<S: ServiceStateMachine> ServiceStateMachineRunner<S> {
         let mut next = Some(first);
         let mut round = StateChangesAndResponses::default();
         loop {
+            self.service.set_room(self.memory.room());
             let mut taken = 0;
             let mut bytes = round.bytes();
             let mut hints = Vec::new();
@@ -515,8 +526,9 @@ impl<S: ServiceStateMachine> ServiceStateMachineRunner<S> {
         for (number, change) in (0..).zip(&changes) {
             let offset = ack.base_offset.plus(number);
             self.replay_check.track_record(offset, change);
-            self.live.track_record(offset, &change.key, change.value.is_none());
+            self.live.track_record(offset, &change.key, change.value.as_deref());
         }
+        self.charge_memory();
         self.partition.release_before(self.live.needed_from());
         true
     }

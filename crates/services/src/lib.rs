@@ -7,6 +7,7 @@
 pub mod directory;
 pub mod groups;
 pub mod host;
+pub mod memory;
 pub mod queue;
 pub mod replay_check;
 pub mod schemas;

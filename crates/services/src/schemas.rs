@@ -1,6 +1,7 @@
 //! The schema registry's storage as a replicated service. The front ends decide what to change, and
 //! `SchemaStoreService` stores it in the format of `docs/formats/schemas.md`.
 
+use super::memory::RoomToGrow;
 use super::state_machine::{
     KeyValueUpdate, MonotonicAndWallTime, PendingRequestId, ServiceStateMachine,
     StateChangesAndResponses,
@@ -25,11 +26,16 @@ pub enum SchemaStoreResponse {
     Snapshot(Arc<RegistryState>),
     Written,
     Conflict,
+    /// The edits add a schema for which a replica has no memory.
+    OutOfMemory,
 }
 
 /// The registry's state. Edits are copy-on-write, so comparing pointers shows whether a snapshot is still current.
 #[derive(Debug, Default)]
-pub struct SchemaStoreService(Arc<RegistryState>);
+pub struct SchemaStoreService {
+    registry: Arc<RegistryState>,
+    room: RoomToGrow,
+}
 
 impl ServiceStateMachine for SchemaStoreService {
     type Request = SchemaStoreRequest;
@@ -49,12 +55,16 @@ impl ServiceStateMachine for SchemaStoreService {
 
     fn apply(&mut self, key: &[u8], value: Option<&[u8]>) {
         if let Some(edit) = edit_of(key, value) {
-            Arc::make_mut(&mut self.0).apply(edit);
+            Arc::make_mut(&mut self.registry).apply(edit);
         }
     }
 
     fn encoded(&self, _: &[u8], stored: &Bytes) -> Option<Bytes> {
         Some(stored.clone())
+    }
+
+    fn set_room(&mut self, room: RoomToGrow) {
+        self.room = room;
     }
 
     fn become_leader(&mut self, _: MonotonicAndWallTime) {}
@@ -68,12 +78,19 @@ impl ServiceStateMachine for SchemaStoreService {
         let is_ignored = is_injected(InjectedBug::IgnoreSchemaConflicts);
         let (changes, response) = match request {
             SchemaStoreRequest::Read => {
-                (Vec::new(), SchemaStoreResponse::Snapshot(Arc::clone(&self.0)))
+                (Vec::new(), SchemaStoreResponse::Snapshot(Arc::clone(&self.registry)))
             }
-            SchemaStoreRequest::Write(seen, edits) if Arc::ptr_eq(&seen, &self.0) || is_ignored => {
+            SchemaStoreRequest::Write(_, edits)
+                if edits.iter().any(adds_schema) && self.room.rejects() =>
+            {
+                (Vec::new(), SchemaStoreResponse::OutOfMemory)
+            }
+            SchemaStoreRequest::Write(seen, edits)
+                if Arc::ptr_eq(&seen, &self.registry) || is_ignored =>
+            {
                 drop(seen);
                 let changes = edits.iter().map(change_of).collect();
-                let registry = Arc::make_mut(&mut self.0);
+                let registry = Arc::make_mut(&mut self.registry);
                 edits.into_iter().for_each(|edit| registry.apply(edit));
                 (changes, SchemaStoreResponse::Written)
             }
@@ -89,6 +106,10 @@ impl ServiceStateMachine for SchemaStoreService {
     fn tick(&mut self, _: MonotonicAndWallTime) -> StateChangesAndResponses<SchemaStoreResponse> {
         StateChangesAndResponses::default()
     }
+}
+
+fn adds_schema(edit: &RegistryEdit) -> bool {
+    matches!(edit, RegistryEdit::Schema(_, Some(_)))
 }
 
 fn change_of(edit: &RegistryEdit) -> KeyValueUpdate {
@@ -152,7 +173,7 @@ mod tests {
             assert_eq!(change, KeyValueUpdate { key: key.into(), value: Some(value.into()) });
             service.apply(key.as_bytes(), Some(value.as_bytes()));
         }
-        let registry = Arc::clone(&service.0);
+        let registry = Arc::clone(&service.registry);
         assert_eq!(registry.version("a/b", 2), Some(SubjectVersion { id: 7, deleted: true }));
         assert_eq!(
             (registry.level("a"), registry.mode("a")),
@@ -161,7 +182,11 @@ mod tests {
         assert!(registry.referrers("s", 1).eq([7]) && registry.ids(&"d".into()).eq([7]));
         RECORDS.iter().for_each(|(key, _)| service.apply(key.as_bytes(), None));
         assert_eq!(
-            (service.0.size(), service.0.uses(7).count(), service.0.referrers("s", 1).count()),
+            (
+                service.registry.size(),
+                service.registry.uses(7).count(),
+                service.registry.referrers("s", 1).count()
+            ),
             ((0, 0), 0, 0)
         );
     }
@@ -169,7 +194,7 @@ mod tests {
     #[test]
     fn edits_are_stored_only_on_the_snapshot_that_they_were_made_for() {
         let mut service = SchemaStoreService::default();
-        let seen = Arc::clone(&service.0);
+        let seen = Arc::clone(&service.registry);
         let mut write = |last_id| {
             let edits = vec![RegistryEdit::Counter(SchemaIdCounter { last_id, restores: 0 })];
             service
@@ -182,6 +207,6 @@ mod tests {
                 .len()
         };
         assert_eq!((write(1), write(2)), (1, 0));
-        assert_eq!((seen.counter().last_id, service.0.counter().last_id), (0, 1));
+        assert_eq!((seen.counter().last_id, service.registry.counter().last_id), (0, 1));
     }
 }

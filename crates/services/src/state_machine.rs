@@ -1,6 +1,7 @@
 //! The `ServiceStateMachine` trait: a service's state is a function of its partition's committed records. Each record holds the
 //! whole state of one key, so only the newest record of each key has to be kept.
 
+use crate::memory::{LiveRecords, RoomToGrow};
 use bytes::Bytes;
 use duramen_metadata::knob;
 use duramen_model::{Offset, Record, Timestamp};
@@ -77,6 +78,15 @@ pub trait ServiceStateMachine: Send + Sync + 'static {
     {
     }
 
+    /// Estimates the memory that the state takes. This is called after every round, so it must not visit the state.
+    fn memory_bytes(&self, live: LiveRecords) -> usize {
+        live.decoded_bytes()
+    }
+
+    /// Tells the leader, before each round, whether its state may grow. A service whose own limits keep it small can
+    /// ignore this.
+    fn set_room(&mut self, _room: RoomToGrow) {}
+
     /// Handles a request. The service may defer the response until it handles a later request or timer.
     fn handle(
         &mut self,
@@ -135,6 +145,8 @@ pub(crate) struct LatestOffsetByKey<K> {
     by_key: HashTable<u32>,
     hasher: RandomState,
     next: Offset,
+    /// The stored size of the live records.
+    bytes: usize,
 }
 
 #[derive(Debug)]
@@ -142,6 +154,8 @@ struct KeyOffsetEntry<K> {
     key: K,
     /// The offset, stored as bytes to avoid alignment padding.
     offset: [u8; 8],
+    /// The size of the record's key and value.
+    bytes: u32,
 }
 
 /// The sentinel offset of a record whose key has a newer record.
@@ -157,7 +171,11 @@ impl<K: Eq + Hash + for<'a> From<&'a [u8]>> LatestOffsetByKey<K> {
     /// Creates the tracker for an empty log that begins at `start`.
     pub fn from(start: Offset) -> Self {
         let (records, first, by_key, hasher) = Default::default();
-        Self { records, first, by_key, hasher, next: start }
+        Self { records, first, by_key, hasher, next: start, bytes: 0 }
+    }
+
+    pub fn live_records(&self) -> LiveRecords {
+        LiveRecords { count: self.by_key.len(), bytes: self.bytes }
     }
 
     /// Returns the offset of the next record.
@@ -183,21 +201,25 @@ impl<K: Eq + Hash + for<'a> From<&'a [u8]>> LatestOffsetByKey<K> {
     }
 
     /// Tracks the record at `offset`, which must be the newest so far.
-    pub fn track_record(&mut self, offset: Offset, key: &[u8], is_removed: bool) {
+    pub fn track_record(&mut self, offset: Offset, key: &[u8], value: Option<&[u8]>) {
         self.next = offset.plus(1);
         if key.is_empty() {
             return;
         }
-        let Self { records, first, by_key, hasher, .. } = self;
+        let Self { records, first, by_key, hasher, bytes: live_bytes, .. } = self;
+        let record_bytes = value.map(|value| (key.len() + value.len()) as u32);
         let key = K::from(key);
         let hash = hasher.hash_one(&key);
         let index = |number: &u32| number.wrapping_sub(*first) as usize;
         if let Ok(known) = by_key.find_entry(hash, |at| records[index(at)].key == key) {
-            records[index(&known.remove().0)].offset = OUTDATED;
+            let outdated = &mut records[index(&known.remove().0)];
+            outdated.offset = OUTDATED;
+            *live_bytes -= outdated.bytes as usize;
         }
-        if !is_removed {
+        if let Some(bytes) = record_bytes {
+            *live_bytes += bytes as usize;
             let number = first.wrapping_add(records.len() as u32);
-            records.push_back(KeyOffsetEntry { key, offset: offset.0.to_ne_bytes() });
+            records.push_back(KeyOffsetEntry { key, offset: offset.0.to_ne_bytes(), bytes });
             by_key.insert_unique(hash, number, |at| hasher.hash_one(&records[index(at)].key));
         }
         self.drop_outdated();
@@ -255,7 +277,11 @@ mod tests {
     fn note(live: &mut LatestOffsetByKey<Box<[u8]>>, keys: &[&str]) {
         for key in keys {
             let is_removed = !key.is_empty() && key.chars().all(char::is_uppercase);
-            live.track_record(live.next(), key.to_lowercase().as_bytes(), is_removed);
+            live.track_record(
+                live.next(),
+                key.to_lowercase().as_bytes(),
+                (!is_removed).then_some(&b"v"[..]),
+            );
         }
     }
 
@@ -296,12 +322,13 @@ mod tests {
             // Half of the keys stay unchanged for a long time, so that outdated entries pile up behind them.
             let key = [rng.below(if offset.0 % 10_000 < 2_000 { 40 } else { 20 }) as u8];
             let is_removed = rng.below(3) == 0;
-            live.track_record(offset, &key, is_removed);
+            live.track_record(offset, &key, (!is_removed).then_some(&b"v"[..]));
             plain.remove(&key);
             if !is_removed {
                 plain.insert(key, offset);
             }
             assert_eq!(live.needed_from(), plain.values().min().copied().unwrap_or(offset.next()));
+            assert_eq!(live.live_records().bytes, 2 * plain.len());
             let queried = [rng.below(40) as u8];
             assert_eq!(live.offset_of(&queried[..].into()), plain.get(&queried).copied());
         }

@@ -5,7 +5,7 @@ use duramen_api::conditions::NodeSelfReportedHealth;
 use duramen_api::leadership::Leadership;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::wire::peer::CONDITION_REPLICAS_MAX;
-use duramen_metadata::cluster::view::NodeStatusReport;
+use duramen_metadata::cluster::view::{MemoryPoolStatus, NodeStatusReport};
 use duramen_model::{GroupId, ReplicaId, Term};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -81,10 +81,16 @@ impl SentReports {
             capacity_bytes: now.capacity_bytes,
             connected_peers: now.connected_peers.iter().map(|node| node.0).collect(),
             serves_clients: now.serves_clients,
+            queue_memory: now.queue_memory.map(pool_to_pb),
+            services_memory: now.services_memory.map(pool_to_pb),
             replicas: changed.collect(),
             removed_replicas: removed.map(|group| group.raw()).collect(),
         }
     }
+}
+
+fn pool_to_pb(pool: MemoryPoolStatus) -> pb::MemoryPoolStatus {
+    pb::MemoryPoolStatus { bytes_max: pool.bytes_max, full: pool.is_full }
 }
 
 fn condition_to_pb(condition: &NodeSelfReportedHealth) -> pb::NodeCondition {

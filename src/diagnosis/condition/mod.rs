@@ -19,7 +19,7 @@ use duramen_api::conditions::{NodeHealthTable, NodeImpairment, NodeSelfReportedH
 use duramen_api::control::until_catalogue;
 use duramen_frontends::cluster::ClusterView;
 use duramen_metadata::cluster::Catalogue;
-use duramen_metadata::cluster::view::NodeStatusReport;
+use duramen_metadata::cluster::view::{MemoryPoolStatus, NodeStatusReport};
 use duramen_metadata::coverage_point;
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::{GroupId, NodeId};
@@ -160,6 +160,8 @@ impl NodeConditionMonitor {
                 }
             }
             status.capacity_bytes = capacity_bytes.get();
+            status.queue_memory = Some(MemoryPoolStatus::of(&self.context.memory.queue));
+            status.services_memory = Some(MemoryPoolStatus::of(&self.context.memory.services));
             let (has_broken_link, is_not_serving) =
                 self.compare_with_peers(&mut status, runs_services);
             condition.has_broken_link = broken_link.observe(has_broken_link, now);

@@ -29,6 +29,7 @@ use duramen_frontends::route::PartitionRouter;
 use duramen_metadata::cluster::{
     Catalogue, Command, INTERNAL_REPLICATION_MIN, OnBehalf, SHARDS_SINCE, Topic,
 };
+use duramen_model::memory::MemoryPool;
 use duramen_model::{Clock, GroupId, TopicId, TopicName};
 use duramen_services::host::ServiceUnavailable;
 use duramen_services::queue::{
@@ -49,6 +50,8 @@ const RETIRE_INTERVAL: Duration = Duration::from_millis(500);
 /// The maximum time to wait for a newly created queue namespace to become usable. It exceeds the time for which
 /// a catalogue change waits to be applied, so that a lagging node can report that the change was committed.
 const CREATION_TIMEOUT: Duration = Duration::from_secs(15);
+/// The memory that messages which were read ahead may always take. Without it, each delivery would need its own read.
+const READ_AHEAD_BYTES_MIN: usize = 2 << 20;
 
 /// Identifies a queue shard by the topic id of its namespace and its shard number.
 type QueueShardKey = (TopicId, u32);
@@ -83,11 +86,14 @@ impl WorkQueueService {
         metrics: Arc<QueueMetrics>,
         clock: Arc<dyn Clock>,
         seed: u64,
+        caches: MemoryPool,
     ) -> Self {
+        let read_ahead_cache = RecentMessageCache::new(&caches, READ_AHEAD_BYTES_MIN);
         // Each successive leader needs a different seed, because message ids are derived from it.
         let create = move |topic: TopicId, partition| {
             let number = MessageId::shard(topic.0, partition).unwrap_or_default();
             QueueShard::new(number, seed ^ u64::from(number) << 32 ^ clock.wall().0 as u64)
+                .with_cache_in(&caches)
         };
         let hosts = PerPartitionServiceActors::new(SERVICE, topics.clone(), create);
         let headroom = Arc::new(headroom);
@@ -96,7 +102,7 @@ impl WorkQueueService {
             hosts,
             disk_reserve: headroom,
             replication_factor: replication_default.max(INTERNAL_REPLICATION_MIN),
-            read_ahead_cache: Arc::default(),
+            read_ahead_cache: Arc::new(Mutex::new(read_ahead_cache)),
             results_pending: Arc::default(),
             metrics,
         }

@@ -78,7 +78,7 @@ impl NodeStartupDeps {
                 supervisor("services", Strategy::OneForOne, Exhausted::Quarantine, &self.settings);
             self.root.supervisor(SupervisorSpec { order: Order::Together, ..spec })
         });
-        ServiceActorPlacement::new(parent.clone(), thread)
+        ServiceActorPlacement::new(parent.clone(), thread, self.partition_context.memory.clone())
     }
 
     /// Starts the work queue. Returns `None` on a mirror.
@@ -90,7 +90,7 @@ impl NodeStartupDeps {
         if topics.read_only.is_some() {
             return None;
         }
-        let SharedReplicaDeps { seed, shard, .. } = &self.partition_context;
+        let SharedReplicaDeps { seed, shard, memory, .. } = &self.partition_context;
         let headroom = QueueDiskReserve::new(&self.partition_context);
         let queue_metrics = Arc::clone(&metrics.queue);
         let queues = WorkQueueService::new(
@@ -100,6 +100,7 @@ impl NodeStartupDeps {
             queue_metrics,
             Arc::clone(&self.clock),
             *seed,
+            memory.caches.clone(),
         );
         let route = self.route(topics);
         let actor_logger = self.named_logger("node/queues");

@@ -565,8 +565,8 @@ pub enum GroupError {
     TooManyPositions,
     /// The coordinator already has the maximum number of groups.
     #[error(
-        "this coordinator has {GROUPS_MAX} groups, which is the maximum: delete some that are \
-         unused"
+        "this coordinator has no memory for more groups, or the maximum of {GROUPS_MAX}: delete \
+         some that are unused, or give the nodes more memory (node.memory_bytes)"
     )]
     TooManyGroups,
     /// The request needs an empty group, but the group still has members.

@@ -419,17 +419,18 @@ pub enum QueueError {
     /// The namespace cannot be created, because a topic already has its name.
     #[error("{NAME_TAKEN}, and a namespace needs one of its own")]
     NameTaken,
-    /// The shard has reached its message limit.
+    /// The shard has reached its message limit, or one of its replicas has no memory for more.
     #[error(
-        "the namespace's shard holds {HELD_MAX} messages, which is the maximum: let workers catch \
-         up"
+        "the namespace's shard is full: a replica has no memory for more messages, or it holds \
+         the maximum of {HELD_MAX}. Let workers catch up, or give the nodes more memory \
+         (node.memory_bytes); `duramen explain node` shows what holds it"
     )]
     Full,
     /// The shard has reached its limit for results that are waiting to be appended to their topics.
     #[error(
-        "{} MiB of results wait to be appended to their topics, which is the maximum: nothing was \
-         settled in this shard. Try again in a moment; if this persists, `duramen explain node` on \
-         the shard's leader shows why",
+        "too many results wait to be appended to their topics ({} MiB, or less if memory is \
+         short): nothing was settled in this shard. Try again in a moment; if this persists, \
+         `duramen explain node` on the shard's leader shows why",
         RESULT_BYTES_MAX >> 20
     )]
     ResultsFull,

@@ -5,7 +5,7 @@ use duramen_api::conditions::NodeSelfReportedHealth;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::wire::peer::CONDITION_REPLICAS_MAX;
 use duramen_metadata::cluster::CLUSTER_NODES_MAX;
-use duramen_metadata::cluster::view::{NodeStatusReport, ReplicaStatus};
+use duramen_metadata::cluster::view::{MemoryPoolStatus, NodeStatusReport, ReplicaStatus};
 use duramen_model::{GroupId, NodeId, Term, Timestamp};
 use std::sync::Arc;
 
@@ -46,6 +46,10 @@ pub(super) fn clock_from_pb(clock: pb::ClockReport) -> ClockReport {
     }
 }
 
+fn pool_from_pb(pool: pb::MemoryPoolStatus) -> MemoryPoolStatus {
+    MemoryPoolStatus { bytes_max: pool.bytes_max, is_full: pool.full }
+}
+
 /// Applies a change to the status that a peer has reported so far. Returns the Raft groups that the peer no longer
 /// leads, if it ever did.
 pub fn apply_status_change(
@@ -56,6 +60,8 @@ pub fn apply_status_change(
     status.capacity_bytes = change.capacity_bytes;
     status.connected_peers = nodes(change.connected_peers).collect();
     status.serves_clients = change.serves_clients;
+    status.queue_memory = change.queue_memory.map(pool_from_pb);
+    status.services_memory = change.services_memory.map(pool_from_pb);
     for group in change.removed_replicas.into_iter().filter_map(GroupId::from_raw) {
         Arc::make_mut(&mut status.replicas).remove(&group);
     }

@@ -42,6 +42,7 @@ pub use share::{reencode_share, stored_share_settings};
 pub use step::GroupCoordinatorOptions;
 pub use topics::{TopicLookup, TopicMetadataVersion};
 
+use super::memory::{LiveRecords, RoomToGrow};
 use super::state_machine::{
     MonotonicAndWallTime, PendingRequestId, ServiceStateMachine, StateChangesAndResponses,
 };
@@ -77,6 +78,8 @@ pub const SERVICE: &str = duramen_metadata::cluster::GROUPS_SERVICE;
 pub const PARTITIONS: u32 = 8;
 /// The maximum number of groups whose timers one tick handles, so that requests do not wait for long.
 const TICKED_MAX: usize = 1_000;
+/// The approximate memory of a group in addition to its records. Most of it is the first node of each of its maps.
+const GROUP_OVERHEAD_BYTES: usize = 2 << 10;
 
 /// A request to a coordinator.
 #[derive(Debug, Clone)]
@@ -142,6 +145,7 @@ pub struct GroupCoordinatorState {
     /// confirmation arrives as a [`GroupCoordinatorRequest::CleanUp`].
     are_topics_confirmed: bool,
     rng: Chance,
+    room: RoomToGrow,
     groups: BTreeMap<Arc<str>, ConsumerGroupWithOffsets>,
     /// The time of each group's next tick.
     timers: BTreeSet<(Duration, Arc<str>)>,
@@ -170,6 +174,7 @@ impl GroupCoordinatorState {
             topic_list: None,
             are_topics_confirmed: false,
             rng: Chance::new(seed),
+            room: RoomToGrow::Available,
             groups: BTreeMap::new(),
             timers: BTreeSet::new(),
             cleanup: OffsetCleanupProgress::default(),
@@ -237,7 +242,7 @@ impl GroupCoordinatorState {
                     by,
                     step,
                 );
-                if self.groups.len() >= GROUPS_MAX && !group.has_no_state() {
+                if !group.has_no_state() && self.rejects_new_group(self.groups.len()) {
                     // Discard the new group's changes and responses.
                     step.output = StateChangesAndResponses::default();
                     Err(GroupError::TooManyGroups)
@@ -251,6 +256,11 @@ impl GroupCoordinatorState {
             step.respond(ticket, response);
         }
         self.reschedule_group(id);
+    }
+
+    /// Returns whether there is no room for a group beside `existing` others of its kind.
+    fn rejects_new_group(&self, existing: usize) -> bool {
+        existing >= GROUPS_MAX || self.room.rejects()
     }
 
     /// Schedules the group's next tick, or removes the group from memory if it has no state left.
@@ -388,6 +398,14 @@ impl ServiceStateMachine for GroupCoordinatorState {
 
     fn assert_restored_by(&self, successor: Self) {
         replay_check::compare(self, &successor);
+    }
+
+    fn memory_bytes(&self, live: LiveRecords) -> usize {
+        live.decoded_bytes() + self.groups.len() * GROUP_OVERHEAD_BYTES
+    }
+
+    fn set_room(&mut self, room: RoomToGrow) {
+        self.room = room;
     }
 
     fn become_leader(&mut self, now: MonotonicAndWallTime) {

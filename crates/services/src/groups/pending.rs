@@ -10,8 +10,8 @@ use super::{GroupCoordinatorState, stored};
 use crate::replay_check::assert_restored;
 use bytes::{Buf, BufMut, Bytes};
 use duramen_api::groups::{
-    CallerPermissions, CommitGroupOffsetsRequest, GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupError,
-    GroupRequest, GroupResponse, TopicPartition,
+    CallerPermissions, CommitGroupOffsetsRequest, GROUP_ID_BYTES_MAX, GroupError, GroupRequest,
+    GroupResponse, TopicPartition,
 };
 use duramen_api::transactions::TxnOffsetsRequest;
 use duramen_model::batch::Marker;
@@ -261,14 +261,15 @@ impl GroupCoordinatorState {
         by: &CallerPermissions,
         step: &mut GroupEventInputsAndEffects,
     ) -> Result<(), GroupError> {
-        let pending = &mut self.pending;
+        let pending = &self.pending;
         let id = key.0.as_str();
         let is_known = pending.open.contains_key(&key) || pending.ended.contains_key(&key);
         if !is_known && pending.open.len() + pending.ended.len() >= RECORDS_MAX
-            || !self.groups.contains_key(id) && self.groups.len() >= GROUPS_MAX
+            || !self.groups.contains_key(id) && self.rejects_new_group(self.groups.len())
         {
             return Err(GroupError::TooManyGroups);
         }
+        let pending = &mut self.pending;
         let group =
             self.groups.entry(id.into()).or_insert_with(|| ConsumerGroupWithOffsets::new(id));
         group.reconcile(step);

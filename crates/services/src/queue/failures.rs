@@ -1,6 +1,7 @@
 //! The last delivery failure of each message. A message without a failure has no entry.
 
 use super::stored::StoredDeliveryFailure;
+use crate::memory::RoomToGrow;
 use duramen_api::queue::{DeliveryFailure, ERROR_BYTES_MAX, LEASE_ENDED};
 use duramen_model::Timestamp;
 use std::collections::HashMap;
@@ -24,6 +25,11 @@ pub(super) struct DeliveryFailures {
 }
 
 impl DeliveryFailures {
+    /// Estimates the memory of all failures, in a map that is half full.
+    pub fn memory_bytes(&self) -> usize {
+        2 * self.by_message.len() * size_of::<(u32, StoredDeliveryFailure)>() + self.error_bytes
+    }
+
     pub fn get(&self, at: u32) -> Option<&StoredDeliveryFailure> {
         self.by_message.get(&at)
     }
@@ -48,8 +54,8 @@ impl DeliveryFailures {
     }
 
     /// Returns the maximum length of each error text, in bytes. `errors` is the number of error texts in the request.
-    pub fn error_bytes_max(&self, errors: usize) -> usize {
-        if self.error_bytes >= SHARD_ERRORS_MAX {
+    pub fn error_bytes_max(&self, errors: usize, room: &RoomToGrow) -> usize {
+        if self.error_bytes >= SHARD_ERRORS_MAX || (errors > 0 && room.rejects()) {
             return SHORT_BYTES;
         }
         (REQUEST_ERRORS_MAX / errors.max(1)).clamp(SHORT_BYTES, ERROR_BYTES_MAX)

@@ -39,6 +39,7 @@ pub use rejected_results::REJECTED_RESULTS_QUEUE;
 pub use request::{MessageLeasedFromShard, QueueShardRequest, QueueShardResponse};
 pub use sweep::PurgeOrRedriveCursor;
 
+use super::memory::{LiveRecords, RoomToGrow};
 use super::state_machine::{
     KeyValueUpdate, MonotonicAndWallTime, PendingRequestId, ServiceStateMachine,
     StateChangesAndResponses,
@@ -51,6 +52,7 @@ use duramen_api::queue::{
     TimeOrderedUniqueId,
 };
 use duramen_metadata::{coverage_point, knob};
+use duramen_model::memory::MemoryPool;
 use duramen_model::{Chance, Timestamp};
 use outbox::JobResultOutbox;
 use polls::{LongPoll, PendingLongPolls};
@@ -81,6 +83,7 @@ pub struct QueueShard {
     sealed_generation: u64,
     recent: RecentMessageCache,
     outbox: JobResultOutbox,
+    room: RoomToGrow,
     /// The random bytes that this leader puts into every message id, so that its ids differ from other leaders' ids.
     id_random_part: [u8; 5],
     /// The counter in the last message id that this leader generated.
@@ -114,11 +117,18 @@ impl QueueShard {
             sealed_generation: 0,
             recent: RecentMessageCache::default(),
             outbox: JobResultOutbox::default(),
+            room: RoomToGrow::Available,
             id_random_part: own,
             id_counter: 0,
             last_ready: 0,
             last_step_time: MonotonicAndWallTime { monotonic: Duration::ZERO, wall: Timestamp(0) },
         }
+    }
+
+    /// Charges the shard's cache of payloads to `caches`.
+    #[must_use]
+    pub fn with_cache_in(self, caches: &MemoryPool) -> Self {
+        Self { recent: RecentMessageCache::new(caches, 0), ..self }
     }
 
     fn next_id(&mut self, now: i64) -> TimeOrderedUniqueId {
@@ -150,7 +160,7 @@ impl QueueShard {
         now: i64,
         step: &mut StateChangesAndResponses<QueueShardResponse>,
     ) -> Result<Vec<EnqueueOutcome>, QueueError> {
-        if self.messages.len() + messages.len() > HELD_MAX {
+        if self.messages.len() + messages.len() > HELD_MAX || self.room.rejects() {
             return Err(QueueError::Full);
         }
         let runs = messages.chunk_by(|a, b| a.queue == b.queue);
@@ -386,6 +396,14 @@ impl ServiceStateMachine for QueueShard {
 
     fn assert_restored_by(&self, successor: Self) {
         replay_check::compare(self, successor);
+    }
+
+    fn memory_bytes(&self, _: LiveRecords) -> usize {
+        self.messages.memory_bytes() + self.outbox.memory_bytes()
+    }
+
+    fn set_room(&mut self, room: RoomToGrow) {
+        self.room = room;
     }
 
     fn become_leader(&mut self, now: MonotonicAndWallTime) {

@@ -11,6 +11,7 @@
 
 use super::changes::removal;
 use super::stored::{JobResultProducerState, StoredJobResult, StoredMessage};
+use crate::memory::RoomToGrow;
 use crate::state_machine::KeyValueUpdate;
 use bytes::{BufMut, Bytes, BytesMut};
 use duramen_api::queue::{JobResultRecord, MessageId, RESULT_BYTES_MAX, TimeOrderedUniqueId};
@@ -28,6 +29,8 @@ const IN_FLIGHT_MAX: usize = 5;
 const REJECTED_MAX: usize = 1_000;
 /// The total size at which one step gives up no further results, because their dead letters must fit into one append.
 const REJECTED_BYTES_MAX: usize = 1 << 20;
+/// The size up to which the outbox accepts results even without room, so that workers can drain a full queue.
+const ALWAYS_ACCEPTED_BYTES: usize = 1 << 20;
 /// The key prefix of the record with a partition's sequence numbers. Message ids begin with their creation time, so
 /// none can have this prefix before the year 2106.
 const SEQUENCE_KEY_PREFIX: [u8; 4] = [0xff; 4];
@@ -117,8 +120,12 @@ pub(super) struct JobResultOutbox {
 
 impl JobResultOutbox {
     /// Returns whether the outbox is too large to accept more results.
-    pub fn is_full(&self) -> bool {
-        self.bytes >= RESULT_BYTES_MAX
+    pub fn is_full(&self, room: &RoomToGrow) -> bool {
+        self.bytes >= RESULT_BYTES_MAX || (self.bytes >= ALWAYS_ACCEPTED_BYTES && room.rejects())
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        self.bytes
     }
 
     /// Adds the result of the message `id` to the outbox, and pushes the records that store it onto `changes`.

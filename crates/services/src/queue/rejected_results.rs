@@ -28,7 +28,7 @@ impl QueueShard {
         if results.is_empty() {
             return;
         }
-        let error_bytes_max = self.messages.failures.error_bytes_max(results.len());
+        let error_bytes_max = self.messages.failures.error_bytes_max(results.len(), &self.room);
         let first = self.allocate_ready_times(now, results.len());
         for ((job, result), ready) in results.into_iter().zip(first..) {
             let kind = if result.value.is_some() { "result" } else { "tombstone result" };

@@ -21,11 +21,12 @@ impl QueueShard {
         now: i64,
         step: &mut StateChangesAndResponses<QueueShardResponse>,
     ) -> Result<Vec<bool>, QueueError> {
-        if self.outbox.is_full() && settled.iter().any(|settle| settle.produce.is_some()) {
+        if settled.iter().any(|settle| settle.produce.is_some()) && self.outbox.is_full(&self.room)
+        {
             return Err(QueueError::ResultsFull);
         }
         let with_error = settled.iter().filter(|settle| !settle.error.is_empty());
-        let room = self.messages.failures.error_bytes_max(with_error.count());
+        let room = self.messages.failures.error_bytes_max(with_error.count(), &self.room);
         let mut returned = Vec::new();
         let mut errors = Vec::new();
         let mut released = Vec::new();

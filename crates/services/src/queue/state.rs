@@ -33,6 +33,14 @@ pub(super) const AGEING: i64 = 60_000_000;
 const STALE_MAX: usize = 1_000;
 /// Limits the work of a status report, which scans at most this many timers, and this many lanes of each queue.
 const SCANNED_MAX: usize = 10_000;
+/// An empty shard frees its tables if they have room for more messages than this.
+const SPARE_MESSAGES_MAX: usize = 4_096;
+
+// The approximate memory of each item, with its entries in all indexes, including the host's.
+const MESSAGE_BYTES: usize = 128;
+const TIMER_BYTES: usize = 32;
+const LANE_BYTES: usize = 256;
+const QUEUE_BYTES: usize = 768;
 
 /// The in-memory state of a message, without its content. All times are in microseconds since 1970.
 #[derive(Debug)]
@@ -106,6 +114,8 @@ pub(super) struct QueueShardMessages {
     by_id: HashTable<u32>,
     hasher: RandomState,
     lanes: Slab<FairnessKeySubqueue>,
+    /// The total length of the lanes' fairness keys, each of which is kept twice.
+    lane_key_bytes: usize,
     queues: Slab<NamedQueueState>,
     by_name: HashMap<Arc<str>, u32>,
     /// The next time at which each message's delay, lease or lifetime expires, with the message's slab index.
@@ -117,6 +127,16 @@ pub(super) struct QueueShardMessages {
 impl QueueShardMessages {
     pub fn len(&self) -> usize {
         self.messages.len()
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        self.messages.len() * MESSAGE_BYTES
+            + self.timers.len() * TIMER_BYTES
+            + self.lanes.len() * LANE_BYTES
+            + 2 * self.lane_key_bytes
+            + self.queues.len() * QUEUE_BYTES
+            + self.unique.memory_bytes()
+            + self.failures.memory_bytes()
     }
 
     pub fn get(&self, at: u32) -> &InMemoryMessageState {
@@ -182,6 +202,9 @@ impl QueueShardMessages {
             entry.remove();
         }
         self.prune(message.lane);
+        if self.messages.is_empty() && self.messages.capacity() > SPARE_MESSAGES_MAX {
+            *self = Self::default();
+        }
         message.id
     }
 
@@ -479,6 +502,7 @@ impl QueueShardMessages {
         }
         let lane = self.lanes.insert(FairnessKeySubqueue::new(number, key)) as u32;
         queue.lanes.insert(key.into(), lane);
+        self.lane_key_bytes += key.len();
         lane
     }
 
@@ -522,6 +546,7 @@ impl QueueShardMessages {
             return;
         }
         let mut lane = self.lanes.remove(number as usize);
+        self.lane_key_bytes -= lane.key.len();
         let queue = &mut self.queues[lane.queue as usize];
         queue.lanes.remove(&lane.key);
         queue.round_robin.remove(&mut lane);

@@ -10,15 +10,23 @@ use std::sync::Arc;
 /// A queue's name, and a unique key within that queue.
 type Key = Arc<(Box<str>, Box<str>)>;
 
+/// The approximate memory of a key's allocations and map entries, without its text.
+const KEY_BYTES: usize = 160;
+
 /// An index of the deduplication keys (unique keys) of queued messages. Messages are identified by their slab index.
 #[derive(Debug, Default)]
 pub(super) struct DeduplicationKeyIndex {
     by_message: HashMap<u32, Key>,
     first: HashMap<Key, u32>,
     others: BTreeSet<(Key, u32)>,
+    text_bytes: usize,
 }
 
 impl DeduplicationKeyIndex {
+    pub fn memory_bytes(&self) -> usize {
+        self.by_message.len() * KEY_BYTES + self.text_bytes
+    }
+
     /// Returns the slab index of a message in `queue` that has the unique key `key`.
     pub fn find(&self, queue: &str, key: &str) -> Option<u32> {
         if key.is_empty() || self.first.is_empty() {
@@ -36,6 +44,7 @@ impl DeduplicationKeyIndex {
         if key.is_empty() {
             return;
         }
+        self.text_bytes += queue.len() + key.len();
         let key: Key = Arc::new((queue.into(), key.into()));
         self.by_message.insert(at, Arc::clone(&key));
         match self.first.entry(Arc::clone(&key)) {
@@ -49,6 +58,7 @@ impl DeduplicationKeyIndex {
             return;
         }
         let Some(key) = self.by_message.remove(&at) else { return };
+        self.text_bytes -= key.0.len() + key.1.len();
         if self.others.remove(&(Arc::clone(&key), at)) {
             return;
         }

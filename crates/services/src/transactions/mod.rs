@@ -20,6 +20,7 @@ mod tests;
 
 pub use stored::reencode;
 
+use super::memory::RoomToGrow;
 use super::state_machine::{
     KeyValueUpdate, MonotonicAndWallTime, PendingRequestId, ServiceStateMachine,
     StateChangesAndResponses,
@@ -118,6 +119,7 @@ pub struct TransactionOutcomeCounters {
 #[derive(Debug)]
 pub struct TransactionCoordinatorState {
     rng: Chance,
+    room: RoomToGrow,
     entries: BTreeMap<Arc<str>, TransactionalIdState>,
     /// The monotonic times at which open transactions time out, and at which the completion of finished ones is stored.
     timers: BTreeSet<(Duration, Arc<str>)>,
@@ -137,7 +139,8 @@ impl TransactionCoordinatorState {
         let (entries, timers, unfinished, unreadable) = Default::default();
         let rng = Chance::new(seed);
         let expiry_due = Duration::ZERO;
-        Self { rng, entries, timers, unfinished, expiry_due, unreadable, outcomes }
+        let room = RoomToGrow::Available;
+        Self { rng, room, entries, timers, unfinished, expiry_due, unreadable, outcomes }
     }
 
     fn handle_id_request(
@@ -208,7 +211,9 @@ impl TransactionCoordinatorState {
         }
         match request {
             _ if self.unreadable.contains_key(&stored::key(id)) => Err(TransactionError::Newer),
-            TransactionRequest::Init { .. } if self.entries.len() >= IDS_MAX => {
+            TransactionRequest::Init { .. }
+                if self.entries.len() >= IDS_MAX || self.room.rejects() =>
+            {
                 Err(TransactionError::TooManyIds)
             }
             TransactionRequest::Init { .. } => {
@@ -355,6 +360,10 @@ impl ServiceStateMachine for TransactionCoordinatorState {
 
     fn assert_restored_by(&self, successor: Self) {
         replay_check::compare(self, successor);
+    }
+
+    fn set_room(&mut self, room: RoomToGrow) {
+        self.room = room;
     }
 
     fn become_leader(&mut self, now: MonotonicAndWallTime) {

@@ -495,3 +495,13 @@ fn after_a_long_outage_producers_have_time_to_return() {
     world.pass(EXPIRY_INTERVAL / 2);
     assert!(world.log.is_empty());
 }
+
+#[test]
+fn without_memory_only_known_ids_are_initialized() {
+    let mut world = TransactionHarness::new(1);
+    world.ask(init(None)).unwrap();
+    world.service.set_room(RoomToGrow::Exhausted(Default::default()));
+    world.ask(init(None)).unwrap();
+    let new = world.ask_as("b", init(None), &TransactionClientIdentity::default());
+    assert!(matches!(new, Err(TransactionError::TooManyIds)));
+}

@@ -54,6 +54,20 @@ pub struct NodeStatusChange {
     /// The groups of which the node no longer has a replica.
     #[prost(fixed64, repeated, tag = "5")]
     pub removed_replicas: ::prost::alloc::vec::Vec<u64>,
+    /// The node's memory for the state of the work queue.
+    #[prost(message, optional, tag = "6")]
+    pub queue_memory: ::core::option::Option<MemoryPoolStatus>,
+    /// The node's memory for the state of the other services.
+    #[prost(message, optional, tag = "7")]
+    pub services_memory: ::core::option::Option<MemoryPoolStatus>,
+}
+/// A pool of a node's memory budget.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MemoryPoolStatus {
+    #[prost(uint64, tag = "1")]
+    pub bytes_max: u64,
+    #[prost(bool, tag = "2")]
+    pub full: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReplicaStatusChange {

@@ -10,7 +10,7 @@ mod status;
 
 pub use condition::{NodeImpairment, NodeSelfReportedHealth};
 pub use removal::{RemovalRisk, ReplicaCondition, check_removal};
-pub use status::{NodeStatusReport, ReplicaStatus};
+pub use status::{MemoryPoolStatus, NodeStatusReport, ReplicaStatus};
 
 use super::catalogue::{Catalogue, Node, Placement, ReplicaState, SLOW_DISK_LABEL};
 use super::damage::{self, DAMAGED_LABEL};

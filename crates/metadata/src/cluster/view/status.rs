@@ -1,6 +1,7 @@
 //! A node's report on its disk space, its links and its replicas. Unlike the node's condition, it changes under normal
 //! load, so a change wakes no replica, and only the differences are sent.
 
+use duramen_model::memory::MemoryPool;
 use duramen_model::{GroupId, NodeId, Term};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,8 +16,25 @@ pub struct NodeStatusReport {
     pub connected_peers: BTreeSet<NodeId>,
     /// Whether the node can check clients' permissions, and runs all services.
     pub serves_clients: bool,
+    /// The node's memory for the state of the work queue.
+    pub queue_memory: Option<MemoryPoolStatus>,
+    /// The node's memory for the state of the other services.
+    pub services_memory: Option<MemoryPoolStatus>,
     /// The node's replicas. The map is shared, because the other fields are updated more often.
     pub replicas: Arc<BTreeMap<GroupId, ReplicaStatus>>,
+}
+
+/// A node's report on a pool of its memory budget.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct MemoryPoolStatus {
+    pub bytes_max: u64,
+    pub is_full: bool,
+}
+
+impl MemoryPoolStatus {
+    pub fn of(pool: &MemoryPool) -> Self {
+        Self { bytes_max: pool.bytes_max() as u64, is_full: pool.free_bytes() == 0 }
+    }
 }
 
 /// A node's report on one of its replicas.

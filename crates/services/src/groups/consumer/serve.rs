@@ -13,8 +13,7 @@ use duramen_api::groups::assigned::{
     MemberHeartbeatResponse,
 };
 use duramen_api::groups::{
-    GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupClientPermissions, GroupError, GroupResponse,
-    LeavingMember,
+    GROUP_ID_BYTES_MAX, GroupClientPermissions, GroupError, GroupResponse, LeavingMember,
 };
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,11 +38,10 @@ impl GroupCoordinatorState {
         if !self.groups.contains_key(id) {
             self.groups.insert(id.into(), ConsumerGroupWithOffsets::new(id));
         }
-        let is_too_many = self.groups.len() > GROUPS_MAX;
         let group = self.groups.get_mut(id).ok_or(GroupError::UnknownGroup)?;
         let is_new = group.has_no_state();
         let response = group.handle_consumer_request(request, client, step);
-        if is_new && is_too_many && !group.has_no_state() {
+        if is_new && !group.has_no_state() && self.rejects_new_group(self.groups.len() - 1) {
             self.groups.remove(id);
             step.output = StateChangesAndResponses::default();
             return Err(GroupError::TooManyGroups.into());

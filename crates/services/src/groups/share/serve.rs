@@ -9,8 +9,8 @@ use duramen_api::groups::share::{
     ShareGroupResponse,
 };
 use duramen_api::groups::{
-    GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupClientPermissions, GroupError, GroupRequest,
-    GroupResponse, RestoredGroupOffsets,
+    GROUP_ID_BYTES_MAX, GroupClientPermissions, GroupError, GroupRequest, GroupResponse,
+    RestoredGroupOffsets,
 };
 
 impl GroupCoordinatorState {
@@ -26,7 +26,9 @@ impl GroupCoordinatorState {
         if id.is_empty() || id.len() > GROUP_ID_BYTES_MAX {
             return Err(GroupError::InvalidGroupId.into());
         }
-        if creates && self.shares.groups.len() >= GROUPS_MAX && !self.shares.groups.contains_key(id)
+        if creates
+            && !self.shares.groups.contains_key(id)
+            && self.rejects_new_group(self.shares.groups.len())
         {
             return Err(GroupError::TooManyGroups.into());
         }

@@ -2,10 +2,23 @@
 
 use super::world::*;
 use crate::groups::{GroupCoordinatorOptions, GroupCoordinatorRequest, GroupCoordinatorResponse};
+use crate::memory::RoomToGrow;
 use crate::state_machine::ServiceStateMachine;
 use bytes::Bytes;
 use duramen_api::groups::*;
+use duramen_model::memory::MemoryPool;
 use std::time::Duration;
+
+#[test]
+fn without_memory_only_existing_groups_commit() {
+    let mut world = GroupHarness::new(1);
+    world.groups.set_room(RoomToGrow::Exhausted(MemoryPool::default()));
+    assert_eq!(world.ask(commit(None, "t", 1)), Err(GroupError::TooManyGroups));
+    world.groups.set_room(RoomToGrow::Available);
+    world.ask(commit(None, "t", 1)).unwrap();
+    world.groups.set_room(RoomToGrow::Exhausted(MemoryPool::default()));
+    world.ask(commit(None, "t", 2)).unwrap();
+}
 
 #[test]
 fn positions_are_those_last_committed_and_may_go_back() {

@@ -68,7 +68,7 @@ impl QueueShardHarness {
         }
         for change in changes {
             let offset = self.live.next();
-            self.live.track_record(offset, &change.key, change.value.is_none());
+            self.live.track_record(offset, &change.key, change.value.as_deref());
             self.log.insert(offset, change);
         }
         self.log = self.log.split_off(&self.live.needed_from());
