@@ -9,7 +9,7 @@ use crate::{replica_state, story};
 use duramen_metadata::raft_events::{self, RaftEvent, ReplicaLogState};
 use duramen_model::{GroupId, NodeId, RaftIndex, ReplicaId, Term};
 use duramen_sim::{Machine, unobserved};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
 const SAME_ENTRIES: &str = "replicas commit the same entry at each index";
@@ -49,6 +49,19 @@ pub fn may_have_lost_entries(group: GroupId, founder: ReplicaId) -> bool {
     })
 }
 
+/// Returns the terms whose leader was replaced although it had not handed over.
+pub fn deposed_leaders() -> BTreeSet<(GroupId, Term)> {
+    unobserved(|| {
+        let mut deposed = BTreeSet::new();
+        for ((group, _), history) in GROUPS.lock().unwrap().iter() {
+            let ended = history.leaders.keys().rev().skip(1);
+            let unplanned = ended.filter(|term| !history.handed_over.contains(*term));
+            deposed.extend(unplanned.map(|term| (*group, *term)));
+        }
+        deposed
+    })
+}
+
 fn on_event(group: GroupId, replica: ReplicaId, log: ReplicaLogState<'_>, event: RaftEvent) {
     let node = Machine::current().number();
     if node >= FIRST_STANDALONE_MACHINE {
@@ -72,6 +85,8 @@ pub struct Violation {
 struct GroupHistory {
     committed: BTreeMap<RaftIndex, CommittedEntry>,
     leaders: BTreeMap<Term, ReplicaId>,
+    /// The terms whose leader has transferred leadership.
+    handed_over: BTreeSet<Term>,
     replicas: BTreeMap<ReplicaId, ReplicaHistory>,
     /// Whether a replica has restarted after storing entries at a durability level below `fsync`. The manual allows
     /// committed entries to be lost then, so only votes and the number of leaders are still checked.
@@ -153,6 +168,9 @@ impl GroupHistory {
                 }
             }
             RaftEvent::Elected => self.check_leader(replica, log)?,
+            RaftEvent::HandedOver { term } => {
+                self.handed_over.insert(term);
+            }
         }
         Ok(())
     }

@@ -46,6 +46,7 @@ const TESTS: &[(InjectedBug, Test)] = &[
     (VotersIgnoreZones, Script("fourth-node-in-three-zones")),
     (LeadWithoutController, Script("broken-link-to-the-controller")),
     (TrustOwnClock, Script("node-with-a-wrong-date")),
+    (ShareOneConnection, Script("bulk-load-fills-the-links")),
     (PositionsByName, Swarm("topics", MILD)),
     (ShareCompactedFiles, Swarm("compaction,backups", MILD)),
     (StoreLateBatches, Swarm("transactions", MILD)),
@@ -76,6 +77,7 @@ const TESTS: &[(InjectedBug, Test)] = &[
     (ConfirmByEarlierRound, SwarmWith("--workload keys --alone")),
     (DropIntactReplicas, SwarmWith("--workload topics --alone --drill ShrinkDamagedTopic")),
     (ReportUnsavedMembers, SwarmWith("--workload topics --alone --drill CrashAfterShrink")),
+    (ShareOneConnection, SwarmWith("--workload topics --alone --without lasting,drill")),
     (VotersIgnoreZones, SwarmWith("--workload topics --alone --nodes 4")),
     (
         LeadWithoutController,

@@ -32,7 +32,7 @@ Without options it runs the scripts of regressions/, and those of bugs.rs also w
   --bugs [LIST]     runs the test of each bug in bugs.rs, or of these, until it finds the bug (default: --seeds 1-200)
 with --seed:
   --shrink          drops faults and workloads while the same rule breaks
-  --without LIST    drops these, by number and name: 0,3,members,lasting,drill,layout,settings,knobs
+  --without LIST    drops these, by number and name: 0,3,members,lasting,drill,layout,settings,links,knobs
   --log LEVEL       adds the nodes' lines of this level: info, debug
   --from SECONDS    ... only from this simulated time on
   --keep            keeps the machines' directories";

@@ -8,6 +8,7 @@ use crate::faults::{self, Fault, FaultKind};
 use crate::layout::Layout;
 use crate::operator::OperatorPlan;
 use crate::options::Options;
+use crate::slow_links::{SLOW_LINKS, SlowLinks};
 use crate::unequal_settings::{UNEQUAL_SETTINGS, UnequalSettings};
 use crate::workloads::{self, Kind};
 use duramen::ops::settings::{ByteSize, Settings};
@@ -64,6 +65,7 @@ pub struct Plan {
     pub lasting: Option<LastingFault>,
     pub operator: OperatorPlan,
     pub wrong_clocks: Option<WrongClocks>,
+    pub slow_links: Option<SlowLinks>,
     /// Follows the checks of the workloads.
     pub drill: Option<Drill>,
 }
@@ -156,6 +158,7 @@ impl Plan {
             lasting,
             operator,
             wrong_clocks,
+            slow_links: SlowLinks::draw(seed, shape.nodes).filter(|_| is_kept(SLOW_LINKS)),
             drill,
         }
     }
@@ -178,6 +181,7 @@ impl Plan {
         parts.extend(self.shape.layout.has_shared_zones().then(|| LAYOUT.to_owned()));
         parts.extend(self.shape.unequal_settings.map(|_| UNEQUAL_SETTINGS.to_owned()));
         parts.extend(self.wrong_clocks.map(|_| CLOCKS.to_owned()));
+        parts.extend(self.slow_links.map(|_| SLOW_LINKS.to_owned()));
         parts.extend(self.operator.parts());
         parts.extend(self.workloads.iter().map(|(kind, _)| kind.name.to_owned()));
         parts.push(crate::knobs::ALL_KNOBS.to_owned());

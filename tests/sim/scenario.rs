@@ -1,11 +1,12 @@
 //! The course of one seed: founding, faults under load, a lasting fault or an isolated node, the final checks and a drill.
 
 use crate::cluster::Cluster;
+use crate::drills::Drill;
 use crate::options::Options;
 use crate::plan::{Plan, up_to};
 use crate::story::{self, LogFilter, PendingOperation};
 use crate::workloads::{BACKUPS, RESTORES, Step, Workload};
-use crate::{agreement, counters, coverage, faults, knobs, regressions, rights};
+use crate::{agreement, counters, coverage, faults, knobs, regressions, rights, slow_links};
 use duramen::testing::Chance;
 use duramen_sim::Machine;
 use futures_util::future::join_all;
@@ -80,6 +81,7 @@ async fn run(plan: &Plan, cluster: &Rc<Cluster>, mut chance: Chance) {
     let names: Vec<_> = plan.workloads.iter().map(|(kind, _)| kind.name).collect();
     story::say(format!("{names:?}, {:?}, {:?}", plan.shape, plan.timing));
     duramen_sim::set_timing(plan.timing);
+    slow_links::set_bandwidth(plan.slow_links.map(|links| links.megabits));
     let create = |(kind, seed): &(&crate::workloads::Kind, u64)| {
         (kind.create)(Rc::clone(cluster), Chance::new(*seed))
     };
@@ -164,7 +166,9 @@ async fn run(plan: &Plan, cluster: &Rc<Cluster>, mut chance: Chance) {
         let check = Box::pin(settings.check_large_records(cluster));
         within(PATIENCE, "size limits apply only to new records", check).await;
     }
-    if let Some(drill) = plan.drill {
+    let fills_links = plan.slow_links.is_some_and(|links| links.are_filled)
+        && plan.drill != Some(Drill::FillLinks);
+    for drill in plan.drill.into_iter().chain(fills_links.then_some(Drill::FillLinks)) {
         Box::pin(drill.run(cluster, &mut chance)).await;
     }
     for workload in &workloads {

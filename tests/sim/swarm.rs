@@ -27,6 +27,7 @@ pub mod runner;
 pub mod scenario;
 pub mod search;
 pub mod settings_changes;
+pub mod slow_links;
 pub mod state_machines;
 pub mod story;
 pub mod unequal_settings;

@@ -34,6 +34,8 @@ pub enum RaftEvent {
     Voted { term: Term, candidate: ReplicaId },
     /// The replica leads in its current term. This may be reported more than once in a term.
     Elected,
+    /// The leader of `term` tells its successor to start an election.
+    HandedOver { term: Term },
 }
 
 /// Receives the events of all replicas in this process, each on its replica's thread.

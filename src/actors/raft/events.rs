@@ -68,11 +68,14 @@ impl RaftActor {
         }
     }
 
-    /// Reports the vote that an outgoing message carries, if any.
+    /// Reports the vote or the leadership transfer that an outgoing message carries, if any.
     pub(super) fn report_vote(&self, message: &PeerMessage) {
         let candidate = match message.kind {
             PeerKind::Vote => message.from,
             PeerKind::VoteAnswer if !message.reject => message.to,
+            PeerKind::TimeoutNow => {
+                return self.report_event(RaftEvent::HandedOver { term: message.term });
+            }
             _ => return,
         };
         self.report_event(RaftEvent::Voted { term: message.term, candidate });

@@ -1,6 +1,7 @@
-//! Drills that use up a cluster's redundancy. Any further fault could then cause an outage or lose records, so a drill
-//! runs alone, on the cluster that a seed's faults and actions have left behind.
+//! Drills that use up a cluster's redundancy or bandwidth. Any further fault could then cause an outage or lose
+//! records, so a drill runs alone, on the cluster that a seed's faults and actions have left behind.
 
+pub mod full_links;
 pub mod losses;
 mod shrinks;
 pub mod zones;
@@ -12,8 +13,13 @@ use crate::story;
 use duramen::testing::Chance;
 use std::time::Duration;
 
-pub const COUNTERS: [&str; 4] =
-    [losses::NODES_LOST, losses::ZONES_LOST, shrinks::DAMAGED_SHRINKS, shrinks::CRASHES];
+pub const COUNTERS: [&str; 5] = [
+    losses::NODES_LOST,
+    losses::ZONES_LOST,
+    shrinks::DAMAGED_SHRINKS,
+    shrinks::CRASHES,
+    full_links::LINKS_FILLED,
+];
 
 /// The share of seeds for each drill. A cluster with zones that draws none gets [`Drill::LoseWhatHealthAllows`].
 const SEEDS_ONE_IN: u64 = 12;
@@ -28,15 +34,22 @@ pub enum Drill {
     ShrinkDamagedTopic,
     /// A node with a slow disk crashes just after it has become a partition's only voter.
     CrashAfterShrink,
+    /// Bulk producers offer more than slow links can carry. [`crate::slow_links`] decides which seeds get it.
+    FillLinks,
 }
 
 impl Drill {
-    pub const ALL: [Self; 3] =
-        [Self::LoseWhatHealthAllows, Self::ShrinkDamagedTopic, Self::CrashAfterShrink];
+    pub const ALL: [Self; 4] = [
+        Self::LoseWhatHealthAllows,
+        Self::ShrinkDamagedTopic,
+        Self::CrashAfterShrink,
+        Self::FillLinks,
+    ];
     pub const NODES_MIN: usize = 3;
 
     pub fn draw(chance: &mut Chance, shape: &Shape) -> Option<Self> {
         let drawn = Self::ALL.get(chance.below(SEEDS_ONE_IN) as usize).copied();
+        let drawn = drawn.filter(|drill| *drill != Self::FillLinks);
         drawn.or(shape.layout.has_shared_zones().then_some(Self::LoseWhatHealthAllows))
     }
 
@@ -54,6 +67,10 @@ impl Drill {
                 }
                 Self::ShrinkDamagedTopic => shrinks::shrink_damaged_topic(cluster, chance).await,
                 Self::CrashAfterShrink => shrinks::crash_after_shrink(cluster, chance).await,
+                Self::FillLinks => {
+                    // A planned transfer may leave outcomes unknown, so only the scripts count them.
+                    Box::pin(full_links::BulkLoad::draw(chance).run(cluster)).await;
+                }
             }
             cluster.until_whole().await;
         };

@@ -2,6 +2,7 @@
 //! all. `cargo test` runs them. The rules that always hold, such as that nothing is quarantined, apply here too.
 
 mod availability;
+mod bandwidth;
 mod operations;
 pub mod outages;
 mod placement;
@@ -258,6 +259,7 @@ pub fn all() -> impl Iterator<Item = &'static Regression> {
     [
         GENERAL,
         availability::ALL,
+        bandwidth::ALL,
         operations::ALL,
         placement::ALL,
         records::ALL,
