@@ -1,6 +1,10 @@
 //! Opens outgoing connections for clients and nodes, either in plaintext or over TLS. With TLS, the server's identity
 //! is verified.
 
+pub use super::monitored::ConnectionStatus;
+
+use super::http2_settings::ENTRIES_MARKER_WINDOW;
+use super::monitored::MonitoredStream;
 use super::read_ahead::ReadAheadStream;
 use super::revocable::RevocableStream;
 use super::tls_rejection::TlsRejection;
@@ -11,8 +15,11 @@ use rustls::pki_types::ServerName;
 use std::error::Error;
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, lookup_host};
+use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tonic::transport::{Channel, Endpoint, Uri};
@@ -26,6 +33,50 @@ const STREAM_WINDOW: u32 = 4 << 20;
 const CONNECTION_WINDOW: u32 = 16 << 20;
 /// The maximum size of an HTTP/2 frame from another node, in bytes.
 const HTTP_FRAME_BYTES_MAX: u32 = 256 << 10;
+/// How long a ping may wait behind other data that keeps arriving. A silent node is detected much earlier.
+const PING_TIMEOUT: Duration = Duration::from_secs(300);
+/// The default of [`NodeDialOptions::upload_max`].
+const UPLOAD_MAX: Duration = Duration::from_secs(25);
+
+/// The timeouts and the purpose of a connection between nodes.
+#[derive(Debug, Clone)]
+pub struct NodeDialOptions {
+    /// The timeout for connecting.
+    pub connect_max: Duration,
+    /// The connection closes if the other node has been silent for this long.
+    pub silence_max: Duration,
+    /// Multiplies both timeouts, for a node that has been slow. It does not apply to the TCP handshake.
+    pub backoff_factor: u32,
+    /// The most by which a large request extends `silence_max`.
+    pub upload_max: Duration,
+    /// Whether the connection asks for the flow-control window that Raft entries need.
+    pub carries_entries: bool,
+    /// Receives what is observed on the connection.
+    pub status: Arc<ConnectionStatus>,
+}
+
+impl NodeDialOptions {
+    /// Returns the options of a connection for ordinary calls.
+    pub fn new(connect_max: Duration, silence_max: Duration) -> Self {
+        Self {
+            connect_max,
+            silence_max,
+            backoff_factor: 1,
+            upload_max: UPLOAD_MAX,
+            carries_entries: false,
+            status: Arc::default(),
+        }
+    }
+
+    /// Returns the timeout for connecting, with the backoff applied.
+    pub fn connect_timeout(&self) -> Duration {
+        self.connect_max.saturating_mul(self.backoff_factor)
+    }
+
+    pub(super) fn ping_after(&self) -> Duration {
+        self.silence_max * 2 / 5
+    }
+}
 
 /// Opens a connection from one node to another, with `connect_max` as the timeout. The connection sends keep-alive
 /// pings even while it is idle, and closes if the other node has been silent for `silence_max`.
@@ -38,22 +89,91 @@ pub async fn to_node(
     connect_max: Duration,
     silence_max: Duration,
 ) -> Result<Channel, ClientError> {
-    let ping_after = silence_max * 2 / 5;
-    let endpoint = Endpoint::from_shared(format!("http://{address}"))
-        .map_err(|_| ClientError::Address { address: address.into() })?
-        .connect_timeout(connect_max)
-        .initial_stream_window_size(STREAM_WINDOW)
-        .initial_connection_window_size(CONNECTION_WINDOW)
-        .max_frame_size(HTTP_FRAME_BYTES_MAX)
-        .http2_keep_alive_interval(ping_after)
-        .keep_alive_timeout(silence_max - ping_after)
-        .keep_alive_while_idle(true)
-        .tcp_nodelay(true);
-    // Apply a separate timeout, because the endpoint's own connect timeout does not cover name resolution.
-    let connected = tokio::time::timeout(connect_max, connect(endpoint, address, tls)).await;
-    connected
-        .unwrap_or_else(|_| Err(format!("no response within {connect_max:?}").into()))
-        .map_err(|source| ClientError::Unavailable { address: address.into(), source })
+    to_node_with(address, tls, NodeDialOptions::new(connect_max, silence_max)).await
+}
+
+/// Like [`to_node`], with all options. The future is boxed for the same reason as that of [`connect`].
+///
+/// # Errors
+/// Fails like [`to_node`].
+pub fn to_node_with<'a>(
+    address: &'a str,
+    tls: Option<&'a ClientTls>,
+    options: NodeDialOptions,
+) -> Pin<Box<dyn Future<Output = Result<Channel, ClientError>> + Send + 'a>> {
+    Box::pin(async move {
+        let connect_max = options.connect_timeout();
+        let window = if options.carries_entries { ENTRIES_MARKER_WINDOW } else { STREAM_WINDOW };
+        let endpoint = Endpoint::from_shared(format!("http://{address}"))
+            .map_err(|_| ClientError::Address { address: address.into() })?
+            .connect_timeout(connect_max)
+            .initial_stream_window_size(window)
+            .initial_connection_window_size(CONNECTION_WINDOW)
+            .max_frame_size(HTTP_FRAME_BYTES_MAX)
+            .http2_keep_alive_interval(options.ping_after())
+            .keep_alive_timeout(PING_TIMEOUT)
+            .keep_alive_while_idle(true);
+        let connecting = open_node_channel(endpoint, address.to_owned(), tls.cloned(), options);
+        let connected = timeout(connect_max, connecting).await;
+        connected
+            .unwrap_or_else(|_| Err(no_response(connect_max).into()))
+            .map_err(|source| ClientError::Unavailable { address: address.into(), source })
+    })
+}
+
+async fn open_node_channel(
+    endpoint: Endpoint,
+    address: String,
+    tls: Option<ClientTls>,
+    options: NodeDialOptions,
+) -> Result<Channel, DialError> {
+    let Some(tls) = tls else {
+        let connector = service_fn(move |_: Uri| {
+            let address = address.clone();
+            let options = options.clone();
+            async move {
+                let stream = connect_tcp(&address, &options).await?;
+                io::Result::Ok(TokioIo::new(MonitoredStream::new(stream, options)))
+            }
+        });
+        return Ok(endpoint.connect_with_connector(connector).await?);
+    };
+    let origin: Uri = format!("https://{address}").parse()?;
+    let connector = service_fn(move |_: Uri| {
+        let address = address.clone();
+        let options = options.clone();
+        let tls = tls.clone();
+        async move {
+            let stream = connect_tcp(&address, &options).await?;
+            let stream = start_tls(stream, &address, &tls).await?;
+            io::Result::Ok(TokioIo::new(MonitoredStream::new(stream, options)))
+        }
+    });
+    Ok(endpoint.origin(origin).connect_with_connector(connector).await?)
+}
+
+/// Tries a host's addresses in order. Each gets a share of the time, so that a dead one does not hide the others.
+async fn connect_tcp(address: &str, options: &NodeDialOptions) -> io::Result<TcpStream> {
+    let candidates: Vec<_> = lookup_host(address.to_owned()).await?.collect();
+    let share = options.connect_max / candidates.len().max(1) as u32;
+    let mut last_error = io::Error::new(io::ErrorKind::NotFound, "the host has no address");
+    options.status.is_unreachable.store(true, Ordering::Relaxed);
+    for candidate in candidates {
+        match timeout(share, TcpStream::connect(candidate)).await {
+            Ok(Ok(stream)) => {
+                options.status.is_unreachable.store(false, Ordering::Relaxed);
+                stream.set_nodelay(true)?;
+                return Ok(stream);
+            }
+            Ok(Err(error)) => last_error = error,
+            Err(_) => last_error = no_response(share),
+        }
+    }
+    Err(last_error)
+}
+
+fn no_response(time: Duration) -> io::Error {
+    io::Error::new(io::ErrorKind::TimedOut, format!("no response within {time:?}"))
 }
 
 /// Connects to `endpoint`. `address` must be the `host:port` from which the endpoint was built. With `tls`, the server
@@ -85,12 +205,17 @@ async fn open_channel(
     let connector = service_fn(move |_: Uri| {
         let tls = tls.clone();
         let address = address.clone();
-        async move { connect_tls(&address, &tls).await.map(TokioIo::new) }
+        async move {
+            let stream = TcpStream::connect(&address).await?;
+            stream.set_nodelay(true)?;
+            start_tls(stream, &address, &tls).await.map(TokioIo::new)
+        }
     });
     Ok(endpoint.origin(origin).connect_with_connector(connector).await?)
 }
 
-async fn connect_tls(
+async fn start_tls(
+    stream: TcpStream,
     address: &str,
     tls: &ClientTls,
 ) -> io::Result<RevocableStream<TlsStream<ReadAheadStream>>> {
@@ -98,8 +223,6 @@ async fn connect_tls(
     let host = host.trim_start_matches('[').trim_end_matches(']');
     let name = ServerName::try_from(host.to_owned())
         .map_err(|_| io::Error::new(io::ErrorKind::InvalidInput, "invalid host name"))?;
-    let stream = TcpStream::connect(address).await?;
-    stream.set_nodelay(true)?;
     let connecting =
         TlsConnector::from(tls.config()).connect(name.clone(), ReadAheadStream::new(stream));
     let stream = connecting.await.map_err(|error| match TlsRejection::found_in(&error) {

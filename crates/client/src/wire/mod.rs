@@ -8,6 +8,9 @@ pub mod convert;
 #[doc(hidden)]
 pub mod dial;
 #[doc(hidden)]
+pub mod http2_settings;
+mod monitored;
+#[doc(hidden)]
 pub mod notes;
 #[doc(hidden)]
 pub mod peer;
