@@ -27,7 +27,6 @@ const KEYS: &[&str] = &[
     "log.retention_bytes",
     "log.sync_interval",
     "rpc.message_bytes_max",
-    "rpc.streams_max",
     "store.url",
     "tables.index_bytes_max",
 ];

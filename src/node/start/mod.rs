@@ -627,7 +627,7 @@ impl NodeStartupDeps {
 }
 
 fn node_links(SharedReplicaDeps { tls, settings, .. }: &SharedReplicaDeps) -> PeerConnectionPool {
-    PeerConnectionPool::new(tls.clone(), peer_proof(settings), settings.rpc.streams_max)
+    PeerConnectionPool::new(tls.clone(), peer_proof(settings))
 }
 
 fn environment(

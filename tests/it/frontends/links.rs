@@ -1,7 +1,9 @@
 //! Calls between nodes over connections that go silent, or that the other side has forgotten.
 
+use super::limits::rpc_limits;
 use super::server::Server;
 use crate::harness::{PATIENCE, one_record};
+use duramen::frontends::grpc::RpcLimits;
 use duramen::frontends::peers::connection_pool::{
     ON_OWN_BEHALF, PeerCallError, PeerConnectionPool,
 };
@@ -12,7 +14,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::broadcast;
+use tokio::sync::{Barrier, broadcast};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
@@ -62,7 +64,7 @@ async fn metadata(
 async fn a_question_survives_a_stale_connection() {
     let server = Server::start().await;
     let (address, switch) = proxy(server.address).await;
-    let links = PeerConnectionPool::new(None, PeerProof::default(), 128);
+    let links = PeerConnectionPool::new(None, PeerProof::default());
     for _ in 0..3 {
         links
             .call_idempotent(&address, PATIENCE, ON_OWN_BEHALF, Default::default(), metadata)
@@ -77,7 +79,7 @@ async fn a_question_survives_a_stale_connection() {
 async fn a_call_ends_at_its_time_limit_and_the_next_one_has_a_new_connection() {
     let server = Server::start().await;
     let (address, switch) = proxy(server.address).await;
-    let links = PeerConnectionPool::new(None, PeerProof::default(), 128);
+    let links = PeerConnectionPool::new(None, PeerProof::default());
     let call = |time| links.call(&address, time, ON_OWN_BEHALF, Default::default(), metadata);
     call(PATIENCE).await.unwrap();
     switch.send(Trouble::Silent).unwrap();
@@ -102,4 +104,20 @@ async fn an_append_to_a_silent_leader_ends_long_before_its_deadline_and_the_next
     assert_eq!(status.code(), Code::Unknown, "not the deadline: {status:?}");
     client.produce_once(one_record("after")).await.unwrap();
     assert_eq!(leader.partition.values(), ["before", "after"]);
+}
+
+#[tokio::test]
+async fn calls_are_spread_over_connections_by_the_limit_of_the_other_node() {
+    let server = Server::start_with(RpcLimits { streams_max: 4, ..rpc_limits() }).await;
+    let address = server.address.to_string();
+    let links = PeerConnectionPool::new(None, PeerProof::default());
+    let all_open = &Barrier::new(6);
+    let send = move |to, request| async move {
+        all_open.wait().await;
+        metadata(to, request).await
+    };
+    let request = pb::MetadataRequest::default;
+    let calls = (0..6).map(|_| links.call(&address, PATIENCE, ON_OWN_BEHALF, request(), send));
+    futures_util::future::try_join_all(calls).await.unwrap();
+    assert_eq!(server.counters.accepted(), 3);
 }

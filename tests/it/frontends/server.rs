@@ -127,7 +127,7 @@ pub fn backend(
         quotas: ClientQuotaEnforcer::default(),
         instruments: Instruments::default(),
         tls: None,
-        links: PeerConnectionPool::new(None, PeerProof::default(), rpc_limits().streams_max),
+        links: PeerConnectionPool::new(None, PeerProof::default()),
         kafka_faults: Default::default(),
         logger,
     };

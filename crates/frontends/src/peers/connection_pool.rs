@@ -7,7 +7,7 @@ use super::renewal::CertificateVersion;
 use crate::net::per_thread::PerThread;
 use crate::refusal::Refusal;
 use duramen_client::ClientError;
-use duramen_client::wire::dial;
+use duramen_client::wire::dial::{self, ConnectionStatus, NodeDialOptions};
 use duramen_client::wire::peer::PeerProof;
 use duramen_guards::tls::ClientTls;
 use duramen_model::with_causes;
@@ -37,12 +37,26 @@ pub(crate) const CONNECT_MAX: Duration = Duration::from_secs(2);
 /// Calls fail once their node has not responded to pings for this long. The timeout is longer than for Raft messages,
 /// which are safe to resend, because a false alarm here leaves clients with appends whose outcome is unknown.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(4);
-/// The maximum number of concurrent calls per connection. It is half the default of `rpc.streams_max`, because the
-/// other node may use that default even if this node has a higher setting.
-const CALLS_PER_CONNECTION_MAX: u32 = 64;
+/// The maximum number of concurrent calls per connection. The other node may allow fewer.
+const CALLS_PER_CONNECTION_MAX: usize = 64;
 
 /// A pooled connection, which its first call opens. The pool holds one reference, and each open call holds another.
-type Connection = Arc<OnceCell<Channel>>;
+type Connection = Arc<PooledConnection>;
+
+#[derive(Debug, Default)]
+struct PooledConnection {
+    channel: OnceCell<Channel>,
+    status: Arc<ConnectionStatus>,
+}
+
+impl PooledConnection {
+    /// Returns the number of calls that may share the connection, once the other node has announced its limit. It is
+    /// half of that limit, because the other node keeps counting a cancelled call a little longer than this node does.
+    fn calls_max(&self) -> Option<usize> {
+        let streams_max = self.status.streams_max()? as usize;
+        Some((streams_max / 2).clamp(1, CALLS_PER_CONNECTION_MAX))
+    }
+}
 
 /// The error of a call to another node.
 #[derive(Debug, thiserror::Error)]
@@ -90,23 +104,17 @@ struct PeerPoolState {
     certificates: PerThread<Mutex<CertificateVersion>>,
     tls: Option<ClientTls>,
     proof: PeerProof,
-    calls_per_connection: usize,
 }
 
 impl PeerConnectionPool {
     /// Creates a pool that connects over TLS if `tls` is given. This node authenticates with its certificate or with
-    /// `proof`, which makes other nodes trust the client names in its requests. `streams_max` is this node's limit on
-    /// calls per connection, and other nodes are assumed to have the same limit.
-    pub fn new(tls: Option<ClientTls>, proof: PeerProof, streams_max: u32) -> Self {
-        // Use only half of the limit on concurrent streams, because the other node keeps counting a cancelled call a
-        // little longer than this node does.
-        let calls_per_connection = (streams_max / 2).clamp(1, CALLS_PER_CONNECTION_MAX) as usize;
+    /// `proof`, which makes other nodes trust the client names in its requests.
+    pub fn new(tls: Option<ClientTls>, proof: PeerProof) -> Self {
         Self(Arc::new(PeerPoolState {
             channels: PerThread::default(),
             certificates: PerThread::default(),
             tls,
             proof,
-            calls_per_connection,
         }))
     }
 
@@ -124,13 +132,9 @@ impl PeerConnectionPool {
         message: Q,
         send: impl FnOnce(Channel, Request<Q>) -> F,
     ) -> Result<A, PeerCallError> {
-        let connection = self.connection_with_room(address);
-        let connecting = connection.get_or_try_init(|| self.connect(address));
-        // Apply the timeout to the whole wait. Calls that share a connection try to open it one after another, so this
-        // call may first have to wait for the attempts of others.
-        let channel = timeout(CONNECT_MAX, connecting).await;
-        let channel = channel.unwrap_or_else(|_| Err(timeout_message(CONNECT_MAX))).cloned();
-        let channel = channel
+        let (_connection, channel, time) = self
+            .acquire(address, time)
+            .await
             .map_err(|reason| PeerCallError::Unreachable { address: address.into(), reason })?;
         let mut request = self.forwarded_request(message);
         request.set_timeout(time);
@@ -174,8 +178,13 @@ impl PeerConnectionPool {
     /// Opens a connection outside the pool, for a stream whose volume would delay other calls. The error describes the
     /// failure.
     pub(crate) async fn connect(&self, address: &str) -> Result<Channel, String> {
-        let channel =
-            dial::to_node(address, self.0.tls.as_ref(), CONNECT_MAX, KEEPALIVE_TIMEOUT).await;
+        self.dial(address, Arc::default()).await
+    }
+
+    async fn dial(&self, address: &str, status: Arc<ConnectionStatus>) -> Result<Channel, String> {
+        let options =
+            NodeDialOptions { status, ..NodeDialOptions::new(CONNECT_MAX, KEEPALIVE_TIMEOUT) };
+        let channel = dial::to_node_with(address, self.0.tls.as_ref(), options).await;
         channel.map_err(|error| match error {
             ClientError::Unavailable { source, .. } => with_causes(&*source),
             other => other.to_string(),
@@ -194,6 +203,33 @@ impl PeerConnectionPool {
         CertificateVersion::current(self.0.tls.as_ref())
     }
 
+    /// Returns an open connection with room for a call, and what is left of `time` after waiting for the node's limit.
+    async fn acquire(
+        &self,
+        address: &str,
+        mut time: Duration,
+    ) -> Result<(Connection, Channel, Duration), String> {
+        loop {
+            let connection = self.connection_with_room(address);
+            let dial = || self.dial(address, Arc::clone(&connection.status));
+            // Apply the timeout to the whole wait. Calls that share a connection try to open it one after another, so
+            // this call may first have to wait for the attempts of others.
+            let channel = timeout(CONNECT_MAX, connection.channel.get_or_try_init(dial)).await;
+            let channel = channel.unwrap_or_else(|_| Err(timeout_message(CONNECT_MAX)))?.clone();
+            let calls = || Arc::strong_count(&connection) - 1;
+            // A single call fits any limit.
+            if calls() > 1 && connection.calls_max().is_none() {
+                let started_at = Instant::now();
+                let arrived = timeout(time, connection.status.until_settings_arrive()).await;
+                arrived.map_err(|_| timeout_message(time))?;
+                time = time.saturating_sub(started_at.elapsed());
+            }
+            if connection.calls_max().is_none_or(|calls_max| calls() <= calls_max) {
+                return Ok((connection, channel, time));
+            }
+        }
+    }
+
     fn connection_with_room(&self, address: &str) -> Connection {
         let channels = self.0.channels.get();
         let mut channels = channels.lock();
@@ -205,9 +241,12 @@ impl PeerConnectionPool {
             channels.clear();
             *certificates = current;
         }
+        let all = channels.get(address).map(Vec::as_slice).unwrap_or_default();
+        let expected =
+            all.iter().find_map(|known| known.calls_max()).unwrap_or(CALLS_PER_CONNECTION_MAX);
         let has_room =
-            |known: &&Connection| Arc::strong_count(known) <= self.0.calls_per_connection;
-        if let Some(known) = channels.get(address).and_then(|all| all.iter().find(has_room)) {
+            |known: &&Connection| Arc::strong_count(known) <= known.calls_max().unwrap_or(expected);
+        if let Some(known) = all.iter().find(has_room) {
             return Arc::clone(known);
         }
         let new = Connection::default();
