@@ -75,6 +75,14 @@ check_standby() {
   python $trials/standby.py "$duramen"
 }
 
+# Nine nodes under a tight CPU quota keep acknowledging records, restart nothing, and recover. Needs root, for cgroups.
+# `--help` lists the arguments.
+check_starved() {
+  debian procps
+  python_tools
+  python $trials/starved.py "$duramen" "$@"
+}
+
 # A node with 1,000 busy partitions has at most 48 threads, and none of four shards takes more than 40 % of their time.
 check_threads() { # [SECONDS-FOR-EACH-LOAD]
   python3 $trials/threads.py "$duramen" "${1:-10}"
