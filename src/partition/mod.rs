@@ -6,6 +6,7 @@
 //! messages, and [`peers`] sends outgoing ones.
 
 pub(crate) mod commit_wait;
+pub(crate) mod entry_memory;
 pub mod gather;
 pub mod groups;
 pub mod handle;

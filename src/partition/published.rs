@@ -12,6 +12,7 @@ use crate::transactions::settled::PublishedTransactions;
 use arc_swap::ArcSwapOption;
 use duramen_api::partition::{ReplicaProgress, ReplicaRole};
 use duramen_api::readers::{Gone, Readers};
+use duramen_model::memory::MemoryPool;
 use duramen_model::{Offset, RaftIndex, ReplicaId, Term};
 use duramen_observe::WaitCell;
 use parking_lot::RwLock;
@@ -79,6 +80,8 @@ pub struct Published {
     shares_syncs: AtomicBool,
     /// Whether this partition's records may use the reserved disk space.
     uses_reserve: AtomicBool,
+    /// The node's memory for entries in flight.
+    entry_memory: MemoryPool,
     /// Records below this offset are no longer needed; 0 if that is not known.
     needed_from: AtomicU64,
     /// The offset below which a client has deleted all records.
@@ -114,6 +117,7 @@ impl Default for Published {
             flushes: AtomicU64::new(0),
             shares_syncs: AtomicBool::new(false),
             uses_reserve: AtomicBool::new(false),
+            entry_memory: MemoryPool::default(),
             needed_from: AtomicU64::new(0),
             deleted_before: AtomicU64::new(0),
             source_end: AtomicU64::new(0),
@@ -133,6 +137,14 @@ impl Default for Published {
 }
 
 impl Published {
+    pub(crate) fn new(entry_memory: MemoryPool) -> Self {
+        Self { entry_memory, ..Self::default() }
+    }
+
+    pub(crate) fn entry_memory(&self) -> &MemoryPool {
+        &self.entry_memory
+    }
+
     /// Returns the readers' view of the log, or `None` until the log's first recovery has finished.
     pub fn view(&self) -> Option<Arc<LogView>> {
         self.view.load_full()

@@ -236,7 +236,7 @@ impl RunningReplica {
         let log_settings = partition_plan.log_settings(settings, &partition_logger);
         let config = log_config(partition_plan, &log_settings, context);
         let limits = config.options.batch;
-        let published = Arc::new(Published::default());
+        let published = Arc::new(Published::new(context.memory.entries.clone()));
         let tier =
             config.tier_settings().map(|it| ReplicaTieringState::new(it.retention, it.has_store));
         published.history().begin(RecordLifecycleStateMachine::new(config.policy, tier));
@@ -276,6 +276,7 @@ impl RunningReplica {
             wanted: Arc::clone(&members),
             planned_incarnation: Arc::clone(&context.groups.planned_incarnation),
             rollback: Arc::clone(&context.rollback),
+            cache_memory: context.memory.caches.clone(),
             producer_memory: context.memory.producers.clone(),
             post: Arc::clone(&context.peer_sender),
             options: raft_options(settings, &log_settings, context.seed),

@@ -43,6 +43,7 @@ mod keys;
 mod kill_then_power_cut;
 mod log_lines;
 mod mcp;
+mod memory;
 mod mirror;
 mod observe;
 mod open_files;

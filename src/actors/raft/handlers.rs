@@ -243,6 +243,7 @@ impl actix::Handler<RetentionDone> for RaftActor {
         self.start_producer_expiry(context);
         // Free spare capacity, or thousands of rarely used replicas would each keep memory for entries.
         self.persisted_entries.shrink_to_fit();
+        self.trim_tail();
         self.tail.borrow_mut().shrink();
     }
 }

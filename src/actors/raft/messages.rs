@@ -9,6 +9,7 @@ use actix::Message;
 use duramen_api::keys::Condition;
 use duramen_api::partition::{AckSender, ReadError};
 use duramen_api::producers::ProducerState;
+use duramen_model::memory::MemoryCharge;
 use duramen_model::{
     CommitNotice, Durability, NodeId, Offset, PeerMessage, Record, ReplicaId, Term,
 };
@@ -35,6 +36,13 @@ pub enum ProposalBody {
     Marker(ValidBatches),
 }
 
+/// A proposal's share of its partition's admission limits, and of the node's memory.
+#[derive(Debug)]
+pub struct ProposalPermit {
+    pub(crate) _admission: Permit,
+    pub(crate) memory: MemoryCharge,
+}
+
 /// A request to append records to the partition.
 #[derive(Message)]
 #[rtype(result = "()")]
@@ -46,7 +54,7 @@ pub struct Propose {
     /// The channel for the response.
     pub answer: AckSender,
     /// The admission permit, which is held until the response is sent.
-    pub permit: Permit,
+    pub permit: ProposalPermit,
     /// If set, the proposal is rejected unless this replica leads in that term.
     pub term: Option<Term>,
 }

@@ -36,8 +36,8 @@ pub use crate::transactions::sequences::{BatchTransactionInfo, RecoveredProducer
 use messages::Pump;
 pub use messages::{
     AppendRejection, AppendResult, FlushOutcome, FromPeer, ListProducers, LogReady, PeerFound,
-    PeerLost, Persisted, ProposalBody, Propose, ReadIndex, RetentionDue, SpaceReturned,
-    TargetMembersChanged, Transfer, WaitOver,
+    PeerLost, Persisted, ProposalBody, ProposalPermit, Propose, ReadIndex, RetentionDue,
+    SpaceReturned, TargetMembersChanged, Transfer, WaitOver,
 };
 pub(crate) use messages::{
     Committed, ConditionsChanged, IndexChanged, KeyWritePrecondition, ProposeIf, RollbackProved,
@@ -373,7 +373,14 @@ impl RaftActor {
                 .remove(&(index, term))
                 .expect("a payload stays staged until the next Raft step returns its entry"),
         };
-        self.tail.borrow_mut().push(index, term, payload.clone());
+        // A leader's entries already count as in flight, through their proposals.
+        let published = &self.plan.published;
+        let pool = if published.leads().is_some() {
+            &self.plan.cache_memory
+        } else {
+            published.entry_memory()
+        };
+        self.tail.borrow_mut().push(index, term, payload.clone(), pool);
         self.sequences.append(index, &payload);
         Entry { term, index, payload }
     }

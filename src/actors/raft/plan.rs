@@ -81,6 +81,8 @@ pub struct RaftPlan {
     pub(crate) rollback: Arc<RollbackFlag>,
     /// The memory that the producer tables of all replicas on this node share.
     pub(crate) producer_memory: MemoryPool,
+    /// The memory in which a leader caches entries for its followers.
+    pub(crate) cache_memory: MemoryPool,
     /// Sends messages to the replica's peers.
     pub post: Arc<dyn PeerPost>,
     pub options: RaftOptions,

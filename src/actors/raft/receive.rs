@@ -4,6 +4,7 @@ use super::RaftActor;
 use super::full_disk::admit_while_full;
 use crate::log::EntryPayload;
 use crate::log::batch::{self, BatchLimits};
+use crate::partition::entry_memory::admits_entries;
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::{PeerKind, PeerMessage, PeerPayload};
 use slog::warn;
@@ -27,6 +28,10 @@ impl RaftActor {
         let Some(message) = admitted else { return };
         if self.is_disk_stalled() && self.ignores_while_stalled(&message) {
             return;
+        }
+        if !message.entries.is_empty() && self.lacks_memory_for_entries() {
+            // The leader sends the entries again.
+            return self.plan.published.entry_memory().count_shortage();
         }
         match message.snapshot.as_ref().map(|snapshot| self.admits_snapshot(&message, snapshot)) {
             Some(Ok(true)) | None => {}
@@ -57,6 +62,12 @@ impl RaftActor {
     fn ignores_while_stalled(&self, message: &PeerMessage) -> bool {
         message.kind == PeerKind::TimeoutNow
             || !message.entries.is_empty() && !self.writes.is_empty()
+    }
+
+    /// Returns whether this replica must write the entries that it has before it takes further ones.
+    fn lacks_memory_for_entries(&self) -> bool {
+        let own_bytes = self.tail.borrow().bytes() as usize;
+        !self.writes.is_empty() && !admits_entries(self.plan.published.entry_memory(), own_bytes)
     }
 
     fn log_unusable(&self, message: &PeerMessage, reason: &str) {

@@ -4,6 +4,7 @@
 use crate::log::{EntryPayload, LogView};
 use crate::raft::RaftEntrySizeLookup;
 use bytes::Bytes;
+use duramen_model::memory::{MemoryCharge, MemoryPool};
 use duramen_model::{PeerEntry, PeerPayload, RaftIndex, Term};
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -28,6 +29,7 @@ struct CachedRaftEntry {
     term: Term,
     payload: EntryPayload,
     bytes: u64,
+    memory: MemoryCharge,
 }
 
 impl RecentRaftEntryCache {
@@ -37,14 +39,15 @@ impl RecentRaftEntryCache {
     }
 
     /// Appends an entry, replacing any entries with the same or a higher index.
-    pub fn push(&mut self, index: RaftIndex, term: Term, payload: EntryPayload) {
+    pub fn push(&mut self, index: RaftIndex, term: Term, payload: EntryPayload, pool: &MemoryPool) {
         self.truncate_from(index);
         if self.entries.back().is_some_and(|last| last.index.next() != index) {
             self.clear(); // after a log reset, the new entry does not follow the cached entries
         }
         let bytes = payload.len_bytes();
         self.bytes += bytes;
-        self.entries.push_back(CachedRaftEntry { index, term, payload, bytes });
+        let memory = pool.charge(bytes as usize);
+        self.entries.push_back(CachedRaftEntry { index, term, payload, bytes, memory });
     }
 
     /// Forgets entries from `index` on.
@@ -65,13 +68,20 @@ impl RecentRaftEntryCache {
     pub fn evict_persisted(&mut self, upto: RaftIndex, needed: RaftIndex) {
         self.persisted = self.persisted.max(upto);
         while let Some(first) = self.entries.front() {
-            let is_spare = first.index < needed || self.bytes > self.bytes_max;
+            // Take at most a quarter of what is free, so that any number of leaders fit into the pool.
+            let share_bytes = first.memory.pool().free_bytes() as u64 / 4;
+            let is_spare = first.index < needed || self.bytes > self.bytes_max.min(share_bytes);
             if first.index > self.persisted || !is_spare {
                 break;
             }
             self.bytes -= first.bytes;
             self.entries.pop_front();
         }
+    }
+
+    /// Returns the size of the cached entries.
+    pub fn bytes(&self) -> u64 {
+        self.bytes
     }
 
     /// Frees unused memory.
@@ -169,10 +179,21 @@ mod tests {
     }
 
     #[test]
+    fn written_entries_leave_when_the_pool_is_short() {
+        let pool = MemoryPool::new(60);
+        let mut tail = RecentRaftEntryCache::new(1000, RaftIndex(0));
+        for index in 1..=5 {
+            tail.push(RaftIndex(index), Term(1), internal(10), &pool);
+        }
+        tail.evict_persisted(RaftIndex(5), RaftIndex(0));
+        assert_eq!((tail.first(), pool.used_bytes()), (Some(RaftIndex(5)), 10));
+    }
+
+    #[test]
     fn what_is_not_in_the_log_stays_however_large() {
         let mut tail = RecentRaftEntryCache::new(10, RaftIndex(4));
         for index in 5..9 {
-            tail.push(RaftIndex(index), Term(1), internal(8));
+            tail.push(RaftIndex(index), Term(1), internal(8), &MemoryPool::default());
         }
         tail.evict_persisted(RaftIndex(6), RaftIndex(0));
         assert_eq!(filled(&tail, 6, 1), None, "in the log, and over the limit");
@@ -185,9 +206,9 @@ mod tests {
     fn an_entry_that_was_replaced_is_not_sent_in_its_place() {
         let mut tail = RecentRaftEntryCache::new(1000, RaftIndex(0));
         for index in 1..4 {
-            tail.push(RaftIndex(index), Term(1), internal(2));
+            tail.push(RaftIndex(index), Term(1), internal(2), &MemoryPool::default());
         }
-        tail.push(RaftIndex(2), Term(2), internal(5));
+        tail.push(RaftIndex(2), Term(2), internal(5), &MemoryPool::default());
         assert_eq!(filled(&tail, 2, 1), None);
         assert_eq!(filled(&tail, 2, 2), Some(5));
         assert_eq!(filled(&tail, 3, 1), None);
@@ -198,7 +219,7 @@ mod tests {
     fn messages_keep_to_their_bytes_and_carry_at_least_one_entry() {
         let mut tail = RecentRaftEntryCache::new(1000, RaftIndex(0));
         for index in 1..6 {
-            tail.push(RaftIndex(index), Term(1), internal(10));
+            tail.push(RaftIndex(index), Term(1), internal(10), &MemoryPool::default());
         }
         let fit = |low, high, bytes| tail.fit(RaftIndex(low), RaftIndex(high), bytes);
         assert_eq!(fit(1, 6, 25), Some(2));

@@ -1,24 +1,49 @@
 //! Admits proposals to the raft actor, and turns its refusals into errors for producers.
 
 use super::{PartitionHandle, RETRY_AFTER};
-use crate::actors::raft::RaftActor;
+use crate::actors::raft::{ProposalPermit, RaftActor};
 use crate::diagnosis::explain::OverloadFacts;
+use crate::partition::entry_memory::admits_append;
 use duramen_api::partition::{LeaderHint, ProduceError};
 use duramen_api::readers::Gone;
 use duramen_model::ReplicaId;
 use duramen_observe::Mail;
 use duramen_observe::metrics::RefusedFor;
-use duramen_supervision::{Load, Permit, Receives, Refused};
+use duramen_supervision::{Load, Receives, Refused};
 use slog::warn;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// The minimum interval between log messages about requests refused due to overload.
 const OVERLOAD_LOG_INTERVAL: Duration = Duration::from_secs(1);
+/// The retry delay while the node's memory for entries is short. A commit or two usually make room.
+const MEMORY_RETRY_AFTER: Duration = Duration::from_millis(20);
 
 impl PartitionHandle {
-    pub(super) fn admit(&self, bytes: usize) -> Result<Permit, ProduceError> {
-        self.inner.raft.admit(bytes).map_err(|refused| self.rejection_error(refused))
+    pub(super) fn admit(&self, bytes: usize) -> Result<ProposalPermit, ProduceError> {
+        let admission =
+            self.inner.raft.admit(bytes).map_err(|refused| self.rejection_error(refused))?;
+        let memory = self.inner.published.entry_memory().charge(bytes);
+        Ok(ProposalPermit { _admission: admission, memory })
+    }
+
+    /// Rejects a client's append while the node's memory for entries is short. This comes before validation, so that
+    /// retries are cheap. The controller, the services and transaction markers are never rejected.
+    pub(super) fn check_memory(&self, bytes: impl FnOnce() -> usize) -> Result<(), ProduceError> {
+        let published = &self.inner.published;
+        let pool = published.entry_memory();
+        if admits_append(pool, self.inner.raft.in_flight_bytes(), bytes) || published.uses_reserve()
+        {
+            return Ok(());
+        }
+        self.check_writable()?;
+        pool.count_shortage();
+        self.count_rejection(RefusedFor::Bytes);
+        let message = format!(
+            "the node is overloaded: appends in progress fill their share of node.memory_bytes; \
+             nothing was done, slow down and try again in {MEMORY_RETRY_AFTER:?}"
+        );
+        Err(ProduceError::Overloaded { message, retry_after: MEMORY_RETRY_AFTER })
     }
 
     pub(super) fn check_writable(&self) -> Result<(), ProduceError> {
@@ -58,8 +83,7 @@ impl PartitionHandle {
             }
             refused => refused,
         };
-        self.inner.rejected_requests.fetch_add(1, Ordering::Relaxed);
-        self.inner.instruments.metrics.refused(rejection_reason(&refused)).one();
+        self.count_rejection(rejection_reason(&refused));
         let message = refused.to_string();
         match refused {
             Refused::Restarting { retry_after, .. } => {
@@ -72,6 +96,11 @@ impl PartitionHandle {
             Refused::Stopped { .. } => ProduceError::Stopped { message },
             Refused::Quarantined { .. } => ProduceError::Quarantined { message },
         }
+    }
+
+    fn count_rejection(&self, reason: RefusedFor) {
+        self.inner.rejected_requests.fetch_add(1, Ordering::Relaxed);
+        self.inner.instruments.metrics.refused(reason).one();
     }
 
     /// Records that a request was rejected due to overload. Such rejections are logged at most once a second.

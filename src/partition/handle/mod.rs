@@ -234,7 +234,11 @@ impl PartitionHandle {
         term: Option<Term>,
     ) -> Result<PendingAck, AppendError> {
         let body = self.apply_record_rules(body)?;
-        let permit = self.admit(bytes)?;
+        let mut permit = self.admit(bytes)?;
+        if let ProposalBody::Records(records) = &body {
+            // Small records take several times their encoded size.
+            permit.memory.resize(bytes + size_of_val(records.as_slice()));
+        }
         let (reply, pending) = PendingAck::channel();
         self.send_proposal(Propose { body, bytes, answer: reply, permit, term })?;
         Ok(pending)
@@ -335,6 +339,12 @@ impl PartitionHandle {
 #[deny(clippy::missing_trait_methods)]
 impl PartitionApi for PartitionHandle {
     fn propose_append(&self, request: AppendRequest) -> Result<PendingAck, AppendError> {
+        self.check_memory(|| match &request {
+            AppendRequest::Records(records) => records.iter().map(Record::len_bytes).sum(),
+            AppendRequest::Batches(raw)
+            | AppendRequest::Resumed(raw)
+            | AppendRequest::Transactional { raw, .. } => raw.len(),
+        })?;
         match request {
             AppendRequest::Records(records) => self.propose_decoded(records),
             AppendRequest::Batches(raw) => self.propose_raw(raw, ProposalBody::Batches),

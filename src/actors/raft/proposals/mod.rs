@@ -3,7 +3,7 @@
 
 mod conditions;
 
-use super::messages::{KeyWritePrecondition, ProposalBody, Propose};
+use super::messages::{KeyWritePrecondition, ProposalBody, ProposalPermit, Propose};
 use super::traces::{AppendTraceSpan, ProposalTracer, QueuedProposalSpan};
 use super::{RaftPlan, TopicAppendSettings};
 use crate::log::batch::{BatchBuilder, BatchFacts, ProducerBatch, ValidBatches};
@@ -19,7 +19,6 @@ use duramen_client::wire::peer::MESSAGE_BYTES_MAX;
 use duramen_model::{Durability, Offset, RaftIndex, Record, Timestamp};
 use duramen_observe::metrics::LogMetrics;
 use duramen_observe::{Answer, Receipt, TraceContext};
-use duramen_supervision::Permit;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,7 +37,7 @@ struct WaitingProposer {
     reply: AckSender,
     receipt: Receipt,
     span: Option<QueuedProposalSpan>,
-    permit: Permit,
+    permit: ProposalPermit,
 }
 
 impl WaitingProposer {
@@ -91,7 +90,7 @@ pub(crate) struct InFlightProposal {
     timestamp: Timestamp,
     /// The producer information of an idempotent batch, used to recognise a retry of the batch.
     producer_batch: Option<ProducerBatch>,
-    _permit: Permit,
+    _permit: ProposalPermit,
 }
 
 /// The proposals that have been combined to form the next Raft entry.

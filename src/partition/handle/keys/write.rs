@@ -28,6 +28,7 @@ impl PartitionHandle {
         let batch = builder.finish().expect("it holds a record");
         let bytes = batch.len_bytes();
         check_request(&self.inner.limits, bytes)?;
+        self.check_memory(|| bytes)?;
         let Some(condition) = condition else {
             return Ok(KeyWriteOutcome::Stored(
                 self.propose(ProposalBody::Resumed(batch), bytes)?.await?,
