@@ -4,8 +4,9 @@ use crate::actors::controller::PeerCalls;
 use bytes::Bytes;
 use duramen_api::control::{Answered, Answering, ControlError, Joined, NodeJoinRequest};
 use duramen_client::ClientError;
+use duramen_client::wire::dial::{NodeDialOptions, TimeoutBackoff};
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_client::wire::peer::{PeerClient, PeerProof, PeerRequestRejection};
+use duramen_client::wire::peer::{KEEPALIVE_TIMEOUT, PeerClient, PeerProof, PeerRequestRejection};
 use duramen_guards::tls::ClientTls;
 use duramen_metadata::cluster::{NodeReport, Rejection, RejectionKind};
 use duramen_model::{NodeId, with_causes};
@@ -34,6 +35,7 @@ type SharedConnection = OnceCell<Result<PeerClient, ControlError>>;
 pub(crate) struct ControllerPeerClient {
     tls: Option<ClientTls>,
     proof: PeerProof,
+    backoff: TimeoutBackoff,
     newest: Arc<Mutex<(String, Weak<SharedConnection>)>>,
     /// The members' names in the response that accepted this node. The released type [`Joined`] has no room for them.
     member_names: Arc<Mutex<BTreeMap<NodeId, String>>>,
@@ -41,7 +43,13 @@ pub(crate) struct ControllerPeerClient {
 
 impl ControllerPeerClient {
     pub fn new(tls: Option<ClientTls>, proof: PeerProof) -> Self {
-        Self { tls, proof, newest: Arc::default(), member_names: Arc::default() }
+        Self {
+            tls,
+            proof,
+            backoff: TimeoutBackoff::default(),
+            newest: Arc::default(),
+            member_names: Arc::default(),
+        }
     }
 
     /// Returns a member's name from the response to this node's join request, or an empty string if it gave none.
@@ -56,7 +64,9 @@ impl ControllerPeerClient {
     ) -> Result<(Arc<SharedConnection>, PeerClient), ControlError> {
         let connection = self.connection_with_room(addr);
         let connected = connection.get_or_init(|| async {
-            let client = PeerClient::connect(addr, CALL_TIMEOUT, self.tls.as_ref()).await;
+            let options =
+                NodeDialOptions::new(CALL_TIMEOUT, KEEPALIVE_TIMEOUT).with_backoff(&self.backoff);
+            let client = PeerClient::connect_with(addr, self.tls.as_ref(), options).await;
             Ok(client.map_err(not_sent)?.proving(&self.proof))
         });
         let client = connected.await.clone()?;

@@ -2,6 +2,7 @@
 //! is verified.
 
 pub use super::monitored::ConnectionStatus;
+pub use super::timeout_backoff::TimeoutBackoff;
 
 use super::http2_settings::ENTRIES_MARKER_WINDOW;
 use super::monitored::MonitoredStream;
@@ -47,6 +48,8 @@ pub struct NodeDialOptions {
     pub silence_max: Duration,
     /// Multiplies both timeouts, for a node that has been slow. It does not apply to the TCP handshake.
     pub backoff_factor: u32,
+    /// Learns when the connection times out.
+    pub backoff: TimeoutBackoff,
     /// The most by which a large request extends `silence_max`.
     pub upload_max: Duration,
     /// Whether the connection asks for the flow-control window that Raft entries need.
@@ -62,10 +65,31 @@ impl NodeDialOptions {
             connect_max,
             silence_max,
             backoff_factor: 1,
+            backoff: TimeoutBackoff::default(),
             upload_max: UPLOAD_MAX,
             carries_entries: false,
             status: Arc::default(),
         }
+    }
+
+    /// Applies the backoff that earlier connections to the same node have left.
+    #[must_use]
+    pub fn with_backoff(self, backoff: &TimeoutBackoff) -> Self {
+        Self { backoff_factor: backoff.factor(), backoff: backoff.clone(), ..self }
+    }
+
+    /// Gives the next connection more time, unless the node is unreachable rather than slow.
+    pub fn record_timeout(&self) {
+        if self.status.is_unreachable.load(Ordering::Relaxed) {
+            self.backoff.reset();
+        } else {
+            self.backoff.raise(self.backoff_factor, self.silence_max.max(self.connect_max));
+        }
+    }
+
+    /// Awaits a step of opening the connection. Returns `None` if it exceeds the timeout for connecting.
+    pub async fn in_time<T>(&self, step: impl Future<Output = T>) -> Option<T> {
+        timeout(self.connect_timeout(), step).await.inspect_err(|_| self.record_timeout()).ok()
     }
 
     /// Returns the timeout for connecting, with the backoff applied.
@@ -106,17 +130,19 @@ pub fn to_node_with<'a>(
         let window = if options.carries_entries { ENTRIES_MARKER_WINDOW } else { STREAM_WINDOW };
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
             .map_err(|_| ClientError::Address { address: address.into() })?
-            .connect_timeout(connect_max)
+            // This covers the channel's own reconnections, and must not expire before the timeout below.
+            .connect_timeout(connect_max.saturating_mul(2))
             .initial_stream_window_size(window)
             .initial_connection_window_size(CONNECTION_WINDOW)
             .max_frame_size(HTTP_FRAME_BYTES_MAX)
             .http2_keep_alive_interval(options.ping_after())
             .keep_alive_timeout(PING_TIMEOUT)
             .keep_alive_while_idle(true);
-        let connecting = open_node_channel(endpoint, address.to_owned(), tls.cloned(), options);
-        let connected = timeout(connect_max, connecting).await;
+        let connecting =
+            open_node_channel(endpoint, address.to_owned(), tls.cloned(), options.clone());
+        let connected = options.in_time(connecting).await;
         connected
-            .unwrap_or_else(|_| Err(no_response(connect_max).into()))
+            .unwrap_or_else(|| Err(no_response(connect_max).into()))
             .map_err(|source| ClientError::Unavailable { address: address.into(), source })
     })
 }
@@ -169,6 +195,7 @@ async fn connect_tcp(address: &str, options: &NodeDialOptions) -> io::Result<Tcp
             Err(_) => last_error = no_response(share),
         }
     }
+    options.backoff.reset();
     Err(last_error)
 }
 

@@ -19,6 +19,7 @@ pub mod plugin;
 #[doc(hidden)]
 pub mod read_ahead;
 mod revocable;
+mod timeout_backoff;
 pub(crate) mod tls_rejection;
 mod unary;
 

@@ -5,9 +5,10 @@
 
 use super::dial::NodeDialOptions;
 use super::http2_settings::{self, MAX_CONCURRENT_STREAMS, SETTINGS_BYTES_MAX};
+use super::timeout_backoff::TIMEOUT_MAX;
 use std::io::{Error, ErrorKind, IoSlice, Result};
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -16,28 +17,20 @@ use tokio::time::{Instant, Sleep, sleep};
 
 /// The lowest rate at which sent bytes are expected to leave, in bytes per second.
 const UPLOAD_RATE_MIN: f64 = 64_000.0;
+/// A timer that fires this late shows that this node lacks CPU time, so the silence may be its own fault.
+const STARVED_LATENESS: Duration = Duration::from_millis(100);
 /// An extended silence limit is halved each time that the node has responded promptly for this long.
 const BACKOFF_HALF_LIFE: Duration = Duration::from_secs(5);
 
 /// What has been observed on a connection.
 #[derive(Debug, Default)]
 pub struct ConnectionStatus {
+    /// Whether a TCP handshake has begun but not succeeded. Kernels complete it even for a starved process.
     pub(super) is_unreachable: AtomicBool,
-    was_silent: AtomicBool,
     streams_max: watch::Sender<Option<u32>>,
 }
 
 impl ConnectionStatus {
-    /// Returns whether a TCP handshake has begun but not succeeded. Kernels complete it even for a starved process.
-    pub fn is_unreachable(&self) -> bool {
-        self.is_unreachable.load(Relaxed)
-    }
-
-    /// Returns whether the connection was closed because the other node had gone silent.
-    pub fn was_silent(&self) -> bool {
-        self.was_silent.load(Relaxed)
-    }
-
     /// Returns the other node's limit on concurrent calls, once that has arrived.
     pub fn streams_max(&self) -> Option<u32> {
         *self.streams_max.borrow()
@@ -125,11 +118,13 @@ impl<S> MonitoredStream<S> {
             let limit = self.silence_limit();
             let ping_after = self.options.ping_after();
             let ping_leaves_at = self.uploading_until.max(self.last_read_at + ping_after);
+            let is_excused = now > self.timer.deadline() + STARVED_LATENESS
+                && now < self.last_read_at + TIMEOUT_MAX;
             if now < ping_leaves_at {
                 self.awaits_pong = false;
                 self.timer.as_mut().reset(ping_leaves_at);
-            } else if self.awaits_pong {
-                self.options.status.was_silent.store(true, Relaxed);
+            } else if self.awaits_pong && !is_excused {
+                self.options.record_timeout();
                 let message = format!("no response to pings within {limit:?}");
                 return Poll::Ready(Error::new(ErrorKind::TimedOut, message));
             } else {

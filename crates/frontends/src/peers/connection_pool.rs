@@ -7,7 +7,7 @@ use super::renewal::CertificateVersion;
 use crate::net::per_thread::PerThread;
 use crate::refusal::Refusal;
 use duramen_client::ClientError;
-use duramen_client::wire::dial::{self, ConnectionStatus, NodeDialOptions};
+use duramen_client::wire::dial::{self, ConnectionStatus, NodeDialOptions, TimeoutBackoff};
 use duramen_client::wire::peer::PeerProof;
 use duramen_guards::tls::ClientTls;
 use duramen_model::with_causes;
@@ -102,6 +102,7 @@ struct PeerPoolState {
     channels: PerThread<Mutex<BTreeMap<String, Vec<Connection>>>>,
     /// The certificates with which each thread's connections were opened.
     certificates: PerThread<Mutex<CertificateVersion>>,
+    backoffs: Mutex<BTreeMap<String, TimeoutBackoff>>,
     tls: Option<ClientTls>,
     proof: PeerProof,
 }
@@ -113,6 +114,7 @@ impl PeerConnectionPool {
         Self(Arc::new(PeerPoolState {
             channels: PerThread::default(),
             certificates: PerThread::default(),
+            backoffs: Mutex::default(),
             tls,
             proof,
         }))
@@ -120,7 +122,7 @@ impl PeerConnectionPool {
 
     /// Calls another node once, without retries. `client` names the client on whose behalf the call is made, or is
     /// [`ON_OWN_BEHALF`] for this node's own calls. `send` receives a connection and the request, marked as forwarded. If the
-    /// other node does not respond within `time`, the next call opens a new connection.
+    /// other node does not respond within `time`, the connection is not used again.
     ///
     /// # Errors
     /// [`PeerCallError`].
@@ -132,7 +134,7 @@ impl PeerConnectionPool {
         message: Q,
         send: impl FnOnce(Channel, Request<Q>) -> F,
     ) -> Result<A, PeerCallError> {
-        let (_connection, channel, time) = self
+        let (connection, channel, time) = self
             .acquire(address, time)
             .await
             .map_err(|reason| PeerCallError::Unreachable { address: address.into(), reason })?;
@@ -147,7 +149,14 @@ impl PeerConnectionPool {
                 Some(cause) => cause,
                 None => return Err(PeerCallError::Refused { address: address.into(), status }),
             },
-            Err(_) => timeout_message(time),
+            Err(_) => {
+                // The node may only be slow, and replacing all its connections would slow it further.
+                if let Some(all) = self.0.channels.get().lock().get_mut(address) {
+                    all.retain(|known| !Arc::ptr_eq(known, &connection));
+                }
+                let reason = timeout_message(time);
+                return Err(PeerCallError::NoResponse { address: address.into(), reason });
+            }
         };
         // Remove the node's connections from the pool. Other calls keep them open until those calls complete.
         self.0.channels.get().lock().remove(address);
@@ -177,13 +186,11 @@ impl PeerConnectionPool {
 
     /// Opens a connection outside the pool, for a stream whose volume would delay other calls. The error describes the
     /// failure.
-    pub(crate) async fn connect(&self, address: &str) -> Result<Channel, String> {
-        self.dial(address, Arc::default()).await
-    }
-
-    async fn dial(&self, address: &str, status: Arc<ConnectionStatus>) -> Result<Channel, String> {
-        let options =
-            NodeDialOptions { status, ..NodeDialOptions::new(CONNECT_MAX, KEEPALIVE_TIMEOUT) };
+    pub(crate) async fn connect(
+        &self,
+        address: &str,
+        options: NodeDialOptions,
+    ) -> Result<Channel, String> {
         let channel = dial::to_node_with(address, self.0.tls.as_ref(), options).await;
         channel.map_err(|error| match error {
             ClientError::Unavailable { source, .. } => with_causes(&*source),
@@ -211,11 +218,7 @@ impl PeerConnectionPool {
     ) -> Result<(Connection, Channel, Duration), String> {
         loop {
             let connection = self.connection_with_room(address);
-            let dial = || self.dial(address, Arc::clone(&connection.status));
-            // Apply the timeout to the whole wait. Calls that share a connection try to open it one after another, so
-            // this call may first have to wait for the attempts of others.
-            let channel = timeout(CONNECT_MAX, connection.channel.get_or_try_init(dial)).await;
-            let channel = channel.unwrap_or_else(|_| Err(timeout_message(CONNECT_MAX)))?.clone();
+            let channel = self.open(address, &connection).await?;
             let calls = || Arc::strong_count(&connection) - 1;
             // A single call fits any limit.
             if calls() > 1 && connection.calls_max().is_none() {
@@ -228,6 +231,28 @@ impl PeerConnectionPool {
                 return Ok((connection, channel, time));
             }
         }
+    }
+
+    async fn open(&self, address: &str, connection: &PooledConnection) -> Result<Channel, String> {
+        if let Some(channel) = connection.channel.get() {
+            return Ok(channel.clone());
+        }
+        let status = Arc::clone(&connection.status);
+        let options = NodeDialOptions { status, ..self.dial_options(address) };
+        let connecting =
+            connection.channel.get_or_try_init(|| self.connect(address, options.clone()));
+        // Apply the timeout to the whole wait. Calls that share a connection try to open it one after another, so this
+        // call may first have to wait for the attempts of others.
+        let channel = options.in_time(connecting).await;
+        channel.unwrap_or_else(|| Err(timeout_message(options.connect_timeout()))).cloned()
+    }
+
+    /// Returns the timeouts for a new connection, which are longer if the node has recently been slow.
+    pub(crate) fn dial_options(&self, address: &str) -> NodeDialOptions {
+        let mut backoffs = self.0.backoffs.lock();
+        backoffs.retain(|_, backoff| backoff.is_in_use());
+        let backoff = backoffs.entry(address.to_owned()).or_default();
+        NodeDialOptions::new(CONNECT_MAX, KEEPALIVE_TIMEOUT).with_backoff(backoff)
     }
 
     fn connection_with_room(&self, address: &str) -> Connection {

@@ -2,12 +2,13 @@
 //! forwarded again. Each thread has one stream to each leader, which carries the requests of that thread's clients in
 //! order.
 
-use super::connection_pool::{CONNECT_MAX, PeerConnectionPool};
+use super::connection_pool::PeerConnectionPool;
 use super::renewal::RECONNECT_CODE;
 use crate::net::per_thread::PerThread;
 use crate::refusal::produce_error;
 use duramen_api::partition::{Ack, AckSender, LeaderHint, PendingAck, ProduceError};
 use duramen_client::wire::convert::durability_from_wire;
+use duramen_client::wire::dial::NodeDialOptions;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{NodeId, Offset, Timestamp};
 use parking_lot::Mutex;
@@ -181,8 +182,9 @@ async fn forward_on_connection(
 ) -> Result<(), String> {
     const CLOSED: &str = "the connection is closed";
     let certificates = inner.links.certificates();
-    let opened = tokio::time::timeout(CONNECT_MAX, open(address, inner)).await;
-    let (outgoing, mut responses) = opened.unwrap_or_else(|_| Err("it does not respond".into()))?;
+    let options = inner.links.dial_options(address);
+    let opened = options.in_time(open(address, inner, options.clone())).await;
+    let (outgoing, mut responses) = opened.unwrap_or_else(|| Err("it does not respond".into()))?;
     // Dropping this queue completes the remaining requests with an unknown outcome.
     let mut outstanding: VecDeque<QueuedForwardRequest> = VecDeque::new();
     let mut limit = pin!(sleep(IDLE_MAX));
@@ -257,8 +259,12 @@ fn reject_largest(unread: &mut VecDeque<QueuedForwardRequest>, status: &Status) 
 
 type OpenProduceStream = (mpsc::Sender<pb::ProduceRequest>, Streaming<pb::ProduceResponse>);
 
-async fn open(address: &str, inner: &ProduceForwarderState) -> Result<OpenProduceStream, String> {
-    let channel = inner.links.connect(address).await?;
+async fn open(
+    address: &str,
+    inner: &ProduceForwarderState,
+    options: NodeDialOptions,
+) -> Result<OpenProduceStream, String> {
+    let channel = inner.links.connect(address, options).await?;
     let mut client = LogClient::new(channel)
         .max_encoding_message_size(inner.request_bytes_max)
         .max_decoding_message_size(RESPONSE_BYTES_MAX);

@@ -2,7 +2,7 @@
 
 use super::convert::FRAME_BYTES_MAX;
 use super::proof::PeerProof;
-use crate::wire::dial;
+use crate::wire::dial::{self, NodeDialOptions};
 use crate::wire::pb::duramen::v1 as pb;
 use crate::{ClientError, Refusal};
 use duramen_guards::tls::ClientTls;
@@ -15,7 +15,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Status, Streaming};
 
 /// The time within which a silently broken link is detected, even without traffic.
-const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(1);
+pub const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The gRPC metadata key for the number that tells a node's processes apart. A process that sends it responds with a
 /// frame whenever an acknowledgement repeats the previous count.
@@ -26,7 +26,7 @@ pub const PROCESS_HEADER: &str = "duramen-process";
 #[derive(Debug, Clone)]
 pub struct PeerClient {
     address: String,
-    timeout: Duration,
+    options: NodeDialOptions,
     grpc: Grpc<Channel>,
     proof: PeerProof,
     process: Option<u32>,
@@ -86,13 +86,25 @@ impl PeerClient {
         timeout: Duration,
         tls: Option<&ClientTls>,
     ) -> Result<Self, ClientError> {
-        let channel = dial::to_node(address, tls, timeout, KEEPALIVE_TIMEOUT).await?;
+        Self::connect_with(address, tls, NodeDialOptions::new(timeout, KEEPALIVE_TIMEOUT)).await
+    }
+
+    /// Like [`PeerClient::connect`], with all options. Each call has the timeout `connect_max`.
+    ///
+    /// # Errors
+    /// Fails like [`PeerClient::connect`].
+    pub async fn connect_with(
+        address: &str,
+        tls: Option<&ClientTls>,
+        options: NodeDialOptions,
+    ) -> Result<Self, ClientError> {
+        let channel = dial::to_node_with(address, tls, options.clone()).await?;
         let grpc = Grpc::new(channel)
             .max_decoding_message_size(FRAME_BYTES_MAX)
             .max_encoding_message_size(FRAME_BYTES_MAX);
         Ok(Self {
             address: address.into(),
-            timeout,
+            options,
             grpc,
             proof: PeerProof::default(),
             process: None,
@@ -137,7 +149,7 @@ impl PeerClient {
     ) -> Result<pb::JoinResponse, ClientError> {
         let call = self.request(message);
         let call = self.grpc.join(call);
-        Ok(call_with_timeout(self.timeout, &self.address, call).await?.into_inner())
+        Ok(call_with_timeout(self.options.connect_max, &self.address, call).await?.into_inner())
     }
 
     /// Forwards a command that changes the catalogue (the cluster metadata) to the other node.
@@ -150,7 +162,7 @@ impl PeerClient {
     ) -> Result<pb::ChangeResponse, ClientError> {
         let call = self.request(message);
         let call = self.grpc.change(call);
-        Ok(call_with_timeout(self.timeout, &self.address, call).await?.into_inner())
+        Ok(call_with_timeout(self.options.connect_max, &self.address, call).await?.into_inner())
     }
 
     /// Requests the end offsets of partitions that the node leads.
@@ -163,7 +175,7 @@ impl PeerClient {
     ) -> Result<pb::EndsResponse, ClientError> {
         let call = self.request(message);
         let call = self.grpc.ends(call);
-        Ok(call_with_timeout(self.timeout, &self.address, call).await?.into_inner())
+        Ok(call_with_timeout(self.options.connect_max, &self.address, call).await?.into_inner())
     }
 
     /// Opens a stream to the other node, introduces this node, and then sends `frames` as they arrive. Returns once the
@@ -180,7 +192,11 @@ impl PeerClient {
         let frames = tokio_stream::once(first).chain(ReceiverStream::new(frames));
         let call = self.request(frames);
         let call = self.grpc.exchange(call);
-        let notices = call_with_timeout(self.timeout, &self.address, call).await?.into_inner();
+        let response = self.options.in_time(call).await;
+        let response =
+            response.ok_or_else(|| timed_out(self.options.connect_timeout(), &self.address))?;
+        let response = response.map_err(|status| ClientError::of(status, &self.address))?;
+        let notices = response.into_inner();
         Ok(FrameAckStream { address: self.address.clone(), notices, takes_commits: false })
     }
 }
@@ -192,11 +208,13 @@ async fn call_with_timeout<T>(
 ) -> Result<T, ClientError> {
     match tokio::time::timeout(timeout, call).await {
         Ok(outcome) => outcome.map_err(|status| ClientError::of(status, address)),
-        Err(_) => {
-            let source = format!("no response within {timeout:?}").into();
-            Err(ClientError::Lost { address: address.into(), source })
-        }
+        Err(_) => Err(timed_out(timeout, address)),
     }
+}
+
+fn timed_out(timeout: Duration, address: &str) -> ClientError {
+    let source = format!("no response within {timeout:?}").into();
+    ClientError::Lost { address: address.into(), source }
 }
 
 impl FrameAckStream {

@@ -9,7 +9,9 @@ pub use bounded::{
     BoundedPeerMessageDecoder, COMMAND_BYTES_MAX, CONDITION_REPLICAS_MAX, ENDS_MAX,
     MessageBoundsError, PeerCodec, SizeLimitedPeerMessage,
 };
-pub use connection::{FrameAckStream, PROCESS_HEADER, PeerClient, PeerRequestRejection};
+pub use connection::{
+    FrameAckStream, KEEPALIVE_TIMEOUT, PROCESS_HEADER, PeerClient, PeerRequestRejection,
+};
 pub use convert::{
     ENTRIES_MAX, FRAME_BYTES_MAX, MESSAGE_BYTES_MAX, PeerWireError, commit_from_pb, commit_to_pb,
     message_from_pb, message_to_pb, wire_bytes,
