@@ -59,6 +59,20 @@ impl LogView {
         count.max(u64::from(is_present))
     }
 
+    /// Returns the size of the entries from `first` to the end of the log. Returns `None` if `first` is not in the log,
+    /// or if the files of its segment are closed. Never blocks.
+    pub(crate) fn bytes_from(&self, first: RaftIndex) -> Option<u64> {
+        let segments = self.segments.load();
+        let segment = segment_containing(&segments, first)?;
+        let extent = segment.extent();
+        let index = segment.index.get()?;
+        let number = first.0 - segment.first_index.0;
+        let skipped_bytes = index.entries(extent.entries).get(number).position_bytes;
+        let later = segments.iter().filter(|later| later.first_index > first);
+        let later_bytes: u64 = later.map(|later| later.extent().bytes).sum();
+        Some(extent.bytes.saturating_sub(skipped_bytes) + later_bytes)
+    }
+
     /// Returns the offset that follows all records up to and including the entry at `index`. If `index` directly
     /// precedes the log's first entry, this is the first segment's base offset. Returns `None` for any other index
     /// outside the log. Served from memory, so it never blocks.

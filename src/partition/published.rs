@@ -13,11 +13,12 @@ use arc_swap::ArcSwapOption;
 use duramen_api::partition::{ReplicaProgress, ReplicaRole};
 use duramen_api::readers::{Gone, Readers};
 use duramen_model::memory::MemoryPool;
-use duramen_model::{Offset, RaftIndex, ReplicaId, Term};
+use duramen_model::{NodeId, Offset, RaftIndex, ReplicaId, Term};
 use duramen_observe::WaitCell;
 use parking_lot::RwLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 use tokio::sync::watch;
 
 /// The lifecycle phase of a partition, as reported by the partition's own actors.
@@ -58,6 +59,18 @@ pub struct ReplicaView {
     pub progress: Vec<ReplicaProgress>,
 }
 
+/// A follower that gets the partition's entries more slowly than they are written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct GrowingBacklog {
+    pub node: NodeId,
+    /// The size of the entries that the follower lacks.
+    pub bytes: u64,
+    /// The growth of `bytes` between the last two measurements.
+    pub grown_bytes: u64,
+    /// The time between those measurements.
+    pub within: Duration,
+}
+
 #[derive(Debug)]
 pub struct Published {
     view: ArcSwapOption<LogView>,
@@ -74,6 +87,7 @@ pub struct Published {
     /// entries count as committed.
     committed_index: AtomicU64,
     replica: RwLock<Arc<ReplicaView>>,
+    growing_backlogs: RwLock<Vec<GrowingBacklog>>,
     is_quiet: AtomicBool,
     flushes: AtomicU64,
     /// Whether the last append went through the node's journal, and so shared its disk sync with other partitions.
@@ -113,6 +127,7 @@ impl Default for Published {
             term: AtomicU64::new(0),
             committed_index: AtomicU64::new(u64::MAX),
             replica: RwLock::default(),
+            growing_backlogs: RwLock::default(),
             is_quiet: AtomicBool::new(false),
             flushes: AtomicU64::new(0),
             shares_syncs: AtomicBool::new(false),
@@ -214,6 +229,14 @@ impl Published {
     /// Returns whether the Raft group is idle, in which case this replica neither sends nor expects heartbeats.
     pub fn is_quiet(&self) -> bool {
         self.is_quiet.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn growing_backlogs(&self) -> Vec<GrowingBacklog> {
+        self.growing_backlogs.read().clone()
+    }
+
+    pub(crate) fn set_growing_backlogs(&self, backlogs: Vec<GrowingBacklog>) {
+        *self.growing_backlogs.write() = backlogs;
     }
 
     pub(crate) fn set_quiet(&self, is_quiet: bool) {

@@ -44,7 +44,12 @@ impl RaftGroupHealth {
                 .iter()
                 .all(|voter| members.is_voter(*voter))
         };
+        let mut growing_backlogs = replica.published().growing_backlogs();
+        growing_backlogs.retain(|backlog| self.view.peers.reaches(backlog.node));
+        let copy_rate = self.view.leadership.copies().limiter().rate();
         GroupFacts {
+            growing_backlogs,
+            copy_bytes_per_second: copy_rate.filter(|_| group != GroupId::CONTROLLER),
             are_learners_permanent: group == GroupId::CONTROLLER
                 && self.view.control.is_current()
                 && has_all_voters(),

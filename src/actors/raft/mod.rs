@@ -8,6 +8,7 @@
 
 mod catch_up;
 mod confirm;
+mod copies;
 mod events;
 mod full_disk;
 mod handlers;
@@ -156,6 +157,7 @@ pub struct RaftActor {
     hand_over_attempts: unhealthy_node::LeadershipTransferAttempts,
     /// The progress of followers, tracked only while the replica has or creates cold files.
     followers: FollowerProgressTracker,
+    copies: copies::CopyTracker,
     pump_queued: bool,
     is_linger_requested: bool,
     has_lingered: bool,
@@ -180,6 +182,7 @@ impl RaftActor {
             plan,
             raft: None,
             followers: FollowerProgressTracker::default(),
+            copies: copies::CopyTracker::default(),
             view: None,
             tail: Rc::new(RefCell::new(tail)),
             staged_payloads: BTreeMap::new(),

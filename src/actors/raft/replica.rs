@@ -167,6 +167,8 @@ impl RaftActor {
         if self.plan.published.history().is_in_use() {
             self.note_followers(&view.progress);
         }
+        let growing = self.track_copies(&view.progress);
+        self.plan.published.set_growing_backlogs(growing);
         self.plan.published.set_replica_view(term, view);
     }
 

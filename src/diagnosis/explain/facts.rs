@@ -1,6 +1,7 @@
 //! The facts that explanations are derived from. They are gathered without sending a message to any actor.
 
 use crate::log::journal::JournalStatus;
+use crate::partition::published::GrowingBacklog;
 use duramen_api::cluster_time::WrongClock;
 use duramen_api::control::Joining;
 use duramen_api::observe::ShardsReport;
@@ -11,6 +12,7 @@ use duramen_model::{NodeId, Offset, Timestamp};
 use duramen_observe::{ClientInvalidRequestStats, Reading, Wait};
 use duramen_supervision::{Load, TreeStatus};
 use std::collections::BTreeMap;
+use std::num::NonZeroU64;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -164,6 +166,10 @@ pub struct GroupFacts {
     pub leaderless: Option<Duration>,
     /// Whether all learners are meant to stay learners. Only the controller has such.
     pub are_learners_permanent: bool,
+    /// The reachable followers that fall further behind. Only a leader knows them.
+    pub growing_backlogs: Vec<GrowingBacklog>,
+    /// The cluster's rate limit for copies, if one applies to this group.
+    pub copy_bytes_per_second: Option<NonZeroU64>,
 }
 
 /// A snapshot of one local replica's state, from which its explanation is derived.

@@ -1,8 +1,11 @@
 //! Explains the problems of a partition's Raft group: no majority, no leader, or a replica that does not keep up.
 
 use super::partition::SLOW_FLUSH;
-use super::wording::{blank_explanation, format_waiting_count, plural};
+use super::wording::{
+    blank_explanation, format_duration, format_size, format_waiting_count, plural,
+};
 use super::{Explanation, GroupFacts, NodeDiagnosticSnapshot, PartitionFacts, Reason};
+use crate::partition::published::GrowingBacklog;
 use duramen_api::partition::{ReplicaProgress, ReplicaRole};
 use duramen_model::NodeId;
 use duramen_observe::Wait;
@@ -153,13 +156,19 @@ pub(super) fn spare_replicas(
         found.push(Explanation {
             sentence: "this replica is new: it is catching up, and does not vote yet".into(),
             next: "it votes when it has caught up".into(),
+            advice: copy_rate_advice(&partition_facts.group).unwrap_or_default(),
             ..blank_explanation(partition_facts.path(), Reason::CatchingUp)
         });
     }
     if partition_facts.status.role != ReplicaRole::Leader {
         return found;
     }
-    let is_new = |replica: &&ReplicaProgress| replica.is_learner && !are_learners_permanent;
+    let growing = &partition_facts.group.growing_backlogs;
+    found.extend(growing.iter().map(|backlog| explain_backlog(backlog, partition_facts, facts)));
+    let is_new = |replica: &&ReplicaProgress| {
+        let falls_behind = growing.iter().any(|backlog| backlog.node == replica.replica.node());
+        replica.is_learner && !are_learners_permanent && !falls_behind
+    };
     for new in partition_facts.status.replicas.iter().filter(is_new) {
         found.push(Explanation {
             sentence: format!(
@@ -167,6 +176,7 @@ pub(super) fn spare_replicas(
                 describe_replica_lag(new, partition_facts, facts)
             ),
             next: "it votes when it has caught up; no other replica is moved until then".into(),
+            advice: copy_rate_advice(&partition_facts.group).unwrap_or_default(),
             ..blank_explanation(partition_facts.path(), Reason::CatchingUp)
         });
     }
@@ -189,6 +199,32 @@ pub(super) fn spare_replicas(
         });
     }
     found
+}
+
+fn explain_backlog(
+    backlog: &GrowingBacklog,
+    partition_facts: &PartitionFacts,
+    facts: &NodeDiagnosticSnapshot,
+) -> Explanation {
+    let without_limit = "check that node's disk and the network to it; if they are busy, slow \
+        the producers down with `duramen quota set`";
+    Explanation {
+        sentence: format!(
+            "the copy to {} is slower than the writes: it lacks {}, which is {} more than {} before",
+            facts.cluster.name_of(backlog.node),
+            format_size(backlog.bytes),
+            format_size(backlog.grown_bytes),
+            format_duration(backlog.within)
+        ),
+        next: "at these rates, the replica never catches up".into(),
+        advice: copy_rate_advice(&partition_facts.group).unwrap_or_else(|| without_limit.into()),
+        ..blank_explanation(partition_facts.path(), Reason::CatchingUp)
+    }
+}
+
+fn copy_rate_advice(group: &GroupFacts) -> Option<String> {
+    let rate = format_size(group.copy_bytes_per_second?.get());
+    Some(format!("each node copies at most {rate}/s; to raise that: duramen quota copies SIZE"))
 }
 
 fn describe_replica_lag(

@@ -1,6 +1,7 @@
 //! Tests the explanations for delayed writes, reads and membership changes in a cluster of several nodes.
 
 use super::*;
+use crate::partition::published::GrowingBacklog;
 use duramen_api::partition::ReplicaProgress;
 use duramen_model::{NodeId, RaftIndex, ReplicaId};
 
@@ -313,4 +314,25 @@ fn probation_is_not_a_problem_and_is_also_shown_beside_one() {
         assert_eq!(node.reason, reason);
         assert!(node.also.iter().any(|also| also.sentence.contains("on probation")), "{node:?}");
     }
+}
+
+#[test]
+fn a_copy_that_cannot_finish_is_reported_with_its_limit() {
+    let mut facts = of_three(ReplicaRole::Leader, Some(1), &[2, 3]);
+    let partition = &mut facts.partitions[0];
+    partition.status.replicas = vec![progress(4, 500, true)];
+    partition.group.copy_bytes_per_second = std::num::NonZeroU64::new(1 << 20);
+    partition.group.growing_backlogs = vec![GrowingBacklog {
+        node: NodeId(4),
+        bytes: 90 << 20,
+        grown_bytes: 5 << 20,
+        within: std::time::Duration::from_secs(30),
+    }];
+    let explanation = of_node(&facts);
+    assert_eq!(
+        explanation.sentence,
+        "the copy to node 4 is slower than the writes: it lacks 90.0 MiB, which is 5.0 MiB more \
+         than 30.0 s before"
+    );
+    assert!(explanation.advice.contains("1.0 MiB/s") && explanation.also.is_empty());
 }
