@@ -7,6 +7,7 @@ use crate::history::ColdFileCopySource;
 use crate::history::runner::ColdFilePeerClient;
 use crate::tree::task::blocking;
 use bytes::Bytes;
+use duramen_api::pacing::CopyPermit;
 use duramen_api::partition::PartitionState;
 use duramen_api::topics::TopicsApi;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -17,30 +18,74 @@ use duramen_metadata::knob;
 use duramen_model::{GroupId, NodeId, TopicId, TopicName, with_causes};
 use futures_util::future::{BoxFuture, join_all};
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
+use std::time::Duration;
 use tokio::sync::Semaphore;
+use tokio::time::timeout;
 
-/// The size of the parts in which a cold file is sent.
+/// The maximum size of the parts in which a cold file is sent.
 const PART_BYTES: usize = 1 << 20;
 /// The maximum number of cold file parts that a node requests concurrently. A separate limit of the same size applies
 /// to the parts that it reads for other nodes.
 const PARTS_MAX: usize = 4;
+/// The interval at which a waiting copy checks whether its replica has become necessary for a majority.
+const URGENCY_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
 pub(crate) struct NodeCompactionService {
     topics: NodeTopicService,
     links: PeerConnectionPool,
+    /// The connections for cold files, behind which no other call should wait.
+    copy_links: PeerConnectionPool,
     request_permits: Semaphore,
     read_permits: Semaphore,
 }
 
 impl NodeCompactionService {
-    pub fn new(topics: NodeTopicService, links: PeerConnectionPool) -> Self {
+    pub fn new(
+        topics: NodeTopicService,
+        links: PeerConnectionPool,
+        copy_links: PeerConnectionPool,
+    ) -> Self {
         Self {
             topics,
             links,
+            copy_links,
             request_permits: Semaphore::new(PARTS_MAX),
             read_permits: Semaphore::new(PARTS_MAX),
         }
+    }
+
+    /// Waits until the next part of a cold file may be fetched from `node`. Returns the part's size, and the permit to
+    /// hold until it has arrived.
+    async fn admit_part(
+        &self,
+        node: NodeId,
+        group: GroupId,
+        bytes_max: u64,
+    ) -> (u64, Option<CopyPermit>) {
+        let pacer = self.topics.groups.view.leadership.copies().to(node);
+        let bytes = bytes_max.min(pacer.piece_bytes()).min(PART_BYTES as u64);
+        let mut admission = pin!(pacer.admit(bytes));
+        while !self.is_needed_for_majority(group) {
+            if let Ok(permit) = timeout(URGENCY_INTERVAL, &mut admission).await {
+                return (bytes, Some(permit));
+            }
+        }
+        (bytes_max, None)
+    }
+
+    /// Returns whether this node's replica votes, and too few of the others are in sync to commit without it.
+    fn is_needed_for_majority(&self, group: GroupId) -> bool {
+        let view = &self.topics.groups.view;
+        let catalogue = view.control.catalogue();
+        let Some(placement) = catalogue.placement(group) else { return false };
+        let mut voters = view.snapshot(&catalogue).replicas(group, placement);
+        voters.retain(|replica| replica.is_voter);
+        let me = view.control.node();
+        let others_in_sync =
+            voters.iter().filter(|voter| Some(voter.id.node()) != me && voter.is_in_sync()).count();
+        others_in_sync <= voters.len() / 2 && voters.iter().any(|voter| Some(voter.id.node()) == me)
     }
 
     /// Queries a node for the compaction status of its replicas of a topic. If `start` is set, also requests a
@@ -132,6 +177,7 @@ impl CompactionApi for NodeCompactionService {
         group: GroupId,
         file: String,
         position_bytes: u64,
+        bytes_max: u64,
     ) -> BoxFuture<'_, Result<Bytes, String>> {
         Box::pin(async move {
             let local = self.topics.partitions.of_group(group);
@@ -142,6 +188,7 @@ impl CompactionApi for NodeCompactionService {
             let path = started.plan.directory.join(&file);
             let _permit = self.read_permits.acquire().await;
             let part_bytes = knob!("cold.copy-part-bytes", PART_BYTES, [512, 16 << 10]);
+            let part_bytes = bytes_max.min(part_bytes as u64) as usize;
             let part = blocking(move || store.read_raw(&file, position_bytes, part_bytes)).await;
             match &part {
                 Ok(_) if position_bytes == ColdFileCopySource::ARRIVED_DAMAGED => {
@@ -186,12 +233,14 @@ impl ColdFilePeerClient for NodeCompactionService {
         group: GroupId,
         file: String,
         position_bytes: u64,
+        bytes_max: u64,
     ) -> BoxFuture<'_, Result<Bytes, String>> {
         Box::pin(async move {
+            let (bytes, _in_flight) = self.admit_part(node, group, bytes_max).await;
             let _permit = self.request_permits.acquire().await;
             self.topics
-                .client_for_node(node, &self.links)
-                .read_cold(group, file, position_bytes)
+                .client_for_node(node, &self.copy_links)
+                .read_cold(group, file, position_bytes, bytes)
                 .await
         })
     }

@@ -31,12 +31,14 @@ pub(crate) trait ColdFilePeerClient: Send + Sync {
     fn confirm_settings(&self) -> BoxFuture<'_, ()>;
 
     /// Reads bytes of a cold file from the group's replica on another node. Returns no bytes at the end of the file.
+    /// The read may first wait, to leave room for live traffic or to obey the rate limit for copies.
     fn read(
         &self,
         node: NodeId,
         group: GroupId,
         file: String,
         position_bytes: u64,
+        bytes_max: u64,
     ) -> BoxFuture<'_, Result<Bytes, String>>;
 }
 

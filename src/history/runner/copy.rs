@@ -97,8 +97,16 @@ impl ColdFileCopyTask {
         file: ColdFile,
         before: CompactionRunProgress,
     ) -> Result<(), ColdFileCopyInterruption> {
-        let read =
-            |position| self.peers.read(self.source.node, self.source.group, file.name(), position);
+        let read = |position: u64| {
+            let remaining_bytes = file.bytes.saturating_sub(position);
+            self.peers.read(
+                self.source.node,
+                self.source.group,
+                file.name(),
+                position,
+                remaining_bytes,
+            )
+        };
         let mut incoming = self.blocking(move |session| session.store.receive(&file)).await?;
         while !incoming.is_complete() {
             let position_bytes = incoming.position_bytes();

@@ -70,7 +70,9 @@ impl NodeStartupDeps {
         topics: &NodeTopicService,
         metrics: &NodeMetrics,
     ) -> CompactionAndIntegrityApis {
-        let compaction = Arc::new(NodeCompactionService::new(topics.clone(), self.links.clone()));
+        let copy_links = super::node_links(&self.partition_context);
+        let compaction =
+            Arc::new(NodeCompactionService::new(topics.clone(), self.links.clone(), copy_links));
         let history = Arc::clone(&self.partition_context.history);
         history.connect(Arc::downgrade(&compaction) as _);
         tombstones::spawn(&self.root, topics.clone(), Arc::clone(&compaction) as _, history);

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::harness::binary::run;
+use crate::schemas::printed;
 use duramen::log::disk::SimDisk;
 use duramen::testing::Cluster;
 use std::sync::Arc;
@@ -120,4 +121,32 @@ fn a_panic_in_the_copy_of_cold_files_is_a_crash_of_the_log() {
     let exit = cluster.node(new).last_exit(&format!("node/partitions/{TOPIC}/0/log"));
     let exit = exit.expect("the log has crashed").to_string();
     assert!(exit.contains("injected into the copy"), "{exit}");
+}
+
+#[test]
+fn copies_of_entries_and_of_cold_files_wait_for_their_quota_until_it_is_removed() {
+    for is_cold in [false, true] {
+        let cluster = Cluster::start(2);
+        try_create(cluster.node(1), 1, if is_cold { "cleanup=compact" } else { "" }).unwrap();
+        cluster.until_healthy();
+        cluster.until_settled();
+        let leader = cluster.leader_of(TOPIC, 0);
+        let [old, new] = [leader, 3 - leader].map(|number| cluster.node(number));
+        for key in ["a", "b", "c"] {
+            append(old, &[keyed(key, Some(&"x".repeat(600_000)))]);
+        }
+        if is_cold {
+            compact(old);
+        }
+        // Cold files count at the node that fetches them.
+        let paying = if is_cold { new } else { old };
+        printed(paying, "quota copies 2KiB", "");
+        printed(old, "topic alter t --replication-factor 2", "");
+        let limiter = Arc::clone(paying.cluster().leadership.copies().limiter());
+        cluster.until("the copy waits", |_| limiter.delay(limiter.charge(0)).as_millis() > 500);
+        assert!(new.partitions().get(TOPIC, 0).is_none_or(|it| it.high_watermark() < Offset(3)));
+
+        printed(old, "quota copies none", "");
+        until_level(&cluster, leader);
+    }
 }

@@ -14,7 +14,9 @@ pub(super) async fn read(
     let compaction = for_member(parts, &request.cluster_id, parts.compaction.as_deref())?;
     let group = GroupId::from_raw(request.group);
     let group = group.ok_or_else(|| Status::invalid_argument("invalid Raft group id"))?;
-    let content = compaction.read_cold(group, request.file, request.position_bytes).await;
+    let bytes_max = if request.bytes_max == 0 { u64::MAX } else { request.bytes_max };
+    let content =
+        compaction.read_cold(group, request.file, request.position_bytes, bytes_max).await;
     let content = content.map_err(Status::failed_precondition)?;
     Ok(Response::new(pb::ReadColdResponse { content }))
 }

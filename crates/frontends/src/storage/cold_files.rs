@@ -43,10 +43,11 @@ impl RemoteNodeClient<'_> {
         group: GroupId,
         file: String,
         position_bytes: u64,
+        bytes_max: u64,
     ) -> Result<Bytes, String> {
         let cluster_id = self.cluster_id.clone();
         let group = group.raw();
-        let request = pb::ReadColdRequest { cluster_id, group, file, position_bytes };
+        let request = pb::ReadColdRequest { cluster_id, group, file, position_bytes, bytes_max };
         let response = self.links.call_idempotent(
             &self.address,
             CHUNK_TIMEOUT,

@@ -29,6 +29,7 @@ pub trait CompactionApi: Send + Sync + fmt::Debug {
         group: GroupId,
         file: String,
         position_bytes: u64,
+        bytes_max: u64,
     ) -> BoxFuture<'_, Result<Bytes, String>>;
 }
 

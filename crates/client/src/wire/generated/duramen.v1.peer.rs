@@ -355,6 +355,9 @@ pub struct ReadColdRequest {
     /// served it checks its own copy.
     #[prost(uint64, tag = "4")]
     pub position_bytes: u64,
+    /// The most bytes to return. 0, which older releases send, leaves the size to the node that serves the file.
+    #[prost(uint64, tag = "5")]
+    pub bytes_max: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadColdResponse {
