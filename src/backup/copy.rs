@@ -10,9 +10,11 @@ use super::writer::PartitionFileWriter;
 use super::{BackupError, Partition};
 use crate::log::batch;
 use bytes::Bytes;
+use duramen_api::pacing::ByteRateLimiter;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::{Admin, Chunks, ClientError};
 use duramen_model::{Offset, TopicId};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tonic::Code;
@@ -42,7 +44,7 @@ pub(super) async fn copy(
     let [start, end, stable] = [cut.start, cut.end, cut.stable].map(Offset);
     let done = Partition { topic, partition, start, end, stable, cut_id: at.cut_id, files };
     let mut writer = PartitionFileWriter::new(to, done);
-    let mut reader = ReplicaBatchReader::new(admin, at, from, end);
+    let mut reader = ReplicaBatchReader::new(to, admin, at, from, end);
     while let Some(batches) = reader.next().await? {
         let bytes = (batches.len() as u64).min(cut.size_bytes - counted);
         for one in batch::batches(&batches) {
@@ -62,13 +64,20 @@ pub(super) struct ReplicaBatchReader {
     request: pb::ReadCutRequest,
     end: Offset,
     chunks: Option<Chunks>,
+    limiter: Arc<ByteRateLimiter>,
 }
 
 impl ReplicaBatchReader {
-    pub fn new(admin: Admin, at: &PartitionBackupBounds, from: Offset, end: Offset) -> Self {
+    pub fn new(
+        to: BackupDestination<'_>,
+        admin: Admin,
+        at: &PartitionBackupBounds,
+        from: Offset,
+        end: Offset,
+    ) -> Self {
         let cut = Some(pb::PartitionCut { end: end.0, ..at.cut.clone() });
         let request = pb::ReadCutRequest { topic: at.topic.clone(), cut, from: from.0 };
-        Self { admin, request, end, chunks: None }
+        Self { admin, request, end, chunks: None, limiter: Arc::clone(&to.options.limiter) }
     }
 
     /// Returns the next batches, or `None` at the end of the range. The result may be empty at a gap in the offsets.
@@ -83,7 +92,10 @@ impl ReplicaBatchReader {
                 )));
             };
             match read {
-                Ok(batches) => return Ok(Some(batches)),
+                Ok(batches) => {
+                    self.limiter.acquire(batches.len() as u64).await;
+                    return Ok(Some(batches));
+                }
                 Err(error) if error.code() == Some(Code::Unavailable) && tries < TRIES_MAX => {
                     self.chunks = None;
                     sleep(RETRY_DELAY).await;

@@ -23,6 +23,10 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// node resumes retention after one minute without a request from the backup.
 const HOLD_IDLE_MAX: Duration = Duration::from_secs(30);
 
+/// The maximum number of partitions that are copied concurrently under a rate limit. Each waiting read occupies 2 MiB of
+/// its connection's 5 MiB window, and the responses that keep the hold alive must still get through.
+const LIMITED_COPIES_MAX: usize = 2;
+
 /// Backs up a running cluster. The backup starts over if a node that it reads from stops, or if a topic is deleted.
 ///
 /// # Errors
@@ -146,7 +150,9 @@ async fn attempt(
             let earlier = earlier.get(&(TopicId(at.cut.topic_id), at.cut.partition)).cloned();
             copy(to, admins[at.node].clone(), at, earlier)
         });
-        let mut copies = copies.buffer_unordered(COPIES_MAX);
+        let is_limited = to.options.limiter.rate().is_some();
+        let copies_max = if is_limited { LIMITED_COPIES_MAX } else { COPIES_MAX };
+        let mut copies = copies.buffer_unordered(copies_max);
         while let Some(partition) = copies.next().await {
             copied.push(partition?);
         }

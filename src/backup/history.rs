@@ -29,8 +29,9 @@ pub(super) async fn matching_files(
     let Some(earlier) = earlier else { return Ok(Vec::new()) };
     let files = reusable(&earlier, &at.cut);
     let Some(last) = files.last() else { return Ok(files) };
-    let batches =
-        ReplicaBatchReader::new(admin.clone(), at, Offset(last.end.0 - 1), last.end).next().await?;
+    let batches = ReplicaBatchReader::new(to, admin.clone(), at, Offset(last.end.0 - 1), last.end)
+        .next()
+        .await?;
     let mut is_same = batches.and_then(|it| checksum_at(it, last.end)) == Some(last.last_crc);
     // Compare the newest files first. If the partition has diverged from the backup, their last records differ.
     for number in
@@ -77,7 +78,7 @@ async fn has_same_records(
     let Some(stored) = stored.and_then(|bytes| digest_of_file(file, bytes, from)) else {
         return Ok(false);
     };
-    let mut reader = ReplicaBatchReader::new(admin.clone(), at, from, file.end);
+    let mut reader = ReplicaBatchReader::new(to, admin.clone(), at, from, file.end);
     let mut digest = RecordRangeDigest { remaining: from..file.end, hasher: DefaultHasher::new() };
     while let Some(batches) = reader.next().await? {
         digest.add(batches);

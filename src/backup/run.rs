@@ -8,6 +8,7 @@ use super::lease::{BackupLease, CLEANUP_TIMEOUT, now_ms};
 use super::unfinished::{self, StoredPartitions, UploadCheckpointWriter};
 use super::{BackupError, Manifest, Partition, ProgressReporter, index};
 use bytes::Bytes;
+use duramen_api::pacing::ByteRateLimiter;
 use duramen_store::{READ_BYTES_MAX, Store};
 use std::sync::Arc;
 use tokio::time::timeout;
@@ -22,6 +23,8 @@ pub struct BackupRunOptions {
     pub read_back: ReadBack,
     /// The series that the backup belongs to, or `None` for the unnamed series.
     pub series: Option<String>,
+    /// Limits the rate at which records are read from the cluster.
+    pub limiter: Arc<ByteRateLimiter>,
 }
 
 /// Selects the files of a backup that are read from the store to verify their contents.

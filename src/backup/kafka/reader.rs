@@ -86,6 +86,8 @@ impl<'r> PartitionReader<'r> {
         {
             return Ok(FetchOutcome::Removed(start));
         }
+        let bytes: u64 = found.batches.iter().map(|batch| batch.len() as u64).sum();
+        self.brokers.source.run.limiter.acquire(bytes).await;
         self.last_batch = found.last.clone();
         self.was_interrupted = false;
         Ok(outcome)

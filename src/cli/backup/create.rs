@@ -15,6 +15,7 @@ use duramen_commands::{ClusterAddress, Failure, FailureClass};
 use duramen_ops::settings::ByteSize;
 use duramen_ops::signals::wait_for_stop_signal;
 use duramen_store::{Location, Store};
+use std::num::NonZeroU64;
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
@@ -49,6 +50,9 @@ pub(super) struct CreateArgs {
     /// Keep running and start a backup at this interval, for example to feed a standby. Press Ctrl-C to stop.
     #[arg(long, value_name = "TIME", value_parser = parse_interval, conflicts_with = "full")]
     every: Option<Duration>,
+    /// Read at most this many bytes of records per second from the cluster, such as 20MiB [default: no limit].
+    #[arg(long, value_name = "SIZE", value_parser = parse_rate)]
+    rate_limit: Option<NonZeroU64>,
     #[command(flatten)]
     cluster: ClusterAddress,
     #[command(flatten)]
@@ -96,6 +100,11 @@ fn parse_size_limit(text: &str) -> Result<usize, String> {
     size.map(|size| size.len()).ok_or_else(|| "expected a size with its unit, up to 128MiB".into())
 }
 
+fn parse_rate(text: &str) -> Result<NonZeroU64, String> {
+    let rate = text.parse::<ByteSize>().ok().and_then(|size| NonZeroU64::new(size.bytes()));
+    rate.ok_or_else(|| "expected a size above zero with its unit, such as 20MiB".into())
+}
+
 enum BackupSourceKind {
     Cluster(ClusterBackupOptions),
     Kafka(KafkaBackupOptions),
@@ -112,6 +121,7 @@ impl CreateArgs {
         let Self { kafka, full: is_full, .. } = self;
         let defaults = BatchLimits::default();
         let run = BackupRunOptions { series: self.series(), ..BackupRunOptions::default() };
+        run.limiter.set_rate(self.rate_limit);
         if kafka.from_kafka.is_empty() {
             let (addresses, options) = self.cluster.nodes().await?;
             return Ok(BackupSourceKind::Cluster(ClusterBackupOptions {

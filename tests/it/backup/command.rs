@@ -86,3 +86,16 @@ fn a_directory_without_backups_is_reported_or_rejected() {
     let (code, _, errors) = backup(&strict);
     assert!(code == Some(0) && !errors.contains("mounted"), "{errors}");
 }
+
+#[test]
+fn a_backup_is_no_faster_than_its_rate_limit() {
+    let directory = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(1);
+    append(&cluster, "log", &[&"x".repeat(210 << 10)]);
+    let url = directory.path().to_str().unwrap();
+    let address = cluster.node(1).rpc_addr().to_string();
+    let started_at = tokio::time::Instant::now();
+    let (code, _, errors) = backup(&["create", url, "--rate-limit=100KiB", "--addr", &address]);
+    assert_eq!(code, Some(0), "{errors}");
+    assert!(started_at.elapsed().as_secs() >= 2);
+}
