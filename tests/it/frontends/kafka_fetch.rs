@@ -274,3 +274,30 @@ fn a_leader_that_is_out_of_service_sends_its_consumers_on_unless_it_is_the_only_
         }
     });
 }
+
+#[test]
+fn partitions_in_a_fixed_order_take_turns_when_the_node_limits_the_response() {
+    let (node, mut consumer) = start(3);
+    // A response has room for two of these records.
+    for index in 0..3 {
+        let records = vec![Record::of_value(vec![7; 1_500_000], Timestamp(0))];
+        block_on(node.partition(TOPIC, index).propose_records(records).unwrap()).unwrap();
+    }
+    let mut request = consumer.request(&[(0, 0), (1, 0), (2, 0)]).with_session_epoch(-1);
+    for partition in &mut request.topics[0].partitions {
+        partition.partition_max_bytes = 2 << 20;
+    }
+    let mut served = |bytes_max| -> Vec<i32> {
+        let reported = consumer.ask(&request.clone().with_max_bytes(bytes_max));
+        reported
+            .into_iter()
+            .filter_map(|(index, _, _, has_records)| has_records.then_some(index))
+            .collect()
+    };
+    for _ in 0..2 {
+        assert_eq!(served(1), [0], "under the client's own limit, its order holds");
+    }
+    for expected in [[0, 1], [0, 2], [1, 2], [0, 1]] {
+        assert_eq!(served(50 << 20), expected);
+    }
+}

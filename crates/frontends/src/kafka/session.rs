@@ -4,7 +4,7 @@ use super::admin::AdminHandler;
 use super::brokers::{BrokerAddressResolver, NamedListener, broker_id};
 use super::errors::Code;
 use super::faults::KafkaFaults;
-use super::fetch::{ConnectionFetchSessionCache, FetchSessionCache};
+use super::fetch::{ConnectionFetchSessionCache, FetchRotation, FetchSessionCache};
 use super::fields::FatalRequestError;
 use super::first_elections::FirstLeaderWaitPeriod;
 use super::groups::GroupClientConnection;
@@ -160,6 +160,8 @@ pub struct KafkaSession {
     pub racks: SameRackReplicaCheckTimes,
     /// The connection's fetch session, or the partitions of its last fetch.
     pub fetch: ConnectionFetchSessionCache,
+    /// The partitions with which the next full fetches begin.
+    pub fetch_rotation: FetchRotation,
     /// The share sessions that end with this connection.
     pub shares: ConnectionShareSessions,
 }
@@ -192,6 +194,7 @@ impl KafkaSession {
             delivery_terms: DeliveryTerms::default(),
             racks: SameRackReplicaCheckTimes::default(),
             fetch: ConnectionFetchSessionCache::default(),
+            fetch_rotation: FetchRotation::default(),
         }
     }
 

@@ -33,6 +33,8 @@ pub struct FetchPartitionList {
     /// The slots of the partitions that may have to be included in the response to the current request.
     response_slots: Vec<u32>,
     next_rank: u64,
+    /// The rank at which the current request begins to read. It reads lower ranks last.
+    start_rank: u64,
     /// The generation of the access policy under which the partitions were read.
     policy_generation: u64,
     read_all_at: Option<Instant>,
@@ -83,6 +85,8 @@ pub struct FetchReadResult {
     pub code: i16,
     /// Whether there are more records that did not fit into the response or are still being loaded.
     pub has_more: bool,
+    /// Whether the partition returned less than it could, because other partitions had taken room in the response.
+    pub is_cut_short: bool,
     /// The preferred read replica: a node in the consumer's rack from which it should fetch instead.
     pub preferred_read_replica: Option<i32>,
     /// The current leader, set if the client sent the request to the wrong node or with a stale epoch.
@@ -110,6 +114,7 @@ impl FetchReadResult {
             bytes: 0,
             code: OK,
             has_more: false,
+            is_cut_short: false,
             preferred_read_replica: nearer,
             leader,
         }
@@ -239,6 +244,19 @@ impl FetchPartitionList {
         }
     }
 
+    /// Makes the current request begin to read at the partition for which `is_start` holds, if there is one. The order
+    /// of the response does not change.
+    pub fn start_at(&mut self, is_start: impl Fn(&FetchPartitionState) -> bool) {
+        let rank = self.partitions().find(|part| is_start(part)).map_or(0, |part| part.rank);
+        self.start_rank = rank;
+    }
+
+    /// Returns the first partition, in the order of reading, that the current response cuts short.
+    pub fn first_cut_short(&self) -> Option<&FetchPartitionState> {
+        let cut_short = self.partitions().filter(|part| part.read_result.is_cut_short);
+        cut_short.min_by_key(|part| (part.rank < self.start_rank, part.rank))
+    }
+
     /// Marks all partitions to be read again if the access policy has changed.
     pub fn check_policy(&mut self, generation: u64) {
         if std::mem::replace(&mut self.policy_generation, generation) != generation {
@@ -257,6 +275,10 @@ impl FetchPartitionList {
         let mut due = std::mem::take(&mut self.due_slots);
         self.changes.take(&mut due);
         self.sort(&mut due);
+        let before_start = due.partition_point(|slot| {
+            self.partitions[*slot as usize].as_ref().is_some_and(|part| part.rank < self.start_rank)
+        });
+        due.rotate_left(before_start);
         for slot in &due {
             if let Some(part) = &mut self.partitions[*slot as usize]
                 && !std::mem::replace(&mut part.is_in_response_slots, true)
@@ -274,9 +296,14 @@ impl FetchPartitionList {
         slots.dedup();
     }
 
+    /// Returns the partitions in no particular order.
+    pub fn partitions(&self) -> impl Iterator<Item = &FetchPartitionState> {
+        self.partitions.iter().flatten()
+    }
+
     /// Returns the topic of each partition, including duplicates.
     pub fn topics(&self) -> impl Iterator<Item = &TopicNameOrId> {
-        self.partitions.iter().flatten().map(|part| &part.topic)
+        self.partitions().map(|part| &part.topic)
     }
 
     /// Replaces a partition's records with an error code if `code_of` returns one for its topic.
@@ -316,9 +343,10 @@ impl FetchPartitionList {
         parts.filter(|part| is_full || has_news(part)).collect()
     }
 
-    /// Finishes a request after its response has been written. Partitions that returned records move to the end of the
-    /// order, so that none is starved when responses are full.
+    /// Finishes a request after its response has been written. Partitions that had their full turn move to the end of
+    /// the order, so that none is starved when responses are full.
     pub fn end(&mut self) {
+        self.start_rank = 0;
         let mut response_slots = std::mem::take(&mut self.response_slots);
         self.sort(&mut response_slots);
         for slot in response_slots.drain(..) {
@@ -332,7 +360,7 @@ impl FetchPartitionList {
             if found.must_be_sent() || found.has_more || part.attached.is_none() {
                 self.due_slots.push(slot);
             }
-            if found.bytes > 0 {
+            if found.bytes > 0 && !found.is_cut_short {
                 part.rank = self.next_rank;
                 self.next_rank += 1;
             }

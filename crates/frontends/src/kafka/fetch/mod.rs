@@ -4,6 +4,7 @@
 //! request.rs    decodes the request
 //! sessions.rs   fetch sessions, and the limits on the state cached between requests
 //! listing.rs    the partitions of a fetch, and which of them must be read
+//! rotation.rs   the partition with which a full fetch begins
 //! read.rs       reads the partitions
 //! response.rs   encodes the response
 //! ```
@@ -17,10 +18,12 @@ mod listing;
 mod read;
 mod request;
 mod response;
+mod rotation;
 mod sessions;
 #[cfg(test)]
 mod tests;
 
+pub use rotation::FetchRotation;
 pub use sessions::{ConnectionFetchSessionCache, FetchSessionCache};
 
 use super::faults::{FaultableRequestKind, InjectedFaultEffects};
@@ -40,6 +43,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const READ_COMMITTED: i8 = 1;
+/// The maximum size of the records in one response, in bytes. A single larger batch is still sent.
+const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
 /// Converts the `isolation_level` field of a Kafka request to the node's own isolation level.
 pub fn isolation_of(level: i8) -> Isolation {
@@ -75,11 +80,21 @@ pub async fn handle_fetch(
         is_same_rack: is_near,
     };
     fetch.partition_list.begin(terms, now);
+    if fetch.is_full {
+        fetch.partition_list.start_at(|part| session.fetch_rotation.starts_with(part));
+    }
     let bytes_max = session.app.quotas.response_bytes_max(&session.auth, args.bytes_max);
-    let mut progress = FetchResponseProgress::new(args.bytes_min, bytes_max);
+    let mut progress =
+        FetchResponseProgress::new(args.bytes_min, bytes_max.min(RESPONSE_BYTES_MAX));
     let wait = args.wait.min(session.app.limits.request_deadline);
     let wait = if injected.has_error() { Duration::ZERO } else { wait };
     session.read_until_ready(&mut fetch.partition_list, &mut progress, now, wait).await;
+    if fetch.is_full && progress.bytes > 0 {
+        // If the client's own limit has filled the response, the order is the client's choice, as in Kafka.
+        let is_limited_here = progress.bytes_max < args.bytes_max;
+        let next = if is_limited_here { fetch.partition_list.first_cut_short() } else { None };
+        session.fetch_rotation.advance(&fetch.partition_list, next);
+    }
     // Check for injected faults again, because one may have been added while an idle consumer's request was waiting.
     if session.app.faults.is_armed() && !injected.has_fired {
         injected = Box::pin(session.inject_fetch(&request, &fetch.partition_list)).await?;

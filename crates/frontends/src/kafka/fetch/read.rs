@@ -30,8 +30,9 @@ pub struct FetchResponseProgress {
     /// How many times a partition has been read for this response.
     pub reads: u64,
     pub redirects: LeaderRedirects,
+    /// The size limit of the response, which may be lower than the client's.
+    pub bytes_max: usize,
     bytes_min: usize,
-    bytes_max: usize,
     oversized_reads: u32,
     /// Whether to respond without waiting for more records. This is the case after an error or a redirect, or if a
     /// partition already has further records for the next fetch.
@@ -250,6 +251,9 @@ async fn read_batches(
         found.next = chunk.next;
         found.batches.push(chunk.batches);
     }
+    let own_room = wanted.bytes_max.saturating_sub(found.bytes);
+    let lacks_room = found.bytes == 0 || progress.remaining_bytes() < own_room;
+    found.is_cut_short = lacks_room && progress.bytes > found.bytes;
     found.has_more = true;
     progress.is_urgent = true;
     Ok(())

@@ -9,8 +9,6 @@ use duramen_model::Offset;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The maximum size of the records in one response, in bytes. A single larger batch is still sent.
-const RESPONSE_BYTES_MAX: usize = 4 << 20;
 /// The first version of `Fetch` that supports fetch sessions.
 pub const SESSIONS_SINCE: i16 = 7;
 /// The first version of `Fetch` in which a consumer can name its rack.
@@ -86,7 +84,7 @@ impl FetchRequest {
         Ok(Self {
             wait: Duration::from_millis(positive(wait_ms) as u64),
             bytes_min: positive(bytes_min),
-            bytes_max: positive(bytes_max).min(RESPONSE_BYTES_MAX),
+            bytes_max: positive(bytes_max),
             isolation,
             session_id,
             session_epoch,
