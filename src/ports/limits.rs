@@ -4,12 +4,15 @@ use duramen_frontends::net::call_limit::ConcurrentCallLimiter;
 use duramen_frontends::net::quota::{ClientQuotaEnforcer, QuotaLimits};
 use duramen_frontends::net::request_body::BodyMemoryBudget;
 use duramen_model::Clock;
+use duramen_model::memory::MemoryBudget;
 use duramen_ops::settings::Settings;
 use std::sync::Arc;
 
 /// The node-wide limits. Clones share the same counters.
 #[derive(Clone)]
 pub(crate) struct NodeWideRequestLimits {
+    /// The node's memory budget.
+    pub memory: MemoryBudget,
     /// The memory budget for partially received requests.
     pub request_budget: BodyMemoryBudget,
     /// The per-client quotas for appending and reading.
@@ -19,11 +22,19 @@ pub(crate) struct NodeWideRequestLimits {
 }
 
 impl NodeWideRequestLimits {
-    pub fn new(Settings { admission, quota, rpc, .. }: &Settings, clock: &Arc<dyn Clock>) -> Self {
+    pub fn new(
+        Settings { admission, quota, rpc, .. }: &Settings,
+        memory: &MemoryBudget,
+        clock: &Arc<dyn Clock>,
+    ) -> Self {
         let bytes = quota.bytes_per_second.map(|bytes| u32::try_from(bytes.0).unwrap_or(u32::MAX));
         let quota = QuotaLimits { requests: quota.requests_per_second, bytes };
         Self {
-            request_budget: BodyMemoryBudget::new(admission.incoming_bytes_max.len()),
+            memory: memory.clone(),
+            request_budget: BodyMemoryBudget::in_pool(
+                admission.incoming_bytes_max.len(),
+                memory.requests.clone(),
+            ),
             quotas: ClientQuotaEnforcer::new(quota, Arc::clone(clock)),
             calls: ConcurrentCallLimiter::new(rpc.calls_max as usize),
         }

@@ -7,6 +7,7 @@ use duramen_frontends::kafka::{KafkaLimits, TopicDefaults};
 use duramen_frontends::net::call_limit::ConcurrentCallLimiter;
 use duramen_frontends::net::handshake::HANDSHAKE_MAX;
 use duramen_frontends::net::request_body::BodyMemoryBudget;
+use duramen_model::memory::MemoryBudget;
 use duramen_ops::settings::{ByteSize, Settings};
 use std::sync::Arc;
 
@@ -57,6 +58,7 @@ pub fn kafka(settings: &Settings) -> KafkaLimits {
     KafkaLimits {
         connections_max: kafka.connections_max as usize,
         request_budget: BodyMemoryBudget::new(admission.incoming_bytes_max.len()),
+        memory: MemoryBudget::default(),
         request_bytes_max: request_bytes_max(settings).len(),
         outstanding_max: rpc.outstanding_batches_max as usize,
         request_deadline: rpc.request_deadline,

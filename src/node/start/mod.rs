@@ -300,7 +300,7 @@ impl NodeStartupDeps {
         Ok(Self {
             links: node_links(&partition_context),
             kafka_advertised: Arc::new(ArcSwapOption::from_pointee(advertised)),
-            limits: NodeWideRequestLimits::new(&settings, &clock),
+            limits: NodeWideRequestLimits::new(&settings, &memory, &clock),
             is_new: data_dir.cluster().is_none() && !settings.gossip.joins(),
             settings,
             data_dir,

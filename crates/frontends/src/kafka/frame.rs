@@ -28,8 +28,10 @@ const RAW_TOKEN_BYTES_MAX: usize = UNRESERVED_BYTES_MAX - PREFIX_BYTES;
 const TLS_HANDSHAKE: [u8; 2] = [22, 3];
 /// The read buffer size of an idle connection.
 const READ_BYTES: usize = 4 << 10;
-/// The maximum buffer space that is allocated in advance for the part of a request that has not arrived yet.
+/// The buffer space that is allocated in advance for a request that has no memory reservation.
 const RESERVED_BYTES_MAX: usize = 256 << 10;
+/// A request that arrives at a lower rate than this takes its memory from the pool for slow requests.
+const SLOW_BYTES_PER_SECOND: f64 = (1 << 20) as f64;
 /// How long a client may stall in the middle of a request while other requests wait for the memory it has reserved.
 const STALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often a request that has been stalled for `STALL_TIMEOUT` checks whether other requests are waiting for its
@@ -74,6 +76,11 @@ pub struct RequestFrameReader<S> {
     pending_reservation: Option<ReservationFuture>,
     /// The memory reserved for the request that is arriving.
     reservation: Option<MemoryReservation>,
+    /// When a read of the current large request first had to wait for the client. Waiting for memory resets it.
+    arriving_since: Option<Instant>,
+    /// Whether the previous large request was slow. The next one can seem fast because its first part has piled up in
+    /// the socket.
+    was_slow: bool,
     /// A timer that runs while a request with reserved memory is stalled.
     stall_timer: Option<Pin<Box<Sleep>>>,
     bytes_max: usize,
@@ -99,6 +106,8 @@ impl<S: AsyncRead + Unpin> RequestFrameReader<S> {
             memory,
             pending_reservation: reserving,
             reservation,
+            arriving_since: None,
+            was_slow: false,
             stall_timer: None,
             bytes_max,
         }
@@ -138,7 +147,8 @@ impl<S: AsyncRead + Unpin> RequestFrameReader<S> {
         loop {
             let wanted = self.next_frame_len()?;
             let is_large = wanted > UNRESERVED_BYTES_MAX;
-            if is_large && !self.is_unauthenticated {
+            // The first part of a request needs no reservation. It shows how fast the client sends.
+            if is_large && !self.is_unauthenticated && self.buffer.len() >= UNRESERVED_BYTES_MAX {
                 ready!(self.poll_reserve(wanted, cx));
             }
             if wanted > PREFIX_BYTES && self.buffer.len() >= wanted {
@@ -152,14 +162,7 @@ impl<S: AsyncRead + Unpin> RequestFrameReader<S> {
             {
                 return Poll::Ready(Err(error.into()));
             }
-            let missing = wanted - self.buffer.len();
-            let (least, most) =
-                if is_large { (0, missing) } else { (READ_BYTES / 2, UNRESERVED_BYTES_MAX) };
-            // Allocate the rest of a large request at once if its memory is reserved and its first part has arrived.
-            // Growing the buffer in steps would copy the request several times.
-            let is_trusted = self.reservation.is_some() && self.buffer.len() >= RESERVED_BYTES_MAX;
-            let step = if is_trusted { missing } else { RESERVED_BYTES_MAX.max(self.buffer.len()) };
-            self.buffer.reserve(missing.min(step).max(least));
+            let most = self.prepare_read(wanted);
             match poll_read_buf(Pin::new(&mut self.stream), cx, &mut (&mut self.buffer).limit(most))
             {
                 Poll::Ready(Ok(0)) if self.buffer.is_empty() => return Poll::Ready(Ok(None)),
@@ -172,6 +175,9 @@ impl<S: AsyncRead + Unpin> RequestFrameReader<S> {
                 }
                 Poll::Pending if self.buffer.is_empty() => return Poll::Pending,
                 Poll::Pending => {
+                    if is_large {
+                        self.note_wait_for_client();
+                    }
                     self.check_stalled(wanted - PREFIX_BYTES, cx)?;
                     let counted = if self.is_unauthenticated { self.buffer.len() } else { 0 };
                     return Poll::Ready(Err(ready!(self.limiter.poll(counted, cx)).into()));
@@ -180,15 +186,57 @@ impl<S: AsyncRead + Unpin> RequestFrameReader<S> {
         }
     }
 
+    /// Makes room in the buffer for the next read of a frame of `wanted` bytes. Returns how much that read may take.
+    fn prepare_read(&mut self, wanted: usize) -> usize {
+        let arrived = self.buffer.len();
+        let missing = wanted - arrived;
+        if wanted <= UNRESERVED_BYTES_MAX {
+            self.buffer.reserve(missing.max(READ_BYTES / 2));
+            return UNRESERVED_BYTES_MAX;
+        }
+        let step = if self.reservation.is_some() {
+            // Growing the buffer in steps would copy the request several times.
+            missing
+        } else if self.is_unauthenticated {
+            missing.min(RESERVED_BYTES_MAX.max(arrived))
+        } else {
+            UNRESERVED_BYTES_MAX - arrived
+        };
+        self.buffer.reserve(step);
+        step
+    }
+
+    /// Measures the rate of a large request, and moves its reservation out of the way of others if it is slow.
+    fn note_wait_for_client(&mut self) {
+        self.arriving_since.get_or_insert_with(Instant::now);
+        if self.is_slow()
+            && let Some(reservation) = &mut self.reservation
+        {
+            self.memory.move_to_slow_pool(reservation);
+        }
+    }
+
+    fn is_slow(&self) -> bool {
+        let elapsed = self.arriving_since.map_or(Duration::ZERO, |since| since.elapsed());
+        elapsed.as_secs_f64() * SLOW_BYTES_PER_SECOND > self.buffer.len() as f64
+    }
+
     /// Reserves memory for the request that is arriving. Returns `Pending` until enough memory is available.
     fn poll_reserve(&mut self, wanted: usize, cx: &mut Context<'_>) -> Poll<()> {
         if self.reservation.is_none() {
             // Stop the timeout for receiving the request while the node waits for memory. The timeout starts again when
             // the node resumes reading.
             self.limiter.complete();
-            let reserving = self
-                .pending_reservation
-                .get_or_insert_with(|| self.memory.reserve(wanted - PREFIX_BYTES));
+            let bytes = wanted - PREFIX_BYTES;
+            let is_slow = self.was_slow || self.is_slow();
+            self.arriving_since = None;
+            let reserving = self.pending_reservation.get_or_insert_with(|| {
+                if is_slow {
+                    self.memory.reserve_for_slow_client(bytes)
+                } else {
+                    self.memory.reserve(bytes)
+                }
+            });
             self.reservation = Some(ready!(reserving.as_mut().poll(cx)));
             self.pending_reservation = None;
         }
@@ -202,13 +250,11 @@ impl<S: AsyncRead + Unpin> RequestFrameReader<S> {
         bytes: usize,
         cx: &mut Context<'_>,
     ) -> Result<(), FatalRequestError> {
-        if self.reservation.is_none() {
-            return Ok(());
-        }
+        let Some(reservation) = &self.reservation else { return Ok(()) };
         let silence =
             self.stall_timer.get_or_insert_with(|| Box::pin(tokio::time::sleep(STALL_TIMEOUT)));
         while silence.as_mut().poll(cx).is_ready() {
-            if self.memory.has_waiters(bytes) {
+            if reservation.has_waiters() {
                 return Err(FatalRequestError::Invalid(format!(
                     "it sent nothing for {STALL_TIMEOUT:?} within a request of {bytes} bytes, while others waited \
                      for that memory; send the request again"
@@ -251,6 +297,10 @@ impl<S: AsyncRead + Unpin> RequestFrameReader<S> {
 
     fn take(&mut self, wanted: usize) -> RequestFrame {
         self.limiter.complete();
+        if wanted > UNRESERVED_BYTES_MAX {
+            self.was_slow = self.is_slow();
+        }
+        self.arriving_since = None;
         let mut frame = self.buffer.split_to(wanted).freeze();
         if wanted > UNRESERVED_BYTES_MAX || wanted > READ_BYTES && self.buffer.is_empty() {
             // Copy the remainder, because it would otherwise keep the large request's allocation alive.
@@ -388,10 +438,15 @@ mod tests {
     use super::*;
     use crate::kafka::PROTOCOL;
     use crate::net::request_body::BodyMemoryBudget;
+    use duramen_model::memory::MemoryPool;
     use futures_util::FutureExt;
     use tokio::io::{AsyncWriteExt, duplex};
 
     const LONG: Duration = Duration::from_secs(600);
+
+    fn pools(request_bytes_max: usize) -> RequestMemoryLimiter {
+        RequestMemoryLimiter::new(request_bytes_max, &MemoryPool::default())
+    }
 
     fn frame(length: usize) -> Vec<u8> {
         [&(length as u32).to_be_bytes()[..], &vec![7; length]].concat()
@@ -404,12 +459,7 @@ mod tests {
         for piece in [1, 3, 4_099, 1 << 20] {
             let (mut client, server) = duplex(1 << 16);
             let arriving = BodyMemoryBudget::new(usize::MAX).frame_limiter(&PROTOCOL, LONG);
-            let mut frames = RequestFrameReader::new(
-                server,
-                arriving,
-                RequestMemoryLimiter::new(1 << 20),
-                1 << 20,
-            );
+            let mut frames = RequestFrameReader::new(server, arriving, pools(1 << 20), 1 << 20);
             let sent = all.clone();
             tokio::spawn(async move {
                 for part in sent.chunks(piece) {
@@ -432,8 +482,7 @@ mod tests {
             (frame(20)[..20].to_vec(), "ended 4 bytes before the end of a request"),
         ] {
             let arriving = BodyMemoryBudget::new(usize::MAX).frame_limiter(&PROTOCOL, LONG);
-            let mut frames =
-                RequestFrameReader::new(&sent[..], arriving, RequestMemoryLimiter::new(1000), 1000);
+            let mut frames = RequestFrameReader::new(&sent[..], arriving, pools(1000), 1000);
             let error = frames.next().await.unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");
         }
@@ -445,12 +494,7 @@ mod tests {
         for (length, is_read) in [(0, false), (1, true), (too_long - 1, true), (too_long, false)] {
             let sent = frame(length);
             let arriving = BodyMemoryBudget::new(usize::MAX).frame_limiter(&PROTOCOL, LONG);
-            let mut frames = RequestFrameReader::new(
-                &sent[..],
-                arriving,
-                RequestMemoryLimiter::new(1 << 20),
-                1 << 20,
-            );
+            let mut frames = RequestFrameReader::new(&sent[..], arriving, pools(1 << 20), 1 << 20);
             frames.expects_raw_token = true;
             match frames.next().await {
                 Ok(token) => assert!(is_read && token.unwrap().bytes.len() == length, "{length}"),
@@ -461,7 +505,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_large_request_waits_for_memory_and_small_ones_do_not() {
-        let memory = RequestMemoryLimiter::new(32 << 20);
+        let memory = pools(32 << 20);
         let small = frame(100);
         let large = frame(3 << 20);
         let frames = |sent| {
@@ -482,23 +526,28 @@ mod tests {
 
     #[tokio::test]
     async fn an_ordinary_request_does_not_wait_behind_the_largest() {
-        let memory = RequestMemoryLimiter::new(100 << 20);
-        let _all = memory.reserve(200 << 20).await;
+        let memory = pools(100 << 20);
+        let all = memory.reserve(200 << 20).await;
         assert!(memory.reserve(2 << 20).now_or_never().is_some());
         assert!(memory.reserve((2 << 20) + 1).now_or_never().is_none());
-        assert!(!memory.has_waiters(3 << 20), "who gives up waits no longer");
+        assert!(!all.has_waiters(), "who gives up waits no longer");
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_silent_client_loses_its_memory_only_while_others_wait_for_it() {
-        let memory = RequestMemoryLimiter::new(64 << 20);
+        let memory = pools(64 << 20);
         let (mut client, server) = duplex(1 << 16);
         let arriving = BodyMemoryBudget::new(usize::MAX).frame_limiter(&PROTOCOL, LONG);
         let mut frames = RequestFrameReader::new(server, arriving, memory.clone(), 64 << 20);
         client.write_u32(64 << 20).await.unwrap();
+        client.write_all(&vec![0; UNRESERVED_BYTES_MAX - PREFIX_BYTES]).await.unwrap();
         let alone = tokio::time::timeout(5 * STALL_TIMEOUT, frames.next()).await;
         assert!(alone.is_err(), "nobody waits");
-        let mut other = memory.reserve(65 << 20);
+        assert!(
+            memory.reserve(128 << 20).now_or_never().is_some(),
+            "it has moved to the slow pool"
+        );
+        let mut other = memory.reserve_for_slow_client(65 << 20);
         assert!(other.as_mut().now_or_never().is_none());
         for _ in 0..5 {
             client.write_u8(0).await.unwrap();
@@ -511,10 +560,49 @@ mod tests {
         drop(other.await);
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn slow_uploads_stay_within_the_budget_and_leave_room_for_a_fast_one() {
+        let budget = MemoryPool::new(8 << 20);
+        let memory = RequestMemoryLimiter::new(100 << 20, &budget);
+        let request = frame(1 << 20);
+        let connect = || {
+            let (client, server) = duplex(2 << 20);
+            let arriving = BodyMemoryBudget::new(usize::MAX).frame_limiter(&PROTOCOL, LONG);
+            (client, RequestFrameReader::new(server, arriving, memory.clone(), 100 << 20))
+        };
+        let mut slow: Vec<_> = (0..6).map(|_| connect()).collect();
+        let (beginning, rest) = request.split_at(100_000);
+        for piece in beginning.chunks(25_000) {
+            for (client, frames) in &mut slow {
+                client.write_all(piece).await.unwrap();
+                assert!(frames.next().now_or_never().is_none());
+            }
+            tokio::time::sleep(Duration::from_millis(500)).await;
+        }
+        assert_eq!(budget.used_bytes(), 2 << 20);
+
+        let (mut client, mut frames) = connect();
+        client.write_all(&request).await.unwrap();
+        assert!(matches!(frames.next().now_or_never(), Some(Ok(Some(_)))));
+        for (client, frames) in &mut slow {
+            client.write_all(rest).await.unwrap();
+            assert_eq!(frames.next().await.unwrap().unwrap().bytes.len(), 1 << 20);
+        }
+        assert_eq!(budget.used_bytes(), 0);
+    }
+
+    #[tokio::test]
+    async fn requests_larger_than_the_budget_are_read_one_at_a_time() {
+        let memory = RequestMemoryLimiter::new(100 << 20, &MemoryPool::new(8 << 20));
+        let _first = memory.reserve(50 << 20).await;
+        assert!(memory.reserve_for_slow_client(50 << 20).now_or_never().is_none());
+        assert!(memory.reserve(1 << 20).now_or_never().is_some());
+    }
+
     #[tokio::test]
     async fn an_unauthenticated_client_reserves_nothing_and_is_held_to_the_request_budget() {
         let large = frame(3 << 20);
-        let memory = RequestMemoryLimiter::new(32 << 20);
+        let memory = pools(32 << 20);
         let _all = memory.reserve(64 << 20).await;
         let arriving = BodyMemoryBudget::new(1 << 20).frame_limiter(&PROTOCOL, LONG);
         let mut frames = RequestFrameReader::new(&large[..], arriving, memory, 32 << 20);

@@ -35,7 +35,7 @@ pub async fn serve_stream(
     let limits = KafkaLimits { request_deadline: Duration::ZERO, creates_topics: false, ..limits };
     let (_switch, drain) = GracefulShutdownSignal::channel();
     let limiter = limits.request_budget.frame_limiter(&PROTOCOL, limits.request_deadline);
-    let memory = RequestMemoryLimiter::new(limits.request_bytes_max);
+    let memory = RequestMemoryLimiter::new(limits.request_bytes_max, &limits.memory.requests);
     let frames = RequestFrameReader::new(stream, limiter, memory, limits.request_bytes_max);
     let ids = TopicIdCache::default();
     let calls = RequestMetricsRecorder::new(Instruments::default(), &PROTOCOL);
@@ -58,7 +58,7 @@ pub async fn serve_stream(
         ),
         topic_ids: ids,
         first_elections: Default::default(),
-        fetches: FetchSessionCache::new(Arc::default()),
+        fetches: FetchSessionCache::new(&limits.memory.caches, Arc::default()),
         quotas,
         limits,
         listeners: Vec::new(),

@@ -119,10 +119,11 @@ impl KafkaFrontend {
             ..
         } = backend;
         let metrics = instruments.metrics.protocol(&PROTOCOL);
-        let fetches = FetchSessionCache::new(Arc::clone(&instruments.metrics));
+        let fetches =
+            FetchSessionCache::new(&limits.memory.caches, Arc::clone(&instruments.metrics));
         let calls = Arc::new(RequestMetricsRecorder::new(instruments, &PROTOCOL));
         let ids = TopicIdCache::default();
-        let memory = RequestMemoryLimiter::new(limits.request_bytes_max);
+        let memory = RequestMemoryLimiter::new(limits.request_bytes_max, &limits.memory.requests);
         let app = Arc::new(SharedKafkaFrontendState {
             invalid_requests: Some(Arc::clone(&invalid_requests)),
             topics,

@@ -35,6 +35,7 @@ use duramen_api::transactions::TransactionsApi;
 use duramen_metadata::access::{Action, Denied};
 use duramen_metadata::cluster::Flow;
 use duramen_model::NodeId;
+use duramen_model::memory::MemoryBudget;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,6 +49,8 @@ pub struct KafkaLimits {
     pub connections_max: usize,
     /// The memory budget shared by the incomplete requests of clients that have yet to authenticate.
     pub request_budget: BodyMemoryBudget,
+    /// The node's memory budget, which limits large requests and fetch sessions.
+    pub memory: MemoryBudget,
     /// The maximum size of a request, in bytes.
     pub request_bytes_max: usize,
     /// The maximum number of outstanding `Produce` requests on one connection.

@@ -8,6 +8,7 @@ use super::listing::FetchPartitionList;
 use super::request::{FetchRequest, NO_SESSION, OPENING_EPOCH, TopicNameOrId};
 use crate::kafka::errors::Code;
 use duramen_metadata::{coverage_point, knob};
+use duramen_model::memory::{MemoryCharge, MemoryPool};
 use duramen_observe::metrics::{FetchMetrics, Metrics};
 use parking_lot::Mutex;
 use std::hash::{BuildHasher, RandomState};
@@ -16,8 +17,12 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The maximum number of partitions in the cached fetch state of all connections. Each takes about 400 bytes.
+/// The maximum number of partitions in the cached fetch state of all connections.
 const CACHED_PARTITIONS_MAX: usize = 250_000;
+/// The approximate memory that a cached partition takes.
+const PARTITION_BYTES: usize = 400;
+/// The cached fetch state may use the node's pool for caches divided by this number.
+const POOL_DIVISOR: usize = 4;
 /// The maximum number of partitions in a session, which is as many as a request can list.
 const SESSION_PARTITIONS_MAX: usize = 32_768;
 /// The maximum length of a topic name. A request with a longer name is not cached.
@@ -43,6 +48,7 @@ pub struct FetchSessionCache {
 #[derive(Debug)]
 struct FetchSessionCacheBudget {
     free: AtomicUsize,
+    pool: MemoryPool,
     metrics: Arc<Metrics>,
 }
 
@@ -57,6 +63,7 @@ struct IdleFetchSessions {
 struct FetchSessionCacheReservation {
     budget: Arc<FetchSessionCacheBudget>,
     partitions: usize,
+    memory: MemoryCharge,
 }
 
 /// The fetch state cached for one connection.
@@ -85,14 +92,14 @@ struct FetchSession {
 }
 
 impl FetchSessionCache {
-    pub fn new(metrics: Arc<Metrics>) -> Self {
+    pub fn new(pool: &MemoryPool, metrics: Arc<Metrics>) -> Self {
         let partitions = knob!("fetch.cached-partitions", CACHED_PARTITIONS_MAX, [2, 8]);
-        Self::with_capacity(partitions, metrics)
-    }
-
-    pub(super) fn with_capacity(partitions: usize, metrics: Arc<Metrics>) -> Self {
-        let budget =
-            Arc::new(FetchSessionCacheBudget { free: AtomicUsize::new(partitions), metrics });
+        let partitions = partitions.min(pool.bytes_max() / POOL_DIVISOR / PARTITION_BYTES);
+        let budget = Arc::new(FetchSessionCacheBudget {
+            free: AtomicUsize::new(partitions),
+            pool: pool.clone(),
+            metrics,
+        });
         Self { budget, connections: Mutex::default() }
     }
 
@@ -155,6 +162,7 @@ impl FetchSessionCacheReservation {
         }
         self.budget.metrics.fetches.partitions_kept.add(more as u64);
         self.partitions = partitions;
+        self.memory.resize(partitions * PARTITION_BYTES);
         true
     }
 }
@@ -258,6 +266,7 @@ impl ConnectionFetchSessionCache {
         let mut charge = charge.unwrap_or_else(|| FetchSessionCacheReservation {
             budget: Arc::clone(&cache.budget),
             partitions: 0,
+            memory: cache.budget.pool.charge(0),
         });
         if cache.raise(&mut charge, count, now) {
             listing.replace(&request.topics);

@@ -7,6 +7,7 @@ use crate::kafka::errors::Code;
 use crate::kafka::fields::KafkaFieldReader;
 use bytes::{Bytes, BytesMut};
 use duramen_model::Chance;
+use duramen_model::memory::MemoryPool;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
 use kafka_protocol::messages::{self, TopicName};
 use kafka_protocol::protocol::Encodable;
@@ -77,7 +78,9 @@ fn requests_are_read_in_every_version_and_damaged_ones_do_not_panic() {
 
 #[test]
 fn a_full_cache_evicts_only_idle_sessions_and_gets_all_its_room_back() {
-    let cache = FetchSessionCache::with_capacity(10, Arc::default());
+    // A quarter of this pool holds ten partitions.
+    let pool = MemoryPool::new(16_000);
+    let cache = FetchSessionCache::new(&pool, Arc::default());
     let now = Instant::now();
     let mut first = ConnectionFetchSessionCache::default();
     let mut second = ConnectionFetchSessionCache::default();
@@ -98,11 +101,12 @@ fn a_full_cache_evicts_only_idle_sessions_and_gets_all_its_room_back() {
     drop(first);
     assert_ne!(ask(&mut second, &cache, &all, later), Ok(NO_SESSION));
     assert_eq!((cache.metrics().evictions.get(), cache.metrics().not_kept.get()), (1, 1));
+    assert_eq!(pool.used_bytes(), 4_000);
 }
 
 #[test]
 fn a_session_serves_only_its_principal_and_keeps_no_overlong_name() {
-    let cache = FetchSessionCache::new(Arc::default());
+    let cache = FetchSessionCache::new(&MemoryPool::default(), Arc::default());
     let now = Instant::now();
     let mut kept = ConnectionFetchSessionCache::default();
     let mut open = request((NO_SESSION, OPENING_EPOCH), 0..1);

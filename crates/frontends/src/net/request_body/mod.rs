@@ -7,6 +7,7 @@ mod framing;
 
 pub use body::{MessageSizeLimit, RequestBody};
 
+use duramen_model::memory::{MemoryCharge, MemoryPool};
 use duramen_observe::metrics::catalogue as metric;
 use duramen_observe::metrics::{LabeledCounters, Protocol, Snapshot};
 use parking_lot::{Mutex, MutexGuard};
@@ -74,6 +75,7 @@ pub struct BodyMemoryBudget(Arc<BodyMemoryBudgetState>);
 #[derive(Debug)]
 struct BodyMemoryBudgetState {
     bytes_max: usize,
+    pool: MemoryPool,
     incomplete: Mutex<BodyMemoryReservations>,
     rejected: LabeledCounters,
 }
@@ -89,7 +91,7 @@ struct BodyMemoryReservations {
 /// The memory that one partly received request has reserved from the shared budget.
 #[derive(Debug)]
 struct BodyMemoryReservation {
-    bytes: usize,
+    charge: MemoryCharge,
     /// The task that waits for more of the request.
     reader: Waker,
 }
@@ -97,9 +99,14 @@ struct BodyMemoryReservation {
 impl BodyMemoryBudget {
     /// Creates a budget of `bytes_max`, which must fit the largest request.
     pub fn new(bytes_max: usize) -> Self {
+        Self::in_pool(bytes_max, MemoryPool::default())
+    }
+
+    /// Like [`Self::new`], but also counts the requests in a pool of the node's memory budget.
+    pub fn in_pool(bytes_max: usize, pool: MemoryPool) -> Self {
         let incomplete = Mutex::default();
         let rejected = LabeledCounters::default();
-        Self(Arc::new(BodyMemoryBudgetState { bytes_max, incomplete, rejected }))
+        Self(Arc::new(BodyMemoryBudgetState { bytes_max, pool, incomplete, rejected }))
     }
 
     /// Adds the budget's metrics to a snapshot.
@@ -124,13 +131,13 @@ impl BodyMemoryBudget {
         let own = *number.get_or_insert_with(|| {
             let own = incomplete.next;
             incomplete.next += 1;
-            incomplete
-                .by_age
-                .insert(own, BodyMemoryReservation { bytes: 0, reader: reader.clone() });
+            let charge = self.0.pool.charge(0);
+            incomplete.by_age.insert(own, BodyMemoryReservation { charge, reader: reader.clone() });
             own
         });
         let Some(share) = incomplete.by_age.get_mut(&own) else { return false };
-        let before = std::mem::replace(&mut share.bytes, bytes);
+        let before = share.charge.bytes();
+        share.charge.resize(bytes);
         incomplete.bytes = incomplete.bytes - before + bytes;
         if bytes == 0 {
             incomplete.by_age.remove(&own);
@@ -140,7 +147,7 @@ impl BodyMemoryBudget {
         while incomplete.bytes > self.0.bytes_max
             && let Some((_, oldest)) = incomplete.by_age.pop_first()
         {
-            incomplete.bytes -= oldest.bytes;
+            incomplete.bytes -= oldest.charge.bytes();
             oldest.reader.wake();
         }
         incomplete.by_age.contains_key(&own)
@@ -156,7 +163,7 @@ impl BodyMemoryBudget {
     fn release(&self, number: u64) {
         let mut incomplete = self.incomplete();
         if let Some(share) = incomplete.by_age.remove(&number) {
-            incomplete.bytes -= share.bytes;
+            incomplete.bytes -= share.charge.bytes();
         }
     }
 
