@@ -11,6 +11,8 @@ const POOLED_MAX: usize = 4;
 /// The size of the largest buffer that is kept for reuse. It matches the default fetch size per partition of Kafka's
 /// clients. A larger read allocates a new buffer.
 const POOLED_BYTES_MAX: usize = 1 << 20;
+/// A read reuses a buffer of up to twice its size, or one with up to this many bytes to spare.
+const SPARE_BYTES: usize = 4 << 10;
 
 thread_local! {
     static KEPT: RefCell<Vec<Vec<u8>>> = const { RefCell::new(Vec::new()) };
@@ -26,15 +28,13 @@ pub(super) struct PooledReadBuffer {
 impl PooledReadBuffer {
     /// Returns a buffer of `len` bytes with arbitrary content.
     pub fn take(len: usize) -> Self {
-        let fits = |memory: &Vec<u8>| memory.len() >= len;
+        // A much larger buffer would make a response hold more memory than it is charged for.
+        let sizes = len..=len + len.max(SPARE_BYTES);
         let kept = KEPT.with_borrow_mut(|kept| {
-            let place = kept.iter().position(fits).or(kept.len().checked_sub(1))?;
-            Some(kept.swap_remove(place))
+            let place = kept.iter().rposition(|memory| sizes.contains(&memory.len()))?;
+            Some(kept.remove(place))
         });
-        let mut memory = kept.unwrap_or_default();
-        if memory.len() < len {
-            memory.resize(len, 0);
-        }
+        let memory = kept.unwrap_or_else(|| vec![0; len]);
         Self { memory, len }
     }
 
@@ -74,9 +74,10 @@ impl Drop for PooledReadBuffer {
         // `try_with` fails while the thread is exiting. The buffer is then freed.
         let _ = KEPT.try_with(|kept| {
             let mut kept = kept.borrow_mut();
-            if kept.len() < POOLED_MAX {
-                kept.push(memory);
+            if kept.len() == POOLED_MAX {
+                kept.remove(0);
             }
+            kept.push(memory);
         });
     }
 }
@@ -100,6 +101,12 @@ mod tests {
         assert_eq!(kept(), [1000]);
         let again = PooledReadBuffer::take(600);
         assert_eq!((again.as_ptr(), again.len(), kept()), (place, 600, vec![]));
+    }
+
+    #[test]
+    fn a_small_read_does_not_hold_a_large_buffer() {
+        drop(PooledReadBuffer::take(POOLED_BYTES_MAX));
+        assert_eq!(PooledReadBuffer::take(64 << 10).memory.len(), 64 << 10);
     }
 
     #[test]

@@ -26,6 +26,7 @@ pub(super) fn frontend(context: &FrontendDeps, backend: NodeBackend) -> GrpcFron
     let limits = RpcLimits {
         calls: context.limits.calls.clone(),
         request_budget: context.limits.request_budget.clone(),
+        responses: context.limits.responses.clone(),
         ..port_limits::rpc(&context.settings)
     };
     let cluster = GrpcClusterDeps {

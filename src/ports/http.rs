@@ -32,6 +32,7 @@ fn frontend(context: &FrontendDeps, backend: NodeBackend) -> HttpFrontend {
     context.raise_limit_for_queue_workers(&backend.counters);
     let limits = HttpLimits {
         request_budget: context.limits.request_budget.clone(),
+        responses: context.limits.responses.clone(),
         host_names: host_names(context),
         ..port_limits::http(&context.settings)
     };

@@ -56,6 +56,7 @@ fn frontend(
 ) -> KafkaFrontend {
     let limits = KafkaLimits {
         request_budget: context.limits.request_budget.clone(),
+        responses: context.limits.responses.clone(),
         memory: context.limits.memory.clone(),
         advertised: Arc::clone(&context.kafka_advertised),
         ..port_limits::kafka(&context.settings)

@@ -3,6 +3,7 @@
 use duramen_frontends::net::call_limit::ConcurrentCallLimiter;
 use duramen_frontends::net::quota::{ClientQuotaEnforcer, QuotaLimits};
 use duramen_frontends::net::request_body::BodyMemoryBudget;
+use duramen_frontends::net::response_memory::ResponseMemory;
 use duramen_model::Clock;
 use duramen_model::memory::MemoryBudget;
 use duramen_ops::settings::Settings;
@@ -15,6 +16,8 @@ pub(crate) struct NodeWideRequestLimits {
     pub memory: MemoryBudget,
     /// The memory budget for partially received requests.
     pub request_budget: BodyMemoryBudget,
+    /// The memory for responses that clients have not received yet.
+    pub responses: ResponseMemory,
     /// The per-client quotas for appending and reading.
     pub quotas: ClientQuotaEnforcer,
     /// The limit on concurrent gRPC calls.
@@ -35,6 +38,7 @@ impl NodeWideRequestLimits {
                 admission.incoming_bytes_max.len(),
                 memory.requests.clone(),
             ),
+            responses: ResponseMemory::new(&memory.responses),
             quotas: ClientQuotaEnforcer::new(quota, Arc::clone(clock)),
             calls: ConcurrentCallLimiter::new(rpc.calls_max as usize),
         }

@@ -7,6 +7,7 @@ use duramen_frontends::kafka::{KafkaLimits, TopicDefaults};
 use duramen_frontends::net::call_limit::ConcurrentCallLimiter;
 use duramen_frontends::net::handshake::HANDSHAKE_MAX;
 use duramen_frontends::net::request_body::BodyMemoryBudget;
+use duramen_frontends::net::response_memory::ResponseMemory;
 use duramen_model::memory::MemoryBudget;
 use duramen_ops::settings::{ByteSize, Settings};
 use std::sync::Arc;
@@ -22,6 +23,7 @@ pub fn rpc(settings: &Settings) -> RpcLimits {
         calls: ConcurrentCallLimiter::new(rpc.calls_max as usize),
         workers_max: admission.workers_max as usize,
         request_budget: BodyMemoryBudget::new(admission.incoming_bytes_max.len()),
+        responses: ResponseMemory::default(),
         message_bytes_max: rpc.message_bytes_max.len(),
         outstanding_batches_max: rpc.outstanding_batches_max as usize,
         request_deadline: rpc.request_deadline,
@@ -41,6 +43,7 @@ pub fn http(settings: &Settings) -> HttpLimits {
         connections_max: http.connections_max as usize,
         workers_max: admission.workers_max as usize,
         request_budget: BodyMemoryBudget::new(admission.incoming_bytes_max.len()),
+        responses: ResponseMemory::default(),
         body_bytes_max: http.body_bytes_max.len(),
         header_read_max: HEADER_READ_MAX,
         request_deadline: rpc.request_deadline,
@@ -58,6 +61,7 @@ pub fn kafka(settings: &Settings) -> KafkaLimits {
     KafkaLimits {
         connections_max: kafka.connections_max as usize,
         request_budget: BodyMemoryBudget::new(admission.incoming_bytes_max.len()),
+        responses: ResponseMemory::default(),
         memory: MemoryBudget::default(),
         request_bytes_max: request_bytes_max(settings).len(),
         outstanding_max: rpc.outstanding_batches_max as usize,

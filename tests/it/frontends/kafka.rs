@@ -4,6 +4,7 @@
 use super::limits::kafka_limits;
 use super::memory::{MemoryPartition, fake_batch};
 use super::peer_nodes::{Controller, N1};
+use super::response_memory::{POOL_BYTES, RECORD_BYTES};
 use super::topics::MemoryTopics;
 use bytes::{Bytes, BytesMut};
 use duramen::api::groups::{
@@ -15,8 +16,10 @@ use duramen::frontends::kafka::{KafkaFrontend, KafkaLimits};
 use duramen::model::{ManualClock, NodeId, Record, Timestamp};
 use duramen::net::drain::{GracefulShutdownSignal, GracefulShutdownTrigger};
 use duramen::net::quota::{ClientQuotaEnforcer, QuotaLimits};
+use duramen::net::response_memory::ResponseMemory;
 use duramen::observe::InvalidRequestLog;
 use duramen::testing::{PATIENCE, until_async};
+use duramen_model::memory::MemoryPool;
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -532,4 +535,22 @@ async fn an_overloaded_partition_holds_back_its_own_batches_and_no_others() {
     let parts = answer.responses.iter().flat_map(|topic| &topic.partition_responses);
     let parts: Vec<_> = parts.map(|part| (part.index, part.error_code, part.base_offset)).collect();
     assert_eq!(parts, [(0, 0, 1), (0, 0, 2), (1, 0, 0)]);
+}
+
+#[tokio::test]
+async fn a_fetch_shrinks_to_the_free_memory_and_returns_no_records_without_any() {
+    let pool = MemoryPool::new(POOL_BYTES);
+    let memory = ResponseMemory::new(&pool);
+    let limits = KafkaLimits { responses: memory.clone(), ..kafka_limits() };
+    let server = Server::start_with(limits, ClientQuotaEnforcer::default());
+    for _ in 0..5 {
+        server.partition.fill(&["x".repeat(RECORD_BYTES).as_str()]);
+    }
+    let mut client = server.client().await;
+    let all = memory.account().hold(POOL_BYTES);
+    assert_eq!(fetched(&client.ask(11, &fetch(0, 0)).await), (0, 5, 0));
+    drop(all);
+    let (_, _, bytes) = fetched(&client.ask(11, &fetch(0, 0)).await);
+    assert_eq!(bytes / RECORD_BYTES, 2);
+    until_async("all memory is released", async || pool.used_bytes() == 0).await;
 }

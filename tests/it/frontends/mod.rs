@@ -37,6 +37,7 @@ mod peers;
 mod quotas;
 mod raw_http2;
 mod resets;
+mod response_memory;
 pub mod server;
 mod topics;
 mod unfinished;

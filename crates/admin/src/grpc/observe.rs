@@ -388,6 +388,7 @@ mod tests {
             caller,
             invalid_requests,
             slot: Default::default(),
+            responses: Default::default(),
         });
         extensions
     }

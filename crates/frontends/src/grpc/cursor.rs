@@ -1,8 +1,10 @@
 //! A client's read position in a partition, with support for waiting for new records.
 
+use super::ConnectedClient;
 use crate::net::authenticator::CachedPermissions;
 use crate::net::drain::GracefulShutdownSignal;
 use crate::net::quota::ClientQuotaEnforcer;
+use crate::net::response_memory::{ReadReservation, ResponseAccount};
 use crate::refusal::Refusal;
 use duramen_api::partition::{Isolation, Partition, PartitionApi, until_stable};
 use duramen_api::readers::{Gone, Reader, ReaderWait};
@@ -10,7 +12,6 @@ use duramen_metadata::access::{Action, Denied};
 use duramen_metadata::cluster::Flow;
 use duramen_model::released_texts::WAS_DELETED;
 use duramen_model::{DetailedReason, Offset};
-use std::net::SocketAddr;
 use tokio::sync::watch;
 
 pub struct PartitionReadCursor {
@@ -20,6 +21,8 @@ pub struct PartitionReadCursor {
     /// The client's isolation level, initially [`Isolation::Committed`].
     pub isolation: Isolation,
     pub drain: GracefulShutdownSignal,
+    /// The connection's use of the memory for responses.
+    pub responses: ResponseAccount,
     topic: String,
     /// The client's cached permissions. Its permission to read the topic is checked again before each response.
     permissions: CachedPermissions,
@@ -37,17 +40,18 @@ pub fn end_for(partition: &Partition, isolation: Isolation) -> Offset {
 }
 
 impl PartitionReadCursor {
-    /// Creates a cursor for the client at `peer`, which reads a partition of `topic` starting at `next`.
+    /// Creates a cursor for a client that reads a partition of `topic` starting at `next`.
     pub fn new(
         partition: Partition,
         topic: String,
         next: Offset,
-        peer: Option<SocketAddr>,
+        client: Option<ConnectedClient>,
         permissions: CachedPermissions,
         quotas: ClientQuotaEnforcer,
         drain: GracefulShutdownSignal,
     ) -> Self {
-        let reader = partition.reader(peer, next);
+        let reader = partition.reader(client.as_ref().map(|client| client.peer), next);
+        let responses = client.map(|client| client.responses).unwrap_or_default();
         let high_watermark = partition.watch();
         let isolation = Isolation::Committed;
         Self {
@@ -55,6 +59,7 @@ impl PartitionReadCursor {
             next,
             isolation,
             drain,
+            responses,
             topic,
             permissions,
             quotas,
@@ -98,6 +103,18 @@ impl PartitionReadCursor {
     /// Charges the bytes read to the client's quota.
     pub fn charge_quota(&self, bytes: impl FnOnce() -> usize) {
         self.quotas.count_read(self.permissions.client(), bytes);
+    }
+
+    /// Reserves memory for a read of up to `wanted` bytes, waiting if necessary.
+    pub async fn reserve_memory(&self, wanted: usize) -> Result<ReadReservation, Refusal> {
+        if let Some(reservation) = self.responses.try_reserve(wanted) {
+            return Ok(reservation);
+        }
+        self.set_wait_reason(ReaderWait::Node);
+        tokio::select! {
+            reservation = self.responses.reserve(wanted) => Ok(reservation),
+            () = self.drain.clone().begun() => Err(Refusal::draining()),
+        }
     }
 
     /// Waits while the client is over its quota. An open stream is throttled rather than closed.

@@ -19,6 +19,7 @@ use crate::net::drain_on_drop::DrainOnDropBody;
 use crate::net::request_body::{
     BodyMemoryBudget, MessageSizeLimit, RequestBody, RequestBodyReadError,
 };
+use crate::net::response_memory::ResponseAccount;
 use crate::peers::connection_pool::is_forwarded;
 use crate::peers::renewal::ReconnectSignal;
 use crate::refusal::Refusal;
@@ -64,6 +65,14 @@ const QUEUE: &str = "/duramen.v1.Queue/";
 const WORKER_METHODS: [&str; 3] = ["Dequeue", "DequeueStream", "GetOffer"];
 /// The path prefixes of the gRPC services that carry records, whose messages may be as large as a record batch.
 const RECORD_SERVICES: [&str; 3] = ["/duramen.v1.Log/", "/duramen.v1.Keys/", QUEUE];
+/// The unary methods that return records or jobs, but cannot return fewer when memory is short.
+const FIXED_SIZE_READS: [&str; 5] = [
+    "/duramen.v1.Keys/GetKeys",
+    "/duramen.v1.Queue/Dequeue",
+    "/duramen.v1.Queue/GetMessage",
+    "/duramen.v1.Queue/PeekQueue",
+    "/log.v1.Log/Consume",
+];
 /// The gRPC health check method, which health probes call.
 const PROBE: &str = "/grpc.health.v1.Health/Check";
 
@@ -141,12 +150,25 @@ pub struct ConnectedClient {
     pub invalid_requests: Arc<InvalidRequestLog>,
     /// Tracks the calls on the client's connection.
     pub slot: ConnectionActivityTracker,
+    /// The connection's use of the memory for responses.
+    pub responses: ResponseAccount,
 }
 
 impl ConnectedClient {
     /// Returns whether the client's certificate proves that it is another node.
     pub fn is_node(&self) -> bool {
         self.caller.peer.is_some()
+    }
+
+    /// Returns the account that is charged for the response to a call. Calls from other nodes are not charged, so that
+    /// clients cannot get their connections closed.
+    pub(super) fn account_for<B>(&self, call: &http::Request<B>) -> Option<ResponseAccount> {
+        // Without TLS, only the call itself shows that it comes from a node.
+        let path = call.uri().path();
+        let is_peer_call = path.trim_start_matches('/').starts_with(PEER_SERVICE)
+            || (path.starts_with(QUEUE) && is_forwarded(call.headers()))
+            || relay::is_relayed(call);
+        (!is_peer_call && !self.is_node()).then(|| self.responses.clone())
     }
 }
 
@@ -354,7 +376,31 @@ impl GrpcDispatcher {
             }
             None => {}
         }
+        replying.reply = self.after_room_for_response(uri.path(), replying.reply);
         replying
+    }
+
+    /// Delays a call that reads records or jobs until there is memory for its response.
+    fn after_room_for_response(
+        &self,
+        path: &str,
+        reply: BoxFuture<GrpcHttpResponse, Infallible>,
+    ) -> BoxFuture<GrpcHttpResponse, Infallible> {
+        let account = match &self.client {
+            Some(client)
+                if FIXED_SIZE_READS.contains(&path) && client.responses.is_under_pressure() =>
+            {
+                client.responses.clone()
+            }
+            _ => return reply,
+        };
+        let time = self.limits.receive_timeout;
+        Box::pin(async move {
+            match account.wait_for_room(time).await {
+                Ok(()) => reply.await,
+                Err(shortage) => rejection_response(shortage).await,
+            }
+        })
     }
 
     /// Limits the time and memory that a call's request may take.

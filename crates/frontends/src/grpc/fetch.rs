@@ -128,10 +128,9 @@ impl GrpcFetchState {
         };
         let wanted = (request.max_records > 0).then_some(request.max_records);
         let end = (!request.follow).then_some(end);
-        let peer = client.map(|client| client.peer);
         let has_holes = request.holes;
         let mut cursor =
-            PartitionReadCursor::new(partition, request.topic, next, peer, pass, quotas, drain);
+            PartitionReadCursor::new(partition, request.topic, next, client, pass, quotas, drain);
         cursor.isolation = isolation;
         Ok(Self {
             cursor,
@@ -156,10 +155,13 @@ impl GrpcFetchState {
             self.cursor.set_wait_reason(ReaderWait::Records);
             self.wait().await?;
             self.cursor.set_wait_reason(ReaderWait::Node);
+            let memory = self.cursor.reserve_memory(self.bytes_max).await?;
             self.cursor.check()?;
             let read = match self.format {
-                pb::FetchFormat::Records => self.read_records().await.map(|read| (read, 0)),
-                pb::FetchFormat::Batches => self.read_batches().await,
+                pb::FetchFormat::Records => {
+                    self.read_records(memory.bytes_max).await.map(|read| (read, 0))
+                }
+                pb::FetchFormat::Batches => self.read_batches(memory.bytes_max).await,
             };
             if read.is_err() {
                 // Check for deletion before looking at the result. Reading a deleted topic's files may fail, and that
@@ -224,14 +226,13 @@ impl GrpcFetchState {
         Ok(())
     }
 
-    async fn read_records(&self) -> Result<pb::FetchResponse, Refusal> {
+    async fn read_records(&self, bytes_max: usize) -> Result<pb::FetchResponse, Refusal> {
         let from = self.cursor.next;
         let end = self.end.unwrap_or(Offset(u64::MAX));
         let wanted = self.remaining_records.unwrap_or(u64::MAX).min(RESPONSE_RECORDS_MAX);
         let count =
             if self.filter.is_some() { RESPONSE_RECORDS_MAX } else { wanted }.min(end.0 - from.0);
-        let mut page =
-            self.cursor.partition.read_page(from, count as usize, self.bytes_max).await?;
+        let mut page = self.cursor.partition.read_page(from, count as usize, bytes_max).await?;
         page.records.truncate(page.records.partition_point(|(offset, _)| *offset < end));
         if let Some(filter) = &self.filter {
             page.records.retain(|(_, record)| filter.accepts(record.key.as_deref()));
@@ -252,9 +253,9 @@ impl GrpcFetchState {
 
     /// Reads stored batches into a response. Also returns the number of records from the cursor onward, since the first
     /// batch may begin earlier. That count may be too low if a batch has gaps in its offsets.
-    async fn read_batches(&self) -> Result<(pb::FetchResponse, u64), Refusal> {
+    async fn read_batches(&self, bytes_max: usize) -> Result<(pb::FetchResponse, u64), Refusal> {
         let from = self.cursor.next;
-        let bytes_max = self.bytes_max.min(self.message_limit.batches_bytes_max());
+        let bytes_max = bytes_max.min(self.message_limit.batches_bytes_max());
         let mut chunk =
             self.cursor.partition.read_isolated(from, bytes_max, self.cursor.isolation).await?;
         if chunk.base < from {

@@ -3,7 +3,9 @@
 use super::acks::{PrepareFuture, ProduceResponseStream, ProduceStreamProtocol};
 use super::fetch::{FetchLimits, FetchPermissionsAndLimits, GrpcFetchState};
 use super::message_limit::ClientMessageSizeLimit;
-use super::{ConnectedClient, GrpcClusterDeps, GrpcResponseStream, GrpcResult, deadline};
+use super::{
+    ConnectedClient, GrpcClusterDeps, GrpcResponseStream, GrpcResult, deadline, unbuffered,
+};
 use crate::calls::RequestMetricsRecorder;
 use crate::cluster::{CATALOGUE_BEHIND, health, wait_until};
 use crate::net::authenticator::{CachedPermissions, CallerAuthorizer};
@@ -150,7 +152,7 @@ impl pb::log_server::Log for DuramenLogService {
     type FetchStream = GrpcResponseStream<pb::FetchResponse>;
 
     async fn fetch(&self, request: Request<pb::FetchRequest>) -> GrpcResult<Self::FetchStream> {
-        Ok(Response::new(self.fetch_from(request).await?.into_stream()))
+        Ok(unbuffered::response(self.fetch_from(request).await?.into_stream()))
     }
 
     async fn fetch_once(

@@ -9,6 +9,7 @@ use crate::calls::RequestMetricsRecorder;
 use crate::cluster::{CATALOGUE_BEHIND, wait_until};
 use crate::net::authenticator::{CachedPermissions, CallerAuthorizer};
 use crate::net::drain::GracefulShutdownSignal;
+use crate::net::response_memory::ResponseCharge;
 use crate::peers::connection_pool::is_forwarded;
 use crate::refusal::Refusal;
 use crate::route::{AppendPayload, PartitionRouter, RoutedAppendError};
@@ -128,16 +129,20 @@ impl pb::log_server::Log for LogV1Service {
         let mut permissions = CallerAuthorizer::of(request.extensions()).cached_permissions(false);
         permissions.check(Action::Consume, FIRST_TOPIC).map_err(denial_to_rejection)?;
         let partition = self.readable(permissions.auth())?;
-        let peer = request.extensions().get::<ConnectedClient>().map(|client| client.peer);
+        let client = request.extensions().get::<ConnectedClient>().cloned();
         let message = ClientMessageSizeLimit::of(request.metadata())?;
         let next = Offset(request.into_inner().offset);
         let topic = FIRST_TOPIC.to_owned();
         let drain = self.drain.clone();
         let quotas = self.route.quotas.clone();
         let cursor =
-            PartitionReadCursor::new(partition, topic, next, peer, permissions, quotas, drain);
-        let follower =
-            LogV1TailReader { cursor, read_ahead: VecDeque::new(), message_limit: message };
+            PartitionReadCursor::new(partition, topic, next, client, permissions, quotas, drain);
+        let follower = LogV1TailReader {
+            cursor,
+            read_ahead: VecDeque::new(),
+            read_ahead_charge: None,
+            message_limit: message,
+        };
         let records = futures_util::stream::try_unfold(follower, |mut follower| async move {
             let (offset, record) = follower.next().await?;
             let response = response(offset, record);
@@ -240,6 +245,7 @@ impl ProduceStreamProtocol for LogV1ProduceStream {
 struct LogV1TailReader {
     cursor: PartitionReadCursor,
     read_ahead: VecDeque<(Offset, Record)>,
+    read_ahead_charge: Option<ResponseCharge>,
     /// The largest message that the client accepts.
     message_limit: ClientMessageSizeLimit,
 }
@@ -252,19 +258,21 @@ impl LogV1TailReader {
             if let Some(found) = self.read_ahead.pop_front() {
                 return Ok(found);
             }
+            drop(self.read_ahead_charge.take());
             cursor.set_wait_reason(ReaderWait::Records);
             if !cursor.wait_for_record().await? {
                 continue;
             }
             let next = cursor.next;
             let records_max = READ_AHEAD_RECORDS;
-            let read = cursor.partition.read_page(next, records_max, READ_AHEAD_BYTES);
+            let memory = cursor.reserve_memory(READ_AHEAD_BYTES).await?;
+            let read = cursor.partition.read_page(next, records_max, memory.bytes_max);
             let page = read.await.map_err(status)?;
             self.read_ahead = page.records.into();
             cursor.next = page.next;
-            cursor.charge_quota(|| {
-                self.read_ahead.iter().map(|(_, record)| record.len_bytes()).sum()
-            });
+            let bytes: usize = self.read_ahead.iter().map(|(_, record)| record.len_bytes()).sum();
+            self.read_ahead_charge = Some(cursor.responses.hold(bytes));
+            cursor.charge_quota(|| bytes);
             if !self.read_ahead.is_empty() {
                 cursor.set_wait_reason(ReaderWait::Client);
             } else if page.next > next {

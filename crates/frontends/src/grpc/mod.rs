@@ -32,6 +32,7 @@ mod reauthorize;
 mod relay;
 mod reply;
 mod serve;
+mod unbuffered;
 mod web;
 
 use std::pin::Pin;

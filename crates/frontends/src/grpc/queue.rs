@@ -1,6 +1,6 @@
 //! The `duramen.v1.Queue` service.
 
-use super::{GrpcResult, deadline};
+use super::{ConnectedClient, GrpcResult, deadline};
 use crate::net::authenticator::CallerAuthorizer;
 use crate::peers::connection_pool::{forwarded_topic_id, is_forwarded, on_behalf_of};
 use crate::queue::{QueueRouter, WorkQueueCallerIdentity, requested_shard};
@@ -106,8 +106,15 @@ impl pb::queue_server::Queue for QueueService {
         request: Request<Streaming<pb::DequeueStreamRequest>>,
     ) -> GrpcResult<Self::DequeueStreamStream> {
         let client = client(&request);
+        let connection = request.extensions().get::<ConnectedClient>();
+        let account = connection.map(|connection| connection.responses.clone()).unwrap_or_default();
         let (responses, to_client) = mpsc::channel(1);
-        tokio::spawn(self.0.clone().dequeue_stream(request.into_inner(), client, responses));
+        tokio::spawn(self.0.clone().dequeue_stream(
+            request.into_inner(),
+            client,
+            account,
+            responses,
+        ));
         Ok(Response::new(ReceiverStream::new(to_client)))
     }
 

@@ -49,10 +49,14 @@ const RELAYABLE_METHODS: &[&str] = &[
 
 /// Returns the client on whose behalf a call claims to be made, or `None` if the call is not relayed.
 pub fn client_of<B>(call: &Request<B>) -> Option<String> {
+    is_relayed(call).then(|| on_behalf_of(&MetadataMap::from_headers(call.headers().clone())))
+}
+
+/// Returns whether a call claims to be made on behalf of a client.
+pub fn is_relayed<B>(call: &Request<B>) -> bool {
     let path = call.uri().path();
-    let is_relayed = (RELAYABLE_METHODS.contains(&path) || FORWARDED_METHODS.contains(&path))
-        && call.headers().contains_key(ON_BEHALF_OF);
-    is_relayed.then(|| on_behalf_of(&MetadataMap::from_headers(call.headers().clone())))
+    (RELAYABLE_METHODS.contains(&path) || FORWARDED_METHODS.contains(&path))
+        && call.headers().contains_key(ON_BEHALF_OF)
 }
 
 #[derive(Debug)]

@@ -5,7 +5,7 @@
 //! leaves the process. This module then replaces `grpc-status`, either in the trailers or, for a reply without
 //! messages, in the headers.
 
-use super::ConnectedClient;
+use super::{ConnectedClient, unbuffered};
 use crate::net::call_limit::CallPermit;
 use crate::net::connections::OpenCallCountGuard;
 use crate::refusal;
@@ -60,6 +60,7 @@ pub fn rewrite_response(
     guards: CallGuards,
 ) -> http::Response<StatusRewritingResponseBody> {
     let (mut head, body) = reply.into_parts();
+    let body = unbuffered::take_body(&mut head.extensions).unwrap_or(body);
     if head.headers.contains_key(STATUS) {
         rewrite(&mut head.headers);
         record_invalid_request(&head.headers, client.as_ref());

@@ -24,6 +24,7 @@ use crate::net::counted::with_byte_counts;
 use crate::net::drain::GracefulShutdownSignal;
 use crate::net::listener::{AcceptedConnection, Listener};
 use crate::net::request_body::{BodyMemoryBudget, MessageSizeLimit};
+use crate::net::response_memory::{ChargedBody, ResponseMemory};
 use crate::net::stream::MaybeTlsStream;
 use crate::peers::renewal::ReconnectSignal;
 use duramen_api::queue::QueueApi;
@@ -33,8 +34,11 @@ use duramen_client::wire::pb::duramen::v1::keys_server::KeysServer;
 use duramen_client::wire::pb::duramen::v1::queue_server::QueueServer;
 use duramen_client::wire::peer::FRAME_BYTES_MAX;
 use duramen_observe::metrics::ProtocolMetrics;
+use futures_util::TryFutureExt;
 use futures_util::future::BoxFuture;
+use hyper::body::Incoming;
 use hyper::server::conn::http2;
+use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use rustix::net::sockopt;
 use slog::debug;
@@ -107,6 +111,8 @@ pub struct RpcLimits {
     pub forward: bool,
     /// The memory budget shared by clients' incomplete requests.
     pub request_budget: BodyMemoryBudget,
+    /// The memory for responses that clients have not received yet.
+    pub responses: ResponseMemory,
     /// The maximum size of a `duramen.v1` message from a client.
     pub message_bytes_max: usize,
     /// The maximum number of unacknowledged requests in one produce stream.
@@ -204,7 +210,8 @@ impl GrpcFrontend {
             |AcceptedConnection { stream, peer, caller, drain, slot, is_reserved: is_kept }| {
                 let invalid_requests = Arc::clone(&backend.invalid_requests);
                 let idle = IdleConnectionTimer::new(slot.clone(), limits.idle_max, limits.grace);
-                let client = ConnectedClient { peer, caller, invalid_requests, slot };
+                let responses = limits.responses.account();
+                let client = ConnectedClient { peer, caller, invalid_requests, slot, responses };
                 let reserved = is_kept.then(ReservedForPeers::default);
                 let reconnect = client.is_node().then(|| ReconnectSignal(drain.clone()));
                 let dispatch = dispatch
@@ -324,22 +331,15 @@ struct AcceptedGrpcConnection {
     idle: IdleConnectionTimer,
 }
 
-async fn serve_connection<S>(
+async fn serve_connection(
     AcceptedGrpcConnection { mut stream, metrics, reserved, mut idle }: AcceptedGrpcConnection,
-    service: S,
+    dispatch: GrpcDispatcher,
     limits: &RpcLimits,
     drain: GracefulShutdownSignal,
     client: &ConnectedClient,
-) -> io::Result<()>
-where
-    S: hyper::service::HttpService<hyper::body::Incoming>,
-    S::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
-    S::Future: Send + 'static,
-    S::ResBody: Send + 'static,
-    <S::ResBody as http_body::Body>::Data: Send,
-    <S::ResBody as http_body::Body>::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
-{
+) -> io::Result<()> {
     keep_alive(stream.tcp())?;
+    limits.responses.limit_socket(stream.tcp());
     // Only a plaintext connection needs its preface checked, because a TLS handshake has already negotiated HTTP/2.
     if let MaybeTlsStream::Plain(tcp) = &mut stream
         && !wait_for_preface(tcp, limits, &drain, client).await?
@@ -360,10 +360,19 @@ where
         .max_header_list_size(16 << 10)
         .auto_date_header(false);
     let stream = with_byte_counts(stream, metrics, client.slot.clone());
+    let caller = client.clone();
+    let service = service_fn(move |call: http::Request<Incoming>| {
+        let account = caller.account_for(&call);
+        dispatch.call(call).map_ok(move |reply| reply.map(|body| ChargedBody::new(body, account)))
+    });
+    let mut evicted = pin!(client.responses.until_evicted());
     let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
     let mut drain = drain.poller();
     let mut is_notified = false;
     poll_fn(|cx| {
+        if let Poll::Ready(error) = evicted.as_mut().poll(cx) {
+            return Poll::Ready(Err(error));
+        }
         if !is_notified && drain.poll_begun(cx) {
             is_notified = true;
             connection.as_mut().graceful_shutdown();

@@ -55,7 +55,7 @@ pub async fn admit(
     let key = super::keys::split_key_path(path).map_or("", |(_, key)| key);
     let call = format!("{} {}", request.method(), &path[..path.len() - key.len()]);
     let client = request.extensions_mut().remove();
-    let ConnectedClient { peer, caller, slot, .. } =
+    let ConnectedClient { peer, caller, slot, responses, .. } =
         client.expect("each connection adds its client");
     let call_info = (&PROTOCOL, &*call);
     let password_result = match basic_auth_header(request.headers()) {
@@ -75,6 +75,7 @@ pub async fn admit(
     match admitted {
         Ok(auth) => {
             request.extensions_mut().insert(auth);
+            request.extensions_mut().insert(responses);
             let _open = slot.call().authorized();
             next.run(request).await
         }

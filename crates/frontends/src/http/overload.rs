@@ -5,6 +5,8 @@ use super::error::HttpError;
 use super::queue::{self, QueueHttpError};
 use super::serve::HttpLimits;
 use crate::net::listener::ConnectionCounters;
+use crate::net::response_memory::ResponseMemoryShortage;
+use crate::refusal::Refusal;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderValue, StatusCode, header};
 use std::sync::Arc;
@@ -71,11 +73,20 @@ impl HttpOverloadReason {
         };
         let error = HttpError::new(StatusCode::TOO_MANY_REQUESTS, "overloaded", message);
         let error = HttpError { retry_after: Some(RETRY_AFTER), ..error };
-        with_connection_close(if queue::serves(path) {
-            QueueHttpError::from(error).into_response()
-        } else {
-            error.into_response()
-        })
+        with_connection_close(in_format_of(path, error))
+    }
+}
+
+/// Returns the response to a read at `path` that got no memory.
+pub fn shortage_response(shortage: ResponseMemoryShortage, path: &str) -> Response {
+    in_format_of(path, Refusal::from(shortage).into())
+}
+
+fn in_format_of(path: &str, error: HttpError) -> Response {
+    if queue::serves(path) {
+        QueueHttpError::from(error).into_response()
+    } else {
+        error.into_response()
     }
 }
 

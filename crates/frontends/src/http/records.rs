@@ -6,6 +6,8 @@ use super::json::{JsonInputRecord, JsonOutputRecord, list_of_at_most};
 use super::multi_partition::{self, MultiPartitionAppendRequest};
 use super::serve::HttpAppState;
 use crate::net::authenticator::CallerAuthorizer;
+use crate::net::response_memory::ResponseAccount;
+use crate::refusal::Refusal;
 use crate::route::AppendPayload;
 use axum::Json;
 use axum::body::Body;
@@ -191,6 +193,7 @@ pub async fn read(
     State(app): State<Arc<HttpAppState>>,
     Path(topic): Path<String>,
     auth: Option<Extension<CallerAuthorizer>>,
+    Extension(responses): Extension<ResponseAccount>,
     query: Result<Query<ReadRecordsQuery>, QueryRejection>,
 ) -> Result<Response, HttpError> {
     let auth =
@@ -229,14 +232,16 @@ pub async fn read(
     let bytes = query.max_bytes.unwrap_or(RESPONSE_BYTES_DEFAULT).clamp(1, RESPONSE_BYTES_MAX);
     let started_at = Instant::now();
     let wait = Duration::from_millis(query.wait_ms.unwrap_or(0)).min(limits.request_deadline);
-    let Page { records: found, next } = loop {
+    let (Page { records: found, next }, _memory) = loop {
         wait_at_end(&app, partition, from, wait.saturating_sub(started_at.elapsed())).await;
+        let memory = responses.reserve_within(bytes, limits.request_deadline).await;
+        let memory = memory.map_err(Refusal::from)?;
         // Check the permission again, because it may have been revoked during the wait.
         auth.check(Action::Consume, &topic)?;
-        let page = partition.read_page(from, records, bytes).await?;
+        let page = partition.read_page(from, records, memory.bytes_max).await?;
         let is_hole = page.records.is_empty() && page.next > from;
         if !is_hole || started_at.elapsed() >= limits.request_deadline {
-            break page;
+            break (page, memory);
         }
         from = page.next;
         tokio::task::yield_now().await;

@@ -4,7 +4,9 @@ use super::admin::AdminRoutes;
 use super::error::InvalidRequestReason;
 use super::offload::RequestOffloader;
 use super::origin::AllowedHostNames;
-use super::overload::{HttpOverloadLimiter, PROBE_CONNECTIONS, with_connection_close};
+use super::overload::{
+    HttpOverloadLimiter, PROBE_CONNECTIONS, shortage_response, with_connection_close,
+};
 use super::queue::{enqueue, inspect, namespaces, work};
 use super::request_metrics::PROTOCOL;
 use super::{auth, error, health, keys, log_v1, openapi, origin, records, request_metrics};
@@ -21,10 +23,12 @@ use crate::net::drain_on_drop::DrainOnDropBody;
 use crate::net::handshake::HANDSHAKE_MAX;
 use crate::net::listener::{AcceptedConnection, Listener};
 use crate::net::request_body::BodyMemoryBudget;
+use crate::net::response_memory::{ChargedBody, ResponseMemory};
 use crate::net::stream::MaybeTlsStream;
 use crate::queue::QueueRouter;
 use crate::route::PartitionRouter;
 use axum::Router;
+use axum::body::Body;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get, post};
 use duramen_api::queue::QueueApi;
@@ -61,6 +65,8 @@ pub struct HttpLimits {
     pub workers_max: usize,
     /// The memory budget shared by all request bodies that are still being received.
     pub request_budget: BodyMemoryBudget,
+    /// The memory for responses that clients have not received yet.
+    pub responses: ResponseMemory,
     /// The largest request body.
     pub body_bytes_max: usize,
     /// Whether to forward appends to leaders on other nodes.
@@ -139,6 +145,7 @@ impl HttpFrontend {
             ..backend.listener(socket, tls_config, limits.connections_max, &drain, limits.grace)
         };
         let header_read_max = limits.header_read_max;
+        let responses = limits.responses.clone();
         let metrics = backend.instruments.metrics.protocol(&PROTOCOL);
         let logger = backend.logger.clone();
         let invalid_requests = Arc::clone(&backend.invalid_requests);
@@ -164,6 +171,7 @@ impl HttpFrontend {
             authenticator: Arc::clone(&app.backend.authenticator),
             host_names: app.backend.tls.is_none().then(|| app.limits.host_names.clone()),
             is_on_loopback,
+            wait_max,
             overload_limiter: HttpOverloadLimiter::new(
                 &app.limits,
                 Arc::clone(&app.backend.counters),
@@ -176,6 +184,8 @@ impl HttpFrontend {
         listener
             .run(
                 |AcceptedConnection { stream, peer, caller, drain, slot, is_reserved: is_kept }| {
+                    responses.limit_socket(stream.tcp());
+                    let account = responses.account();
                     let stream = AcceptedHttpConnection {
                         stream,
                         metrics: Arc::clone(&metrics),
@@ -186,15 +196,23 @@ impl HttpFrontend {
                         caller,
                         slot,
                         invalid_requests: Arc::clone(&invalid_requests),
+                        responses: account.clone(),
                     };
                     let port = Arc::clone(&port);
                     let router = service_fn(move |request| {
-                        Arc::clone(&port).admit(client.clone(), is_kept, request)
+                        Arc::clone(&port).respond(client.clone(), is_kept, request)
                     });
                     let logger = logger.clone();
                     let invalid_requests = Arc::clone(&invalid_requests);
                     async move {
-                        let served = serve_connection(stream, router, header_read_max, drain).await;
+                        let served = tokio::select! {
+                            biased;
+                            served = serve_connection(stream, router, header_read_max, drain) => served,
+                            error = account.until_evicted() => {
+                                debug!(logger, "connection ended"; "peer" => %peer, "error" => %error);
+                                return;
+                            }
+                        };
                         if let Err(error) = served {
                             if error.is_parse() {
                                 invalid_requests
@@ -267,6 +285,8 @@ struct HttpPortHandler {
     host_names: Option<AllowedHostNames>,
     /// Whether the port listens only on a loopback address. If so, `host_names` binds programs as well as browsers.
     is_on_loopback: bool,
+    /// How long a request may wait for the memory for its response.
+    wait_max: Duration,
     overload_limiter: HttpOverloadLimiter,
     web: Option<GrpcWebEndpoint>,
     router: Router,
@@ -276,6 +296,18 @@ struct HttpPortHandler {
 }
 
 impl HttpPortHandler {
+    /// Handles a request, and charges its response to the connection.
+    async fn respond(
+        self: Arc<Self>,
+        client: ConnectedClient,
+        is_reserved: bool,
+        request: http::Request<Incoming>,
+    ) -> Result<Response<ChargedBody<Body>>, Infallible> {
+        let account = client.responses.clone();
+        let reply = self.admit(client, is_reserved, request).await?;
+        Ok(reply.map(|body| ChargedBody::new(body, Some(account))))
+    }
+
     /// Handles a request if the port has room for it. `is_reserved` means that the connection was accepted beyond the
     /// connection limit, so it may only serve a probe.
     async fn admit(
@@ -337,6 +369,10 @@ impl HttpPortHandler {
                 web.call(client, request).await
             };
             return Ok(reply.into_response());
+        } else if is_fixed_size_read(request.method(), request.uri().path())
+            && let Err(shortage) = client.responses.wait_for_room(self.wait_max).await
+        {
+            shortage_response(shortage, request.map(DrainOnDropBody::new).uri().path())
         } else {
             request.extensions_mut().insert(client.clone());
             let offloader = self.offloader_for(request.uri().path());
@@ -353,6 +389,15 @@ impl HttpPortHandler {
     }
 }
 
+/// Returns whether a request returns records or jobs, but cannot return fewer when memory is short.
+fn is_fixed_size_read(method: &http::Method, path: &str) -> bool {
+    if method == http::Method::GET {
+        path == "/" || keys::split_key_path(path).is_some()
+    } else {
+        matches!(path, "/message/dequeue" | "/message/get" | "/queue/peek")
+    }
+}
+
 async fn serve_connection<R>(
     AcceptedHttpConnection { stream, metrics, slot }: AcceptedHttpConnection,
     router: R,
@@ -360,7 +405,8 @@ async fn serve_connection<R>(
     drain: GracefulShutdownSignal,
 ) -> Result<(), hyper::Error>
 where
-    R: Service<http::Request<Incoming>, Response = Response, Error = Infallible> + Clone,
+    R: Service<http::Request<Incoming>, Response = Response<ChargedBody<Body>>, Error = Infallible>
+        + Clone,
 {
     // Wait for the socket to become readable only without TLS. With TLS, the first request may already have been
     // buffered along with the end of the handshake.

@@ -21,6 +21,8 @@ use crate::net::counted::with_byte_counts;
 use crate::net::drain::GracefulShutdownSignal;
 use crate::net::handshake::HANDSHAKE_MAX;
 use crate::net::listener::AcceptedConnection;
+use crate::net::response_memory::ChargedBuf;
+use bytes::Buf;
 use duramen_api::control::ControlApi;
 use duramen_api::end_offsets::EndOffsetsApi;
 use duramen_api::groups::GroupsApi;
@@ -176,6 +178,7 @@ async fn serve_connection(
     memory: RequestMemoryLimiter,
 ) -> Result<(), FrameError> {
     let local = stream.tcp().local_addr()?;
+    app.limits.responses.limit_socket(stream.tcp());
     let stream = with_byte_counts(stream, metrics, slot.clone());
     authenticator.until_released().await;
     let auth =
@@ -217,10 +220,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> KafkaConnection<S> {
     async fn run_to_end(&mut self, drain: GracefulShutdownSignal) -> Result<(), FrameError> {
         let (signed_in, user) = oneshot::channel();
         self.session.sasl.signed_in = Some(signed_in);
+        let responses = self.session.responses.clone();
         let ended = tokio::select! {
             biased;
             ended = self.serve_until(drain) => ended,
             reason = wait_for_auth_expiry(user) => return Err(reason.into()),
+            error = responses.until_evicted() => return Err(error.into()),
         };
         if matches!(ended, Ok(()) | Err(FrameError::Request(_))) {
             self.write_pending_responses().await?;
@@ -402,6 +407,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> KafkaConnection<S> {
     }
 
     async fn write(&mut self, response: ResponseFrame) -> io::Result<()> {
+        let response = ChargedBuf::new(response, &self.session.responses);
         write(&mut self.frames.stream, response, self.session.app.limits.write_timeout).await
     }
 }
@@ -409,7 +415,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> KafkaConnection<S> {
 /// Writes a response. Fails if the client does not read it within `time`.
 async fn write(
     stream: &mut (impl AsyncWrite + Unpin),
-    mut response: ResponseFrame,
+    mut response: impl Buf,
     time: Duration,
 ) -> io::Result<()> {
     let written = async {

@@ -25,6 +25,7 @@ use crate::net::authenticator::{CachedPermissions, CallerAuthorizer};
 use crate::net::drain::GracefulShutdownSignal;
 use crate::net::quota::ClientQuotaEnforcer;
 use crate::net::request_body::BodyMemoryBudget;
+use crate::net::response_memory::{ResponseAccount, ResponseMemory};
 use crate::route::PartitionRouter;
 use arc_swap::ArcSwapOption;
 use duramen_api::control::ControlApi;
@@ -49,6 +50,8 @@ pub struct KafkaLimits {
     pub connections_max: usize,
     /// The memory budget shared by the incomplete requests of clients that have yet to authenticate.
     pub request_budget: BodyMemoryBudget,
+    /// The memory for responses that clients have not received yet.
+    pub responses: ResponseMemory,
     /// The node's memory budget, which limits large requests and fetch sessions.
     pub memory: MemoryBudget,
     /// The maximum size of a request, in bytes.
@@ -167,6 +170,8 @@ pub struct KafkaSession {
     pub fetch_rotation: FetchRotation,
     /// The share sessions that end with this connection.
     pub shares: ConnectionShareSessions,
+    /// The connection's use of the memory for responses.
+    pub responses: ResponseAccount,
 }
 
 impl KafkaSession {
@@ -179,6 +184,7 @@ impl KafkaSession {
         Self {
             route: Arc::new(BrokerAddressResolver::new(Arc::clone(&app), peer, local)),
             shares: ConnectionShareSessions::new(app.shares.clone()),
+            responses: app.limits.responses.account(),
             app,
             peer,
             connection: auth.clone(),

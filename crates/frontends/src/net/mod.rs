@@ -1,5 +1,5 @@
 //! The infrastructure shared by all front ends: listeners, the TLS handshake, the connection table, authentication, the
-//! memory budget of requests, and draining. Start reading at `listener.rs` and `authenticator/mod.rs`.
+//! memory of requests and responses, and draining. Start reading at `listener.rs` and `authenticator/mod.rs`.
 
 mod acceptor;
 pub mod authenticator;
@@ -19,6 +19,7 @@ pub mod per_thread;
 pub mod proxy;
 pub mod quota;
 pub mod request_body;
+pub mod response_memory;
 pub mod shards;
 mod sources;
 pub mod stream;

@@ -2,6 +2,7 @@
 //! messages that it has agreed to receive.
 
 use super::{QueueRouter, WorkQueueCallerIdentity};
+use crate::net::response_memory::ResponseAccount;
 use crate::refusal::Refusal;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::access::Action;
@@ -22,12 +23,13 @@ impl QueueRouter {
         self,
         requests: Streaming<pb::DequeueStreamRequest>,
         client: WorkQueueCallerIdentity,
+        account: ResponseAccount,
         responses: DequeueResponseSender,
     ) {
         let ended = tokio::select! {
             biased;
             () = responses.closed() => return,
-            ended = self.deliver(requests, client, &responses) => ended,
+            ended = self.deliver(requests, client, &account, &responses) => ended,
             () = self.drain.clone().begun() => Err(Refusal::draining().into()),
         };
         if let Err(status) = ended {
@@ -40,6 +42,7 @@ impl QueueRouter {
         &self,
         mut requests: Streaming<pb::DequeueStreamRequest>,
         mut client: WorkQueueCallerIdentity,
+        account: &ResponseAccount,
         responses: &DequeueResponseSender,
     ) -> Result<(), Status> {
         let Some(first) = requests.message().await? else { return Ok(()) };
@@ -52,7 +55,7 @@ impl QueueRouter {
         while is_open || credit > 0 {
             let limit = credit;
             let request = pb::DequeueRequest { limit, ..request.clone() };
-            let mut sending = pin!(self.send_next(&request, &mut client, responses));
+            let mut sending = pin!(self.send_next(&request, &mut client, account, responses));
             // Keep polling the same dequeue when the worker grants more credit. Cancelling it could strand messages
             // that it has already leased.
             credit -= loop {
@@ -83,11 +86,15 @@ impl QueueRouter {
         &self,
         request: &pb::DequeueRequest,
         client: &mut WorkQueueCallerIdentity,
+        account: &ResponseAccount,
         responses: &DequeueResponseSender,
     ) -> Result<u32, Status> {
         // Lease nothing until there is room to send the response.
         let room =
             responses.reserve().await.map_err(|_| Status::cancelled("the worker is gone"))?;
+        if account.wait_for_room(self.wait_max).await.is_err() {
+            return Ok(0);
+        }
         let pause = match self.dequeue(request.clone(), client).await {
             Ok(response) if response.messages.is_empty() => RETRY_DELAY,
             Ok(response) => {

@@ -11,6 +11,7 @@ pub(super) use forwarded::produce_error;
 use crate::net::call_limit::{self, TooManyCalls};
 use crate::net::quota::{QuotaKind, QuotaViolation};
 use crate::net::request_body::{self, RequestBodyReadError};
+use crate::net::response_memory::ResponseMemoryShortage;
 use crate::route::{RoutedAppendError, RoutedReadError};
 use duramen_api::control::ControlError;
 use duramen_api::current_topic::ResolveTopicError;
@@ -436,6 +437,13 @@ impl From<TooManyCalls> for Refusal {
     fn from(error: TooManyCalls) -> Self {
         let refusal = Self::new(Code::ResourceExhausted, "OVERLOADED", error.to_string());
         Self { retry_after: Some(call_limit::RETRY_AFTER), ..refusal }
+    }
+}
+
+impl From<ResponseMemoryShortage> for Refusal {
+    fn from(error: ResponseMemoryShortage) -> Self {
+        let refusal = Self::new(Code::ResourceExhausted, "OVERLOADED", error.to_string());
+        Self { retry_after: Some(request_body::RETRY_AFTER), ..refusal }
     }
 }
 

@@ -284,6 +284,7 @@ async fn by_default_only_callers_on_the_nodes_machine_change_the_cluster() {
             caller: Caller::nobody(),
             invalid_requests,
             slot: ConnectionActivityTracker::default(),
+            responses: Default::default(),
         });
         request
     };

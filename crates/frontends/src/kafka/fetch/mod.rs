@@ -154,6 +154,7 @@ impl KafkaSession {
             if is_over || progress.is_ready() || Instant::now() >= begun + wait {
                 return;
             }
+            progress.release_unused_memory(&self.responses);
             tokio::select! {
                 biased;
                 () = poll_fn(|cx| listing.changes.poll_marked(cx)) => {}

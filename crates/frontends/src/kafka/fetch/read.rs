@@ -9,6 +9,7 @@ use crate::kafka::errors::{Code, OK, read_error_code};
 use crate::kafka::leader::{NO_EPOCH, check_leads, confirmed_end};
 use crate::kafka::redirect::LeaderRedirects;
 use crate::kafka::session::KafkaSession;
+use crate::net::response_memory::{ReadReservation, ResponseAccount, ResponseCharge};
 use duramen_api::changes::ChangeSet;
 use duramen_api::partition::{Isolation, Partition, PartitionApi, ReadError};
 use duramen_api::producers::Marker;
@@ -22,6 +23,9 @@ use std::time::Duration;
 const EMPTY_READS_MAX: u32 = 16;
 /// The response counts as full after this many batches were read but did not fit.
 const OVERSIZED_READS_MAX: u32 = 4;
+/// How long a fetch waits for memory before it responds without records. This is independent of the client's maximum
+/// wait, which only applies while there are too few records.
+const MEMORY_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Tracks the size of a `Fetch` response while it is assembled, and decides when the response is ready to be sent.
 #[derive(Debug, Default)]
@@ -37,6 +41,12 @@ pub struct FetchResponseProgress {
     /// Whether to respond without waiting for more records. This is the case after an error or a redirect, or if a
     /// partition already has further records for the next fetch.
     is_urgent: bool,
+    /// The memory for the reads in progress. A fetch reserves it only once it has found records.
+    reservation: Option<ReadReservation>,
+    /// The memory of the records that were read before the fetch began to wait for more.
+    held: Option<ResponseCharge>,
+    /// Whether the fetch got no memory, and so reads nothing more.
+    lacks_memory: bool,
 }
 
 impl FetchResponseProgress {
@@ -47,6 +57,35 @@ impl FetchResponseProgress {
     /// Returns whether the response should be sent now instead of waiting for more records.
     pub fn is_ready(&self) -> bool {
         self.is_urgent || self.bytes >= self.bytes_min.min(self.bytes_max)
+    }
+
+    /// Gives back all memory but that of the records read so far, before the fetch waits for more.
+    pub fn release_unused_memory(&mut self, account: &ResponseAccount) {
+        if self.reservation.take().is_some() {
+            self.held = (self.bytes > 0).then(|| account.hold(self.bytes));
+        }
+    }
+
+    /// Reserves memory for the response, and lowers its size limit to match. A fetch that has records does not wait,
+    /// because sending them frees memory.
+    async fn reserve_memory(&mut self, account: &ResponseAccount) {
+        // The reservation covers the records read so far too.
+        drop(self.held.take());
+        self.reservation = if self.bytes == 0 {
+            account.reserve_within(self.bytes_max, MEMORY_WAIT_MAX).await.ok()
+        } else {
+            account.try_reserve(self.bytes_max)
+        };
+        match &self.reservation {
+            Some(reservation) => {
+                self.bytes_max = reservation.bytes_max;
+                if account.is_under_pressure() {
+                    // Do not hold records back for a fuller response while others may need their memory.
+                    self.bytes_min = self.bytes_min.min(1);
+                }
+            }
+            None => self.lacks_memory = true,
+        }
     }
 
     fn remaining_bytes(&self) -> usize {
@@ -149,7 +188,9 @@ impl KafkaSession {
         }
         let from = part.read_result.next;
         let mut is_confirmed = false;
-        while let Err(code) = read_batches(&here, part, terms.isolation, progress).await {
+        while let Err(code) =
+            read_batches(&here, part, terms.isolation, &self.responses, progress).await
+        {
             if code != Code::OffsetOutOfRange || is_confirmed {
                 return Err(code);
             }
@@ -190,6 +231,7 @@ async fn read_batches(
     replica: &Partition,
     FetchPartitionState { params: wanted, offsets: ends, read_result: found, .. }: &mut FetchPartitionState,
     isolation: Isolation,
+    account: &ResponseAccount,
     progress: &mut FetchResponseProgress,
 ) -> Result<(), Code> {
     let mut empty_reads = 0;
@@ -213,6 +255,14 @@ async fn read_batches(
         // committed.
         if found.next >= if isolation == Isolation::Everything { written } else { stable } {
             return Ok(());
+        }
+        if progress.lacks_memory {
+            break;
+        }
+        if progress.reservation.is_none() {
+            progress.reserve_memory(account).await;
+            // The partition may have changed during the wait.
+            continue;
         }
         // As in Kafka, the first batch of a response may exceed the size limit, so that the consumer always makes
         // progress.

@@ -7,8 +7,8 @@
 //! ```
 //!
 //! Locking a record counts as a delivery attempt, and the member must acknowledge the record before the lock expires. A
-//! fetch therefore does all its waiting, including for a quota, before it locks records. It also releases the lock of
-//! every record that it does not send.
+//! fetch therefore waits for records and for its quota before it locks records, and afterwards only briefly for memory.
+//! It also releases the lock of every record that it does not send.
 //!
 //! Any node accepts acknowledgements, because the group's coordinator keeps the locks, not the partition's leader.
 
@@ -26,11 +26,12 @@ use crate::kafka::frame::{KafkaRequest, ResponseFrame};
 use crate::kafka::leader::{NO_EPOCH, check_leads};
 use crate::kafka::redirect::LeaderRedirects;
 use crate::kafka::session::KafkaSession;
+use crate::net::response_memory::ResponseCharge;
 use bytes::Bytes;
 use duramen_api::groups::share::{
-    AckAndAcquireRequest, AckError, LeaderReportedOffsets, PartitionAckAndAcquireRequest,
-    PartitionAcquireOutcome, RelayError, RelayedShareRequest, RelayedShareResponse,
-    ShareGroupConfig, ShareOffsetReset, WaitForRecordsRequest,
+    AckAndAcquireRequest, AckError, AcquiredRecordRange, LeaderReportedOffsets,
+    PartitionAckAndAcquireRequest, PartitionAcquireOutcome, RelayError, RelayedShareRequest,
+    RelayedShareResponse, ShareGroupConfig, ShareOffsetReset, WaitForRecordsRequest,
 };
 use duramen_api::partition::{Isolation, Partition, PartitionApi, ReadError};
 use duramen_metadata::access::Action;
@@ -60,6 +61,8 @@ const SEARCH_TIMEOUT_DIVISOR: u32 = 10;
 /// The longest time that a share fetch waits when its client is over quota. It is short because acknowledgements on the
 /// same connection queue behind the fetch.
 const QUOTA_WAIT_MAX: Duration = Duration::from_millis(250);
+/// How long a fetch with locked records waits for the memory to read them, before it releases the locks.
+const MEMORY_WAIT_MAX: Duration = Duration::from_millis(500);
 /// The longest throttle time that a response reports. It is short because some clients delay their acknowledgements
 /// while they are throttled.
 const THROTTLE_MAX: Duration = Duration::from_millis(100);
@@ -511,23 +514,13 @@ impl KafkaSession {
             if let Some(outcome) =
                 outcomes.get(&leader.state_index).filter(|it| !it.acquired.is_empty())
             {
-                all_locked.push((leader, &outcome.acquired));
+                all_locked.push((leader, outcome.acquired.as_slice()));
             }
         }
         let Some((first, _)) = all_locked.first() else { return false };
         fetch.session_request.cursor.last_served =
             Some(fetch.partitions[first.state_index].topic_partition);
-        let mut reading = pin!(async {
-            let mut room =
-                ResponseSizeBudget { used: 0, max: limits.bytes_max.min(RESPONSE_BYTES_MAX) };
-            let mut all = Vec::with_capacity(all_locked.len());
-            for (leader, locked) in &all_locked {
-                all.push(
-                    ShareFetchReadResult::read(&leader.replica, locked, isolation, &mut room).await,
-                );
-            }
-            all
-        });
+        let mut reading = pin!(self.read_within_memory(&all_locked, isolation, limits.bytes_max));
         let mut read_max = fetch.group_config.lock / READ_TIMEOUT_DIVISOR;
         if is_injected(InjectedBug::LockBeforeLoad) {
             read_max = self.app.limits.request_deadline;
@@ -543,8 +536,8 @@ impl KafkaSession {
             }
             self.sync_with_coordinator(fetch, 0).await;
         }
-        let mut all_found = match in_time {
-            Some(all_found) => all_found,
+        let (mut all_found, _memory) = match in_time {
+            Some(read) => read,
             // Wait for the read even though it has timed out. If fetches abandoned their reads, each would leave one
             // more thread blocked on a stalled disk.
             None => reading.await,
@@ -565,6 +558,29 @@ impl KafkaSession {
             }
         }
         has_holes
+    }
+
+    /// Reads as many of the locked records as fit into the response and into the node's memory. Also returns the charge
+    /// for that memory.
+    async fn read_within_memory(
+        &self,
+        all_locked: &[(&LocallyLedSharePartition, &[AcquiredRecordRange])],
+        isolation: Isolation,
+        bytes_max: usize,
+    ) -> (Vec<ShareFetchReadResult>, Option<ResponseCharge>) {
+        let wanted = bytes_max.min(RESPONSE_BYTES_MAX);
+        let Ok(reservation) = self.responses.reserve_within(wanted, MEMORY_WAIT_MAX).await else {
+            let unread = all_locked.iter().map(|(_, locked)| ShareFetchReadResult::unread(locked));
+            return (unread.collect(), None);
+        };
+        let mut room = ResponseSizeBudget { used: 0, max: reservation.bytes_max };
+        let mut all = Vec::with_capacity(all_locked.len());
+        for (leader, locked) in all_locked {
+            all.push(
+                ShareFetchReadResult::read(&leader.replica, locked, isolation, &mut room).await,
+            );
+        }
+        (all, Some(self.responses.hold(room.used)))
     }
 
     /// Waits until the share coordinator may have new records to lock. Returns `false` if the response must be sent

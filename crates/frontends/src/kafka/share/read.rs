@@ -86,6 +86,11 @@ impl ShareFetchReadResult {
         found
     }
 
+    /// Returns the result of a fetch that reads none of the locked records.
+    pub fn unread(locked: &[AcquiredRecordRange]) -> Self {
+        Self { unsent_from: locked.first().map(|range| range.0.start), ..Self::default() }
+    }
+
     /// Returns the first range of locked offsets that has not been read yet.
     fn first_unread_range(&self, locked: &[AcquiredRecordRange]) -> Option<ShareOffsetRange> {
         let first = locked.get(locked.partition_point(|range| range.0.end <= self.next))?;
