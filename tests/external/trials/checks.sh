@@ -69,6 +69,15 @@ check_replacement() {
   timeout 900 python3 $trials/replacement.py "$duramen"
 }
 
+# While a topic is copied over 100 Mbit/s links, a producer on another topic stays fast, and the copy uses at least half
+# of the link. Takes five minutes, and needs root and 4 GB of disk.
+check_slow_links() { # [MEGABYTES]
+  debian iproute2
+  python_tools
+  unset_duramen_variables
+  isolated python $trials/slow_links.py "$duramen" "${1:-500}"
+}
+
 # What frequent backups cost a producer and transactions, and how soon a standby serves. Needs 4 GB of disk.
 check_standby() {
   python_tools
