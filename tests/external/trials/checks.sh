@@ -40,6 +40,13 @@ check_models() {
   "$python" $trials/models.py "$duramen"
 }
 
+# Three nodes with 256 MiB, half a CPU and 1,024 files each get more than they can take. None may be killed or lose
+# anything, and they must recover within a minute. Needs root for cgroups (see cgroups.py), and 10 GB of disk.
+check_overload() { # [SECONDS]
+  unset_duramen_variables
+  python3 $trials/overload.py "$duramen" "${1:-300}"
+}
+
 # Installs the sample plugins as their users do, and runs them behind gRPC, HTTP and a Kafka client.
 check_plugins() {
   local curtime=target/debug/examples/curtime installed
