@@ -2,7 +2,7 @@
 
 use crate::log::LogView;
 use duramen_api::presence::Connections;
-use duramen_model::{CommitNotice, NodeId, PeerMessage};
+use duramen_model::{CommitNotice, GroupId, NodeId, PeerMessage};
 use std::sync::Arc;
 
 /// A Raft message for a peer. The replicator reads the payloads of [`duramen_model::PeerPayload::Stored`] entries from
@@ -16,7 +16,9 @@ pub struct Outgoing {
 
 /// Sends messages to other nodes without waiting. Messages that cannot be queued are dropped, and the caller is told.
 pub trait PeerPost: Connections {
-    /// Queues messages for a node, in order. Returns `false` if none was queued, because the node is unknown or
+    /// Queues messages for a node, in order, except that others may overtake appends and snapshots.
+    ///
+    /// Returns `false` if none was queued, because the node is unknown or
     /// unreachable, or its queue is full.
     fn post(&self, to: NodeId, messages: Vec<Outgoing>) -> bool;
 
@@ -26,4 +28,14 @@ pub trait PeerPost: Connections {
     /// Adds a commit notice to the next frame that is sent to the receiver's node. It replaces any unsent notice for
     /// the same Raft group.
     fn announce(&self, notice: CommitNotice);
+
+    /// Sets whether a Raft group's entries for a node are a copy, which yields to other entries.
+    #[doc(hidden)]
+    fn set_copying(&self, _to: NodeId, _group: GroupId, _is_copy: bool) {}
+
+    /// Returns whether a Raft group's entries for a node have been waiting to be sent for a while.
+    #[doc(hidden)]
+    fn has_backlog(&self, _to: NodeId, _group: GroupId) -> bool {
+        false
+    }
 }

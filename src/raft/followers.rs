@@ -2,11 +2,14 @@
 //!
 //! A follower learns the commit index from the next append, or else from a commit notice, which needs no response.
 //! Heartbeats are skipped while appends and their acknowledgements flow, because those prove liveness just as well.
+//!
+//! Heartbeats overtake entries on a slow link. The Raft library would take each response as a sign that the entries
+//! were lost, and send more. That is suppressed while the follower has a *backlog* of entries that wait to be sent.
 
 use super::partition::PartitionRaft;
 use duramen_model::{CommitNotice, RaftIndex, ReplicaId, Term};
-use raft::StateRole;
 use raft::prelude::{Message, MessageType};
+use raft::{ProgressState, StateRole};
 
 /// Heartbeats are skipped only if an election timeout spans at least this many heartbeat intervals. The margin is
 /// needed because skipping a heartbeat can double the time between two messages to a follower.
@@ -27,6 +30,9 @@ struct FollowerSendState {
     has_entries: bool,
     /// The index that the follower had acknowledged when the last heartbeat was due.
     matched: u64,
+    /// Rises with each tick at which the follower has a backlog, and falls afterwards. The last entries are still on
+    /// their way then, and the slower the link was, the longer they take.
+    backlog_ticks: usize,
 }
 
 impl FollowerSendTracker {
@@ -57,6 +63,52 @@ impl FollowerSendTracker {
 }
 
 impl PartitionRaft {
+    /// Notes which followers have a backlog, and returns them. Call this at each tick.
+    pub(crate) fn update_backlogs(
+        &mut self,
+        has_backlog: impl Fn(ReplicaId) -> bool,
+    ) -> Vec<ReplicaId> {
+        let raft = &self.engine.raft;
+        let mut waiting = Vec::new();
+        if raft.state != StateRole::Leader {
+            return waiting;
+        }
+        for (id, progress) in raft.prs().iter().filter(|(id, _)| **id != raft.id) {
+            let ticks = &mut self.followers.of(raft.term, *id).backlog_ticks;
+            if progress.matched < raft.raft_log.last_index()
+                && let Some(replica) = ReplicaId::from_raw(*id).filter(|it| has_backlog(*it))
+            {
+                *ticks = (*ticks + 1).min(self.config.election_ticks);
+                waiting.push(replica);
+            } else {
+                *ticks = ticks.saturating_sub(1);
+            }
+        }
+        waiting
+    }
+
+    /// Passes a message to the Raft library. A heartbeat response from a follower with a backlog triggers no append.
+    pub(super) fn step_engine(&mut self, message: Message) -> raft::Result<()> {
+        let from = message.from;
+        let raft = &mut self.engine.raft;
+        let has_backlog = message.get_msg_type() == MessageType::MsgHeartbeatResponse
+            && raft.state == StateRole::Leader
+            && message.term == raft.term
+            && self.followers.term == raft.term
+            && self.followers.followers.iter().any(|it| it.id == from && it.backlog_ticks > 0);
+        let progress = if has_backlog { raft.mut_prs().get_mut(from) } else { None };
+        let Some(progress) = progress else { return self.engine.step(message) };
+        // In this state the library sends nothing, but still counts the response for its quorum and for reads.
+        let state = std::mem::replace(&mut progress.state, ProgressState::Snapshot);
+        let paused = progress.paused;
+        let result = self.engine.step(message);
+        if let Some(progress) = self.engine.raft.mut_prs().get_mut(from) {
+            progress.state = state;
+            progress.paused = paused;
+        }
+        result
+    }
+
     /// Sends a commit notice to each follower that has not been told that entries it holds are committed. Does nothing
     /// unless this replica is the leader.
     pub fn announce_commits(&mut self, mut send: impl FnMut(CommitNotice)) {
@@ -114,7 +166,7 @@ impl PartitionRaft {
             let follower = self.followers.of(message.term, message.to);
             let before = std::mem::replace(&mut follower.matched, progress.matched);
             let is_flowing = std::mem::take(&mut follower.has_entries) && before < progress.matched;
-            !(is_flowing && progress.recent_active)
+            !(is_flowing && progress.recent_active && follower.backlog_ticks == 0)
         });
         self.engine.raft.msgs = messages;
     }

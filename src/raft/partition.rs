@@ -217,7 +217,7 @@ impl PartitionRaft {
             }
             _ => {}
         }
-        let result = self.engine.step(raft_message);
+        let result = self.step_engine(raft_message);
         self.draw_timeout();
         match result {
             Err(raft::Error::StepPeerNotFound) => Err(fault(InvalidPeerMessage::NotMember)),

@@ -116,6 +116,8 @@ declare! {
     ConfirmByEarlierRound = "confirm-by-earlier-round",
     /// Each node stamps and expires data by its own clock.
     TrustOwnClock = "trust-own-clock",
+    /// Heartbeats and votes wait behind entries, on one connection without a limit on the bytes in flight.
+    ShareOneConnection = "share-one-connection",
 }
 
 /// Whether the feature `injected-bugs` is enabled, which is the case only in builds of duramen's own tests.

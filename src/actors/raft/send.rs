@@ -57,10 +57,24 @@ impl RaftActor {
         }
     }
 
+    /// Tells the state machine which followers' entries have not left this node yet. Called at each tick.
+    pub(super) fn check_backlogs(&mut self) {
+        let Some(raft) = &mut self.raft else { return };
+        let group = self.plan.group;
+        let waiting = raft.update_backlogs(|to| self.plan.post.has_backlog(to.node(), group));
+        for to in waiting {
+            // A copy becomes urgent when another voter fails.
+            self.plan.post.set_copying(to.node(), group, self.is_copy(to));
+        }
+    }
+
     fn post(&mut self, message: PeerMessage) {
         self.report_vote(&message);
         self.assert_claims_are_durable(&message);
         let to = message.to;
+        if matches!(message.kind, PeerKind::Append | PeerKind::Snapshot) {
+            self.plan.post.set_copying(to.node(), self.plan.group, self.is_copy(to));
+        }
         if self.attach_payloads(message).is_some_and(|outgoing| !self.plan.post.post_one(outgoing))
             && let Some(raft) = &mut self.raft
         {

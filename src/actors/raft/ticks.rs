@@ -53,6 +53,7 @@ impl RaftActor {
             self.plan.leadership.note_starved(tick * election_ticks as u32 * STARVED_ELECTIONS);
         }
         self.ticks += 1;
+        self.check_backlogs();
         self.hand_over_if_full();
         let goes_on =
             self.ticks_with_full_disk() && self.tick_during_bootstrap() && self.may_campaign();

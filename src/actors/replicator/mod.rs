@@ -1,15 +1,22 @@
-//! The replicator actor, which sends the messages of all Raft groups to one other node over a single connection. If the
-//! connection fails, Raft resends the lost messages.
+//! The replicator actor, which sends the messages of all Raft groups to one other node. Entries have a connection of their
+//! own, so that heartbeats and votes never wait behind them. If a connection fails, Raft resends the lost messages.
 //!
 //! The path of a message: a raft actor posts it → [`Carry`] → the bounded outbox → a frame with all other waiting
 //! messages → the peer's front end → its [`PeerMessageInbox`] → the raft actor of its group. Frequent kinds of message
 //! go straight to the outbox, unless the replicator's messages are being observed.
 
+mod connection;
+mod control_queue;
+mod entry_queue;
+mod entry_route;
 mod link;
 mod outbox;
+mod pacing;
 mod payload_loader;
 mod registry;
 mod reports;
+mod session;
+mod window;
 
 pub use duramen_api::replicas::PeerMessageInbox;
 #[doc(hidden)]
@@ -64,7 +71,8 @@ pub struct ReplicatorOptions {
     /// The maximum size of a frame in bytes, unless a single message is larger. The receiver frees a frame only when all
     /// its entries are on disk, so larger frames need more memory.
     pub frame_bytes: u64,
-    /// The timeout for connecting to the peer, including the wait for the peer to accept the handshake.
+    /// The timeout for connecting to the peer, including the wait for the peer to accept the handshake. It grows
+    /// while the peer is slow.
     pub connect_timeout: Duration,
     /// The connection is closed when the peer accepts no frame for this long.
     pub silence_max: Duration,
@@ -91,7 +99,7 @@ impl Default for ReplicatorOptions {
     }
 }
 
-/// Sends messages to the peer, in order.
+/// Sends messages to the peer. Other messages may overtake appends and snapshots.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Carry {

@@ -1,12 +1,17 @@
 //! The queue of messages for one peer. It is bounded in count and bytes, and is emptied when the connection is lost.
+//!
+//! Entries wait in a queue of their own, so that they cannot take the room of heartbeats and votes.
 
+use super::entry_queue::{EntryQueue, TrafficClass, carries_entries};
 use crate::partition::peers::Outgoing;
 use duramen_client::wire::peer::wire_bytes;
+use duramen_model::memory::MemoryPool;
 use duramen_model::{CommitNotice, GroupId, PeerKind};
 use duramen_observe::metrics::Counter;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
@@ -39,6 +44,10 @@ pub struct Outbox {
     limits: OutboxLimits,
     state: Mutex<PeerOutboxState>,
     not_empty: Notify,
+    entries: Mutex<EntryQueue>,
+    /// Whether `entries` has changed since the connection last looked at it.
+    has_unseen_entries: AtomicBool,
+    entries_changed: Notify,
     pub counters: PeerCounters,
 }
 
@@ -108,8 +117,20 @@ fn is_heartbeat(outgoing: &Outgoing) -> bool {
 impl Outbox {
     /// Creates an empty outbox, which accepts no messages until `open` is called.
     pub fn new(limits: OutboxLimits) -> Arc<Self> {
-        let (state, filled, counters) = Default::default();
-        Arc::new(Self { limits, state, not_empty: filled, counters })
+        Self::with_memory(limits, &MemoryPool::default())
+    }
+
+    /// Like [`Outbox::new`], and charges the queued entries to `memory`.
+    pub(super) fn with_memory(limits: OutboxLimits, memory: &MemoryPool) -> Arc<Self> {
+        Arc::new(Self {
+            limits,
+            state: Mutex::default(),
+            not_empty: Notify::new(),
+            entries: Mutex::new(EntryQueue::new(limits, memory)),
+            has_unseen_entries: AtomicBool::new(false),
+            entries_changed: Notify::new(),
+            counters: PeerCounters::default(),
+        })
     }
 
     fn lock_state(&self) -> MutexGuard<'_, PeerOutboxState> {
@@ -156,12 +177,14 @@ impl Outbox {
     /// Queues a message if the outbox has space for it. Returns whether the message was queued.
     pub(super) fn push(&self, outgoing: Outgoing) -> bool {
         let mut state = self.lock_state();
-        if !self.admit(&mut state, OutboxUsage::of(&outgoing)) {
-            return false;
-        }
-        if outgoing.message.kind == PeerKind::Append {
+        if state.open && carries_entries(outgoing.message.kind) {
             // The append carries the commit index, so the Raft group's pending commit notice is redundant.
             state.commits.remove(&outgoing.message.group);
+            drop(state);
+            return self.push_entries(outgoing);
+        }
+        if !self.admit(&mut state, OutboxUsage::of(&outgoing)) {
+            return false;
         }
         let is_first = state.queue.is_empty();
         state.queue.push_back(outgoing);
@@ -170,6 +193,49 @@ impl Outbox {
             self.not_empty.notify_one();
         }
         true
+    }
+
+    pub(super) fn entries(&self) -> MutexGuard<'_, EntryQueue> {
+        self.entries.lock()
+    }
+
+    /// Queues an append or a snapshot. Returns whether there was space for it.
+    pub(super) fn push_entries(&self, outgoing: Outgoing) -> bool {
+        let is_queued = self.entries().push(outgoing, Instant::now());
+        if !is_queued {
+            self.counters.dropped.one();
+        }
+        self.signal_entries();
+        is_queued
+    }
+
+    /// Sets the class of a Raft group's entries, including the queued ones.
+    pub(super) fn classify(&self, group: GroupId, class: TrafficClass) {
+        if self.entries().classify(group, class) {
+            self.signal_entries();
+        }
+    }
+
+    pub(super) fn drop_entries(&self) {
+        let dropped = self.entries().clear();
+        self.counters.dropped.add(dropped as u64);
+    }
+
+    fn signal_entries(&self) {
+        if !self.has_unseen_entries.swap(true, Ordering::SeqCst) {
+            self.entries_changed.notify_one();
+        }
+    }
+
+    /// Waits until the entries have changed since the last call of [`Outbox::mark_entries_seen`].
+    pub(super) async fn entries_changed(&self) {
+        while !self.has_unseen_entries.load(Ordering::SeqCst) {
+            self.entries_changed.notified().await;
+        }
+    }
+
+    pub(super) fn mark_entries_seen(&self) {
+        self.has_unseen_entries.store(false, Ordering::SeqCst);
     }
 
     /// Stores a Raft group's new commit index, to be sent to the peer with the next frame.
@@ -257,6 +323,7 @@ impl Outbox {
         drop(state);
         self.counters.dropped.add(dropped);
         drop(before);
+        self.drop_entries();
     }
 
     /// Records that the peer has accepted the connection.
@@ -276,8 +343,9 @@ impl Outbox {
 
     /// Returns the number and total size of the waiting messages.
     pub fn depth(&self) -> (usize, u64) {
+        let (messages, bytes) = self.entries().depth();
         let state = self.lock_state();
-        (state.usage.messages, state.usage.bytes)
+        (state.usage.messages + messages, state.usage.bytes + bytes)
     }
 }
 

@@ -1,5 +1,6 @@
 //! The registry of this node's replicators. A replicator is the actor that sends all messages to one other node.
 
+use super::entry_queue::TrafficClass;
 use super::outbox::Outbox;
 use super::{Carry, ReplicatorActor, ReplicatorOptions, spec};
 use crate::partition::peers::{Outgoing, PeerPost};
@@ -7,7 +8,8 @@ use duramen_api::addresses::{Addresses, LocalIdentity};
 use duramen_api::leadership::Leadership;
 use duramen_api::presence::Connections;
 use duramen_guards::tls::ClientTls;
-use duramen_model::{CommitNotice, NodeId, PeerKind};
+use duramen_model::memory::MemoryPool;
+use duramen_model::{CommitNotice, GroupId, NodeId, PeerKind};
 use duramen_observe::metrics::Snapshot;
 use duramen_observe::metrics::catalogue as of;
 use duramen_supervision::{ActorRef, ActorThread, Supervisor, TreeError};
@@ -15,6 +17,7 @@ use parking_lot::RwLock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
+use tokio::time::Instant;
 
 /// A listener for lost and established connections to peers. Messages to an unreachable peer may be lost.
 pub trait PeerEvents: Send + Sync {
@@ -48,6 +51,7 @@ pub struct Peers {
     peers: RwLock<BTreeMap<NodeId, ReplicatorHandle>>,
     /// For tests: nodes to which all messages are dropped, as if the network lost them.
     blocked: RwLock<BTreeSet<NodeId>>,
+    memory: MemoryPool,
 }
 
 #[derive(Clone)]
@@ -57,6 +61,11 @@ struct ReplicatorHandle {
 }
 
 impl Peers {
+    /// Creates a registry whose replicators charge their queued entries to `memory`.
+    pub(crate) fn with_memory(memory: MemoryPool) -> Self {
+        Self { memory, ..Self::default() }
+    }
+
     fn of(&self, node: NodeId) -> Option<ReplicatorHandle> {
         self.peers.read().get(&node).cloned()
     }
@@ -130,7 +139,7 @@ impl Peers {
         thread: &ActorThread,
         parts: &PeersParts,
     ) -> Result<(), TreeError> {
-        let outbox = Outbox::new(parts.options.outbox);
+        let outbox = Outbox::with_memory(parts.options.outbox, &self.memory);
         let parts = Arc::new(parts.clone());
         let spec = spec().named(node.label());
         let to_actor = Arc::clone(&outbox);
@@ -198,6 +207,18 @@ impl PeerPost for Peers {
             return peer.outbox.push(outgoing);
         }
         self.post(to, vec![outgoing])
+    }
+
+    fn set_copying(&self, to: NodeId, group: GroupId, is_copy: bool) {
+        let class = if is_copy { TrafficClass::Copy } else { TrafficClass::Live };
+        if let Some(peer) = self.peers.read().get(&to) {
+            peer.outbox.classify(group, class);
+        }
+    }
+
+    fn has_backlog(&self, to: NodeId, group: GroupId) -> bool {
+        let peers = self.peers.read();
+        peers.get(&to).is_some_and(|peer| peer.outbox.entries().has_backlog(group, Instant::now()))
     }
 
     fn announce(&self, notice: CommitNotice) {

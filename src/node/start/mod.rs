@@ -254,12 +254,12 @@ impl NodeStartupDeps {
         let spec = supervisor("node", Strategy::OneForOne, Exhausted::Quarantine, &settings);
         let root = Supervisor::new(spec, environment(&clock, seed, &logger, &hub, &crashes));
         let shards = NodeShardThreads::new(&root, &settings);
-        let peers = Arc::<Peers>::default();
         let leadership = Arc::new(Leadership::new(clock));
         // Certificates, traces and crash reports keep the machine's clock. All other components get the cluster's.
         let clock = Arc::clone(leadership.cluster_time()) as Arc<dyn Clock>;
         let compactor = Compactor::spawn(&root);
         let memory = crate::memory::budget(&settings);
+        let peers = Arc::new(Peers::with_memory(memory.peers.clone()));
         let partition_context = SharedReplicaDeps {
             settings: Arc::clone(&settings),
             uploads: Arc::new(RestoreStagingArea::new(

@@ -79,3 +79,18 @@ fn a_follower_that_counts_as_inactive_gets_its_heartbeat() {
         assert_eq!(settle(&mut raft).len(), if tick % 10 == 0 { 2 } else { 0 }, "tick {tick}");
     }
 }
+
+#[test]
+fn entries_are_not_resent_while_they_wait_for_the_link() {
+    let respond = |raft: &mut PartitionRaft| {
+        raft.receive(&message(PeerKind::HeartbeatAnswer, 2, 1, 1)).expect("fine");
+        kinds(&settle(raft))
+    };
+    let mut raft = leader_of_three();
+    raft.report_unreachable(replica(2));
+    propose(&mut raft);
+    assert_eq!(raft.update_backlogs(|to| to == replica(2)), [replica(2)]);
+    assert!(respond(&mut raft).is_empty());
+    raft.update_backlogs(|_| false);
+    assert_eq!(respond(&mut raft), [PeerKind::Append], "now it may be lost");
+}

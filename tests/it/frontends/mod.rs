@@ -32,6 +32,7 @@ pub mod kafka_transactions;
 mod limits;
 mod links;
 pub mod memory;
+mod peer_links;
 mod peer_nodes;
 mod peers;
 mod quotas;

@@ -43,8 +43,8 @@ use tonic::{Extensions, Request, Response, Status, Streaming};
 
 /// How long a connecting node may take to send its first frame, which identifies it.
 const FIRST_FRAME_TIMEOUT: Duration = Duration::from_secs(10);
-/// The interval at which received frames are acknowledged to a peer. Acknowledging each frame would double the number
-/// of messages.
+/// The interval at which received frames are acknowledged, unless one asks for it sooner. Acknowledging each frame
+/// would double the number of messages.
 const ACK_INTERVAL: Duration = Duration::from_millis(250);
 /// The minimum interval between log messages about the same rejected node.
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
@@ -345,6 +345,7 @@ struct InboundPeerFrameStream {
     me: NodeId,
     /// The peer's status, which is the sum of the changes on this stream.
     status: NodeStatusReport,
+    assembler: MessageAssembler,
     frames_received: u64,
     /// The number of frames that this node has acknowledged to the peer so far.
     acknowledged: u64,
@@ -368,11 +369,7 @@ impl InboundPeerFrameStream {
                     self.permissions.check_required_access(RequiredAccess::Node).map_err(Refusal::from)?;
                     continue;
                 }
-                () = sleep_until(self.next_ack_at), if self.acknowledged < self.frames_received => {
-                    self.acknowledged = self.frames_received;
-                    self.next_ack_at = Instant::now() + ACK_INTERVAL;
-                    return Ok(Some(pb::PeerNotice { frames: self.frames_received, takes_commits: true }));
-                }
+                () = sleep_until(self.next_ack_at), if self.acknowledged < self.frames_received => break,
                 Some(request) = OptionFuture::from(request) => return match request {
                     StreamRequest::Probe => Ok(Some(pb::PeerNotice { frames: self.acknowledged, takes_commits: true })),
                     StreamRequest::Close => Err(second_process_status(&self.service.name(self.from))),
@@ -382,13 +379,23 @@ impl InboundPeerFrameStream {
                 Some(()) = OptionFuture::from(reconnect) => return Ok(None),
                 frame = self.frames.message() => frame?,
             };
-            let Some(frame) = frame else { return Ok(None) };
+            let Some(mut frame) = frame else { return Ok(None) };
+            self.assembler.assemble(&mut frame).map_err(|error| {
+                Status::invalid_argument(format!("{} sent {error}", self.service.name(self.from)))
+            })?;
+            let wants_ack = frame.wants_ack;
             self.service.deliver_frame(self.from, self.me, frame, &mut self.status)?;
             self.frames_received += 1;
             if let Some(admission) = &mut self.admission {
                 admission.record_frame();
             }
+            if wants_ack {
+                break;
+            }
         }
+        self.acknowledged = self.frames_received;
+        self.next_ack_at = Instant::now() + ACK_INTERVAL;
+        Ok(Some(pb::PeerNotice { frames: self.frames_received, takes_commits: true }))
     }
 
     fn into_stream(self) -> GrpcResponseStream<pb::PeerNotice> {
@@ -416,6 +423,7 @@ impl Peer for DrainablePeerService {
         // Check after subscribing to policy changes, so that no change is missed.
         permissions.check_required_access(RequiredAccess::Node).map_err(Refusal::from)?;
         let process = process_id(request.metadata());
+        let is_control = !request.metadata().contains_key(ENTRIES_HEADER);
         let mut frames = request.into_inner();
         let first = tokio::select! {
             first = tokio::time::timeout(FIRST_FRAME_TIMEOUT, frames.message()) => first,
@@ -439,9 +447,11 @@ impl Peer for DrainablePeerService {
             self.service.admit_process(from, process).await.inspect_err(|status| {
                 self.service.log_rejected_node(&introduction, peer, status)
             })?;
-        info!(self.service.deps.logger, "a peer connected"; "peer" => %from,
-            "peer_name" => self.service.deps.addresses.name_of(from),
-            "from" => peer.map(|peer| peer.to_string()), "version" => sanitize_text(&introduction.version));
+        if is_control {
+            info!(self.service.deps.logger, "a peer connected"; "peer" => %from,
+                "peer_name" => self.service.deps.addresses.name_of(from),
+                "from" => peer.map(|peer| peer.to_string()), "version" => sanitize_text(&introduction.version));
+        }
         // The peer may have restarted. A newer node replaces its reports with its next frame, but an older one sends a
         // report only if it is unhealthy.
         if introduction.protocol_max < duramen_model::CLUSTER_VIEW_SINCE {
@@ -463,11 +473,14 @@ impl Peer for DrainablePeerService {
             from,
             me,
             status: NodeStatusReport::default(),
+            assembler: MessageAssembler::default(),
             frames_received: 0,
             acknowledged: 0,
             next_ack_at: due,
         };
-        Ok(Response::new(exchange.into_stream()))
+        let mut response = Response::new(exchange.into_stream());
+        response.metadata_mut().insert(FLOW_CONTROL_HEADER, 1u32.into());
+        Ok(response)
     }
 
     async fn join(&self, request: Request<pb::JoinRequest>) -> GrpcResult<pb::JoinResponse> {

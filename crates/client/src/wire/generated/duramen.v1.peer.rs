@@ -22,6 +22,24 @@ pub struct PeerFrame {
     /// Sent in the first frame after the introduction, and then at intervals. Since protocol 17.
     #[prost(message, optional, tag = "7")]
     pub clock: ::core::option::Option<ClockReport>,
+    /// Processed after `messages`. This field and the next are only for a receiver whose response has the header
+    /// `duramen-flow-control`.
+    #[prost(message, repeated, tag = "8")]
+    pub parts: ::prost::alloc::vec::Vec<MessagePart>,
+    /// Asks the receiver to acknowledge this frame at once.
+    #[prost(bool, tag = "9")]
+    pub wants_ack: bool,
+}
+/// The next bytes of a large message. A stream has at most one incomplete message for each group.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MessagePart {
+    #[prost(uint64, tag = "1")]
+    pub group: u64,
+    /// The size of all parts together. They form an encoded `PeerFrame` with one message.
+    #[prost(uint64, tag = "2")]
+    pub total_bytes: u64,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub content: ::prost::bytes::Bytes,
 }
 /// The sender's time, in milliseconds since 1970.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

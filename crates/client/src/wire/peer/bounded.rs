@@ -2,6 +2,7 @@
 //! memory, because a decoded message can be many times larger than its encoding, and the sender may not be
 //! authenticated yet.
 
+use super::assembler::SPLIT_MESSAGES_MAX;
 use super::convert::{ENTRIES_MAX, FRAME_BYTES_MAX};
 use crate::wire::pb::duramen::v1 as pb;
 use prost::Message;
@@ -136,6 +137,7 @@ impl SizeLimitedPeerMessage for pb::PeerFrame {
         let mut conditions = 0;
         let mut statuses = 0;
         let mut replicas = 0;
+        let mut parts = 0;
         fields(bytes, |number, field| match number {
             2 => {
                 count(&mut messages, "messages", MESSAGES_MAX)?;
@@ -154,6 +156,7 @@ impl SizeLimitedPeerMessage for pb::PeerFrame {
             }
             3 => count(&mut leads, "leaders", LEADS_MAX),
             4 => count(&mut commits, "commits", MESSAGES_MAX),
+            8 => count(&mut parts, "parts", SPLIT_MESSAGES_MAX),
             5 => {
                 count(&mut conditions, "conditions", 1)?;
                 at_most(field, CONDITION_BYTES_MAX)

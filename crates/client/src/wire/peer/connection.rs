@@ -21,6 +21,11 @@ pub const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(1);
 /// frame whenever an acknowledgement repeats the previous count.
 #[doc(hidden)]
 pub const PROCESS_HEADER: &str = "duramen-process";
+/// The gRPC metadata key with which a node's response offers to accept a second stream for entries, and to read
+/// `PeerFrame.parts` and `PeerFrame.wants_ack`.
+pub const FLOW_CONTROL_HEADER: &str = "duramen-flow-control";
+/// The gRPC metadata key that marks that second stream.
+pub const ENTRIES_HEADER: &str = "duramen-entries";
 
 /// A connection to another node.
 #[derive(Debug, Clone)]
@@ -38,6 +43,7 @@ pub struct FrameAckStream {
     address: String,
     notices: Streaming<pb::PeerNotice>,
     takes_commits: bool,
+    has_flow_control: bool,
 }
 
 /// The reason that a node refused [`PeerClient::join`] or [`PeerClient::change`].
@@ -130,6 +136,9 @@ impl PeerClient {
         if let Some(process) = self.process {
             request.metadata_mut().insert(PROCESS_HEADER, process.into());
         }
+        if self.options.carries_entries {
+            request.metadata_mut().insert(ENTRIES_HEADER, 1u32.into());
+        }
         request
     }
 
@@ -196,8 +205,14 @@ impl PeerClient {
         let response =
             response.ok_or_else(|| timed_out(self.options.connect_timeout(), &self.address))?;
         let response = response.map_err(|status| ClientError::of(status, &self.address))?;
+        let has_flow_control = response.metadata().contains_key(FLOW_CONTROL_HEADER);
         let notices = response.into_inner();
-        Ok(FrameAckStream { address: self.address.clone(), notices, takes_commits: false })
+        Ok(FrameAckStream {
+            address: self.address.clone(),
+            notices,
+            takes_commits: false,
+            has_flow_control,
+        })
     }
 }
 
@@ -228,6 +243,11 @@ impl FrameAckStream {
         let notice = notice.map_err(|status| ClientError::of(status, &self.address))?;
         self.takes_commits |= notice.is_some_and(|notice| notice.takes_commits);
         Ok(notice.map(|notice| notice.frames))
+    }
+
+    /// Returns whether the other node has sent the [`FLOW_CONTROL_HEADER`].
+    pub fn has_flow_control(&self) -> bool {
+        self.has_flow_control
     }
 
     /// Returns whether the other node has announced that it understands commit notices, the one-way messages in which a
