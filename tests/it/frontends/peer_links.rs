@@ -6,7 +6,7 @@ use duramen::testing::until_async;
 use duramen::wire::http2_settings::announces_entries;
 use duramen_sim::simulate;
 use std::time::Duration;
-use tokio::io::copy_bidirectional;
+use tokio::io::{AsyncReadExt, copy, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
@@ -70,6 +70,34 @@ fn a_peer_that_always_misses_the_first_timeout_is_reached() {
             })
             .await;
             sender.bring(N2, &append(1), &receiver.arrived).await;
+        });
+    });
+}
+
+#[test]
+fn entries_get_a_large_window_without_tls() {
+    simulate(|| {
+        on_system(async {
+            let (report, server_settings) = watch::channel(Vec::new());
+            let _nodes = behind_proxy(move |mut near, mut far, carries_entries| {
+                let report = report.clone();
+                async move {
+                    if !carries_entries {
+                        return drop(copy_bidirectional(&mut near, &mut far).await);
+                    }
+                    let (mut from_server, mut to_server) = far.split();
+                    let mut first = Vec::with_capacity(256);
+                    tokio::select! {
+                        _ = copy(&mut near, &mut to_server) => {}
+                        _ = from_server.read_buf(&mut first) => {}
+                    }
+                    report.send_replace(first);
+                }
+            })
+            .await;
+            until_async("the server responds", async || !server_settings.borrow().is_empty()).await;
+            let window_of_4_mib = [0, 4, 0, 0x40, 0, 0];
+            assert!(server_settings.borrow().windows(6).any(|setting| setting == window_of_4_mib));
         });
     });
 }

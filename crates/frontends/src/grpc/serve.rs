@@ -28,6 +28,7 @@ use crate::net::response_memory::{ChargedBody, ResponseMemory};
 use crate::net::stream::MaybeTlsStream;
 use crate::peers::renewal::ReconnectSignal;
 use duramen_api::queue::QueueApi;
+use duramen_client::wire::http2_settings::{SETTINGS_BYTES_MAX, announces_entries};
 use duramen_client::wire::pb;
 use duramen_client::wire::pb::duramen::v1::groups_server::GroupsServer;
 use duramen_client::wire::pb::duramen::v1::keys_server::KeysServer;
@@ -51,6 +52,7 @@ use std::task::Poll;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
+use tokio::sync::Semaphore;
 
 /// The HTTP/2 connection preface.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -71,7 +73,7 @@ const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 const KEEPALIVE_PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The number of connections beyond the client limit that are reserved for other nodes, if the node has peers. Each
-/// peer uses a single connection.
+/// peer uses two connections.
 const PEER_CONNECTIONS: usize = 64;
 
 /// The maximum number of open calls from other nodes. Each node has a few per thread.
@@ -84,6 +86,8 @@ const CONNECTION_WINDOW: std::ops::RangeInclusive<usize> = 256 << 10..=1 << 20;
 /// The HTTP/2 stream and connection flow control windows for other nodes, in bytes. They are large because Raft entries
 /// can be large, and the latency between nodes can be high.
 const PEER_WINDOWS: [u32; 2] = [4 << 20, 16 << 20];
+/// The maximum number of plaintext connections that get a node's stream window because they claim to carry Raft entries.
+const ENTRY_CONNECTIONS_MAX: usize = 64;
 /// The maximum HTTP/2 frame size, in bytes. Large frames save a sixth of the CPU time for pipelined 64 KiB batches,
 /// measured against 16 KiB frames.
 const HTTP2_FRAME_BYTES_MAX: u32 = 256 << 10;
@@ -206,6 +210,7 @@ impl GrpcFrontend {
         let limits = Arc::new(limits);
         let metrics = backend.instruments.metrics.protocol(&PROTOCOL);
         let health = health.follow(&services, &*backend.readiness, drain);
+        let entry_windows = Arc::new(Semaphore::new(ENTRY_CONNECTIONS_MAX));
         let accepting = listener.run(
             |AcceptedConnection { stream, peer, caller, drain, slot, is_reserved: is_kept }| {
                 let invalid_requests = Arc::clone(&backend.invalid_requests);
@@ -220,7 +225,9 @@ impl GrpcFrontend {
                 let limits = Arc::clone(&limits);
                 let logger = backend.logger.clone();
                 let metrics = Arc::clone(&metrics);
-                let stream = AcceptedGrpcConnection { stream, metrics, reserved, idle };
+                let entry_windows = Arc::clone(&entry_windows);
+                let stream =
+                    AcceptedGrpcConnection { stream, entry_windows, metrics, reserved, idle };
                 async move {
                     if let Err(error) =
                         serve_connection(stream, dispatch, &limits, drain, &client).await
@@ -326,13 +333,14 @@ impl GrpcFrontend {
 /// An incoming connection to the gRPC port, with the metrics that count its bytes.
 struct AcceptedGrpcConnection {
     stream: MaybeTlsStream,
+    entry_windows: Arc<Semaphore>,
     metrics: Arc<ProtocolMetrics>,
     reserved: Option<ReservedForPeers>,
     idle: IdleConnectionTimer,
 }
 
 async fn serve_connection(
-    AcceptedGrpcConnection { mut stream, metrics, reserved, mut idle }: AcceptedGrpcConnection,
+    AcceptedGrpcConnection { mut stream, entry_windows, metrics, reserved, mut idle }: AcceptedGrpcConnection,
     dispatch: GrpcDispatcher,
     limits: &RpcLimits,
     drain: GracefulShutdownSignal,
@@ -346,8 +354,18 @@ async fn serve_connection(
     {
         return Ok(());
     }
-    let [of_stream, of_connection] =
-        if client.is_node() { PEER_WINDOWS } else { client_windows(limits.connections_max) };
+    let entry_window = if claims_entries(&mut stream).await? {
+        entry_windows.try_acquire_owned().ok()
+    } else {
+        None
+    };
+    let [of_stream, of_connection] = if client.is_node() {
+        PEER_WINDOWS
+    } else if entry_window.is_some() {
+        [PEER_WINDOWS[0]; 2]
+    } else {
+        client_windows(limits.connections_max)
+    };
     let mut builder = http2::Builder::new(TokioExecutor::new());
     builder
         .timer(TokioTimer::new())
@@ -434,6 +452,14 @@ async fn wait_for_preface(
         return Ok(false);
     }
     Ok(true)
+}
+
+/// Returns whether a plaintext connection, whose preface has arrived, claims to carry another node's Raft entries.
+async fn claims_entries(stream: &mut MaybeTlsStream) -> io::Result<bool> {
+    let MaybeTlsStream::Plain(tcp) = stream else { return Ok(false) };
+    let mut first = [0; PREFACE.len() + SETTINGS_BYTES_MAX];
+    let seen = tcp.peek(&mut first).await?;
+    Ok(first[..seen].strip_prefix(PREFACE).is_some_and(announces_entries))
 }
 
 /// Returns the HTTP/2 stream and connection flow control windows for clients, in bytes.
