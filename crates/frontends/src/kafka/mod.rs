@@ -40,6 +40,7 @@ mod producer_id;
 mod producers;
 mod racks;
 mod redirect;
+mod request_window;
 mod sasl;
 mod serve;
 mod session;

@@ -6,6 +6,7 @@ use super::fetch::FetchSessionCache;
 use super::fields::FatalRequestError;
 use super::frame::{FrameError, KafkaRequest, RequestFrame, RequestFrameReader, ResponseFrame};
 use super::memory::{MemoryReservation, RequestMemoryLimiter};
+use super::request_window::RequestWindow;
 use super::sasl;
 use super::session::{KafkaLimits, KafkaSession, SharedKafkaFrontendState};
 use super::table::{
@@ -236,9 +237,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> KafkaConnection<S> {
     async fn serve_until(&mut self, drain: GracefulShutdownSignal) -> Result<(), FrameError> {
         let mut drained = std::pin::pin!(drain.begun());
         let outstanding_max = self.session.app.limits.outstanding_max;
+        let mut window = RequestWindow::new();
         loop {
+            window.complete(self.pending_responses.len(), Instant::now);
             let is_due = !self.pending_responses.is_empty();
-            let has_room = self.pending_responses.len() < outstanding_max;
+            let has_room = self.pending_responses.len() < outstanding_max && window.has_room();
             let auth = &self.session.auth;
             self.frames.is_unauthenticated =
                 auth.caller().subject.is_none() && auth.is_access_control_on();
@@ -254,7 +257,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> KafkaConnection<S> {
             };
             match frame {
                 Some(frame) if self.frames.expects_raw_token => self.serve_raw_token(frame).await?,
-                Some(frame) => self.serve(frame).await?,
+                Some(frame) => {
+                    window.begin(frame.bytes.len(), Instant::now());
+                    self.serve(frame).await?;
+                }
                 None => return Ok(()),
             }
             if self.session.close_after_response {
