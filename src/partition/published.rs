@@ -1,6 +1,7 @@
 //! The state that a partition's actors publish. Any thread can read it without sending a message or waiting for an
 //! actor, even while the actors restart.
 
+use super::entry_memory::EntryMemory;
 use super::table::Table;
 use crate::actors::raft::TopicAppendSettings;
 use crate::history::runner::PublishedRecordLifecycleState;
@@ -12,7 +13,6 @@ use crate::transactions::settled::PublishedTransactions;
 use arc_swap::ArcSwapOption;
 use duramen_api::partition::{ReplicaProgress, ReplicaRole};
 use duramen_api::readers::{Gone, Readers};
-use duramen_model::memory::MemoryPool;
 use duramen_model::{NodeId, Offset, RaftIndex, ReplicaId, Term};
 use duramen_observe::WaitCell;
 use parking_lot::RwLock;
@@ -94,8 +94,7 @@ pub struct Published {
     shares_syncs: AtomicBool,
     /// Whether this partition's records may use the reserved disk space.
     uses_reserve: AtomicBool,
-    /// The node's memory for entries in flight.
-    entry_memory: MemoryPool,
+    entry_memory: EntryMemory,
     /// Records below this offset are no longer needed; 0 if that is not known.
     needed_from: AtomicU64,
     /// The offset below which a client has deleted all records.
@@ -132,7 +131,7 @@ impl Default for Published {
             flushes: AtomicU64::new(0),
             shares_syncs: AtomicBool::new(false),
             uses_reserve: AtomicBool::new(false),
-            entry_memory: MemoryPool::default(),
+            entry_memory: EntryMemory::default(),
             needed_from: AtomicU64::new(0),
             deleted_before: AtomicU64::new(0),
             source_end: AtomicU64::new(0),
@@ -152,11 +151,11 @@ impl Default for Published {
 }
 
 impl Published {
-    pub(crate) fn new(entry_memory: MemoryPool) -> Self {
+    pub(crate) fn new(entry_memory: EntryMemory) -> Self {
         Self { entry_memory, ..Self::default() }
     }
 
-    pub(crate) fn entry_memory(&self) -> &MemoryPool {
+    pub(crate) fn entry_memory(&self) -> &EntryMemory {
         &self.entry_memory
     }
 

@@ -21,6 +21,7 @@ use crate::log::disk::Disk;
 use crate::log::journal::LogKey;
 use crate::log::scrub::SuspectFiles;
 use crate::log::{LogOptions, Priority, SpaceAccount, frame};
+use crate::partition::entry_memory::EntryMemory;
 use crate::partition::gather::GatherOptions;
 use crate::partition::groups::{Groups, LocalReplica, Wanted};
 use crate::partition::handle::PartitionHandle;
@@ -78,6 +79,7 @@ pub(crate) struct SharedReplicaDeps {
     pub io_pool: Arc<IoPool>,
     pub history: Arc<NodeWideRecordLifecycleState>,
     pub memory: MemoryBudget,
+    pub entry_memory: EntryMemory,
     pub index_memory: Arc<IndexMemory>,
     /// The node's access to the object store, or `None` if it has no store.
     pub store: Option<Arc<SharedObjectStoreHandle>>,
@@ -236,7 +238,7 @@ impl RunningReplica {
         let log_settings = partition_plan.log_settings(settings, &partition_logger);
         let config = log_config(partition_plan, &log_settings, context);
         let limits = config.options.batch;
-        let published = Arc::new(Published::new(context.memory.entries.clone()));
+        let published = Arc::new(Published::new(context.entry_memory.clone()));
         let tier =
             config.tier_settings().map(|it| ReplicaTieringState::new(it.retention, it.has_store));
         published.history().begin(RecordLifecycleStateMachine::new(config.policy, tier));

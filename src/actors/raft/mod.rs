@@ -377,13 +377,13 @@ impl RaftActor {
                 .expect("a payload stays staged until the next Raft step returns its entry"),
         };
         // A leader's entries already count as in flight, through their proposals.
-        let published = &self.plan.published;
-        let pool = if published.leads().is_some() {
-            &self.plan.cache_memory
+        let memory = self.plan.published.entry_memory();
+        let (pool, unwritten) = if self.plan.published.leads().is_some() {
+            (&self.plan.cache_memory, None)
         } else {
-            published.entry_memory()
+            (&memory.pool, Some(&memory.unwritten))
         };
-        self.tail.borrow_mut().push(index, term, payload.clone(), pool);
+        self.tail.borrow_mut().push(index, term, payload.clone(), pool, unwritten);
         self.sequences.append(index, &payload);
         Entry { term, index, payload }
     }

@@ -4,7 +4,6 @@ use super::RaftActor;
 use super::full_disk::admit_while_full;
 use crate::log::EntryPayload;
 use crate::log::batch::{self, BatchLimits};
-use crate::partition::entry_memory::admits_entries;
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::{PeerKind, PeerMessage, PeerPayload};
 use slog::warn;
@@ -29,9 +28,9 @@ impl RaftActor {
         if self.is_disk_stalled() && self.ignores_while_stalled(&message) {
             return;
         }
-        if !message.entries.is_empty() && self.lacks_memory_for_entries() {
+        if !message.entries.is_empty() && self.lacks_memory_for(&message) {
             // The leader sends the entries again.
-            return self.plan.published.entry_memory().count_shortage();
+            return self.plan.published.entry_memory().pool.count_shortage();
         }
         match message.snapshot.as_ref().map(|snapshot| self.admits_snapshot(&message, snapshot)) {
             Some(Ok(true)) | None => {}
@@ -64,10 +63,11 @@ impl RaftActor {
             || !message.entries.is_empty() && !self.writes.is_empty()
     }
 
-    /// Returns whether this replica must write the entries that it has before it takes further ones.
-    fn lacks_memory_for_entries(&self) -> bool {
-        let own_bytes = self.tail.borrow().bytes() as usize;
-        !self.writes.is_empty() && !admits_entries(self.plan.published.entry_memory(), own_bytes)
+    /// Returns whether the node must write the entries that it has before it takes those of `message`.
+    fn lacks_memory_for(&self, message: &PeerMessage) -> bool {
+        let own_bytes = if self.writes.is_empty() { 0 } else { self.tail.borrow().bytes() };
+        let new_bytes: u64 = message.entries.iter().map(|entry| entry.payload.len_bytes()).sum();
+        !self.plan.published.entry_memory().admits_entries(own_bytes as usize, new_bytes as usize)
     }
 
     fn log_unusable(&self, message: &PeerMessage, reason: &str) {

@@ -30,6 +30,7 @@ struct CachedRaftEntry {
     payload: EntryPayload,
     bytes: u64,
     memory: MemoryCharge,
+    _unwritten: Option<MemoryCharge>,
 }
 
 impl RecentRaftEntryCache {
@@ -38,8 +39,16 @@ impl RecentRaftEntryCache {
         Self { entries: VecDeque::new(), bytes: 0, bytes_max, persisted }
     }
 
-    /// Appends an entry, replacing any entries with the same or a higher index.
-    pub fn push(&mut self, index: RaftIndex, term: Term, payload: EntryPayload, pool: &MemoryPool) {
+    /// Appends an entry, replacing any entries with the same or a higher index. The entry is charged to `pool`, and on a
+    /// follower also to `unwritten`.
+    pub fn push(
+        &mut self,
+        index: RaftIndex,
+        term: Term,
+        payload: EntryPayload,
+        pool: &MemoryPool,
+        unwritten: Option<&MemoryPool>,
+    ) {
         self.truncate_from(index);
         if self.entries.back().is_some_and(|last| last.index.next() != index) {
             self.clear(); // after a log reset, the new entry does not follow the cached entries
@@ -47,7 +56,8 @@ impl RecentRaftEntryCache {
         let bytes = payload.len_bytes();
         self.bytes += bytes;
         let memory = pool.charge(bytes as usize);
-        self.entries.push_back(CachedRaftEntry { index, term, payload, bytes, memory });
+        let _unwritten = unwritten.map(|part| part.charge(bytes as usize));
+        self.entries.push_back(CachedRaftEntry { index, term, payload, bytes, memory, _unwritten });
     }
 
     /// Forgets entries from `index` on.
@@ -183,7 +193,7 @@ mod tests {
         let pool = MemoryPool::new(60);
         let mut tail = RecentRaftEntryCache::new(1000, RaftIndex(0));
         for index in 1..=5 {
-            tail.push(RaftIndex(index), Term(1), internal(10), &pool);
+            tail.push(RaftIndex(index), Term(1), internal(10), &pool, None);
         }
         tail.evict_persisted(RaftIndex(5), RaftIndex(0));
         assert_eq!((tail.first(), pool.used_bytes()), (Some(RaftIndex(5)), 10));
@@ -193,7 +203,7 @@ mod tests {
     fn what_is_not_in_the_log_stays_however_large() {
         let mut tail = RecentRaftEntryCache::new(10, RaftIndex(4));
         for index in 5..9 {
-            tail.push(RaftIndex(index), Term(1), internal(8), &MemoryPool::default());
+            tail.push(RaftIndex(index), Term(1), internal(8), &MemoryPool::default(), None);
         }
         tail.evict_persisted(RaftIndex(6), RaftIndex(0));
         assert_eq!(filled(&tail, 6, 1), None, "in the log, and over the limit");
@@ -206,9 +216,9 @@ mod tests {
     fn an_entry_that_was_replaced_is_not_sent_in_its_place() {
         let mut tail = RecentRaftEntryCache::new(1000, RaftIndex(0));
         for index in 1..4 {
-            tail.push(RaftIndex(index), Term(1), internal(2), &MemoryPool::default());
+            tail.push(RaftIndex(index), Term(1), internal(2), &MemoryPool::default(), None);
         }
-        tail.push(RaftIndex(2), Term(2), internal(5), &MemoryPool::default());
+        tail.push(RaftIndex(2), Term(2), internal(5), &MemoryPool::default(), None);
         assert_eq!(filled(&tail, 2, 1), None);
         assert_eq!(filled(&tail, 2, 2), Some(5));
         assert_eq!(filled(&tail, 3, 1), None);
@@ -219,7 +229,7 @@ mod tests {
     fn messages_keep_to_their_bytes_and_carry_at_least_one_entry() {
         let mut tail = RecentRaftEntryCache::new(1000, RaftIndex(0));
         for index in 1..6 {
-            tail.push(RaftIndex(index), Term(1), internal(10), &MemoryPool::default());
+            tail.push(RaftIndex(index), Term(1), internal(10), &MemoryPool::default(), None);
         }
         let fit = |low, high, bytes| tail.fit(RaftIndex(low), RaftIndex(high), bytes);
         assert_eq!(fit(1, 6, 25), Some(2));

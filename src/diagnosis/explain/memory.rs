@@ -8,7 +8,11 @@ use std::cmp::Reverse;
 /// The pools that stay full until somebody acts, each with what the node rejects meanwhile, and the way to make room.
 const STATE_POOLS: [(&str, &str, &str); 2] = [
     ("queue", "new queue messages", "let workers catch up, or purge a queue"),
-    ("services", "new groups, transactional ids and schemas", "delete unused groups or schemas"),
+    (
+        "services",
+        "new groups, transactional ids and schemas",
+        "delete unused groups or schemas, and reuse transactional ids",
+    ),
 ];
 const MORE_MEMORY: &str = "give the node more memory (node.memory_bytes), and restart it";
 

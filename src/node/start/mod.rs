@@ -31,6 +31,7 @@ use crate::metrics::space::DiskSpaceMonitor;
 use crate::metrics::{NodeMetrics, instruments, open_files};
 use crate::mirror;
 use crate::mirror::{MirrorProgressTracker, ReadOnlyMirrorCatalogue, TopicMirrorTask};
+use crate::partition::entry_memory::EntryMemory;
 use crate::partition::groups::Groups;
 use crate::partition::peers::PeerPost;
 use crate::partition::table::IndexMemory;
@@ -281,6 +282,7 @@ impl NodeStartupDeps {
                 memory.maintenance.clone(),
             )),
             memory: memory.clone(),
+            entry_memory: EntryMemory::new(&memory.entries),
             index_memory: Arc::new(IndexMemory::new(memory.indexes.clone())),
             store: settings
                 .store

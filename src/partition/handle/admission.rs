@@ -3,7 +3,6 @@
 use super::{PartitionHandle, RETRY_AFTER};
 use crate::actors::raft::{ProposalPermit, RaftActor};
 use crate::diagnosis::explain::OverloadFacts;
-use crate::partition::entry_memory::admits_append;
 use duramen_api::partition::{LeaderHint, ProduceError};
 use duramen_api::readers::Gone;
 use duramen_model::ReplicaId;
@@ -23,7 +22,7 @@ impl PartitionHandle {
     pub(super) fn admit(&self, bytes: usize) -> Result<ProposalPermit, ProduceError> {
         let admission =
             self.inner.raft.admit(bytes).map_err(|refused| self.rejection_error(refused))?;
-        let memory = self.inner.published.entry_memory().charge(bytes);
+        let memory = self.inner.published.entry_memory().pool.charge(bytes);
         Ok(ProposalPermit { _admission: admission, memory })
     }
 
@@ -31,13 +30,14 @@ impl PartitionHandle {
     /// retries are cheap. The controller, the services and transaction markers are never rejected.
     pub(super) fn check_memory(&self, bytes: impl FnOnce() -> usize) -> Result<(), ProduceError> {
         let published = &self.inner.published;
-        let pool = published.entry_memory();
-        if admits_append(pool, self.inner.raft.in_flight_bytes(), bytes) || published.uses_reserve()
+        let memory = published.entry_memory();
+        if memory.admits_append(self.inner.raft.in_flight_bytes(), bytes)
+            || published.uses_reserve()
         {
             return Ok(());
         }
         self.check_writable()?;
-        pool.count_shortage();
+        memory.pool.count_shortage();
         self.count_rejection(RefusedFor::Bytes);
         let message = format!(
             "the node is overloaded: appends in progress fill their share of node.memory_bytes; \

@@ -423,7 +423,7 @@ pub enum QueueError {
     #[error(
         "the namespace's shard is full: a replica has no memory for more messages, or it holds \
          the maximum of {HELD_MAX}. Let workers catch up, or give the nodes more memory \
-         (node.memory_bytes); `duramen explain node` shows what holds it"
+         (node.memory_bytes); `duramen explain node` on each replica's node shows what holds it"
     )]
     Full,
     /// The shard has reached its limit for results that are waiting to be appended to their topics.
