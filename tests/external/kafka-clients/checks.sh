@@ -41,6 +41,15 @@ check_compare() { # [ROUNDS [WORD…]]
   python3 "$here/compare.py" "$duramen" "$installed/go/load" "$installed/java" "$@"
 }
 
+# CPU time per record beside an earlier build, in alternating rounds. Run it on a quiet machine.
+check_compare_builds() { # BEFORE [ROUNDS [WORD…]]
+  local before
+  before=$(realpath "${1:?name the program to compare with}")
+  (cd "$here/go" && go build -o "$installed/go/" ./load)
+  cd target
+  python3 "$here/compare_builds.py" "$duramen" "$installed/go/load" "$before" "${@:2}"
+}
+
 # franz-go's own tests of its client, with a fresh node of duramen in place of Kafka.
 check_franz_go() { # [ARGUMENT-OF-GO-TEST…], such as -run TestGroupETL -v
   make_work_directory
