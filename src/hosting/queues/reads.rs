@@ -6,8 +6,12 @@ use duramen_api::partition::PartitionApi;
 use duramen_api::queue::{LeasedQueueMessage, QueueError, TimeOrderedUniqueId};
 use duramen_services::queue::{MessageLeasedFromShard, QueueShardRequest};
 
-/// The maximum number of messages, and the approximate number of bytes, in one read from the log.
-const READ_AT_ONCE: (usize, usize) = (100, 1 << 20);
+/// The approximate maximum size of one read from the log.
+const READ_BYTES_MAX: usize = 1 << 20;
+/// A read takes as many messages as its request still needs, within these bounds. Each read verifies and decodes its
+/// batch from the beginning, so reading a large batch in small pieces would take quadratic time.
+const READ_MESSAGES_MIN: usize = 100;
+const READ_MESSAGES_MAX: usize = 2_000;
 /// The maximum number of attempts to read a message. A read fails if the message has just been rewritten at a new
 /// offset.
 const READS_MAX: usize = 3;
@@ -23,9 +27,10 @@ impl WorkQueueService {
     ) -> Result<Vec<LeasedQueueMessage>, QueueError> {
         let mut deliveries = Vec::new();
         let mut undelivered = Vec::new();
-        for mut message in messages {
+        let count = messages.len();
+        for (done, mut message) in messages.into_iter().enumerate() {
             let stored = match message.stored.take() {
-                None => self.read_stored_message(at, message.id.xid).await,
+                None => self.read_stored_message(at, message.id.xid, count - done).await,
                 stored => stored,
             };
             match stored {
@@ -46,6 +51,7 @@ impl WorkQueueService {
         &self,
         at: QueueShardKey,
         id: TimeOrderedUniqueId,
+        needed_messages: usize,
     ) -> Option<Bytes> {
         let ahead = || self.read_ahead_cache.lock();
         let found = ahead().take(id);
@@ -57,15 +63,18 @@ impl WorkQueueService {
         let host = self.hosts.get(at.0, at.1)?;
         for _ in 0..READS_MAX {
             let offset = host.locate(vec![id]).await.ok()?.pop()??;
-            let (records, bytes) = READ_AT_ONCE;
+            let records = needed_messages.clamp(READ_MESSAGES_MIN, READ_MESSAGES_MAX);
             // A read error means that the message has moved to another offset since it was looked up.
-            let read = partition.read_records(offset, records, bytes).await;
+            let read = partition.read_records(offset, records, READ_BYTES_MAX).await;
             let mut found = None;
             for (place, record) in read.unwrap_or_default() {
                 if let (Some(key), Some(value)) = (record.key, record.value) {
                     match TimeOrderedUniqueId::from(&key.0[..]) {
-                        known if known == id && place == offset => found = Some(value.0),
-                        other => ahead().add(other, value.0),
+                        // Copy the message, because a slice would keep the whole read in memory.
+                        known if known == id && place == offset => {
+                            found = Some(Bytes::copy_from_slice(&value.0))
+                        }
+                        other => ahead().add(other, &value.0),
                     }
                 }
             }

@@ -184,7 +184,7 @@ impl QueueShard {
             stored.encode_raw(&mut buffer);
             let stored = buffer.split().freeze();
             if at.is_some_and(|at| self.messages.backlog(at) <= backlog_max) {
-                self.recent.add(id, stored.clone());
+                self.recent.add(id, &stored);
             }
             step.changes.push(KeyValueUpdate { key, value: Some(stored) });
             EnqueueOutcome { id: self.id(id), is_new: true }

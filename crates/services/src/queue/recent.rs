@@ -31,11 +31,12 @@ impl RecentMessageCache {
         Self { bytes_min, memory: pool.charge(0), ..Self::default() }
     }
 
-    /// Adds a message, evicting the oldest ones if there is no room.
-    pub fn add(&mut self, id: TimeOrderedUniqueId, message: Bytes) {
+    /// Adds a copy of a message, evicting the oldest ones if there is no room. A shared slice would keep its whole
+    /// request or read in memory, without being counted.
+    pub fn add(&mut self, id: TimeOrderedUniqueId, message: &[u8]) {
         self.take(id);
         self.bytes += message.len();
-        self.messages.insert(id, message);
+        self.messages.insert(id, Bytes::copy_from_slice(message));
         self.order.push_back(id);
         self.update_charge();
         while self.is_too_large() || self.order.len() > 2 * self.messages.len() + STALE_IDS_MAX {
@@ -74,12 +75,20 @@ mod tests {
     }
 
     #[test]
+    fn a_message_does_not_keep_its_buffer_alive() {
+        let buffer = Bytes::from(vec![0; 1_000]);
+        let mut recent = RecentMessageCache::default();
+        recent.add(id(1), &buffer.slice(..10));
+        assert!(buffer.is_unique());
+    }
+
+    #[test]
     fn the_caches_of_many_shards_stay_within_their_pool() {
         let pool = MemoryPool::new(1 << 20);
         let message = Bytes::from(vec![0; 50_000]);
         let mut caches: Vec<_> = (0..20).map(|_| RecentMessageCache::new(&pool, 0)).collect();
         for cache in &mut caches {
-            (0..20).for_each(|number| cache.add(id(number), message.clone()));
+            (0..20).for_each(|number| cache.add(id(number), &message));
         }
         let bytes: usize = caches.iter().map(|cache| cache.bytes).sum();
         assert!((500_000..1 << 20).contains(&bytes), "{bytes}");
@@ -89,9 +98,9 @@ mod tests {
     fn the_oldest_messages_go_when_there_is_no_room() {
         let mut recent = RecentMessageCache::default();
         let message = Bytes::from(vec![0; BYTES_MAX / 4]);
-        (0..5).for_each(|number| recent.add(id(number), message.clone()));
+        (0..5).for_each(|number| recent.add(id(number), &message));
         assert!(recent.take(id(0)).is_none() && recent.take(id(1)).is_some());
-        recent.add(id(5), message);
+        recent.add(id(5), &message);
         assert!(recent.take(id(2)).is_some());
     }
 
@@ -99,7 +108,7 @@ mod tests {
     fn messages_that_were_delivered_leave_nothing_behind() {
         let mut recent = RecentMessageCache::default();
         for number in 0..100_000 {
-            recent.add(id(number), "x".into());
+            recent.add(id(number), b"x");
             assert!(recent.take(id(number)).is_some());
         }
         assert!(recent.order.len() <= STALE_IDS_MAX + 2 && recent.bytes == 0);
