@@ -3,6 +3,7 @@
 
 use super::calls::{PeerCalls, ReplicaControl};
 use super::confirmations::CatalogueFreshnessChecker;
+use crate::actors::task::blocking_if_large;
 use crate::partition::handle::PartitionHandle;
 use bytes::Bytes;
 use duramen_api::cluster_observer::ClusterObserver;
@@ -16,8 +17,9 @@ use duramen_metadata::cluster::options::{ControllerRecord, OptionChange};
 use duramen_metadata::cluster::planner::nodes_to_avoid;
 use duramen_metadata::cluster::view::ClusterSnapshot;
 use duramen_metadata::cluster::{
-    Catalogue, CatalogueLogReplayer, CatalogueRecord, Command, ForwardedCommandResponse, NodeState,
-    OnBehalf, Outcome, QuotaChange, Rejection, UserChange, Users, controller_members,
+    AccessChange, Catalogue, CatalogueLogReplayer, CatalogueRecord, Command,
+    ForwardedCommandResponse, NodeState, OnBehalf, Outcome, QuotaChange, Rejection, UserChange,
+    Users, controller_members,
 };
 use duramen_model::{Clock, GroupId, NodeId, Offset, Record, with_causes};
 use parking_lot::Mutex;
@@ -328,11 +330,13 @@ impl Control {
         let protocol = catalogue.protocol;
         let snapshot = self.snapshot(&catalogue);
         let never_replicated = self.never_replicated_nodes();
-        let records = commands.into_iter().map(|command| {
+        let acls = commands.iter().map(acl_count).sum();
+        let records = commands.into_iter().map(move |command| {
             let absent = nodes_to_avoid(&catalogue, &snapshot, &command, &never_replicated);
             CatalogueRecord::command(command, absent, by.clone(), protocol).encode()
         });
-        self.commit(records.collect()).await
+        let records: Vec<Bytes> = blocking_if_large(acls, move || records.collect()).await;
+        self.commit(records).await
     }
 
     /// Proposes encoded records to the controller, and waits until this node has applied them to its catalogue.
@@ -422,6 +426,16 @@ impl Control {
         self.0.in_flight_permits.try_acquire().map_err(|_| {
             unavailable(format!("{IN_FLIGHT_MAX} changes are already in progress on this node"))
         })
+    }
+}
+
+/// Returns the number of ACLs in a command, which determines the cost of encoding it.
+pub(super) fn acl_count(command: &Command) -> usize {
+    match command {
+        Command::Access(
+            AccessChange::Add(policy) | AccessChange::Remove(policy) | AccessChange::Load(policy),
+        ) => policy.count(),
+        _ => 0,
     }
 }
 

@@ -26,7 +26,7 @@ const RECOVERY_POLL_INTERVAL: Duration = Duration::from_millis(1);
 const SNAPSHOT_AGAIN_AFTER: u64 = 100;
 
 /// The approximate size of one partition or ACL in a record.
-const ITEM_BYTES: usize = 100;
+pub(super) const ITEM_BYTES: usize = 100;
 
 /// Applies committed records to the catalogue. Returns only if a record cannot be replayed.
 pub(super) async fn follow(control: Control) -> ReplayError {

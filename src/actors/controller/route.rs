@@ -1,6 +1,8 @@
 //! Routes a catalogue change to the controller's leader. On the leader, executes the changes that other nodes forward.
 
-use super::change::{Control, POLL_INTERVAL, unavailable};
+use super::change::{Control, POLL_INTERVAL, acl_count, unavailable};
+use super::follow::ITEM_BYTES;
+use crate::actors::task::blocking_if_large;
 use bytes::Bytes;
 use duramen_api::control::{Answered, ControlApi, ControlError, Joined, NodeJoinRequest};
 use duramen_client::wire::notes::two_replicas_warning;
@@ -134,7 +136,14 @@ impl Control {
         let cluster_id = self.catalogue().cluster_id.clone();
         // Check the protocol on this node too. A leader with an older release does not know the newer kinds of record,
         // and could not return a useful error.
-        let record = self.encode_checked(record)?;
+        let acls = match &record {
+            ControllerRecord::Catalogue(CatalogueRecord::Command { command, .. }) => {
+                acl_count(command)
+            }
+            _ => 0,
+        };
+        let control = self.clone();
+        let record = blocking_if_large(acls, move || control.encode_checked(record)).await?;
         for _ in 0..HOPS_MAX {
             let calls = &self.parts().calls;
             match calls.change(addr, cluster_id.clone(), me, record.clone()).await? {
@@ -210,7 +219,9 @@ impl Control {
         command: Bytes,
     ) -> Result<Answered<Bytes>, ControlError> {
         let invalid = |message: String| ControlError::Invalid { message };
-        let record = match ControllerRecord::decode(&command) {
+        let items = command.len() / ITEM_BYTES;
+        let decoded = blocking_if_large(items, move || ControllerRecord::decode(&command)).await;
+        let record = match decoded {
             Ok(ControllerRecord::Catalogue(CatalogueRecord::Snapshot { .. })) => {
                 return Err(invalid("a command is expected, not a snapshot".into()));
             }

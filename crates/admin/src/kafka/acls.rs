@@ -2,6 +2,7 @@
 //! expressed in Kafka's terms. Other ACLs have no exact Kafka equivalent, so they are neither listed nor deleted.
 
 use super::operators::{cluster_error_to_kafka, until_confirmed};
+use crate::offload::offload;
 use duramen_api::control::ControlError;
 use duramen_frontends::kafka::admin::{Code, KafkaError, KafkaSession, OK, code_and_text};
 use duramen_metadata::access::{
@@ -193,14 +194,13 @@ fn select(policy: &Policy, filters: &[Filter]) -> (Policy, Vec<Vec<Binding>>) {
     (selected, found)
 }
 
-/// Runs [`select`] on the cluster's policy. It uses a blocking thread, because partitions share the connection's thread.
+/// Runs [`select`] on the cluster's policy.
 async fn select_in_cluster(
     session: &KafkaSession,
     filters: Vec<Filter>,
 ) -> (Policy, Vec<Vec<Binding>>) {
     let catalogue = session.app.control.catalogue();
-    let selected = tokio::task::spawn_blocking(move || select(&catalogue.access.policy, &filters));
-    selected.await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
+    offload(move || select(&catalogue.access.policy, &filters)).await
 }
 
 async fn change_policy(session: &KafkaSession, change: AccessChange) -> Result<(), ControlError> {
@@ -243,13 +243,17 @@ async fn delete_matching_acls(
 /// Atomically adds all valid ACLs of a request.
 pub async fn create(session: &mut KafkaSession, request: CreateAclsRequest) -> CreateAclsResponse {
     let allowed = session.may_administer();
-    let rules = request
-        .creations
-        .iter()
-        .map(|creation| allowed.clone().and_then(|()| acl_from_creation(creation)));
-    let rules: Vec<_> = rules.collect();
-    let more = Policy { rules: rules.iter().flatten().cloned().collect(), ..Policy::default() };
-    let added = match more.check() {
+    let validating = offload(move || {
+        let rules = request
+            .creations
+            .iter()
+            .map(|creation| allowed.clone().and_then(|()| acl_from_creation(creation)));
+        let rules: Vec<_> = rules.collect();
+        let more = Policy { rules: rules.iter().flatten().cloned().collect(), ..Policy::default() };
+        (rules, more.check(), more)
+    });
+    let (rules, checked, more) = validating.await;
+    let added = match checked {
         Ok(()) if more.is_empty() => Ok(()),
         Ok(()) => change_policy(session, AccessChange::Add(more))
             .await

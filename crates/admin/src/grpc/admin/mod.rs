@@ -18,6 +18,7 @@ pub(super) use restores::RestoresService;
 use super::directory;
 use super::observe::{check_local_caller, check_text_length};
 use crate::directory as services;
+use crate::offload::offload;
 use arguments::{
     AdminCaller, check_internal_change, check_not_internal, check_not_locked_out, new_policy,
     policy, settings, split_request, test_resource_access, topic_name,
@@ -441,9 +442,13 @@ impl pb::admin_server::Admin for AdminService {
         use pb::change_access_request::Change;
         let (caller, args) = self.split_mutating_request(request)?;
         let change = match args.change {
-            Some(Change::Add(text)) => AccessChange::Add(new_policy(&text)?),
-            Some(Change::Remove(text)) => AccessChange::Remove(policy(&text)?),
-            Some(Change::Load(text)) => AccessChange::Load(new_policy(&text)?),
+            Some(Change::Add(text)) => AccessChange::Add(offload(move || new_policy(&text)).await?),
+            Some(Change::Remove(text)) => {
+                AccessChange::Remove(offload(move || policy(&text)).await?)
+            }
+            Some(Change::Load(text)) => {
+                AccessChange::Load(offload(move || new_policy(&text)).await?)
+            }
             Some(Change::Switch(on)) => {
                 if on {
                     check_not_locked_out(
