@@ -47,6 +47,7 @@ const TESTS: &[(InjectedBug, Test)] = &[
     (LeadWithoutController, Script("broken-link-to-the-controller")),
     (TrustOwnClock, Script("node-with-a-wrong-date")),
     (ShareOneConnection, Script("bulk-load-fills-the-links")),
+    (ReuseLostOffsets, Script("recovery-after-a-lost-tail")),
     (PositionsByName, Swarm("topics", MILD)),
     (ShareCompactedFiles, Swarm("compaction,backups", MILD)),
     (StoreLateBatches, Swarm("transactions", MILD)),

@@ -118,6 +118,8 @@ declare! {
     TrustOwnClock = "trust-own-clock",
     /// Heartbeats and votes wait behind entries, on one connection without a limit on the bytes in flight.
     ShareOneConnection = "share-one-connection",
+    /// A partition that is recovered in place continues without a margin, at the offsets of its lost records.
+    ReuseLostOffsets = "reuse-lost-offsets",
 }
 
 /// Whether the feature `injected-bugs` is enabled, which is the case only in builds of duramen's own tests.
