@@ -101,8 +101,10 @@ impl SchemaRegistryHandle {
                     .into(),
             )),
             Ok(response) => Ok(matches!(response, SchemaStoreResponse::Written)),
-            Err(ServiceUnavailable::Busy) => Err(RegistryUnavailableError::NoLeader),
-            Err(ServiceUnavailable::NotLeader) => Err(RegistryUnavailableError::Unknown),
+            Err(ServiceUnavailable::Busy | ServiceUnavailable::NotLeader) => {
+                Err(RegistryUnavailableError::NoLeader)
+            }
+            Err(ServiceUnavailable::Interrupted) => Err(RegistryUnavailableError::Unknown),
         }
     }
 

@@ -177,7 +177,9 @@ impl LocalTransactionCoordinators {
         match host.request(request).await {
             Ok(TransactionCoordinatorResponse::Refused(error)) => Err(error),
             Ok(response) => Ok((host, response)),
-            Err(ServiceUnavailable::NotLeader) => Err(TransactionError::NotCoordinator),
+            Err(ServiceUnavailable::NotLeader | ServiceUnavailable::Interrupted) => {
+                Err(TransactionError::NotCoordinator)
+            }
             Err(ServiceUnavailable::Busy) => Err(TransactionError::Loading),
         }
     }

@@ -113,7 +113,7 @@ async fn a_leader_that_has_missed_a_record_rebuilds_its_state() {
     assert_eq!(serve(partition.clone()).request(Add { counter: "b", by: 3 }).await, Ok(3));
     assert_eq!(
         counters.request(Add { counter: "a", by: 1 }).await,
-        Err(ServiceUnavailable::NotLeader)
+        Err(ServiceUnavailable::Interrupted)
     );
     assert_eq!(counters.request(Add { counter: "b", by: 1 }).await, Ok(4));
 }
@@ -126,9 +126,22 @@ async fn a_change_that_could_not_be_stored_is_forgotten() {
     partition.refuse_next(ProduceError::DiskFull { message: "full".into() });
     assert_eq!(
         counters.request(Add { counter: "a", by: 5 }).await,
-        Err(ServiceUnavailable::NotLeader)
+        Err(ServiceUnavailable::Interrupted)
     );
     assert_eq!(counters.request(Add { counter: "a", by: 1 }).await, Ok(3));
+}
+
+#[tokio::test]
+async fn only_a_request_that_may_be_stored_has_an_unknown_outcome() {
+    let partition = MemoryPartition::new();
+    let counters = serve(partition.clone());
+    let add = || counters.request(Add { counter: "a", by: 1 });
+    partition.refuse_next(ProduceError::NotLeader { message: "handed over".into(), leader: None });
+    assert_eq!(add().await, Err(ServiceUnavailable::NotLeader));
+    partition.refuse_next(ProduceError::Unknown { message: "deposed".into() });
+    assert_eq!(add().await, Err(ServiceUnavailable::Interrupted));
+    partition.follows();
+    assert_eq!(add().await, Err(ServiceUnavailable::NotLeader));
 }
 
 #[tokio::test]

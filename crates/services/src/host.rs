@@ -54,21 +54,37 @@ fn round_bytes_max() -> usize {
 /// The reason why a service did not respond. None of the request's changes are known to be stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ServiceUnavailable {
-    /// This replica is not the leader, or lost leadership before it could respond.
+    /// This replica is not the leader. The request has changed nothing.
     #[error("this node does not lead the service: send the request to the leader, or try again")]
     NotLeader,
+    /// The service stopped or lost its leadership before it could respond. The request's changes may be stored.
+    #[error("the service was interrupted, and may have carried out the request")]
+    Interrupted,
     /// The request queue is full.
     #[error("{QUEUED_REQUESTS_MAX} requests are queued for this service: try again in a moment")]
     Busy,
 }
 
+/// Delivers the outcome of a request. Dropping it reports [`ServiceUnavailable::Interrupted`].
+type ResponseSender<A> = oneshot::Sender<Result<A, ServiceUnavailable>>;
+
 enum ServiceReplicaRequest<S: ServiceStateMachine> {
     /// A request for the service.
-    Call(S::Request, Stamp, oneshot::Sender<S::Response>),
+    Call(S::Request, Stamp, ResponseSender<S::Response>),
     /// A request for the service, whose response needs no leadership confirmation.
-    Hint(S::Request, Stamp, oneshot::Sender<S::Response>),
+    Hint(S::Request, Stamp, ResponseSender<S::Response>),
     /// A request for the log offset of each key's newest record. The replica responds without calling the service.
     Locate(Vec<S::Key>, oneshot::Sender<Vec<Option<Offset>>>),
+}
+
+impl<S: ServiceStateMachine> ServiceReplicaRequest<S> {
+    /// Fails a request that the service has not seen, so that its client can safely retry.
+    fn reject(self) {
+        if let Self::Call(.., sender) | Self::Hint(.., sender) = self {
+            // The client may have stopped waiting for the response.
+            let _ = sender.send(Err(ServiceUnavailable::NotLeader));
+        }
+    }
 }
 
 /// Sends requests to a service on this node. Callable from any thread.
@@ -97,7 +113,7 @@ impl<S: ServiceStateMachine> ServiceHandle<S> {
     pub async fn request(&self, request: S::Request) -> Result<S::Response, ServiceUnavailable> {
         let (sender, receiver) = oneshot::channel();
         self.send(ServiceReplicaRequest::Call(request, self.1.stamp(), sender))?;
-        receiver.await.map_err(|_| ServiceUnavailable::NotLeader)
+        receiver.await.unwrap_or(Err(ServiceUnavailable::Interrupted))
     }
 
     /// Like [`ServiceHandle::request`], but skips the leadership confirmation if the service responds immediately. A
@@ -112,7 +128,7 @@ impl<S: ServiceStateMachine> ServiceHandle<S> {
     ) -> Result<S::Response, ServiceUnavailable> {
         let (sender, receiver) = oneshot::channel();
         self.send(ServiceReplicaRequest::Hint(request, self.1.stamp(), sender))?;
-        receiver.await.map_err(|_| ServiceUnavailable::NotLeader)
+        receiver.await.unwrap_or(Err(ServiceUnavailable::Interrupted))
     }
 
     /// Returns the offset of the newest record of each key, for services that do not keep all of their state in memory.
@@ -142,6 +158,15 @@ pub struct ServiceRequestReceiver<S: ServiceStateMachine>(
     mpsc::Receiver<ServiceReplicaRequest<S>>,
     ServiceFlightRecorder,
 );
+
+impl<S: ServiceStateMachine> Drop for ServiceRequestReceiver<S> {
+    fn drop(&mut self) {
+        self.0.close();
+        while let Ok(request) = self.0.try_recv() {
+            request.reject();
+        }
+    }
+}
 
 /// Creates the channel that connects front ends with a service.
 #[must_use]
@@ -243,12 +268,10 @@ impl<S: ServiceStateMachine> ServiceStateMachineRunner<S> {
             if folded == LogApplyOutcome::Done
                 && let Some(request) = next.take()
             {
-                // Dropping the request tells its client that this replica is not the leader.
-                let Some(term) = self.partition.leads() else { continue };
-                let Ok(end) = confirm_leadership(&self.partition, term).await else { continue };
-                if !self.knows_time() {
+                let Some((term, end)) = self.confirmed_leadership().await else {
+                    request.reject();
                     continue;
-                }
+                };
                 folded = self.apply_up_to(end).await;
                 if folded == LogApplyOutcome::Done {
                     return FollowerLoopExitReason::ToLead(term, request);
@@ -259,9 +282,10 @@ impl<S: ServiceStateMachine> ServiceStateMachineRunner<S> {
                 LogApplyOutcome::Done => {}
                 LogApplyOutcome::LogTruncated => return FollowerLoopExitReason::LogTruncated(next),
                 LogApplyOutcome::Failed(pause) => {
-                    // The failure may last a while, so drop the queued requests, which makes their clients retry.
-                    next = None;
-                    while requests.0.try_recv().is_ok() {}
+                    // The failure may last a while, so reject the queued requests, which makes their clients retry.
+                    while let Some(request) = next.take().or_else(|| requests.0.try_recv().ok()) {
+                        request.reject();
+                    }
                     tokio::time::sleep(pause.max(Duration::from_millis(1))).await;
                     continue;
                 }
@@ -274,6 +298,13 @@ impl<S: ServiceStateMachine> ServiceStateMachineRunner<S> {
                 },
             }
         }
+    }
+
+    /// Returns the term and the end of the committed records, if this replica leads and may serve.
+    async fn confirmed_leadership(&self) -> Option<(Term, Offset)> {
+        let term = self.partition.leads()?;
+        let end = confirm_leadership(&self.partition, term).await.ok()?;
+        self.knows_time().then_some((term, end))
     }
 
     /// Returns whether this replica still leads and its in-memory state covers all committed records.
@@ -335,7 +366,7 @@ impl<S: ServiceStateMachine> ServiceStateMachineRunner<S> {
     }
 
     /// Serves requests in rounds until this replica loses leadership or a round cannot be stored. Requests without a
-    /// response by then are dropped, and their clients are told to retry.
+    /// response by then fail.
     async fn lead(
         &mut self,
         term: Term,
@@ -357,6 +388,7 @@ impl<S: ServiceStateMachine> ServiceStateMachineRunner<S> {
         let mut round = StateChangesAndResponses::default();
         loop {
             self.service.set_room(self.memory.room());
+            let last_before_round = waiting.next;
             let mut taken = 0;
             let mut bytes = round.bytes();
             let mut hints = Vec::new();
@@ -393,7 +425,8 @@ impl<S: ServiceStateMachine> ServiceStateMachineRunner<S> {
             let needs_confirmation = !responses
                 .iter()
                 .all(|(ticket, sender)| S::is_hint(sender) || hints.contains(ticket));
-            if !self.finish(term, changes, needs_confirmation).await {
+            if let Err(error) = self.finish(term, changes, needs_confirmation).await {
+                waiting.fail_after(last_before_round, error);
                 return;
             }
             self.replay_check.after_round(&self.service, create, self.live.needed_from(), now);
@@ -425,7 +458,7 @@ impl<S: ServiceStateMachine> ServiceStateMachineRunner<S> {
         &mut self,
         request: S::Request,
         stamp: &Stamp,
-        response: oneshot::Sender<S::Response>,
+        response: ResponseSender<S::Response>,
         waiting: &mut PendingServiceResponses<S::Response>,
     ) -> (PendingRequestId, StateChangesAndResponses<S::Response>) {
         let handled = S::describe(&request).and_then(|(name, subject)| {
@@ -447,51 +480,72 @@ impl<S: ServiceStateMachine> ServiceStateMachineRunner<S> {
         MonotonicAndWallTime { monotonic: self.clock.monotonic(), wall: self.clock.wall() }
     }
 
-    /// Stores the changes that one batch of requests has made, or confirms leadership if they changed nothing. Returns
-    /// whether the responses to those requests may be sent.
+    /// Stores the changes that one batch of requests has made, or confirms leadership if they changed nothing. The
+    /// responses to those requests may be sent only if this succeeds.
     async fn finish(
         &mut self,
         term: Term,
         changes: Vec<KeyValueUpdate>,
         needs_confirmation: bool,
-    ) -> bool {
+    ) -> Result<(), ServiceUnavailable> {
         if self.partition.leads() != Some(term) || !self.knows_time() {
-            return false;
+            return Err(ServiceUnavailable::NotLeader);
         }
         let stores = !changes.is_empty();
-        self.store(term, changes).await
-            && (stores || !needs_confirmation || self.is_current(term).await)
+        self.store(term, changes).await?;
+        if !stores && needs_confirmation && !self.is_current(term).await {
+            return Err(ServiceUnavailable::NotLeader);
+        }
+        Ok(())
     }
 
-    /// Stores `changes` in the log, and returns whether that succeeded. If the log has grown long, also appends the
-    /// oldest live records again, so that the beginning of the log can be deleted.
-    async fn store(&mut self, term: Term, mut changes: Vec<KeyValueUpdate>) -> bool {
-        if self.live.needs_rewrite() {
-            let records_max = knob!("services.rewritten-records", REWRITTEN_RECORDS_MAX, [2, 10]);
-            let wanted = records_max.max(2 * changes.len());
-            // Append large changes separately, because together with the rewritten old records they could exceed the
-            // size limit of an append.
-            let is_large =
-                changes.iter().map(KeyValueUpdate::bytes).sum::<usize>() >= round_bytes_max();
-            if is_large && !self.append(term, std::mem::take(&mut changes)).await {
-                return false;
-            }
-            if !self.add_rewritten_records(&mut changes, wanted).await {
-                return false;
-            }
-            coverage_point!("services.shortening-log");
+    /// Stores `changes` in the log. If the log has grown long, also appends the oldest live records again, so that the
+    /// beginning of the log can be deleted.
+    async fn store(
+        &mut self,
+        term: Term,
+        changes: Vec<KeyValueUpdate>,
+    ) -> Result<(), ServiceUnavailable> {
+        if !self.live.needs_rewrite() {
+            return self.append(term, changes).await;
         }
+        let records_max = knob!("services.rewritten-records", REWRITTEN_RECORDS_MAX, [2, 10]);
+        let wanted = records_max.max(2 * changes.len());
+        if changes.iter().map(KeyValueUpdate::bytes).sum::<usize>() < round_bytes_max() {
+            return self.append_with_old_records(term, changes, wanted).await;
+        }
+        // Append large changes separately, because together with the old records they could exceed the size limit of
+        // an append.
+        self.append(term, changes).await?;
+        let rewritten = self.append_with_old_records(term, Vec::new(), wanted).await;
+        rewritten.map_err(|_| ServiceUnavailable::Interrupted)
+    }
+
+    async fn append_with_old_records(
+        &mut self,
+        term: Term,
+        mut changes: Vec<KeyValueUpdate>,
+        wanted: usize,
+    ) -> Result<(), ServiceUnavailable> {
+        if !self.add_rewritten_records(&mut changes, wanted).await {
+            return Err(ServiceUnavailable::Interrupted);
+        }
+        coverage_point!("services.shortening-log");
         self.append(term, changes).await
     }
 
-    async fn append(&mut self, term: Term, changes: Vec<KeyValueUpdate>) -> bool {
+    async fn append(
+        &mut self,
+        term: Term,
+        changes: Vec<KeyValueUpdate>,
+    ) -> Result<(), ServiceUnavailable> {
         if changes.is_empty() {
-            return true;
+            return Ok(());
         }
         // Another leader may have changed the same keys while this round was reading old records. The raft actor
         // checks the term again, because leadership can leave and return before the proposal reaches its thread.
         if self.partition.leads() != Some(term) {
-            return false;
+            return Err(ServiceUnavailable::NotLeader);
         }
         let at = self.clock.wall();
         let records = changes.iter().map(|change| change.record(at)).collect();
@@ -513,13 +567,14 @@ impl<S: ServiceStateMachine> ServiceStateMachineRunner<S> {
             // A higher offset means that the state lacks some records, and must be rebuilt. This happens if the service
             // restarted within one term, while its last round was still uncommitted.
             Ok(ack) if ack.base_offset == self.live.next() => ack,
-            Ok(_) | Err(ProduceError::NotLeader { .. } | ProduceError::Stopped { .. }) => {
+            Ok(_) => return Err(ServiceUnavailable::Interrupted),
+            Err(ProduceError::NotLeader { .. } | ProduceError::Stopped { .. }) => {
                 coverage_point!("services.round-not-stored");
-                return false;
+                return Err(ServiceUnavailable::NotLeader);
             }
             Err(error) => {
                 self.partition.service_failed(Some(&error.to_string()));
-                return false;
+                return Err(ServiceUnavailable::Interrupted);
             }
         };
         self.partition.service_failed(None);
@@ -530,7 +585,7 @@ impl<S: ServiceStateMachine> ServiceStateMachineRunner<S> {
         }
         self.charge_memory();
         self.partition.release_before(self.live.needed_from());
-        true
+        Ok(())
     }
 
     /// Adds the oldest live records to `changes`, with the current state of their keys, so that the beginning of the
@@ -620,12 +675,12 @@ impl ServiceFlightRecorder {
 /// The requests that a service has received but not yet responded to.
 struct PendingServiceResponses<A> {
     next: u64,
-    senders: HashMap<PendingRequestId, (oneshot::Sender<A>, Option<Receipt>)>,
+    senders: HashMap<PendingRequestId, (ResponseSender<A>, Option<Receipt>)>,
     recorder: ServiceFlightRecorder,
 }
 
 impl<A> PendingServiceResponses<A> {
-    fn add(&mut self, sender: oneshot::Sender<A>, receipt: Option<Receipt>) -> PendingRequestId {
+    fn add(&mut self, sender: ResponseSender<A>, receipt: Option<Receipt>) -> PendingRequestId {
         self.next += 1;
         self.senders.insert(PendingRequestId(self.next), (sender, receipt));
         PendingRequestId(self.next)
@@ -642,9 +697,21 @@ impl<A> PendingServiceResponses<A> {
             recorder.answer_after(round.unwrap_or(first), receipts.map(|it| (it, Answer::Ok)));
         }
         let sent = responses.into_iter().filter_map(|(ticket, response)| {
-            self.senders.remove(&ticket).and_then(|(waiting, _)| waiting.send(response).err())
+            let (waiting, _) = self.senders.remove(&ticket)?;
+            waiting.send(Ok(response)).err()?.ok()
         });
         sent.collect()
+    }
+
+    /// Fails the requests that were added after the one with the id `last`.
+    fn fail_after(&mut self, last: u64, error: ServiceUnavailable) {
+        for id in last + 1..=self.next {
+            if let Some((waiting, receipt)) = self.senders.remove(&PendingRequestId(id)) {
+                self.recorder.record_replies(receipt, Answer::Unknown);
+                // The client may have stopped waiting for the response.
+                let _ = waiting.send(Err(error));
+            }
+        }
     }
 }
 

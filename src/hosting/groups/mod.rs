@@ -349,7 +349,7 @@ impl LocalGroupCoordinators {
             let request = GroupCoordinatorRequest::Group { group: group.clone(), request, by };
             match confirmation.send_request(&coordinator, request).await {
                 Ok(GroupCoordinatorResponse::Group(response)) => response,
-                Ok(_) | Err(ServiceUnavailable::NotLeader) => {
+                Ok(_) | Err(ServiceUnavailable::NotLeader | ServiceUnavailable::Interrupted) => {
                     Err(this.not_coordinator(&group).await)
                 }
                 Err(ServiceUnavailable::Busy) => Err(GroupError::Loading),
@@ -392,7 +392,9 @@ impl GroupsApi for LocalGroupCoordinators {
         Box::pin(async move {
             match coordinator?.request(request).await {
                 Ok(GroupCoordinatorResponse::Transactional(response)) => response,
-                Ok(_) | Err(ServiceUnavailable::NotLeader) => Err(GroupError::NotCoordinator),
+                Ok(_) | Err(ServiceUnavailable::NotLeader | ServiceUnavailable::Interrupted) => {
+                    Err(GroupError::NotCoordinator)
+                }
                 Err(ServiceUnavailable::Busy) => Err(GroupError::Loading),
             }
         })
@@ -404,7 +406,9 @@ impl GroupsApi for LocalGroupCoordinators {
         Box::pin(async move {
             match coordinator?.request(request).await {
                 Ok(GroupCoordinatorResponse::Group(response)) => response.map(drop),
-                Ok(_) | Err(ServiceUnavailable::NotLeader) => Err(GroupError::NotCoordinator),
+                Ok(_) | Err(ServiceUnavailable::NotLeader | ServiceUnavailable::Interrupted) => {
+                    Err(GroupError::NotCoordinator)
+                }
                 Err(ServiceUnavailable::Busy) => Err(GroupError::Loading),
             }
         })
@@ -440,7 +444,7 @@ impl GroupsApi for LocalGroupCoordinators {
             }
             match coordinator.request(request).await {
                 Ok(GroupCoordinatorResponse::Consumer(response)) => response,
-                Ok(_) | Err(ServiceUnavailable::NotLeader) => {
+                Ok(_) | Err(ServiceUnavailable::NotLeader | ServiceUnavailable::Interrupted) => {
                     Err(this.not_coordinator(&group).await.into())
                 }
                 Err(ServiceUnavailable::Busy) => Err(GroupError::Loading.into()),

@@ -43,7 +43,9 @@ impl LocalGroupCoordinators {
             .await
         {
             Ok(GroupCoordinatorResponse::Share(response)) => response,
-            Ok(_) | Err(ServiceUnavailable::NotLeader) => Err(GroupError::NotCoordinator.into()),
+            Ok(_) | Err(ServiceUnavailable::NotLeader | ServiceUnavailable::Interrupted) => {
+                Err(GroupError::NotCoordinator.into())
+            }
             Err(ServiceUnavailable::Busy) => Err(GroupError::Loading.into()),
         }
     }

@@ -166,8 +166,8 @@ impl WorkQueueService {
         let host = self.hosts.get(at.0, at.1).ok_or(QueueError::Busy)?;
         let is_enqueue = matches!(request, QueueShardRequest::Enqueue(..));
         host.request(request).await.map_err(|error| match error {
-            ServiceUnavailable::NotLeader if is_enqueue => QueueError::Interrupted,
-            ServiceUnavailable::NotLeader | ServiceUnavailable::Busy => QueueError::Busy,
+            ServiceUnavailable::Interrupted if is_enqueue => QueueError::Interrupted,
+            _ => QueueError::Busy,
         })
     }
 
