@@ -4,6 +4,8 @@
 //! A front end's listening socket outlives the actor, so clients in the accept backlog survive a restart. A panic in a
 //! connection closes only that connection. A crash of this actor closes all connections, and clients then reconnect.
 
+pub use duramen_api::blocking::blocking;
+
 use actix::prelude::*;
 use duramen_metadata::knob;
 use duramen_model::Disposition;
@@ -161,12 +163,6 @@ impl TracedTaskStep {
             recorder.answer_after(receipt, [(receipt, outcome)]);
         }
     }
-}
-
-/// Runs blocking work on a separate thread.
-pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    let done = tokio::task::spawn_blocking(work).await;
-    done.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
 }
 
 /// Runs a computation over `items` partitions or ACLs. If they are many, it runs on a separate thread, so that it does not

@@ -11,6 +11,5 @@ pub mod grpc;
 pub mod http;
 pub mod kafka;
 mod observe;
-mod offload;
 pub mod schemas;
 mod users;

@@ -7,6 +7,8 @@
 pub mod addresses;
 #[doc(hidden)]
 pub mod append;
+#[doc(hidden)]
+pub mod blocking;
 pub mod changes;
 #[doc(hidden)]
 pub mod cluster_observer;

@@ -2,7 +2,7 @@
 //! expressed in Kafka's terms. Other ACLs have no exact Kafka equivalent, so they are neither listed nor deleted.
 
 use super::operators::{cluster_error_to_kafka, until_confirmed};
-use crate::offload::offload;
+use duramen_api::blocking::blocking;
 use duramen_api::control::ControlError;
 use duramen_frontends::kafka::admin::{Code, KafkaError, KafkaSession, OK, code_and_text};
 use duramen_metadata::access::{
@@ -200,7 +200,7 @@ async fn select_in_cluster(
     filters: Vec<Filter>,
 ) -> (Policy, Vec<Vec<Binding>>) {
     let catalogue = session.app.control.catalogue();
-    offload(move || select(&catalogue.access.policy, &filters)).await
+    blocking(move || select(&catalogue.access.policy, &filters)).await
 }
 
 async fn change_policy(session: &KafkaSession, change: AccessChange) -> Result<(), ControlError> {
@@ -243,7 +243,7 @@ async fn delete_matching_acls(
 /// Atomically adds all valid ACLs of a request.
 pub async fn create(session: &mut KafkaSession, request: CreateAclsRequest) -> CreateAclsResponse {
     let allowed = session.may_administer();
-    let validating = offload(move || {
+    let validating = blocking(move || {
         let rules = request
             .creations
             .iter()

@@ -18,11 +18,11 @@ pub(super) use restores::RestoresService;
 use super::directory;
 use super::observe::{check_local_caller, check_text_length};
 use crate::directory as services;
-use crate::offload::offload;
 use arguments::{
     AdminCaller, check_internal_change, check_not_internal, check_not_locked_out, new_policy,
     policy, settings, split_request, test_resource_access, topic_name,
 };
+use duramen_api::blocking::blocking;
 use duramen_api::control::ControlError;
 use duramen_api::directory::DirectoryApi;
 use duramen_api::replicas::ReplicaControl;
@@ -442,12 +442,14 @@ impl pb::admin_server::Admin for AdminService {
         use pb::change_access_request::Change;
         let (caller, args) = self.split_mutating_request(request)?;
         let change = match args.change {
-            Some(Change::Add(text)) => AccessChange::Add(offload(move || new_policy(&text)).await?),
+            Some(Change::Add(text)) => {
+                AccessChange::Add(blocking(move || new_policy(&text)).await?)
+            }
             Some(Change::Remove(text)) => {
-                AccessChange::Remove(offload(move || policy(&text)).await?)
+                AccessChange::Remove(blocking(move || policy(&text)).await?)
             }
             Some(Change::Load(text)) => {
-                AccessChange::Load(offload(move || new_policy(&text)).await?)
+                AccessChange::Load(blocking(move || new_policy(&text)).await?)
             }
             Some(Change::Switch(on)) => {
                 if on {
