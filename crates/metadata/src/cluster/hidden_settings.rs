@@ -74,12 +74,14 @@ impl Catalogue {
     /// backup. Returns `None` before that upgrade, and for an unknown topic.
     #[doc(hidden)]
     pub fn is_upgraded_topic(&self, topic: TopicId) -> Option<bool> {
+        if self.protocol < CLUSTER_VIEW_SINCE {
+            return None;
+        }
         let last = self.topics.get(FIRST_TOPIC)?.settings.0.get(LAST_UPGRADED_TOPIC);
         let last = last.and_then(|id| id.parse::<u32>().ok());
         let partitions = &self.topics.values().find(|it| it.id == topic)?.partitions;
         let is_restored = partitions.first().is_some_and(|placement| placement.term.0 >= TERM_STEP);
-        (self.protocol >= CLUSTER_VIEW_SINCE)
-            .then(|| is_restored || last.is_some_and(|last| topic.0 <= last))
+        Some(is_restored || last.is_some_and(|last| topic.0 <= last))
     }
 
     pub(super) fn mark_topics_as_upgraded(&mut self) {
