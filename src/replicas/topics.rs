@@ -250,6 +250,12 @@ impl TopicsApi for NodeTopicService {
         members.filter_map(|(id, _)| self.node_at(&catalogue, *id)).collect()
     }
 
+    fn is_bootstrapping(&self) -> bool {
+        self.groups.is_new
+            && self.read_only.is_none()
+            && self.control().catalogue().nodes.is_empty()
+    }
+
     fn unreachable_for(&self, node: NodeId) -> Option<Duration> {
         let since = match self.groups.view.presence.of(node) {
             // The node is alive, and only the connection to it is lost.

@@ -102,9 +102,15 @@ pub trait TopicsApi: Send + Sync + 'static {
     /// Whether the partition exists and, as far as this node knows, has never had a leader.
     fn awaits_first_leader(&self, topic: &str, partition: u32) -> bool;
 
+    /// Returns whether this node is creating a new cluster, whose catalogue does not list it yet.
+    #[doc(hidden)]
+    fn is_bootstrapping(&self) -> bool {
+        false
+    }
+
     /// Returns whether this node cannot reach a majority of the nodes. The other nodes may then be serving without it.
     fn is_isolated(&self) -> bool {
-        is_minority(&self.nodes())
+        !self.is_bootstrapping() && is_minority(&self.nodes())
     }
 
     /// Returns the nodes to advertise to clients. These are normally the reachable nodes. If this node is cut off from

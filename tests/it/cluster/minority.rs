@@ -3,7 +3,7 @@
 use crate::frontends::kafka::Client;
 use crate::frontends::kafka_groups as kafka;
 use duramen::api::partition::PartitionApi;
-use duramen::testing::{Cluster, PATIENCE, block_on};
+use duramen::testing::{Cluster, PATIENCE, TestNode, block_on};
 use duramen::wire::client::{
     ClientError, ClusterClient, ClusterOptions, Partitioning, ProducerOptions,
 };
@@ -23,6 +23,17 @@ use tonic::Code;
 
 fn connect(cluster: &Cluster) -> Client {
     block_on(Client::connect(cluster.node(1).kafka_addr()))
+}
+
+#[test]
+fn a_bootstrapping_node_is_no_minority_and_waits_for_its_coordinator() {
+    simulate(|| {
+        let node = TestNode::builder().unsettled().start();
+        let mut client = block_on(Client::connect(node.kafka_addr()));
+        assert!(node.cluster().control.catalogue().nodes.is_empty());
+        let find = FindCoordinatorRequest::default().with_key("g".into());
+        assert_eq!(block_on(client.ask(3, &find)).error_code, 0);
+    });
 }
 
 #[test]
