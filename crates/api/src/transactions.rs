@@ -16,6 +16,9 @@ pub use crate::deprecated::transactions::*;
 pub const ID_BYTES_MAX: usize = 1024;
 /// The maximum number of transactional ids in one partition of the internal topic.
 pub const IDS_MAX: usize = 200_000;
+/// The maximum number of transactional ids in one gRPC response. A longer list from another node may be truncated.
+#[doc(hidden)]
+pub const LISTED_MAX: usize = 10_000;
 /// The maximum number of partitions in one transaction.
 pub const PARTITIONS_MAX: usize = 10_000;
 /// The maximum number of consumer groups for which one transaction may commit offsets.

@@ -1,6 +1,6 @@
 //! Replicated services: state machines whose input is the committed records of a partition. Start with `state_machine`,
-//! which defines the `Service` trait, and `host`, which runs a service. Each of the other modules implements one
-//! service.
+//! which defines the `Service` trait, and `host`, which runs a service. `recovery` handles a partition that has
+//! lost its majority. Each of the other modules implements one service.
 //!
 //! This crate is internal to duramen. Its types are stable only where the `duramen` crate's public API exposes them.
 
@@ -9,6 +9,7 @@ pub mod groups;
 pub mod host;
 pub mod memory;
 pub mod queue;
+pub mod recovery;
 pub mod replay_check;
 pub mod schemas;
 pub mod state_machine;

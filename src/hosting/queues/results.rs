@@ -14,7 +14,7 @@ use duramen_api::partition::{PendingAck, ProduceError, SequenceFault};
 use duramen_api::queue::TimeOrderedUniqueId;
 use duramen_frontends::route::{AppendPayload, PartitionRouter, RoutedAppendError};
 use duramen_metadata::cluster::Catalogue;
-use duramen_model::{Chance, Clock, Record, TopicName, with_causes};
+use duramen_model::{Clock, Record, TopicName, with_causes};
 use duramen_services::host::ServiceHandle;
 use duramen_services::queue::{
     JobResultDeliveryReport, JobResultRejectionCause, OutgoingJobResult, QueueShard,
@@ -40,9 +40,6 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of concurrent requests that result appenders send to queue shards. The limit leaves room for
 /// client requests, which use the same mailboxes.
 const SHARD_REQUESTS_MAX: usize = 1_000;
-/// A salt for deriving the producer ids of queue results. It avoids collisions with other values that are derived from
-/// the same small seeds.
-const PRODUCER_ID_SALT: u64 = 0x7175_6575_6500_0000;
 /// The first cluster protocol in which the work queue may start a new producer epoch at a non-zero sequence number.
 const ANY_FIRST_SEQUENCE_SINCE_PROTOCOL: u32 = 7;
 /// The error reported when results need a new producer epoch, but the cluster's protocol is too old to allow that.
@@ -298,11 +295,9 @@ impl JobResultAppender {
         topic: &TopicName,
         outgoing: &OutgoingJobResult,
     ) -> Result<PendingAck, JobResultAppendError> {
-        let OutgoingJobResult { id, produce, at, sequence, .. } = outgoing;
-        let (number, epoch) = outgoing.producer();
-        let seed = PRODUCER_ID_SALT ^ u64::from(id.shard) ^ (u64::from(number) << 32);
-        let producer = (Chance::new(seed).next_u64() >> 1) as i64;
-        let mut batch = BatchBuilder::new().with_producer(producer, epoch, *sequence);
+        let OutgoingJobResult { produce, at, sequence, .. } = outgoing;
+        let (_, epoch) = outgoing.producer();
+        let mut batch = BatchBuilder::new().with_producer(outgoing.producer_id(), epoch, *sequence);
         let record = Record {
             key: produce.key.clone(),
             value: produce.value.clone(),

@@ -4,7 +4,7 @@ use super::AdminService;
 use super::observe::check_local_caller;
 use duramen_api::control::ControlApi;
 use duramen_api::transactions::{
-    CoordinatorQueryScope, TransactionError, TransactionFilter, TransactionsApi,
+    CoordinatorQueryScope, LISTED_MAX, TransactionError, TransactionFilter, TransactionsApi,
 };
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::grpc::{GrpcResult, deadline};
@@ -15,9 +15,6 @@ use duramen_metadata::access::{ANYONE, Action};
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Request, Response};
-
-/// The maximum number of transactional ids in one response.
-const LISTED_MAX: usize = 10_000;
 
 #[derive(Debug, Clone)]
 pub struct TransactionsService {

@@ -30,6 +30,7 @@ mod sweep;
 mod tests;
 mod unique;
 
+pub(crate) use outbox::new_producer_generation;
 pub use outbox::{
     JobResultDeliveryReport, JobResultRejectionCause, OutgoingJobResult, RejectedJobResult,
     ResultPartition,

@@ -16,7 +16,7 @@ use crate::state_machine::KeyValueUpdate;
 use bytes::{BufMut, Bytes, BytesMut};
 use duramen_api::queue::{JobResultRecord, MessageId, RESULT_BYTES_MAX, TimeOrderedUniqueId};
 use duramen_metadata::coverage_point;
-use duramen_model::Timestamp;
+use duramen_model::{Chance, TERM_STEP, Term, Timestamp};
 use prost::Message;
 use std::collections::{BTreeMap, HashMap};
 use std::iter::successors;
@@ -34,6 +34,11 @@ const ALWAYS_ACCEPTED_BYTES: usize = 1 << 20;
 /// The key prefix of the record with a partition's sequence numbers. Message ids begin with their creation time, so
 /// none can have this prefix before the year 2106.
 const SEQUENCE_KEY_PREFIX: [u8; 4] = [0xff; 4];
+/// The key of the record with the generation of the shard's producer ids.
+const GENERATION_KEY: &[u8; 12] = b"\xff\xff\xff\xfeproducer";
+/// A salt for deriving the producer ids of queue results. It avoids collisions with other values that are derived from
+/// the same small seeds.
+const PRODUCER_ID_SALT: u64 = 0x7175_6575_6500_0000;
 /// The number of distinct producer sequence numbers. After the highest one, the sequence wraps to 0.
 const SEQUENCES: u64 = 1 << 31;
 /// The number of epochs that one producer id can have. When they are used up, the shard switches to another producer
@@ -62,12 +67,32 @@ pub struct OutgoingJobResult {
     pub epoch: u32,
     /// The result's producer sequence number within `epoch`.
     pub sequence: i32,
+    /// The generation of the shard's producer ids, which rises when its partition is recovered.
+    generation: u64,
 }
 
 impl OutgoingJobResult {
     /// Returns which of the queue shard's producer ids sends the result, as an index, and the producer epoch to use.
     pub fn producer(&self) -> (u32, i16) {
         (self.epoch / EPOCHS, (self.epoch % EPOCHS) as i16)
+    }
+
+    /// Returns the producer id with which the result is sent.
+    pub fn producer_id(&self) -> i64 {
+        // The shard number has 32 bits, and the index of its producer id has 17.
+        let index = u64::from(self.producer().0);
+        let seed = u64::from(self.id.shard) | (index << 32) | (self.generation << 49);
+        (Chance::new(PRODUCER_ID_SALT ^ seed).next_u64() >> 1).cast_signed()
+    }
+}
+
+/// Returns the record that gives a shard new producer ids when its partition is recovered at `term`. The shard may have
+/// lost its latest sequence numbers, so under the old ids, partitions would discard new results as duplicates.
+pub(crate) fn new_producer_generation(term: Term) -> KeyValueUpdate {
+    let generation = term.0 / TERM_STEP;
+    KeyValueUpdate {
+        key: Bytes::from_static(GENERATION_KEY),
+        value: Some(generation.encode_to_vec().into()),
     }
 }
 
@@ -112,6 +137,7 @@ pub enum JobResultRejectionCause {
 
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct JobResultOutbox {
+    generation: u64,
     sequences: HashMap<ResultPartition, JobResultProducerState>,
     results: BTreeMap<(ResultPartition, u64), (TimeOrderedUniqueId, StoredJobResult)>,
     result_keys: HashMap<TimeOrderedUniqueId, (ResultPartition, u64)>,
@@ -193,8 +219,12 @@ impl JobResultOutbox {
         removed.inspect(|(_, result)| self.bytes -= bytes(result)).is_some()
     }
 
-    /// Applies a record with a partition's sequence numbers. Returns false if the record is of another kind.
+    /// Applies a record with sequence numbers or a producer generation. Returns false if it is of another kind.
     pub fn apply(&mut self, key: &[u8], value: &[u8]) -> bool {
+        if key == GENERATION_KEY {
+            self.generation = u64::decode(value).unwrap_or(self.generation);
+            return true;
+        }
         let Some(target) = key.strip_prefix(&SEQUENCE_KEY_PREFIX) else { return false };
         let numbers = JobResultProducerState::decode(value);
         if let (Ok(numbers), Some((topic, rest))) = (numbers, target.split_first_chunk())
@@ -238,7 +268,7 @@ impl JobResultOutbox {
             let sequence = (result.number.wrapping_sub(first) % SEQUENCES) as i32;
             let id = MessageId { shard, xid: *id };
             let at = Timestamp(result.at);
-            OutgoingJobResult { id, produce, at, epoch, sequence }
+            OutgoingJobResult { id, produce, at, epoch, sequence, generation: self.generation }
         });
         next.collect()
     }

@@ -18,6 +18,7 @@ mod stored;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use stored::after_recovery;
 pub use stored::reencode;
 
 use super::memory::RoomToGrow;

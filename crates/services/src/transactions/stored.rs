@@ -86,6 +86,19 @@ pub(super) fn read(value: &[u8]) -> Option<TransactionalIdState> {
     Some(entry)
 }
 
+/// Returns the value that replaces a surviving one when its partition is recovered, or `None` to remove the id.
+///
+/// The producer may have run further transactions in the lost end of the log. Its id must never be used again, because
+/// participants would discard the markers with repeated numbers. Only a decided commit stays, so that its remaining
+/// markers are delivered.
+pub(crate) fn after_recovery(value: &[u8]) -> Option<Bytes> {
+    let mut entry = read(value).filter(|entry| entry.phase == TransactionPhase::Committing)?;
+    // No client has the highest epoch. It fences them all, and the next epoch bump assigns a new producer id.
+    entry.producer.epoch = i16::MAX;
+    entry.previous = None;
+    Some(encode_entry(&entry))
+}
+
 /// Decodes and re-encodes a value, for fuzzing. Returns `None` if the value is unreadable.
 #[doc(hidden)]
 pub fn reencode(stored: &[u8]) -> Option<Bytes> {

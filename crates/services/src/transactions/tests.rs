@@ -1,12 +1,13 @@
 //! Tests of the transaction coordinator, with an in-memory log and a manual clock.
 
 use super::*;
+use crate::recovery::RecoveryCorrections;
 use TransactionError::{Fenced, NotOpen, Unconfirmed, UnknownProducer};
 use duramen_api::transactions::{
     AddTxnParticipantsRequest, EndTransactionRequest, EndTxnFencingMode, PARTITIONS_MAX,
     ProducerIdAndEpoch, TIMEOUT_MAX,
 };
-use duramen_model::TopicId;
+use duramen_model::{Term, TopicId};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -120,6 +121,21 @@ impl TransactionHarness {
         self.service = TransactionCoordinatorState::new(self.seed, Arc::default());
         self.log.iter().for_each(|(key, value)| self.service.apply(key, Some(value)));
         self.service.become_leader(self.moment());
+    }
+
+    /// Continues from a survivor's log, as a recovered partition does.
+    fn recover(&mut self, survivor: BTreeMap<Bytes, Bytes>) {
+        let mut corrections = RecoveryCorrections::new(SERVICE, Term(1).after_restore());
+        for (key, value) in &survivor {
+            corrections.scan(key, Some(value));
+        }
+        self.log = survivor;
+        for KeyValueUpdate { key, value } in corrections.into_updates() {
+            self.log.remove(&key);
+            self.log.extend(value.map(|value| (key, value)));
+        }
+        self.delivered.clear();
+        self.fail_over();
     }
 
     fn entry(&mut self) -> &mut TransactionalIdState {
@@ -504,4 +520,30 @@ fn without_memory_only_known_ids_are_initialized() {
     world.ask(init(None)).unwrap();
     let new = world.ask_as("b", init(None), &TransactionClientIdentity::default());
     assert!(matches!(new, Err(TransactionError::TooManyIds)));
+}
+
+#[test]
+fn a_recovered_coordinator_forgets_an_open_transaction_and_its_producer_id() {
+    let mut world = TransactionHarness::new(1);
+    let producer = world.begin();
+    world.recover(world.log.clone());
+    assert_eq!(world.ask(end(producer, true, EndTxnFencingMode::Off)), Err(UnknownProducer));
+    assert_ne!(world.ask(init(Some(producer))).unwrap().producer.id, producer.id);
+}
+
+#[test]
+fn a_recovered_coordinator_delivers_a_decided_commit_and_retires_its_producer_id() {
+    for guard in [EndTxnFencingMode::Off, EndTxnFencingMode::NewEpoch] {
+        let mut world = TransactionHarness::new(1);
+        let first = world.begin();
+        let second = world.ask(end(first, true, guard)).unwrap().producer;
+        let survivor = world.log.clone();
+        world.ask(enlist(second, 0, true)).unwrap();
+        world.recover(survivor);
+        world.pass(Duration::ZERO);
+        assert_eq!(world.markers(), [(second.epoch, 1, true)]);
+        assert_eq!(world.ask(end(second, true, guard)), Err(Fenced), "its transaction was lost");
+        assert_eq!(world.ask(enlist(second, 0, true)), Err(Fenced));
+        assert_ne!(world.begin().id, first.id);
+    }
 }

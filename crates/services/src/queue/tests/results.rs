@@ -5,8 +5,10 @@ use crate::queue::{
     JobResultDeliveryReport, JobResultRejectionCause, OutgoingJobResult, QueueShardRequest,
     QueueShardResponse, REJECTED_RESULTS_QUEUE, RejectedJobResult, ResultPartition,
 };
+use crate::recovery::RecoveryCorrections;
+use crate::state_machine::StateChangesAndResponses;
 use duramen_api::queue::*;
-use duramen_model::Payload;
+use duramen_model::{Payload, Term};
 
 const TARGET: ResultPartition = (3, 1);
 
@@ -252,4 +254,20 @@ fn a_shard_is_not_retired_while_a_result_waits() {
     let next = appended(&mut world, &[]);
     appended(&mut world, &next);
     assert_eq!(world.ask(QueueShardRequest::Seal(1)), QueueShardResponse::Sealed(true));
+}
+
+#[test]
+fn each_recovery_gives_the_results_a_new_producer_id() {
+    let (mut world, _) = with_results(1, 1);
+    let mut used = vec![appended(&mut world, &[])[0].producer_id()];
+    let mut term = Term(1);
+    for _ in 0..2 {
+        term = term.after_restore();
+        let changes = RecoveryCorrections::new(SERVICE, term).into_updates().collect();
+        world.store(StateChangesAndResponses { changes, responses: Vec::new() });
+        world.change_leader();
+        let producer_id = appended(&mut world, &[])[0].producer_id();
+        assert!(!used.contains(&producer_id));
+        used.push(producer_id);
+    }
 }
