@@ -4,7 +4,7 @@
 //!
 //! Start reading at `coordinator.rs`, which handles client requests. `markers.rs` delivers the outcome to the
 //! participants, `watch.rs` finishes transactions that timed out or were left by an earlier coordinator, and `pause.rs`
-//! pauses commits for a backup.
+//! pauses commits for a backup. `orphans.rs` aborts the transactions that a recovery has left without a coordinator.
 //!
 //! In a partition, `propose.rs` passes batches and markers to the raft actor, which admits them by the rules in
 //! `sequences/` and publishes the result (`raft_actor.rs`, `settled.rs`). `isolation.rs` hides open and aborted
@@ -18,6 +18,7 @@ pub(crate) mod log_metrics;
 mod markers;
 pub(crate) mod metrics;
 mod open_log;
+mod orphans;
 pub(crate) mod pause;
 mod propose;
 mod raft_actor;

@@ -56,7 +56,11 @@ impl LocalTransactionCoordinators {
             async move {
                 let watching = async {
                     this.until_topic().await;
-                    tokio::join!(this.finish_overdue(), this.resolve_open_transaction_ids());
+                    tokio::join!(
+                        this.finish_overdue(),
+                        this.resolve_open_transaction_ids(),
+                        this.abort_orphans()
+                    );
                 };
                 tokio::select! {
                     () = Arc::clone(&this.0.hosts).run(place) => {}
@@ -173,7 +177,7 @@ impl LocalTransactionCoordinators {
     }
 
     /// Returns a human-readable name for a participant in a transaction, such as a partition.
-    fn participant_name(&self, participant: &TransactionParticipant) -> String {
+    pub(super) fn participant_name(&self, participant: &TransactionParticipant) -> String {
         let catalogue = self.0.topics.control().catalogue();
         match participant {
             TransactionParticipant::Partition(topic, partition) => {

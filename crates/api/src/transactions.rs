@@ -250,6 +250,15 @@ pub struct TransactionDescription {
     pub host: String,
 }
 
+/// A transaction that has pending offsets in a consumer group.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct PendingOffsetsOwner {
+    pub group: String,
+    pub producer_id: i64,
+    pub transaction_number: u32,
+}
+
 /// A request to a consumer group's coordinator about offsets that are committed within a transaction.
 #[derive(Debug, Clone)]
 pub enum TxnOffsetsRequest {

@@ -22,7 +22,7 @@ use duramen_api::groups::{
 };
 use duramen_api::partition::{LeaderHint, PartitionApi};
 use duramen_api::topics::TopicsApi;
-use duramen_api::transactions::TxnOffsetsRequest;
+use duramen_api::transactions::{PendingOffsetsOwner, TxnOffsetsRequest};
 use duramen_frontends::peers::connection_pool::PeerConnectionPool;
 use duramen_metadata::access::{Action, Named};
 use duramen_metadata::cluster::{Catalogue, INTERNAL_SINCE, Topic};
@@ -397,6 +397,21 @@ impl GroupsApi for LocalGroupCoordinators {
                 }
                 Err(ServiceUnavailable::Busy) => Err(GroupError::Loading),
             }
+        })
+    }
+
+    fn pending_offsets_hint(&self) -> GroupFuture<Vec<PendingOffsetsOwner>> {
+        let hosts = self.0.hosts.all();
+        Box::pin(async move {
+            let mut all = Vec::new();
+            for host in hosts {
+                let request = host.request_hint(GroupCoordinatorRequest::ListPending);
+                let response = timeout(LOADING_TIMEOUT, request).await;
+                if let Ok(Ok(GroupCoordinatorResponse::Pending(owners))) = response {
+                    all.extend(owners);
+                }
+            }
+            Ok(all)
         })
     }
 

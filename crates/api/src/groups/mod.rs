@@ -10,7 +10,7 @@ pub mod consumer;
 mod denial;
 pub mod share;
 
-use super::transactions::TxnOffsetsRequest;
+use super::transactions::{PendingOffsetsOwner, TxnOffsetsRequest};
 use assigned::{ConsumerGroupRequest, ConsumerResponseFuture, GroupType};
 use duramen_metadata::access::{Action, Named};
 use duramen_model::released_texts::{GROUP_HAS_MEMBERS, NO_GROUP};
@@ -128,6 +128,13 @@ pub trait GroupsApi: Send + Sync + fmt::Debug {
         _by: CallerPermissions,
     ) -> GroupFuture<Vec<TopicPartition>> {
         Box::pin(std::future::ready(request.without_transactions()))
+    }
+
+    /// Lists the transactions with pending offsets in the groups that this node coordinates. Like
+    /// [`GroupsApi::list_loaded`], the result may be stale or incomplete.
+    #[doc(hidden)]
+    fn pending_offsets_hint(&self) -> GroupFuture<Vec<PendingOffsetsOwner>> {
+        Box::pin(std::future::ready(Ok(Vec::new())))
     }
 
     /// Sends a request to a share group that this node coordinates. The default implementation has no share groups.

@@ -59,7 +59,7 @@ use duramen_api::groups::{
     CallerPermissions, GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupError, GroupRequest, GroupResponse,
     ListedGroup, RestoredGroupOffsets, TopicPartition,
 };
-use duramen_api::transactions::TxnOffsetsRequest;
+use duramen_api::transactions::{PendingOffsetsOwner, TxnOffsetsRequest};
 use duramen_model::Chance;
 use duramen_observe::metrics::Counter;
 use group::ConsumerGroupWithOffsets;
@@ -110,6 +110,8 @@ pub enum GroupCoordinatorRequest {
     Restore(String, RestoredGroupOffsets),
     /// Lists all groups that are stored in this partition of the internal topic.
     List,
+    /// Lists the transactions that have pending offsets in this partition of the internal topic.
+    ListPending,
     /// Starts a cleanup of all groups, which removes the committed offsets of deleted topics. Send it only after the
     /// controller has confirmed that this node's catalogue is current.
     CleanUp,
@@ -130,6 +132,8 @@ pub enum GroupCoordinatorResponse {
     Transactional(Result<Vec<TopicPartition>, GroupError>),
     /// The response to [`GroupCoordinatorRequest::List`].
     Groups(Vec<(ListedGroup, GroupType)>),
+    /// The response to [`GroupCoordinatorRequest::ListPending`].
+    Pending(Vec<PendingOffsetsOwner>),
     /// The response to [`GroupCoordinatorRequest::CleanUp`]: the cleanup has begun.
     CleaningUp,
 }
@@ -486,6 +490,10 @@ impl ServiceStateMachine for GroupCoordinatorState {
                 let listed = self.groups.values().map(ConsumerGroupWithOffsets::to_listing);
                 let listed = listed.chain(self.shares.listings()).collect();
                 step.output.responses.push((ticket, GroupCoordinatorResponse::Groups(listed)));
+            }
+            GroupCoordinatorRequest::ListPending => {
+                let owners = self.pending.owners();
+                step.output.responses.push((ticket, GroupCoordinatorResponse::Pending(owners)));
             }
             GroupCoordinatorRequest::CleanUp => {
                 self.are_topics_confirmed = true;

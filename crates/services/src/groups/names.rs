@@ -32,7 +32,7 @@ impl GroupCoordinatorRequest {
             },
             Self::Restore(group, _) => ("RestorePositions", group),
             Self::CleanUp => ("CleanUp", ""),
-            Self::List => return None,
+            Self::List | Self::ListPending => return None,
         })
     }
 }

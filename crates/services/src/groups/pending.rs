@@ -13,7 +13,7 @@ use duramen_api::groups::{
     CallerPermissions, CommitGroupOffsetsRequest, GROUP_ID_BYTES_MAX, GroupError, GroupRequest,
     GroupResponse, TopicPartition,
 };
-use duramen_api::transactions::TxnOffsetsRequest;
+use duramen_api::transactions::{PendingOffsetsOwner, TxnOffsetsRequest};
 use duramen_model::batch::Marker;
 use duramen_model::{Timestamp, TopicName};
 use std::collections::{BTreeMap, BTreeSet};
@@ -117,6 +117,17 @@ impl PendingTransactionOffsets {
     fn partitions(&self, id: &str) -> Vec<TopicPartition> {
         let open = self.open.range((id.into(), i64::MIN)..=(id.into(), i64::MAX));
         open.flat_map(|(_, (_, all))| all.keys().cloned()).collect()
+    }
+
+    /// Returns the open transactions of all groups.
+    pub fn owners(&self) -> Vec<PendingOffsetsOwner> {
+        let owners =
+            self.open.iter().map(|((group, producer_id), (number, _))| PendingOffsetsOwner {
+                group: group.clone(),
+                producer_id: *producer_id,
+                transaction_number: *number,
+            });
+        owners.collect()
     }
 
     /// Returns whether an open transaction has pending offsets in this group.
