@@ -8,8 +8,8 @@ use duramen_api::schemas::{
     RegistryEdit, RegistryState, RegistryUnavailableError, SERVICE, SchemasApi, SchemasFuture,
 };
 use duramen_api::topics::TopicsApi;
-use duramen_model::TERM_STEP;
-use duramen_model::{SCHEMAS_SINCE, TopicId, TopicName};
+
+use duramen_model::{GroupId, SCHEMAS_SINCE, TERM_STEP, TopicId, TopicName};
 use duramen_services::host::{ServiceHandle, ServiceUnavailable};
 use duramen_services::schemas::{SchemaStoreRequest, SchemaStoreResponse, SchemaStoreService};
 use duramen_supervision::Supervisor;
@@ -150,6 +150,10 @@ impl SchemasApi for SchemaRegistryHandle {
     }
 
     fn restores(&self) -> u64 {
-        self.topics.control().catalogue().controller.term.0 / TERM_STEP
+        // A restore raises the controller's term, and a recovery in place raises the registry's term above that.
+        let controller_term = self.topics.control().catalogue().controller.term.0;
+        let group = self.topic().map(|(_, id)| GroupId::partition_of(id, PARTITION));
+        let own_term = group.map_or(0, |group| self.topics.groups.view.leader(group).1);
+        controller_term.max(own_term) / TERM_STEP
     }
 }
