@@ -17,6 +17,7 @@ mod fetch;
 mod groups;
 mod keys;
 mod observe;
+mod placement;
 mod produce;
 mod queue;
 mod restores;
@@ -45,6 +46,8 @@ pub use fetch::{Chunk, Chunks, Consistency, FetchOptions, Position};
 pub use groups::Groups;
 pub use keys::{KEYS_MAX, Keys};
 pub use observe::{Observer, Tapped};
+#[doc(hidden)]
+pub use placement::PlacementServiceClient;
 pub use produce::{Ack, Acks, Answer, ProducerSink};
 pub use queue::{DequeueStream, Queue};
 #[doc(hidden)]

@@ -102,6 +102,9 @@ pub struct ReplicaStatusChange {
     /// The nodes whose voters have lacked one of this leader's entries for too long.
     #[prost(fixed32, repeated, tag = "5")]
     pub lagging_nodes: ::prost::alloc::vec::Vec<u32>,
+    /// The rate at which a joining replica has recently grown. 0 for other replicas.
+    #[prost(uint64, tag = "6")]
+    pub copy_bytes_per_second: u64,
 }
 /// The health problems of a running node. Earlier releases neither send nor read this message.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

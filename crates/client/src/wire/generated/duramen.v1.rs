@@ -2698,6 +2698,8 @@ pub struct NodeStatus {
     /// If the node is leaving, describes what it is still waiting for.
     #[prost(string, tag = "13")]
     pub progress: ::prost::alloc::string::String,
+    #[prost(bool, tag = "14")]
+    pub maintenance: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LeaveNodeRequest {
@@ -2729,6 +2731,105 @@ pub struct NodeActionResponse {
     pub message: ::prost::alloc::string::String,
     #[prost(string, repeated, tag = "3")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PartitionRequest {
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MovePartitionRequest {
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+    /// The ids or names of the nodes, the preferred leader first. Their number overrides the topic's replication factor.
+    #[prost(string, repeated, tag = "3")]
+    pub to: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListMovesRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListMovesResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub moves: ::prost::alloc::vec::Vec<PartitionMove>,
+}
+/// A partition's progress towards its nodes. All nodes are given by name.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PartitionMove {
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+    /// moving, cancelling or pinned, if an operator chose the nodes. Otherwise automatic while the controller moves the
+    /// partition, and unpinned while it does not.
+    #[prost(string, tag = "3")]
+    pub state: ::prost::alloc::string::String,
+    /// The nodes that the operator chose, if any.
+    #[prost(string, repeated, tag = "4")]
+    pub target: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The nodes that have a voting replica now.
+    #[prost(string, repeated, tag = "5")]
+    pub nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The nodes whose replicas are still to be copied.
+    #[prost(string, repeated, tag = "6")]
+    pub adding: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The nodes whose replicas are still to be removed. An automatic move chooses them after the copy.
+    #[prost(string, repeated, tag = "7")]
+    pub removing: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The approximate progress of all copies in `adding` together. The total is not set until the size is reported.
+    #[prost(uint64, tag = "8")]
+    pub copied_bytes: u64,
+    #[prost(uint64, optional, tag = "9")]
+    pub total_bytes: ::core::option::Option<u64>,
+    /// An estimate from the rate of the last seconds. Not set while a copy makes no progress.
+    #[prost(uint64, optional, tag = "10")]
+    pub remaining_ms: ::core::option::Option<u64>,
+    /// The reason why the move cannot continue now, if any.
+    #[prost(string, tag = "11")]
+    pub blocked: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CancelLeaveRequest {
+    /// A node's id, name or uuid. Empty means the responding node.
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetMaintenanceRequest {
+    /// A node's id, name or uuid.
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+    #[prost(bool, tag = "2")]
+    pub on: bool,
+    /// Accepts the outage of the Raft groups that have fewer than three replicas.
+    #[prost(bool, tag = "3")]
+    pub force: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DescribeMaintenanceRequest {
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NodeMaintenance {
+    #[prost(uint32, tag = "1")]
+    pub node: u32,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(bool, tag = "3")]
+    pub on: bool,
+    /// Whether the node has handed over its leaderships, and stopping it costs no majority except for `outages`.
+    #[prost(bool, tag = "4")]
+    pub may_stop: bool,
+    /// The reason why a node in maintenance may not be stopped yet.
+    #[prost(string, tag = "5")]
+    pub waiting_for: ::prost::alloc::string::String,
+    /// The Raft groups whose outage `force` has accepted, as `TOPIC/NUMBER` or `controller`.
+    #[prost(string, repeated, tag = "6")]
+    pub outages: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TransferLeaderRequest {
@@ -4535,6 +4636,454 @@ pub mod admin_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "duramen.v1.Admin";
     impl<T> tonic::server::NamedService for AdminServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// Generated client implementations.
+pub mod placement_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Overrides the controller's placement of replicas and leaders. Changes need cluster protocol 17, and can be repeated.
+    #[derive(Debug, Clone)]
+    pub struct PlacementClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl PlacementClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> PlacementClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> PlacementClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            PlacementClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Starts moving a partition to the given nodes, and pins it there. Returns immediately.
+        pub async fn move_partition(
+            &mut self,
+            request: impl tonic::IntoRequest<super::MovePartitionRequest>,
+        ) -> std::result::Result<tonic::Response<super::PartitionMove>, tonic::Status> {
+            let request = crate::wire::unary::erase(request.into_request());
+            let path = "/duramen.v1.Placement/MovePartition";
+            let method = GrpcMethod::new("duramen.v1.Placement", "MovePartition");
+            let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
+            crate::wire::unary::decode_response(response)
+        }
+        /// Returns a moving partition to its original nodes. If the controller started the move, the partition is pinned
+        /// there. Fails with NOT_FOUND if the partition is not moving.
+        pub async fn cancel_move(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PartitionRequest>,
+        ) -> std::result::Result<tonic::Response<super::PartitionMove>, tonic::Status> {
+            let request = crate::wire::unary::erase(request.into_request());
+            let path = "/duramen.v1.Placement/CancelMove";
+            let method = GrpcMethod::new("duramen.v1.Placement", "CancelMove");
+            let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
+            crate::wire::unary::decode_response(response)
+        }
+        /// Removes a partition's pin, if it has one, so that the controller places the partition again.
+        pub async fn release_partition(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PartitionRequest>,
+        ) -> std::result::Result<tonic::Response<super::PartitionMove>, tonic::Status> {
+            let request = crate::wire::unary::erase(request.into_request());
+            let path = "/duramen.v1.Placement/ReleasePartition";
+            let method = GrpcMethod::new("duramen.v1.Placement", "ReleasePartition");
+            let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
+            crate::wire::unary::decode_response(response)
+        }
+        /// Lists the partitions that are moving or pinned.
+        pub async fn list_moves(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListMovesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListMovesResponse>,
+            tonic::Status,
+        > {
+            let request = crate::wire::unary::erase(request.into_request());
+            let path = "/duramen.v1.Placement/ListMoves";
+            let method = GrpcMethod::new("duramen.v1.Placement", "ListMoves");
+            let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
+            crate::wire::unary::decode_response(response)
+        }
+        /// Keeps a leaving node in the cluster. Rejected once the node has handed over its last replica.
+        pub async fn cancel_leave(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CancelLeaveRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::NodeActionResponse>,
+            tonic::Status,
+        > {
+            let request = crate::wire::unary::erase(request.into_request());
+            let path = "/duramen.v1.Placement/CancelLeave";
+            let method = GrpcMethod::new("duramen.v1.Placement", "CancelLeave");
+            let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
+            crate::wire::unary::decode_response(response)
+        }
+        /// Starts or ends a node's maintenance. Starting is rejected if stopping the node would cost a majority. Returns
+        /// immediately. Poll DescribeMaintenance until `may_stop` is set.
+        pub async fn set_maintenance(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetMaintenanceRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::NodeMaintenance>,
+            tonic::Status,
+        > {
+            let request = crate::wire::unary::erase(request.into_request());
+            let path = "/duramen.v1.Placement/SetMaintenance";
+            let method = GrpcMethod::new("duramen.v1.Placement", "SetMaintenance");
+            let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
+            crate::wire::unary::decode_response(response)
+        }
+        pub async fn describe_maintenance(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DescribeMaintenanceRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::NodeMaintenance>,
+            tonic::Status,
+        > {
+            let request = crate::wire::unary::erase(request.into_request());
+            let path = "/duramen.v1.Placement/DescribeMaintenance";
+            let method = GrpcMethod::new("duramen.v1.Placement", "DescribeMaintenance");
+            let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
+            crate::wire::unary::decode_response(response)
+        }
+    }
+}
+/// Generated server implementations.
+pub mod placement_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with PlacementServer.
+    #[async_trait]
+    pub trait Placement: std::marker::Send + std::marker::Sync + 'static {
+        /// Starts moving a partition to the given nodes, and pins it there. Returns immediately.
+        async fn move_partition(
+            &self,
+            request: tonic::Request<super::MovePartitionRequest>,
+        ) -> std::result::Result<tonic::Response<super::PartitionMove>, tonic::Status>;
+        /// Returns a moving partition to its original nodes. If the controller started the move, the partition is pinned
+        /// there. Fails with NOT_FOUND if the partition is not moving.
+        async fn cancel_move(
+            &self,
+            request: tonic::Request<super::PartitionRequest>,
+        ) -> std::result::Result<tonic::Response<super::PartitionMove>, tonic::Status>;
+        /// Removes a partition's pin, if it has one, so that the controller places the partition again.
+        async fn release_partition(
+            &self,
+            request: tonic::Request<super::PartitionRequest>,
+        ) -> std::result::Result<tonic::Response<super::PartitionMove>, tonic::Status>;
+        /// Lists the partitions that are moving or pinned.
+        async fn list_moves(
+            &self,
+            request: tonic::Request<super::ListMovesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListMovesResponse>,
+            tonic::Status,
+        >;
+        /// Keeps a leaving node in the cluster. Rejected once the node has handed over its last replica.
+        async fn cancel_leave(
+            &self,
+            request: tonic::Request<super::CancelLeaveRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::NodeActionResponse>,
+            tonic::Status,
+        >;
+        /// Starts or ends a node's maintenance. Starting is rejected if stopping the node would cost a majority. Returns
+        /// immediately. Poll DescribeMaintenance until `may_stop` is set.
+        async fn set_maintenance(
+            &self,
+            request: tonic::Request<super::SetMaintenanceRequest>,
+        ) -> std::result::Result<tonic::Response<super::NodeMaintenance>, tonic::Status>;
+        async fn describe_maintenance(
+            &self,
+            request: tonic::Request<super::DescribeMaintenanceRequest>,
+        ) -> std::result::Result<tonic::Response<super::NodeMaintenance>, tonic::Status>;
+    }
+    /// Overrides the controller's placement of replicas and leaders. Changes need cluster protocol 17, and can be repeated.
+    #[derive(Debug)]
+    pub struct PlacementServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> PlacementServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for PlacementServer<T>
+    where
+        T: Placement,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/duramen.v1.Placement/MovePartition" => {
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                        self.inner.clone(),
+                        |service, request| <T as Placement>::move_partition(service, request),
+                    );
+                    let options = crate::wire::unary::ServerOptions {
+                        accept_compression: self.accept_compression_encodings,
+                        send_compression: self.send_compression_encodings,
+                        request_bytes_max: self.max_decoding_message_size,
+                        response_bytes_max: self.max_encoding_message_size,
+                    };
+                    crate::wire::unary::serve(handler, options, req)
+                }
+                "/duramen.v1.Placement/CancelMove" => {
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                        self.inner.clone(),
+                        |service, request| <T as Placement>::cancel_move(service, request),
+                    );
+                    let options = crate::wire::unary::ServerOptions {
+                        accept_compression: self.accept_compression_encodings,
+                        send_compression: self.send_compression_encodings,
+                        request_bytes_max: self.max_decoding_message_size,
+                        response_bytes_max: self.max_encoding_message_size,
+                    };
+                    crate::wire::unary::serve(handler, options, req)
+                }
+                "/duramen.v1.Placement/ReleasePartition" => {
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                        self.inner.clone(),
+                        |service, request| <T as Placement>::release_partition(service, request),
+                    );
+                    let options = crate::wire::unary::ServerOptions {
+                        accept_compression: self.accept_compression_encodings,
+                        send_compression: self.send_compression_encodings,
+                        request_bytes_max: self.max_decoding_message_size,
+                        response_bytes_max: self.max_encoding_message_size,
+                    };
+                    crate::wire::unary::serve(handler, options, req)
+                }
+                "/duramen.v1.Placement/ListMoves" => {
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                        self.inner.clone(),
+                        |service, request| <T as Placement>::list_moves(service, request),
+                    );
+                    let options = crate::wire::unary::ServerOptions {
+                        accept_compression: self.accept_compression_encodings,
+                        send_compression: self.send_compression_encodings,
+                        request_bytes_max: self.max_decoding_message_size,
+                        response_bytes_max: self.max_encoding_message_size,
+                    };
+                    crate::wire::unary::serve(handler, options, req)
+                }
+                "/duramen.v1.Placement/CancelLeave" => {
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                        self.inner.clone(),
+                        |service, request| <T as Placement>::cancel_leave(service, request),
+                    );
+                    let options = crate::wire::unary::ServerOptions {
+                        accept_compression: self.accept_compression_encodings,
+                        send_compression: self.send_compression_encodings,
+                        request_bytes_max: self.max_decoding_message_size,
+                        response_bytes_max: self.max_encoding_message_size,
+                    };
+                    crate::wire::unary::serve(handler, options, req)
+                }
+                "/duramen.v1.Placement/SetMaintenance" => {
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                        self.inner.clone(),
+                        |service, request| <T as Placement>::set_maintenance(service, request),
+                    );
+                    let options = crate::wire::unary::ServerOptions {
+                        accept_compression: self.accept_compression_encodings,
+                        send_compression: self.send_compression_encodings,
+                        request_bytes_max: self.max_decoding_message_size,
+                        response_bytes_max: self.max_encoding_message_size,
+                    };
+                    crate::wire::unary::serve(handler, options, req)
+                }
+                "/duramen.v1.Placement/DescribeMaintenance" => {
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                        self.inner.clone(),
+                        |service, request| <T as Placement>::describe_maintenance(service, request),
+                    );
+                    let options = crate::wire::unary::ServerOptions {
+                        accept_compression: self.accept_compression_encodings,
+                        send_compression: self.send_compression_encodings,
+                        request_bytes_max: self.max_decoding_message_size,
+                        response_bytes_max: self.max_encoding_message_size,
+                    };
+                    crate::wire::unary::serve(handler, options, req)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for PlacementServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "duramen.v1.Placement";
+    impl<T> tonic::server::NamedService for PlacementServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
