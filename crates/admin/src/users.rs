@@ -62,7 +62,7 @@ pub(crate) async fn change_option(
     change: OptionChange,
     time: Duration,
 ) -> Result<(), ControlError> {
-    let what = change.to_string();
+    let what = change.describe(&control.catalogue());
     let response = control.change_option(auth.on_behalf(), change);
     audit_and_await_change(control, auth, what, response, time).await
 }

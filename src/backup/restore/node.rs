@@ -175,7 +175,7 @@ impl<'n> DataDirBuilder<'n> {
 
     fn write_controller(&self) -> Result<(), RestoreError> {
         let catalogue = self.catalogue.clone();
-        let users = self.origin.users.clone();
+        let users = self.origin.users.for_new_cluster();
         let snapshot = CatalogueRecord::Snapshot { catalogue, users, at: CATALOGUE_START_OFFSET };
         let record = Record::of_value(snapshot.encode(), SystemClock::new().wall());
         let directory = self.data_dir.path().join(CONTROLLER);

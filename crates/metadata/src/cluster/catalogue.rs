@@ -294,6 +294,12 @@ impl Placement {
         self.staying().map(|replica| replica.id).collect()
     }
 
+    /// Returns the nodes whose replicas are in `state`.
+    #[doc(hidden)]
+    pub fn nodes_in(&self, state: ReplicaState) -> impl Iterator<Item = NodeId> {
+        self.replicas.iter().filter(move |it| it.state == state).map(|it| it.id.node())
+    }
+
     /// Returns the partition's replica on `node`, if there is one.
     pub fn on(&self, node: NodeId) -> Option<&Replica> {
         self.replicas.iter().find(|replica| replica.id.node() == node)

@@ -8,11 +8,12 @@
 use super::catalogue::{Catalogue, Topic, TopicSettings};
 use super::check::REPLICATION_MAX;
 use super::command::{Command, Rejection};
+use super::overrides::PlacementOverrides;
 use super::voters::choose_voters;
 use crate::access::AUDIT_TOPIC;
 use crate::coverage_point;
 use crate::injected::{InjectedBug, is_injected};
-use duramen_model::{CLUSTER_VIEW_SINCE, TopicName};
+use duramen_model::{CLUSTER_VIEW_SINCE, GroupId, TopicName};
 
 // Only the internal topics of the following services can have their replication factor changed.
 
@@ -48,6 +49,16 @@ pub struct ReplicaGoals {
 }
 
 impl ReplicaGoals {
+    /// Like [`Self::of`], but follows the partition's pin if it has one.
+    pub fn of_partition(
+        self,
+        group: GroupId,
+        topic: &Topic,
+        overrides: &PlacementOverrides,
+    ) -> usize {
+        overrides.replica_goal(group, self.of(topic), self.active_nodes)
+    }
+
     pub fn of(self, topic: &Topic) -> usize {
         let has_fixed_factor =
             |service| ![GROUPS_SERVICE, TRANSACTIONS_SERVICE, QUEUE_SERVICE].contains(&service);

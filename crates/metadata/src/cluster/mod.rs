@@ -16,6 +16,8 @@ mod internal_topics;
 pub mod kafka_ranges;
 #[doc(hidden)]
 pub mod options;
+#[doc(hidden)]
+pub mod overrides;
 mod placement;
 #[doc(hidden)]
 pub mod planner;

@@ -6,10 +6,11 @@
 use super::access::OnBehalf;
 use super::catalogue::Catalogue;
 use super::command::Rejection;
+use super::overrides::{OVERRIDES_SINCE, PlacementChange, PlacementOverrides};
 use super::record::{CatalogueRecord, CatalogueRecordDecodeError, FORMAT, json, read};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use std::fmt;
+
 use std::num::NonZeroU64;
 
 /// The first cluster protocol version that stores a rate limit for copies.
@@ -21,6 +22,8 @@ const COPY_RATE_SINCE: u32 = 17;
 pub struct ClusterOptions {
     /// The rate at which each node may copy records for new and lagging replicas.
     pub copy_bytes_per_second: Option<NonZeroU64>,
+    #[serde(default, skip_serializing_if = "PlacementOverrides::is_empty")]
+    pub overrides: PlacementOverrides,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,6 +32,7 @@ pub struct ClusterOptions {
 pub enum OptionChange {
     /// Sets or removes [`ClusterOptions::copy_bytes_per_second`].
     CopyRate(Option<NonZeroU64>),
+    Placement(PlacementChange),
 }
 
 /// Any record of the controller's log.
@@ -56,10 +60,25 @@ impl ClusterOptions {
         *self == Self::default()
     }
 
-    /// Applies a change, and returns whether the options changed.
-    pub(super) fn apply(&mut self, change: &OptionChange) -> bool {
-        let OptionChange::CopyRate(rate) = change;
-        std::mem::replace(&mut self.copy_bytes_per_second, *rate) != *rate
+    /// Returns the options that a cluster restored from this one starts with. The others refer to the old nodes.
+    pub(super) fn for_new_cluster(&self) -> Self {
+        Self { copy_bytes_per_second: self.copy_bytes_per_second, ..Self::default() }
+    }
+
+    /// Applies a change, and returns whether the options may have changed.
+    pub(super) fn apply(
+        &mut self,
+        catalogue: &mut Catalogue,
+        change: &OptionChange,
+    ) -> Result<bool, Rejection> {
+        match change {
+            OptionChange::CopyRate(rate) => {
+                return Ok(std::mem::replace(&mut self.copy_bytes_per_second, *rate) != *rate);
+            }
+            OptionChange::Placement(change) => self.overrides.apply(catalogue, change)?,
+        }
+        self.overrides.follow_catalogue(catalogue);
+        Ok(true)
     }
 }
 
@@ -71,16 +90,16 @@ impl OptionChange {
     pub fn check_protocol(&self, catalogue: &Catalogue) -> Result<(), Rejection> {
         match self {
             Self::CopyRate(_) => catalogue.check_stores("a quota for copies", COPY_RATE_SINCE),
+            Self::Placement(_) => catalogue.check_stores("moves and maintenance", OVERRIDES_SINCE),
         }
     }
-}
 
-/// Formats the change for the audit log.
-impl fmt::Display for OptionChange {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    /// Describes the change for the audit log.
+    pub fn describe(&self, catalogue: &Catalogue) -> String {
         match self {
-            Self::CopyRate(Some(rate)) => write!(f, "quota for copies: {rate} bytes per second"),
-            Self::CopyRate(None) => f.write_str("quota for copies: delete"),
+            Self::CopyRate(Some(rate)) => format!("quota for copies: {rate} bytes per second"),
+            Self::CopyRate(None) => "quota for copies: delete".into(),
+            Self::Placement(change) => change.describe(catalogue),
         }
     }
 }

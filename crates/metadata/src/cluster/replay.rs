@@ -138,9 +138,11 @@ impl CatalogueLogReplayer {
                 self.bytes += record.len() as u64;
                 let authorized =
                     by.map_or(Ok(()), |by| catalogue.access.authorize_command(&by, &command));
-                RecordReplayOutcome::Applied(
-                    authorized.and_then(|()| catalogue.apply_avoiding(&command, &absent)),
-                )
+                let outcome = authorized.and_then(|()| catalogue.apply_avoiding(&command, &absent));
+                if outcome.is_ok() {
+                    self.users.follow_command(catalogue, &command);
+                }
+                RecordReplayOutcome::Applied(outcome)
             }
             (CatalogueRecord::Users { change, by }, Some(catalogue)) => {
                 self.commands += 1;
@@ -196,15 +198,13 @@ impl CatalogueLogReplayer {
         by: Option<&OnBehalf>,
         record_bytes: usize,
     ) -> RecordReplayOutcome {
-        let Some(catalogue) = &self.catalogue else { return RecordReplayOutcome::Skipped };
+        let Some(catalogue) = &mut self.catalogue else { return RecordReplayOutcome::Skipped };
         self.commands += 1;
         self.bytes += record_bytes as u64;
         let authorized = by.map_or(Ok(()), |by| catalogue.access.check(by, Action::Admin, ANYONE));
         let allowed = authorized.and_then(|()| change.check_protocol(catalogue));
-        if allowed.is_ok() {
-            self.users.apply_option(change);
-        }
-        RecordReplayOutcome::Applied(allowed.map(|()| Outcome::Done))
+        let applied = allowed.and_then(|()| self.users.apply_option(catalogue, change));
+        RecordReplayOutcome::Applied(applied.map(|()| Outcome::Done))
     }
 
     /// Returns a snapshot record if enough commands have been applied since the last snapshot.

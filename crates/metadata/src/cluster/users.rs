@@ -2,7 +2,7 @@
 //! kept out of [`Catalogue`], because every component of a node may read and display the catalogue.
 
 use super::catalogue::Catalogue;
-use super::command::{Rejection, RejectionKind};
+use super::command::{Command, Rejection, RejectionKind};
 use super::options::{ClusterOptions, OptionChange};
 use super::quotas::{QuotaChange, UserQuotas};
 use crate::access::is_subject;
@@ -189,8 +189,26 @@ impl Users {
         &self.options
     }
 
-    pub(super) fn apply_option(&mut self, change: &OptionChange) {
-        let has_changed = self.options.apply(change);
+    /// Returns the users and options that a cluster restored from this one starts with.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_new_cluster(&self) -> Self {
+        Self { options: self.options.for_new_cluster(), ..self.clone() }
+    }
+
+    pub(super) fn apply_option(
+        &mut self,
+        catalogue: &mut Catalogue,
+        change: &OptionChange,
+    ) -> Result<(), Rejection> {
+        let has_changed = self.options.apply(catalogue, change)?;
+        self.generation = self.generation.saturating_add(has_changed.into());
+        Ok(())
+    }
+
+    /// Updates the options after a command that the catalogue has accepted.
+    pub(super) fn follow_command(&mut self, catalogue: &Catalogue, command: &Command) {
+        let has_changed = self.options.overrides.follow_command(catalogue, command);
         self.generation = self.generation.saturating_add(has_changed.into());
     }
 

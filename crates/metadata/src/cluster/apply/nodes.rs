@@ -97,7 +97,7 @@ impl Catalogue {
         NodeId(self.nodes.last_key_value().map_or(1, |(id, _)| id.0 + 1))
     }
 
-    pub(super) fn expect_node(&self, node: NodeId) -> Result<&Node, Rejection> {
+    pub(in crate::cluster) fn expect_node(&self, node: NodeId) -> Result<&Node, Rejection> {
         self.nodes.get(&node).filter(|known| known.state != NodeState::Removed).ok_or_else(|| {
             let node = self.node_name(node);
             not_found(format!("{node} is not a member: `duramen node list` shows all"))

@@ -1,0 +1,258 @@
+//! Changes the overrides, on an operator's request or because the catalogue has changed. Every node repeats this when
+//! it replays the controller's log, so the results must never change once they are released.
+
+use super::{NodeMaintenance, PartitionPin, PinState, PlacementChange, PlacementOverrides};
+use crate::access::AUDIT_TOPIC;
+use crate::cluster::apply::not_now;
+use crate::cluster::catalogue::{Catalogue, NodeState, Placement, ReplicaState, Topic};
+use crate::cluster::command::{Command, Rejection, RejectionKind};
+use duramen_model::{GroupId, NodeId, TopicName};
+use std::collections::{BTreeMap, BTreeSet};
+
+impl PlacementOverrides {
+    /// Applies an operator's change. A rejected change has no effect.
+    pub(in crate::cluster) fn apply(
+        &mut self,
+        catalogue: &mut Catalogue,
+        change: &PlacementChange,
+    ) -> Result<(), Rejection> {
+        match change {
+            PlacementChange::Move { group, target } => {
+                self.start_move(catalogue, *group, target)?
+            }
+            PlacementChange::CancelMove { group } => self.cancel_move(catalogue, *group)?,
+            PlacementChange::Release { group } => {
+                self.pins.remove(group);
+            }
+            PlacementChange::CancelLeave { node } => self.cancel_leave(catalogue, *node)?,
+            PlacementChange::StartMaintenance { node, maintenance, counted } => {
+                self.start_maintenance(catalogue, *node, *maintenance, counted)?;
+            }
+            PlacementChange::EndMaintenance { node } => {
+                self.maintenance.remove(node);
+            }
+        }
+        Ok(())
+    }
+
+    /// Follows a command that the catalogue has accepted, and returns whether the overrides changed.
+    pub(in crate::cluster) fn follow_command(
+        &mut self,
+        catalogue: &Catalogue,
+        command: &Command,
+    ) -> bool {
+        match command {
+            // A new replication factor applies to pinned partitions too.
+            Command::AlterTopic { name, replication_factor: Some(factor), .. } => {
+                let Some(topic) = catalogue.topics.get(name) else { return false };
+                let before = self.pins.len();
+                self.pins.retain(|group, pin| {
+                    let partition = GroupId::from_raw(*group).and_then(|it| it.partition());
+                    partition.is_none_or(|(id, _)| id != topic.id)
+                        || pin.target.len() == *factor as usize
+                });
+                self.pins.len() != before
+            }
+            Command::GroupIs { .. }
+            | Command::GroupsAre { .. }
+            | Command::DeleteTopic { .. }
+            | Command::Leave { .. }
+            | Command::Remove { .. } => self.follow_catalogue(catalogue),
+            _ => false,
+        }
+    }
+
+    /// Ends the moves that have reached their target, and forgets deleted partitions and removed nodes. Returns whether
+    /// the overrides changed.
+    pub(in crate::cluster) fn follow_catalogue(&mut self, catalogue: &Catalogue) -> bool {
+        if self.is_empty() {
+            return false;
+        }
+        let counts = (self.pins.len(), self.maintenance.len());
+        self.maintenance.retain(|node, _| node_state(catalogue, *node) != NodeState::Removed);
+        let topics: BTreeMap<_, _> = catalogue.topics.values().map(|it| (it.id, it)).collect();
+        let placement_of = |group: u64| {
+            let (topic, number) = GroupId::from_raw(group)?.partition()?;
+            topics.get(&topic).copied()?.partitions.get(number as usize)
+        };
+        let mut has_changed = false;
+        self.pins.retain(|group, pin| {
+            let Some(placement) = placement_of(*group) else { return false };
+            if !pin.is_reached(catalogue, placement) {
+                return true;
+            }
+            has_changed |= pin.is_moving();
+            has_changed |= pin.adopt_substitutes(catalogue, placement);
+            let state = std::mem::replace(&mut pin.state, PinState::Reached);
+            state != PinState::Cancelling { stays_pinned: false }
+        });
+        has_changed || counts != (self.pins.len(), self.maintenance.len())
+    }
+
+    fn start_move(
+        &mut self,
+        catalogue: &Catalogue,
+        group: u64,
+        target: &[NodeId],
+    ) -> Result<(), Rejection> {
+        let (name, topic, placement) = find_partition(catalogue, group)?;
+        catalogue.check_named(&[target.to_vec()], target.len(), &[])?;
+        let factor = topic.replication_factor as usize;
+        if (topic.internal().is_some() || name.as_str() == AUDIT_TOPIC) && target.len() < factor {
+            return Err(Rejection::invalid(format!(
+                "{name} is an internal topic with a replication factor of {factor}: name at least that many nodes"
+            )));
+        }
+        let mut new_nodes = target.iter().filter(|node| placement.on(**node).is_none());
+        if let Some(node) = new_nodes.find(|node| self.maintenance.contains_key(*node)) {
+            return Err(Rejection::invalid(format!(
+                "{} is in maintenance and accepts no replicas: choose another node, or run `duramen node \
+                 maintenance {} off`",
+                catalogue.node_name(*node),
+                catalogue.node_argument(*node)
+            )));
+        }
+        let state = match self.pins.remove(&group) {
+            Some(PartitionPin { state: state @ PinState::Moving { .. }, .. }) => state,
+            Some(PartitionPin { target: original, state }) => {
+                let was_pinned = state != PinState::Cancelling { stays_pinned: false };
+                PinState::Moving { original, was_pinned }
+            }
+            None => {
+                let mut original: Vec<_> = placement.nodes_in(ReplicaState::Member).collect();
+                let missing = factor.saturating_sub(original.len());
+                original.extend(placement.nodes_in(ReplicaState::Joining).take(missing));
+                PinState::Moving { original, was_pinned: false }
+            }
+        };
+        self.pins.insert(group, PartitionPin { target: target.to_vec(), state });
+        Ok(())
+    }
+
+    fn cancel_move(&mut self, catalogue: &Catalogue, group: u64) -> Result<(), Rejection> {
+        let (_, topic, placement) = find_partition(catalogue, group)?;
+        let (target, stays_pinned) = match self.pins.get(&group).map(|pin| &pin.state) {
+            Some(PinState::Cancelling { .. }) => return Ok(()),
+            Some(PinState::Moving { original, was_pinned }) => (original.clone(), *was_pinned),
+            _ if placement.nodes_in(ReplicaState::Joining).next().is_none() => {
+                return Err(Rejection::new(
+                    RejectionKind::NotFound,
+                    "the partition has no move to cancel: `duramen partition moves` lists all moves",
+                ));
+            }
+            // Without a pin, the planner would start the same move again.
+            None if has_spare_copy(catalogue, topic, placement) => {
+                (placement.nodes_in(ReplicaState::Member).collect(), true)
+            }
+            _ => {
+                return Err(not_now(
+                    "the copy replaces a missing or leaving replica, so it cannot be cancelled: slow it down with \
+                     `duramen quota copies`, or keep a leaving node with `duramen node leave NODE --cancel`",
+                ));
+            }
+        };
+        let state = PinState::Cancelling { stays_pinned };
+        self.pins.insert(group, PartitionPin { target, state });
+        Ok(())
+    }
+
+    /// Makes a leaving node active again, and cancels the copies that were to replace its replicas.
+    fn cancel_leave(&mut self, catalogue: &mut Catalogue, node: NodeId) -> Result<(), Rejection> {
+        if catalogue.expect_node(node)?.state == NodeState::Active {
+            return Ok(());
+        }
+        // From here on the node leaves the controller's group, and its removal may already be proposed.
+        if catalogue.hosted_by(node).next().is_none() {
+            return Err(not_now(format!(
+                "{} has handed over all its replicas, and is being removed: start it with an empty --data-dir to \
+                 join as a new node",
+                catalogue.node_name(node)
+            )));
+        }
+        catalogue.nodes.entry(node).and_modify(|entry| entry.state = NodeState::Active);
+        for (group, _, topic, placement) in catalogue.partitions() {
+            if placement.on(node).is_some() && has_spare_copy(catalogue, topic, placement) {
+                let target = placement.nodes_in(ReplicaState::Member).collect();
+                let state = PinState::Cancelling { stays_pinned: false };
+                self.pins.entry(group.raw()).or_insert(PartitionPin { target, state });
+            }
+        }
+        Ok(())
+    }
+
+    fn start_maintenance(
+        &mut self,
+        catalogue: &Catalogue,
+        node: NodeId,
+        maintenance: NodeMaintenance,
+        counted: &BTreeSet<NodeId>,
+    ) -> Result<(), Rejection> {
+        catalogue.expect_node(node)?;
+        let is_uncounted = |other: &NodeId| *other != node && !counted.contains(other);
+        if let Some(other) = self.maintenance.keys().copied().find(is_uncounted) {
+            let other = catalogue.node_name(other);
+            return Err(not_now(format!("{other} has just entered maintenance too: try again")));
+        }
+        self.maintenance.entry(node).or_insert(maintenance).is_forced = maintenance.is_forced;
+        Ok(())
+    }
+}
+
+impl PartitionPin {
+    /// Returns the active nodes of the target that have no voting replica yet.
+    pub fn missing_nodes(
+        &self,
+        catalogue: &Catalogue,
+        placement: &Placement,
+    ) -> impl Iterator<Item = NodeId> {
+        self.target.iter().copied().filter(move |node| {
+            node_state(catalogue, *node) == NodeState::Active
+                && placement.on(*node).is_none_or(|it| it.state != ReplicaState::Member)
+        })
+    }
+
+    fn is_reached(&self, catalogue: &Catalogue, placement: &Placement) -> bool {
+        placement.replicas.len() <= self.target.len()
+            && placement.replicas.iter().all(|replica| replica.state == ReplicaState::Member)
+            && self.missing_nodes(catalogue, placement).next().is_none()
+    }
+
+    /// Replaces the target's removed nodes with those that the planner chose, and returns whether there were any.
+    fn adopt_substitutes(&mut self, catalogue: &Catalogue, placement: &Placement) -> bool {
+        let members = placement.nodes_in(ReplicaState::Member);
+        let substitutes: Vec<_> = members.filter(|node| !self.target.contains(node)).collect();
+        let is_removed = |node: &&mut NodeId| node_state(catalogue, **node) == NodeState::Removed;
+        let mut has_changed = false;
+        for (node, substitute) in self.target.iter_mut().filter(is_removed).zip(substitutes) {
+            *node = substitute;
+            has_changed = true;
+        }
+        has_changed
+    }
+}
+
+fn node_state(catalogue: &Catalogue, node: NodeId) -> NodeState {
+    catalogue.nodes.get(&node).map_or(NodeState::Removed, |entry| entry.state)
+}
+
+/// Returns whether a replica is joining a partition that has all its replicas without it.
+fn has_spare_copy(catalogue: &Catalogue, topic: &Topic, placement: &Placement) -> bool {
+    let members = placement.nodes_in(ReplicaState::Member);
+    let active = members.filter(|node| node_state(catalogue, *node) == NodeState::Active);
+    active.count() >= topic.replication_factor as usize
+        && placement.nodes_in(ReplicaState::Joining).next().is_some()
+}
+
+fn find_partition(
+    catalogue: &Catalogue,
+    group: u64,
+) -> Result<(&TopicName, &Topic, &Placement), Rejection> {
+    let found = catalogue.partitions().find(|(known, ..)| known.raw() == group);
+    let Some((_, name, topic, placement)) = found else {
+        return Err(Rejection::invalid("the partition's topic has been deleted"));
+    };
+    if placement.nodes_in(ReplicaState::Member).next().is_none() {
+        return Err(not_now("the partition is being recovered: try again when it has a leader"));
+    }
+    Ok((name, topic, placement))
+}
