@@ -324,7 +324,9 @@ impl<S: ServiceStateMachine> PerPartitionServiceActors<S> {
         });
         let create = || (self.create)(hosted.0, hosted.1);
         let time = Arc::clone(self.topics.groups.view.leadership.cluster_time());
-        let memory = memory::account(self.service, group, budget, self.topics.groups.view.clone());
+        let published = Arc::clone(replica.published());
+        let memory = memory::account(self.service, group, budget, self.topics.groups.view.clone())
+            .reporting_to(move |bytes| published.set_state_bytes(bytes));
         host::run(Partition::new(replica), create, requests, time, memory).await;
     }
 

@@ -22,7 +22,7 @@ pub(super) fn account(
             // A node that is down will have to load the state, so the size of its pool still counts. That it was full
             // does not, because it cannot withdraw that report.
             report.is_none_or(|pool| {
-                let is_full = pool.is_full && view.peers.reaches(node);
+                let is_full = pool.fill_percent >= 100 && view.peers.reaches(node);
                 !is_full && pool.bytes_max > state_bytes as u64
             })
         };

@@ -97,6 +97,7 @@ pub struct Published {
     entry_memory: EntryMemory,
     /// Records below this offset are no longer needed; 0 if that is not known.
     needed_from: AtomicU64,
+    state_bytes: RwLock<Option<u64>>,
     /// The offset below which a client has deleted all records.
     deleted_before: AtomicU64,
     /// On a mirror, the end offset of the source partition. It is 0 on other nodes, and while the offset is unknown.
@@ -133,6 +134,7 @@ impl Default for Published {
             uses_reserve: AtomicBool::new(false),
             entry_memory: EntryMemory::default(),
             needed_from: AtomicU64::new(0),
+            state_bytes: RwLock::default(),
             deleted_before: AtomicU64::new(0),
             source_end: AtomicU64::new(0),
             flush_wait: Arc::default(),
@@ -433,6 +435,19 @@ impl Published {
     /// On a mirror, records the source partition's end offset. An offset below the known one is ignored.
     pub fn source_ends(&self, end: Offset) {
         self.source_end.fetch_max(end.0, Ordering::Relaxed);
+    }
+
+    /// Returns the memory of the service that keeps its state in this partition, once that state is loaded.
+    pub(crate) fn state_bytes(&self) -> Option<u64> {
+        let is_empty = self.is_bounded() && self.high_watermark() == Offset(0);
+        if is_empty { Some(0) } else { *self.state_bytes.read() }
+    }
+
+    pub(crate) fn set_state_bytes(&self, bytes: u64) {
+        // A service that starts before the log is recovered sees no records, which says nothing about its state.
+        if self.high_watermark() > Offset(0) {
+            *self.state_bytes.write() = Some(bytes);
+        }
     }
 
     /// Records that the records below `offset` are no longer needed. An offset below the current one is ignored.

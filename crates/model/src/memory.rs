@@ -87,6 +87,11 @@ impl MemoryPool {
         self.bytes_max().saturating_sub(self.used_bytes())
     }
 
+    /// Returns the sum of all charges as a percentage of the pool's size.
+    pub fn fill_percent(&self) -> u64 {
+        self.used_bytes() as u64 * 100 / self.bytes_max().max(1) as u64
+    }
+
     /// Charges `bytes` even if they do not fit. A caller that can refuse work checks the pool first.
     pub fn charge(&self, bytes: usize) -> MemoryCharge {
         self.0.used_bytes.fetch_add(bytes, Relaxed);

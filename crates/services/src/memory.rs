@@ -9,6 +9,7 @@ use duramen_model::memory::{MemoryCharge, MemoryPool};
 pub struct ServiceMemory {
     charge: MemoryCharge,
     replicas_have_room: Box<dyn Fn(usize) -> bool + Send + Sync>,
+    report_size: Box<dyn Fn(u64) + Send + Sync>,
 }
 
 impl Default for ServiceMemory {
@@ -24,11 +25,22 @@ impl ServiceMemory {
         pool: &MemoryPool,
         replicas_have_room: impl Fn(usize) -> bool + Send + Sync + 'static,
     ) -> Self {
-        Self { charge: pool.charge(0), replicas_have_room: Box::new(replicas_have_room) }
+        Self {
+            charge: pool.charge(0),
+            replicas_have_room: Box::new(replicas_have_room),
+            report_size: Box::new(|_| {}),
+        }
+    }
+
+    /// Passes the size of the state to `report_size` whenever it is measured.
+    #[must_use]
+    pub fn reporting_to(self, report_size: impl Fn(u64) + Send + Sync + 'static) -> Self {
+        Self { report_size: Box::new(report_size), ..self }
     }
 
     pub(crate) fn resize(&mut self, bytes: usize) {
         self.charge.resize(bytes);
+        (self.report_size)(bytes as u64);
     }
 
     pub(crate) fn room(&self) -> RoomToGrow {

@@ -71,6 +71,7 @@ impl SentReports {
         let changed = changed.map(|(group, replica)| pb::ReplicaStatusChange {
             group: group.raw(),
             bytes: replica.bytes,
+            state_bytes: replica.state_bytes,
             term: replica.term.0,
             // The replica may have been elected since it was measured.
             leaderless: replica.is_leaderless && !self.led_groups.contains_key(group),
@@ -90,7 +91,7 @@ impl SentReports {
 }
 
 fn pool_to_pb(pool: MemoryPoolStatus) -> pb::MemoryPoolStatus {
-    pb::MemoryPoolStatus { bytes_max: pool.bytes_max, full: pool.is_full }
+    pb::MemoryPoolStatus { bytes_max: pool.bytes_max, fill_percent: pool.fill_percent }
 }
 
 fn condition_to_pb(condition: &NodeSelfReportedHealth) -> pb::NodeCondition {

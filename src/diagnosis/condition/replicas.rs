@@ -93,6 +93,7 @@ fn status_of(handle: &PartitionHandle, ends: &mut LogEndSamples, now: Duration) 
     let lagging = voters.filter(|voter| ends.is_lagging(voter.matched, now));
     ReplicaStatus {
         bytes: size_bytes(handle),
+        state_bytes: published.state_bytes().map(rounded),
         term,
         is_leaderless: replica.leader.is_none(),
         lagging: lagging.map(|voter| voter.replica.node()).collect(),

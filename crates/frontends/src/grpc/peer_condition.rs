@@ -47,7 +47,7 @@ pub(super) fn clock_from_pb(clock: pb::ClockReport) -> ClockReport {
 }
 
 fn pool_from_pb(pool: pb::MemoryPoolStatus) -> MemoryPoolStatus {
-    MemoryPoolStatus { bytes_max: pool.bytes_max, is_full: pool.full }
+    MemoryPoolStatus { bytes_max: pool.bytes_max, fill_percent: pool.fill_percent }
 }
 
 /// Applies a change to the status that a peer has reported so far. Returns the Raft groups that the peer no longer
@@ -74,6 +74,7 @@ pub fn apply_status_change(
             lagging.shrink_to_fit();
             let replica = ReplicaStatus {
                 bytes: changed.bytes,
+                state_bytes: changed.state_bytes,
                 term: Term(changed.term),
                 is_leaderless: changed.leaderless,
                 lagging,

@@ -5,6 +5,7 @@ use super::arguments::AdminCaller;
 use crate::grpc::observe::check_text_length;
 use duramen_frontends::cluster::join_names;
 use duramen_frontends::refusal::Refusal;
+use duramen_metadata::cluster::view::Room;
 use duramen_metadata::cluster::{
     Catalogue, Command, NodeState, PROTOCOL, ReplicaState, lost_without,
 };
@@ -62,7 +63,8 @@ impl AdminService {
         self.view.alive(&self.view.control.catalogue()).contains(&node)
     }
 
-    /// Adds a replica on `to` for each partition that has one on `from` and none on `to`.
+    /// Adds a replica on `to` for each partition that has one on `from` and none on `to`. Partitions for which `to`
+    /// lacks the memory are left to the controller.
     pub(super) async fn add_replicas(
         &self,
         caller: &AdminCaller,
@@ -73,17 +75,25 @@ impl AdminService {
         let groups: Vec<_> = catalogue
             .partitions()
             .filter(|(.., placement)| placement.on(from).is_some() && placement.on(to).is_none())
-            .map(|(group, ..)| group.raw())
+            .map(|(group, _, topic, _)| (group, topic))
             .collect();
-        for group in &groups {
-            match self.change(caller, Command::AddReplica { group: *group, node: to }).await {
+        let snapshot = self.view.snapshot(&catalogue);
+        let mut added = 0;
+        for (group, topic) in groups {
+            if snapshot.memory_room(&self.view.control.catalogue(), topic, group, to)
+                == Room::Lacking
+            {
+                continue;
+            }
+            added += 1;
+            match self.change(caller, Command::AddReplica { group: group.raw(), node: to }).await {
                 Ok(_) => {}
                 // The controller repairs the same partitions, and may have chosen this node first.
                 Err(refusal) if refusal.is_already_exists() => {}
                 Err(refusal) => return Err(refusal),
             }
         }
-        Ok(groups.len())
+        Ok(added)
     }
 
     /// Returns the Raft group's replica on `node`, to which leadership is to be transferred.

@@ -84,8 +84,9 @@ pub struct NodeStatusChange {
 pub struct MemoryPoolStatus {
     #[prost(uint64, tag = "1")]
     pub bytes_max: u64,
-    #[prost(bool, tag = "2")]
-    pub full: bool,
+    /// Can exceed 100.
+    #[prost(uint64, tag = "2")]
+    pub fill_percent: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReplicaStatusChange {
@@ -105,6 +106,9 @@ pub struct ReplicaStatusChange {
     /// The rate at which a joining replica has recently grown. 0 for other replicas.
     #[prost(uint64, tag = "6")]
     pub copy_bytes_per_second: u64,
+    /// The approximate memory of the service that keeps its state in this partition, once that state is loaded.
+    #[prost(uint64, optional, tag = "7")]
+    pub state_bytes: ::core::option::Option<u64>,
 }
 /// The health problems of a running node. Earlier releases neither send nor read this message.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -1,12 +1,11 @@
 //! Starts moving a replica of a complete partition: to another zone, to an emptier disk, or to a node with fewer
 //! replicas. `repair.rs` ends the move, by dropping the surplus replica once the new one votes.
 
-use super::space::Room;
 use super::{PlacementPlanner, PlannedPartition, TopicSpread};
 use crate::cluster::balance::{BalanceParameters, PartitionMoveCost, Tolerance};
 use crate::cluster::catalogue::ReplicaState;
 use crate::cluster::command::Command;
-use crate::cluster::view::ReplicaCondition;
+use crate::cluster::view::{ReplicaCondition, Room};
 use duramen_model::NodeId;
 use std::cmp::Reverse;
 

@@ -1,11 +1,10 @@
 //! Gives each partition its number of replicas and a usable preferred leader. Every replica that the planner drops is
 //! chosen here.
 
-use super::space::Room;
 use super::{PlacementPlanner, PlannedPartition};
 use crate::cluster::catalogue::{Replica, ReplicaState};
 use crate::cluster::command::Command;
-use crate::cluster::view::{NodeImpairment, RemovalRisk, ReplicaCondition, check_removal};
+use crate::cluster::view::{NodeImpairment, RemovalRisk, ReplicaCondition, Room, check_removal};
 use crate::injected::{InjectedBug, is_injected};
 use duramen_model::{CLUSTER_VIEW_SINCE, GroupId, NodeId, ReplicaId};
 use std::cmp::Reverse;
@@ -51,9 +50,11 @@ impl PlacementPlanner<'_> {
             && self.free_nodes(partition).any(is_measured)
             && self.node_for_new_replica(partition).is_none()
         {
-            return Some(
-                "no node has room for another replica; free disk space, or add a node".into(),
-            );
+            let remedy = match partition.topic.internal() {
+                Some(_) => "free disk space, raise node.memory_bytes",
+                None => "free disk space",
+            };
+            return Some(format!("no node has room for another replica; {remedy}, or add a node"));
         }
         let PlannedPartition { group, placement, goal, .. } = partition;
         let is_handing_over = placement.staying().any(|replica| !self.is_active(replica.id.node()));
@@ -118,7 +119,9 @@ impl PlacementPlanner<'_> {
     }
 
     pub(super) fn room(&self, partition: PlannedPartition<'_>, node: NodeId) -> Room {
-        self.disks().get(node).room_for(self.sizes().get(partition.group).bytes)
+        let PlannedPartition { group, topic, .. } = partition;
+        let on_disk = self.disks().get(node).room_for(self.sizes().get(group).bytes);
+        on_disk.max(self.inputs.snapshot.memory_room(self.catalogue, topic, group, node))
     }
 
     /// Returns the best of `nodes` for an additional replica.

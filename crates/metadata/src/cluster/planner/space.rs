@@ -6,7 +6,7 @@
 
 use crate::cluster::balance::Tolerance;
 use crate::cluster::catalogue::{Catalogue, ReplicaState};
-use crate::cluster::view::{ClusterSnapshot, NodeStatusReport};
+use crate::cluster::view::{ClusterSnapshot, NodeStatusReport, Room};
 use duramen_model::{GroupId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -86,16 +86,6 @@ impl PartitionSizes {
             is_awaited: reported.is_none() && self.large_from_bytes.is_some(),
         }
     }
-}
-
-/// How well another replica fits on a node, ordered from best to worst.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Room {
-    Ample,
-    /// The replica fits, but the node would be fuller than [`FILL_MAX`].
-    Tight,
-    /// The replica does not fit, or the node has yet to report whether it does.
-    Lacking,
 }
 
 /// The bytes on one node, once the copies under way have ended.

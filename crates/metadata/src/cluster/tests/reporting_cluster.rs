@@ -2,7 +2,8 @@
 
 use super::*;
 use crate::cluster::view::{
-    NodeSelfReportedHealth, NodeStatusReport, NodeView, Reachability, ReplicaStatus, check_removal,
+    MemoryPoolStatus, NodeSelfReportedHealth, NodeStatusReport, NodeView, Reachability,
+    ReplicaStatus, check_removal,
 };
 use std::sync::Arc;
 
@@ -23,6 +24,10 @@ pub struct ReportingCluster {
     pub catalogue: Catalogue,
     pub capacities: BTreeMap<NodeId, u64>,
     pub sizes: BTreeMap<GroupId, u64>,
+    pub queue_pool_bytes: BTreeMap<NodeId, u64>,
+    /// The memory of each internal partition's state.
+    pub state_bytes: u64,
+    pub is_loading_state: bool,
     pub failures: BTreeMap<NodeId, Failure>,
     pub damaged: BTreeSet<ReplicaId>,
 }
@@ -94,7 +99,11 @@ impl ReportingCluster {
         let mut damaged = BTreeMap::<NodeId, BTreeSet<_>>::new();
         for (group, .., placement) in self.catalogue.partitions() {
             for id in placement.voters() {
-                let status = ReplicaStatus { bytes: Some(self.size(group)), ..Default::default() };
+                let status = ReplicaStatus {
+                    bytes: Some(self.size(group)),
+                    state_bytes: (!self.is_loading_state).then_some(self.state_bytes),
+                    ..Default::default()
+                };
                 replicas.entry(id.node()).or_default().insert(group, status);
                 if self.damaged.contains(&id) {
                     damaged.entry(id.node()).or_default().insert(group);
@@ -116,6 +125,10 @@ impl ReportingCluster {
             };
             let status = NodeStatusReport {
                 capacity_bytes: Some(self.capacities[id]),
+                queue_memory: self
+                    .queue_pool_bytes
+                    .get(id)
+                    .map(|&bytes_max| MemoryPoolStatus { bytes_max, fill_percent: 0 }),
                 replicas: Arc::new(replicas.remove(id).unwrap_or_default()),
                 ..Default::default()
             };

@@ -263,3 +263,39 @@ fn a_leaving_node_keeps_its_replica_while_the_successor_is_down() {
         assert_eq!(hosts(&cluster, "log"), [[2, 3, 5].into()]);
     }
 }
+
+#[test]
+fn a_node_gets_only_the_queue_shards_that_fit_into_its_memory() {
+    let mut cluster = ReportingCluster::of("-", DISK);
+    cluster.apply(&Command::CreateTopic {
+        name: topic("jobs"),
+        partitions: 4,
+        replication_factor: 3,
+        settings: TopicSettings([(INTERNAL.to_owned(), QUEUE_SERVICE.to_owned())].into()),
+    });
+    let equal = cluster.join('-', DISK);
+    let small = cluster.join('-', DISK);
+    cluster.queue_pool_bytes =
+        [(NodeId(1), 100 * MIB), (equal, 100 * MIB), (small, 30 * MIB)].into();
+    cluster.state_bytes = 26 * MIB;
+
+    cluster.is_loading_state = true;
+    let steps = cluster.inputs().plan(&cluster.catalogue, &ClusterBalancingMode::All.into(), 64);
+    let copies_to = |target: NodeId| {
+        let of_queue = steps.iter().filter(|step| step.group() != Some(GroupId::LOG));
+        of_queue
+            .filter(|step| matches!(step, Command::AddReplica { node, .. } if *node == target))
+            .count()
+    };
+    assert_eq!([equal, small].map(copies_to), [4, 0]);
+
+    cluster.is_loading_state = false;
+    cluster.settle();
+    assert_eq!([equal, small].map(|node| count_on(&cluster, "jobs", node.0)), [4, 1]);
+    let blocked = cluster.inputs().blocked_partitions(&cluster.catalogue);
+    assert!(blocked[0].1.contains("node.memory_bytes"), "{blocked:?}");
+
+    cluster.state_bytes = MIB;
+    cluster.settle();
+    assert_eq!(count_on(&cluster, "jobs", small.0), 4);
+}

@@ -5,10 +5,12 @@
 //! catalogue, and none of Raft's guarantees depend on it.
 
 mod condition;
+mod memory;
 mod removal;
 mod status;
 
 pub use condition::{NodeImpairment, NodeSelfReportedHealth};
+pub use memory::Room;
 pub use removal::{RemovalRisk, ReplicaCondition, check_removal};
 pub use status::{MemoryPoolStatus, NodeStatusReport, ReplicaStatus};
 

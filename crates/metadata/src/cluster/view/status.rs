@@ -1,6 +1,7 @@
 //! A node's report on its disk space, its links and its replicas. Unlike the node's condition, it changes under normal
 //! load, so a change wakes no replica, and only the differences are sent.
 
+use crate::cluster::QUEUE_SERVICE;
 use duramen_model::memory::MemoryPool;
 use duramen_model::{GroupId, NodeId, Term};
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,16 +25,23 @@ pub struct NodeStatusReport {
     pub replicas: Arc<BTreeMap<GroupId, ReplicaStatus>>,
 }
 
+impl NodeStatusReport {
+    /// Returns the report on the pool that holds the state of `service`.
+    pub fn memory_for(&self, service: &str) -> Option<MemoryPoolStatus> {
+        if service == QUEUE_SERVICE { self.queue_memory } else { self.services_memory }
+    }
+}
+
 /// A node's report on a pool of its memory budget.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MemoryPoolStatus {
     pub bytes_max: u64,
-    pub is_full: bool,
+    pub fill_percent: u64,
 }
 
 impl MemoryPoolStatus {
     pub fn of(pool: &MemoryPool) -> Self {
-        Self { bytes_max: pool.bytes_max() as u64, is_full: pool.free_bytes() == 0 }
+        Self { bytes_max: pool.bytes_max() as u64, fill_percent: pool.fill_percent() }
     }
 }
 
@@ -42,6 +50,8 @@ impl MemoryPoolStatus {
 pub struct ReplicaStatus {
     /// The approximate size of the replica's files, or `None` while its log is not open.
     pub bytes: Option<u64>,
+    /// The approximate memory of the service that keeps its state in this partition, once that state is loaded.
+    pub state_bytes: Option<u64>,
     pub term: Term,
     /// Whether the replica knows no leader. In particular, it has stepped down if it was the leader.
     pub is_leaderless: bool,
