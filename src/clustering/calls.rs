@@ -4,7 +4,7 @@ use crate::actors::controller::PeerCalls;
 use bytes::Bytes;
 use duramen_api::control::{Answered, Answering, ControlError, Joined, NodeJoinRequest};
 use duramen_client::ClientError;
-use duramen_client::wire::dial::{NodeDialOptions, TimeoutBackoff};
+use duramen_client::wire::dial::{FallbackAddresses, NodeDialOptions, TimeoutBackoff};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::wire::peer::{KEEPALIVE_TIMEOUT, PeerClient, PeerProof, PeerRequestRejection};
 use duramen_guards::tls::ClientTls;
@@ -35,6 +35,7 @@ type SharedConnection = OnceCell<Result<PeerClient, ControlError>>;
 pub(crate) struct ControllerPeerClient {
     tls: Option<ClientTls>,
     proof: PeerProof,
+    fallback: FallbackAddresses,
     backoff: TimeoutBackoff,
     newest: Arc<Mutex<(String, Weak<SharedConnection>)>>,
     /// The members' names in the response that accepted this node. The released type [`Joined`] has no room for them.
@@ -42,10 +43,11 @@ pub(crate) struct ControllerPeerClient {
 }
 
 impl ControllerPeerClient {
-    pub fn new(tls: Option<ClientTls>, proof: PeerProof) -> Self {
+    pub fn new(tls: Option<ClientTls>, proof: PeerProof, fallback: FallbackAddresses) -> Self {
         Self {
             tls,
             proof,
+            fallback,
             backoff: TimeoutBackoff::default(),
             newest: Arc::default(),
             member_names: Arc::default(),
@@ -64,8 +66,9 @@ impl ControllerPeerClient {
     ) -> Result<(Arc<SharedConnection>, PeerClient), ControlError> {
         let connection = self.connection_with_room(addr);
         let connected = connection.get_or_init(|| async {
-            let options =
+            let mut options =
                 NodeDialOptions::new(CALL_TIMEOUT, KEEPALIVE_TIMEOUT).with_backoff(&self.backoff);
+            options.fallback = self.fallback.clone();
             let client = PeerClient::connect_with(addr, self.tls.as_ref(), options).await;
             Ok(client.map_err(not_sent)?.proving(&self.proof))
         });
@@ -184,7 +187,8 @@ mod tests {
 
     #[test]
     fn calls_that_are_open_together_share_connections_which_end_with_them() {
-        let calls = ControllerPeerClient::new(None, PeerProof::default());
+        let calls =
+            ControllerPeerClient::new(None, PeerProof::default(), FallbackAddresses::default());
         let mut open: Vec<_> = (0..120).map(|_| calls.connection_with_room("a:1")).collect();
         open.push(calls.connection_with_room("b:1"));
         let shared = open.chunk_by(Arc::ptr_eq).map(<[_]>::len);

@@ -16,7 +16,7 @@ use crate::actors::controller::{
     Control, ControlParts, Formation, FormationHost, FormationOptions, MaintenanceOptions,
     ReplicaControl,
 };
-use crate::actors::membership::LocalNodeInfo;
+use crate::actors::membership::{LocalNodeInfo, fallback_addresses};
 use crate::actors::raft::Transfer;
 use crate::actors::replicator::{OutboxLimits, Peers, PeersParts, ReplicatorOptions};
 use crate::partition::groups::{Groups, TargetMembers};
@@ -73,11 +73,15 @@ impl ClusterComponents {
         rpc_addr: SocketAddr,
     ) -> Self {
         let SharedReplicaDeps { settings, clock, logger, groups, leadership, .. } = context;
-        let presence = PresenceBoard::default();
+        let presence = context.presence.clone();
         let meter = Arc::<OnceLock<PartitionUsageMeter>>::default();
         let replica_control: Arc<dyn ReplicaControl> =
             Arc::new(LocalRaftGroupAdmin(Arc::clone(groups), Arc::clone(&meter)));
-        let calls = ControllerPeerClient::new(context.tls.clone(), peer_proof(settings));
+        let calls = ControllerPeerClient::new(
+            context.tls.clone(),
+            peer_proof(settings),
+            fallback_addresses(&presence),
+        );
         let control = Control::new(ControlParts {
             leadership: Arc::clone(leadership),
             presence: presence.clone(),
@@ -150,7 +154,7 @@ impl ClusterComponents {
     /// Creates the components for a node outside any cluster, whose catalogue comes from `control`.
     pub fn none(context: &SharedReplicaDeps, control: Arc<dyn ControlApi>) -> Self {
         context.leadership.names().follow(control.watch());
-        let presence = PresenceBoard::default();
+        let presence = context.presence.clone();
         let addresses = Arc::new(Addresses::new(Arc::clone(&control), presence.clone()));
         let replica_control: Arc<dyn ReplicaControl> =
             Arc::new(LocalRaftGroupAdmin(Arc::clone(&context.groups), Arc::default()));

@@ -34,6 +34,7 @@ use crate::tiering::ReplicaTieringState;
 use crate::tree::supervisor;
 use duramen_api::leadership::Leadership;
 use duramen_api::partition::Partition as PartitionObject;
+use duramen_api::presence::PresenceBoard;
 use duramen_guards::tls::ClientTls;
 use duramen_metadata::cluster::{INTERNAL, TopicSettings};
 use duramen_metadata::knob;
@@ -70,6 +71,7 @@ pub(crate) struct SharedReplicaDeps {
     pub settings: Arc<Settings>,
     pub disk: Arc<dyn Disk>,
     pub space: Arc<SpaceAccount>,
+    pub presence: PresenceBoard,
     pub clock: Arc<dyn Clock>,
     pub logger: Logger,
     pub instruments: Instruments,

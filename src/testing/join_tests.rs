@@ -4,6 +4,7 @@ use super::{TestNode, block_on};
 use crate::actors::controller::PeerCalls;
 use crate::clustering::calls::ControllerPeerClient;
 use duramen_api::control::{Answered, NodeJoinRequest};
+use duramen_client::wire::dial::FallbackAddresses;
 use duramen_client::wire::peer::PeerProof;
 use duramen_metadata::cluster::NodeReport;
 use duramen_model::NodeId;
@@ -25,7 +26,7 @@ fn a_joining_node_learns_the_names_that_its_peers_certificates_must_have() {
         protocol_max: duramen_model::PROTOCOL,
         labels: BTreeMap::new(),
     };
-    let calls = ControllerPeerClient::new(None, PeerProof::default());
+    let calls = ControllerPeerClient::new(None, PeerProof::default(), FallbackAddresses::default());
     first.until("it accepts the second node", |first| {
         let request = NodeJoinRequest { node: node.clone(), cluster_id: String::new() };
         let response = block_on(calls.join(first.rpc_addr().to_string(), request));

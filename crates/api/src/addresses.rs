@@ -146,6 +146,11 @@ impl Addresses {
         self.members().remove(&node)
     }
 
+    #[doc(hidden)]
+    pub fn presence(&self) -> &PresenceBoard {
+        &self.presence
+    }
+
     /// Returns the cluster's protocol version, or `None` until this node has a catalogue.
     pub fn protocol(&self) -> Option<u32> {
         let catalogue = self.control.catalogue();

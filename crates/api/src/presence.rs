@@ -165,6 +165,23 @@ impl PresenceBoard {
         self.1.borrow().clone()
     }
 
+    /// Replaces the host name in a live node's `rpc_addr` with the IP address from which that node gossips.
+    #[doc(hidden)]
+    pub fn resolve(&self, rpc_addr: &str) -> Option<SocketAddr> {
+        if rpc_addr.parse::<SocketAddr>().is_ok() {
+            return None;
+        }
+        let port = rpc_addr.rsplit_once(':')?.1.parse().ok()?;
+        let presence = self.now();
+        let alive =
+            presence.values().filter(|it| it.rpc_addr == rpc_addr && it.seen == Seen::Alive);
+        // A replaced node counts as alive for a few seconds, beside its successor.
+        let newest = alive.max_by_key(|it| it.told)?;
+        let ip = newest.gossip_addr.parse::<SocketAddr>().ok()?.ip();
+        // A loopback address never moves, and several nodes share it.
+        (!ip.is_loopback()).then_some(SocketAddr::new(ip, port))
+    }
+
     /// Returns gossip's view of a member, or `None` if gossip does not know it.
     pub fn of(&self, node: NodeId) -> Option<Present> {
         self.0.borrow().values().find(|present| present.node == Some(node)).cloned()
@@ -240,5 +257,38 @@ mod tests {
         assert_ne!(presence_checksum(&both(Seen::Alive)), presence_checksum(&alone));
         assert_eq!(presence_checksum(&both(Seen::Dead)), presence_checksum(&alone));
         assert_eq!(presence_checksum(&both(Seen::Left)), presence_checksum(&alone));
+    }
+
+    #[test]
+    fn a_host_name_resolves_to_the_newest_live_node_that_advertises_it() {
+        let nodes = [
+            ("a:8400", "10.0.0.2:8401", 2, Seen::Alive),
+            ("a:8400", "10.0.0.3:8401", 1, Seen::Alive),
+            ("dead:8400", "10.0.0.4:8401", 1, Seen::Dead),
+            ("local:8400", "127.0.0.1:8401", 1, Seen::Alive),
+            ("10.1.0.5:8400", "10.0.0.5:8401", 1, Seen::Alive),
+        ];
+        let presence = nodes.map(|(rpc_addr, gossip_addr, generation, seen)| {
+            let present = Present {
+                uuid: gossip_addr.into(),
+                node: None,
+                cluster_id: String::new(),
+                name: String::new(),
+                rpc_addr: rpc_addr.into(),
+                gossip_addr: gossip_addr.into(),
+                protocol_max: 1,
+                labels: BTreeMap::new(),
+                told: ReportVersion { generation, version: 1 },
+                seen,
+                since: Duration::ZERO,
+            };
+            (present.uuid.clone(), present)
+        });
+        let board = PresenceBoard::default();
+        board.tell(presence.into());
+        assert_eq!(board.resolve("a:8400").unwrap().to_string(), "10.0.0.2:8400");
+        for address in ["dead:8400", "local:8400", "10.1.0.5:8400", "a:1"] {
+            assert_eq!(board.resolve(address), None, "{address}");
+        }
     }
 }

@@ -24,6 +24,7 @@ mod tests;
 use actix::prelude::*;
 use discovery::DiscoveredNode;
 use duramen_api::presence::{PresenceBoard, Seen};
+use duramen_client::wire::dial::{FallbackAddresses, FallbackRoute};
 use duramen_metadata::cluster::{Catalogue, NodeState};
 use duramen_supervision::{ActorEnv, Backoff, ChildSpec, Restart, mail, receives};
 use gate::GossipFilter;
@@ -55,6 +56,17 @@ pub fn spec() -> ChildSpec {
         },
         ..ChildSpec::new("gossip")
     }
+}
+
+/// Returns the addresses at which gossip sees the nodes, for connections to a node whose host name is outdated.
+pub(crate) fn fallback_addresses(board: &PresenceBoard) -> FallbackAddresses {
+    let board = board.clone();
+    FallbackAddresses::new(move |rpc_addr| {
+        let address = board.resolve(rpc_addr)?;
+        let known_nodes =
+            board.now().values().filter_map(|node| board.resolve(&node.rpc_addr)).collect();
+        Some(FallbackRoute { address, known_nodes })
+    })
 }
 
 /// Notifies the actor that gossip's view of the nodes, or the catalogue, has changed. At most one such message is in

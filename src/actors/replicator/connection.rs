@@ -4,6 +4,7 @@
 use super::entry_queue::{FrameLimits, TrafficClass};
 use super::link::{DisconnectReason, PeerLink};
 use super::window::{DeliverySample, SendWindow};
+use crate::actors::membership::fallback_addresses;
 use duramen_api::addresses::NodeLocation;
 use duramen_client::wire::dial::NodeDialOptions;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -63,6 +64,8 @@ impl PeerConnection {
         stall_max: Duration,
     ) -> Result<Self, DisconnectReason> {
         let parts = &*link.parts;
+        let options =
+            NodeDialOptions { fallback: fallback_addresses(parts.addresses.presence()), ..options };
         let tls = parts.tls.as_ref().map(|tls| {
             // While the peer's name is not known, any node's certificate is accepted.
             let name = parts.addresses.name_of(link.peer);

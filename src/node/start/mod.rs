@@ -11,6 +11,7 @@ mod tests;
 use super::{ClusterView, MirrorPlan, Node, Surroundings, housekeeping};
 use crate::actors::compactor::Compactor;
 use crate::actors::log::IoPool;
+use crate::actors::membership::fallback_addresses;
 use crate::actors::replicator::Peers;
 use crate::actors::tiering::SharedObjectStoreHandle;
 use crate::backup::restore::uploads::RestoreStagingArea;
@@ -53,6 +54,7 @@ use arc_swap::ArcSwapOption;
 use duramen_api::control::ControlApi;
 use duramen_api::leadership::Leadership;
 use duramen_api::observe::{LogLevelControl, ObserveApi};
+use duramen_api::presence::PresenceBoard;
 use duramen_frontends::dns::DnsFaults;
 use duramen_frontends::kafka::KafkaFaults;
 use duramen_frontends::peers::connection_pool::PeerConnectionPool;
@@ -263,6 +265,7 @@ impl NodeStartupDeps {
         let peers = Arc::new(Peers::with_memory(memory.peers.clone()));
         let partition_context = SharedReplicaDeps {
             settings: Arc::clone(&settings),
+            presence: PresenceBoard::default(),
             uploads: Arc::new(RestoreStagingArea::new(
                 Arc::clone(&disk),
                 Arc::clone(&space),
@@ -628,8 +631,14 @@ impl NodeStartupDeps {
     }
 }
 
-fn node_links(SharedReplicaDeps { tls, settings, .. }: &SharedReplicaDeps) -> PeerConnectionPool {
-    PeerConnectionPool::new(tls.clone(), peer_proof(settings))
+fn node_links(
+    SharedReplicaDeps { tls, settings, presence, .. }: &SharedReplicaDeps,
+) -> PeerConnectionPool {
+    PeerConnectionPool::with_fallback(
+        tls.clone(),
+        peer_proof(settings),
+        fallback_addresses(presence),
+    )
 }
 
 fn environment(

@@ -1,9 +1,11 @@
 //! Opens outgoing connections for clients and nodes, either in plaintext or over TLS. With TLS, the server's identity
 //! is verified.
 
+pub use super::fallback::{FallbackAddresses, FallbackRoute};
 pub use super::monitored::ConnectionStatus;
 pub use super::timeout_backoff::TimeoutBackoff;
 
+use super::fallback::first_success;
 use super::http2_settings::ENTRIES_MARKER_WINDOW;
 use super::monitored::MonitoredStream;
 use super::read_ahead::ReadAheadStream;
@@ -56,6 +58,8 @@ pub struct NodeDialOptions {
     pub carries_entries: bool,
     /// Receives what is observed on the connection.
     pub status: Arc<ConnectionStatus>,
+    /// Finds the node if its host name does not.
+    pub fallback: FallbackAddresses,
 }
 
 impl NodeDialOptions {
@@ -69,6 +73,7 @@ impl NodeDialOptions {
             upload_max: UPLOAD_MAX,
             carries_entries: false,
             status: Arc::default(),
+            fallback: FallbackAddresses::default(),
         }
     }
 
@@ -178,24 +183,47 @@ async fn open_node_channel(
     Ok(endpoint.origin(origin).connect_with_connector(connector).await?)
 }
 
-/// Tries a host's addresses in order. Each gets a share of the time, so that a dead one does not hide the others.
 async fn connect_tcp(address: &str, options: &NodeDialOptions) -> io::Result<TcpStream> {
+    let fallback = options.fallback.of(address);
+    let by_name = connect_by_name(address, options, fallback.as_ref());
+    let connected = match &fallback {
+        Some(fallback) => {
+            let by_ip = async {
+                timeout(options.connect_max / 2, TcpStream::connect(fallback.address))
+                    .await
+                    .ok()?
+                    .ok()
+            };
+            first_success(by_name, by_ip).await
+        }
+        None => by_name.await,
+    };
+    let stream = connected.inspect_err(|_| options.backoff.reset())?;
+    options.status.is_unreachable.store(false, Ordering::Relaxed);
+    stream.set_nodelay(true)?;
+    Ok(stream)
+}
+
+/// Tries a host's addresses in order. Each gets a share of the time, so that a dead one does not hide the others.
+async fn connect_by_name(
+    address: &str,
+    options: &NodeDialOptions,
+    fallback: Option<&FallbackRoute>,
+) -> io::Result<TcpStream> {
     let candidates: Vec<_> = lookup_host(address.to_owned()).await?.collect();
     let share = options.connect_max / candidates.len().max(1) as u32;
     let mut last_error = io::Error::new(io::ErrorKind::NotFound, "the host has no address");
     options.status.is_unreachable.store(true, Ordering::Relaxed);
     for candidate in candidates {
+        if let Some(fallback) = fallback {
+            fallback.delay_if_reassigned(candidate).await;
+        }
         match timeout(share, TcpStream::connect(candidate)).await {
-            Ok(Ok(stream)) => {
-                options.status.is_unreachable.store(false, Ordering::Relaxed);
-                stream.set_nodelay(true)?;
-                return Ok(stream);
-            }
+            Ok(Ok(stream)) => return Ok(stream),
             Ok(Err(error)) => last_error = error,
             Err(_) => last_error = no_response(share),
         }
     }
-    options.backoff.reset();
     Err(last_error)
 }
 

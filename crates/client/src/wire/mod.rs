@@ -7,6 +7,7 @@ pub mod codec;
 pub mod convert;
 #[doc(hidden)]
 pub mod dial;
+mod fallback;
 #[doc(hidden)]
 pub mod http2_settings;
 mod monitored;

@@ -7,7 +7,9 @@ use super::renewal::CertificateVersion;
 use crate::net::per_thread::PerThread;
 use crate::refusal::Refusal;
 use duramen_client::ClientError;
-use duramen_client::wire::dial::{self, ConnectionStatus, NodeDialOptions, TimeoutBackoff};
+use duramen_client::wire::dial::{
+    self, ConnectionStatus, FallbackAddresses, NodeDialOptions, TimeoutBackoff,
+};
 use duramen_client::wire::peer::PeerProof;
 use duramen_guards::tls::ClientTls;
 use duramen_model::with_causes;
@@ -105,18 +107,30 @@ struct PeerPoolState {
     backoffs: Mutex<BTreeMap<String, TimeoutBackoff>>,
     tls: Option<ClientTls>,
     proof: PeerProof,
+    fallback: FallbackAddresses,
 }
 
 impl PeerConnectionPool {
     /// Creates a pool that connects over TLS if `tls` is given. This node authenticates with its certificate or with
     /// `proof`, which makes other nodes trust the client names in its requests.
     pub fn new(tls: Option<ClientTls>, proof: PeerProof) -> Self {
+        Self::with_fallback(tls, proof, FallbackAddresses::default())
+    }
+
+    /// Like [`PeerConnectionPool::new`], but also reaches nodes whose host names are outdated.
+    #[doc(hidden)]
+    pub fn with_fallback(
+        tls: Option<ClientTls>,
+        proof: PeerProof,
+        fallback: FallbackAddresses,
+    ) -> Self {
         Self(Arc::new(PeerPoolState {
             channels: PerThread::default(),
             certificates: PerThread::default(),
             backoffs: Mutex::default(),
             tls,
             proof,
+            fallback,
         }))
     }
 
@@ -191,6 +205,7 @@ impl PeerConnectionPool {
         address: &str,
         options: NodeDialOptions,
     ) -> Result<Channel, String> {
+        let options = NodeDialOptions { fallback: self.0.fallback.clone(), ..options };
         let channel = dial::to_node_with(address, self.0.tls.as_ref(), options).await;
         channel.map_err(|error| match error {
             ClientError::Unavailable { source, .. } => with_causes(&*source),
