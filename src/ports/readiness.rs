@@ -1,5 +1,4 @@
-//! Computes the node's readiness for health probes. It sends no message to any actor, so it works even while a shard
-//! thread hangs.
+//! Computes the node's readiness for health probes. It works even while a shard thread hangs.
 
 use crate::replicas::group_health::RaftGroupHealth;
 use crate::replicas::{LocalReplica, LocalReplicaRegistry};
@@ -8,6 +7,7 @@ use duramen_api::readiness::{ReadinessReporter, SubsystemReadiness, SubsystemSta
 use duramen_metadata::cluster::NodeState;
 use duramen_model::GroupId;
 use duramen_supervision::{State, TreeHandle, TreeStatus};
+use futures_util::future::BoxFuture;
 use std::time::Duration;
 
 /// How long after startup a node without a current catalogue reports itself as not ready.
@@ -161,6 +161,10 @@ impl ReadinessReporter for NodeReadiness {
         self.worst_allowed(conditions) != SubsystemReadiness::NotReady
             && self.catalogue_condition() != SubsystemReadiness::NotReady
             && self.non_member_reason().is_none()
+    }
+
+    fn check_caught_up(&self) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(self.groups.startup_sync.check(&self.groups, &self.partitions))
     }
 }
 

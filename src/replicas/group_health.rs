@@ -1,6 +1,7 @@
 //! The health of the Raft groups that have a replica on this node: which nodes vote, which of them are reachable, and
 //! how long there has been no leader. Sends no message to any actor.
 
+use super::startup_sync::StartupSync;
 use crate::diagnosis::explain::{GroupFacts, RaftGroupProblem, group_problem};
 use crate::partition::handle::PartitionHandle;
 use crate::replicas::LocalReplica;
@@ -18,6 +19,7 @@ pub(crate) struct RaftGroupHealth {
     /// Whether, at startup, the node was not a member of a cluster and was not configured to join one. Such a node has
     /// no existing catalogue to catch up with.
     pub is_new: bool,
+    pub startup_sync: Arc<StartupSync>,
     /// This node's replica of the controller's Raft group, set once it has started.
     pub controller: Arc<OnceLock<PartitionHandle>>,
 }

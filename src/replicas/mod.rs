@@ -23,6 +23,7 @@ mod registry;
 pub(crate) mod rollback;
 pub(crate) mod shards;
 mod slots;
+pub(crate) mod startup_sync;
 mod tables;
 pub(crate) mod tombstones;
 pub(crate) mod topic_settings;

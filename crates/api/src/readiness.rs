@@ -1,5 +1,7 @@
 //! A node's report about itself: its identity, and the condition of each of its subsystems.
 
+use futures_util::future::BoxFuture;
+
 #[doc(hidden)]
 pub use crate::deprecated::readiness::*;
 
@@ -60,5 +62,12 @@ pub trait ReadinessReporter: Send + Sync + 'static {
     /// Returns whether the node can serve requests at all. Called many times per second.
     fn is_ready(&self) -> bool {
         self.readiness().iter().all(|part| part.condition != SubsystemReadiness::NotReady)
+    }
+
+    /// Checks whether the node's replicas have caught up since it started. The error gives the reason if not. Unlike the
+    /// other methods, this one calls actors, but it resolves within a second.
+    #[doc(hidden)]
+    fn check_caught_up(&self) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async { Ok(()) })
     }
 }

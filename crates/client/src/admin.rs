@@ -36,8 +36,15 @@ impl Client {
     /// # Errors
     /// Fails if the node cannot be reached.
     pub async fn is_ready(&self) -> Result<bool, ClientError> {
+        self.is_serving("").await
+    }
+
+    /// Like [`Client::is_ready`], for a named service.
+    #[doc(hidden)]
+    pub async fn is_serving(&self, service: &str) -> Result<bool, ClientError> {
         let mut grpc = HealthClient::new(self.channel.clone());
-        let checked = grpc.check(self.request(HealthCheckRequest::default())).await;
+        let checked =
+            grpc.check(self.request(HealthCheckRequest { service: service.into() })).await;
         Ok(self.unwrap_response(checked)?.status() == ServingStatus::Serving)
     }
 

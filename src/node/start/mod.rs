@@ -44,6 +44,7 @@ use crate::ports::{
 use crate::replicas::group_health::RaftGroupHealth;
 use crate::replicas::partition::{SharedReplicaDeps, log_options};
 use crate::replicas::shards::NodeShardThreads;
+use crate::replicas::startup_sync::StartupSync;
 use crate::replicas::topics::NodeTopicService;
 use crate::replicas::{LocalReplicaRegistry, Partitions, journal, plugins, reconcile, rollback};
 use crate::security::AccessControlManager;
@@ -100,6 +101,7 @@ struct NodeStartupDeps {
     kafka_advertised: Arc<ArcSwapOption<String>>,
     /// Whether the node is not a member of a cluster yet and is not configured to join one.
     is_new: bool,
+    startup_sync: Arc<StartupSync>,
 }
 
 impl Node {
@@ -306,6 +308,7 @@ impl NodeStartupDeps {
             links: node_links(&partition_context),
             kafka_advertised: Arc::new(ArcSwapOption::from_pointee(advertised)),
             limits: NodeWideRequestLimits::new(&settings, &memory, &clock),
+            startup_sync: Arc::new(StartupSync::new(data_dir.cluster().is_none())),
             is_new: data_dir.cluster().is_none() && !settings.gossip.joins(),
             settings,
             data_dir,
@@ -445,6 +448,7 @@ impl NodeStartupDeps {
             view: view.clone(),
             clock: Arc::clone(&self.clock),
             is_new: self.is_new,
+            startup_sync: Arc::clone(&self.startup_sync),
             controller: Arc::clone(&cluster.controller),
         }
     }

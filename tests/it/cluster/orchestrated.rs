@@ -3,7 +3,10 @@
 use super::{small, status};
 use crate::harness::binary::{Binary, http, run};
 use crate::harness::settle::until_settled;
-use duramen::testing::{Cluster, until};
+use duramen::model::NodeId;
+use duramen::testing::{Cluster, block_on, until};
+use duramen::wire::pb::duramen::v1::RemoveNodeRequest;
+use duramen_sim::simulate;
 use std::fs;
 
 #[test]
@@ -34,11 +37,12 @@ fn founders_form_one_cluster_and_the_first_founds_no_other_after_it_lost_its_dis
     let c = start("c", "c", join);
     until("all are ready", || [&a, &b, &c].iter().all(|node| health(node, &[])));
     until_settled(&[&a.rpc, &b.rpc, &c.rpc]);
+    until("all have caught up", || [&a, &b, &c].iter().all(|node| health(node, &["--caught-up"])));
 
     a.kill();
     let a = start("a", "empty", join);
     until("a is refused", || logged("empty", "the name a belongs to node").is_some());
-    assert!(!health(&a, &[]));
+    assert!(!health(&a, &[]) && !health(&a, &["--caught-up"]));
     until("its old self is removed", || {
         run(&["node", "remove", "1", "--addr", &b.rpc], b"").status.success()
     });
@@ -99,4 +103,50 @@ fn explain_passes_over_an_address_that_never_answers() {
     let output = run(&["explain", "node", "--addr", &both], b"");
     let note = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success() && note.contains("does not respond"), "{note}");
+}
+
+fn probe(cluster: &Cluster, node: usize, path: &str) -> bool {
+    http(&cluster.node(node).http_addr().to_string(), "GET", path, "").0 == 200
+}
+
+#[test]
+fn a_restarted_node_catches_up_with_a_majority_and_then_stays_ready_without_one() {
+    simulate(|| {
+        let mut cluster = Cluster::start(3);
+        cluster.create_topic("pairs", 3, 2);
+        for node in 1..=3 {
+            cluster.stop_node(node);
+        }
+        cluster.restart_unsettled(1);
+        cluster.until("it is ready", |cluster| probe(cluster, 1, "/readyz"));
+        assert!(!probe(&cluster, 1, "/readyz?caught_up"));
+        cluster.restart_unsettled(2);
+        cluster.until("it has caught up", |cluster| probe(cluster, 1, "/readyz?caught_up"));
+        cluster.crash(2);
+        assert!(probe(&cluster, 1, "/readyz?caught_up"));
+    });
+}
+
+#[test]
+fn a_replacement_has_not_caught_up_until_it_holds_the_lost_replicas() {
+    simulate(|| {
+        let mut cluster = Cluster::start(3);
+        cluster.crash(3);
+        let new = cluster.admit(cluster.builder().start());
+        cluster.until("it is ready, and misses the lost node", |cluster| {
+            let view = cluster.node(new).cluster();
+            probe(cluster, new, "/readyz")
+                && !view.alive(&view.control.catalogue()).contains(&NodeId(3))
+        });
+        assert!(!probe(&cluster, new, "/readyz?caught_up"));
+        cluster.until("the lost node is removed", |cluster| {
+            let request = RemoveNodeRequest { node: "n3".into(), force: false };
+            block_on(cluster.admin(1).remove_node(request)).is_ok()
+        });
+        cluster.until("it has caught up", |cluster| probe(cluster, new, "/readyz?caught_up"));
+        let catalogue = cluster.node(new).cluster().control.catalogue();
+        for (.., placement) in catalogue.partitions() {
+            assert!(placement.voters().any(|voter| voter.node() == NodeId(4)), "{placement:?}");
+        }
+    });
 }

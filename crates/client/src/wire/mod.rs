@@ -24,6 +24,10 @@ mod timeout_backoff;
 pub(crate) mod tls_rejection;
 mod unary;
 
+/// The name under which the gRPC health service reports whether a node is ready and has caught up since it started.
+#[doc(hidden)]
+pub const CAUGHT_UP_SERVICE: &str = "caught_up";
+
 /// Generated from `proto/`.
 #[allow(missing_docs, clippy::all, clippy::pedantic)]
 pub mod pb {

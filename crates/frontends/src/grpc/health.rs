@@ -3,8 +3,10 @@
 use super::{GrpcResponseStream, GrpcResult};
 use crate::net::drain::GracefulShutdownSignal;
 use duramen_api::readiness::ReadinessReporter;
+use duramen_client::wire::CAUGHT_UP_SERVICE;
 use futures_util::StreamExt;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Code, Request, Response};
 use tonic_health::ServingStatus;
@@ -56,10 +58,11 @@ impl HealthStatusHandle {
     /// Returns the gRPC health service.
     pub(super) fn service(
         &self,
+        readiness: Arc<dyn ReadinessReporter>,
         drain: GracefulShutdownSignal,
     ) -> HealthServer<impl Health + use<>> {
         let inner = HealthService::from_health_reporter(self.0.clone());
-        HealthServer::new(SpecCompliantHealthService { inner, drain })
+        HealthServer::new(SpecCompliantHealthService { inner, readiness, drain })
     }
 }
 
@@ -67,6 +70,7 @@ impl HealthStatusHandle {
 /// clients retry. The health protocol instead requires sending `SERVICE_UNKNOWN` and keeping the call open.
 struct SpecCompliantHealthService {
     inner: HealthService,
+    readiness: Arc<dyn ReadinessReporter>,
     drain: GracefulShutdownSignal,
 }
 
@@ -75,7 +79,14 @@ impl Health for SpecCompliantHealthService {
     type WatchStream = GrpcResponseStream<HealthCheckResponse>;
 
     async fn check(&self, request: Request<HealthCheckRequest>) -> GrpcResult<HealthCheckResponse> {
-        self.inner.check(request).await
+        if request.get_ref().service != CAUGHT_UP_SERVICE {
+            return self.inner.check(request).await;
+        }
+        let mut response = self.inner.check(Request::new(HealthCheckRequest::default())).await?;
+        if self.readiness.check_caught_up().await.is_err() {
+            response.get_mut().status = Serving::NotServing as i32;
+        }
+        Ok(response)
     }
 
     async fn watch(&self, request: Request<HealthCheckRequest>) -> GrpcResult<Self::WatchStream> {

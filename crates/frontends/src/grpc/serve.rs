@@ -258,7 +258,7 @@ impl GrpcFrontend {
         };
         let proven = "the descriptors are built into the binary, and a test decodes them";
         self.for_clients(drain)
-            .with(Some(health.service(drain.clone())))
+            .with(Some(health.service(Arc::clone(&self.backend.readiness), drain.clone())))
             .with(Some(reflection().build_v1().expect(proven)))
             .with(Some(reflection().build_v1alpha().expect(proven)))
             .with(self.peer.clone().map(|peer| peer.serve(drain.clone())))

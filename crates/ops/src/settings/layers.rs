@@ -23,7 +23,7 @@ pub const CLIENTS_VARIABLE: &str = "DURAMEN_ADDR";
 /// Without [`CLIENTS_VARIABLE`], client commands connect there too.
 pub const SERVERS_VARIABLE: &str = "DURAMEN_RPC_ADDR";
 /// The `DURAMEN_` variables that only client commands use, and that a node therefore ignores.
-const CLIENT_VARIABLES: [&str; 8] = [
+const CLIENT_VARIABLES: [&str; 9] = [
     CLIENTS_VARIABLE,
     "DURAMEN_TOKEN",
     "DURAMEN_TOKEN_FILE",
@@ -32,6 +32,7 @@ const CLIENT_VARIABLES: [&str; 8] = [
     "DURAMEN_PASSWORD_FILE",
     "DURAMEN_URL",
     "DURAMEN_REGISTRY_AUTH",
+    "DURAMEN_HEALTH_CAUGHT_UP",
 ];
 /// The variable that turns unknown `DURAMEN_*` variables from a warning into an error. Test fixtures set it, because
 /// nobody reads the warnings in their logs. It is a variable rather than a flag, because older releases would refuse to
