@@ -22,7 +22,8 @@ pub struct HealthArgs {
 /// Checks whether the node is ready and prints the result.
 pub fn run(args: &HealthArgs) -> Result<(), Failure> {
     let service = if args.caught_up && !args.live { CAUGHT_UP_SERVICE } else { "" };
-    let is_ready = block_on(async { Ok(args.node.first().await?.is_serving(service).await?) })?;
+    let node = args.node.clone().allowing_node_certificate();
+    let is_ready = block_on(async { Ok(node.first().await?.is_serving(service).await?) })?;
     if is_ready {
         return stdout::write_text("ready\n");
     }

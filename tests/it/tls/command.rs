@@ -427,3 +427,20 @@ fn a_client_with_a_certificate_can_measure_a_node_within_tls() {
     // The control: without the certificate it fails.
     assert!(!run(&bench, b"").status.success());
 }
+
+#[test]
+fn a_health_check_needs_only_the_files_of_its_node() {
+    let directory = tempfile::tempdir().unwrap();
+    let dir = directory.path().join("tls");
+    let at = dir.to_str().unwrap();
+    duramen(&["tls", "init", "--dir", at, "--node-name", "n1"], b"");
+    std::fs::remove_file(dir.join("client.pem")).unwrap();
+    let node = Binary::start_logging_to(
+        &directory.path().join("data"),
+        &["--tls-dir", at, "--node-name", "n1"],
+        std::fs::File::create(directory.path().join("log")).unwrap(),
+    );
+    until("the check succeeds", || {
+        run(&["health", "--addr", &node.rpc, "--tls-dir", at], b"").status.success()
+    });
+}

@@ -200,6 +200,11 @@ impl ClusterAddress {
         self.addr.truncate(1);
     }
 
+    /// Falls back to the node's certificate if the TLS directory has none for a client.
+    pub(crate) fn allowing_node_certificate(self) -> Self {
+        Self { secure: self.secure.allowing_node_certificate(), ..self }
+    }
+
     /// Asks the nodes to record the appends of this command in their audit logs.
     pub fn request_audit(&mut self) {
         self.secure.is_audited = true;

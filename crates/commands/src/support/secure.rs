@@ -43,6 +43,12 @@ impl ClientArgs {
         Ok(ClientOptions { tls, token, ..ClientOptions::default() })
     }
 
+    /// Lets a probe that runs beside a node authenticate with that node's certificate.
+    pub(crate) fn allowing_node_certificate(mut self) -> Self {
+        self.tls.allows_node_certificate = true;
+        self
+    }
+
     /// Returns the same credentials for child processes, which inherit the environment.
     ///
     /// The children read token and certificate files themselves, so they pick up renewed files. A password is read
@@ -51,7 +57,7 @@ impl ClientArgs {
     /// # Errors
     /// Fails if a file is missing or invalid, or if a user is given without a password.
     pub fn for_children(&self) -> Result<ChildProcessCredentials, Failure> {
-        let TlsArgs { tls_dir, ca, cert, key } = &self.tls;
+        let TlsArgs { tls_dir, ca, cert, key, .. } = &self.tls;
         let token_file = &self.token.token_file;
         let files = [
             ("tls-dir", tls_dir),
@@ -122,6 +128,9 @@ struct TlsArgs {
     /// The client certificate's private key [default: client-key.pem in --tls-dir].
     #[arg(long, value_name = "FILE", requires = "cert", value_parser = path())]
     key: Option<PathBuf>,
+    /// Whether the node's certificate is used if the directory has none for a client.
+    #[arg(skip)]
+    allows_node_certificate: bool,
 }
 
 impl TlsArgs {
@@ -131,7 +140,7 @@ impl TlsArgs {
     /// # Errors
     /// Fails if a file is missing or invalid.
     pub fn tls(&self, has_name: bool) -> Result<Option<ClientTls>, Failure> {
-        let Self { tls_dir, ca, cert, key } = self;
+        let Self { tls_dir, ca, cert, key, allows_node_certificate } = self;
         let named = variable_path("DURAMEN_TLS_DIR")?;
         // If --ca overrides the CA in DURAMEN_TLS_DIR, the revocation list in that directory does not apply.
         let is_other_ca = tls_dir.is_none() && ca.is_some();
@@ -139,7 +148,12 @@ impl TlsArgs {
         if tls_dir.is_none() && ca.is_none() && cert.is_none() {
             return Ok(None);
         }
-        let mut files = TlsFiles::in_dir(tls_dir.map_or(".".as_ref(), PathBuf::as_path), "client");
+        let directory = tls_dir.map_or(".".as_ref(), PathBuf::as_path);
+        let mut files = TlsFiles::in_dir(directory, "client");
+        let of_node = TlsFiles::in_dir(directory, "node");
+        if *allows_node_certificate && !has_name && !files.cert.exists() && of_node.cert.exists() {
+            files = of_node;
+        }
         if is_other_ca {
             files.crl = None;
         }
