@@ -127,9 +127,10 @@ impl TlsFiles {
     /// Checks the permissions of the private key file. If users other than its owner have access, returns a warning
     /// that says how to fix that. This does blocking file I/O.
     pub fn open_key(&self) -> Option<String> {
-        let mode = std::fs::metadata(&self.key).ok()?.permissions().mode() & 0o777;
+        let metadata = std::fs::metadata(&self.key).ok()?;
+        let mode = metadata.permissions().mode() & 0o777;
         let key = self.key.display();
-        (mode & 0o077 != 0)
+        is_exposed(mode, metadata.uid())
             .then(|| format!("{key}: others may read it (mode {mode:o}); chmod 600 {key}"))
     }
 
@@ -180,4 +181,23 @@ pub(super) fn read(file: &Path) -> Result<Vec<u8>, TlsError> {
         return Err(TlsError::content(file, "it is larger than 4MiB; expected PEM text"));
     }
     Ok(bytes)
+}
+
+/// Returns whether a key's permissions are wider than needed. Kubernetes mounts secrets read-only with root as their
+/// owner, so a node can read them only through its group.
+fn is_exposed(mode: u32, owner: u32) -> bool {
+    let is_mounted_secret = owner == 0 && mode == 0o440;
+    mode & 0o077 != 0 && !is_mounted_secret
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_exposed;
+
+    #[test]
+    fn a_secret_that_kubernetes_mounts_is_not_exposed() {
+        assert!(!is_exposed(0o440, 0));
+        assert!(is_exposed(0o444, 0));
+        assert!(is_exposed(0o440, 1000));
+    }
 }
