@@ -1,6 +1,6 @@
-//! A node does not start on files that another user has left. The test changes users, which takes root.
+//! A node does not start on files that another user has left. The tests change users, which takes root.
 
-use crate::harness::binary::{Binary, EXE, serve};
+use crate::harness::binary::{Binary, EXE, run, serve};
 use crate::harness::skip::skip;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
@@ -39,4 +39,25 @@ fn a_node_names_the_owner_of_a_file_that_it_cannot_write() {
     }
     assert!(give_to_nobody());
     Binary::start_as(&data_dir, as_nobody().stderr(Stdio::null()));
+}
+
+#[test]
+fn a_restore_by_root_belongs_to_the_owner_of_the_directory() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name).to_str().unwrap().to_owned();
+    std::fs::create_dir(path("restored")).unwrap();
+    if std::os::unix::fs::chown(path("restored"), Some(NOBODY), Some(NOBODY)).is_err() {
+        return skip("ownership", "the permission to change a file's owner");
+    }
+    let node = Binary::start(&directory.path().join("data"));
+    let succeeds = |arguments: &[&str]| {
+        let output = run(arguments, b"");
+        assert!(output.status.success(), "{output:?}");
+    };
+    succeeds(&["produce", "log", "one", "--addr", &node.rpc]);
+    succeeds(&["backup", "create", &path("backups"), "--addr", &node.rpc]);
+    succeeds(&["restore", &path("backups"), "--data-dir", &path("restored")]);
+    let found =
+        Command::new("find").arg(path("restored")).args(["-user", "root"]).output().unwrap();
+    assert!(found.status.success() && found.stdout.is_empty(), "{found:?}");
 }

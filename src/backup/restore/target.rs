@@ -9,10 +9,12 @@ use crate::log::disk::{Disk, RealDisk};
 use crate::replicas::files::{CONTROLLER, PARTITIONS};
 use crate::security::ACCESS_MARKER_FILE;
 use duramen_ops::data_dir::{DataDirError, STANDBY, UNFINISHED, sync_directory};
-use rustix::fs::{FlockOperation, flock};
+use rustix::fs::{Dir, FlockOperation, Mode, OFlags, flock, openat};
+use rustix::process::geteuid;
+use std::ffi::{CStr, CString};
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 
 pub(super) const LOCK: &str = "LOCK";
@@ -90,6 +92,7 @@ impl TargetDirectory {
 
     /// Durably moves the restored files from the staging directory into the data directory.
     pub fn publish(self, after_step: &dyn Fn()) -> Result<(), RestoreError> {
+        self.inherit_owner().map_err(io_error_at(&self.path))?;
         let staging = self.staging();
         for name in MOVED_ENTRIES.into_iter().chain([VERSION]) {
             if name == ACCESS_MARKER_FILE
@@ -103,6 +106,18 @@ impl TargetDirectory {
         }
         // A failure to remove the staging directory is harmless. It holds only a lock file, and nodes ignore it.
         let _ = fs::remove_dir_all(staging);
+        Ok(())
+    }
+
+    /// Gives the files that root has restored to the owner of the data directory, who will run the node.
+    fn inherit_owner(&self) -> io::Result<()> {
+        let directory = fs::metadata(&self.path)?;
+        if geteuid().is_root() && directory.uid() != 0 {
+            let parent = File::open(&self.path)?;
+            for name in [LOCK, UNFINISHED] {
+                change_owner(&parent, &CString::new(name)?, &directory)?;
+            }
+        }
         Ok(())
     }
 
@@ -130,6 +145,25 @@ impl Drop for TargetDirectory {
         // Unlock explicitly. Closing the file would not release the lock if a child process that another thread is
         // spawning has briefly inherited the descriptor.
         let _ = flock(&self.lock, FlockOperation::Unlock);
+    }
+}
+
+/// Gives a tree the owner and group of `model`. It follows no link, because that owner could have planted one.
+fn change_owner(parent: &File, name: &CStr, model: &fs::Metadata) -> io::Result<()> {
+    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let file = File::from(openat(parent, name, flags, Mode::empty())?);
+    if file.metadata()?.is_dir() {
+        for entry in Dir::read_from(&file)? {
+            let entry = entry?;
+            if !matches!(entry.file_name().to_bytes(), b"." | b"..") {
+                change_owner(&file, entry.file_name(), model)?;
+            }
+        }
+    }
+    match fchown(&file, Some(model.uid()), Some(model.gid())) {
+        // A container's root may lack the capability. A node that cannot use the files explains that at its start.
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
+        outcome => outcome,
     }
 }
 
