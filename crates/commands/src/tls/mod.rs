@@ -1,5 +1,6 @@
 //! `duramen tls`: creates, shows, checks and revokes certificates for nodes and clients.
 
+mod copy;
 mod inspect;
 pub(crate) mod issue;
 
@@ -47,6 +48,9 @@ enum TlsCommand {
     Verify(VerifyArgs),
     /// Revoke certificates: nodes reject them and close their connections.
     Revoke(RevokeArgs),
+    /// Copy a node's TLS files to another directory, for the Helm chart.
+    #[command(hide = true)]
+    Copy(copy::CopyArgs),
 }
 
 #[derive(Debug, Args)]
@@ -140,6 +144,7 @@ pub fn run(args: TlsArgs) -> Result<(), Failure> {
         TlsCommand::Client(args) => issue::client(args),
         TlsCommand::Node(args) => issue::node(args),
         TlsCommand::Revoke(args) => issue::revoke(&args),
+        TlsCommand::Copy(args) => copy::run(&args),
         TlsCommand::Show(args) => inspect::show(&args),
         TlsCommand::Verify(args) => inspect::verify(&args),
     }
