@@ -3,6 +3,7 @@
 use crate::cluster::nodes_table;
 use crate::support::admin::ClusterCommonArgs;
 use crate::support::consent::UserConfirmation;
+use crate::support::hook::UpgradeHookArgs;
 use crate::{Failure, FailureClass};
 use clap::{Args, Subcommand};
 use duramen_client::wire::notes::replica_shortage;
@@ -68,6 +69,8 @@ struct NodeKeepArgs {
     /// The names of all nodes to keep.
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
+    #[command(flatten)]
+    hook: UpgradeHookArgs,
     /// Fail if too few nodes would remain for a topic's replication factor, instead of warning.
     #[arg(long)]
     require_replicas: bool,
@@ -168,7 +171,10 @@ pub fn run(args: NodeArgs) -> Result<(), Failure> {
 
 impl NodeKeepArgs {
     fn run(&self) -> Result<(), Failure> {
-        let Self { names, require_replicas, yes, common } = self;
+        let Self { names, hook, require_replicas, yes, common } = self;
+        if hook.is_skipped() {
+            return Ok(());
+        }
         // List the topics first, to make sure that the node has the cluster's metadata. The status request alone would
         // succeed even on a node that knows only some of the members so far.
         let mut status = common.request_blocking(async |admin| {

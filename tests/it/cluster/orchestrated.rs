@@ -150,3 +150,18 @@ fn a_replacement_has_not_caught_up_until_it_holds_the_lost_replicas() {
         }
     });
 }
+
+#[test]
+fn the_upgrade_hooks_do_nothing_only_before_the_first_installation() {
+    let directory = tempfile::tempdir().unwrap();
+    for command in [&["node", "keep", "n1"][..], &["cluster", "health"]] {
+        for (marker, is_skipped) in [("missing", true), (".", false)] {
+            let marker = directory.path().join(marker);
+            // Without certificates in this directory, a command that runs fails before it connects.
+            let tls_dir = directory.path().to_str().unwrap();
+            let flags = ["--installation-marker", marker.to_str().unwrap(), "--tls-dir", tls_dir];
+            let output = run(&[command, &flags].concat(), b"");
+            assert_eq!(output.status.success(), is_skipped, "{output:?}");
+        }
+    }
+}

@@ -10,6 +10,7 @@ pub mod command_span;
 pub mod consent;
 pub mod duration;
 pub mod exit;
+pub(crate) mod hook;
 pub mod members;
 pub(crate) mod names;
 pub(crate) mod observer;

@@ -10,6 +10,7 @@ mod zones;
 pub(super) use summary::ClusterHealthSummary;
 
 use crate::support::admin::ClusterCommonArgs;
+use crate::support::hook::UpgradeHookArgs;
 use crate::support::members::ClusterMembersClient;
 use crate::support::shape::json_line;
 use crate::support::stdout;
@@ -37,11 +38,16 @@ pub(super) struct ClusterHealthArgs {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     nodes: Option<u16>,
     #[command(flatten)]
+    hook: UpgradeHookArgs,
+    #[command(flatten)]
     common: ClusterCommonArgs,
 }
 
 impl ClusterHealthArgs {
     pub(super) async fn run(&self) -> Result<(), Failure> {
+        if self.hook.is_skipped() {
+            return Ok(());
+        }
         if !self.watch && !self.exit_when_healthy {
             let summary = self.fetch_summary().await?;
             self.print(&summary)?;
