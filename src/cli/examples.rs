@@ -258,6 +258,7 @@ const EXAMPLES: &[(&str, &str)] = &[
         "recover",
         "\
   duramen recover old --data-dir new                    shows possible data loss, then prompts
+  duramen recover n1 n2 n6 --data-dir new               uses the best replica of each partition
   duramen recover old --data-dir new --store s3://bucket/tier --yes",
     ),
     (

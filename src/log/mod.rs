@@ -94,7 +94,9 @@ pub use entry::{
 pub use error::LogError;
 pub(crate) use error::is_full;
 pub use local::Local;
-pub(crate) use local::{LocalRecordReader, LogAndColdFileReader, LogOrColdFileReadError};
+pub(crate) use local::{
+    LocalRecordReader, LocallyReadBatches, LogAndColdFileReader, LogOrColdFileReadError,
+};
 pub use options::LogOptions;
 #[doc(hidden)]
 pub(crate) use space::FreeSpaceWaiter;

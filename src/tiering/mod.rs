@@ -28,6 +28,7 @@ pub use floor::{read_floor, save_floor};
 pub use listing::{PartitionObjectListing, TieredRetentionLimits};
 pub(crate) use marker::ObjectStoreIdentityMarker;
 pub use object::{TieredObject, conflict_name, partition_prefix, start_name};
+pub(crate) use objects::{check_marker, list_twice};
 pub use objects::{copy_partition, list_again, list_objects, stored_end};
 pub(crate) use replica::{ReplicaTieringDeps, TieredReplica};
 pub use state::{ReplicaTieringState, TieringDiagnosticEvent, TopicTieringSettings};

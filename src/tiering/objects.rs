@@ -1,9 +1,28 @@
 //! Lists a partition's objects, and copies them to another cluster's prefix.
 
-use crate::tiering::{PartitionObjectListing, partition_prefix, start_name};
+use crate::tiering::{
+    ObjectStoreIdentityMarker, PartitionObjectListing, partition_prefix, start_name,
+};
 use bytes::Bytes;
+use duramen_metadata::cluster::Catalogue;
 use duramen_model::{GroupId, Offset};
 use duramen_store::{Store, StoreError};
+
+/// Checks that the object store belongs to the cluster. A wrong store would appear empty, and a recovery would silently
+/// omit all tiered records. `setting` names the source of the store's URL.
+pub(crate) async fn check_marker(
+    store: &Store,
+    catalogue: &Catalogue,
+    setting: &'static str,
+) -> Result<(), StoreError> {
+    let Some(id) = catalogue.store_marker() else { return Ok(()) };
+    let marker = ObjectStoreIdentityMarker::new(&catalogue.cluster_id, id);
+    if marker.is_in(store).await? {
+        Ok(())
+    } else {
+        Err(StoreError::invalid(setting, marker.missing_marker_message(store)))
+    }
+}
 
 /// Lists the objects of a partition.
 ///
@@ -55,7 +74,7 @@ fn listing_of(prefix: &str, listed: &[duramen_store::Object]) -> PartitionObject
 
 /// Lists a partition's objects twice, to detect an incomplete listing. Returns the second listing after checking it
 /// against the first.
-async fn list_twice(
+pub(crate) async fn list_twice(
     store: &Store,
     cluster_id: &str,
     group: GroupId,

@@ -1,38 +1,28 @@
-//! Builds a new node's data directory from a survivor: a stopped node of a cluster that has lost its majority. The
-//! survivor's files are never modified.
+//! Builds a new node's data directory from survivors: stopped nodes of a cluster that has lost its majority. The
+//! catalogue and each partition come from the survivor with the most up-to-date log.
 
 use super::catalogue::keeps_records;
+use super::gap::first_new_offset;
 use super::node::{ClusterMetadataToRestore, DataDirBuilder};
 use super::offset_corrections::{CommittedOffsetCorrections, TopicEndOffsets};
 use super::old_log::SurvivingReplicaLog;
-use super::overlay::CopyOnWriteDisk;
 use super::parallel::{WAITING_THREADS, in_parallel};
-use super::replica::RestoredReplicaBuilder;
-use super::target::{LOCK, io_error_at};
+use super::survivor_dir::{SurvivingMetadata, SurvivorDirectory, unreadable};
+use super::target::io_error_at;
 use super::{LoweredPosition, OnProgress, RestoreError, Restored, RestoredAccess};
 use crate::backup::SettingsAccess;
-use crate::log::LogError;
-use crate::log::batch::{self, BatchLimits};
-use crate::log::cold::ColdFileEncoder;
-use crate::log::journal::{JournalFiles, LogKey};
-use crate::replicas::files::{CONTROLLER, PARTITIONS, ReplicaIdentityFile};
 use crate::security::ACCESS_MARKER_FILE;
 use crate::tiering;
-use duramen_metadata::cluster::{Catalogue, CatalogueLogReplayer, ReplicaState, Topic, Users};
-use duramen_model::{GroupId, NodeId, Offset, ReplicaId, Term, TopicName};
-use duramen_ops::data_dir;
+use duramen_metadata::cluster::{Catalogue, ReplicaState, Topic, Users};
+use duramen_model::{Clock, GroupId, NodeId, Offset, SystemClock, Term, TopicName};
 use duramen_services::groups;
 use duramen_store::{Store, StoreError};
 use parking_lot::Mutex;
-use rustix::fs::{FlockOperation, flock};
 use serde::Serialize;
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::path::{Path, PathBuf};
 use tokio::runtime::Handle;
 
-/// The target size of a new cold file. Each file is built in memory.
-const FILE_BYTES: u64 = 32 << 20;
 /// The maximum number of partitions that are copied concurrently.
 const CONCURRENT_COPIES_MAX: usize = 4;
 
@@ -40,12 +30,12 @@ const CONCURRENT_COPIES_MAX: usize = 4;
 /// must drive that runtime.
 pub type Tier<'t> = Option<(&'t Store, &'t Handle)>;
 
-/// A report of the data that can be recovered from a cluster's surviving node, and of what may be missing.
+/// A report of the data that can be recovered from a cluster's surviving nodes, and of what may be missing.
 #[derive(Debug, Default, Serialize)]
 pub struct Findings {
     /// The id of the survivor's cluster.
     pub cluster_id: String,
-    /// The survivor's node name in that cluster.
+    /// The name of the survivor whose catalogue is used.
     pub node: String,
     /// The partitions whose records a recovery would keep.
     pub partitions: Vec<FoundPartition>,
@@ -53,7 +43,7 @@ pub struct Findings {
     pub lowered_positions: Vec<LoweredPosition>,
 }
 
-/// The state of one partition in the surviving node's data directory.
+/// The state of one partition's best surviving replica.
 #[derive(Debug, Serialize)]
 pub struct FoundPartition {
     /// The topic name.
@@ -62,8 +52,10 @@ pub struct FoundPartition {
     pub partition: u32,
     /// The service that keeps its state in the topic, if any.
     pub service: Option<String>,
-    /// Whether the surviving node has a replica. If not, the recovered partition has only its tiered records, if any.
+    /// Whether a surviving node has a replica. If not, the recovered partition has only its tiered records, if any.
     pub is_here: bool,
+    /// The name of the node whose replica is used.
+    pub survivor: Option<String>,
     /// Whether the survivor's replica was still catching up.
     pub was_joining: bool,
     /// The other nodes that had a replica.
@@ -72,6 +64,8 @@ pub struct FoundPartition {
     pub start: u64,
     /// The offset after the last record on the surviving node or in the object store, whichever is higher.
     pub end: u64,
+    /// The offset that the first new record will get. It is above `end` if no current replica has survived.
+    pub next_offset: u64,
     /// The end offset of the records in the object store. `None` if the topic is not tiered or no store was given.
     pub tiered_end: Option<u64>,
     /// The number of transactions that are still open in the surviving node's log. Recovery drops their records.
@@ -82,72 +76,91 @@ pub struct FoundPartition {
     group: GroupId,
 }
 
-/// The data directory of a stopped node. No node can start on it while this value exists.
+/// The data directories of one or more stopped nodes. No node can start on them while this value exists.
 #[derive(Debug)]
 pub struct Survivor<'s> {
-    /// The data that was found in the directory.
+    /// The data that was found in the directories.
     pub findings: Findings,
-    path: PathBuf,
+    directories: Vec<SurvivorDirectory>,
     tier: Tier<'s>,
-    journal: JournalFiles,
-    /// The replicas whose files are present.
-    replicas: BTreeMap<GroupId, ReplicaId>,
     catalogue: Catalogue,
     users: Users,
     highest_term: Mutex<Term>,
-    _lock: Option<File>,
 }
 
 impl<'s> Survivor<'s> {
-    /// Locks and inspects a stopped node's data directory. The partitions in `without`, each given as `TOPIC/NUMBER`,
-    /// are treated as missing.
+    /// Like [`Survivor::open_all`], for one node.
     ///
     /// # Errors
-    /// [`RestoreError`]: a node is running on the directory, or the directory cannot be read.
+    /// As [`Survivor::open_all`].
     pub fn open(path: &Path, without: &[String], tier: Tier<'s>) -> Result<Self, RestoreError> {
-        let cluster = data_dir::inspect(path)?;
-        let node = cluster.ok_or_else(|| RestoreError::NoMember { path: path.to_owned() })?.node;
-        let _lock = lock_against_start(path)?;
-        let journal = JournalFiles::read(&CopyOnWriteDisk::default(), path);
-        let journal = journal.map_err(|source| unreadable("the journal", source))?;
-        let (catalogue, users, term) = read_catalogue(path, &journal, node)?;
-        let is_known = |name: &&String| {
-            let (topic, number) = name.rsplit_once('/').unwrap_or_default();
-            let mut topics = catalogue.topics.iter().filter(|(own, _)| own.as_str() == topic);
-            topics.any(|(_, topic)| (0..topic.partitions.len()).any(|n| n.to_string() == number))
-        };
-        if let Some(name) = without.iter().find(|name| !is_known(name)) {
-            return Err(RestoreError::Unknown { what: "partition", name: name.clone() });
-        }
-        let mut replicas = BTreeMap::new();
-        for known in data_dir::read_cluster_and_replicas(path)?.1.replicas {
-            let name = format!("{}/{}", known.topic, known.partition);
-            if without.contains(&name) {
-                continue;
-            }
-            let directory = path.join(PARTITIONS).join(name);
-            let mark = ReplicaIdentityFile::read(&CopyOnWriteDisk::default(), &directory)
-                .map_err(io_error_at(&directory))?;
-            if mark == Some(ReplicaIdentityFile::new(known.group, known.replica)) {
-                replicas.insert(known.group, known.replica);
-            }
+        Self::open_all(&[path.to_owned()], without, tier)
+    }
+
+    /// Locks and inspects the data directories of stopped nodes. The replicas in `without` are treated as missing. Each
+    /// is given as `TOPIC/NUMBER` for all nodes, or as `TOPIC/NUMBER@NODE`.
+    ///
+    /// # Errors
+    /// [`RestoreError`]: a node is running, a directory cannot be read, or the nodes belong to different clusters.
+    pub fn open_all(
+        paths: &[PathBuf],
+        without: &[String],
+        tier: Tier<'s>,
+    ) -> Result<Self, RestoreError> {
+        let directories = paths.iter().map(|path| SurvivorDirectory::open(path));
+        let mut directories = directories.collect::<Result<Vec<_>, _>>()?;
+        let SurvivingMetadata { node, catalogue, users, last_entry: (term, _) } =
+            newest_metadata(&directories)?;
+        for directory in &mut directories {
+            directory.add_retained_replicas(&users);
         }
         let findings = Findings::default();
-        let path = path.to_owned();
         let highest_term = term.into();
-        let mut survivor =
-            Self { findings, path, tier, journal, replicas, catalogue, users, highest_term, _lock };
-        survivor.check_store()?;
+        let mut survivor = Self { findings, directories, tier, catalogue, users, highest_term };
+        for replica in without {
+            survivor.omit(replica)?;
+        }
+        if let Some((store, runtime)) = tier
+            && survivor.catalogue.topics.values().any(|topic| topic.settings.is_tiered())
+        {
+            runtime.block_on(tiering::check_marker(store, &survivor.catalogue, "--store"))?;
+        }
         survivor.findings = survivor.examine(node)?;
         Ok(survivor)
     }
 
-    /// Returns whether the surviving node enforced access control, according to a marker file in its directory. Unlike
+    fn omit(&mut self, replica: &str) -> Result<(), RestoreError> {
+        let unknown = |what, name: &str| RestoreError::Unknown { what, name: name.to_owned() };
+        let (partition, node) = match replica.split_once('@') {
+            Some((partition, name)) => {
+                let mut nodes = self.directories.iter().map(|directory| directory.node);
+                let node = nodes.find(|node| self.name_of(*node) == name);
+                (partition, Some(node.ok_or_else(|| unknown("survivor", name))?))
+            }
+            None => (replica, None),
+        };
+        let group = self.catalogue.partitions().find_map(|(group, topic, ..)| {
+            let (_, number) = group.partition()?;
+            (format!("{topic}/{number}") == partition).then_some(group)
+        });
+        let group = group.ok_or_else(|| unknown("partition", partition))?;
+        for directory in &mut self.directories {
+            if node.is_none_or(|node| node == directory.node) {
+                directory.omit(group);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether any surviving node enforced access control, according to a marker file in its directory. Unlike
     /// the catalogue, that file also reflects access control that only the node's own settings enabled.
     fn settings_access(&self) -> Result<SettingsAccess, RestoreError> {
-        let is_marked =
-            self.path.join(ACCESS_MARKER_FILE).try_exists().map_err(io_error_at(&self.path))?;
-        Ok(if is_marked { SettingsAccess::Enabled } else { SettingsAccess::Off })
+        for SurvivorDirectory { path, .. } in &self.directories {
+            if path.join(ACCESS_MARKER_FILE).try_exists().map_err(io_error_at(path))? {
+                return Ok(SettingsAccess::Enabled);
+            }
+        }
+        Ok(SettingsAccess::Off)
     }
 
     /// Returns the state of access control in the cluster that [`Survivor::recover`] creates.
@@ -156,23 +169,6 @@ impl<'s> Survivor<'s> {
     /// The directory cannot be read.
     pub fn access(&self) -> Result<RestoredAccess, RestoreError> {
         Ok(RestoredAccess::of(&self.catalogue, &self.users, Some(self.settings_access()?)))
-    }
-
-    /// Checks that the given object store belongs to the old cluster. A wrong store would appear empty, and recovery
-    /// would silently omit all tiered records.
-    fn check_store(&self) -> Result<(), RestoreError> {
-        let is_needed = self.catalogue.topics.values().any(|topic| topic.settings.is_tiered());
-        if !is_needed {
-            return Ok(());
-        }
-        let marked = self.tier.zip(self.catalogue.store_marker());
-        let Some(((store, runtime), id)) = marked else { return Ok(()) };
-        let marker = tiering::ObjectStoreIdentityMarker::new(&self.catalogue.cluster_id, id);
-        if runtime.block_on(marker.is_in(store))? {
-            Ok(())
-        } else {
-            Err(StoreError::invalid("--store", marker.missing_marker_message(store)).into())
-        }
     }
 
     /// Checks that the new directory is not inside the old one.
@@ -190,12 +186,14 @@ impl<'s> Survivor<'s> {
         }
     }
 
-    /// Builds a new node's data directory at `path` from all data that was found on the survivor.
+    /// Builds a new node's data directory at `path` from all data that was found on the survivors.
     ///
     /// # Errors
     /// [`RestoreError`].
     pub fn recover(&self, path: &Path, progress: OnProgress<'_>) -> Result<Restored, RestoreError> {
-        Self::check_apart(&self.path, path)?;
+        for old in &self.directories {
+            Self::check_apart(&old.path, path)?;
+        }
         let Self { catalogue, users, .. } = self;
         let found = &self.findings.partitions;
         let term = *self.highest_term.lock();
@@ -216,49 +214,79 @@ impl<'s> Survivor<'s> {
         node.finish()
     }
 
-    fn examine(&self, me: NodeId) -> Result<Findings, RestoreError> {
+    fn examine(&self, catalogue_node: NodeId) -> Result<Findings, RestoreError> {
         let kept = self.catalogue.partitions();
         let kept: Vec<_> =
             kept.filter(|(_, name, topic, _)| keeps_records(name, topic, &[])).collect();
         let found = Mutex::new(BTreeMap::new());
         in_parallel(WAITING_THREADS, kept.len(), &|number| {
             let (group, name, topic, _) = kept[number];
-            let examined = self.examine_one(me, group, name, topic)?;
+            let examined = self.examine_one(group, name, topic)?;
             found.lock().insert(number, examined);
             Ok(())
         })?;
-        let partitions: Vec<_> = found.into_inner().into_values().collect();
-        let mut ends = TopicEndOffsets::new();
-        for (examined, (_, name, topic, _)) in partitions.iter().zip(kept) {
-            ends.entry(name.clone()).or_insert((topic.id, Vec::new())).1.push(Offset(examined.end));
+        let mut partitions: Vec<_> = found.into_inner().into_values().collect();
+        let mut lowered_positions = self.offsets_beyond_end(&partitions)?;
+        if partitions.iter().any(|found| self.has_lost_replicas(found)) {
+            self.skip_lost_offsets(&mut partitions, &lowered_positions);
+            lowered_positions = self.offsets_beyond_end(&partitions)?;
         }
-        let mut lowered_positions = Vec::new();
-        for examined in
-            partitions.iter().filter(|it| it.service.as_deref() == Some(groups::SERVICE))
-        {
-            let Some(log) = self.log(examined.group, &examined.topic, examined.partition)? else {
+        let cluster_id = self.catalogue.cluster_id.clone();
+        let node = self.name_of(catalogue_node);
+        Ok(Findings { cluster_id, node, partitions, lowered_positions })
+    }
+
+    /// Returns whether a partition has no surviving replica, or only one from before a recovery in place.
+    fn has_lost_replicas(&self, found: &FoundPartition) -> bool {
+        !found.is_here || found.end < self.users.recoveries().reopened_at(found.group).0
+    }
+
+    /// Makes the partitions that have lost all replicas continue above every offset that is known of them.
+    fn skip_lost_offsets(&self, partitions: &mut [FoundPartition], beyond_end: &[LoweredPosition]) {
+        for found in partitions.iter_mut().filter(|found| self.has_lost_replicas(found)) {
+            let committed = beyond_end
+                .iter()
+                .filter(|it| it.partition == found.partition && it.topic == found.topic)
+                .map(|it| Offset(it.from.cast_unsigned()))
+                .max();
+            let end = Offset(found.end).max(self.users.recoveries().reopened_at(found.group));
+            found.next_offset = first_new_offset(end, committed.unwrap_or_default()).0;
+        }
+    }
+
+    /// Returns the committed offsets that lie beyond the offset of their partition's first new record.
+    fn offsets_beyond_end(
+        &self,
+        partitions: &[FoundPartition],
+    ) -> Result<Vec<LoweredPosition>, RestoreError> {
+        let mut ends = TopicEndOffsets::new();
+        for found in partitions {
+            let id = self.catalogue.topics[&found.topic].id;
+            let (_, of_topic) = ends.entry(found.topic.clone()).or_insert((id, Vec::new()));
+            of_topic.push(Offset(found.next_offset));
+        }
+        let mut beyond_end = Vec::new();
+        for found in partitions.iter().filter(|it| it.service.as_deref() == Some(groups::SERVICE)) {
+            let Some((_, log)) = self.best_log(found.group, &found.topic, found.partition)? else {
                 continue;
             };
             let mut corrections = CommittedOffsetCorrections::default();
             let read = log.read_all(&mut |batches| corrections.scan_batches(batches, &ends));
-            read.map_err(|source| unreadable(&self.catalogue.name_of(examined.group), source))?;
-            lowered_positions.extend(corrections.finish().1);
+            read.map_err(|source| unreadable(&self.catalogue.name_of(found.group), source))?;
+            beyond_end.extend(corrections.finish().1);
         }
-        let cluster_id = self.catalogue.cluster_id.clone();
-        let node = self.name_of(me);
-        Ok(Findings { cluster_id, node, partitions, lowered_positions })
+        Ok(beyond_end)
     }
 
     fn examine_one(
         &self,
-        me: NodeId,
         group: GroupId,
         name: &TopicName,
         topic: &Topic,
     ) -> Result<FoundPartition, RestoreError> {
         let partition = group.partition().map_or(0, |(_, number)| number);
         let placement = &topic.partitions[partition as usize];
-        let log = self.log(group, name, partition)?;
+        let (source, log) = self.best_log(group, name, partition)?.unzip();
         let offsets =
             log.as_ref().map_or(placement.start..placement.start, |it| it.offsets.clone());
         let tiered_end = match self.tier {
@@ -270,18 +298,23 @@ impl<'s> Survivor<'s> {
             None if log.is_some() && offsets.start == placement.start => None,
             None => return Err(RestoreError::NoStore { topic: name.to_string() }),
         };
-        let others = placement.replicas.iter().map(|replica| replica.id.node());
+        let nodes = placement.replicas.iter().map(|replica| replica.id.node());
+        let others = nodes.filter(|node| *node != source.unwrap_or(self.directories[0].node));
+        let own = source.and_then(|node| placement.on(node));
+        let end = offsets.end.max(tiered_end.unwrap_or_default()).0;
         Ok(FoundPartition {
             topic: name.clone(),
             partition,
             service: topic.internal().map(str::to_owned),
             is_here: log.is_some(),
-            was_joining: placement.on(me).is_some_and(|own| own.state == ReplicaState::Joining),
-            other_nodes: others.filter(|node| *node != me).map(|node| self.name_of(node)).collect(),
+            survivor: source.map(|node| self.name_of(node)),
+            was_joining: own.is_some_and(|own| own.state == ReplicaState::Joining),
+            other_nodes: others.map(|node| self.name_of(node)).collect(),
             start: offsets.start.0,
-            end: offsets.end.max(tiered_end.unwrap_or_default()).0,
+            end,
+            next_offset: end,
             tiered_end: tiered_end.map(|end| end.0),
-            open_transactions: log.as_ref().map_or(0, SurvivingReplicaLog::open_transactions),
+            open_transactions: log.as_ref().map_or(0, |log| log.open_transactions().len()),
             bytes: log.as_ref().map_or(0, SurvivingReplicaLog::size_bytes),
             group,
         })
@@ -291,24 +324,27 @@ impl<'s> Survivor<'s> {
         self.catalogue.nodes.get(&node).map_or_else(|| node.to_string(), |it| it.name.clone())
     }
 
-    /// Opens a replica's log. Logs are not kept open between uses, because thousands of them would exceed the limit on
-    /// open files.
-    fn log(
+    /// Opens the most up-to-date log of a partition, and returns it with its node. Logs are not kept open between uses,
+    /// because thousands of them would exceed the limit on open files.
+    fn best_log(
         &self,
         group: GroupId,
         topic: &TopicName,
         partition: u32,
-    ) -> Result<Option<SurvivingReplicaLog>, RestoreError> {
-        let Some(replica) = self.replicas.get(&group) else { return Ok(None) };
+    ) -> Result<Option<(NodeId, SurvivingReplicaLog)>, RestoreError> {
         let name = format!("{topic}/{partition}");
         let deleted = self.catalogue.topics[topic].partitions[partition as usize].start;
-        let directory = self.path.join(PARTITIONS).join(&name);
-        let key = LogKey::new(group, *replica);
-        let log = SurvivingReplicaLog::open(&directory, &self.journal, key, deleted);
-        let log = log.map_err(|source| unreadable(&name, source))?;
-        let mut highest = self.highest_term.lock();
-        *highest = log.last_term.max(*highest);
-        Ok(Some(log))
+        let mut best = None::<(NodeId, SurvivingReplicaLog)>;
+        for directory in &self.directories {
+            for log in directory.logs(group, &name, deleted)? {
+                if best.as_ref().is_none_or(|(_, best)| log.last_entry() > best.last_entry()) {
+                    let mut highest = self.highest_term.lock();
+                    *highest = log.last_term.max(*highest);
+                    best = Some((directory.node, log));
+                }
+            }
+        }
+        Ok(best)
     }
 
     fn copy(&self, found: &FoundPartition, node: &DataDirBuilder<'_>) -> Result<(), RestoreError> {
@@ -326,83 +362,33 @@ impl<'s> Survivor<'s> {
                 let objects = store.name(&tiering::partition_prefix(old, found.group));
                 return Err(StoreError::unlisted(objects).into());
             }
-            replica.expect_tiered_records()?;
+            replica.expect_tiered_records(Offset(0))?;
         }
-        match self.log(found.group, &found.topic, found.partition)? {
-            Some(log) if log.offsets.end >= tiered_end => copy_records(&log, replica, node),
-            _ => {
-                replica.extend_offsets(tiered_end..tiered_end);
-                Ok(())
+        match self.best_log(found.group, &found.topic, found.partition)? {
+            Some((_, log)) if log.offsets.end >= tiered_end => {
+                replica.copy_records(&log, &|bytes| {
+                    node.advance(bytes);
+                    Ok(())
+                })?;
             }
+            _ => replica.extend_offsets(tiered_end..tiered_end),
         }
+        replica.skip_to(Offset(found.next_offset), node.term, SystemClock::new().wall())
     }
 }
 
-fn copy_records(
-    log: &SurvivingReplicaLog,
-    replica: &RestoredReplicaBuilder,
-    node: &DataDirBuilder<'_>,
-) -> Result<(), RestoreError> {
-    replica.extend_offsets(log.offsets.clone());
-    for file in log.cold_files() {
-        replica.copy(&log.cold, &file)?;
-        node.advance(file.bytes);
+/// Returns the most up-to-date metadata that can be read. A node without it can still contribute its partitions.
+fn newest_metadata(directories: &[SurvivorDirectory]) -> Result<SurvivingMetadata, RestoreError> {
+    let all = directories.iter().rev().map(SurvivorDirectory::metadata);
+    let newest = all.max_by_key(|read| read.as_ref().ok().map(|metadata| metadata.last_entry));
+    let none_given = || RestoreError::Catalogue { reason: "no survivor was given".into() };
+    let newest = newest.ok_or_else(none_given)??;
+    let cluster_id = &newest.catalogue.cluster_id;
+    if let Some(foreign) = directories.iter().find(|it| it.cluster_id != *cluster_id) {
+        let path = foreign.path.display();
+        let reason =
+            format!("it describes cluster {cluster_id}, and {path} belongs to another one");
+        return Err(RestoreError::Catalogue { reason });
     }
-    let mut from = log.after_cold();
-    let mut open = None::<ColdFileEncoder>;
-    while let Some(batches) = log.next_batches(&mut from).map_err(|it| replica.unreadable(it))? {
-        let mut bytes = 0;
-        for (header, batch) in batches {
-            let encoder = open.get_or_insert_with(|| ColdFileEncoder::new(header.base_offset, 0));
-            encoder.push(&batch).map_err(|source| replica.unreadable(source))?;
-            bytes += batch.len() as u64;
-        }
-        if let Some(full) = open.take_if(|encoder| encoder.bytes() >= FILE_BYTES) {
-            replica.add(full)?;
-        }
-        node.advance(bytes);
-    }
-    open.map_or(Ok(()), |encoder| replica.add(encoder))
-}
-
-/// Replays the controller's log, and returns the resulting catalogue, the users and the log's last term.
-fn read_catalogue(
-    path: &Path,
-    journal: &JournalFiles,
-    node: NodeId,
-) -> Result<(Catalogue, Users, Term), RestoreError> {
-    let key = LogKey::new(GroupId::CONTROLLER, ReplicaId::new(node, 1));
-    let failed = |source| unreadable("the catalogue", source);
-    let invalid = |reason: &dyn ToString| RestoreError::Catalogue { reason: reason.to_string() };
-    let log = SurvivingReplicaLog::open(&path.join(CONTROLLER), journal, key, Offset(0))
-        .map_err(failed)?;
-    let mut from = log.offsets.start;
-    let mut replay = CatalogueLogReplayer::from(log.offsets.start);
-    while let Some(batches) = log.next_batches(&mut from).map_err(failed)? {
-        for read in
-            batches.into_iter().flat_map(|(_, batch)| batch::records(batch, BatchLimits::STORED))
-        {
-            let (offset, record) = read.map_err(|error| invalid(&error))?;
-            let folded = replay.apply_record(offset, &record.value.unwrap_or_default());
-            folded.map_err(|error| invalid(&error))?;
-        }
-    }
-    let catalogue = replay.catalogue().filter(|catalogue| catalogue.is_founded()).cloned();
-    let catalogue = catalogue.ok_or_else(|| invalid(&"this node has not received it yet"))?;
-    Ok((catalogue.without_restoring().unwrap_or(catalogue), replay.users().clone(), log.last_term))
-}
-
-/// Locks the data directory so that no node can start on it. The lock is shared, and needs no write access. Returns
-/// `None` if the lock file cannot be opened, for example in a copy of the directory that lacks it.
-#[allow(clippy::disallowed_methods, reason = "the lock of a data directory")]
-fn lock_against_start(path: &Path) -> Result<Option<File>, RestoreError> {
-    let Ok(lock) = File::open(path.join(LOCK)) else { return Ok(None) };
-    match flock(&lock, FlockOperation::NonBlockingLockShared) {
-        Ok(()) => Ok(Some(lock)),
-        Err(_) => Err(RestoreError::InUse { path: path.to_owned() }),
-    }
-}
-
-fn unreadable(partition: &str, source: LogError) -> RestoreError {
-    RestoreError::Unreadable { partition: partition.to_owned(), source }
+    Ok(newest)
 }

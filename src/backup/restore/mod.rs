@@ -1,14 +1,15 @@
-//! Builds the data directory of a new cluster's first node, offline. The source is either a backup or a stopped
-//! survivor of a cluster that has lost its majority. All functions in this module block.
+//! Builds the data directory of a new cluster's first node, offline. The source is either a backup or the stopped
+//! survivors of a cluster that has lost its majority. All functions in this module block.
 //!
 //! Each source provides the old catalogue and the cold files of each partition, and `node.rs` does the rest.
-//! `uploads.rs` builds individual replicas in the same way on a running node.
+//! `uploads.rs` and `crate::recovery` build individual replicas in the same way on a running node.
 
 mod access;
 mod catalogue;
 mod error;
 mod from_backup;
 mod from_survivor;
+mod gap;
 mod node;
 mod offset_corrections;
 mod old_log;
@@ -16,6 +17,7 @@ mod overlay;
 mod parallel;
 mod replica;
 mod standby;
+mod survivor_dir;
 mod target;
 pub(crate) mod uploads;
 
@@ -26,6 +28,9 @@ pub use duramen_model::TERM_STEP;
 pub use error::RestoreError;
 pub use from_backup::{end_retention, restore};
 pub use from_survivor::{Findings, FoundPartition, Survivor, Tier};
+pub(crate) use gap::first_new_offset;
+pub(crate) use old_log::{SurvivingReplicaLog, unless_damaged};
+pub(crate) use replica::{CopyCallback, FILE_BYTES, RestoredReplicaBuilder};
 pub use standby::Standby;
 pub use target::check_target;
 

@@ -45,7 +45,7 @@ pub(super) struct ClusterMetadataToRestore<'o> {
 pub(super) struct DataDirBuilder<'n> {
     origin: ClusterMetadataToRestore<'n>,
     pub catalogue: Catalogue,
-    term: Term,
+    pub term: Term,
     replicas: BTreeMap<GroupId, RestoredReplicaBuilder>,
     done_bytes: AtomicU64,
     on_progress: OnProgress<'n>,

@@ -2,14 +2,15 @@
 
 use super::overlay::CopyOnWriteDisk;
 use super::replica::{BatchCallback, STEP_BYTES};
-use crate::log::batch::{BatchHeader, producer_batches};
+use crate::log::batch::{BatchHeader, OpenTransaction, producer_batches};
 use crate::log::cold::{ColdFile, ColdFileStore};
 use crate::log::disk::FileCachingDisk;
 use crate::log::journal::{JournalFiles, LogKey};
-use crate::log::producers::{self, PartitionTransactionsSnapshot};
-use crate::log::{Local, Log, LogError, LogOptions, LogView};
+use crate::log::producers::{self, PartitionTransactionsSnapshot, ProducerTable};
+use crate::log::{Local, LocallyReadBatches, Log, LogError, LogOptions, LogView};
 use bytes::Bytes;
-use duramen_model::{Offset, SystemClock, Term};
+use duramen_model::{Offset, RaftIndex, SystemClock, Term};
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
@@ -18,14 +19,22 @@ use std::sync::Arc;
 const FRAME_BYTES_MAX: u64 = 1 << 30;
 /// The maximum number of Raft entries that are read from the surviving log at a time.
 const ENTRIES_MAX: u64 = 4096;
+/// The sizes of the reads with which salvaging approaches damaged records.
+const SALVAGE_READ_BYTES: [usize; 3] = [STEP_BYTES, 32 << 10, 1];
 
 #[derive(Debug)]
-pub(super) struct SurvivingReplicaLog {
+pub(crate) struct SurvivingReplicaLog {
     pub cold: ColdFileStore,
     /// The offset range of the records that are not deleted.
     pub offsets: Range<Offset>,
     pub last_term: Term,
+    pub last_index: RaftIndex,
+    /// The producers whose open transactions are known to have committed.
+    pub committed_producers: BTreeSet<i64>,
+    /// Whether reads skip damaged records instead of failing.
+    pub skips_damage: bool,
     view: Arc<LogView>,
+    producers: ProducerTable,
     transactions: PartitionTransactionsSnapshot,
 }
 
@@ -65,14 +74,37 @@ impl SurvivingReplicaLog {
         let cold = ColdFileStore::open(disk, directory)?;
         let start = cold.view().start_with(view.start()).max(deleted);
         let offsets = start..view.next_offset().max(cold.view().end()).max(start);
-        let last_term = log.last_term();
-        let transactions = table.transaction_view();
-        Ok(Self { cold, offsets, last_term, view, transactions })
+        Ok(Self {
+            cold,
+            offsets,
+            last_term: log.last_term(),
+            last_index: last,
+            committed_producers: BTreeSet::new(),
+            skips_damage: false,
+            view,
+            transactions: table.transaction_view(),
+            producers: table,
+        })
     }
 
-    /// Returns the number of transactions that have records in this log, but no commit or abort marker.
-    pub fn open_transactions(&self) -> usize {
-        self.transactions.open.len()
+    /// Returns the position by which Raft decides which of two logs is more up to date.
+    pub fn last_entry(&self) -> (Term, RaftIndex) {
+        (self.last_term, self.last_index)
+    }
+
+    /// Returns the transactions that have records in this log, but no commit or abort marker.
+    pub fn open_transactions(&self) -> &[OpenTransaction] {
+        &self.transactions.open
+    }
+
+    /// Returns the transaction number in a producer's last marker, or 0 if it has none.
+    pub fn last_marker(&self, producer_id: i64) -> u32 {
+        self.producers.transaction_state(producer_id).last_marker
+    }
+
+    /// Ignores the records before `start`.
+    pub fn skip_before(&mut self, start: Offset) {
+        self.offsets = self.offsets.start.max(start)..self.offsets.end.max(start);
     }
 
     pub fn size_bytes(&self) -> u64 {
@@ -86,25 +118,46 @@ impl SurvivingReplicaLog {
         files
     }
 
-    /// Passes all records to `take`, starting with those in cold files.
+    /// Passes all committed batches to `take`.
     pub fn read_all(&self, take: BatchCallback<'_>) -> Result<(), LogError> {
         let mut from = self.offsets.start;
-        let end = self.cold.view().end();
-        while from < end
-            && let Some(batches) = self.local().reader().read(from, STEP_BYTES)?
-        {
-            take(&batches.bytes)?;
-            from = batches.offsets.end;
-        }
-        let mut from = self.after_cold();
         while let Some(batches) = self.next_batches(&mut from)? {
             batches.iter().try_for_each(|(_, batch)| take(batch))?;
         }
         Ok(())
     }
 
-    fn local(&self) -> Local {
-        Local { log: Arc::clone(&self.view), cold: self.cold.view() }
+    fn read(&self, from: Offset, bytes: usize) -> Result<Option<LocallyReadBatches>, LogError> {
+        if from >= self.offsets.end {
+            return Ok(None);
+        }
+        Local { log: Arc::clone(&self.view), cold: self.cold.view() }.reader().read(from, bytes)
+    }
+
+    /// Reads the first intact batches at or after `from`.
+    fn salvage(&self, from: Offset) -> Result<Option<LocallyReadBatches>, LogError> {
+        for bytes in SALVAGE_READ_BYTES {
+            if let Some(batches) = unless_damaged(self.read(from, bytes))? {
+                return Ok(batches);
+            }
+        }
+        let is_readable = |offset| unless_damaged(self.read(offset, 1)).map(|read| read.is_some());
+        // An exponential search finds the end of the damage, which may be one frame or a whole file.
+        let mut damaged = from;
+        let mut intact = from.next();
+        while !is_readable(intact)? {
+            damaged = intact;
+            intact = intact.plus(intact.0 - from.0);
+        }
+        while damaged.next() < intact {
+            let middle = Offset(damaged.0.midpoint(intact.0));
+            if is_readable(middle)? {
+                intact = middle;
+            } else {
+                damaged = middle;
+            }
+        }
+        self.read(intact, 1)
     }
 
     /// Returns the first offset that is read from the segments instead of cold files.
@@ -118,10 +171,9 @@ impl SurvivingReplicaLog {
         &self,
         from: &mut Offset,
     ) -> Result<Option<Vec<(BatchHeader, Bytes)>>, LogError> {
-        if *from >= self.view.next_offset() {
-            return Ok(None);
-        }
-        let Some(batches) = self.local().reader().read(*from, STEP_BYTES)? else { return Ok(None) };
+        let read =
+            if self.skips_damage { self.salvage(*from) } else { self.read(*from, STEP_BYTES) };
+        let Some(batches) = read? else { return Ok(None) };
         let PartitionTransactionsSnapshot { open, aborted, .. } = &self.transactions;
         let aborted = aborted.within(batches.offsets.clone());
         let mut kept = Vec::new();
@@ -129,12 +181,21 @@ impl SurvivingReplicaLog {
             let (header, batch) = read?;
             let own = open.binary_search_by_key(&header.producer_id, |open| open.producer_id);
             let is_open = header.is_transactional()
-                && own.is_ok_and(|own| open[own].first_offset <= header.base_offset);
+                && own.is_ok_and(|own| open[own].first_offset <= header.base_offset)
+                && !self.committed_producers.contains(&header.producer_id);
             if !is_open && !header.is_control() && !aborted.holds(&header) {
                 kept.push((header, batch));
             }
         }
         *from = batches.offsets.end;
         Ok(Some(kept))
+    }
+}
+
+/// Turns a failure to read a survivor's files into `None`, unless a retry may succeed.
+pub(crate) fn unless_damaged<T>(read: Result<T, LogError>) -> Result<Option<T>, LogError> {
+    match read {
+        Err(error) if error.is_out_of_files() => Err(error),
+        read => Ok(read.ok()),
     }
 }

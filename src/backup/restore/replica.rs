@@ -1,8 +1,9 @@
 //! Builds one replica of a restored node: its cold files, and a log that starts after them.
 
 use super::RestoreError;
+use super::old_log::SurvivingReplicaLog;
 use super::target::io_error_at;
-use crate::log::batch::{BatchBuilder, BatchLimits, Marker, ValidBatches};
+use crate::log::batch::{BatchBuilder, BatchLimits, ValidBatches};
 use crate::log::cold::{ColdFile, ColdFileEncoder, ColdFileReader, ColdFileStore, ColdList};
 use crate::log::disk::Disk;
 use crate::log::{
@@ -11,7 +12,9 @@ use crate::log::{
 use crate::raft::{HARD_STATE_FILE, HARD_STATE_MAGIC, HARD_STATE_VERSION, HardState, Membership};
 use crate::replicas::files::ReplicaIdentityFile;
 use bytes::Bytes;
-use duramen_model::{Clock, Offset, RaftIndex, Record, ReplicaId, SystemClock, Term};
+use duramen_model::{
+    Clock, GroupId, Offset, RaftIndex, Record, ReplicaId, SystemClock, Term, Timestamp, TopicName,
+};
 use duramen_ops::data_dir::ReplicaRecord;
 use parking_lot::Mutex;
 use std::ops::Range;
@@ -20,6 +23,8 @@ use std::sync::Arc;
 
 /// The number of bytes that are read at a time.
 pub(super) const STEP_BYTES: usize = 1 << 20;
+/// The target size of a new cold file. Each file is built in memory.
+pub(crate) const FILE_BYTES: u64 = 16 << 20;
 /// The target size of a Raft entry in the new log.
 const ENTRY_BYTES: usize = 256 << 10;
 /// The Raft index after which the new log starts. It is above 0 so that joining replicas are sent a snapshot, which is
@@ -27,11 +32,14 @@ const ENTRY_BYTES: usize = 256 << 10;
 const SNAPSHOT_INDEX: RaftIndex = RaftIndex(1);
 
 /// A callback that receives whole batches in offset order.
-pub(super) type BatchCallback<'t> = &'t mut dyn FnMut(&Bytes) -> Result<(), LogError>;
+pub(crate) type BatchCallback<'t> = &'t mut dyn FnMut(&Bytes) -> Result<(), LogError>;
+
+/// A callback that receives the number of bytes that are about to be copied. An error ends the copy.
+pub(crate) type CopyCallback<'c> = &'c dyn Fn(u64) -> Result<(), LogError>;
 
 /// Builds a restored replica's directory. Several threads may add cold files at once.
 #[derive(Debug)]
-pub(super) struct RestoredReplicaBuilder {
+pub(crate) struct RestoredReplicaBuilder {
     pub record: ReplicaRecord,
     disk: Arc<dyn Disk>,
     directory: PathBuf,
@@ -53,6 +61,25 @@ impl RestoredReplicaBuilder {
         let replica = Self { record, disk, directory, store, list: Mutex::default() };
         replica.extend_offsets(start..start);
         Ok(replica)
+    }
+
+    /// Like [`RestoredReplicaBuilder::create`], for a replica whose id the catalogue has not assigned yet.
+    pub fn without_id(
+        disk: Arc<dyn Disk>,
+        directory: PathBuf,
+        group: GroupId,
+        topic: &TopicName,
+        start: Offset,
+    ) -> Result<Self, RestoreError> {
+        let record = ReplicaRecord {
+            group,
+            topic: topic.clone(),
+            partition: group.partition().map_or(0, |(_, number)| number),
+            replica: ReplicaId::FIRST,
+            founders: Vec::new(),
+            settings: Default::default(),
+        };
+        Self::create(disk, directory, record, start)
     }
 
     /// Raises the start and end offsets to at least those of `offsets`.
@@ -98,14 +125,56 @@ impl RestoredReplicaBuilder {
     }
 
     /// Writes the encoder's content as a cold file that ends with its last batch.
-    pub fn add(&self, encoder: ColdFileEncoder) -> Result<(), RestoreError> {
+    fn add(&self, encoder: ColdFileEncoder) -> Result<(), RestoreError> {
         let end = encoder.next();
         let encoded = encoder.finish(end, SystemClock::new().wall());
         encoded.map_or(Ok(()), |(file, bytes)| self.put(&file, &bytes))
     }
 
+    /// Copies the committed records of a survivor.
+    pub fn copy_records(
+        &self,
+        log: &SurvivingReplicaLog,
+        on_copy: CopyCallback<'_>,
+    ) -> Result<(), RestoreError> {
+        self.extend_offsets(log.offsets.clone());
+        let mut from = log.offsets.start;
+        if !log.skips_damage {
+            for file in log.cold_files() {
+                on_copy(file.bytes)?;
+                self.copy_file(&log.cold, &file)?;
+            }
+            from = log.after_cold();
+        }
+        let mut open = None::<ColdFileEncoder>;
+        while let Some(batches) = log.next_batches(&mut from).map_err(|it| self.unreadable(it))? {
+            on_copy(batches.iter().map(|(_, batch)| batch.len() as u64).sum())?;
+            for (header, batch) in batches {
+                let encoder =
+                    open.get_or_insert_with(|| ColdFileEncoder::new(header.base_offset, 0));
+                encoder.push(&batch).map_err(|source| self.unreadable(source))?;
+            }
+            if let Some(full) = open.take_if(|encoder| encoder.bytes() >= FILE_BYTES) {
+                self.add(full)?;
+            }
+        }
+        open.map_or(Ok(()), |encoder| self.add(encoder))
+    }
+
+    /// Leaves the offsets before `end` unused. The gap ends with a marker that is dated `now`, so consumers' offsets in
+    /// the gap stay in range for a whole retention period.
+    pub fn skip_to(&self, end: Offset, term: Term, now: Timestamp) -> Result<(), RestoreError> {
+        if end <= self.offsets().end {
+            return Ok(());
+        }
+        self.extend_offsets(Offset(0)..end);
+        let mut encoder = ColdFileEncoder::new(Offset(end.0 - 1), 0);
+        encoder.push_end_marker(end, term, now)?;
+        self.add(encoder)
+    }
+
     /// Copies a cold file from another replica, and verifies all of it.
-    pub fn copy(&self, from: &ColdFileStore, file: &ColdFile) -> Result<(), RestoreError> {
+    fn copy_file(&self, from: &ColdFileStore, file: &ColdFile) -> Result<(), RestoreError> {
         let mut incoming = self.store.receive(file)?;
         while !incoming.is_complete() {
             let read = from.read_raw(&file.name(), incoming.position_bytes(), STEP_BYTES);
@@ -121,10 +190,10 @@ impl RestoredReplicaBuilder {
         Ok(())
     }
 
-    /// Records that the offsets before the replica's start are in the object store, so that a missing object counts as
-    /// damage.
-    pub fn expect_tiered_records(&self) -> Result<(), LogError> {
-        crate::tiering::save_floor(&*self.disk, &self.directory, Offset(0))
+    /// Records that the offsets from `floor` to the replica's start are in the object store, so that a missing object
+    /// counts as damage.
+    pub fn expect_tiered_records(&self, floor: Offset) -> Result<(), LogError> {
+        crate::tiering::save_floor(&*self.disk, &self.directory, floor)
     }
 
     /// Builds the error for a failure to read this partition from the surviving node's data directory.
@@ -144,7 +213,7 @@ impl RestoredReplicaBuilder {
     pub fn finish(&self, term: Term, records: &[Record]) -> Result<(), RestoreError> {
         let Range { start, end } = self.offsets();
         if start < end {
-            self.fill_last_offset(end)?;
+            self.fill_last_offset(end, term)?;
         }
         let list = Some(self.list.lock().clone()).filter(|list| !list.is_empty());
         // Open the log before saving the list of cold files, because opening a log removes a list written by
@@ -156,9 +225,8 @@ impl RestoredReplicaBuilder {
         Ok(self.store.reload()?)
     }
 
-    /// Fills a gap at the end of the partition with a dummy transaction marker. A Kafka consumer advances its position
-    /// only when it receives a batch, so it would otherwise never reach the end offset.
-    fn fill_last_offset(&self, end: Offset) -> Result<(), RestoreError> {
+    /// Fills a gap at the end of the partition with a marker.
+    fn fill_last_offset(&self, end: Offset, term: Term) -> Result<(), RestoreError> {
         let last_offset = Offset(end.0 - 1);
         let last_file = self.list.lock().files.last().copied().filter(|file| file.end == end);
         let mut encoder = ColdFileEncoder::new(last_file.map_or(last_offset, |file| file.base), 0);
@@ -173,9 +241,7 @@ impl RestoredReplicaBuilder {
         // by time.
         let before = last_file.or_else(|| self.list.lock().files.last().copied());
         let time = before.map_or_else(|| SystemClock::new().wall(), |file| file.newest);
-        let marker = Marker { producer_id: 0, epoch: 0, number: 1, is_commit: true };
-        let marker = marker.to_batch(time).expect("its fields are in range");
-        encoder.push(marker.stamped(last_offset, 0).bytes())?;
+        encoder.push_end_marker(end, term, time)?;
         self.add(encoder)
     }
 

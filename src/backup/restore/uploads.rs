@@ -15,7 +15,7 @@ use crate::raft::{HARD_STATE_FILE, HARD_STATE_MAGIC, HARD_STATE_VERSION, HardSta
 use crate::replicas::files::{self, ReplicaIdentityFile};
 use duramen_metadata::cluster::{Catalogue, Placement};
 use duramen_model::{GroupId, NodeId, Offset, ReplicaId, Term, TopicId, TopicName};
-use duramen_ops::data_dir::{ReplicaRecord, remove_empty};
+use duramen_ops::data_dir::remove_empty;
 use duramen_ops::settings::Settings;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeSet;
@@ -281,17 +281,14 @@ impl LockedPartitionUploadDir<'_> {
         offsets: Range<Offset>,
         term: Term,
     ) -> Result<(), RestoreError> {
-        let record = ReplicaRecord {
-            group: self.group,
-            topic: topic.clone(),
-            partition: self.group.partition().map_or(0, |(_, number)| number),
-            replica: ReplicaId::FIRST,
-            founders: Vec::new(),
-            settings: Default::default(),
-        };
         let disk = Arc::clone(&self.uploads.disk);
-        let replica =
-            RestoredReplicaBuilder::create(disk, self.directory.clone(), record, offsets.start)?;
+        let replica = RestoredReplicaBuilder::without_id(
+            disk,
+            self.directory.clone(),
+            self.group,
+            topic,
+            offsets.start,
+        )?;
         replica.extend_offsets(offsets);
         for file in cold {
             let from = self.path(&file.name(), UPLOAD);

@@ -357,7 +357,10 @@ fn restore_failure(error: RestoreError) -> Failure {
         }
         RestoreError::Unreadable { partition, .. } if partition.contains('/') => (
             FailureClass::Io,
-            format!("use another survivor, or give it up: --without {partition}"),
+            format!(
+                "add another survivor and leave out this replica with --without {partition}@NODE, \
+                 or give up the partition with --without {partition}"
+            ),
         ),
         RestoreError::Unreadable { .. } => {
             (FailureClass::Io, "use another survivor or a backup".into())

@@ -1,4 +1,4 @@
-//! `duramen recover`: builds a new cluster's first node from a surviving node of a cluster that has lost its majority.
+//! `duramen recover`: builds a new cluster's first node from the survivors of a cluster that has lost its majority.
 
 use super::{lowered_text, note_access, outcome_text, print_json, restore_failure, run_blocking};
 use crate::cli::store_flags::ObjectStoreFlags;
@@ -15,16 +15,16 @@ use std::path::PathBuf;
 /// The arguments of `duramen recover`.
 #[derive(Debug, clap::Args)]
 pub struct RecoverArgs {
-    /// The data directory of the surviving node, which must be stopped. The directory is not modified.
-    #[arg(value_name = "OLD_DIR", value_parser = path::path())]
-    survivor: PathBuf,
+    /// The data directories of the surviving nodes, which must be stopped. The directories are not modified.
+    #[arg(value_name = "OLD_DIR", required = true, value_parser = path::path())]
+    survivors: Vec<PathBuf>,
     /// The data directory of the new node. It must be new or empty.
     #[arg(long, value_name = "DIR", value_parser = path::path())]
     data_dir: PathBuf,
     /// The old cluster's store.url, if it has tiered topics. Their objects are copied for the new cluster.
     #[arg(long, value_name = "URL")]
     store: Option<String>,
-    /// Leave out the surviving node's records of this partition. Use this if they are damaged; repeatable.
+    /// Leave out the damaged replicas of this partition, or with TOPIC/NUMBER@NODE only that node's; repeatable.
     #[arg(long, value_name = "TOPIC/NUMBER")]
     without: Vec<String>,
     /// Do not ask for confirmation.
@@ -39,13 +39,15 @@ pub struct RecoverArgs {
 
 /// Runs `duramen recover`.
 pub fn run_recover(args: RecoverArgs) -> Result<(), Failure> {
-    Survivor::check_apart(&args.survivor, &args.data_dir).map_err(restore_failure)?;
+    for survivor in &args.survivors {
+        Survivor::check_apart(survivor, &args.data_dir).map_err(restore_failure)?;
+    }
     check_target(&args.data_dir).map_err(restore_failure)?;
     let store = args.store.as_deref().map(|url| args.flags.open(url)).transpose()?;
     run_blocking(Box::new(move |runtime| {
         let tier = store.as_ref().map(|store| (store, runtime));
         let survivor =
-            Survivor::open(&args.survivor, &args.without, tier).map_err(restore_failure)?;
+            Survivor::open_all(&args.survivors, &args.without, tier).map_err(restore_failure)?;
         let found = &survivor.findings;
         let can_prompt = std::io::stdin().is_terminal();
         if !args.json {
@@ -78,20 +80,22 @@ pub fn run_recover(args: RecoverArgs) -> Result<(), Failure> {
 }
 
 fn findings_text(found: &Findings) -> String {
-    let mut rows = vec![["PARTITION", "START", "END", "MAY BE MISSING"].map(String::from).to_vec()];
+    let header = ["PARTITION", "START", "END", "SURVIVOR", "MAY BE MISSING"];
+    let mut rows = vec![header.map(String::from).to_vec()];
     rows.extend(found.partitions.iter().map(|partition| {
         let name = format!("{}/{}", partition.topic, partition.partition);
-        vec![name, partition.start.to_string(), partition.end.to_string(), loss_text(partition)]
+        let [start, end] = [partition.start, partition.end].map(|offset| offset.to_string());
+        let survivor = partition.survivor.clone().unwrap_or_else(|| "-".into());
+        vec![name, start, end, survivor, loss_text(partition)]
     }));
     format!(
-        "node {} of cluster {} has:\n{}\n{}Its last records are kept, even if they were never \
-         acknowledged. Partitions lag differently, so a transaction may be torn: kept in one \
-         partition and lost in another. Topics, users and ACLs are as this node last knew \
-         them.\n\n",
-        one_line(&found.node),
+        "the survivors of cluster {} have:\n{}\n{}Their last records are kept, even if they were \
+         never acknowledged. Partitions lag differently, so a transaction may be torn: kept in one \
+         partition and lost in another. Topics, users and ACLs are as node {} last knew them.\n\n",
         found.cluster_id,
         table::align(&rows),
         lowered_text(&found.lowered_positions),
+        one_line(&found.node),
     )
 }
 
@@ -119,6 +123,9 @@ fn loss_text(partition: &FoundPartition) -> String {
     }
     if let Some(end) = partition.tiered_end.filter(|end| *end < partition.start) {
         text += &format!("; offsets {end} to {} are NOT in this store", partition.start - 1);
+    }
+    if partition.next_offset > partition.end {
+        text += &format!("; new {what} start at offset {}", partition.next_offset);
     }
     if partition.open_transactions > 0 {
         text +=

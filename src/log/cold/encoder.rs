@@ -4,9 +4,9 @@ use super::file::{ColdFile, ColdFileLayout, HEADER_BYTES, NUMBER_MAX};
 use super::table::{self, ColdFileBlockMetadata};
 use super::writer::BLOCK_BYTES;
 use crate::log::LogError;
-use crate::log::batch::BatchHeader;
+use crate::log::batch::{BatchHeader, Marker};
 use duramen_metadata::knob;
-use duramen_model::{Offset, Timestamp};
+use duramen_model::{Offset, Term, Timestamp};
 
 /// Encodes stored batches, in the order of their offsets, into a cold file. The header at the start of the file and the
 /// file's name both depend on all the content. The whole file therefore stays in memory until it is finished, and the
@@ -77,6 +77,22 @@ impl ColdFileEncoder {
             }
         }
         Ok(())
+    }
+
+    /// Closes a gap before `end` with a transaction marker that ends no transaction. A Kafka consumer advances its
+    /// position only when it receives a batch, so it would otherwise never reach `end`.
+    ///
+    /// `term` must be at least the leader epoch of all earlier batches. Clients compare positions by epoch first, and
+    /// do not commit one that seems to go back.
+    pub(crate) fn push_end_marker(
+        &mut self,
+        end: Offset,
+        term: Term,
+        time: Timestamp,
+    ) -> Result<(), LogError> {
+        let marker = Marker { producer_id: 0, epoch: 0, number: 1, is_commit: true };
+        let marker = marker.to_batch(time).expect("its fields are in range");
+        self.push(marker.stamped(Offset(end.0 - 1), term.0 as u32).bytes())
     }
 
     /// Completes the file and returns its description and its bytes, or `None` if it holds no record. The file's offset

@@ -3,6 +3,7 @@
 use super::*;
 use duramen::backup::restore::Survivor;
 use duramen::ops::settings::Settings;
+use duramen_metadata::cluster::recovery::OFFSET_MARGIN;
 
 fn recover(old: &Path, new: &Path, flags: &str) -> (i32, String) {
     typed(&format!("recover {} --data-dir {} {flags}", old.display(), new.display()))
@@ -61,13 +62,53 @@ fn a_damaged_partition_is_named_and_can_be_given_up() {
     assert!(code == 74 && text.contains("--without orders/0"), "{text}");
     let new = cluster_from(|new| {
         let (code, text) = recover(old, new, "--yes --without orders/0");
-        assert!(
-            code == 0 && text.contains("ALL records") && text.contains("from 3 to 0"),
-            "{text}"
-        );
+        assert!(code == 0 && text.contains("ALL records") && !text.contains("lowered"), "{text}");
     });
     ask(new.node(1), "produce orders w x y z");
     assert_eq!(ask(new.node(1), "consume orders --group billing --format %v"), "wxyz");
+    let first = ask(new.node(1), "consume orders -o 3 --format %o%v%n");
+    assert!(first.starts_with(&format!("{}w\n", 3 + OFFSET_MARGIN)), "{first}");
+}
+
+#[test]
+fn each_partition_and_the_catalogue_come_from_the_best_survivor() {
+    let mut old = Cluster::start(3);
+    ask(old.node(1), "topic create orders");
+    ask(old.node(1), "topic create spread --partitions 3 --replication-factor 1");
+    ask(old.node(1), "produce orders a");
+    for partition in 0..3 {
+        ask(old.node(1), &format!("produce spread --partition {partition} v{partition}"));
+    }
+    old.until_healthy();
+    until_caught_up(&old, 3);
+    let [first, second, stale] = [1, 2, 3].map(|number| old.node(number).data_dir().to_owned());
+    old.stop_node(3);
+    ask(old.node(1), "produce orders b");
+    ask(old.node(1), "acl add alice orders consume");
+    (1..=2).for_each(|number| old.crash(number));
+
+    let new = cluster_from(|new| {
+        let others = format!("{} {} --yes", first.display(), second.display());
+        let (code, text) = recover(&stale, new, &others);
+        assert_eq!(code, 0, "{text}");
+    });
+    assert_eq!(ask(new.node(1), "consume orders --format %o%v"), "0a1b");
+    assert_eq!(records(new.node(1), "spread").lines().count(), 3);
+    assert!(ask(new.node(1), "acl list").contains("alice"));
+
+    let paths = [first, stale];
+    let orders_without = |without: &[String]| {
+        let survivors = Survivor::open_all(&paths, without, None).unwrap();
+        let mut found = survivors.findings.partitions.iter();
+        let orders = found.find(|it| it.topic.as_str() == "orders").unwrap();
+        (orders.survivor.clone().unwrap(), orders.end)
+    };
+    let (best, end) = orders_without(&[]);
+    assert_eq!((end, orders_without(&[format!("orders/0@{best}")]).1), (2, 1));
+
+    let foreign = TestNode::start().stop();
+    let mixed = Survivor::open_all(&[second, foreign.data_dir().to_owned()], &[], None);
+    assert!(matches!(mixed, Err(RestoreError::Catalogue { .. })));
 }
 
 #[test]
@@ -106,7 +147,7 @@ fn a_tiered_topic_keeps_its_old_records_and_continues_after_the_newest_object() 
     let scratch = tempfile::tempdir().unwrap();
     let (code, text) = recover(stopped.data_dir(), scratch.path(), "--yes");
     assert!(code == 64 && text.contains("--store"), "{text}");
-    for (flags, kept) in [("", 4), ("--without old/0", 3)] {
+    for (flags, kept, next) in [("", 4, 4), ("--without old/0", 3, 3 + OFFSET_MARGIN)] {
         let empty = TestNode::builder().settings(with_store(url.clone())).start().stop();
         std::fs::remove_dir_all(empty.data_dir()).unwrap();
         let flags = format!("--yes --store {url} {flags}");
@@ -115,7 +156,7 @@ fn a_tiered_topic_keeps_its_old_records_and_continues_after_the_newest_object() 
         let new = empty.start();
         assert!(records(&new, "old").lines().eq(before.lines().take(kept)), "{flags}");
         ask(&new, "produce old next");
-        assert_eq!(ask(&new, "consume old -o -1 --format %o%v"), format!("{kept}next"));
+        assert_eq!(ask(&new, "consume old -o -1 --format %o%v"), format!("{next}next"));
     }
 }
 
