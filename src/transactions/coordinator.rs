@@ -33,7 +33,7 @@ use tokio::time::{Instant, timeout};
 
 use duramen_services::transactions::SERVICE;
 /// The partition count of the internal topic. It never changes, because it determines which partition an id maps to.
-pub(super) const PARTITIONS: u32 = 8;
+pub(crate) const PARTITIONS: u32 = 8;
 /// The maximum time that a request waits for a coordinator that is being created or elected.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum time that a request waits for a transaction's markers to be stored in all participants. After that, the

@@ -6,6 +6,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 
+/// The fill of `services` from which new groups, transactional ids and schemas are rejected. The rest is reserved for
+/// existing groups, so that their consumers can still restart and commit.
+pub const RESERVE_FROM_PERCENT: u64 = 80;
+
 /// The pools of one node. Clones share the same counters. The default has no limits.
 #[derive(Debug, Clone, Default)]
 pub struct MemoryBudget {

@@ -3,31 +3,31 @@
 //! A replica must apply whatever is committed. The leader therefore rejects new state as soon as any replica is out of
 //! memory.
 
-use duramen_model::memory::{MemoryCharge, MemoryPool};
+use duramen_model::memory::{MemoryCharge, MemoryPool, RESERVE_FROM_PERCENT};
 
 /// The memory account of one replica of a service. The default has no limit.
 pub struct ServiceMemory {
     charge: MemoryCharge,
-    replicas_have_room: Box<dyn Fn(usize) -> bool + Send + Sync>,
+    fill_percent: Box<dyn Fn(usize) -> u64 + Send + Sync>,
     report_size: Box<dyn Fn(u64) + Send + Sync>,
 }
 
 impl Default for ServiceMemory {
     fn default() -> Self {
-        Self::new(&MemoryPool::default(), |_| true)
+        Self::new(&MemoryPool::default(), |_| 0)
     }
 }
 
 impl ServiceMemory {
-    /// Opens an account in `pool`. `replicas_have_room` gets the size of the state in bytes, and returns whether all
-    /// other replicas can hold more.
+    /// Opens an account in `pool`. `fill_percent` gets the size of the state in bytes, and returns the fill of
+    /// the fullest replica.
     pub fn new(
         pool: &MemoryPool,
-        replicas_have_room: impl Fn(usize) -> bool + Send + Sync + 'static,
+        fill_percent: impl Fn(usize) -> u64 + Send + Sync + 'static,
     ) -> Self {
         Self {
             charge: pool.charge(0),
-            replicas_have_room: Box::new(replicas_have_room),
+            fill_percent: Box::new(fill_percent),
             report_size: Box::new(|_| {}),
         }
     }
@@ -45,19 +45,21 @@ impl ServiceMemory {
 
     pub(crate) fn room(&self) -> RoomToGrow {
         let pool = self.charge.pool();
-        if pool.free_bytes() > 0 && (self.replicas_have_room)(self.charge.bytes()) {
-            RoomToGrow::Available
-        } else {
-            RoomToGrow::Exhausted(pool.clone())
+        match pool.fill_percent().max((self.fill_percent)(self.charge.bytes())) {
+            0..RESERVE_FROM_PERCENT => RoomToGrow::Available,
+            RESERVE_FROM_PERCENT..100 => RoomToGrow::OnlyReserve(pool.clone()),
+            _ => RoomToGrow::Exhausted(pool.clone()),
         }
     }
 }
 
 /// Whether all replicas have memory for more state.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub enum RoomToGrow {
     #[default]
     Available,
+    /// A replica has reached [`RESERVE_FROM_PERCENT`].
+    OnlyReserve(MemoryPool),
     /// Holds this node's pool, which counts the rejections.
     Exhausted(MemoryPool),
 }
@@ -66,6 +68,13 @@ impl RoomToGrow {
     /// Returns whether a request for more state must be rejected, and counts a shortage if so.
     pub(crate) fn rejects(&self) -> bool {
         let Self::Exhausted(pool) = self else { return false };
+        pool.count_shortage();
+        true
+    }
+
+    /// Like [`Self::rejects`], for state that may not use the reserve.
+    pub(crate) fn rejects_outside_reserve(&self) -> bool {
+        let (Self::OnlyReserve(pool) | Self::Exhausted(pool)) = self else { return false };
         pool.count_shortage();
         true
     }

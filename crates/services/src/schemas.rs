@@ -81,7 +81,7 @@ impl ServiceStateMachine for SchemaStoreService {
                 (Vec::new(), SchemaStoreResponse::Snapshot(Arc::clone(&self.registry)))
             }
             SchemaStoreRequest::Write(_, edits)
-                if edits.iter().any(adds_schema) && self.room.rejects() =>
+                if edits.iter().any(adds_schema) && self.room.rejects_outside_reserve() =>
             {
                 (Vec::new(), SchemaStoreResponse::OutOfMemory)
             }

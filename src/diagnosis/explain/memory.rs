@@ -2,14 +2,16 @@
 
 use super::wording::{blank_explanation, format_size, plural};
 use super::{Explanation, NodeDiagnosticSnapshot, Reason};
-use duramen_model::memory::MemoryBudget;
+use duramen_model::memory::{MemoryBudget, RESERVE_FROM_PERCENT};
 use std::cmp::Reverse;
 
-/// The pools that stay full until somebody acts, each with what the node rejects meanwhile, and the way to make room.
-const STATE_POOLS: [(&str, &str, &str); 2] = [
-    ("queue", "new queue messages", "let workers catch up, or purge a queue"),
+/// The pools that stay full until somebody acts, each with the percentage from which it counts as full, the requests
+/// that are then rejected, and the remedy.
+const STATE_POOLS: [(&str, u64, &str, &str); 2] = [
+    ("queue", 100, "new queue messages", "let workers catch up, or purge a queue"),
     (
         "services",
+        RESERVE_FROM_PERCENT,
         "new groups, transactional ids and schemas",
         "delete unused groups or schemas, and reuse transactional ids",
     ),
@@ -50,16 +52,18 @@ impl MemoryPoolUsage {
 
 /// Explains each pool of replicated state that is full.
 pub(super) fn full_pools(facts: &NodeDiagnosticSnapshot) -> impl Iterator<Item = Explanation> {
-    STATE_POOLS.into_iter().filter_map(move |(name, rejected, remedy)| {
+    STATE_POOLS.into_iter().filter_map(move |(name, full_percent, rejected, remedy)| {
         let pool = facts.cluster.memory.iter().find(|pool| pool.name == name)?;
-        (pool.used_bytes >= pool.bytes_max).then(|| Explanation {
-            sentence: format!(
-                "the memory pool `{name}` is full, at {}",
-                format_size(pool.used_bytes)
-            ),
-            next: format!("{rejected} are rejected if this node would hold a replica of them"),
-            advice: format!("{remedy}; or {MORE_MEMORY}"),
-            ..blank_explanation(facts.tree.path.as_str(), Reason::Overloaded)
+        (pool.used_bytes * 100 >= pool.bytes_max.saturating_mul(full_percent)).then(|| {
+            Explanation {
+                sentence: format!(
+                    "the memory pool `{name}` is full, at {}",
+                    format_size(pool.used_bytes)
+                ),
+                next: format!("{rejected} are rejected if this node would hold a replica of them"),
+                advice: format!("{remedy}; or {MORE_MEMORY}"),
+                ..blank_explanation(facts.tree.path.as_str(), Reason::Overloaded)
+            }
         })
     })
 }

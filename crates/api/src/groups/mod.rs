@@ -570,10 +570,11 @@ pub enum GroupError {
          bytes: use several groups, or commit less at once"
     )]
     TooManyPositions,
-    /// The coordinator already has the maximum number of groups.
+    /// The coordinator is out of memory, or already has the maximum number of groups.
     #[error(
-        "this coordinator has no memory for more groups, or the maximum of {GROUPS_MAX}: delete \
-         some that are unused, or give the nodes more memory (node.memory_bytes)"
+        "this coordinator has no memory for more groups, members or offsets, or has the maximum of \
+         {GROUPS_MAX} groups: delete some that are unused, or give the nodes more memory \
+         (node.memory_bytes)"
     )]
     TooManyGroups,
     /// The request needs an empty group, but the group still has members.

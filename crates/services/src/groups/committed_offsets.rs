@@ -4,6 +4,7 @@
 use super::group::{ConsumerGroupWithOffsets, RebalancePhase};
 use super::step::GroupEventInputsAndEffects;
 use super::stored;
+use crate::memory::RoomToGrow;
 use duramen_api::groups::assigned::ConsumerGroupError;
 use duramen_api::groups::{
     COMMIT_BYTES_MAX, CommitGroupOffsetsRequest, CommittedOffset, GroupError, GroupResponse,
@@ -36,6 +37,7 @@ impl ConsumerGroupWithOffsets {
         self.check_committer(&commit, step)?;
         let has_members = self.has_members();
         self.check_offset_limit(&commit.offsets)?;
+        self.check_room_for(&commit.offsets, step)?;
         let stores_topic = step.topics.version().stores_topic_ids;
         let recent = Timestamp(step.now.wall.0.saturating_sub(RENEWED_AFTER_MS));
         for (partition, position) in commit.offsets {
@@ -57,6 +59,19 @@ impl ConsumerGroupWithOffsets {
             self.offsets.insert(partition, committed);
         }
         Ok(GroupResponse::Done)
+    }
+
+    /// Checks that there is memory for these offsets, unless they only replace others of at least their size.
+    pub fn check_room_for(
+        &self,
+        offsets: &[(TopicPartition, CommittedOffset)],
+        step: &GroupEventInputsAndEffects,
+    ) -> Result<(), GroupError> {
+        let grows = |(partition, new): &(TopicPartition, CommittedOffset)| {
+            self.offsets.get(partition).is_none_or(|old| old.committed.text.len() < new.text.len())
+        };
+        let is_exhausted = matches!(step.room, RoomToGrow::Exhausted(_));
+        if is_exhausted && offsets.iter().any(grows) { step.check_room() } else { Ok(()) }
     }
 
     pub fn check_offset_limit(

@@ -93,6 +93,7 @@ impl ConsumerGroupWithOffsets {
         if self.members.len() + self.pending_member_ids.len() >= MEMBERS_MAX {
             return Err(GroupError::GroupFull);
         }
+        step.check_room()?;
         if join.needs_id_first && join.instance.is_none() {
             let until = step.now.monotonic + join.session_timeout;
             self.pending_member_ids.insert(id.clone(), until);

@@ -201,6 +201,7 @@ impl GroupCoordinatorState {
             options: self.options,
             topics,
             are_topics_confirmed: self.are_topics_confirmed,
+            room: self.room.clone(),
             joiner: None,
             member_id_entropy: fresh,
             generations: 0,
@@ -264,7 +265,7 @@ impl GroupCoordinatorState {
 
     /// Returns whether there is no room for a group beside `existing` others of its kind.
     fn rejects_new_group(&self, existing: usize) -> bool {
-        existing >= GROUPS_MAX || self.room.rejects()
+        existing >= GROUPS_MAX || self.room.rejects_outside_reserve()
     }
 
     /// Schedules the group's next tick, or removes the group from memory if it has no state left.

@@ -302,6 +302,7 @@ impl GroupCoordinatorState {
             // transaction coordinator.
             return Err(GroupError::Loading);
         }
+        group.check_room_for(&commit.offsets, step)?;
         let open = pending.open.get(&key).filter(|(open, _)| *open == number);
         let mut offsets = open.map(|(_, offsets)| offsets.clone()).unwrap_or_default();
         for (at, position) in commit.offsets {

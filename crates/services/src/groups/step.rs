@@ -2,6 +2,7 @@
 
 use super::permission::MemberPrincipal;
 use super::{ClusterTopicsSnapshot, GroupCoordinatorResponse, TopicLookup};
+use crate::memory::RoomToGrow;
 use crate::state_machine::{
     KeyValueUpdate, MonotonicAndWallTime, PendingRequestId, StateChangesAndResponses,
 };
@@ -47,6 +48,7 @@ pub(super) struct GroupEventInputsAndEffects {
     pub topic_list: Arc<ClusterTopicsSnapshot>,
     /// Whether `topics` includes all topics that earlier coordinators knew.
     pub are_topics_confirmed: bool,
+    pub room: RoomToGrow,
     /// The client that sent the join request being handled.
     pub joiner: Option<MemberPrincipal>,
     /// Random bits for the id of a new member.
@@ -70,6 +72,11 @@ impl GroupEventInputsAndEffects {
     pub fn change(&mut self, key: Bytes, value: Option<Bytes>) {
         self.changed_bytes += value.as_ref().map_or(0, Bytes::len);
         self.output.changes.push(KeyValueUpdate { key, value });
+    }
+
+    /// Checks that all replicas have memory for a group to grow.
+    pub fn check_room(&self) -> Result<(), GroupError> {
+        if self.room.rejects() { Err(GroupError::TooManyGroups) } else { Ok(()) }
     }
 
     pub fn is_full(&self) -> bool {

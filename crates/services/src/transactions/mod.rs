@@ -213,7 +213,7 @@ impl TransactionCoordinatorState {
         match request {
             _ if self.unreadable.contains_key(&stored::key(id)) => Err(TransactionError::Newer),
             TransactionRequest::Init { .. }
-                if self.entries.len() >= IDS_MAX || self.room.rejects() =>
+                if self.entries.len() >= IDS_MAX || self.room.rejects_outside_reserve() =>
             {
                 Err(TransactionError::TooManyIds)
             }

@@ -67,6 +67,9 @@ impl ConsumerGroupState {
             self.authorize_heartbeat(heartbeat, client)?;
         }
         let known = self.sender(heartbeat)?;
+        if known.is_none() {
+            step.check_room()?;
+        }
         if let Some(member) = known.as_ref().and_then(|id| self.members.get_mut(id)) {
             member.last_heartbeat_at = step.now.monotonic;
         }

@@ -82,6 +82,9 @@ impl ShareGroupState {
             }
             known => known.cloned().unwrap_or_default(),
         };
+        if known.is_none() {
+            step.check_room()?;
+        }
         if heartbeat.epoch == LEAVES {
             let exit = MemberDepartureReason::Left { poll_interval: POLL_INTERVAL_USUAL };
             self.remove_member(&heartbeat.member, exit, step);

@@ -21,6 +21,23 @@ fn without_memory_only_existing_groups_commit() {
 }
 
 #[test]
+fn existing_groups_grow_into_the_reserve_and_no_further() {
+    let mut world = GroupHarness::new(1);
+    let only_reserve = RoomToGrow::OnlyReserve(MemoryPool::default());
+    world.groups.set_room(only_reserve.clone());
+    assert_eq!(world.ask(commit(None, "t", 1)), Err(GroupError::TooManyGroups));
+    world.groups.set_room(RoomToGrow::Available);
+    world.ask(commit(None, "t", 1)).unwrap();
+
+    world.groups.set_room(RoomToGrow::Exhausted(MemoryPool::default()));
+    assert_eq!(world.ask(commit(None, "u", 1)), Err(GroupError::TooManyGroups));
+    assert_eq!(world.ask(join(client("a"))), Err(GroupError::TooManyGroups));
+    world.groups.set_room(only_reserve);
+    world.ask(commit(None, "u", 1)).unwrap();
+    world.stable(client("a"));
+}
+
+#[test]
 fn positions_are_those_last_committed_and_may_go_back() {
     let mut world = GroupHarness::new(1);
     for offset in [7, 5, -1, 6] {
