@@ -13,6 +13,7 @@ use crate::transactions::settled::PublishedTransactions;
 use arc_swap::ArcSwapOption;
 use duramen_api::partition::{ReplicaProgress, ReplicaRole};
 use duramen_api::readers::{Gone, Readers};
+use duramen_model::memory::MemoryPool;
 use duramen_model::{NodeId, Offset, RaftIndex, ReplicaId, Term};
 use duramen_observe::WaitCell;
 use parking_lot::RwLock;
@@ -95,6 +96,7 @@ pub struct Published {
     /// Whether this partition's records may use the reserved disk space.
     uses_reserve: AtomicBool,
     entry_memory: EntryMemory,
+    response_memory: MemoryPool,
     /// Records below this offset are no longer needed; 0 if that is not known.
     needed_from: AtomicU64,
     state_bytes: RwLock<Option<u64>>,
@@ -133,6 +135,7 @@ impl Default for Published {
             shares_syncs: AtomicBool::new(false),
             uses_reserve: AtomicBool::new(false),
             entry_memory: EntryMemory::default(),
+            response_memory: MemoryPool::default(),
             needed_from: AtomicU64::new(0),
             state_bytes: RwLock::default(),
             deleted_before: AtomicU64::new(0),
@@ -153,8 +156,12 @@ impl Default for Published {
 }
 
 impl Published {
-    pub(crate) fn new(entry_memory: EntryMemory) -> Self {
-        Self { entry_memory, ..Self::default() }
+    pub(crate) fn new(entry_memory: EntryMemory, response_memory: MemoryPool) -> Self {
+        Self { entry_memory, response_memory, ..Self::default() }
+    }
+
+    pub(crate) fn response_memory(&self) -> &MemoryPool {
+        &self.response_memory
     }
 
     pub(crate) fn entry_memory(&self) -> &EntryMemory {

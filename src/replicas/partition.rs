@@ -240,7 +240,10 @@ impl RunningReplica {
         let log_settings = partition_plan.log_settings(settings, &partition_logger);
         let config = log_config(partition_plan, &log_settings, context);
         let limits = config.options.batch;
-        let published = Arc::new(Published::new(context.entry_memory.clone()));
+        let published = Arc::new(Published::new(
+            context.entry_memory.clone(),
+            context.memory.responses.clone(),
+        ));
         let tier =
             config.tier_settings().map(|it| ReplicaTieringState::new(it.retention, it.has_store));
         published.history().begin(RecordLifecycleStateMachine::new(config.policy, tier));

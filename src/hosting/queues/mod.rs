@@ -25,6 +25,7 @@ use duramen_api::queue::{
     QueueMessageRef, QueueStatus, SERVICE, SettleMessageRequest,
 };
 use duramen_api::topics::TopicsApi;
+use duramen_frontends::net::response_memory::ResponseMemory;
 use duramen_frontends::route::PartitionRouter;
 use duramen_metadata::cluster::{
     Catalogue, Command, INTERNAL_REPLICATION_MIN, OnBehalf, SHARDS_SINCE, Topic,
@@ -66,6 +67,7 @@ pub(crate) struct WorkQueueService {
     replication_factor: u32,
     /// A cache of messages that were read ahead from the log.
     read_ahead_cache: Arc<Mutex<RecentMessageCache>>,
+    response_memory: ResponseMemory,
     /// Notified when a worker finishes a message with a result, which must then be appended to its target topic.
     results_pending: Arc<Notify>,
     metrics: Arc<QueueMetrics>,
@@ -103,9 +105,15 @@ impl WorkQueueService {
             disk_reserve: headroom,
             replication_factor: replication_default.max(INTERNAL_REPLICATION_MIN),
             read_ahead_cache: Arc::new(Mutex::new(read_ahead_cache)),
+            response_memory: ResponseMemory::default(),
             results_pending: Arc::default(),
             metrics,
         }
+    }
+
+    /// Makes reads of payloads reserve their memory in `response_memory`.
+    pub fn with_response_memory(self, response_memory: ResponseMemory) -> Self {
+        Self { response_memory, ..self }
     }
 
     /// Creates the task that appends the result records of completed jobs to their target partitions.

@@ -3,8 +3,9 @@
 use super::{QueueShardKey, WorkQueueService, namespace_by_number};
 use bytes::Bytes;
 use duramen_api::partition::PartitionApi;
-use duramen_api::queue::{LeasedQueueMessage, QueueError, TimeOrderedUniqueId};
+use duramen_api::queue::{ANSWER_BYTES_MAX, LeasedQueueMessage, QueueError, TimeOrderedUniqueId};
 use duramen_services::queue::{MessageLeasedFromShard, QueueShardRequest};
+use std::time::Duration;
 
 /// The approximate maximum size of one read from the log.
 const READ_BYTES_MAX: usize = 1 << 20;
@@ -15,6 +16,8 @@ const READ_MESSAGES_MAX: usize = 2_000;
 /// The maximum number of attempts to read a message. A read fails if the message has just been rewritten at a new
 /// offset.
 const READS_MAX: usize = 3;
+/// How long messages wait for the memory to load them. It is short, because their leases are running.
+const MEMORY_WAIT_MAX: Duration = Duration::from_millis(500);
 
 impl WorkQueueService {
     /// Loads the payloads of messages and returns their deliveries. If a leased message cannot be read, its lease is
@@ -25,12 +28,21 @@ impl WorkQueueService {
         messages: Vec<MessageLeasedFromShard>,
         are_leased: bool,
     ) -> Result<Vec<LeasedQueueMessage>, QueueError> {
+        // Reserve only now, or workers that wait for messages would hold the memory. Cached payloads need none.
+        let reservation = if messages.iter().any(|message| message.stored.is_none()) {
+            let account = self.response_memory.account();
+            account.reserve_within(ANSWER_BYTES_MAX, MEMORY_WAIT_MAX).await.ok()
+        } else {
+            None
+        };
         let mut deliveries = Vec::new();
         let mut undelivered = Vec::new();
         let count = messages.len();
         for (done, mut message) in messages.into_iter().enumerate() {
             let stored = match message.stored.take() {
-                None => self.read_stored_message(at, message.id.xid, count - done).await,
+                None if reservation.is_some() => {
+                    self.read_stored_message(at, message.id.xid, count - done).await
+                }
                 stored => stored,
             };
             match stored {

@@ -101,7 +101,8 @@ impl NodeStartupDeps {
             Arc::clone(&self.clock),
             *seed,
             memory.caches.clone(),
-        );
+        )
+        .with_response_memory(self.limits.responses.clone());
         let route = self.route(topics);
         let actor_logger = self.named_logger("node/queues");
         let results =

@@ -159,17 +159,12 @@ impl ConnectedClient {
     pub fn is_node(&self) -> bool {
         self.caller.peer.is_some()
     }
+}
 
-    /// Returns the account that is charged for the response to a call. Calls from other nodes are not charged, so that
-    /// clients cannot get their connections closed.
-    pub(super) fn account_for<B>(&self, call: &http::Request<B>) -> Option<ResponseAccount> {
-        // Without TLS, only the call itself shows that it comes from a node.
-        let path = call.uri().path();
-        let is_peer_call = path.trim_start_matches('/').starts_with(PEER_SERVICE)
-            || (path.starts_with(QUEUE) && is_forwarded(call.headers()))
-            || relay::is_relayed(call);
-        (!is_peer_call && !self.is_node()).then(|| self.responses.clone())
-    }
+/// Returns whether the response to a call counts against the memory for responses. The peer service is exempt, so that
+/// clients cannot get Raft's connections closed.
+pub(super) fn is_response_charged<B>(call: &http::Request<B>) -> bool {
+    !call.uri().path().trim_start_matches('/').starts_with(PEER_SERVICE)
 }
 
 impl GrpcDispatcher {
@@ -562,6 +557,17 @@ impl Future for GrpcResponseFuture {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_header_exempts_a_response_from_its_charge() {
+        let is_charged = |path: &'static str| {
+            let call = http::Request::builder().uri(path).header("duramen-forwarded", "1");
+            is_response_charged(&call.header("duramen-on-behalf-of-bin", "").body(()).unwrap())
+        };
+        assert!(is_charged("/duramen.v1.Queue/Dequeue"));
+        assert!(is_charged("/duramen.v1.Log/FetchOnce"));
+        assert!(!is_charged("/duramen.v1.Peer/Exchange"));
+    }
 
     #[test]
     fn a_node_passes_on_appends_and_nothing_else_that_clients_ask_for() {

@@ -53,7 +53,7 @@ pub fn client_of<B>(call: &Request<B>) -> Option<String> {
 }
 
 /// Returns whether a call claims to be made on behalf of a client.
-pub fn is_relayed<B>(call: &Request<B>) -> bool {
+fn is_relayed<B>(call: &Request<B>) -> bool {
     let path = call.uri().path();
     (RELAYABLE_METHODS.contains(&path) || FORWARDED_METHODS.contains(&path))
         && call.headers().contains_key(ON_BEHALF_OF)

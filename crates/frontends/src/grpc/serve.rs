@@ -2,7 +2,9 @@
 
 use super::ConnectedClient;
 use super::admin::AdminServices;
-use super::dispatch::{GrpcAdmissionLimits, GrpcDispatcher, MESSAGE_BYTES_MAX, ReservedForPeers};
+use super::dispatch::{
+    GrpcAdmissionLimits, GrpcDispatcher, MESSAGE_BYTES_MAX, ReservedForPeers, is_response_charged,
+};
 use super::fetch::FetchLimits;
 use super::groups::{GroupsService, GroupsServiceDeps};
 use super::health::HealthStatusHandle;
@@ -378,9 +380,9 @@ async fn serve_connection(
         .max_header_list_size(16 << 10)
         .auto_date_header(false);
     let stream = with_byte_counts(stream, metrics, client.slot.clone());
-    let caller = client.clone();
+    let responses = client.responses.clone();
     let service = service_fn(move |call: http::Request<Incoming>| {
-        let account = caller.account_for(&call);
+        let account = is_response_charged(&call).then(|| responses.clone());
         dispatch.call(call).map_ok(move |reply| reply.map(|body| ChargedBody::new(body, account)))
     });
     let mut evicted = pin!(client.responses.until_evicted());

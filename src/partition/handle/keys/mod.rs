@@ -11,6 +11,7 @@ use crate::partition::table::{KeyHash, KeyLookupResult, Table};
 use bytes::Bytes;
 use duramen_api::keys::{ANSWER_BYTES_MAX, IN_TRANSACTION, KeyValueRequestError};
 use duramen_api::partition::{Chunk, Isolation, PartitionApi, ReadError};
+use duramen_model::memory::MemoryCharge;
 use duramen_model::{Header, Offset, Payload, Record};
 use std::time::Duration;
 
@@ -22,6 +23,8 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 const ATTEMPTS_MAX: usize = 4;
 /// The maximum size of batches that are decoded inline. Larger or compressed batches are decoded on the blocking pool.
 const INLINE_BYTES_MAX: usize = 32 << 10;
+/// Smaller results are not charged. The limits on calls bound their memory.
+const CHARGED_BYTES_MIN: usize = 16 << 10;
 
 impl PartitionHandle {
     pub(super) async fn newest_of(
@@ -33,6 +36,7 @@ impl PartitionHandle {
         let min_offset = if is_stale { Offset(0) } else { self.read_index().await? };
         let mut found = vec![None; keys.len()];
         let mut bytes = 0;
+        let mut memory = None;
         let mut open: Vec<usize> = (0..keys.len()).collect();
         for _ in 0..ATTEMPTS_MAX {
             let pending_keys: Vec<Bytes> =
@@ -47,6 +51,10 @@ impl PartitionHandle {
                 bytes += record.len_bytes();
                 if bytes > ANSWER_BYTES_MAX && keys.len() > 1 {
                     return Err(KeyValueRequestError::TooLarge);
+                }
+                if bytes >= CHARGED_BYTES_MIN {
+                    let pool = self.inner.published.response_memory();
+                    charge_records(memory.get_or_insert_with(|| pool.charge(0)), bytes)?;
                 }
                 found[position] = Some((offset, record));
             }
@@ -171,6 +179,18 @@ impl PartitionHandle {
     }
 }
 
+/// Charges the records that a read has collected so far. Only other responses can make this fail, so a result that is
+/// larger than the pool still gets through. Waiting instead would deadlock reads that each hold a part of the pool.
+fn charge_records(memory: &mut MemoryCharge, bytes: usize) -> Result<(), ReadError> {
+    let pool = memory.pool();
+    if pool.used_bytes().saturating_sub(memory.bytes()) >= pool.bytes_max() {
+        pool.count_shortage();
+        return Err(retriable_error("the memory for responses is in use (node.memory_bytes)"));
+    }
+    memory.resize(bytes);
+    Ok(())
+}
+
 /// Copies a record's bytes, because a decoded record keeps its whole batch in memory.
 fn deep_copy_record(record: Record) -> Record {
     let copy = |part: Option<Payload>| part.map(|bytes| bytes.to_vec().into());
@@ -181,4 +201,21 @@ fn deep_copy_record(record: Record) -> Record {
 
 fn retriable_error(reason: &str) -> ReadError {
     ReadError::Unavailable { message: format!("{reason}: try again"), retry_after: RETRY_AFTER }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::charge_records;
+    use duramen_model::memory::MemoryPool;
+
+    #[test]
+    fn only_one_read_grows_beyond_the_pool() {
+        let pool = MemoryPool::new(100);
+        let mut first = pool.charge(0);
+        let mut second = pool.charge(0);
+        charge_records(&mut second, 50).unwrap();
+        charge_records(&mut first, 150).unwrap();
+        assert!(charge_records(&mut second, 60).is_err());
+        charge_records(&mut first, 200).unwrap();
+    }
 }
