@@ -281,6 +281,7 @@ impl RaftActor {
         }
         self.wake();
         self.evaluate_conditions();
+        self.protect_retries();
         let (gathered, outcomes) = self.proposals.gather(&mut self.sequences);
         self.record_outcomes(outcomes);
         let Some(ProposalBatch { payload, requesters, placeholder: handle }) = gathered else {

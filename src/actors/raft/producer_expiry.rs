@@ -7,11 +7,19 @@ use actix::prelude::*;
 impl RaftActor {
     /// Charges the producer table to the node's memory budget. Call this after the table has changed.
     pub(crate) fn charge_producers(&mut self) {
+        self.protect_retries();
         let before = self.producer_expiry.forgotten_before();
         self.producer_expiry.charge(&mut self.sequences);
         if self.producer_expiry.forgotten_before() > before {
             self.report_forgotten_producers();
         }
+    }
+
+    /// Updates which producers may be evicted. Call this before admitting batches.
+    pub(super) fn protect_retries(&mut self) {
+        let is_leader = self.plan.published.leads().is_some();
+        let now = self.env.clock().monotonic();
+        self.producer_expiry.protect_retries(&mut self.sequences, is_leader, now);
     }
 
     /// Starts the timer if any producer can expire. Housekeeping calls this, and follows every write to the log.

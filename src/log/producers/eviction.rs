@@ -37,6 +37,16 @@ impl ProducerTable {
         self.by_last_offset.len() > base_limit() as usize
     }
 
+    /// Returns the offset of the last batch of the producer that a new one would replace if memory is short.
+    pub(crate) fn next_to_evict(&self) -> Option<Offset> {
+        let (oldest, _) = self.by_last_offset.first_key_value()?;
+        (self.by_last_offset.len() >= base_limit() as usize).then_some(*oldest)
+    }
+
+    pub(crate) fn has_producer(&self, id: i64) -> bool {
+        self.producers.contains_key(&id)
+    }
+
     /// Forgets the non-transactional producer whose last batch is the oldest, if the table has grown and that batch
     /// begins below `before`. Returns the batch's base offset.
     pub(crate) fn forget_oldest(&mut self, before: Offset) -> Option<Offset> {

@@ -2,9 +2,11 @@
 //!
 //! Ages are measured on the replica's monotonic clock, from a moment after it has applied a batch. They can only be
 //! underestimated, whatever the clients' timestamps and the nodes' dates say. A replica forgets a younger producer only
-//! if it has no room. All replicas forget producers in the same order, that of their last batches in the log.
+//! if it has no room. If that producer may still retry, a leader rejects new producers instead. All replicas forget
+//! producers in the same order, that of their last batches in the log.
 
 use super::ProducerSequenceTracker;
+use super::retry_window::RetryWindow;
 use crate::log::producers::PRODUCER_MEMORY_BYTES;
 use duramen_metadata::{coverage_point, knob};
 use duramen_model::Offset;
@@ -30,16 +32,45 @@ pub(crate) struct ProducerExpiry {
     /// Each mark states that all batches below an offset were applied by a time. The oldest mark comes first.
     marks: VecDeque<(Offset, Duration)>,
     forgotten_before: Offset,
+    retry_window: RetryWindow,
+    /// On a leader, the offset from which on no producer is forgotten for lack of memory.
+    protected_from: Option<Offset>,
 }
 
 impl ProducerExpiry {
     pub fn new(pool: &MemoryPool) -> Self {
-        Self { memory: pool.charge(0), marks: VecDeque::new(), forgotten_before: Offset(0) }
+        Self {
+            memory: pool.charge(0),
+            marks: VecDeque::new(),
+            forgotten_before: Offset(0),
+            retry_window: RetryWindow::default(),
+            protected_from: None,
+        }
     }
 
     /// Returns the offset from which on no batch has been forgotten for its age or for lack of memory.
     pub fn forgotten_before(&self) -> Offset {
         self.forgotten_before
+    }
+
+    /// Lets a leader keep the producers that may still retry, and decides whether it admits new ones. A follower cannot
+    /// reject a batch, so it protects none.
+    pub fn protect_retries(
+        &mut self,
+        sequences: &mut ProducerSequenceTracker,
+        is_leader: bool,
+        now: Duration,
+    ) {
+        let recent_from = self.retry_window.advance(sequences.committed.applied_end(), now);
+        self.protected_from = is_leader.then_some(recent_from);
+        let pool = self.memory.pool();
+        let is_full = is_leader
+            && pool.free_bytes() < PRODUCER_MEMORY_BYTES
+            && sequences.committed.next_to_evict().is_some_and(|offset| offset >= recent_from);
+        if is_full && !sequences.rejects_new_producers {
+            pool.count_shortage();
+        }
+        sequences.rejects_new_producers = is_full;
     }
 
     /// Charges the table's current size. If its growth does not fit, the oldest producers make room for the new ones.
@@ -48,7 +79,8 @@ impl ProducerExpiry {
         if added_bytes > 0 {
             let lacking_bytes = added_bytes.saturating_sub(self.memory.pool().free_bytes());
             let excess = lacking_bytes.div_ceil(PRODUCER_MEMORY_BYTES);
-            if self.forget(sequences, Offset(u64::MAX), excess) > 0 {
+            let before = self.protected_from.unwrap_or(Offset(u64::MAX));
+            if self.forget(sequences, before, excess) > 0 {
                 self.memory.pool().count_shortage();
             }
         }

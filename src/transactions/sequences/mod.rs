@@ -7,6 +7,7 @@
 //! their outcome. Replicas differ only in the moment at which they forget an old producer (`expiry.rs`).
 
 mod expiry;
+mod retry_window;
 mod rules;
 mod saving;
 
@@ -88,6 +89,8 @@ pub(crate) struct ProducerSequenceTracker {
     is_unsaved: bool,
     /// Whether the open or aborted transactions have changed since they were last published to readers.
     is_unpublished: bool,
+    /// Whether a new producer would replace one that may still retry.
+    rejects_new_producers: bool,
 }
 
 /// Returns whether `batch` duplicates `earlier`, so that both get the same response.
@@ -295,6 +298,13 @@ impl ProducerSequenceTracker {
         let facts = &batch.facts;
         let under_way = self.in_flight.get(&facts.producer_id).into_iter().flatten();
         let newest = under_way.rev().find(|other| !matches!(other.kind, BatchKind::Marker { .. }));
+        if self.rejects_new_producers
+            && batch.kind == BatchKind::Plain
+            && newest.is_none()
+            && !self.committed.has_producer(facts.producer_id)
+        {
+            return BatchAdmissionDecision::Refused(rules::too_many_producers());
+        }
         let verdict = match (state.epoch, newest) {
             (Some(epoch), _) if facts.epoch < epoch => Verdict::Fenced { epoch },
             (_, Some(newest)) => self.check_after_in_flight(&newest.facts, facts),

@@ -1,4 +1,4 @@
-//! Checks whether a batch is valid for its producer's transaction state.
+//! Checks whether a batch is valid for its producer's transaction state, and within the partition's limits.
 
 use crate::log::batch::{BatchFacts, BatchKind, ProducerBatch};
 use crate::log::producers::ProducerTransactionState;
@@ -71,4 +71,10 @@ pub(super) fn admit(
         }
         (Some(_), None) => Ok(()),
     }
+}
+
+pub(super) fn too_many_producers() -> AppendError {
+    let message = "the leader has no memory for another producer; nothing was stored: retry, reuse \
+                   producers, or raise node.memory_bytes";
+    ProduceError::Overloaded { message: message.into(), retry_after: RETRY_AFTER }.into()
 }

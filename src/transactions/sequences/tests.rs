@@ -1,6 +1,7 @@
 //! Tests of the rules for sequence numbers.
 
 use super::expiry::{AGE_MAX, LOW_MEMORY_AGE_MAX, STEP_PRODUCERS_MAX};
+use super::retry_window::RETRY_AGE_MAX;
 use super::saving::SAVE_EMPTY_AFTER;
 use super::*;
 use crate::log::batch::{BatchBuilder, ValidBatches};
@@ -212,6 +213,27 @@ fn a_table_stays_within_its_memory_pool_and_then_expires_sooner() {
     expiry.step(&mut sequences, Duration::ZERO);
     expiry.step(&mut sequences, LOW_MEMORY_AGE_MAX);
     assert_eq!(sequences.committed.len(), 1000);
+}
+
+#[test]
+fn a_leader_without_memory_rejects_new_producers_while_the_oldest_may_retry() {
+    let mut expiry = ProducerExpiry::new(&MemoryPool::new(1000 * PRODUCER_MEMORY_BYTES));
+    let mut sequences = ProducerSequenceTracker::default();
+    for count in [0, 1010, 0] {
+        add_producers(&mut sequences, count);
+        expiry.protect_retries(&mut sequences, true, Duration::ZERO);
+        expiry.charge(&mut sequences);
+    }
+    assert!(remembers(&sequences, 0));
+    let newcomer = facts(1010, 0, 0, 1);
+    assert!(refused(&sequences.plain(&newcomer), "node.memory_bytes"));
+    assert_eq!(sequences.plain(&facts(5, 0, 1, 1)), BatchAdmissionDecision::New);
+
+    expiry.protect_retries(&mut sequences, true, RETRY_AGE_MAX);
+    assert_eq!(sequences.plain(&newcomer), BatchAdmissionDecision::New);
+    add_producers(&mut sequences, 1);
+    expiry.charge(&mut sequences);
+    assert_eq!([0, 1].map(|id| remembers(&sequences, id)), [false, true]);
 }
 
 #[test]
