@@ -12,6 +12,11 @@ const MIB: usize = 1 << 20;
 const BUDGET_PERCENT: u64 = 60;
 /// The memory that is assumed on a system that does not tell.
 const ASSUMED_BYTES: u64 = 16 << 30;
+/// By default, a node accepts one Kafka connection for each this many bytes of its budget.
+const BUDGET_BYTES_PER_CONNECTION: usize = 256 << 10;
+/// The bounds of the automatic `kafka.connections_max`.
+pub(crate) const KAFKA_CONNECTIONS_MIN: usize = 1024;
+const KAFKA_CONNECTIONS_MAX: usize = 16_384;
 
 /// Creates the pools of a node with these settings.
 pub(crate) fn budget(settings: &Settings) -> MemoryBudget {
@@ -19,6 +24,22 @@ pub(crate) fn budget(settings: &Settings) -> MemoryBudget {
     let mut pools = divide(settings.node.memory_bytes.unwrap_or_else(by_default));
     apply_explicit_limits(&mut pools, settings);
     pools
+}
+
+/// Returns `kafka.connections_max`. If that is 0, returns a limit that fits the budget, and a quarter of the open files.
+pub(crate) fn kafka_connections_max(
+    settings: &Settings,
+    budget: &MemoryBudget,
+    files_max: Option<usize>,
+) -> u32 {
+    let configured = settings.kafka.connections_max;
+    if configured != 0 {
+        return configured;
+    }
+    let budget_bytes: usize = budget.pools().iter().map(|(_, pool)| pool.bytes_max()).sum();
+    let by_memory = budget_bytes / BUDGET_BYTES_PER_CONNECTION;
+    let by_files = files_max.unwrap_or(usize::MAX) / 4;
+    by_memory.min(by_files).clamp(KAFKA_CONNECTIONS_MIN, KAFKA_CONNECTIONS_MAX) as u32
 }
 
 fn default_budget(limit_bytes: u64) -> ByteSize {
@@ -85,6 +106,19 @@ mod tests {
         let defaults = Settings::default();
         assert_eq!(pools.indexes.bytes_max(), defaults.tables.index_bytes_max.len());
         assert!(pools.entries.bytes_max() >= 4 * defaults.admission.bytes_max.len());
+    }
+
+    #[test]
+    fn the_default_of_kafka_connections_follows_memory_and_files() {
+        let limit = |settings: &Settings, memory_bytes: u64, files_max: usize| {
+            kafka_connections_max(settings, &divide(default_budget(memory_bytes)), Some(files_max))
+        };
+        let mut settings = Settings::default();
+        assert_eq!(limit(&settings, 8 << 30, 65_536), 16_384);
+        assert_eq!(limit(&settings, 8 << 30, 8_192), 2_048);
+        assert_eq!(limit(&settings, 256 << 20, 65_536), 1_024);
+        settings.kafka.connections_max = 16_384;
+        assert_eq!(limit(&settings, 256 << 20, 1_024), 16_384);
     }
 
     #[test]

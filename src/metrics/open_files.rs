@@ -27,7 +27,7 @@ pub(crate) fn usage() -> Option<Usage> {
     Some(Usage { open, limit })
 }
 
-fn limit() -> Option<usize> {
+pub(crate) fn limit() -> Option<usize> {
     usize::try_from(getrlimit(Resource::Nofile).current?).ok()
 }
 

@@ -59,7 +59,11 @@ pub fn http(settings: &Settings) -> HttpLimits {
 pub fn kafka(settings: &Settings) -> KafkaLimits {
     let Settings { kafka, rpc, admission, tls, shutdown, cluster, log, .. } = settings;
     KafkaLimits {
-        connections_max: kafka.connections_max as usize,
+        connections_max: match kafka.connections_max {
+            // A node has chosen its limit at startup, so only a lone front end sees 0.
+            0 => crate::memory::KAFKA_CONNECTIONS_MIN,
+            limit => limit as usize,
+        },
         request_budget: BodyMemoryBudget::new(admission.incoming_bytes_max.len()),
         responses: ResponseMemory::default(),
         memory: MemoryBudget::default(),

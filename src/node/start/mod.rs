@@ -241,12 +241,12 @@ impl NodeStartupDeps {
         let disk = open_files::with_cache(disk, Arc::clone(&files), Arc::clone(&clock));
         let own = logger.new(o!("actor" => "node"));
         let rpc_addr = ports.addr("rpc").unwrap_or(settings.rpc.addr);
-        let settings = Arc::new(advertise::with_advertised_addresses(
-            settings,
-            rpc_addr,
-            &ports.addresses(),
-            &own,
-        ));
+        let mut settings =
+            advertise::with_advertised_addresses(settings, rpc_addr, &ports.addresses(), &own);
+        let memory = crate::memory::budget(&settings);
+        settings.kafka.connections_max =
+            crate::memory::kafka_connections_max(&settings, &memory, open_files::limit());
+        let settings = Arc::new(settings);
         let (instruments, telemetry) = instruments::make(&settings, &data_dir, &clock, &logger)?;
         let hub = new_hub(&settings, &logger, log_control.clone());
         let crashes = CrashStore::new(&settings, logger.clone());
@@ -263,7 +263,6 @@ impl NodeStartupDeps {
         // Certificates, traces and crash reports keep the machine's clock. All other components get the cluster's.
         let clock = Arc::clone(leadership.cluster_time()) as Arc<dyn Clock>;
         let compactor = Compactor::spawn(&root);
-        let memory = crate::memory::budget(&settings);
         let peers = Arc::new(Peers::with_memory(memory.peers.clone()));
         let partition_context = SharedReplicaDeps {
             settings: Arc::clone(&settings),

@@ -100,8 +100,9 @@ settings! {
         /// directed to the `outside` listeners of the other nodes.
         listeners: Vec<KafkaListener> = Vec::new();
         /// Maximum number of open connections from Kafka clients. At the limit, a new connection replaces an idle one,
-        /// or is refused if none is idle.
-        connections_max: u32 = 1024, in 1..=65_536;
+        /// or is refused if none is idle. With 0, the node chooses between 1024 and 16384, according to its memory and
+        /// its limit of open files.
+        connections_max: u32 = 0, in 0..=65_536;
         /// Creates a topic when a Kafka client first produces to it. With auto, this is enabled only if kafka.addr and
         /// all listeners are loopback addresses.
         auto_create_topics: Option<bool> = None;
