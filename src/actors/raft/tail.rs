@@ -78,7 +78,7 @@ impl RecentRaftEntryCache {
     pub fn evict_persisted(&mut self, upto: RaftIndex, needed: RaftIndex) {
         self.persisted = self.persisted.max(upto);
         while let Some(first) = self.entries.front() {
-            // Take at most a quarter of what is free, so that any number of leaders fit into the pool.
+            // Take at most a quarter of the free bytes, so that any number of leaders fit into the pool.
             let share_bytes = first.memory.pool().free_bytes() as u64 / 4;
             let is_spare = first.index < needed || self.bytes > self.bytes_max.min(share_bytes);
             if first.index > self.persisted || !is_spare {

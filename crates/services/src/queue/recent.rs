@@ -26,7 +26,7 @@ pub struct RecentMessageCache {
 }
 
 impl RecentMessageCache {
-    /// Creates a cache that takes at most a quarter of what is free in `pool`, but may always take `bytes_min`.
+    /// Creates a cache that takes at most a quarter of the free bytes of `pool`, but may always take `bytes_min`.
     pub fn new(pool: &MemoryPool, bytes_min: usize) -> Self {
         Self { bytes_min, memory: pool.charge(0), ..Self::default() }
     }
