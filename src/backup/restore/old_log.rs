@@ -3,7 +3,7 @@
 use super::overlay::CopyOnWriteDisk;
 use super::replica::{BatchCallback, STEP_BYTES};
 use crate::log::batch::{BatchHeader, OpenTransaction, producer_batches};
-use crate::log::cold::{ColdFile, ColdFileStore};
+use crate::log::cold::{ColdFile, ColdFileReader, ColdFileStore};
 use crate::log::disk::FileCachingDisk;
 use crate::log::journal::{JournalFiles, LogKey};
 use crate::log::producers::{self, PartitionTransactionsSnapshot, ProducerTable};
@@ -12,7 +12,7 @@ use bytes::Bytes;
 use duramen_model::{Offset, RaftIndex, SystemClock, Term};
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// The size of the largest log frame that a node can write under any settings.
@@ -33,9 +33,14 @@ pub(crate) struct SurvivingReplicaLog {
     pub committed_producers: BTreeSet<i64>,
     /// Whether reads skip damaged records instead of failing.
     pub skips_damage: bool,
+    directory: PathBuf,
     view: Arc<LogView>,
     producers: ProducerTable,
     transactions: PartitionTransactionsSnapshot,
+    /// The producers and offsets of the transactions whose abort marker may be in a damaged entry.
+    in_doubt: Vec<(i64, Range<Offset>)>,
+    /// The offsets of the entries that `producers` lacks. They may become readable, if the failure was temporary.
+    unreplayed: Vec<Range<Offset>>,
 }
 
 impl SurvivingReplicaLog {
@@ -60,8 +65,25 @@ impl SurvivingReplicaLog {
         let last = log.last_index();
         let (mut upto, mut table) =
             producers::load_matching(&*disk, directory, log.first_index(), last)?;
+        let mut in_doubt = Vec::new();
+        let mut unreplayed = Vec::new();
         while upto < last {
-            for entry in view.entries(upto.next(), ENTRIES_MAX, STEP_BYTES as u64)? {
+            // A read fails only if its first entry is unreadable.
+            let read = view.entries(upto.next(), ENTRIES_MAX, STEP_BYTES as u64);
+            let Some(entries) = unless_damaged(read)? else {
+                let PartitionTransactionsSnapshot { open, applied, .. } = table.transaction_view();
+                for transaction in open.iter() {
+                    let records = (transaction.producer_id, transaction.first_offset..applied);
+                    if !in_doubt.contains(&records) {
+                        in_doubt.push(records);
+                    }
+                }
+                let first = view.load_end_of(upto).unwrap_or_default();
+                upto = upto.next();
+                unreplayed.push(first..view.load_end_of(upto).unwrap_or(view.next_offset()));
+                continue;
+            };
+            for entry in entries {
                 upto = entry.index;
                 if !entry.is_data {
                     continue;
@@ -81,9 +103,12 @@ impl SurvivingReplicaLog {
             last_index: last,
             committed_producers: BTreeSet::new(),
             skips_damage: false,
+            directory: directory.to_owned(),
             view,
             transactions: table.transaction_view(),
             producers: table,
+            in_doubt,
+            unreplayed,
         })
     }
 
@@ -116,6 +141,17 @@ impl SurvivingReplicaLog {
         let mut files = self.cold.view().list().files.clone();
         files.retain(|file| file.end > self.offsets.start);
         files
+    }
+
+    /// Reads everything that a copy of this log would read, and returns the first error.
+    pub fn verify(&self) -> Result<(), LogError> {
+        for file in self.cold_files() {
+            let path = self.directory.join(file.name());
+            ColdFileReader::open(&CopyOnWriteDisk::default(), &path, Some(&file))?.verify()?;
+        }
+        let mut from = self.after_cold();
+        while self.next_batches(&mut from)?.is_some() {}
+        Ok(())
     }
 
     /// Passes all committed batches to `take`.
@@ -160,6 +196,23 @@ impl SurvivingReplicaLog {
         self.read(intact, 1)
     }
 
+    /// Returns `false` if damage hides the outcome of the batch's transaction. Fails instead unless damage is skipped.
+    fn has_outcome(&self, header: &BatchHeader) -> Result<bool, LogError> {
+        let holds_batch = |(producer_id, offsets): &(i64, Range<Offset>)| {
+            *producer_id == header.producer_id && offsets.contains(&header.base_offset)
+        };
+        let is_in_doubt = header.is_transactional()
+            && (self.in_doubt.iter().any(holds_batch)
+                || self.unreplayed.iter().any(|entry| entry.contains(&header.base_offset)));
+        if is_in_doubt && !self.skips_damage {
+            let file = self.directory.display().to_string();
+            let offset = header.base_offset;
+            let reason = format!("the outcome of the transaction at offset {offset} is unreadable");
+            return Err(LogError::FileDamaged { file, reason });
+        }
+        Ok(!is_in_doubt)
+    }
+
     /// Returns the first offset that is read from the segments instead of cold files.
     pub fn after_cold(&self) -> Offset {
         self.offsets.start.max(self.cold.view().end())
@@ -183,7 +236,11 @@ impl SurvivingReplicaLog {
             let is_open = header.is_transactional()
                 && own.is_ok_and(|own| open[own].first_offset <= header.base_offset)
                 && !self.committed_producers.contains(&header.producer_id);
-            if !is_open && !header.is_control() && !aborted.holds(&header) {
+            if !is_open
+                && !header.is_control()
+                && !aborted.holds(&header)
+                && self.has_outcome(&header)?
+            {
                 kept.push((header, batch));
             }
         }

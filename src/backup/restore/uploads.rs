@@ -322,8 +322,8 @@ impl LockedPartitionUploadDir<'_> {
     }
 }
 
-/// Reads the hard state of an upload directory, or returns `None` if it is missing or damaged.
-fn read_hard_state(disk: &dyn Disk, directory: &Path) -> io::Result<Option<HardState>> {
+/// Reads the hard state in a directory, or returns `None` if it is missing or damaged.
+pub(crate) fn read_hard_state(disk: &dyn Disk, directory: &Path) -> io::Result<Option<HardState>> {
     let path = directory.join(HARD_STATE_FILE);
     match stable::read(disk, &path, HARD_STATE_MAGIC, HARD_STATE_VERSION) {
         Ok((version, bytes)) => Ok(HardState::decode(version, ReplicaId::FIRST, &bytes).ok()),
