@@ -43,7 +43,9 @@ fn read_partitions(
         if leader.is_none() {
             leaderless.add(name.as_str());
         }
-        if cluster.in_sync_nodes(group, placement, leader).len() < goals.of(topic) {
+        if cluster.in_sync_nodes(group, placement, leader).len()
+            < goals.of_partition(group, topic, cluster.overrides())
+        {
             under_replicated.add(name.as_str());
         }
     }

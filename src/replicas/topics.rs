@@ -118,13 +118,19 @@ impl NodeTopicService {
     }
 
     fn view_of(&self, name: &TopicName, topic: &Topic) -> TopicView {
+        let overrides = self.groups.view.leadership.conditions().overrides();
         let partitions = (0u32..).zip(&topic.partitions).map(|(partition, placement)| {
-            let known = self.known_leader(GroupId::partition_of(topic.id, partition));
+            let group = GroupId::partition_of(topic.id, partition);
+            let known = self.known_leader(group);
+            let mut replicas: Vec<_> = placement.replicas.iter().map(|it| it.id.node()).collect();
+            if let Some(pin) = overrides.pin(group) {
+                pin.sort_nodes(&mut replicas);
+            }
             PartitionLeaderAndReplicas {
                 partition,
                 leader: known.map(|(node, _)| node),
                 term: known.map_or(Term(0), |(_, term)| term),
-                replicas: placement.replicas.iter().map(|replica| replica.id.node()).collect(),
+                replicas,
             }
         });
         TopicView { name: name.to_string(), id: topic.id.0, partitions: partitions.collect() }

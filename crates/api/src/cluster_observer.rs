@@ -24,7 +24,8 @@ impl ClusterObserver<'_> {
     pub fn snapshot(&self) -> ClusterSnapshot {
         let members =
             self.catalogue.nodes.iter().filter(|(_, entry)| entry.state != NodeState::Removed);
-        members.map(|(id, entry)| (*id, self.view_of(*id, entry))).collect()
+        let views = members.map(|(id, entry)| (*id, self.view_of(*id, entry)));
+        views.collect::<ClusterSnapshot>().with_overrides(self.reports.overrides())
     }
 
     fn view_of(&self, node: NodeId, entry: &Node) -> NodeView {

@@ -6,6 +6,7 @@
 
 pub use duramen_metadata::cluster::view::{NodeImpairment, NodeSelfReportedHealth};
 
+use duramen_metadata::cluster::overrides::PlacementOverrides;
 use duramen_metadata::cluster::view::NodeStatusReport;
 use duramen_model::NodeId;
 use parking_lot::RwLock;
@@ -28,6 +29,8 @@ pub struct NodeHealthTable {
     local_status: watch::Sender<Arc<NodeStatusReport>>,
     /// The status of each peer that has sent one since this process started.
     statuses: RwLock<BTreeMap<NodeId, Arc<NodeStatusReport>>>,
+    /// The overrides as this node has applied them. They change only while `unhealthy` is locked.
+    overrides: RwLock<Arc<PlacementOverrides>>,
 }
 
 impl NodeHealthTable {
@@ -64,7 +67,32 @@ impl NodeHealthTable {
 
     /// Records the condition that a cluster member has reported about itself.
     pub fn learn(&self, node: NodeId, condition: NodeSelfReportedHealth) {
+        self.store(&mut self.unhealthy.write(), node, condition);
+    }
+
+    pub fn overrides(&self) -> Arc<PlacementOverrides> {
+        Arc::clone(&self.overrides.read())
+    }
+
+    /// Publishes the overrides, and marks the conditions of the nodes in maintenance.
+    pub fn set_overrides(&self, overrides: &PlacementOverrides) {
+        let published = Arc::new(overrides.clone());
         let mut unwell = self.unhealthy.write();
+        let earlier = std::mem::replace(&mut *self.overrides.write(), published);
+        for node in earlier.maintenance().keys().chain(overrides.maintenance().keys()) {
+            let condition =
+                NodeSelfReportedHealth::clone(unwell.get(node).unwrap_or(&self.healthy));
+            self.store(&mut unwell, *node, condition);
+        }
+    }
+
+    fn store(
+        &self,
+        unwell: &mut BTreeMap<NodeId, Arc<NodeSelfReportedHealth>>,
+        node: NodeId,
+        mut condition: NodeSelfReportedHealth,
+    ) {
+        condition.is_in_maintenance = self.overrides.read().maintenance().contains_key(&node);
         if condition == *self.healthy {
             unwell.remove(&node);
         } else {

@@ -227,6 +227,8 @@ impl Control {
             if has_other_users {
                 let copy_rate = replay.users().options().copy_bytes_per_second;
                 self.0.parts.leadership.copies().limiter().set_rate(copy_rate);
+                let overrides = &replay.users().options().overrides;
+                self.0.parts.leadership.conditions().set_overrides(overrides);
                 *self.0.users.lock() = Arc::new(replay.users().clone());
             }
             self.update_catalogue(has_other_users, |known| {

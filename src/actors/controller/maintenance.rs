@@ -76,7 +76,8 @@ pub(super) async fn run(
     let _ = control.group().await;
     let mut leaders = control.parts().leadership.changes();
     let mut presence = control.parts().presence.watch();
-    let mut catalogue = control.watch_with_restoring();
+    // This receiver also signals changes of the overrides, and of the topics that are being restored.
+    let mut catalogue = control.watch();
     let mut maintenance = ClusterMaintenanceTask::new(control, logger);
     loop {
         leaders.mark_unchanged();
@@ -272,7 +273,11 @@ impl ClusterMaintenanceTask {
                 doubtful.insert(id);
                 continue;
             }
-            let since = earlier.get(&id).copied().unwrap_or(now);
+            let mut since = earlier.get(&id).copied().unwrap_or(now);
+            if node.is_in_maintenance() {
+                // Otherwise a node that is still starting would be removed as soon as its maintenance ends.
+                since = since.max(now.saturating_sub(options.absent_after));
+            }
             self.down_since.insert(id, since);
             let down_for = now.saturating_sub(since);
             if down_for < options.absent_after {

@@ -71,6 +71,7 @@ impl SentReports {
         let changed = changed.map(|(group, replica)| pb::ReplicaStatusChange {
             group: group.raw(),
             bytes: replica.bytes,
+            copy_bytes_per_second: replica.copy_bytes_per_second,
             state_bytes: replica.state_bytes,
             term: replica.term.0,
             // The replica may have been elected since it was measured.

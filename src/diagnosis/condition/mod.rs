@@ -4,6 +4,7 @@
 //! The task waits for no actor and no disk, so it keeps working while the disk or a shard thread hangs.
 
 pub(crate) mod clock_error;
+mod copy_rate;
 pub(super) mod lag;
 mod peers;
 mod replicas;
@@ -170,7 +171,10 @@ impl NodeConditionMonitor {
             // has its own delay, and the other problems mostly have a cause outside of the node.
             let is_unhealthy = condition.is_disk_stalled || condition.lacks_kafka_port();
             condition.is_on_probation = probation.observe(is_unhealthy, now);
-            self.conditions().set_own(self.view.control.node(), condition.clone());
+            let me = self.view.control.node();
+            condition.is_in_maintenance =
+                me.is_some_and(|me| self.conditions().of(me).is_in_maintenance);
+            self.conditions().set_own(me, condition.clone());
             self.conditions().set_own_status(&status);
             if condition.handicap() != handicap_before {
                 coverage_point!("sick.probation-begun", condition.is_on_probation);
@@ -271,6 +275,9 @@ impl NodeConditionMonitor {
             NodeImpairment::Probation => {
                 return info!(self.logger, "this node has recovered, and regains leadership later";
                     "after_seconds" => probation.as_secs());
+            }
+            NodeImpairment::Maintenance => {
+                return info!(self.logger, "this node is in maintenance, and transfers leadership");
             }
             NodeImpairment::SlowDisk => "its disk is slow, and alerts.hand_over_leadership is on",
             NodeImpairment::BrokenLink => "it has no connection to a node that its peers reach",

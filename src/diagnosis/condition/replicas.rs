@@ -1,10 +1,11 @@
 //! Measures this node's replicas for its reports: which have failed, how large they are, and which followers lag.
 
+use super::copy_rate::SizeSamples;
 use super::lag::LogEndSamples;
 use crate::partition::handle::PartitionHandle;
 use crate::partition::published::Phase;
 use duramen_api::conditions::NodeSelfReportedHealth;
-use duramen_api::partition::PartitionState;
+use duramen_api::partition::{PartitionState, ReplicaRole};
 use duramen_metadata::cluster::view::ReplicaStatus;
 use duramen_model::{GroupId, RaftIndex};
 use std::collections::BTreeMap;
@@ -57,6 +58,7 @@ pub(super) fn total_bytes(replicas: &[HostedReplica]) -> Option<u64> {
 #[derive(Debug, Default)]
 pub(super) struct ReplicaMeter {
     log_ends: BTreeMap<GroupId, LogEndSamples>,
+    learner_sizes: BTreeMap<GroupId, SizeSamples>,
 }
 
 impl ReplicaMeter {
@@ -66,13 +68,23 @@ impl ReplicaMeter {
         now: Duration,
     ) -> BTreeMap<GroupId, ReplicaStatus> {
         let mut earlier = std::mem::take(&mut self.log_ends);
+        let mut earlier_sizes = std::mem::take(&mut self.learner_sizes);
         let statuses = replicas.iter().map(|(group, handle)| {
             let Some(handle) = handle.as_ref().filter(|handle| !has_failed(handle)) else {
                 return (*group, ReplicaStatus { is_leaderless: true, ..ReplicaStatus::default() });
             };
             let ends =
                 self.log_ends.entry(*group).or_insert(earlier.remove(group).unwrap_or_default());
-            (*group, status_of(handle, ends, now))
+            let mut status = status_of(handle, ends, now);
+            if *group != GroupId::CONTROLLER
+                && handle.published().replica().role == ReplicaRole::Learner
+                && let Some(bytes) = handle.published().size_bytes()
+            {
+                let mut sizes = earlier_sizes.remove(group).unwrap_or_default();
+                status.copy_bytes_per_second = sizes.observe(bytes, now);
+                self.learner_sizes.insert(*group, sizes);
+            }
+            (*group, status)
         });
         statuses.collect()
     }
@@ -93,6 +105,7 @@ fn status_of(handle: &PartitionHandle, ends: &mut LogEndSamples, now: Duration) 
     let lagging = voters.filter(|voter| ends.is_lagging(voter.matched, now));
     ReplicaStatus {
         bytes: size_bytes(handle),
+        copy_bytes_per_second: 0,
         state_bytes: published.state_bytes().map(rounded),
         term,
         is_leaderless: replica.leader.is_none(),

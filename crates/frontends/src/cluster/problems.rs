@@ -113,7 +113,7 @@ impl ClusterView {
             if let Some((kind, reason)) = self.unwritable_reason(snapshot, group, &voters) {
                 add(kind, reason);
             }
-            let goal = goals.of(topic);
+            let goal = goals.of_partition(group, topic, snapshot.overrides());
             let has = count_active_replicas(catalogue, placement);
             if has < goal {
                 add(&TOO_FEW_REPLICAS, format!("{has} of {goal} replicas"));

@@ -35,6 +35,7 @@ pub(super) fn from_pb(report: pb::NodeCondition) -> NodeSelfReportedHealth {
         damaged_replicas: groups(report.damaged_replicas),
         has_broken_link: report.broken_link,
         is_not_serving: report.not_serving,
+        is_in_maintenance: false,
     }
 }
 
@@ -74,6 +75,7 @@ pub fn apply_status_change(
             lagging.shrink_to_fit();
             let replica = ReplicaStatus {
                 bytes: changed.bytes,
+                copy_bytes_per_second: changed.copy_bytes_per_second,
                 state_bytes: changed.state_bytes,
                 term: Term(changed.term),
                 is_leaderless: changed.leaderless,

@@ -9,7 +9,7 @@ use duramen_model::{GroupId, NodeId, ReplicaId};
 use std::collections::BTreeMap;
 
 /// The size of the smallest group that can lose a voter.
-const FAULT_TOLERANT_VOTERS_MIN: usize = 3;
+pub(super) const FAULT_TOLERANT_VOTERS_MIN: usize = 3;
 
 /// The desired members of the controller's Raft group.
 #[derive(Debug, Clone, PartialEq, Eq)]

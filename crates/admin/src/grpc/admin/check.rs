@@ -5,6 +5,7 @@ use super::arguments::{find_topic, topic_name};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::refusal::Refusal;
 use duramen_frontends::storage::integrity::CheckScope;
+use duramen_metadata::cluster::overrides::PlacementOverrides;
 use duramen_metadata::cluster::{Catalogue, ReplicaState};
 use duramen_model::{GroupId, NodeId, ReplicaId};
 use futures_util::future::join_all;
@@ -55,7 +56,8 @@ impl AdminService {
         let integrity = integrity.ok_or_else(|| {
             Refusal::failed_precondition("this node does not run integrity checks")
         })?;
-        let mut all = replica_check_rows(catalogue, &groups);
+        let overrides = self.view.leadership.conditions().overrides();
+        let mut all = replica_check_rows(catalogue, &overrides, &groups);
         let nodes: BTreeSet<u32> = all.iter().map(|row| row.node).collect();
         let ask = |node: &u32| {
             integrity.node_status(NodeId(*node), groups.clone(), starts(NodeId(*node)))
@@ -110,6 +112,7 @@ fn groups_of(
 /// about the replicas, and no check results yet.
 fn replica_check_rows(
     catalogue: &Catalogue,
+    overrides: &PlacementOverrides,
     groups: &RangeInclusive<u64>,
 ) -> Vec<pb::ReplicaCheck> {
     let row = |group: GroupId, name: &str, id: ReplicaId, state: &str| pb::ReplicaCheck {
@@ -132,7 +135,7 @@ fn replica_check_rows(
         }
         let Some((_, number)) = group.partition() else { continue };
         let name = format!("{name}/{number}");
-        let replicas_wanted = goals.of(topic) as u32;
+        let replicas_wanted = goals.of_partition(group, topic, overrides) as u32;
         for replica in &placement.replicas {
             let state = match replica.state {
                 ReplicaState::Joining => "joining",

@@ -4,7 +4,7 @@
 
 mod apply;
 
-use super::catalogue::Catalogue;
+use super::catalogue::{Catalogue, Placement, ReplicaState};
 use duramen_model::{GroupId, NodeId, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -78,6 +78,13 @@ pub enum PlacementChange {
     },
 }
 
+/// The nodes that a moving partition has yet to gain and to lose.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct PendingMove {
+    pub adding: Vec<NodeId>,
+    pub removing: Vec<NodeId>,
+}
+
 impl PlacementOverrides {
     pub fn is_empty(&self) -> bool {
         self.pins.is_empty() && self.maintenance.is_empty()
@@ -90,6 +97,27 @@ impl PlacementOverrides {
     /// Returns whether an operator's move, or its cancellation, is under way.
     pub fn has_moves(&self) -> bool {
         self.pins.values().any(PartitionPin::is_moving)
+    }
+
+    /// Returns a partition's move, whoever started it. An operator's move also lasts between the planner's steps.
+    pub fn pending_move(
+        &self,
+        catalogue: &Catalogue,
+        group: GroupId,
+        placement: &Placement,
+    ) -> Option<PendingMove> {
+        if let Some(pin) = self.pin(group).filter(|pin| pin.is_moving()) {
+            let nodes = placement.replicas.iter().map(|replica| replica.id.node());
+            return Some(PendingMove {
+                adding: pin.missing_nodes(catalogue, placement).collect(),
+                removing: nodes.filter(|node| !pin.target.contains(node)).collect(),
+            });
+        }
+        let is_moving = placement.replicas.iter().any(|it| it.state != ReplicaState::Member);
+        is_moving.then(|| PendingMove {
+            adding: placement.nodes_in(ReplicaState::Joining).collect(),
+            removing: placement.nodes_in(ReplicaState::Leaving).collect(),
+        })
     }
 
     pub fn maintenance(&self) -> &BTreeMap<NodeId, NodeMaintenance> {
@@ -116,6 +144,12 @@ impl PlacementOverrides {
 impl PartitionPin {
     pub fn is_moving(&self) -> bool {
         self.state != PinState::Reached
+    }
+
+    /// Puts the target's nodes first, in its order. Kafka's tool takes a move for unfinished if the order differs.
+    pub fn sort_nodes(&self, nodes: &mut [NodeId]) {
+        nodes
+            .sort_by_key(|node| self.target.iter().position(|it| it == node).unwrap_or(usize::MAX));
     }
 }
 

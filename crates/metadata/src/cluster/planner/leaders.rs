@@ -51,6 +51,9 @@ impl PlacementPlanner<'_> {
         let busy = |node: NodeId| busy.get(&node).copied().unwrap_or_default();
         let mut ways = LeaderTransfers::new();
         for (group, topic, placement, from, (class, bytes)) in led {
+            if self.inputs.snapshot.overrides().pin(group).is_some() {
+                continue;
+            }
             let others = placement.staying().skip(1);
             let is_fit =
                 |id| self.inputs.snapshot.leader_rank(group, id) <= NodeImpairment::Probation;

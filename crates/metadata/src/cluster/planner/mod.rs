@@ -2,7 +2,7 @@
 //! further step follows. This module only computes the steps, and the controller's leader proposes them as commands.
 //!
 //! Safety comes first (`repair.rs`), then zones, then disk space, then even numbers of replicas (`moves.rs`) and of
-//! leaders (`leaders.rs`).
+//! leaders (`leaders.rs`). For a pinned partition, the operator's choice replaces all but safety (`pins.rs`).
 //!
 //! The planner remembers nothing between steps. A move only adds a replica, and a later step drops the replica that is
 //! then the worst. Both choices use the same measures in the same order, so every move improves the first measure that
@@ -11,6 +11,7 @@
 mod leaders;
 mod moves;
 mod new_partitions;
+mod pins;
 mod repair;
 mod space;
 
@@ -20,6 +21,7 @@ pub use new_partitions::nodes_to_avoid;
 use super::balance::{BalanceParameters, ClusterBalancingMode, Tolerance};
 use super::catalogue::{Catalogue, Node, NodeState, Placement, Replica, ReplicaState, Topic};
 use super::command::Command;
+use super::overrides::PartitionPin;
 use super::placement::{NodeLiveness, NodeLoads, lost_without, rack};
 use super::view::{ClusterSnapshot, NodeSelfReportedHealth, NodeView, Reachability};
 use duramen_model::{GroupId, NodeId, TopicId};
@@ -98,6 +100,7 @@ struct PlannedPartition<'a> {
     topic: &'a Topic,
     placement: &'a Placement,
     goal: usize,
+    pin: Option<&'a PartitionPin>,
 }
 
 impl PlannedPartition<'_> {
@@ -138,8 +141,10 @@ pub(super) struct PlacementPlanner<'a> {
     pub loads: NodeLoads,
     /// The zone of each active node that has one, as the lowest id in that zone.
     zones: BTreeMap<NodeId, NodeId>,
-    /// The number of joining replicas on reachable nodes.
+    /// The number of joining replicas on reachable nodes, without `requested_copies`.
     copies_under_way: usize,
+    /// The number of copies that only operators' moves need.
+    requested_copies: usize,
     sizes: OnceCell<PartitionSizes>,
     disks: OnceCell<DiskLoads>,
     topic_loads: OnceCell<BTreeMap<(TopicId, NodeId), TopicLoad>>,
@@ -153,16 +158,20 @@ impl<'a> PlacementPlanner<'a> {
         });
         let loads = NodeLoads::of(catalogue);
         let copies = loads.joining.iter().filter(|id| inputs.snapshot.node(**id).is_reachable());
-        Self {
+        let mut planner = Self {
             catalogue,
             inputs,
             zones: zones.collect(),
             copies_under_way: copies.count(),
+            requested_copies: 0,
             loads,
             sizes: OnceCell::new(),
             disks: OnceCell::new(),
             topic_loads: OnceCell::new(),
-        }
+        };
+        planner.requested_copies = planner.count_requested_copies();
+        planner.copies_under_way -= planner.requested_copies;
+        planner
     }
 
     pub fn next_step(&self, balance: &BalanceParameters) -> Option<Command> {
@@ -195,6 +204,7 @@ impl<'a> PlacementPlanner<'a> {
             let is_given_up = node.state != NodeState::Removed
                 && given_up.contains(&id)
                 && snapshot.node(id).is_down()
+                && !snapshot.node(id).is_in_maintenance()
                 && lost_without(catalogue, id, &snapshot.reachable_nodes()).is_empty()
                 && snapshot.partitions_needing(catalogue, id).is_empty();
             (has_left || is_given_up) && catalogue.active_nodes().any(|(other, _)| other != id)
@@ -205,14 +215,13 @@ impl<'a> PlacementPlanner<'a> {
 
     fn partitions(&self) -> impl Iterator<Item = PlannedPartition<'a>> {
         let goals = self.catalogue.replica_goals();
-        self.catalogue.topics.values().flat_map(move |topic| {
-            let goal = goals.of(topic);
-            (0u32..).zip(&topic.partitions).map(move |(number, placement)| PlannedPartition {
-                group: GroupId::partition_of(topic.id, number),
-                topic,
-                placement,
-                goal,
-            })
+        let overrides = self.inputs.snapshot.overrides();
+        self.catalogue.partitions().map(move |(group, _, topic, placement)| PlannedPartition {
+            group,
+            topic,
+            placement,
+            goal: goals.of_partition(group, topic, overrides),
+            pin: overrides.pin(group),
         })
     }
 

@@ -19,7 +19,9 @@ impl PlacementPlanner<'_> {
         let active = self.catalogue.active_nodes().map(|(id, _)| id);
         let able = active.filter(|id| {
             let node = self.node(*id);
-            node.can_store() && (node.capacity_bytes().is_some() || !node.sends_status)
+            node.can_store()
+                && !node.is_in_maintenance()
+                && (node.capacity_bytes().is_some() || !node.sends_status)
         });
         able.collect()
     }
@@ -145,7 +147,8 @@ impl PlacementPlanner<'_> {
             if replica.id.node() == source { replica.is_running } else { replica.is_in_sync() }
         };
         let replicas = self.conditions(partition);
-        placement.replicas.len() == partition.goal
+        partition.pin.is_none()
+            && placement.replicas.len() == partition.goal
             && placement.replicas.iter().all(|replica| self.may_lead(replica))
             && replicas.iter().all(allows_move)
             && replicas.iter().any(ReplicaCondition::has_intact_copy)

@@ -12,8 +12,8 @@ use std::collections::BTreeSet;
 
 /// Returns the nodes that should get no replica of the partitions that `command` creates. The list includes `unusable`.
 ///
-/// A node that is down or stalled is always avoided. One that may be able to vote, but cannot store records, is
-/// avoided if enough others remain. A nearly full one is avoided if enough zones remain too.
+/// A node that is down, stalled or in maintenance is always avoided. One that may be able to vote, but cannot store
+/// records, is avoided if enough others remain. A nearly full one is avoided if enough zones remain too.
 pub fn nodes_to_avoid(
     catalogue: &Catalogue,
     snapshot: &ClusterSnapshot,
@@ -24,7 +24,10 @@ pub fn nodes_to_avoid(
     let mut usable = active.clone();
     usable.retain(|id| {
         let node = snapshot.node(*id);
-        !node.is_down() && !node.condition.is_disk_stalled && !unusable.contains(id)
+        !node.is_down()
+            && !node.condition.is_disk_stalled
+            && !node.is_in_maintenance()
+            && !unusable.contains(id)
     });
     if let Some(factor) = replication_factor(catalogue, command).filter(|it| *it < usable.len()) {
         let mut unable: Vec<_> =

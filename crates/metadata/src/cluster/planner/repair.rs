@@ -32,8 +32,13 @@ impl PlacementPlanner<'_> {
                 return Some(partition.add_replica(node));
             }
         }
+        if let Some(node) = self.next_target_node(partition) {
+            return Some(partition.add_replica(node));
+        }
         let prefer = |replica| Command::PreferLeader { group: group.raw(), replica };
-        if let Some(replica) = self.better_leader(partition) {
+        if let Some(replica) =
+            self.pinned_leader(partition).or_else(|| self.better_leader(partition))
+        {
             return Some(prefer(replica));
         }
         let replica = self.replica_to_drop(partition).ok()??;
@@ -45,6 +50,9 @@ impl PlacementPlanner<'_> {
 
     /// Returns the reason why a partition cannot get or drop a replica, although it should.
     pub(super) fn why_blocked(&self, partition: PlannedPartition<'_>) -> Option<String> {
+        if let Some(reason) = self.why_target_is_blocked(partition) {
+            return Some(reason);
+        }
         let is_measured = |node: NodeId| self.node(node).capacity_bytes().is_some();
         if self.replica_count(partition) < partition.goal
             && self.free_nodes(partition).any(is_measured)
@@ -63,7 +71,8 @@ impl PlacementPlanner<'_> {
             && self.free_nodes(partition).next().is_none()
         {
             return Some(
-                "the nodes that could take another replica are down; start them, or add a node"
+                "the nodes that could take another replica are down or in maintenance; bring them back, or add \
+                 a node"
                     .into(),
             );
         }
@@ -82,12 +91,18 @@ impl PlacementPlanner<'_> {
         risk.map(|risk| format!("a replica stays, because without it {risk}"))
     }
 
+    /// Describes the replicas. Those on nodes in maintenance count as stopped, because they may stop at any time.
     pub(super) fn conditions(&self, partition: PlannedPartition<'_>) -> Vec<ReplicaCondition> {
-        self.inputs.snapshot.replicas(partition.group, partition.placement)
+        let mut replicas = self.inputs.snapshot.replicas(partition.group, partition.placement);
+        for replica in replicas.iter_mut().filter(|it| self.node(it.id.node()).is_in_maintenance())
+        {
+            replica.is_running = false;
+        }
+        replicas
     }
 
     /// Counts the replicas that count towards the partition's goal.
-    fn replica_count(&self, partition: PlannedPartition<'_>) -> usize {
+    pub(super) fn replica_count(&self, partition: PlannedPartition<'_>) -> usize {
         partition.placement.staying().filter(|replica| self.is_active(replica.id.node())).count()
     }
 
@@ -103,11 +118,14 @@ impl PlacementPlanner<'_> {
         is_wrong.then(|| leaving.node())
     }
 
-    /// Returns the reachable, active nodes that have no replica of the partition.
+    /// Returns the reachable, active nodes that have no replica of the partition, and are not in maintenance.
     fn free_nodes(&self, partition: PlannedPartition<'_>) -> impl Iterator<Item = NodeId> {
         let active = self.catalogue.active_nodes().map(|(id, _)| id);
         active.filter(move |id| {
-            self.node(*id).is_reachable() && partition.placement.on(*id).is_none()
+            let node = self.node(*id);
+            node.is_reachable()
+                && !node.is_in_maintenance()
+                && partition.placement.on(*id).is_none()
         })
     }
 
@@ -133,6 +151,7 @@ impl PlacementPlanner<'_> {
         nodes.min_by_key(|&node| {
             (
                 !self.node(node).can_host(partition.group),
+                !partition.is_pinned_to(node),
                 self.zone_mates(partition.placement, node, None),
                 self.room(partition, node),
                 self.disks().get(node).pressure_adding(self.sizes().get(partition.group)),
@@ -142,7 +161,7 @@ impl PlacementPlanner<'_> {
         })
     }
 
-    /// Returns a new preferred leader, if the current one is gone, slow or damaged.
+    /// Returns a new preferred leader, if the current one is gone, slow, damaged or in maintenance.
     fn better_leader(&self, partition: PlannedPartition<'_>) -> Option<ReplicaId> {
         let first = partition.placement.staying().next()?;
         let may_return = self.may_lead(first) && self.inputs.doubtful.contains(&first.id.node());
@@ -186,7 +205,7 @@ impl PlacementPlanner<'_> {
         partition: PlannedPartition<'_>,
     ) -> Result<Option<ReplicaId>, RemovalRisk> {
         let PlannedPartition { placement, goal, .. } = partition;
-        let has_surplus = self.replica_count(partition) > goal;
+        let has_surplus = self.has_surplus(partition);
         let is_settled = !has_surplus && placement.staying().all(|replica| self.may_lead(replica));
         if is_settled {
             return Ok(None);
@@ -198,6 +217,9 @@ impl PlacementPlanner<'_> {
         // Remove one voter at a time: a leaving replica must be gone before the next one leaves.
         if leaving_replica(partition).is_some() {
             return Ok(None);
+        }
+        if let Some(copy) = self.unwanted_copy(partition) {
+            return Ok(Some(copy));
         }
         // An old replica stays until its successor has copied everything, and votes.
         if joining().any(|replica| !self.is_absent(replica.id.node())) {
@@ -213,7 +235,7 @@ impl PlacementPlanner<'_> {
         };
         let replicas = self.conditions(partition);
         let mut candidates = replicas.clone();
-        candidates.retain(|it| has_surplus || is_due(it));
+        candidates.retain(|it| has_surplus && !partition.is_pinned_to(it.id.node()) || is_due(it));
         candidates.sort_by_cached_key(|replica| {
             Reverse((is_due(replica), self.drop_priority(partition, replica)))
         });
@@ -252,7 +274,10 @@ impl PlacementPlanner<'_> {
             self.replica_count(partition) > partition.goal
                 || self.free_nodes(partition).any(is_as_good)
         };
-        !self.is_active(node) || self.is_copy_stuck(partition.group, node) && is_dispensable()
+        !self.is_active(node)
+            || self.is_copy_stuck(partition.group, node)
+                && !self.awaits_target_node(partition, node)
+                && is_dispensable()
     }
 
     /// Ranks a partition's replicas for removal. The highest is the one that the partition misses least.

@@ -31,6 +31,9 @@ pub struct NodeSelfReportedHealth {
     pub has_broken_link: bool,
     /// The node cannot serve clients although another node can, for example because it cannot confirm its ACLs.
     pub is_not_serving: bool,
+    /// The node is in maintenance. This is not sent: each node takes it from the controller's log, so that it also holds
+    /// while the node is down or starting.
+    pub is_in_maintenance: bool,
 }
 
 /// A problem that makes a node or one of its replicas a worse leader than others, ordered from least to most serious.
@@ -46,6 +49,8 @@ pub enum NodeImpairment {
     DamagedReplica,
     /// A running member cannot replicate from this node, or forward requests to it.
     BrokenLink,
+    /// An operator is about to stop the node.
+    Maintenance,
     /// The node's Kafka port is out of service, so Kafka clients cannot reach the partitions that the node leads.
     KafkaPort,
     /// See [`NodeSelfReportedHealth::is_not_serving`].
@@ -68,6 +73,8 @@ impl NodeSelfReportedHealth {
             NodeImpairment::NotServing
         } else if self.lacks_kafka_port() {
             NodeImpairment::KafkaPort
+        } else if self.is_in_maintenance {
+            NodeImpairment::Maintenance
         } else if self.has_broken_link {
             NodeImpairment::BrokenLink
         } else if self.is_disk_slow {
@@ -135,6 +142,7 @@ impl NodeSelfReportedHealth {
             rank if rank <= leader.leader_rank(group) => None,
             NodeImpairment::FullDisk => Some("its disk is full"),
             NodeImpairment::NotServing => Some("it cannot serve clients"),
+            NodeImpairment::Maintenance => Some("it is in maintenance"),
             NodeImpairment::BrokenLink => Some("it cannot reach a node that is running"),
             NodeImpairment::DamagedReplica => Some("its replica is damaged"),
             NodeImpairment::KafkaPort => Some("its Kafka port is quarantined"),

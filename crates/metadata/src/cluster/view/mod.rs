@@ -1,21 +1,26 @@
 //! One snapshot of what each node and replica can do. Placement, leadership, health, Kafka's metadata and the metrics
 //! all read it, so that they agree on which replicas are usable.
 //!
-//! The snapshot combines gossip, this node's connections and the nodes' own reports. None of it is stored in the
-//! catalogue, and none of Raft's guarantees depend on it.
+//! The snapshot combines gossip, this node's connections and the nodes' own reports with the operator's overrides.
+//! Only the overrides are stored, and none of Raft's guarantees depend on the snapshot.
 
 mod condition;
+mod maintenance;
 mod memory;
+mod progress;
 mod removal;
 mod status;
 
 pub use condition::{NodeImpairment, NodeSelfReportedHealth};
+pub use maintenance::StopImpact;
 pub use memory::Room;
+pub use progress::CopyProgress;
 pub use removal::{RemovalRisk, ReplicaCondition, check_removal};
 pub use status::{MemoryPoolStatus, NodeStatusReport, ReplicaStatus};
 
 use super::catalogue::{Catalogue, Node, Placement, ReplicaState, SLOW_DISK_LABEL};
 use super::damage::{self, DAMAGED_LABEL};
+use super::overrides::PlacementOverrides;
 use super::placement::majority;
 use duramen_model::{CLUSTER_VIEW_SINCE, GroupId, NodeId, ReplicaId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -68,6 +73,10 @@ impl NodeView {
         self.reachability == Reachability::Down
     }
 
+    pub fn is_in_maintenance(&self) -> bool {
+        self.condition.is_in_maintenance
+    }
+
     /// Returns whether the node's condition is known. A node whose condition is unknown does not count as healthy.
     pub fn has_reported(&self) -> bool {
         self.status.is_some() || !self.sends_status
@@ -117,15 +126,25 @@ impl NodeView {
 pub struct ClusterSnapshot {
     members: BTreeMap<NodeId, NodeView>,
     non_member: NodeView,
+    overrides: Arc<PlacementOverrides>,
 }
 
 impl FromIterator<(NodeId, NodeView)> for ClusterSnapshot {
     fn from_iter<I: IntoIterator<Item = (NodeId, NodeView)>>(members: I) -> Self {
-        Self { members: members.into_iter().collect(), non_member: NodeView::default() }
+        Self { members: members.into_iter().collect(), ..Self::default() }
     }
 }
 
 impl ClusterSnapshot {
+    #[must_use]
+    pub fn with_overrides(self, overrides: Arc<PlacementOverrides>) -> Self {
+        Self { overrides, ..self }
+    }
+
+    pub fn overrides(&self) -> &PlacementOverrides {
+        &self.overrides
+    }
+
     /// Describes a node. One that is not a member is down.
     pub fn node(&self, node: NodeId) -> &NodeView {
         self.members.get(&node).unwrap_or(&self.non_member)
@@ -145,7 +164,8 @@ impl ClusterSnapshot {
             let is_measured = view.capacity_bytes().is_some();
             (id, view.has_reported(), is_measured, NodeView { status: None, ..view.clone() })
         };
-        self.members().map(summary).eq(other.members().map(summary))
+        self.overrides == other.overrides
+            && self.members().map(summary).eq(other.members().map(summary))
     }
 
     /// Describes a voter by what its node reports. Only the leader knows whether a replica lags, so the caller must
@@ -229,7 +249,9 @@ impl ClusterSnapshot {
     /// impairments a leader hands over by itself, and leadership returns when they end.
     pub(super) fn lasting_impairment(&self, group: GroupId, replica: ReplicaId) -> NodeImpairment {
         let node = self.node(replica.node());
-        if node.is_damaged(group, replica) {
+        if node.is_in_maintenance() {
+            NodeImpairment::Maintenance
+        } else if node.is_damaged(group, replica) {
             NodeImpairment::DamagedReplica
         } else if node.has_slow_disk_label {
             NodeImpairment::SlowDisk

@@ -52,6 +52,8 @@ pub struct ReplicaStatus {
     pub bytes: Option<u64>,
     /// The approximate memory of the service that keeps its state in this partition, once that state is loaded.
     pub state_bytes: Option<u64>,
+    /// The rate at which a joining replica has recently grown. It is 0 for other replicas.
+    pub copy_bytes_per_second: u64,
     pub term: Term,
     /// Whether the replica knows no leader. In particular, it has stepped down if it was the leader.
     pub is_leaderless: bool,
