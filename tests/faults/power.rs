@@ -1,5 +1,5 @@
-//! Power cuts of one node with many busy partitions, on a real file system. ext4 is shut down without writing anything
-//! more, and mounted again: what was not synced is gone.
+//! Power cuts of one node with many busy partitions, on a real file system. It is shut down without writing anything
+//! more, and mounted again: what was not synced is gone. `POWER_CUT_FILE_SYSTEM` chooses `ext4` or `xfs`.
 
 use crate::cluster::{Cluster, Net, mounts_missing, run};
 use crate::load::Load;
@@ -24,7 +24,8 @@ const REUSED: &str = "duramen_journal_reused_files_total";
 const REUSE_EVERY: u32 = 4;
 /// So many more cuts are made while none has needed the journal. On a busy machine all logs may have just synced.
 const EXTRA_CUTS_MAX: u32 = 20;
-/// `EXT4_IOC_SHUTDOWN` with `EXT4_GOING_FLAGS_NOLOGFLUSH`. On a plain directory it would hit the machine's own disk.
+/// `EXT4_IOC_SHUTDOWN` with `EXT4_GOING_FLAGS_NOLOGFLUSH`, which ext4 took over from XFS.
+/// On a plain directory it would hit the machine's own disk.
 const SHUT_DOWN: &str = "import fcntl, os, struct, sys
 if not os.path.ismount(sys.argv[1]): sys.exit('nothing is mounted there')
 fcntl.ioctl(os.open(sys.argv[1], os.O_RDONLY), 0x8004587d, struct.pack('I', 2))";
@@ -32,8 +33,11 @@ fcntl.ioctl(os.open(sys.argv[1], os.O_RDONLY), 0x8004587d, struct.pack('I', 2))"
 /// Why the power of a file system cannot be cut here; `None` where it can.
 pub fn missing() -> Option<String> {
     mounts_missing().or_else(|| {
-        let works = run("{ command -v mkfs.ext4 && command -v python3 && losetup -f; } >/dev/null");
-        (!works).then(|| "it needs mkfs.ext4, python3 and a free loop device".into())
+        let mkfs = FileSystem::chosen().mkfs;
+        let works = run(&format!(
+            "{{ command -v {mkfs} && command -v python3 && losetup -f; }} >/dev/null"
+        ));
+        (!works).then(|| format!("it needs {mkfs}, python3 and a free loop device"))
     })
 }
 
@@ -139,7 +143,28 @@ fn counter(stage: &Stage, name: &str) -> u64 {
     value.map_or(0, |value| value.parse().expect("a whole number"))
 }
 
-/// An ext4 in a file, mounted as the directory of the first node.
+struct FileSystem {
+    mkfs: &'static str,
+    mkfs_flags: &'static [&'static str],
+    mount_options: &'static str,
+}
+
+impl FileSystem {
+    fn chosen() -> Self {
+        match std::env::var("POWER_CUT_FILE_SYSTEM").as_deref().unwrap_or("ext4") {
+            "ext4" => Self {
+                mkfs: "mkfs.ext4",
+                mkfs_flags: &["-q", "-F", "-m0", "-N", "50000", "-O", "has_journal"],
+                // A commit every 5 s, which is the default, would hide a missing sync.
+                mount_options: "loop,commit=300,noinit_itable",
+            },
+            "xfs" => Self { mkfs: "mkfs.xfs", mkfs_flags: &["-q"], mount_options: "loop" },
+            other => panic!("POWER_CUT_FILE_SYSTEM must be ext4 or xfs, not {other}"),
+        }
+    }
+}
+
+/// A file system in a file, mounted as the directory of the first node.
 struct Disk {
     image: PathBuf,
     at: PathBuf,
@@ -151,15 +176,14 @@ impl Disk {
         std::fs::create_dir(&disk.at).expect("a directory to mount on");
         let image = std::fs::File::create(&disk.image).expect("a file for the disk");
         image.set_len(8 << 30).expect("a sparse file");
-        let flags = ["-q", "-F", "-m0", "-N", "50000", "-O", "has_journal"];
-        assert!(succeeds(Command::new("mkfs.ext4").args(flags).arg(&disk.image)), "no ext4");
+        let FileSystem { mkfs, mkfs_flags, .. } = FileSystem::chosen();
+        assert!(succeeds(Command::new(mkfs).args(mkfs_flags).arg(&disk.image)), "{mkfs} failed");
         disk.mount();
         disk
     }
 
     fn mount(&self) {
-        // ext4's own commit every 5 s would hide a missing sync.
-        let options = ["-o", "loop,commit=300,noinit_itable"];
+        let options = ["-o", FileSystem::chosen().mount_options];
         let mounted = succeeds(Command::new("mount").args(options).arg(&self.image).arg(&self.at));
         assert!(mounted, "{} cannot be mounted", self.image.display());
     }

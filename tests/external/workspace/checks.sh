@@ -86,4 +86,9 @@ check_stalled_disks() {
   cargo test --locked --release --test sim -- --regression all-disks-stall --seeds 2-6
 }
 
+check_power_cuts_xfs() {
+  debian xfsprogs
+  POWER_CUT_FILE_SYSTEM=xfs .ci/check power-cuts
+}
+
 "$@"
