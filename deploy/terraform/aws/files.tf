@@ -23,6 +23,7 @@ locals {
       "${name}/node-key.pem" = tls_private_key.holder["peer/${name}"].private_key_pem_pkcs8
       "${name}/node.yaml" = yamlencode(merge(
         var.settings,
+        { data_dir = "/var/lib/duramen" }, # as in the unit, for commands that read only this file
         { for section, values in own : section => merge(try(var.settings[section], {}), values) },
       ))
     }

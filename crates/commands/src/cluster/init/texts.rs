@@ -151,7 +151,9 @@ mod tests {
     fn the_settings_in_comments_are_valid() {
         let all = machines("n1=a");
         let text = settings(&all[0], &all, &"07".repeat(32));
-        let commented = |line: &str| line.contains(" = ") && line.starts_with("# ");
+        // Indented comments are shell commands.
+        let commented =
+            |line: &str| line.contains(" = ") && line.starts_with("# ") && !line.starts_with("#  ");
         let lines = text.lines().map(|line| if commented(line) { &line[2..] } else { line });
         let read = load(lines.collect::<Vec<_>>().join("\n"));
         assert!(read.log.retention_age.is_some() && read.cluster.remove_dead_after.is_some());
