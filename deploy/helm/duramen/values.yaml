@@ -13,7 +13,7 @@ replicas: 3
 leaveBeforeScaleIn: true
 # Before each upgrade, a job waits until the cluster is healthy: Kubernetes would stop a pod while another is down.
 healthyBeforeUpgrade: true
-# How long a node must be ready before its pod is. Meanwhile it catches up, and a rolling restart waits.
+# How long a rolling restart pauses after a node has caught up. Images up to 0.4.0 rely on this pause alone.
 minReadySeconds: 10
 # Must exceed the setting shutdown.grace (10 s) by at least 10.
 terminationGracePeriodSeconds: 30

@@ -23,6 +23,9 @@ for wrong in replicas=0 replica=3 external.enabled=true,external.domain=a extern
 done
 renders() { grep -q -- "$1" <<<"$(helm template log $chart --kube-version 1.30 "${@:2}")"; } # TEXT [FLAGS…]
 renders 'successThreshold: 6$' || fail "a rolling restart does not pause"
+renders '/readyz?caught_up' || fail "a pod is ready before it has caught up"
+renders DURAMEN_HEALTH_CAUGHT_UP --set tls.enabled=true || fail "with TLS, a pod is ready before it has caught up"
+! renders --cert= --set tls.enabled=true || fail "the probes of all pods share a certificate"
 renders 'name: log-duramen-health' --is-upgrade --set leaveBeforeScaleIn=false,healthyBeforeUpgrade=null ||
   fail "an upgrade does not wait for a healthy cluster"
 ! renders 'name: log-duramen-health' --is-upgrade --set healthyBeforeUpgrade=false || fail "the wait cannot be skipped"

@@ -77,23 +77,20 @@ securityContext:
 {{- end }}
 
 {{/*
-Takes (list $ PATH). The kubelet has no client certificate, so with TLS a command asks instead. It shows the
-first node's certificate, because the command of a probe cannot name its own pod.
+Takes (list $ PATH). The kubelet has no client certificate, so with TLS a command asks instead. It finds its own
+pod's certificate through DURAMEN_TLS_DIR.
 */}}
 {{- define "duramen.probe" -}}
 {{- if (first .).Values.tls.enabled -}}
-{{- $dir := printf "/tls/%s-0" (include "duramen.name" (first .)) -}}
 exec:
   command:
     - /duramen
     - health
-    - --cert={{ $dir }}/node.pem
-    - --key={{ $dir }}/node-key.pem
     {{- if eq (last .) "/livez" }}
     - --live
     {{- end }}
 {{- else -}}
-httpGet: {path: {{ last . }}, port: http}
+httpGet: {path: {{ last . | quote }}, port: http}
 {{- end }}
 timeoutSeconds: 5
 {{- end }}

@@ -42,6 +42,8 @@ metadata:
 spec:
   type: LoadBalancer
   externalTrafficPolicy: Local
+  # A node may lead some partitions while it still catches up on others.
+  publishNotReadyAddresses: true
   loadBalancerSourceRanges: {{ toJson $.Values.external.sourceRanges }}
   selector:
     statefulset.kubernetes.io/pod-name: {{ $name }}-{{ . }}

@@ -80,6 +80,8 @@ spec:
             - {name: DURAMEN_INSECURE_LISTEN, value: {{ not .Values.tls.enabled | quote }}}
             {{- if .Values.tls.enabled }}
             - {name: DURAMEN_TLS_DIR, value: /tls/$(POD)}
+            # For the readiness probe. An image of 0.4.0 would reject the flag --caught-up.
+            - {name: DURAMEN_HEALTH_CAUGHT_UP, value: "true"}
             {{- end }}
             {{- if .Values.access.policy }}
             # Until the policy is loaded, only the job that loads it may do anything.
@@ -106,7 +108,7 @@ spec:
             periodSeconds: 10
             failureThreshold: 6
           readinessProbe:
-            {{- include "duramen.probe" (list . "/readyz") | nindent 12 }}
+            {{- include "duramen.probe" (list . "/readyz?caught_up") | nindent 12 }}
             periodSeconds: 2
             {{- if gt (int .Values.replicas) 1 }}
             # Instead of the StatefulSet's minReadySeconds, which evictions ignore, and so do updates of Parallel pods
@@ -142,6 +144,9 @@ spec:
                     - {key: tls.crt, path: {{ $name }}-{{ . }}/node.pem}
                     - {key: tls.key, path: {{ $name }}-{{ . }}/node-key.pem}
                     - {key: crl.pem, path: {{ $name }}-{{ . }}/crl.pem}
+                    # The probes of 0.4.0 look only for these names.
+                    - {key: tls.crt, path: {{ $name }}-{{ . }}/client.pem}
+                    - {key: tls.key, path: {{ $name }}-{{ . }}/client-key.pem}
               {{- end }}
         {{- end }}
   volumeClaimTemplates:
