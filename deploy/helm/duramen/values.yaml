@@ -40,6 +40,8 @@ tls:
   enabled: false
   # The cert-manager issuer that fills them, as in `{name: my-ca, kind: ClusterIssuer}`. Empty: you create them.
   issuerRef: {}
+  # Hides the other nodes' keys from each node's container, with a sidecar. Needs an image newer than 0.4.0.
+  ownKeyOnly: false
 
 access:
   # Lines for `duramen acl load`. Turns access control on, and needs TLS.

@@ -12,6 +12,7 @@ for version in 1.30 1.32 1.34 1.36; do
     helm template log $chart --kube-version $version -f "$values" >>"$work/$version.yaml"
   done
   helm template log $chart --kube-version $version --set backup.schedule=@daily,backup.existingClaim=c >>"$work/$version.yaml"
+  helm template log $chart --kube-version $version --set tls.enabled=true,tls.ownKeyOnly=true >>"$work/$version.yaml"
   kubernetes-validate --strict --quiet --no-warn -k $version "$work/$version.yaml" deploy/helm/restore.yaml
 done
 helm template log $chart -s templates/disruptionbudget.yaml | sed s/maxUnavailable/maxAbsent/ >"$work/wrong.yaml"

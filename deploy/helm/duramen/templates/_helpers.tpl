@@ -94,3 +94,17 @@ httpGet: {path: {{ last . | quote }}, port: http}
 {{- end }}
 timeoutSeconds: 5
 {{- end }}
+
+{{/* A container that sees the keys of all nodes, and passes on only its own pod's. */}}
+{{- define "duramen.tlsCopier" -}}
+{{ include "duramen.container" . }}
+env:
+  - name: POD
+    valueFrom: {fieldRef: {fieldPath: metadata.name}}
+resources:
+  requests: {cpu: 10m, memory: 32Mi}
+  limits: {memory: 128Mi}
+volumeMounts:
+  - {name: tls, mountPath: /secrets, readOnly: true}
+  - {name: own-tls, mountPath: /tls}
+{{- end }}

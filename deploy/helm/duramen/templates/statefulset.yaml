@@ -3,6 +3,7 @@
 {{- $outside := include "duramen.outsidePort" . }}
 {{- $store := .Values.store | default dict }}
 {{- if not $store.url }}{{ include "duramen.noBucket" $store }}{{ end }}
+{{- $ownKeyOnly := and .Values.tls.enabled .Values.tls.ownKeyOnly }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -38,6 +39,16 @@ spec:
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
             matchLabels: {{- include "duramen.selector" . | nindent 14 }}
+      {{- if $ownKeyOnly }}
+      initContainers:
+        - name: copy-tls
+          args: [tls, copy, /secrets/$(POD), /tls/$(POD)]
+          {{- include "duramen.tlsCopier" . | nindent 10 }}
+        - name: renew-tls
+          args: [tls, copy, /secrets/$(POD), /tls/$(POD), --follow]
+          restartPolicy: Always
+          {{- include "duramen.tlsCopier" . | nindent 10 }}
+      {{- end }}
       containers:
         - name: duramen
           {{- include "duramen.container" . | nindent 10 }}
@@ -124,11 +135,14 @@ spec:
             - {name: config, mountPath: /config, readOnly: true}
             {{- with include "duramen.bucketMount" $store | trim }}{{ nindent 12 . }}{{ end }}
             {{- if .Values.tls.enabled }}
-            - {name: tls, mountPath: /tls, readOnly: true}
+            - {name: {{ if $ownKeyOnly }}own-tls{{ else }}tls{{ end }}, mountPath: /tls, readOnly: true}
             {{- end }}
       volumes:
         - {name: config, configMap: {name: {{ $name }}}}
         {{- with include "duramen.bucketVolume" $store | trim }}{{ nindent 8 . }}{{ end }}
+        {{- if $ownKeyOnly }}
+        - {name: own-tls, emptyDir: {medium: Memory}}
+        {{- end }}
         {{- if .Values.tls.enabled }}
         # A subPath for each pod would miss renewed certificates. With spare entries, scaling restarts no pod.
         - name: tls
