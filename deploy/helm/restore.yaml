@@ -15,6 +15,8 @@ metadata:
   name: duramen-restore
 spec:
   backoffLimit: 3
+  # Even a finished pod keeps its volume from being deleted.
+  ttlSecondsAfterFinished: 3600
   template:
     spec:
       restartPolicy: Never

@@ -9,6 +9,8 @@ image:
 
 # Change it with `helm upgrade`, never with `kubectl scale`: nodes must leave before their pods end.
 replicas: 3
+# Whether pods with empty volumes may start a new cluster. Turn it off for a restore.
+bootstrap: true
 # Before each upgrade and rollback, a job lets the nodes beyond `replicas` leave.
 leaveBeforeScaleIn: true
 # Before each upgrade, a job waits until the cluster is healthy: Kubernetes would stop a pod while another is down.

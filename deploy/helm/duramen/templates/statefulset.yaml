@@ -4,6 +4,7 @@
 {{- $store := .Values.store | default dict }}
 {{- if not $store.url }}{{ include "duramen.noBucket" $store }}{{ end }}
 {{- $ownKeyOnly := and .Values.tls.enabled .Values.tls.ownKeyOnly }}
+{{- $bootstrap := ne (toString .Values.bootstrap) "false" }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -76,8 +77,10 @@ spec:
               value: outside=0.0.0.0:{{ $outside }}@$(POD).{{ .Values.external.domain }}:{{ $outside }}
             {{- end }}
             - {name: DURAMEN_GOSSIP_ADVERTISE, value: "$(POD_IP):8401"}
-            {{- if gt (int .Values.replicas) 1 }}
+            {{- if or (gt (int .Values.replicas) 1) (not $bootstrap) }}
             - {name: DURAMEN_GOSSIP_JOIN, value: {{ include "duramen.seeds" (list . 8401) | quote }}}
+            {{- end }}
+            {{- if and (gt (int .Values.replicas) 1) $bootstrap }}
             - {name: DURAMEN_CLUSTER_FOUNDERS, value: {{ include "duramen.founders" . | quote }}}
             {{- end }}
             {{- with .Values.backup }}{{ if .schedule }}
