@@ -30,6 +30,8 @@ renders DURAMEN_HEALTH_CAUGHT_UP --set tls.enabled=true || fail "with TLS, a pod
 ! renders FOUNDERS --set bootstrap=false || fail "the pods can bootstrap a cluster after a restore"
 renders GOSSIP_JOIN --set bootstrap=false,replicas=1 || fail "a single pod can bootstrap a cluster after a restore"
 renders FOUNDERS --set bootstrap=null || fail "a release of an older chart loses its founders"
+renders INSTALLATION_MARKER || fail "Argo CD's first sync would wait for a cluster"
+! renders INSTALLATION_MARKER --is-upgrade || fail "an upgrade could skip its hooks"
 renders 'name: log-duramen-health' --is-upgrade --set leaveBeforeScaleIn=false,healthyBeforeUpgrade=null ||
   fail "an upgrade does not wait for a healthy cluster"
 ! renders 'name: log-duramen-health' --is-upgrade --set healthyBeforeUpgrade=false || fail "the wait cannot be skipped"

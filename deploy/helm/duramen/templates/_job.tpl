@@ -1,10 +1,14 @@
 {{/*
 A hook that runs commands of duramen as the client `admin`. The image has no shell, so each command is a container,
-and all but the last are init containers. Takes a dict with root, name, hook and commands; with `config`, the
-release's ConfigMap is mounted, and with a `weight` the job runs after those without.
+and all but the last are init containers. Takes a dict with root, name, hook and commands. With a `weight`, the
+job runs after those without.
+
+Argo CD renders every sync as an installation, and runs pre-upgrade hooks even before the first. The release's ConfigMap
+does not exist yet then, and the commands do nothing.
 */}}
 {{- define "duramen.job" -}}
 {{- $name := include "duramen.name" .root -}}
+{{- $mayPrecedeInstall := and .root.Release.IsInstall (hasPrefix "pre-" .hook) -}}
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -34,22 +38,24 @@ spec:
             limits: {memory: 128Mi}
           env:
             - {name: DURAMEN_ADDR, value: {{ include "duramen.seeds" (list $.root 8400) | quote }}}
-          {{- if $.root.Values.tls.enabled }}
-            - {name: DURAMEN_TLS_DIR, value: /tls}
-          volumeMounts:
-            - {name: tls, mountPath: /tls, readOnly: true}
-            {{- if $.config }}
-            - {name: config, mountPath: /config, readOnly: true}
+            {{- if $mayPrecedeInstall }}
+            - {name: DURAMEN_INSTALLATION_MARKER, value: /config/node.yaml}
             {{- end }}
-          {{- end }}
+            {{- if $.root.Values.tls.enabled }}
+            - {name: DURAMEN_TLS_DIR, value: /tls}
+            {{- end }}
+          volumeMounts:
+            - {name: config, mountPath: /config, readOnly: true}
+            {{- if $.root.Values.tls.enabled }}
+            - {name: tls, mountPath: /tls, readOnly: true}
+            {{- end }}
       {{- end }}
-      {{- if .root.Values.tls.enabled }}
       volumes:
+        - {name: config, configMap: {name: {{ $name }}, optional: true}}
+        {{- if .root.Values.tls.enabled }}
         {{- include "duramen.adminVolume" .root | nindent 8 }}
-        {{- if .config }}
-        - {name: config, configMap: {name: {{ $name }}}}
+            optional: {{ $mayPrecedeInstall }}
         {{- end }}
-      {{- end }}
 {{- end }}
 
 {{/* The certificate of the client `admin`. */}}

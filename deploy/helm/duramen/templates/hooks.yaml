@@ -12,7 +12,7 @@
 
 {{- /*
 With --reuse-values, a release of an older chart lacks the value, and gets the job. Argo CD renders each upgrade as an
-installation, and runs these hooks at the real one too, for which leaveBeforeScaleIn=false turns them off.
+installation, and runs these hooks at the real one too, where an image of 0.4.0 needs leaveBeforeScaleIn=false.
 It runs after "leave": a cluster that scales in to drop a dead node is healthy only once that node has left.
 A rollback does not wait: it is how an upgrade that broke a pod is undone.
 */}}
@@ -25,5 +25,5 @@ A rollback does not wait: it is how an upgrade that broke a pod is undone.
 {{- $commands := list $healthy (list "acl" "load" "/config/policy.csv") (list "acl" "on") }}
 {{- $hook := "post-install,post-upgrade,post-rollback" }}
 ---
-{{ include "duramen.job" (dict "root" . "name" "access" "hook" $hook "commands" $commands "config" true) }}
+{{ include "duramen.job" (dict "root" . "name" "access" "hook" $hook "commands" $commands) }}
 {{- end }}
