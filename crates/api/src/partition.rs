@@ -11,6 +11,8 @@ pub use super::partition_object::Partition;
 use super::producers::{Marker, OpenTransaction, ProducerState, unsupported};
 use super::readers::Reader;
 pub use super::reads::{Isolation, Page, until_stable};
+#[doc(hidden)]
+pub use super::reads::{WIDE_GAP_OFFSETS, gap_start};
 pub use super::record_faults::{FaultKind, RECORD_FAULTS_MAX, RecordFault};
 use super::tiering::TieringStatus;
 use bytes::Bytes;

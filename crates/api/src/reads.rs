@@ -1,8 +1,14 @@
 //! The isolation levels of partition reads, and `Page`, a read result that tells the reader where to continue.
 
 use super::partition::PartitionApi;
+use duramen_model::batch::BatchHeader;
 use duramen_model::{Offset, Record};
+use std::ops::Range;
 use tokio::sync::watch;
+
+/// The number of consecutive offsets without a record after which a backward search calls [`gap_start`]. A search that
+/// only kept doubling its steps would cross the gap of a recovery with one step that covers the whole log.
+pub const WIDE_GAP_OFFSETS: u64 = 1 << 12;
 
 /// The isolation level of a read, which decides which transactional records are visible.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,4 +49,22 @@ pub async fn until_stable<P: PartitionApi>(
         }
         moves.changed().await?;
     }
+}
+
+/// Finds the start of the gap at the end of `offsets`, by bisection. No batch lies between the result and `offsets.end`.
+/// A failed read makes the result higher than necessary, and is left for the caller's own reads to report.
+pub async fn gap_start<P: PartitionApi>(partition: &P, mut offsets: Range<Offset>) -> Offset {
+    while offsets.start < offsets.end {
+        let middle = Offset(offsets.start.0.midpoint(offsets.end.0));
+        let Ok(chunk) = partition.read_isolated(middle, 1, Isolation::Everything).await else {
+            break;
+        };
+        let next_batch = BatchHeader::parse(&chunk.batches).map_or(chunk.next, |it| it.base_offset);
+        if next_batch >= offsets.end {
+            offsets.end = middle;
+        } else {
+            offsets.start = middle.next();
+        }
+    }
+    offsets.end
 }

@@ -3,7 +3,9 @@
 //! Offsets may lack a record, so the records are counted, in growing windows that move towards the log's start. Each
 //! request does a limited amount of that work, and tells the client how to continue.
 
-use duramen_api::partition::{Chunk, Partition, PartitionApi, ReadError};
+use duramen_api::partition::{
+    Chunk, Partition, PartitionApi, ReadError, WIDE_GAP_OFFSETS, gap_start,
+};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::Offset;
 use duramen_model::batch::{self, BatchError, DecompressedBatch};
@@ -52,6 +54,13 @@ pub async fn count_back(
             Ok(false) | Err(_) => {
                 let remaining = pb::RemainingCount { before_end: missing, count_before: end.0 };
                 return Ok((back(end, missing), Some(remaining)));
+            }
+        }
+        if counter.runs.is_empty() && step >= WIDE_GAP_OFFSETS {
+            end = Box::pin(gap_start(partition, log.start..from)).await;
+            if end < from {
+                step = FIRST_WINDOW_OFFSETS;
+                continue;
             }
         }
         for run in counter.runs.drain(..).rev() {

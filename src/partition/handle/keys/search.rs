@@ -4,7 +4,9 @@
 use super::{KeyValueRequestError, PartitionHandle, RETRY_AFTER, WAIT_MAX};
 use crate::log::batch::{self, BatchError, DecompressedBatch};
 use bytes::Bytes;
-use duramen_api::partition::{Isolation, PartitionApi, ReadError, until_stable};
+use duramen_api::partition::{
+    Isolation, PartitionApi, ReadError, WIDE_GAP_OFFSETS, gap_start, until_stable,
+};
 use duramen_metadata::knob;
 use duramen_model::Offset;
 use std::collections::HashMap;
@@ -88,9 +90,12 @@ impl BackwardKeySearch<'_> {
                 return self.partition.known_start().map(drop);
             }
             let from = Offset(end.0.saturating_sub(offsets)).max(start);
-            self.read(from..end, Isolation::Committed).await?;
+            let has_batches = self.read(from..end, Isolation::Committed).await?;
             end = from;
-            offsets = offsets.saturating_mul(2);
+            if !has_batches && offsets >= WIDE_GAP_OFFSETS {
+                end = Box::pin(gap_start(self.partition, start..from)).await;
+            }
+            offsets = if end < from { FIRST_RANGE_OFFSETS } else { offsets.saturating_mul(2) };
         }
         Ok(())
     }
@@ -113,9 +118,15 @@ impl BackwardKeySearch<'_> {
         }
     }
 
-    async fn read(&mut self, range: Range<Offset>, isolation: Isolation) -> Result<(), ReadError> {
+    /// Searches a range of offsets, and returns whether it has any visible batch.
+    async fn read(
+        &mut self,
+        range: Range<Offset>,
+        isolation: Isolation,
+    ) -> Result<bool, ReadError> {
         let bytes_max = knob!("keys.search-read-bytes", READ_BYTES, [2 << 10]);
         let mut from = range.start;
+        let mut has_batches = false;
         while from < range.end {
             let chunk = match self.partition.read_advancing(from, bytes_max, isolation).await {
                 // Retention has removed these records meanwhile.
@@ -125,6 +136,7 @@ impl BackwardKeySearch<'_> {
                 }
                 chunk => chunk?,
             };
+            has_batches |= chunk.records > 0 && chunk.base < range.end;
             let key_positions = Arc::clone(&self.key_positions);
             let offsets = from..range.end;
             from = chunk.next;
@@ -137,7 +149,7 @@ impl BackwardKeySearch<'_> {
             // Yield to the other tasks on this thread, because reads from the page cache never suspend.
             tokio::task::yield_now().await;
         }
-        Ok(())
+        Ok(has_batches)
     }
 }
 
