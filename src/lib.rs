@@ -51,6 +51,7 @@ pub mod partition;
 pub mod ports;
 #[doc(hidden)]
 pub mod raft;
+mod recovery;
 mod replicas;
 mod security;
 #[doc(hidden)]

@@ -343,6 +343,7 @@ impl FormationHost for ClusterComponentStarter {
                 Formation::Join | Formation::Known => Vec::new(), // they are in the group's log
             },
             settings: TopicSettings::default(),
+            rebuilt_by: None,
         };
         let started = RunningReplica::start(&self.parent, &self.context, &plan)
             .expect("the tree is running, and the group's name is unique");

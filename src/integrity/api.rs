@@ -2,6 +2,7 @@
 
 use super::tiered::TieredCheckState;
 use super::{IntegrityCheckRequestState, IntegrityChecker, ReplicaToCheckForDamage};
+use crate::partition::handle::PartitionHandle;
 use crate::replicas::topics::NodeTopicService;
 use duramen_api::partition::{PartitionApi, PartitionState};
 use duramen_api::topics::TopicsApi;
@@ -70,7 +71,8 @@ impl IntegrityCheckService {
             tiered_checked,
             tiered_damage,
             damage: self.checker.damage_of(target),
-            ..Default::default()
+            quarantined: target.state().0 == PartitionState::Quarantined,
+            ..target.handle.as_ref().map(raft_state).unwrap_or_default()
         }
     }
 
@@ -90,6 +92,21 @@ impl IntegrityCheckService {
         );
         let response = response.await.map_err(|error| error.to_string())?;
         pb::ReplicaChecks::decode(response.replicas).map_err(|error| error.to_string())
+    }
+}
+
+/// Returns the fields from which a recovery is planned.
+fn raft_state(handle: &PartitionHandle) -> pb::ReplicaCheck {
+    let published = handle.published();
+    let log = published.view();
+    let replica = published.replica();
+    pb::ReplicaCheck {
+        end_offset: log.as_ref().map_or(0, |log| log.next_offset().0),
+        last_index: log.map_or(0, |log| log.last_index().0),
+        applied_index: published.committed_index().0,
+        voters: replica.members.voters.iter().map(|id| id.raw()).collect(),
+        outgoing_voters: replica.members.outgoing.iter().map(|id| id.raw()).collect(),
+        ..Default::default()
     }
 }
 

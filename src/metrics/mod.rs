@@ -336,6 +336,7 @@ mod tests {
             replica_id: ReplicaId::new(NodeId(1), partition + 2),
             initial_voters: Vec::new(),
             settings: TopicSettings::default(),
+            rebuilt_by: None,
         };
         let slot = RunningOrAbsentReplica::Absent("node/partitions".into(), "gone".into());
         (topic, partition, Arc::new(LocalReplica { plan, slot }))

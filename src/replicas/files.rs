@@ -4,6 +4,7 @@
 use crate::log::disk::Disk;
 use duramen_model::{GroupId, ReplicaId};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
@@ -96,6 +97,24 @@ pub(crate) fn names(disk: &dyn Disk, directory: &Path) -> io::Result<Vec<String>
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
         listed => listed,
     }
+}
+
+/// Like [`names`], but includes directories, which [`Disk::list`] omits.
+pub(crate) fn entries(directory: &Path) -> io::Result<BTreeSet<String>> {
+    let entries = match std::fs::read_dir(directory) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(BTreeSet::new()),
+        entries => entries?,
+    };
+    entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
+}
+
+/// Durably creates an empty file, unless it exists. Blocks on disk I/O.
+pub(crate) fn create_empty(disk: &dyn Disk, directory: &Path, name: &str) -> io::Result<()> {
+    let path = directory.join(name);
+    if !disk.exists(&path)? {
+        disk.create_new(&path)?.sync_data()?;
+    }
+    disk.sync_dir(directory)
 }
 
 /// Removes the files of a replica that has left this node, except for its marker file. The marker file is renamed

@@ -20,6 +20,8 @@ mod readers;
 pub(crate) mod reconcile;
 mod reconfigure;
 mod registry;
+mod restart;
+pub(crate) mod retained;
 pub(crate) mod rollback;
 pub(crate) mod shards;
 mod slots;
@@ -34,6 +36,7 @@ use crate::partition::handle::PartitionHandle;
 use crate::tree::supervisor;
 use crate::tree::task::{blocking, is_large};
 use changes::{PlannedReplicas, changed_topics};
+use duramen_metadata::cluster::recovery::Recoveries;
 use duramen_metadata::cluster::{CLEANUP_SINCE, Catalogue, Hosted, Placement};
 use duramen_metadata::coverage_point;
 use duramen_model::{
@@ -47,7 +50,7 @@ use files::ReplicaIdentityFile;
 use futures_util::future::join_all;
 use partition::{ReplicaStartSpec, SharedReplicaDeps};
 pub(crate) use plans::plan_from;
-use plans::{plan_of, record_of};
+use plans::{plan_of, plan_of_new, record_of};
 use reconfigure::ReplicaSettingsChange;
 pub(crate) use registry::{
     LocalReplica, LocalReplicaRegistry, RegistryEntry, RunningOrAbsentReplica,
@@ -238,7 +241,7 @@ impl Partitions {
     /// Returns the error of the first change that failed. The other changes are made where possible, and another call
     /// makes the rest.
     pub async fn follow(&self, catalogue: &Catalogue, me: NodeId) -> Result<(), ReconcileError> {
-        self.follow_since(None, catalogue, true, me).await
+        self.follow_since(None, catalogue, &Recoveries::default(), true, me).await
     }
 
     /// Like [`Partitions::follow`], but skips the topics that are unchanged since `before`. That is the catalogue of
@@ -250,6 +253,7 @@ impl Partitions {
         &self,
         before: Option<&Catalogue>,
         catalogue: &Catalogue,
+        recoveries: &Recoveries,
         is_current: bool,
         me: NodeId,
     ) -> Result<(), ReconcileError> {
@@ -279,7 +283,7 @@ impl Partitions {
                 }
             }
         }
-        let dropped = self.drop_replicas(unlisted, &placements).await;
+        let dropped = self.drop_replicas(unlisted, &placements, recoveries).await;
         // Raise the data directory's format version at this point. Dropping replicas has just made room on a full disk,
         // and no setting that older releases would ignore has been recorded yet.
         if catalogue.protocol >= CLEANUP_SINCE {
@@ -295,8 +299,11 @@ impl Partitions {
         let reconfigured = self.reconfigure(changed).await;
         let mut failed = dropped.and(reconfigured);
         let is_new = |hosted: &&Hosted<'_>| hosted.replica.id.incarnation() > *seen;
-        let new: Vec<ReplicaStartSpec> =
-            wanted.values().filter(is_new).map(|hosted| plan_from(hosted, catalogue)).collect();
+        let new: Vec<ReplicaStartSpec> = wanted
+            .values()
+            .filter(is_new)
+            .map(|hosted| plan_of_new(hosted, catalogue, recoveries))
+            .collect();
         // An old replica that failed to close keeps its files, and so blocks a new replica of the same partition. In
         // that case, add no replica at all. `add` records all incarnations so far as seen, so the blocked replica
         // would never be created.
@@ -386,11 +393,12 @@ impl Partitions {
     }
 
     /// Stops replicas, and deletes their files and their entries in `replicas.json`. A replica that does not close its
-    /// log in time is left for the next attempt.
+    /// log in time is left for the next attempt. The files that a recovery retains are set aside instead.
     async fn drop_replicas(
         &self,
         unlisted: Vec<RegistryEntry>,
         placements: &BTreeMap<GroupId, &Placement>,
+        recoveries: &Recoveries,
     ) -> Result<(), ReconcileError> {
         for (_, _, local) in &unlisted {
             info!(self.0.logger, "a replica leaves this node"; "partition" => local.plan.name(),
@@ -404,7 +412,13 @@ impl Partitions {
         let context = self.0.context.clone();
         let data_dir = Arc::clone(&self.0.data_dir);
         let registry = self.0.registry.clone();
-        blocking(move || delete(&plans, &registry, &context, &data_dir)).await?;
+        let mut frozen = plans.clone();
+        frozen.retain(|plan| recoveries.retained.contains(&plan.replica_id));
+        blocking(move || {
+            change_in_parallel(&frozen, |plan| retained::set_aside(plan, &context))?;
+            delete(&plans, &registry, &context, &data_dir)
+        })
+        .await?;
         for (_, _, local) in &closed {
             // Forget the leader only if the Raft group no longer exists anywhere. Other nodes report a leader only
             // once, so this node would not learn it again.
@@ -444,6 +458,12 @@ impl Partitions {
             context.space.using_ballast(Priority::Freeing, write).map_err(ReconcileError::from)
         })
         .await
+    }
+
+    /// Stops all replicas and keeps their files, before the node exits.
+    pub(crate) async fn stop_all(&self) {
+        // A log that is slow to close no longer acknowledges anything.
+        let _ = self.remove(self.0.registry.all()).await;
     }
 
     /// Removes replicas from the supervision tree, and waits until they have closed their logs. Returns the replicas
@@ -536,7 +556,9 @@ fn delete(
 
 /// Returns whether a new replica could wrongly start empty, or on the files of one of the topics in `names`.
 fn needs_file_check(plan: &ReplicaStartSpec, names: &[TopicName]) -> bool {
-    plan.starts_from_uploaded_files() || case_conflicts::has_case_collision(plan, names)
+    plan.starts_from_uploaded_files()
+        || plan.rebuilt_by.is_some()
+        || case_conflicts::has_case_collision(plan, names)
 }
 
 /// Applies `change` to the directories of several replicas in parallel. This is faster because most of the time goes

@@ -29,6 +29,7 @@ use crate::partition::peers::PeerPost;
 use crate::partition::published::Published;
 use crate::partition::rollback::RollbackFlag;
 use crate::partition::table::IndexMemory;
+use crate::recovery::staging::StagedReplica;
 use crate::replicas::shards::NodeShardThreads;
 use crate::tiering::ReplicaTieringState;
 use crate::tree::supervisor;
@@ -108,6 +109,8 @@ pub(crate) struct ReplicaStartSpec {
     pub initial_voters: Vec<ReplicaId>,
     /// The topic's settings, which override the node's own.
     pub settings: TopicSettings,
+    /// The number of the recovery whose rebuilt files this new replica starts from.
+    pub rebuilt_by: Option<u32>,
 }
 
 impl ReplicaStartSpec {
@@ -147,7 +150,7 @@ impl ReplicaStartSpec {
         self.topic_partition.as_ref().map(|_| LogKey::new(self.group, self.replica_id))
     }
 
-    fn log_settings(&self, own: &Settings, logger: &Logger) -> LogSettings {
+    pub(super) fn log_settings(&self, own: &Settings, logger: &Logger) -> LogSettings {
         let settings = overridden(own, &self.settings, logger);
         match self.topic_partition {
             None => controller_log_settings(settings),
@@ -170,6 +173,10 @@ impl ReplicaStartSpec {
         let disk = &*context.disk;
         let directory = self.directory(&context.settings);
         files::reject_symlinks(&context.settings.data_dir, &directory)?;
+        if let Some(recovery) = self.rebuilt_by {
+            return StagedReplica::new(context, self.group, recovery)
+                .adopt(self.replica_id, &directory);
+        }
         if self.starts_from_uploaded_files() {
             return context.uploads.lock_partition(self.group).adopt(self.replica_id, &directory);
         }

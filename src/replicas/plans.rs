@@ -1,6 +1,7 @@
 //! Converts between a replica's `ReplicaStartSpec`, its record in the data directory, and its entry in the catalogue.
 
 use super::partition::ReplicaStartSpec;
+use duramen_metadata::cluster::recovery::Recoveries;
 use duramen_metadata::cluster::{Catalogue, Hosted, ReplicaState, TopicSettings};
 use duramen_ops::data_dir::ReplicaRecord;
 
@@ -12,6 +13,7 @@ pub(super) fn plan_of(known: &ReplicaRecord) -> ReplicaStartSpec {
         replica_id: known.replica,
         initial_voters: known.founders.clone(),
         settings: TopicSettings(known.settings.clone()),
+        rebuilt_by: None,
     }
 }
 
@@ -25,6 +27,17 @@ pub(super) fn record_of(plan: &ReplicaStartSpec) -> Option<ReplicaRecord> {
         founders: plan.initial_voters.clone(),
         settings: plan.settings.0.clone(),
     })
+}
+
+/// Builds the specification of a replica that is new on this node, and may be the result of a recovery.
+pub(super) fn plan_of_new(
+    hosted: &Hosted<'_>,
+    catalogue: &Catalogue,
+    recoveries: &Recoveries,
+) -> ReplicaStartSpec {
+    let reopening =
+        recoveries.reopenings(hosted.group).iter().find(|it| it.founder == hosted.replica.id);
+    ReplicaStartSpec { rebuilt_by: reopening.map(|it| it.recovery), ..plan_from(hosted, catalogue) }
 }
 
 pub(crate) fn plan_from(hosted: &Hosted<'_>, catalogue: &Catalogue) -> ReplicaStartSpec {
@@ -47,5 +60,6 @@ pub(crate) fn plan_from(hosted: &Hosted<'_>, catalogue: &Catalogue) -> ReplicaSt
         replica_id: id,
         initial_voters: founders,
         settings: hosted.settings.for_replica(catalogue.protocol),
+        rebuilt_by: None,
     }
 }

@@ -45,11 +45,16 @@ async fn follow(partitions: Partitions, control: Arc<dyn ControlApi>, logger: Lo
             before = None;
         }
         let catalogue = catalogues.borrow().clone();
-        let me = control.node();
+        // This is read after the catalogue, so it includes every recovery that the catalogue reflects.
+        let users = control.users();
+        // A node that was given up keeps its files, because they may hold the only copy of the lost records.
+        let me = control.node().filter(|_| !control.is_given_up());
         let step = task::TracedTaskStep::named("FollowCatalogue");
         let followed = match me {
             Some(me) => {
-                partitions.follow_since(before.as_deref(), &catalogue, is_current, me).await
+                partitions
+                    .follow_since(before.as_deref(), &catalogue, users.recoveries(), is_current, me)
+                    .await
             }
             None => Ok(()),
         };

@@ -1,17 +1,15 @@
 //! Spreads the proof of a rolled-back disk to all replicas of the node, and keeps it across restarts. The proof itself
 //! does not last, because only the current leader remembers what a replica has acknowledged.
 
+use super::files;
 use super::partition::SharedReplicaDeps;
 use crate::actors::raft::RollbackProved;
 use crate::log::Priority;
-use crate::log::disk::Disk;
 use crate::partition::rollback::ROLLED_BACK_REASON;
 use crate::tree::task;
 use duramen_ops::data_dir::DataDirError;
 use duramen_supervision::Supervisor;
 use slog::{error, o, warn};
-use std::io;
-use std::path::Path;
 use std::time::Duration;
 
 /// The empty file that marks a data directory as rolled back.
@@ -39,19 +37,11 @@ async fn run(context: SharedReplicaDeps) {
     }
     loop {
         let SharedReplicaDeps { disk, space, settings, .. } = context.clone();
-        let write = move || write_marker(&*disk, &settings.data_dir);
+        let write = move || files::create_empty(&*disk, &settings.data_dir, MARKER);
         let written = task::blocking(move || space.using_ballast(Priority::Freeing, write)).await;
         let Err(error) = written else { return std::future::pending().await };
         warn!(logger, "the rollback cannot be recorded: do not restart this node on its data directory";
             "file" => MARKER, "error" => %error);
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
-}
-
-fn write_marker(disk: &dyn Disk, data_dir: &Path) -> io::Result<()> {
-    let marker = data_dir.join(MARKER);
-    if !disk.exists(&marker)? {
-        disk.create_new(&marker)?.sync_data()?;
-    }
-    disk.sync_dir(data_dir)
 }

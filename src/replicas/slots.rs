@@ -2,7 +2,7 @@
 
 use super::files::{self, ReplicaIdentityFile};
 use super::partition::{ReplicaStartSpec, RunningReplica, SharedReplicaDeps};
-use super::{LocalReplica, RunningOrAbsentReplica};
+use super::{LocalReplica, RunningOrAbsentReplica, retained};
 use crate::actors::placeholder::{self, ReplicaPlaceholderActor};
 use crate::tree::supervisor;
 use duramen_supervision::{ActorPath, ActorThread, Exhausted, Strategy, Supervisor};
@@ -28,7 +28,7 @@ pub(super) fn recover(
              topic's name differs only in case, delete this topic and choose another name)",
             directory.display()
         ),
-        Ok(None) if plan.is_dropped(context) => {
+        Ok(None) if plan.is_dropped(context) || retained::is_set_aside(&plan, context) => {
             let path = parent.path().child(&plan.name());
             let reason = DROPPED_REASON.into();
             return Arc::new(LocalReplica {

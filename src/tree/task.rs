@@ -20,6 +20,21 @@ pub(crate) fn spawn<F: Future<Output = ()> + 'static>(
     spawn_on(root, name, ActorThread::Control, work);
 }
 
+/// Spawns a task that makes the node exit, with the reason that the task returns.
+pub(crate) fn spawn_fatal<F: Future<Output = String> + 'static>(
+    root: &Supervisor,
+    name: &'static str,
+    work: impl Fn() -> F + Send + Sync + 'static,
+) {
+    let serve = TaskFutureFactory::or_out_of_service(move |draining| {
+        until_stopped(draining, work().map(Err))
+    });
+    let spec = task_actor::spec(name, CLOSE_GRACE);
+    let _ = root
+        .vital()
+        .child(spec, ActorThread::Control, move |_, env| TaskActor::new(env, serve.clone()));
+}
+
 /// Like [`spawn`], but on the given thread.
 pub(crate) fn spawn_on<F: Future<Output = ()> + 'static>(
     root: &Supervisor,

@@ -8,8 +8,8 @@ use duramen_store::Store;
 use futures_util::FutureExt;
 
 /// The parts that end the node.
-const VITAL: [&str; 4] =
-    ["node/access", "node/certificates", "node/planter", "node/frontends/grpc"];
+const VITAL: [&str; 5] =
+    ["node/access", "node/certificates", "node/planter", "node/eviction", "node/frontends/grpc"];
 /// The part that is restarted for ever.
 const GOSSIP: &str = "node/membership/gossip";
 /// The last actor that a new node gets.

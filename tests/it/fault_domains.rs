@@ -36,7 +36,9 @@ const CONDITION: &str = "node/condition";
 const COMPACTOR: &str = "node/compactor";
 const ROLLBACK: &str = "node/rollback";
 const PORT_GUARD: &str = "node/port-guard";
-const ACTORS: [&str; 28] = [
+const RECOVERY: &str = "node/recovery";
+const EVICTION: &str = "node/eviction";
+const ACTORS: [&str; 30] = [
     LOG,
     RAFT,
     GRPC,
@@ -64,6 +66,8 @@ const ACTORS: [&str; 28] = [
     TOMBSTONES,
     COMPACTOR,
     ROLLBACK,
+    RECOVERY,
+    EVICTION,
     PORT_GUARD,
 ];
 

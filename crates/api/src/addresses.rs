@@ -90,6 +90,12 @@ impl Addresses {
         self.control.told_of_removal();
     }
 
+    /// Records a member's report that a recovery has given this node up.
+    #[doc(hidden)]
+    pub fn mark_given_up(&self) {
+        self.control.mark_given_up();
+    }
+
     /// Returns whether `node` is a cluster member, has been removed, or is unknown to this node.
     pub fn standing(&self, node: NodeId) -> MemberState {
         match self.control.catalogue().nodes.get(&node) {

@@ -134,6 +134,16 @@ pub trait ControlApi: Send + Sync + fmt::Debug {
     /// may never arrive, because a removed node receives no more records. Removal is final, so one member's report is
     /// enough. Does nothing if this node's catalogue does not list the node as a member.
     fn told_of_removal(&self) {}
+
+    /// Records a member's report that a recovery has given this node up.
+    #[doc(hidden)]
+    fn mark_given_up(&self) {}
+
+    /// Returns whether a recovery has given this node up. [`ControlApi::watch`] notifies its receivers of that.
+    #[doc(hidden)]
+    fn is_given_up(&self) -> bool {
+        false
+    }
 }
 
 /// A response, or a redirect to the controller's leader.

@@ -20,6 +20,7 @@ mod observe;
 mod placement;
 mod produce;
 mod queue;
+mod recoveries;
 mod restores;
 mod schemas;
 mod transactions;

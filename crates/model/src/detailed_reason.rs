@@ -72,6 +72,8 @@ detailed_reasons! {
     QueueMessage = "QUEUE_MESSAGE",
     /// A shard of the work queue does not respond, and the other shards have no message ready.
     ShardUnavailable = "SHARD_UNAVAILABLE",
+    /// The calling node was given up by a recovery.
+    NodeGivenUp = "NODE_GIVEN_UP",
 }
 
 impl DetailedReason {

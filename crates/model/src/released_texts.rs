@@ -69,6 +69,8 @@ pub const MESSAGE: &str = "message ";
 pub const HAS_LEASED_MESSAGE: &str = " has leased message ";
 /// A fragment of the error for a work queue shard that does not respond.
 pub const NO_OTHER_SHARD_READY: &str = "the others have no message ready";
+/// Follows the name of a node that a recovery has given up.
+pub const GIVEN_UP: &str = " was given up as lost";
 
 /// Fragments of the problem descriptions in a cluster's status. Problems are reported as plain text without codes, so
 /// `duramen cluster health` uses these fragments to sort and merge them.
@@ -153,6 +155,7 @@ pub fn has_released_text(message: &str, reason: DetailedReason) -> bool {
                 || message.contains(HAS_LEASED_MESSAGE)
         }
         DetailedReason::ShardUnavailable => message.contains(NO_OTHER_SHARD_READY),
+        DetailedReason::NodeGivenUp => message.contains(GIVEN_UP),
     }
 }
 
@@ -194,6 +197,7 @@ mod tests {
         (Reason::QueueMessage, "message 0-1 is no dead letter: it is in the queue \"q\""),
         (Reason::QueueMessage, "a worker of \"q\" has leased message 0-1: wait"),
         (Reason::ShardUnavailable, "shard 1 does not answer, and the others have no message ready"),
+        (Reason::NodeGivenUp, "n4 (node 4) was given up as lost"),
     ];
 
     fn indicated(message: &str) -> Vec<Reason> {

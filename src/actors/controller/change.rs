@@ -86,6 +86,8 @@ struct ControllerHandleState {
     is_current: AtomicBool,
     /// Whether another node has reported that this node was removed from the cluster.
     is_removed: AtomicBool,
+    /// Whether another node has reported that a recovery has given this node up.
+    is_given_up: AtomicBool,
     /// Whether the file system of the data directory ignores the case of names.
     disk_ignores_case: AtomicBool,
     /// The reason why this node stopped applying the controller's log, or `None` if it has not stopped.
@@ -121,6 +123,7 @@ impl Control {
             outcomes: Mutex::default(),
             is_current: AtomicBool::default(),
             is_removed: AtomicBool::new(false),
+            is_given_up: AtomicBool::new(false),
             disk_ignores_case: AtomicBool::new(false),
             halt_reason: Mutex::default(),
             in_flight_permits: Semaphore::new(IN_FLIGHT_MAX),
@@ -535,6 +538,16 @@ impl ControlApi for Control {
     fn join_here(&self, request: NodeJoinRequest) -> Answering<Answered<Joined>> {
         let control = self.clone();
         Box::pin(async move { control.join_as_leader(request).await })
+    }
+
+    fn mark_given_up(&self) {
+        self.0.is_given_up.store(true, Ordering::Release);
+        self.0.catalogue.send_modify(|_| {});
+    }
+
+    fn is_given_up(&self) -> bool {
+        self.0.is_given_up.load(Ordering::Acquire)
+            || self.node().is_some_and(|me| self.users().recoveries().lost.contains_key(&me))
     }
 
     fn told_of_removal(&self) {

@@ -287,6 +287,8 @@ impl ClusterMaintenanceTask {
                 given_up.insert(id);
             }
         }
+        let users = self.control.users();
+        given_up.retain(|node| users.recoveries().partition_needing(catalogue, *node).is_none());
         PlannerInputs { snapshot, doubtful, given_up }
     }
 

@@ -10,7 +10,7 @@ use duramen_api::addresses::NodeLocation;
 use duramen_client::ClientError;
 use duramen_client::wire::dial::{NodeDialOptions, TimeoutBackoff};
 use duramen_client::wire::peer::{KEEPALIVE_TIMEOUT, PeerRequestRejection};
-use duramen_model::{Chance, Clock, NodeId, with_causes};
+use duramen_model::{Chance, Clock, DetailedReason, NodeId, with_causes};
 use duramen_supervision::InstanceAddr;
 use slog::Logger;
 use std::pin::pin;
@@ -38,6 +38,8 @@ pub(super) enum DisconnectReason {
     Rejected(String),
     /// The peer reports that this node was removed from the cluster.
     Removed(String),
+    /// The peer reports that a recovery has given this node up.
+    GivenUp(String),
     /// The connection was lost, or could not be made.
     Broken(String),
 }
@@ -46,6 +48,11 @@ impl From<ClientError> for DisconnectReason {
     fn from(error: ClientError) -> Self {
         match error {
             ClientError::Refused(refusal) => match PeerRequestRejection::of(&refusal) {
+                PeerRequestRejection::NotFound
+                    if refusal.has_reason(DetailedReason::NodeGivenUp) =>
+                {
+                    Self::GivenUp(refusal.message)
+                }
                 PeerRequestRejection::NotFound => Self::Removed(refusal.message),
                 PeerRequestRejection::NotNow | PeerRequestRejection::Foreign => {
                     Self::Rejected(refusal.message)
@@ -110,6 +117,10 @@ impl PeerLink {
                 }
                 DisconnectReason::Moved => ("its address changed".to_owned(), Duration::ZERO),
                 DisconnectReason::Rejected(reason) => (reason, parts.options.backoff.max),
+                DisconnectReason::GivenUp(reason) => {
+                    parts.addresses.mark_given_up();
+                    (reason, parts.options.backoff.max)
+                }
                 DisconnectReason::Removed(reason) => {
                     parts.addresses.told_of_removal();
                     (reason, parts.options.backoff.max)

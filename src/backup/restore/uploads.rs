@@ -73,17 +73,6 @@ fn is_file_name(name: &str) -> bool {
     name.len() < 100 && ColdFile::is_name(name) && name.bytes().all(is_plain)
 }
 
-/// Lists the entries of `root`. [`Disk::list`] cannot be used, because it omits directories.
-#[allow(clippy::disallowed_methods, reason = "the edge that owns this directory")]
-fn directories(root: &Path) -> io::Result<Vec<String>> {
-    let entries = match std::fs::read_dir(root) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        entries => entries?,
-    };
-    let names = entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
-    names.collect::<io::Result<BTreeSet<_>>>().map(Vec::from_iter)
-}
-
 impl RestoreStagingArea {
     /// Creates the handle to the node's staging area for uploaded backup files. Does not block.
     pub fn new(disk: Arc<dyn Disk>, space: Arc<SpaceAccount>, settings: &Settings) -> Self {
@@ -103,7 +92,15 @@ impl RestoreStagingArea {
     /// this lock. Otherwise a file could be written after `sweep` has removed the directory.
     pub fn lock_partition(&self, group: GroupId) -> LockedPartitionUploadDir<'_> {
         let (topic, partition) = group.partition().unwrap_or((TopicId(0), 0));
-        let directory = self.root.join(format!("{}-{partition}", topic.0));
+        self.lock_directory(group, self.root.join(format!("{}-{partition}", topic.0)))
+    }
+
+    /// Like `lock_partition`, for a replica that was built in another directory.
+    pub fn lock_directory(
+        &self,
+        group: GroupId,
+        directory: PathBuf,
+    ) -> LockedPartitionUploadDir<'_> {
         let _directory_guard = self.directory_lock.lock();
         self.may_have_any.store(true, Relaxed);
         LockedPartitionUploadDir { uploads: self, group, directory, _directory_guard }
@@ -119,7 +116,7 @@ impl RestoreStagingArea {
     pub fn sweep(&self, catalogue: &Catalogue, me: NodeId) -> io::Result<()> {
         let _directory_guard = self.directory_lock.lock();
         let mut is_any_kept = false;
-        for name in directories(&self.root)? {
+        for name in files::entries(&self.root)? {
             let numbers =
                 name.split_once('-').and_then(|(a, b)| a.parse().ok().zip(b.parse().ok()));
             let Some((topic, partition)): Option<(u32, usize)> = numbers else { continue };
@@ -318,7 +315,8 @@ impl LockedPartitionUploadDir<'_> {
         disk.sync_dir(parent)?;
         // Also sync the directory that the replica was moved out of. Otherwise the old name could reappear after a
         // power cut, and `sweep` would delete the replica's files through it.
-        if disk.exists(&self.uploads.root)? { disk.sync_dir(&self.uploads.root) } else { Ok(()) }
+        let root = self.directory.parent().unwrap_or(&self.uploads.root);
+        if disk.exists(root)? { disk.sync_dir(root) } else { Ok(()) }
     }
 }
 

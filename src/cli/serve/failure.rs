@@ -39,6 +39,10 @@ pub fn not_started(error: NodeError) -> Failure {
             Failure::new(FailureClass::Config, format!("the object store cannot be used: {reason}"))
                 .advice("change the settings of section [store]")
         }
+        NodeError::Options(LogError::InvalidOption { field: "data_dir", reason }) => {
+            Failure::new(FailureClass::Config, reason)
+                .advice("move the data directory away, or choose another with --data-dir")
+        }
         NodeError::Options(error) if !matches!(error, LogError::InvalidOption { .. }) => Failure {
             cause: causes(&error),
             ..Failure::new(FailureClass::Io, error.to_string())

@@ -122,6 +122,9 @@ impl RunningNode<'_> {
                     SignalAction::ReopenFiles => info!(self.logger, "there are no log files to reopen"),
                 },
                 reason = &mut failed => {
+                    if node.cluster().control.is_given_up() {
+                        return Err(given_up_failure());
+                    }
                     crit!(self.logger, "the node gives up"; "reason" => &reason);
                     return Err(Failure::new(FailureClass::Runtime, "the node gave up").cause(reason)
                         .advice("the log lines above show the cause; a restart recovers from disk"));
@@ -200,4 +203,15 @@ async fn announce(node: &Node, notifier: &ServiceManagerNotifier, logger: &Logge
     for (listener, addr) in node.ports().listeners() {
         info!(logger, "a further listener is open"; "listener" => listener, "addr" => %addr);
     }
+}
+
+fn given_up_failure() -> Failure {
+    Failure::new(
+        FailureClass::Config,
+        "this node was given up as lost by `duramen cluster recover`",
+    )
+    .advice(
+        "start it with an empty --data-dir to join as a new node; `duramen recover` can still read \
+         the old directory",
+    )
 }

@@ -101,7 +101,8 @@ pub fn group_problem(
 pub(super) fn no_majority_advice() -> String {
     format!(
         "start the missing nodes, or fix the network between them and this one; `duramen cluster \
-         status` shows all nodes; if they were removed or their disks are gone, see {}",
+         status` shows all nodes; if they were removed or their disks are gone, `duramen cluster \
+         recover --lost NODES --dry-run` shows what can be saved; see {}",
         NO_MAJORITY.runbook
     )
 }

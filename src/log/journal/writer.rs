@@ -418,6 +418,11 @@ impl Journal {
         }))
     }
 
+    /// Returns whether the journal may hold entries that the log has not synced to its own files.
+    pub(crate) fn is_needed_by(&self, key: LogKey) -> bool {
+        self.state.lock().pins.slots_after(key, RaftIndex(0)).is_some()
+    }
+
     pub(super) fn count_replayed(&self, entries: u64) {
         self.state.lock().status.replayed_entries += entries;
     }

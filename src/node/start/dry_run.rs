@@ -5,6 +5,7 @@ use crate::clustering::advertise::expected_rpc_address;
 use crate::log::disk::RealDisk;
 use crate::node::Node;
 use crate::ports::dns;
+use crate::recovery::eviction;
 use crate::replicas::partition::log_options;
 use crate::security;
 use crate::security::certificates::NodeCertificates;
@@ -39,6 +40,7 @@ impl Node {
         if settings.dns.addr.is_some() {
             dns::load_records(&settings.dns)?;
         }
+        eviction::check_directory(&RealDisk, &settings.data_dir)?;
         check_controller_directory(&RealDisk, &settings.data_dir, cluster.as_ref())?;
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
         // The list of members is in the controller's log, which a dry run does not open. Node 1 bootstrapped the

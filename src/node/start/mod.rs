@@ -41,6 +41,7 @@ use crate::ports::{
     BoundListenerSockets, FrontendDeps, FrontendPortDefinition, InjectedFrontendFaults,
     RunningFrontendPorts,
 };
+use crate::recovery::eviction;
 use crate::replicas::group_health::RaftGroupHealth;
 use crate::replicas::partition::{SharedReplicaDeps, log_options};
 use crate::replicas::shards::NodeShardThreads;
@@ -137,7 +138,7 @@ impl Node {
         let explainer = base.explainer(groups.clone(), &invalid_requests, &metrics);
         let health = base.health_check(groups.clone(), &metrics);
         let alerter = base.alerter(&metrics, &explainer);
-        base.spawn_maintenance(&partitions, &cluster, store, alerter);
+        base.spawn_maintenance(&partitions, &cluster, store.clone(), alerter);
         base.spawn_condition_monitor(&cluster, &view, &metrics);
         let topics = NodeTopicService { partitions: registry.clone(), groups, read_only };
         base.copy_audit(&audit, &topics, &access);
@@ -146,6 +147,7 @@ impl Node {
         let groups =
             base.start_consumer_groups(&topics, base.end_offsets_api(&cluster, &topics), &metrics);
         let transactions = base.start_transactions(&topics, &groups, &metrics);
+        base.start_recovery(&partitions, &topics, &groups, &transactions, store);
         let context = FrontendDeps {
             root: base.root.clone(),
             logger: base.logger.clone(),
@@ -214,6 +216,7 @@ impl NodeStartupDeps {
         data_dir::check_ownership(&settings.data_dir)?;
         let data_dir = Arc::new(DataDir::open(&settings.data_dir)?);
         mirror::check(&data_dir, mirrored)?;
+        eviction::check_directory(&*surroundings.disk, &settings.data_dir)?;
         check_controller_directory(&*surroundings.disk, &settings.data_dir, data_dir.cluster())?;
         let actor_logger = surroundings.logger.new(o!("actor" => "node"));
         let certificates = NodeCertificates::open(

@@ -11,9 +11,10 @@ use crate::hosting::queues::headroom::QueueDiskReserve;
 use crate::hosting::schemas::SchemaRegistryHandle;
 use crate::log::LogError;
 use crate::metrics::NodeMetrics;
-use crate::replicas::LocalReplicaRegistry;
+use crate::recovery::{RecoveryDeps, eviction};
 use crate::replicas::partition::SharedReplicaDeps;
 use crate::replicas::topics::NodeTopicService;
+use crate::replicas::{LocalReplicaRegistry, Partitions};
 use crate::transactions::coordinator::LocalTransactionCoordinators;
 use crate::tree::{CLOSE_GRACE, supervisor};
 use duramen_admin::grpc::BackupAndRestoreApis;
@@ -164,6 +165,33 @@ impl NodeStartupDeps {
             transactions.spawn(&self.root, self.host_placement(&self.partition_context.shard));
         }
         transactions
+    }
+
+    /// Starts the tasks of recoveries in place, unless the node is a mirror.
+    pub(super) fn start_recovery(
+        &self,
+        partitions: &Partitions,
+        topics: &NodeTopicService,
+        groups: &GroupsServiceDeps,
+        transactions: &LocalTransactionCoordinators,
+        store: Option<Store>,
+    ) {
+        if topics.read_only.is_some() {
+            return;
+        }
+        let context = self.partition_context.clone();
+        let control = Arc::clone(&topics.groups.view.control);
+        eviction::spawn(&self.root, context.clone(), partitions.clone(), Arc::clone(&control));
+        let recovery = RecoveryDeps {
+            context,
+            control,
+            topics: topics.clone(),
+            groups: Arc::clone(&groups.groups),
+            transactions: transactions.clone(),
+            store,
+            logger: self.named_logger("node/recovery"),
+        };
+        recovery.spawn(&self.root);
     }
 
     /// Creates the node's backup and restore APIs. Returns `None` on a mirror.

@@ -78,7 +78,9 @@ fn lacking(path: &str) -> String {
         ("duramen.v1.Admin", "DescribeCompaction") => of("describe", "other"),
         ("duramen.v1.Transactions", "ListTransactions") => of("describe", "*"),
         ("duramen.v1.Schemas", _) => of("describe", "*"),
-        ("duramen.v1.Transactions" | "duramen.v1.Restores", _) => of("admin", "*"),
+        ("duramen.v1.Transactions" | "duramen.v1.Restores" | "duramen.v1.Recoveries", _) => of("admin", "*"),
+        ("duramen.v1.Placement", "ListMoves") => of("describe", "*"),
+        ("duramen.v1.Placement", _) => of("admin", "*"),
         ("duramen.v1.Admin", "ListQuotas") => of("describe", "*"),
         ("duramen.v1.Admin", "ListServices") => of("describe", "_services"),
         ("duramen.v1.Admin", method) => match method.strip_suffix("Topic") {

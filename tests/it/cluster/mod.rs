@@ -19,6 +19,7 @@ mod names;
 mod orchestrated;
 mod order;
 mod placement;
+mod recovery;
 mod reports;
 mod rollback;
 mod routing;

@@ -154,6 +154,8 @@ fn labels_are_those_of_the_catalogue_and_name_kinds_of_actors_only() {
             "audit",
             "condition",
             "rollback",
+            "recovery",
+            "eviction",
             "port-guard",
             "catalogue",
             "formation",

@@ -9,10 +9,12 @@ mod transactions;
 
 pub use admin::{AdminService, BackupAndRestoreApis};
 
-use admin::RestoresService;
+use admin::{RecoveriesService, RestoresService};
 use duramen_api::groups::GroupsApi;
 use duramen_client::wire::pb::duramen::v1::admin_server::AdminServer;
 use duramen_client::wire::pb::duramen::v1::observe_server::ObserveServer;
+use duramen_client::wire::pb::duramen::v1::placement_server::PlacementServer;
+use duramen_client::wire::pb::duramen::v1::recoveries_server::RecoveriesServer;
 use duramen_client::wire::pb::duramen::v1::restores_server::RestoresServer;
 use duramen_client::wire::pb::duramen::v1::schemas_server::SchemasServer;
 use duramen_client::wire::pb::duramen::v1::transactions_server::TransactionsServer;
@@ -47,6 +49,7 @@ impl AdminServices for GrpcServices {
         let mut services = vec![
             BoxedService::new(AdminServer::new(self.admin.clone().with_drain(drain))),
             BoxedService::new(RestoresServer::new(restores)),
+            BoxedService::new(RecoveriesServer::new(RecoveriesService(self.admin.clone()))),
             BoxedService::new(SchemasServer::new(SchemasService::of(&self.admin))),
         ];
         if let Some(transactions) = TransactionsService::of(&self.admin) {

@@ -1,9 +1,10 @@
-//! `duramen cluster`: the subcommands that set up, inspect and upgrade a cluster.
+//! `duramen cluster`: the subcommands that set up, inspect, upgrade and recover a cluster.
 //!
-//! Start at `run`. This file implements `status` and `finish-upgrade`; `init` and `health` have their own modules.
+//! Start at `run`. This file implements `status` and `finish-upgrade`; the others have their own modules.
 
 mod health;
 mod init;
+mod recover;
 
 #[doc(hidden)]
 pub use health::health_as_json;
@@ -56,6 +57,11 @@ enum ClusterCommand {
     /// Until then, each node can be rolled back to its previous version. The upgrade finishes automatically one day
     /// after the last node was upgraded.
     FinishUpgrade(ClusterStatusArgs),
+    /// Give up lost nodes, and bring back the partitions that have no majority without them.
+    ///
+    /// Each partition continues from its best surviving replica, so the latest acknowledged records may be lost. The
+    /// plan is printed first. The controller must still have a majority; otherwise use `duramen recover`.
+    Recover(recover::ClusterRecoverArgs),
 }
 
 #[derive(Debug, Args)]
@@ -72,6 +78,7 @@ pub fn run(args: ClusterArgs) -> Result<(), Failure> {
             common.output_format.print(&block_on(status_of(&common))?, as_text)
         }
         ClusterCommand::Health(health) => block_on(health.run()),
+        ClusterCommand::Recover(recover) => block_on(recover.run()),
         ClusterCommand::FinishUpgrade(ClusterStatusArgs { common }) => {
             let request = FinishUpgradeRequest {};
             let done =

@@ -292,6 +292,14 @@ impl ClusterView {
         };
         add_notes(&mut status);
         status.notes.extend(self.wrong_clocks().into_iter().map(|(_, sentence)| sentence));
+        status.notes.extend(snapshot.overrides().maintenance().keys().map(|node| {
+            format!(
+                "{} is in maintenance: `duramen node maintenance {} off` ends that",
+                catalogue.node_name(*node),
+                catalogue.node_argument(*node)
+            )
+        }));
+        status.notes.extend(self.recovery_note(&catalogue, &snapshot).map(String::from));
         status.notes.extend(blocked_placement_notes(&catalogue, snapshot));
         let all = self.control.catalogue_with_restoring();
         status

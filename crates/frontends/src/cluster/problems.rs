@@ -19,7 +19,10 @@ fn not_ready(problem: &str) -> Symptom {
 }
 
 fn partition_symptom(kind: &'static Kind, name: String, sentence: String) -> Symptom {
-    let advice = format!("duramen cluster status; duramen explain partition {name}");
+    let mut advice = format!("duramen cluster status; duramen explain partition {name}");
+    if kind.name == NO_MAJORITY.name && name != "controller" {
+        advice.push_str("; if disks are gone for good: duramen cluster recover --lost NODES");
+    }
     Symptom { kind, part: Part::Partition(name), sentence, advice }
 }
 
@@ -102,6 +105,7 @@ impl ClusterView {
             problems.push(partition_symptom(kind, "controller".into(), sentence));
         }
         let goals = catalogue.replica_goals();
+        let users = self.control.users();
         for (group, topic_name, topic, placement) in catalogue.partitions() {
             let mut add = |kind, what: String| {
                 let number = group.partition().map_or(0, |(_, number)| number);
@@ -109,6 +113,13 @@ impl ClusterView {
                 let sentence = partition_problem(&name, &what);
                 problems.push(partition_symptom(kind, name, sentence));
             };
+            if users.recoveries().is_frozen(group) {
+                add(
+                    &NO_MAJORITY,
+                    "no leader until `duramen cluster recover` has rebuilt it".into(),
+                );
+                continue;
+            }
             let voters: Vec<_> = placement.voters().collect();
             if let Some((kind, reason)) = self.unwritable_reason(snapshot, group, &voters) {
                 add(kind, reason);
@@ -136,6 +147,35 @@ impl ClusterView {
             return Some((&NO_MAJORITY, reason));
         }
         self.leader(group).0.is_none().then(|| (&NO_LEADER, "no leader that is known here".into()))
+    }
+
+    /// Returns advice if a recovery in place is possible, or has left files behind.
+    pub(super) fn recovery_note(
+        &self,
+        catalogue: &Catalogue,
+        snapshot: &ClusterSnapshot,
+    ) -> Option<&'static str> {
+        let has_controller =
+            snapshot.reachable_minority(catalogue.controller.voters.iter().copied()).is_none();
+        let mut placements = catalogue.partitions().map(|(.., placement)| placement);
+        let maintenance = snapshot.overrides().maintenance();
+        let has_missing_node =
+            snapshot.members().any(|(id, node)| node.is_down() && !maintenance.contains_key(&id));
+        if has_controller
+            && has_missing_node
+            && placements.any(|it| snapshot.reachable_minority(it.voters()).is_some())
+        {
+            return Some(
+                "if the missing nodes' disks are gone for good, `duramen cluster recover --lost \
+                 NODES` brings their partitions back",
+            );
+        }
+        let users = self.control.users();
+        let recoveries = users.recoveries();
+        (!recoveries.is_running() && !recoveries.retained.is_empty()).then_some(
+            "old replicas from a recovery use disk space: `duramen cluster recover --release` \
+             deletes them",
+        )
     }
 
     /// Returns whether too few of a partition's voters are reachable from this node to form a majority.

@@ -80,6 +80,9 @@ pub static PROTOCOL: Protocol = Protocol {
         ("upload_part", "duramen.v1.Restores/UploadPart"),
         ("restore_positions", "duramen.v1.Restores/RestorePositions"),
         ("finish_restore", "duramen.v1.Restores/FinishRestore"),
+        ("recover", "duramen.v1.Recoveries/Recover"),
+        ("describe_recovery", "duramen.v1.Recoveries/DescribeRecovery"),
+        ("release_retained", "duramen.v1.Recoveries/ReleaseRetained"),
         // The `book_` prefix stands for proglog's API, `log.v1`. These metric labels are released, so they cannot be
         // renamed.
         ("book_produce", "log.v1.Log/Produce"),
@@ -176,6 +179,9 @@ const TABLE: &[(&str, RequiredAccess)] = &[
     ("/duramen.v1.Restores/UploadPart", Cluster(Admin)),
     ("/duramen.v1.Restores/RestorePositions", Cluster(Admin)),
     ("/duramen.v1.Restores/FinishRestore", Cluster(Admin)),
+    ("/duramen.v1.Recoveries/Recover", Cluster(Admin)),
+    ("/duramen.v1.Recoveries/DescribeRecovery", Cluster(Admin)),
+    ("/duramen.v1.Recoveries/ReleaseRetained", Cluster(Admin)),
     ("/duramen.v1.Observe/Tree", Cluster(Observe)),
     ("/duramen.v1.Observe/Tap", Cluster(Observe)),
     ("/duramen.v1.Observe/Explain", Cluster(Observe)),
@@ -268,6 +274,7 @@ mod tests {
                 "Schemas/",
                 "Keys/",
                 "Restores/",
+                "Recoveries/",
             ]
             .iter()
             .any(|service| path.contains(service));

@@ -28,7 +28,10 @@ use duramen_client::wire::peer::{
 };
 use duramen_metadata::cluster::view::NodeStatusReport;
 use duramen_metadata::cluster::{NodeReport, Rejection, RejectionKind};
-use duramen_model::{Caller, Clock, GroupId, NodeId, Offset, ReplicaId, Term, TopicId, TopicName};
+use duramen_model::released_texts::GIVEN_UP;
+use duramen_model::{
+    Caller, Clock, DetailedReason, GroupId, NodeId, Offset, ReplicaId, Term, TopicId, TopicName,
+};
 use futures_util::future::OptionFuture;
 use parking_lot::Mutex;
 use pb::peer_server::{Peer, PeerServer};
@@ -179,12 +182,25 @@ impl PeerService {
     fn member_uuid(&self, node: NodeId, me: &LocalIdentity) -> Result<String, Status> {
         match self.deps.addresses.standing(node) {
             MemberState::Member { uuid } => Ok(uuid),
-            MemberState::Removed => Err(removed_node_status(&self.name(node))),
+            MemberState::Removed => Err(self.removed_node_status(node)),
             MemberState::Unknown => Err(Status::unavailable(format!(
                 "{} does not know a node {node} yet; try again later",
                 self.name(me.node)
             ))),
         }
+    }
+
+    /// Returns the error for a node that was removed from the cluster. No other failure of `Peer.Exchange` may use the
+    /// code `NOT_FOUND`, because the peer interprets that code as its removal.
+    fn removed_node_status(&self, node: NodeId) -> Status {
+        let name = self.name(node);
+        if self.deps.control.users().recoveries().lost.contains_key(&node) {
+            let refusal = Refusal::not_found(format!("{name}{GIVEN_UP}"));
+            return refusal.with_detailed_reason(DetailedReason::NodeGivenUp).into();
+        }
+        Status::not_found(format!(
+            "{name} was removed from the cluster: start it on an empty directory to join again"
+        ))
     }
 
     fn check_protocol(&self, node: NodeId, introduction: &pb::Introduction) -> Result<(), Status> {
@@ -301,14 +317,6 @@ fn check_name(extensions: &Extensions, name: Option<&str>) -> Result<(), Status>
     }
 }
 
-/// Returns the error for a node that was removed from the cluster. No other failure of `Peer.Exchange` may use the code
-/// `NOT_FOUND`, because the peer interprets that code as its removal.
-fn removed_node_status(name: &str) -> Status {
-    Status::not_found(format!(
-        "{name} was removed from the cluster: start it on an empty directory to join again"
-    ))
-}
-
 /// Returns the error for a process whose node is connected already. It is retriable, because the other may be exiting.
 fn second_process_status(name: &str) -> Status {
     Status::unavailable(format!(
@@ -359,7 +367,7 @@ impl InboundPeerFrameStream {
         loop {
             // A removed node receives no more catalogue records, so it learns of its removal from this error.
             if self.service.deps.addresses.standing(self.from) == MemberState::Removed {
-                return Err(removed_node_status(&self.service.name(self.from)));
+                return Err(self.service.removed_node_status(self.from));
             }
             let reconnect = self.reconnect.clone().map(GracefulShutdownSignal::begun);
             let request = self.admission.as_mut().map(ProcessAdmission::next_request);

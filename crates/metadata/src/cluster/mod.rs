@@ -23,6 +23,8 @@ mod placement;
 pub mod planner;
 mod quotas;
 mod record;
+#[doc(hidden)]
+pub mod recovery;
 mod replay;
 mod restoring;
 mod shards;

@@ -8,6 +8,7 @@ use super::catalogue::Catalogue;
 use super::command::Rejection;
 use super::overrides::{OVERRIDES_SINCE, PlacementChange, PlacementOverrides};
 use super::record::{CatalogueRecord, CatalogueRecordDecodeError, FORMAT, json, read};
+use super::recovery::{Recoveries, RecoveryStep};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -24,6 +25,8 @@ pub struct ClusterOptions {
     pub copy_bytes_per_second: Option<NonZeroU64>,
     #[serde(default, skip_serializing_if = "PlacementOverrides::is_empty")]
     pub overrides: PlacementOverrides,
+    #[serde(default, skip_serializing_if = "Recoveries::is_default")]
+    pub recoveries: Recoveries,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,6 +36,7 @@ pub enum OptionChange {
     /// Sets or removes [`ClusterOptions::copy_bytes_per_second`].
     CopyRate(Option<NonZeroU64>),
     Placement(PlacementChange),
+    Recovery(RecoveryStep),
 }
 
 /// Any record of the controller's log.
@@ -76,6 +80,7 @@ impl ClusterOptions {
                 return Ok(std::mem::replace(&mut self.copy_bytes_per_second, *rate) != *rate);
             }
             OptionChange::Placement(change) => self.overrides.apply(catalogue, change)?,
+            OptionChange::Recovery(step) => self.recoveries.apply(catalogue, step)?,
         }
         self.overrides.follow_catalogue(catalogue);
         Ok(true)
@@ -91,6 +96,7 @@ impl OptionChange {
         match self {
             Self::CopyRate(_) => catalogue.check_stores("a quota for copies", COPY_RATE_SINCE),
             Self::Placement(_) => catalogue.check_stores("moves and maintenance", OVERRIDES_SINCE),
+            Self::Recovery(_) => Recoveries::check_protocol(catalogue),
         }
     }
 
@@ -100,6 +106,7 @@ impl OptionChange {
             Self::CopyRate(Some(rate)) => format!("quota for copies: {rate} bytes per second"),
             Self::CopyRate(None) => "quota for copies: delete".into(),
             Self::Placement(change) => change.describe(catalogue),
+            Self::Recovery(step) => step.describe(catalogue),
         }
     }
 }

@@ -138,7 +138,9 @@ impl CatalogueLogReplayer {
                 self.bytes += record.len() as u64;
                 let authorized =
                     by.map_or(Ok(()), |by| catalogue.access.authorize_command(&by, &command));
-                let outcome = authorized.and_then(|()| catalogue.apply_avoiding(&command, &absent));
+                let outcome = authorized
+                    .and_then(|()| self.users.recoveries().check_command(catalogue, &command))
+                    .and_then(|()| catalogue.apply_avoiding(&command, &absent));
                 if outcome.is_ok() {
                     self.users.follow_command(catalogue, &command);
                 }

@@ -26,7 +26,7 @@ pub const RESTORING: &str = "restoring";
 const ORIGIN_BYTES_MAX: usize = 1024;
 /// The maximum Raft term with which a restored partition may start. Terms serve as Kafka's 32-bit leader epochs, so
 /// this limit leaves room for later elections.
-const TERM_MAX: u64 = i32::MAX as u64 - TERM_STEP;
+pub(super) const TERM_MAX: u64 = i32::MAX as u64 - TERM_STEP;
 /// The number of Raft terms skipped when a partition is restored a second time after losing its replicas, so that late
 /// reports from the old replicas are ignored.
 const TERMS_SKIPPED: u64 = 1000;

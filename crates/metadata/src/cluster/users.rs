@@ -5,6 +5,7 @@ use super::catalogue::Catalogue;
 use super::command::{Command, Rejection, RejectionKind};
 use super::options::{ClusterOptions, OptionChange};
 use super::quotas::{QuotaChange, UserQuotas};
+use super::recovery::Recoveries;
 use crate::access::is_subject;
 use crate::access::scram::{SaltedKeys, Scram, SecretBytes};
 use duramen_model::USERS_SINCE;
@@ -33,7 +34,7 @@ pub struct Users {
     quotas: UserQuotas,
     /// The cluster's options, which are likewise omitted while none is set.
     #[serde(default, skip_serializing_if = "ClusterOptions::is_default")]
-    options: ClusterOptions,
+    options: Box<ClusterOptions>,
 }
 
 /// The stored credentials of a user who authenticates with a password.
@@ -189,11 +190,16 @@ impl Users {
         &self.options
     }
 
+    #[doc(hidden)]
+    pub fn recoveries(&self) -> &Recoveries {
+        &self.options.recoveries
+    }
+
     /// Returns the users and options that a cluster restored from this one starts with.
     #[doc(hidden)]
     #[must_use]
     pub fn for_new_cluster(&self) -> Self {
-        Self { options: self.options.for_new_cluster(), ..self.clone() }
+        Self { options: Box::new(self.options.for_new_cluster()), ..self.clone() }
     }
 
     pub(super) fn apply_option(

@@ -11,6 +11,9 @@
 //! BALLAST        reserves disk space, which is released if another program fills the disk (log/space/)
 //! REVOKED        a copy of the revocation lists in force, if there are any (security/)
 //! ROLLED_BACK    exists once the node is known to have lost acknowledged entries (replicas/rollback.rs)
+//! LOST           exists once the node knows that a recovery has given it up (recovery/eviction.rs)
+//! retained/      the replicas that a recovery has set aside, by incarnation (replicas/retained.rs)
+//! rebuilding/    the replicas that a recovery is building (recovery/staging.rs)
 //! replicas.json  the replicas assigned to the node, each written before its first data
 //! ports.json     where a running node listens; exists from readiness to the stop
 //! crash/         crash reports, limited in number and size (ops/crash/)

@@ -7,12 +7,14 @@ mod compaction;
 mod leaders;
 mod nodes;
 mod quotas;
+mod recoveries;
 mod repair;
 mod restores;
 mod topics;
 mod users;
 
 pub use backup::BackupAndRestoreApis;
+pub(super) use recoveries::RecoveriesService;
 pub(super) use restores::RestoresService;
 
 use super::directory;
@@ -360,7 +362,9 @@ impl pb::admin_server::Admin for AdminService {
                         self.view.control.catalogue().node_argument(node)
                     )
                 } else {
-                    "bring it or other members of these groups back first".to_owned()
+                    "bring it or other members of these groups back first, or give them up with \
+                     `duramen cluster recover --lost NODES`"
+                        .to_owned()
                 };
                 return Err(Refusal::failed_precondition(format!(
                     "without {name} these Raft groups are left without a majority: {which}; \

@@ -2920,6 +2920,21 @@ pub struct ReplicaCheck {
     /// The first damage that this check found in the object store, if any.
     #[prost(string, tag = "16")]
     pub tiered_damage: ::prost::alloc::string::String,
+    #[prost(bool, tag = "17")]
+    pub quarantined: bool,
+    /// The end of the replica's log, including uncommitted entries.
+    #[prost(uint64, tag = "18")]
+    pub end_offset: u64,
+    #[prost(uint64, tag = "19")]
+    pub last_index: u64,
+    /// The last Raft entry that the replica has applied, and the voters as of that entry. Each id has the node in its upper
+    /// 32 bits, and the incarnation in its lower ones. There are outgoing voters only during a change of members.
+    #[prost(uint64, tag = "20")]
+    pub applied_index: u64,
+    #[prost(uint64, repeated, tag = "21")]
+    pub voters: ::prost::alloc::vec::Vec<u64>,
+    #[prost(uint64, repeated, tag = "22")]
+    pub outgoing_voters: ::prost::alloc::vec::Vec<u64>,
 }
 #[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -8496,6 +8511,178 @@ pub struct FinishRestoreRequest {
     #[prost(uint32, repeated, tag = "1")]
     pub topic_ids: ::prost::alloc::vec::Vec<u32>,
 }
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RecoverRequest {
+    /// The names, ids or UUIDs of the lost nodes.
+    #[prost(string, repeated, tag = "1")]
+    pub lost: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Returns the plan, and changes nothing.
+    #[prost(bool, tag = "2")]
+    pub dry_run: bool,
+    /// Lets partitions without a survivor start empty.
+    #[prost(bool, tag = "3")]
+    pub allow_empty: bool,
+    #[prost(enumeration = "IfDamaged", tag = "4")]
+    pub if_damaged: i32,
+    /// If set, the request fails if it would recover a partition that this plan does not list.
+    #[prost(message, optional, tag = "5")]
+    pub approved: ::core::option::Option<RecoveryReport>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DescribeRecoveryRequest {
+    /// The report covers the recoveries since the first of these nodes was given up.
+    #[prost(string, repeated, tag = "1")]
+    pub lost: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RecoveryReport {
+    #[prost(message, repeated, tag = "1")]
+    pub partitions: ::prost::alloc::vec::Vec<RecoveredPartition>,
+    /// The number of offsets that each partition skips beyond the highest known one.
+    #[prost(uint64, tag = "2")]
+    pub offset_margin: u64,
+    /// The transactions of which only a part may be readable.
+    #[prost(message, repeated, tag = "3")]
+    pub transactions: ::prost::alloc::vec::Vec<BrokenTransaction>,
+    /// Whether this is a plan that would change something.
+    #[prost(bool, tag = "4")]
+    pub is_plan: bool,
+    /// Whether nothing is left to do.
+    #[prost(bool, tag = "5")]
+    pub finished: bool,
+    /// The UUIDs of the named nodes.
+    #[prost(string, repeated, tag = "6")]
+    pub lost: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The errors of the steps that nodes are retrying.
+    #[prost(string, repeated, tag = "7")]
+    pub failures: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RecoveredPartition {
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+    /// The service that keeps its state in the topic, if any.
+    #[prost(string, tag = "3")]
+    pub service: ::prost::alloc::string::String,
+    #[prost(enumeration = "RecoveryStage", tag = "4")]
+    pub stage: i32,
+    /// The name of the node whose records are kept. Empty if there is none, or none is chosen yet.
+    #[prost(string, tag = "5")]
+    pub survivor: ::prost::alloc::string::String,
+    /// The offset after the last surviving record. Records from here on are lost, if there were any.
+    #[prost(uint64, tag = "6")]
+    pub end_offset: u64,
+    /// The offset at which the partition continues, once it is reopened.
+    #[prost(uint64, optional, tag = "7")]
+    pub first_new_offset: ::core::option::Option<u64>,
+    /// All survivors whose state is known.
+    #[prost(message, repeated, tag = "8")]
+    pub candidates: ::prost::alloc::vec::Vec<RecoveryCandidate>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecoveryCandidate {
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub end_offset: u64,
+    /// A description of the records that cannot be read. Empty if none are known.
+    #[prost(string, tag = "3")]
+    pub damage: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BrokenTransaction {
+    #[prost(int64, tag = "1")]
+    pub producer_id: i64,
+    /// Empty if the id was lost.
+    #[prost(string, tag = "2")]
+    pub transactional_id: ::prost::alloc::string::String,
+    /// The partition that may lack the transaction's records, such as "orders/3".
+    #[prost(string, tag = "3")]
+    pub partition: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReleaseRetainedRequest {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReleaseRetainedResponse {
+    /// The number of old replicas that are deleted.
+    #[prost(uint32, tag = "1")]
+    pub replicas: u32,
+}
+/// What to do if the survivor with the newest records is damaged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum IfDamaged {
+    Refuse = 0,
+    /// Keep its readable records.
+    Salvage = 1,
+    /// Use the best intact survivor.
+    Skip = 2,
+}
+impl IfDamaged {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Refuse => "IF_DAMAGED_REFUSE",
+            Self::Salvage => "IF_DAMAGED_SALVAGE",
+            Self::Skip => "IF_DAMAGED_SKIP",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "IF_DAMAGED_REFUSE" => Some(Self::Refuse),
+            "IF_DAMAGED_SALVAGE" => Some(Self::Salvage),
+            "IF_DAMAGED_SKIP" => Some(Self::Skip),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum RecoveryStage {
+    Planned = 0,
+    /// The partition has no survivor, and waits for `allow_empty`.
+    NoSurvivor = 1,
+    /// The best survivor is damaged, and the partition waits for `if_damaged`.
+    Damaged = 2,
+    Surveying = 3,
+    Rebuilding = 4,
+    /// The partition serves clients again.
+    Reopened = 5,
+}
+impl RecoveryStage {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Planned => "RECOVERY_STAGE_PLANNED",
+            Self::NoSurvivor => "RECOVERY_STAGE_NO_SURVIVOR",
+            Self::Damaged => "RECOVERY_STAGE_DAMAGED",
+            Self::Surveying => "RECOVERY_STAGE_SURVEYING",
+            Self::Rebuilding => "RECOVERY_STAGE_REBUILDING",
+            Self::Reopened => "RECOVERY_STAGE_REOPENED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "RECOVERY_STAGE_PLANNED" => Some(Self::Planned),
+            "RECOVERY_STAGE_NO_SURVIVOR" => Some(Self::NoSurvivor),
+            "RECOVERY_STAGE_DAMAGED" => Some(Self::Damaged),
+            "RECOVERY_STAGE_SURVEYING" => Some(Self::Surveying),
+            "RECOVERY_STAGE_REBUILDING" => Some(Self::Rebuilding),
+            "RECOVERY_STAGE_REOPENED" => Some(Self::Reopened),
+            _ => None,
+        }
+    }
+}
 /// Generated client implementations.
 pub mod restores_client {
     #![allow(
@@ -8507,6 +8694,7 @@ pub mod restores_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
+    /// The steps of `duramen restore --into-cluster`. Since protocol 15.
     #[derive(Debug, Clone)]
     pub struct RestoresClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -8721,6 +8909,7 @@ pub mod restores_server {
             request: tonic::Request<super::FinishRestoreRequest>,
         ) -> std::result::Result<tonic::Response<super::RestoreStepDone>, tonic::Status>;
     }
+    /// The steps of `duramen restore --into-cluster`. Since protocol 15.
     #[derive(Debug)]
     pub struct RestoresServer<T> {
         inner: Arc<T>,
@@ -8912,6 +9101,328 @@ pub mod restores_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "duramen.v1.Restores";
     impl<T> tonic::server::NamedService for RestoresServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// Generated client implementations.
+pub mod recoveries_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// The requests of `duramen cluster recover`. Since protocol 17.
+    #[derive(Debug, Clone)]
+    pub struct RecoveriesClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl RecoveriesClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> RecoveriesClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> RecoveriesClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            RecoveriesClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Gives up nodes, and starts to recover the partitions that have no majority without them. The nodes finish the
+        /// recovery by themselves. Fails with FAILED_PRECONDITION if a named node responds or a loss is not accepted, and with
+        /// UNAVAILABLE if another node does not respond.
+        pub async fn recover(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RecoverRequest>,
+        ) -> std::result::Result<tonic::Response<super::RecoveryReport>, tonic::Status> {
+            let request = crate::wire::unary::erase(request.into_request());
+            let path = "/duramen.v1.Recoveries/Recover";
+            let method = GrpcMethod::new("duramen.v1.Recoveries", "Recover");
+            let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
+            crate::wire::unary::decode_response(response)
+        }
+        /// Returns the progress or the result of a recovery.
+        pub async fn describe_recovery(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DescribeRecoveryRequest>,
+        ) -> std::result::Result<tonic::Response<super::RecoveryReport>, tonic::Status> {
+            let request = crate::wire::unary::erase(request.into_request());
+            let path = "/duramen.v1.Recoveries/DescribeRecovery";
+            let method = GrpcMethod::new("duramen.v1.Recoveries", "DescribeRecovery");
+            let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
+            crate::wire::unary::decode_response(response)
+        }
+        /// Lets the nodes delete the old replicas that finished recoveries have set aside.
+        pub async fn release_retained(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReleaseRetainedRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReleaseRetainedResponse>,
+            tonic::Status,
+        > {
+            let request = crate::wire::unary::erase(request.into_request());
+            let path = "/duramen.v1.Recoveries/ReleaseRetained";
+            let method = GrpcMethod::new("duramen.v1.Recoveries", "ReleaseRetained");
+            let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
+            crate::wire::unary::decode_response(response)
+        }
+    }
+}
+/// Generated server implementations.
+pub mod recoveries_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with RecoveriesServer.
+    #[async_trait]
+    pub trait Recoveries: std::marker::Send + std::marker::Sync + 'static {
+        /// Gives up nodes, and starts to recover the partitions that have no majority without them. The nodes finish the
+        /// recovery by themselves. Fails with FAILED_PRECONDITION if a named node responds or a loss is not accepted, and with
+        /// UNAVAILABLE if another node does not respond.
+        async fn recover(
+            &self,
+            request: tonic::Request<super::RecoverRequest>,
+        ) -> std::result::Result<tonic::Response<super::RecoveryReport>, tonic::Status>;
+        /// Returns the progress or the result of a recovery.
+        async fn describe_recovery(
+            &self,
+            request: tonic::Request<super::DescribeRecoveryRequest>,
+        ) -> std::result::Result<tonic::Response<super::RecoveryReport>, tonic::Status>;
+        /// Lets the nodes delete the old replicas that finished recoveries have set aside.
+        async fn release_retained(
+            &self,
+            request: tonic::Request<super::ReleaseRetainedRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReleaseRetainedResponse>,
+            tonic::Status,
+        >;
+    }
+    /// The requests of `duramen cluster recover`. Since protocol 17.
+    #[derive(Debug)]
+    pub struct RecoveriesServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> RecoveriesServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for RecoveriesServer<T>
+    where
+        T: Recoveries,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/duramen.v1.Recoveries/Recover" => {
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                        self.inner.clone(),
+                        |service, request| <T as Recoveries>::recover(service, request),
+                    );
+                    let options = crate::wire::unary::ServerOptions {
+                        accept_compression: self.accept_compression_encodings,
+                        send_compression: self.send_compression_encodings,
+                        request_bytes_max: self.max_decoding_message_size,
+                        response_bytes_max: self.max_encoding_message_size,
+                    };
+                    crate::wire::unary::serve(handler, options, req)
+                }
+                "/duramen.v1.Recoveries/DescribeRecovery" => {
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                        self.inner.clone(),
+                        |service, request| <T as Recoveries>::describe_recovery(service, request),
+                    );
+                    let options = crate::wire::unary::ServerOptions {
+                        accept_compression: self.accept_compression_encodings,
+                        send_compression: self.send_compression_encodings,
+                        request_bytes_max: self.max_decoding_message_size,
+                        response_bytes_max: self.max_encoding_message_size,
+                    };
+                    crate::wire::unary::serve(handler, options, req)
+                }
+                "/duramen.v1.Recoveries/ReleaseRetained" => {
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                        self.inner.clone(),
+                        |service, request| <T as Recoveries>::release_retained(service, request),
+                    );
+                    let options = crate::wire::unary::ServerOptions {
+                        accept_compression: self.accept_compression_encodings,
+                        send_compression: self.send_compression_encodings,
+                        request_bytes_max: self.max_decoding_message_size,
+                        response_bytes_max: self.max_encoding_message_size,
+                    };
+                    crate::wire::unary::serve(handler, options, req)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for RecoveriesServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "duramen.v1.Recoveries";
+    impl<T> tonic::server::NamedService for RecoveriesServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

@@ -30,7 +30,7 @@ fn exists(message: impl Into<String>) -> Rejection {
     Rejection::new(RejectionKind::Exists, message)
 }
 
-fn ids_exhausted() -> Rejection {
+pub(super) fn ids_exhausted() -> Rejection {
     not_now("the cluster has run out of ids")
 }
 

@@ -144,6 +144,11 @@ impl Catalogue {
                  `duramen cluster status` shows another member, or delete the topic"
             )));
         }
+        self.mark_removed(node);
+        Ok(Outcome::Node(node))
+    }
+
+    pub(in crate::cluster) fn mark_removed(&mut self, node: NodeId) {
         if let Some(known) = self.nodes.get_mut(&node) {
             known.state = NodeState::Removed;
         }
@@ -154,7 +159,6 @@ impl Catalogue {
                 replica.state = ReplicaState::Leaving;
             }
         }
-        Ok(Outcome::Node(node))
     }
 
     pub(super) fn raise_protocol(&mut self, protocol: u32) -> ApplyResult {

@@ -12,7 +12,10 @@ use duramen_model::{GroupId, NodeId, ReplicaId, Term};
 const REPORTS_MAX: usize = 1024;
 
 impl Catalogue {
-    fn placement_mut(&mut self, raw: u64) -> Result<(GroupId, &mut Placement), Rejection> {
+    pub(in crate::cluster) fn placement_mut(
+        &mut self,
+        raw: u64,
+    ) -> Result<(GroupId, &mut Placement), Rejection> {
         let unknown = || not_found(format!("there is no partition with the group id {raw}"));
         let group = GroupId::from_raw(raw).ok_or_else(unknown)?;
         let (id, partition) = group.partition().ok_or_else(unknown)?;

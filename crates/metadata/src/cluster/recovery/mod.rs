@@ -13,8 +13,9 @@ mod steps;
 
 pub use plan::{SurvivingReplica, needs_recovery};
 pub use source::Source;
-pub use steps::RecoveryStep;
+pub use steps::{RebuiltPartition, RecoveryStep};
 
+use super::catalogue::Catalogue;
 use duramen_model::{GroupId, NodeId, Offset, RaftIndex, ReplicaId, Term};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,6 +42,8 @@ pub struct Recoveries {
     pub retained: BTreeSet<ReplicaId>,
     /// The transactions that may have lost their atomicity, by the number of the recovery.
     pub transactions: BTreeMap<u32, BTreeSet<BrokenTransaction>>,
+    /// The errors of the steps that nodes are retrying.
+    pub failures: BTreeMap<NodeId, String>,
 }
 
 /// The latest recovery of one partition, and the results of all its recoveries.
@@ -137,6 +140,23 @@ impl Recoveries {
         self.since(self.finished.saturating_add(1))
     }
 
+    /// Returns the frozen partitions whose topics still exist.
+    pub fn frozen(
+        &self,
+        catalogue: &Catalogue,
+    ) -> impl Iterator<Item = (GroupId, &PartitionRecovery)> {
+        self.unfinished()
+            .filter(move |(group, it)| it.is_frozen() && catalogue.placement(*group).is_some())
+    }
+
+    /// Returns a frozen partition that has a survivor on `node`, if there is one.
+    pub fn partition_needing(&self, catalogue: &Catalogue, node: NodeId) -> Option<GroupId> {
+        let mut frozen = self.frozen(catalogue);
+        frozen
+            .find(|(_, it)| it.survivors.keys().any(|id| id.node() == node))
+            .map(|(group, _)| group)
+    }
+
     pub fn is_frozen(&self, group: GroupId) -> bool {
         self.partitions.get(&group.raw()).is_some_and(PartitionRecovery::is_frozen)
     }
@@ -162,6 +182,3 @@ impl PartitionRecovery {
         self.reopenings.iter().map(|it| it.gap.end).fold(self.surveyed_end, Offset::max)
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -10,6 +10,7 @@ mod hidden_settings;
 mod internal_topics;
 mod placement;
 mod random_clusters;
+mod recovery;
 mod reporting_cluster;
 mod restoring;
 mod zones_and_bytes;
