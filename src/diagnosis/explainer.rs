@@ -27,6 +27,7 @@ use duramen_api::observe::{LogLevelControl, ShardsReport, Usage, WaitReasonExpla
 use duramen_api::partition::PartitionState;
 use duramen_frontends::cluster::describe_handover;
 use duramen_frontends::kafka::{KAFKA_ADVERTISED_LABEL, KAFKA_LABEL, listener_label};
+use duramen_frontends::net::authenticator::Authenticator;
 use duramen_frontends::net::quota::{ClientQuotaEnforcer, ClientQuotaIdentity, ThrottledClient};
 use duramen_metadata::cluster::{Catalogue, INTERNAL, NodeState};
 use duramen_model::GroupId;
@@ -84,6 +85,7 @@ pub(crate) struct NodeDiagnosticsCollector {
     pub throughput: AppendThroughputCounter,
     pub backup: Arc<LastBackupTimeFile>,
     pub certificates: Option<Arc<NodeCertificates>>,
+    pub authenticator: Arc<Authenticator>,
 }
 
 impl NodeDiagnosticsCollector {
@@ -229,6 +231,7 @@ impl NodeDiagnosticsCollector {
             certificate: certificate.map(|own| own.not_before..own.not_after),
             ca: ca.map(|ca| (ca.subject, ca.not_before..ca.not_after)),
             tls_problem: self.certificates.as_ref().and_then(|all| all.problem()),
+            provider_keys_problem: self.authenticator.provider_keys_problem(),
             backup_age: self.backup.age_ms().map(Duration::from_millis),
             first_backup_awaited_for: self
                 .backup

@@ -10,17 +10,20 @@
 //! - A node that is cut off from the controller's leader denies requests after `access.stale_after`, because its policy
 //!   may be out of date. The gate knows that deadline too, so it also holds while this task cannot run.
 //!
-//! The ACLs themselves are in [`duramen_metadata::access`]. `certificates.rs` reloads the node's certificates, and
-//! `audit.rs` copies its audit log to a topic.
+//! The ACLs themselves are in [`duramen_metadata::access`]. `certificates.rs` reloads the node's certificates,
+//! `provider_keys.rs` fetches the identity provider's keys, and `audit.rs` copies its audit log to a topic.
 
 pub(crate) mod audit;
 pub(crate) mod certificates;
 pub(crate) mod freshness;
+mod provider_keys;
 
 use crate::clustering::peer_proof;
 use crate::tree::task;
 use duramen_api::control::ControlApi;
-use duramen_frontends::net::authenticator::{Authenticator, START_HOLD_MAX, SharedTokenKeys};
+use duramen_frontends::net::authenticator::{
+    Authenticator, START_HOLD_MAX, SharedTokenKeys, TrustedTokenKeys,
+};
 use duramen_frontends::net::quota::ClientQuotaEnforcer;
 use duramen_guards::tls::FileStamp;
 use duramen_metadata::access::{
@@ -35,6 +38,7 @@ use duramen_ops::settings::{AccessSettings, ClientCertificates, Settings};
 use duramen_supervision::Supervisor;
 use freshness::{CatalogueFreshnessMonitor, LastConfirmation};
 use futures_util::future::{Fuse, FusedFuture, FutureExt};
+use provider_keys::ProviderKeyFetcher;
 use slog::{Logger, error, info, warn};
 use std::fs;
 use std::io;
@@ -63,6 +67,7 @@ pub(crate) struct AccessControlManager {
     pub authenticator: Arc<Authenticator>,
     pub gate: Gate,
     tokens: SharedTokenKeys,
+    key_fetcher: Option<ProviderKeyFetcher>,
     settings: AccessSettings,
     directory: PathBuf,
     clock: Arc<dyn Clock>,
@@ -112,7 +117,10 @@ impl AccessControlManager {
         let clients_wait = !starts_unknown && data_dir.cluster().is_some();
         let clients_wait_until = clients_wait.then(|| Instant::now() + START_HOLD_MAX);
         let gate = Gate::with_clock(Arc::clone(clock));
-        let tokens = SharedTokenKeys::default();
+        let key_fetcher =
+            ProviderKeyFetcher::open(&settings.access, &directory, &gate, clock, &logger);
+        let provider = key_fetcher.as_ref().map(|fetcher| Arc::clone(&fetcher.keys));
+        let tokens = Arc::new(TrustedTokenKeys { provider, ..TrustedTokenKeys::default() });
         let proof = peer_proof(settings);
         warn_of_unauthenticated_peers(settings, &logger);
         let audit = Some(Arc::new(audit.clone()) as Arc<dyn AuditSink>);
@@ -136,6 +144,7 @@ impl AccessControlManager {
             authenticator,
             gate,
             tokens,
+            key_fetcher,
             settings,
             directory,
             clock,
@@ -150,13 +159,16 @@ impl AccessControlManager {
         access
     }
 
-    /// Spawns the task that keeps the access policy up to date, as a child of `root`.
+    /// Spawns the tasks that keep the access policy and the token keys up to date, as children of `root`.
     pub fn spawn(
         self,
         root: &Supervisor,
         control: Arc<dyn ControlApi>,
         quotas: ClientQuotaEnforcer,
     ) {
+        if let Some(fetcher) = self.key_fetcher.clone() {
+            fetcher.spawn(root);
+        }
         let last_confirmation = LastConfirmation::default();
         // Mark the task as vital, so that the node exits if it keeps crashing. Without the task, the node would keep
         // granting permissions that have been revoked.
@@ -409,15 +421,16 @@ impl AccessControlManager {
     }
 
     /// Loads and installs the keys that verify tokens. Returns `None` if no key file is configured or the file is
-    /// unusable. In both cases, the node accepts no tokens.
+    /// unusable. In both cases, the node accepts no tokens of `access.token_issuer`.
     fn read_tokens(&self) -> Option<Arc<TokenKeys>> {
         let keys = keys_of_tokens(&self.settings)?;
         let keys = keys.inspect_err(|reason| {
             self.authenticator.denials().unusable_files.one();
-            error!(self.logger, "no token is accepted"; "reason" => reason);
+            error!(self.logger, "no token is accepted"; "issuer" => &self.settings.token_issuer,
+                "reason" => reason);
         });
         let keys = keys.ok().map(Arc::new);
-        self.tokens.store(keys.clone());
+        self.tokens.file.store(keys.clone());
         keys
     }
 
@@ -466,9 +479,12 @@ pub(crate) fn dry_run(settings: &Settings, logger: &Logger) -> Vec<String> {
     }
     let keys = keys.and_then(Result::err);
     let evaluator = evaluator.map(|reason| format!("everything is denied: {reason}"));
+    let provider = provider_keys::ca_problem(&settings.access)
+        .map(|reason| format!("the identity provider's keys cannot be fetched: {reason}"));
     evaluator
         .into_iter()
         .chain(keys.map(|reason| format!("no token is accepted: {reason}")))
+        .chain(provider)
         .collect()
 }
 
@@ -515,15 +531,19 @@ fn evaluator_of_files(settings: &AccessSettings) -> Option<Result<Evaluator, Str
 /// Reads the keys that verify tokens. Returns `None` if the settings name no file.
 fn keys_of_tokens(settings: &AccessSettings) -> Option<Result<TokenKeys, String>> {
     let file = settings.token_keys_file.as_deref()?;
-    let terms = RequiredTokenClaims {
-        issuer: settings.token_issuer.clone(),
-        audience: settings.token_audience.clone(),
-        leeway: settings.token_leeway,
-    };
+    let terms = required_claims(settings, &settings.token_issuer);
     let keys = |text: String| {
         TokenKeys::read(&text, terms).map_err(|error| format!("{}: {error}", file.display()))
     };
     Some(read(file).and_then(keys))
+}
+
+fn required_claims(settings: &AccessSettings, issuer: &str) -> RequiredTokenClaims {
+    RequiredTokenClaims {
+        issuer: issuer.to_owned(),
+        audience: settings.token_audience.clone(),
+        leeway: settings.token_leeway,
+    }
 }
 
 /// Reads a policy or key file. Errors never include its content.

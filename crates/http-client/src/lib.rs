@@ -1,5 +1,6 @@
-//! An HTTP or HTTPS client for a single server that is not a duramen node: the origin server behind an edge cache, or
-//! another schema registry. Start with `SingleHostHttpClient`. This crate is internal to duramen.
+//! An HTTP or HTTPS client for a single server that is not a duramen node: the origin server behind an edge cache,
+//! another schema registry, or an identity provider. Start with `SingleHostHttpClient`. This crate is internal to
+//! duramen.
 
 use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, HOST, HeaderValue, TRANSFER_ENCODING};

@@ -259,6 +259,15 @@ groups:
           summary: A node has not applied its changed certificate, CAs or revocation lists.
           description: At {{ or $labels.name $labels.instance }}.
           runbook: docs/runbooks.md#a-certificate-is-rejected
+      - alert: DuramenProviderKeysStale
+        expr: >-
+          duramen_alert_culprit{job!="", kind="provider_keys_stale"}
+          or ignoring (node, name, topic, group, queue) duramen_warnings{job!="", kind="provider_keys_stale"} > 0
+        labels: {severity: warning}
+        annotations:
+          summary: A node cannot fetch the keys of the identity provider.
+          description: At {{ or $labels.name $labels.instance }}.
+          runbook: docs/runbooks.md#provider-keys-are-stale
       - alert: DuramenOpenTransaction
         expr: >-
           duramen_alert_culprit{job!="", kind="open_transaction"}

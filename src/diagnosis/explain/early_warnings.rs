@@ -7,7 +7,7 @@ use super::{Explanation, NodeDiagnosticSnapshot, Reason};
 use duramen_model::Timestamp;
 use duramen_observe::alerts::kinds::{
     BACKUPS_STOPPED, CERTIFICATE_DUE, CERTIFICATE_EXPIRING, CERTIFICATE_REJECTED, DISK_FILLING,
-    DISK_FULL, Kind, WRONG_CLOCK,
+    DISK_FULL, Kind, PROVIDER_KEYS_STALE, WRONG_CLOCK,
 };
 use std::ops::Range;
 use std::time::Duration;
@@ -39,6 +39,8 @@ pub struct DiskTlsAndBackupStatus {
     pub ca: Option<(String, Range<Timestamp>)>,
     /// The reason that the node has not applied its changed TLS files.
     pub tls_problem: Option<String>,
+    /// The reason that the identity provider's keys are missing or stale.
+    pub provider_keys_problem: Option<String>,
     /// The age of the last backup that the node knows of.
     pub backup_age: Option<Duration>,
     /// The time for which a node that expects backups has been running without any.
@@ -49,10 +51,18 @@ pub struct DiskTlsAndBackupStatus {
 /// Returns each early warning with its kind of alert. A warning does not mark the node as unhealthy as long as the node
 /// can still serve clients.
 pub(super) fn early_warnings(facts: &NodeDiagnosticSnapshot) -> Vec<(&'static Kind, Explanation)> {
-    [disk(facts), clock(facts), certificate(facts), ca(facts), tls_files(facts), backup(facts)]
-        .into_iter()
-        .flatten()
-        .collect()
+    [
+        disk(facts),
+        clock(facts),
+        certificate(facts),
+        ca(facts),
+        tls_files(facts),
+        provider_keys(facts),
+        backup(facts),
+    ]
+    .into_iter()
+    .flatten()
+    .collect()
 }
 
 fn between(earlier: Timestamp, later: Timestamp) -> Duration {
@@ -166,6 +176,17 @@ fn tls_files(facts: &NodeDiagnosticSnapshot) -> Option<(&'static Kind, Explanati
         ..blank_explanation(facts.tree.path.as_str(), Reason::Serving)
     };
     Some((&CERTIFICATE_REJECTED, explanation))
+}
+
+fn provider_keys(facts: &NodeDiagnosticSnapshot) -> Option<(&'static Kind, Explanation)> {
+    let problem = facts.early_warning_inputs.provider_keys_problem.as_ref()?;
+    let explanation = Explanation {
+        sentence: format!("this node has no recent keys of the identity provider: {problem}"),
+        next: "any earlier keys stay in force, but tokens with a newer key do not work".into(),
+        advice: "check the provider, access.oidc_issuer and access.oidc_ca_file".into(),
+        ..blank_explanation(facts.tree.path.as_str(), Reason::Serving)
+    };
+    Some((&PROVIDER_KEYS_STALE, explanation))
 }
 
 fn backup(facts: &NodeDiagnosticSnapshot) -> Option<(&'static Kind, Explanation)> {

@@ -8,6 +8,8 @@ use std::collections::HashMap;
 const KEYS: &[&str] = &[
     "access.audit_topic",
     "access.enabled",
+    "access.oidc_issuer",
+    "access.oidc_name_claim",
     "access.stale_after",
     "cluster.election_ticks",
     "cluster.heartbeat_ticks",

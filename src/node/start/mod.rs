@@ -603,6 +603,7 @@ impl NodeStartupDeps {
             throughput: Default::default(),
             backup: Arc::clone(&metrics.backup),
             certificates: self.certificates.clone(),
+            authenticator: Arc::clone(&metrics.authenticator),
         })
     }
 

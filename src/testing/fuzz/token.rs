@@ -1,9 +1,10 @@
-//! Fuzzes the verification of tokens, and the parsing of their key files.
+//! Fuzzes the verification of tokens, and the parsing of key files and of an identity provider's documents.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use duramen_metadata::access::{
-    RequiredTokenClaims, SigningKeys, TokenError, TokenKeys, VerifiedToken, is_subject, new_token,
+    IdentityProvider, RequiredTokenClaims, SigningKeys, TokenError, TokenKeys, VerifiedToken,
+    is_subject, new_token,
 };
 use duramen_model::Timestamp;
 use ring::hmac;
@@ -11,7 +12,7 @@ use serde_json::Value;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-const KINDS: u8 = 3;
+const KINDS: u8 = 4;
 const NOW: Timestamp = Timestamp(1_700_000_000_000);
 const LIFETIME: Duration = Duration::from_secs(3600);
 const SECRET: [u8; 32] = *b"a secret that only this file has";
@@ -47,7 +48,8 @@ pub(super) fn run(bytes: &[u8]) {
     match kind {
         0 => check_forged_token(bytes),
         1 => check_signed_claims(bytes),
-        _ => keys_file(bytes),
+        2 => keys_file(bytes),
+        _ => check_provider_document(bytes),
     }
 }
 
@@ -120,6 +122,19 @@ fn keys_file(bytes: &[u8]) {
     }
 }
 
+/// Checks that no response of a provider makes a node use plain HTTP, or trust a key with which anyone can sign.
+fn check_provider_document(bytes: &[u8]) {
+    let Ok(text) = std::str::from_utf8(bytes) else { return };
+    let required_claims = RequiredTokenClaims::default();
+    let provider = IdentityProvider { required_claims, name_claim: vec!["sub".into()] };
+    if let Ok(url) = provider.keys_url(text) {
+        assert!(url.starts_with("https://"), "keys would be fetched without TLS");
+    }
+    if let Ok(keys) = provider.read_keys(text) {
+        assert!(!keys.hold_a_secret() && !keys.come_with_private_halves(), "a key can sign");
+    }
+}
+
 pub(super) fn seeds() -> Vec<Vec<u8>> {
     let terms = RequiredTokenClaims::default();
     let token = |keys: &SigningKeys| {
@@ -142,6 +157,8 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         (1, r#"{"sub":"a","iss":["duramen"],"aud":["duramen"],"exp":1.8e9,"nbf":1}"#.to_owned()),
         (2, keys_text()),
         (2, secret().for_nodes()),
+        (3, r#"{"issuer":"duramen","jwks_uri":"https://login.example.net/keys"}"#.to_owned()),
+        (3, secret().for_nodes()),
     ];
     texts.map(|(kind, text)| super::of_kind(kind, text)).to_vec()
 }

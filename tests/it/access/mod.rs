@@ -10,6 +10,7 @@ mod keys;
 mod node;
 pub mod passwords;
 mod ports;
+mod provider;
 mod quotas;
 pub mod raw;
 mod raw_sasl;

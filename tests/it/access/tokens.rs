@@ -168,3 +168,21 @@ fn a_node_that_starts_warns_of_its_keys_once() {
     let warned = told().lines().filter(|line| line.contains("can make tokens")).count();
     assert_eq!(warned, 1, "{}", told());
 }
+
+#[test]
+fn a_node_logs_why_it_rejects_tokens() {
+    let issuer = super::Issuer::new();
+    let directory = tempfile::tempdir().unwrap();
+    let log = directory.path().join("log");
+    let keys = issuer.keys_file();
+    let node = Binary::start_logging_to(
+        &directory.path().join("data"),
+        &["--token-keys-file", keys.to_str().unwrap()],
+        std::fs::File::create(&log).unwrap(),
+    );
+    let owner = Owner { dir: directory.path(), rpc: node.rpc.clone() };
+    owner.run("topic list", &[("DURAMEN_TOKEN", &super::Issuer::new().token("root"))]);
+    until("the cause is logged", || {
+        std::fs::read_to_string(&log).unwrap().contains("signature does not match")
+    });
+}

@@ -264,23 +264,27 @@ impl hyper::service::Service<http::Request<Incoming>> for GrpcDispatcher {
 
     fn call(&self, call: http::Request<Incoming>) -> Self::Future {
         let needed = methods::required_access(call.uri().path());
-        let header = if needed == RequiredAccess::Nothing {
-            None
+        let (header, keyless_token) = if needed == RequiredAccess::Nothing {
+            (None, None)
         } else {
-            basic_auth_header(call.headers())
+            let headers = call.headers();
+            (basic_auth_header(headers), self.authenticator.token_without_key(headers))
         };
         let password = header.zip(self.client.as_ref().map(|client| client.peer));
         // While the node starts, client calls wait until it knows the access policy. Calls from other nodes must not
         // wait, because they deliver the catalogue that contains the policy.
         let is_held = !matches!(needed, RequiredAccess::Nothing | RequiredAccess::Node)
             && self.authenticator.holds_clients();
-        if password.is_none() && !is_held {
+        if password.is_none() && keyless_token.is_none() && !is_held {
             return Either::Left(self.handle_call(call, needed, None));
         }
         let own = self.clone();
         Either::Right(Box::pin(async move {
             if is_held {
                 own.authenticator.until_released().await;
+            }
+            if let Some(token) = keyless_token {
+                own.authenticator.wait_for_key_of(&token).await;
             }
             let password_result = match password {
                 Some((header, peer)) => {

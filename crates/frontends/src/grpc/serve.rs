@@ -93,6 +93,8 @@ const ENTRY_CONNECTIONS_MAX: usize = 64;
 /// The maximum HTTP/2 frame size, in bytes. Large frames save a sixth of the CPU time for pipelined 64 KiB batches,
 /// measured against 16 KiB frames.
 const HTTP2_FRAME_BYTES_MAX: u32 = 256 << 10;
+/// The maximum size of a call's headers. It has room for the largest token.
+const HEADER_LIST_BYTES_MAX: u32 = 20 << 10;
 /// The size of a call's HTTP/2 send buffer, in bytes. A call may hold up to two whole responses in memory besides this
 /// buffer.
 const SEND_BUFFER_BYTES: usize = 64 << 10;
@@ -377,7 +379,7 @@ async fn serve_connection(
         .max_frame_size(HTTP2_FRAME_BYTES_MAX)
         .max_send_buf_size(SEND_BUFFER_BYTES)
         .max_pending_accept_reset_streams(limits.cancelled_max)
-        .max_header_list_size(16 << 10)
+        .max_header_list_size(HEADER_LIST_BYTES_MAX)
         .auto_date_header(false);
     let stream = with_byte_counts(stream, metrics, client.slot.clone());
     let responses = client.responses.clone();

@@ -58,6 +58,10 @@ pub async fn admit(
     let ConnectedClient { peer, caller, slot, responses, .. } =
         client.expect("each connection adds its client");
     let call_info = (&PROTOCOL, &*call);
+    let keyless_token = authenticator.token_without_key(request.headers());
+    if let Some(token) = keyless_token {
+        authenticator.wait_for_key_of(&token).await;
+    }
     let password_result = match basic_auth_header(request.headers()) {
         Some(header) => Some(authenticator.check_basic(header.as_bytes(), peer).await),
         None => None,

@@ -171,7 +171,7 @@ pub async fn handshake(
 /// Handles `SaslAuthenticate` by verifying the SASL message in the request.
 ///
 /// # Errors
-/// Fails if the node has not loaded the cluster's users yet.
+/// Fails if the node has not loaded the cluster's users or the token's key yet.
 pub async fn authenticate(
     session: &mut KafkaSession,
     request: SaslAuthenticateRequest,
@@ -283,7 +283,9 @@ impl KafkaSession {
         let until = Instant::now() + self.app.limits.request_deadline;
         let connection = &self.connection;
         let pending = self.sasl.scram.take();
-        if !matches!(credentials, PresentedCredentials::Token(_)) {
+        if let PresentedCredentials::Token(token) = credentials {
+            connection.wait_for_key_of(token).await;
+        } else {
             wait_until(|| connection.knows_users()).await;
         }
         let silently = |auth| (auth, String::new());

@@ -266,6 +266,12 @@ impl Gate {
         self.0.changes.send_replace(generation);
     }
 
+    /// Makes open streams check their credentials again, although the policies have not changed.
+    #[doc(hidden)]
+    pub fn wake_watchers(&self) {
+        self.0.changes.send_modify(|_| {});
+    }
+
     /// Sets the monotonic time from which the cluster's policy counts as unknown, or `None` for never. Each check reads
     /// the clock itself, so the policy expires even while the thread that updates it hangs.
     #[doc(hidden)]

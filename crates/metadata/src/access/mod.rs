@@ -30,8 +30,8 @@ pub use policy::{
     ANYONE, Effect, Membership, Policy, PolicyError, ROLE_PREFIX, RULES_MAX, Rule, is_subject,
 };
 pub use token::{
-    KeyFingerprint, RequiredTokenClaims, SigningKeys, TokenError, TokenKeyFileError, TokenKeys,
-    TokenSigningAlgorithm, VerifiedToken, is_token, new_token,
+    IdentityProvider, KeyFingerprint, RequiredTokenClaims, SigningKeys, TokenError,
+    TokenKeyFileError, TokenKeys, TokenSigningAlgorithm, VerifiedToken, is_token, new_token,
 };
 
 // Aliases that keep the type names of earlier releases working. The types are reachable through `duramen::node`.

@@ -106,6 +106,8 @@ kinds! {
     CERTIFICATE_DUE = "certificate_due", Warning, "a-certificate-ends", 10;
     /// A node has not applied its changed certificate, CAs or revocation lists.
     CERTIFICATE_REJECTED = "certificate_rejected", Warning, "a-certificate-is-rejected", 10;
+    /// A node has no keys of the identity provider, or has not been able to refresh them for 15 minutes.
+    PROVIDER_KEYS_STALE = "provider_keys_stale", Warning, "provider-keys-are-stale", 20;
     /// An open transaction has blocked `read_committed` consumers for more than a minute.
     OPEN_TRANSACTION = "open_transaction", Warning, "a-transaction-holds-readers-back", 20;
     /// The last backup is older than alerts.backup_age_max.

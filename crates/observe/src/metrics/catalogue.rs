@@ -308,7 +308,10 @@ catalogue! {
         "1 if access control is on at this node, 0 if every client may do everything.";
     UNUSABLE_FILES = "duramen_access_unusable_files_total" Counter "{read}" []
         "Failed attempts to load either the access policy or the file of token verification keys. If the policy is \
-         invalid, the node denies all requests. If the key file is invalid, the node rejects all tokens.";
+         invalid, the node denies all requests. If the key file is invalid, the node rejects its tokens.";
+    PROVIDER_KEYS_AGE = "duramen_access_provider_keys_age_seconds" Gauge "s" []
+        "Time since the node last fetched the identity provider's keys, or since it started if it has none. The value \
+         is 0 if no provider is configured.";
     AUDIT_LINES = "duramen_audit_lines_total" Counter "{line}" ["outcome"]
         "Audit log lines, by outcome. The outcome `lost` means that a line was dropped because the write failed or \
          too many lines were queued.";

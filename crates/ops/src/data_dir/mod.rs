@@ -15,6 +15,7 @@
 //! retained/      the replicas that a recovery has set aside, by incarnation (replicas/retained.rs)
 //! rebuilding/    the replicas that a recovery is building (recovery/staging.rs)
 //! replicas.json  the replicas assigned to the node, each written before its first data
+//! oidc-keys.json the last keys that were fetched from the identity provider (security/)
 //! ports.json     where a running node listens; exists from readiness to the stop
 //! crash/         crash reports, limited in number and size (ops/crash/)
 //! ```

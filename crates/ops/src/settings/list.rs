@@ -2,8 +2,8 @@
 //! topic setting if `cluster/check.rs` in the `metadata` crate accepts its name.
 
 use super::{
-    ByteSize, ClientCertificates, CommandLine, GossipKey, HostPort, KafkaAddr, KafkaListener,
-    Labels, LogFormat, Named, StoreEndpoint, Url, Value, WhenUnavailable,
+    ByteSize, ClientCertificates, CommandLine, GossipKey, HostPort, IssuerUrl, KafkaAddr,
+    KafkaListener, Labels, LogFormat, Named, StoreEndpoint, Url, Value, WhenUnavailable,
 };
 use crate::logger::LevelSpec;
 use duramen_model::Durability;
@@ -210,15 +210,24 @@ settings! {
         // The default is longer than elections and restarts take, but short enough for users who rely on a policy
         // change.
         stale_after: Option<Duration> = Some(secs(10)), in secs(1)..=hours(1);
-        /// JSON Web Key Set with the keys that verify tokens (see `duramen token keys`). If none, no tokens are
-        /// accepted.
+        /// JSON Web Key Set with the keys that verify the tokens of access.token_issuer (see `duramen token keys`). If
+        /// none, no such tokens are accepted.
         token_keys_file: Option<PathBuf> = None, applies OnFileChange;
-        /// Issuer (the `iss` claim) that an access token must have to be accepted.
+        /// Issuer (the `iss` claim) of the tokens that access.token_keys_file verifies.
         token_issuer: String = "duramen".into();
         /// Audience (the `aud` claim) that an access token must have to be accepted.
         token_audience: String = "duramen".into();
         /// Allowed clock skew between a token's issuer and this node.
         token_leeway: Duration = secs(30), in secs(0)..=hours(1);
+        /// URL of an OpenID Connect provider, exactly as in its tokens' `iss` claim. The node fetches the provider's
+        /// keys, follows their rotation, and accepts its tokens for access.token_audience.
+        oidc_issuer: Option<IssuerUrl> = None;
+        /// PEM file with the CAs for the certificate of access.oidc_issuer, which is read for each fetch. If none, the
+        /// node uses the CAs that this machine trusts.
+        oidc_ca_file: Option<PathBuf> = None;
+        /// Claim that names the user in the tokens of access.oidc_issuer, with one list element for each level of
+        /// nesting. A name from any claim but `sub` gets the prefix `oidc:`.
+        oidc_name_claim: Vec<String> = vec!["sub".into()];
     }
 
     /// The commit log.

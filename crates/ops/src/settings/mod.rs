@@ -15,6 +15,7 @@ pub mod home;
 mod kafka;
 mod layers;
 pub mod list;
+mod oidc;
 mod plugins;
 mod proglog;
 mod rules;
@@ -33,6 +34,7 @@ pub use layers::{
     CLIENTS_VARIABLE, CommandLineSetting, Loaded, Origin, SERVERS_VARIABLE, SettingSources,
 };
 pub use list::*;
+pub use oidc::IssuerUrl;
 pub use plugins::{CommandLine, Named, WhenUnavailable};
 pub use sample::sample_file;
 pub use store::StoreEndpoint;

@@ -27,6 +27,7 @@ pub fn find_violations(settings: &Settings) -> Vec<(&'static str, String)> {
     check_cluster(settings, &mut violations);
     check_certificates(settings, &mut violations);
     check_access(settings, &mut violations);
+    super::oidc::check_oidc(&settings.access, &mut violations);
     super::store::check_store(&settings.store, &mut violations);
     violations
 }

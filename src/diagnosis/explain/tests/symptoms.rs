@@ -125,6 +125,14 @@ fn tls_files_that_were_not_applied_are_a_symptom() {
 }
 
 #[test]
+fn stale_keys_of_the_identity_provider_are_a_symptom() {
+    let found = kinds_with(|facts| {
+        facts.early_warning_inputs.provider_keys_problem = Some("connection refused".into());
+    });
+    assert_eq!(found, ["provider_keys_stale"]);
+}
+
+#[test]
 fn an_expected_first_backup_that_does_not_come_raises_the_alert() {
     for (hours, count) in [(25, 0), (27, 1)] {
         let found = kinds_with(|facts| {

@@ -7,14 +7,17 @@ mod cached_permissions;
 mod listing;
 mod named_resources;
 mod passwords;
+mod provider_keys;
 mod sign_in;
 mod start;
 mod tokens;
 
 pub use cached_permissions::CachedPermissions;
 pub use passwords::{PasswordCheckResult, is_basic};
+pub use provider_keys::ProviderKeys;
 pub use sign_in::{ScramExchangeAwaitingProof, alter_user};
 pub use start::START_HOLD_MAX;
+pub use tokens::TrustedTokenKeys;
 
 use super::denials::AuthDenialCounters;
 use super::quota::ClientQuotaIdentity;
@@ -23,7 +26,7 @@ use arc_swap::ArcSwapOption;
 use duramen_client::wire::peer::PeerProof;
 use duramen_metadata::access::{
     Action, AuditSink, AuditWriteCounts, Denied, Gate, KeyFingerprint, Policies, TokenError,
-    TokenKeys, truncate_object,
+    truncate_object,
 };
 use duramen_metadata::cluster::{OnBehalf, Users};
 use duramen_model::released_texts::THE_TOKEN;
@@ -34,6 +37,7 @@ use http::Extensions;
 use parking_lot::{Mutex, MutexGuard};
 use passwords::{FailedSignIn, PasswordVerifier};
 use slog::{Discard, Logger, o};
+use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -71,7 +75,7 @@ pub struct Credentials<'r> {
 }
 
 /// The current keys that verify tokens.
-pub type SharedTokenKeys = Arc<ArcSwapOption<TokenKeys>>;
+pub type SharedTokenKeys = Arc<TrustedTokenKeys>;
 
 /// Authenticates and authorizes the requests of all ports of a node.
 #[derive(Debug)]
@@ -86,6 +90,8 @@ pub struct Authenticator {
     clock: Arc<dyn Clock>,
     audit: Option<Arc<dyn AuditSink>>,
     verified_tokens: Mutex<TokenCache>,
+    /// For each cause of a token's rejection, the monotonic time from which it may be logged again.
+    token_warnings_due: Mutex<HashMap<TokenError, Duration>>,
     failures: Mutex<AuthFailureLimiter>,
     denials: AuthDenialCounters,
     /// The semaphore on which clients wait while the node starts. It has no permits, and is closed when clients may
@@ -122,6 +128,7 @@ impl Authenticator {
             clock,
             audit,
             verified_tokens: good,
+            token_warnings_due: Mutex::default(),
             failures,
             denials,
             startup_barrier: Semaphore::new(0),
@@ -263,6 +270,7 @@ impl Authenticator {
             (&metric::FORGOTTEN_SOURCES, &[], forgotten as f64),
             (&metric::POLICY_GENERATION, &[], self.gate.in_force() as f64),
             (&metric::ENFORCED, &[], f64::from(!self.gate.is_open())),
+            (&metric::PROVIDER_KEYS_AGE, &[], self.provider_keys_age().as_secs_f64()),
             (&metric::AUDIT_LINES, &["written"], written as f64),
             (&metric::AUDIT_LINES, &["lost"], lost as f64),
         ] {
@@ -475,8 +483,7 @@ impl CallerAuthorizer {
             return Ok(());
         };
         let is_over = authenticator.clock.wall() >= *until;
-        let is_trusted =
-            || authenticator.token_keys.load().as_ref().is_some_and(|keys| keys.hold(key));
+        let is_trusted = || authenticator.token_keys.hold(key);
         let reason = match () {
             () if is_over => TokenError::Expired.to_string(),
             () if !is_trusted() => {

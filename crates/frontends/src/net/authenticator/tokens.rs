@@ -1,77 +1,167 @@
 //! Verifies the tokens of requests, and remembers the valid ones.
 
-use super::Authenticator;
-use duramen_metadata::access::{Denied, TokenKeys, VerifiedToken};
+use super::{Authenticator, CallerAuthorizer, ProviderKeys};
+use arc_swap::ArcSwapOption;
+use duramen_metadata::access::{Denied, KeyFingerprint, TokenError, TokenKeys, VerifiedToken};
+use duramen_model::Timestamp;
+use http::HeaderMap;
+use http::header::AUTHORIZATION;
+use slog::warn;
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// How many verified tokens are cached, so that their signatures are not checked for each call.
 const TOKENS_MAX: usize = 4096;
 /// The maximum total size of the cached tokens.
 const CACHE_BYTES_MAX: usize = 16 << 20;
+/// The minimum time between two warnings about tokens that were rejected for the same cause.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// A cache of the tokens that were verified with one set of keys.
+/// The keys that verify tokens. Each of the two sources has its own issuer, and works without the other.
+#[derive(Debug, Default)]
+pub struct TrustedTokenKeys {
+    /// The keys from `access.token_keys_file`.
+    pub file: ArcSwapOption<TokenKeys>,
+    /// The keys of `access.oidc_issuer`.
+    pub provider: Option<Arc<ProviderKeys>>,
+}
+
+impl TrustedTokenKeys {
+    pub(super) fn hold(&self, key: &KeyFingerprint) -> bool {
+        self.provider.as_ref().is_some_and(|keys| keys.hold(key))
+            || self.file.load().as_ref().is_some_and(|keys| keys.hold(key))
+    }
+
+    /// Verifies a token with the keys of its issuer. Returns `None` if the provider's keys must be fetched first.
+    fn verify(&self, token: &str, now: Timestamp) -> Option<Result<VerifiedToken, TokenError>> {
+        let error_without_file = match &self.provider {
+            Some(keys) => match keys.provider().check_issuer(token) {
+                Ok(()) => return keys.verify(token, now),
+                Err(error) => error,
+            },
+            None => TokenError::UnknownKey,
+        };
+        match self.file.load_full() {
+            Some(keys) => Some(keys.verify(token, now)),
+            None => Some(Err(error_without_file)),
+        }
+    }
+}
+
+/// The tokens whose signatures have been verified. An entry counts only while its key is still trusted.
 #[derive(Debug, Default)]
 pub(super) struct TokenCache {
-    /// The keys that verified the cached tokens. A key change is detected by comparing pointers, which is safe because
-    /// this reference prevents new keys from being allocated at the same address.
-    keys: Option<Arc<TokenKeys>>,
     verified: HashMap<Box<str>, VerifiedToken>,
     /// The total size of the tokens in `verified`.
     bytes: usize,
 }
 
+impl TokenCache {
+    fn insert(&mut self, token: &str, verified: VerifiedToken) {
+        if self.verified.len() >= TOKENS_MAX || self.bytes >= CACHE_BYTES_MAX {
+            self.verified.clear();
+            self.bytes = 0;
+        }
+        self.verified.insert(token.into(), verified);
+        self.bytes += token.len();
+    }
+}
+
 impl Authenticator {
+    /// Returns a request's token if its key must be fetched first; see [`Authenticator::wait_for_key_of`].
+    pub fn token_without_key(&self, headers: &HeaderMap) -> Option<String> {
+        let keys = self.token_keys.provider.as_ref()?;
+        let token = bearer_token(headers.get(AUTHORIZATION)?.as_bytes())?;
+        keys.lack_key_of(token).then(|| token.to_owned())
+    }
+
+    /// Waits briefly for the identity provider's keys if the token's key is missing. Ports call this before they
+    /// authenticate a request, so that clients do not notice a rotation.
+    pub async fn wait_for_key_of(&self, token: &str) {
+        if let Some(keys) = &self.token_keys.provider
+            && !self.is_open()
+            && keys.lack_key_of(token)
+        {
+            // Boxing keeps this rare wait from enlarging the future of every request.
+            Box::pin(keys.wait_for_key_of(token)).await;
+        }
+    }
+
+    /// Returns why the identity provider's keys are missing or stale, if they are.
+    pub fn provider_keys_problem(&self) -> Option<String> {
+        self.token_keys.provider.as_ref()?.problem(self.clock.wall())
+    }
+
+    pub(super) fn provider_keys_age(&self) -> Duration {
+        let keys = self.token_keys.provider.as_ref();
+        keys.map_or(Duration::ZERO, |keys| keys.age(self.clock.wall()))
+    }
+
     pub(super) fn verify_token(
         &self,
         header: &[u8],
         source: IpAddr,
     ) -> Result<VerifiedToken, Denied> {
         let unauthenticated = |what: &str| Denied::Unauthenticated(what.into());
-        let keys = self.token_keys.load();
-        let keys = keys.as_ref().ok_or_else(|| unauthenticated("this node accepts no tokens"))?;
-        let token = std::str::from_utf8(header).ok().and_then(|text| {
-            let (scheme, token) = text.split_once(' ')?;
-            scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
-        });
-        let Some(token) = token else {
+        let keys = &self.token_keys;
+        if keys.provider.is_none() && keys.file.load().is_none() {
+            return Err(unauthenticated("this node accepts no tokens"));
+        }
+        let Some(token) = bearer_token(header) else {
             self.check_failure_limit(source, None)?;
             self.failures().record_failure(source, None, self.clock.monotonic());
             return Err(unauthenticated("the authorization is neither \"Bearer TOKEN\" nor Basic"));
         };
         let now = self.clock.wall();
-        let are_these = |known: &Option<Arc<TokenKeys>>| {
-            known.as_ref().is_some_and(|known| Arc::ptr_eq(known, keys))
-        };
-        {
-            let mut good = self.verified_tokens.lock();
-            if !are_these(&good.keys) {
-                *good = TokenCache { keys: Some(Arc::clone(keys)), ..TokenCache::default() };
-            }
-            if let Some(proven) = good.verified.get(token).filter(|proven| now < proven.until) {
-                return Ok(proven.clone());
-            }
+        let cached = self.verified_tokens.lock().verified.get(token).cloned();
+        if let Some(cached) = cached.filter(|cached| now < cached.until && keys.hold(&cached.key)) {
+            return Ok(cached);
         }
         // Throttle per token, so that a client that repeats an expired token does not slow others down.
         self.check_failure_limit(source, Some(token))?;
         match keys.verify(token, now) {
-            Ok(proven) => {
-                let mut good = self.verified_tokens.lock();
-                if good.verified.len() >= TOKENS_MAX || good.bytes >= CACHE_BYTES_MAX {
-                    good.verified.clear();
-                    good.bytes = 0;
-                }
-                if are_these(&good.keys) {
-                    good.verified.insert(token.into(), proven.clone());
-                    good.bytes += token.len();
-                }
-                Ok(proven)
+            Some(Ok(verified)) => {
+                self.verified_tokens.lock().insert(token, verified.clone());
+                Ok(verified)
             }
-            Err(error) => {
+            Some(Err(error)) => {
                 self.failures().record_failure(source, Some(token), self.clock.monotonic());
+                self.warn_of_rejected_token(error, source);
                 Err(Denied::Unauthenticated(error.to_string()))
             }
+            None => Err(Denied::NotKnownYet {
+                subject: "the token's user".into(),
+                reason: "it has not been able to fetch the token's key (kid) from the identity \
+                    provider yet"
+                    .into(),
+            }),
         }
     }
+
+    fn warn_of_rejected_token(&self, error: TokenError, source: IpAddr) {
+        let now = self.clock.monotonic();
+        let mut due_times = self.token_warnings_due.lock();
+        let due = due_times.entry(error).or_default();
+        if now >= *due {
+            *due = now + WARNING_INTERVAL;
+            warn!(self.logger, "a token is not accepted"; "peer" => %source, "error" => %error);
+        }
+    }
+}
+
+impl CallerAuthorizer {
+    /// See [`Authenticator::wait_for_key_of`].
+    pub async fn wait_for_key_of(&self, token: &str) {
+        if let Some(authenticator) = &self.authenticator {
+            authenticator.wait_for_key_of(token).await;
+        }
+    }
+}
+
+/// Returns the token in the value of an `authorization` header.
+fn bearer_token(header: &[u8]) -> Option<&str> {
+    let (scheme, token) = std::str::from_utf8(header).ok()?.split_once(' ')?;
+    scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
 }

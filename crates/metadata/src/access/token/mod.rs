@@ -5,7 +5,10 @@
 //! key set can be used unchanged, because keys of unsupported kinds are ignored (RFC 7517, section 5).
 
 mod jwk;
+mod oidc;
 mod provider;
+
+pub use oidc::IdentityProvider;
 
 use super::policy::is_subject;
 use base64::Engine;
@@ -24,9 +27,9 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The maximum size of a token. It has room for the 200 groups that Microsoft Entra may list, and leaves 2 KiB of the
+/// The maximum size of a token. It has room for the 200 groups that Microsoft Entra may list, and leaves 4 KiB of the
 /// gRPC port's limit for the other headers.
-const TOKEN_BYTES_MAX: usize = 14 << 10;
+const TOKEN_BYTES_MAX: usize = 16 << 10;
 
 /// The issuer and the audience that tokens must name.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -80,7 +83,7 @@ impl fmt::Debug for KeyFingerprint {
 }
 
 /// The reason why a token is rejected. The error reveals nothing about the token's content.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum TokenError {
     /// The text cannot be parsed as a JSON Web Token.
     #[error("{THE_TOKEN} cannot be read")]
@@ -97,6 +100,12 @@ pub enum TokenError {
     /// The token's header marks an extension as critical (`crit`), and this node supports no extensions.
     #[error("{THE_TOKEN} demands an extension (crit) that this node does not have")]
     Critical,
+    /// The token's header names an algorithm that nodes do not verify.
+    #[error(
+        "{THE_TOKEN}'s algorithm (alg) is not supported: have its issuer sign with RS256, ES256 or \
+         EdDSA"
+    )]
+    UnsupportedAlgorithm,
     /// The algorithm in the token's header differs from the algorithm of its key.
     #[error("{THE_TOKEN}'s algorithm is not that of its key")]
     Algorithm,
@@ -106,9 +115,24 @@ pub enum TokenError {
     /// The token lacks the required claim with this name.
     #[error("{THE_TOKEN} has no claim {0:?}: configure its issuer to include that claim")]
     MissingClaim(&'static str),
-    /// The token comes from another issuer, or is meant for another audience.
-    #[error("{THE_TOKEN} is from another issuer, or for another audience")]
-    Foreign,
+    /// The token lacks the configured claim that names the user.
+    #[error(
+        "{THE_TOKEN} has no text in the claim that names the user (access.oidc_name_claim): \
+         configure its issuer to include that claim"
+    )]
+    MissingName,
+    /// The token comes from another issuer.
+    #[error(
+        "{THE_TOKEN} is from another issuer: its claim \"iss\" must equal the node's \
+         access.oidc_issuer or access.token_issuer"
+    )]
+    Issuer,
+    /// The token is meant for another audience.
+    #[error(
+        "{THE_TOKEN} is for another audience: its claim \"aud\" must include the node's \
+         access.token_audience"
+    )]
+    Audience,
     /// The token has expired.
     #[error("{THE_TOKEN} has expired: get a new one")]
     Expired,
@@ -145,6 +169,8 @@ struct VerificationKey {
 pub struct TokenKeys {
     keys: Vec<VerificationKey>,
     terms: RequiredTokenClaims,
+    /// The path of the claim that names the user, or `None` for `sub`.
+    name_claim: Option<Vec<String>>,
     /// Whether the key set from which these keys were read also contains private keys.
     with_private: bool,
     ignored_keys: Vec<String>,
@@ -180,7 +206,6 @@ struct UnverifiedJwtHeader {
 #[derive(Deserialize)]
 struct ReceivedJwtClaims {
     sub: Option<String>,
-    iss: Option<String>,
     aud: Option<StringOrStringList>,
     /// The expiry time in Unix seconds, which may be fractional.
     exp: Option<f64>,
@@ -192,6 +217,40 @@ struct ReceivedJwtClaims {
 enum StringOrStringList {
     One(String),
     Many(Vec<String>),
+}
+
+/// The encoded parts of a token, which have not been verified.
+struct TokenSegments<'t> {
+    header: &'t str,
+    claims: &'t str,
+    /// The header and the claims, which the signature covers.
+    content: &'t str,
+    signature: &'t str,
+}
+
+impl<'t> TokenSegments<'t> {
+    fn of(token: &'t str) -> Result<Self, TokenError> {
+        if token.len() > TOKEN_BYTES_MAX {
+            return Err(TokenError::TooLong);
+        }
+        let (content, signature) = token.rsplit_once('.').ok_or(TokenError::Unreadable)?;
+        let (header, claims) = content.split_once('.').ok_or(TokenError::Unreadable)?;
+        Ok(Self { header, claims, content, signature })
+    }
+
+    /// Checks which issuer the token claims to have.
+    fn check_issuer(&self, issuer: &str) -> Result<(), TokenError> {
+        #[derive(Deserialize)]
+        struct IssuerClaim {
+            iss: Option<String>,
+        }
+        let IssuerClaim { iss } = decode_segment(self.claims)?;
+        match iss {
+            None => Err(TokenError::MissingClaim("iss")),
+            Some(iss) if iss == issuer => Ok(()),
+            Some(_) => Err(TokenError::Issuer),
+        }
+    }
 }
 
 /// Decodes the header or the claims of a token.
@@ -218,10 +277,19 @@ impl TokenKeys {
     /// # Errors
     /// [`TokenKeyFileError`]: the text is not such a set, or none of its keys can be used.
     pub fn read(text: &str, terms: RequiredTokenClaims) -> Result<Self, TokenKeyFileError> {
+        Self::of_set(read_set(text)?, terms)
+    }
+
+    fn of_set(set: Vec<Jwk>, terms: RequiredTokenClaims) -> Result<Self, TokenKeyFileError> {
         provider::install();
-        let mut own =
-            Self { keys: Vec::new(), terms, with_private: false, ignored_keys: Vec::new() };
-        for jwk in read_set(text)? {
+        let mut own = Self {
+            keys: Vec::new(),
+            terms,
+            name_claim: None,
+            with_private: false,
+            ignored_keys: Vec::new(),
+        };
+        for jwk in set {
             let (algorithm, bytes) = match jwk.verification_key() {
                 Ok(found) => found,
                 Err(TokenKeyFileError(reason)) => {
@@ -267,32 +335,39 @@ impl TokenKeys {
         self.keys.iter().any(|known| known.fingerprint == *key)
     }
 
+    /// Returns whether the token names a key that is not in the set. This checks no signature.
+    pub fn lack_key_of(&self, token: &str) -> bool {
+        TokenSegments::of(token)
+            .and_then(|segments| decode_segment::<UnverifiedJwtHeader>(segments.header))
+            .is_ok_and(|head| self.candidates(&head).is_empty())
+    }
+
     /// Verifies a token and returns its subject.
     ///
     /// # Errors
     /// [`TokenError`]: why the token is rejected.
     pub fn verify(&self, token: &str, now: Timestamp) -> Result<VerifiedToken, TokenError> {
-        if token.len() > TOKEN_BYTES_MAX {
-            return Err(TokenError::TooLong);
-        }
-        let (content, signature) = token.rsplit_once('.').ok_or(TokenError::Unreadable)?;
-        let (head, claims) = content.split_once('.').ok_or(TokenError::Unreadable)?;
-        let head: UnverifiedJwtHeader = decode_segment(head)?;
+        let segments = TokenSegments::of(token)?;
+        let head: UnverifiedJwtHeader = decode_segment(segments.header)?;
         if head.crit.is_some() {
             return Err(TokenError::Critical);
         }
-        let mark = self.signer(&head, content, signature)?;
-        let ReceivedJwtClaims { sub, iss, aud, exp, nbf } = decode_segment(claims)?;
-        let sub = sub.ok_or(TokenError::MissingClaim("sub"))?;
-        let iss = iss.ok_or(TokenError::MissingClaim("iss"))?;
+        // Check the issuer first. Another issuer's key is unknown too, but that is only a symptom.
+        segments.check_issuer(&self.terms.issuer)?;
+        let mark = self.signer(&head, segments.content, segments.signature)?;
+        let ReceivedJwtClaims { sub, aud, exp, nbf } = decode_segment(segments.claims)?;
+        let sub = match &self.name_claim {
+            None => sub.ok_or(TokenError::MissingClaim("sub"))?,
+            Some(path) => oidc::prefixed_name(&decode_segment(segments.claims)?, path)?,
+        };
         let aud = aud.ok_or(TokenError::MissingClaim("aud"))?;
         let exp = exp.ok_or(TokenError::MissingClaim("exp"))?;
         let is_for_us = match &aud {
             StringOrStringList::One(one) => *one == self.terms.audience,
             StringOrStringList::Many(many) => many.contains(&self.terms.audience),
         };
-        if iss != self.terms.issuer || !is_for_us {
-            return Err(TokenError::Foreign);
+        if !is_for_us {
+            return Err(TokenError::Audience);
         }
         let leeway = i64::try_from(self.terms.leeway.as_millis()).unwrap_or(i64::MAX);
         // Convert seconds to milliseconds. The cast saturates, so a huge time cannot overflow.
@@ -310,25 +385,28 @@ impl TokenKeys {
         Ok(VerifiedToken { subject: sub.into(), until: Timestamp(until), key: mark })
     }
 
-    /// Verifies a token's signature, and returns the fingerprint of the key that made it. The keys whose `kid` matches
-    /// the token's are tried. If there is no such key, the keys without a `kid` are tried instead.
+    /// Returns the keys whose `kid` matches the token's. If there is no such key, returns the keys without a `kid`.
+    fn candidates(&self, head: &UnverifiedJwtHeader) -> Vec<&VerificationKey> {
+        let with_kid = |kid: &Option<String>| -> Vec<&VerificationKey> {
+            self.keys.iter().filter(|key| key.kid == *kid).collect()
+        };
+        let keys = with_kid(&head.kid);
+        if keys.is_empty() { with_kid(&None) } else { keys }
+    }
+
+    /// Verifies a token's signature, and returns the fingerprint of the key that made it.
     fn signer(
         &self,
         head: &UnverifiedJwtHeader,
         content: &str,
         signature: &str,
     ) -> Result<KeyFingerprint, TokenError> {
-        let of = |kid: &Option<String>| -> Vec<&VerificationKey> {
-            self.keys.iter().filter(|key| key.kid == *kid).collect()
-        };
-        let mut keys = of(&head.kid);
-        if keys.is_empty() {
-            keys = of(&None);
-        }
+        let algorithm = algorithm(&head.alg).ok_or(TokenError::UnsupportedAlgorithm)?;
+        let mut keys = self.candidates(head);
         if keys.is_empty() {
             return Err(TokenError::UnknownKey);
         }
-        keys.retain(|key| algorithm(&head.alg) == Some(key.algorithm));
+        keys.retain(|key| key.algorithm == algorithm);
         if keys.is_empty() {
             return Err(TokenError::Algorithm);
         }

@@ -84,9 +84,9 @@ fn tokens_of_others_for_others_or_changed_prove_nothing() {
     let renamed = SigningKeys::generate(TokenSigningAlgorithm::EdDsa, "k2").unwrap();
     assert_eq!(keys.verify(&token_of(&renamed, &terms), NOW), Err(TokenError::UnknownKey));
     let theirs = RequiredTokenClaims { issuer: "mallory".into(), ..terms.clone() };
-    assert_eq!(keys.verify(&token_of(&secret, &theirs), NOW), Err(TokenError::Foreign));
+    assert_eq!(keys.verify(&token_of(&secret, &theirs), NOW), Err(TokenError::Issuer));
     let theirs = RequiredTokenClaims { audience: "another".into(), ..terms.clone() };
-    assert_eq!(keys.verify(&token_of(&secret, &theirs), NOW), Err(TokenError::Foreign));
+    assert_eq!(keys.verify(&token_of(&secret, &theirs), NOW), Err(TokenError::Audience));
     let token = token_of(&secret, &terms);
     for at in 0..token.len() {
         let mut changed = token.clone().into_bytes();
@@ -186,8 +186,8 @@ fn claims_are_taken_in_every_form_that_the_standard_permits() {
     assert_eq!(until(r#""duramen""#, exp, nbf), Ok(90_000));
     assert_eq!(until(r#"["other","duramen"]"#, exp, nbf), Ok(90_000), "several audiences");
     assert_eq!(until(r#"["duramen"]"#, "1700000060.25", "1.7e9"), Ok(90_250), "a fraction");
-    assert_eq!(until(r#"["other"]"#, exp, nbf), Err(TokenError::Foreign));
-    assert_eq!(until("[]", exp, nbf), Err(TokenError::Foreign));
+    assert_eq!(until(r#"["other"]"#, exp, nbf), Err(TokenError::Audience));
+    assert_eq!(until("[]", exp, nbf), Err(TokenError::Audience));
     assert_eq!(until(r#""duramen""#, "1699999970.0", nbf), Err(TokenError::Expired));
     assert_eq!(until(r#""duramen""#, exp, "1700000030.5"), Err(TokenError::TooEarly));
     assert_eq!(until(r#""duramen""#, r#""1700000060""#, nbf), Err(TokenError::Unreadable));
@@ -297,7 +297,7 @@ fn a_token_beyond_the_limit_is_called_too_long() {
     let secret = SigningKeys::generate(TokenSigningAlgorithm::EdDsa, "k1").unwrap();
     let keys = TokenKeys::read(&secret.for_nodes(), RequiredTokenClaims::default()).unwrap();
     let error = keys.verify(&"a".repeat(TOKEN_BYTES_MAX + 1), NOW).unwrap_err();
-    assert!(error.to_string().contains("too long: at most 14336 bytes"), "{error}");
+    assert!(error.to_string().contains("too long: at most 16384 bytes"), "{error}");
 }
 
 #[test]
@@ -315,5 +315,14 @@ fn the_error_names_a_missing_claim() {
         let (keys, token) = foreign(r#","kid":"k1""#, HEAD, &CLAIMS.replace(name, "other"));
         let error = proven(&keys, &token).unwrap_err().to_string();
         assert!(error.contains(&format!("has no claim {name:?}")), "{error}");
+    }
+}
+
+#[test]
+fn the_error_names_an_unsupported_algorithm_although_its_key_was_ignored() {
+    for name in ["PS256", "RS512", "ES384", "none"] {
+        let head = format!(r#"{{"alg":"{name}","kid":"ignored"}}"#);
+        let (keys, token) = foreign(r#","kid":"k1""#, &head, CLAIMS);
+        assert_eq!(proven(&keys, &token), Err(TokenError::UnsupportedAlgorithm), "{name}");
     }
 }

@@ -1,0 +1,169 @@
+//! Parses what an OpenID Connect provider publishes: its discovery document, its keys, and the names in its tokens.
+
+use super::jwk::read_set;
+use super::{
+    RequiredTokenClaims, TokenError, TokenKeyFileError, TokenKeys, TokenSegments, keys_error,
+};
+use serde::Deserialize;
+use serde_json::Value;
+
+/// The prefix of a name from any claim but `sub`. Users can often choose such a name, and without the prefix one who
+/// is called `root` would get the administrator's permissions.
+const NAME_PREFIX: &str = "oidc:";
+/// The maximum length of a provider's text that an error quotes.
+const QUOTED_CHARS_MAX: usize = 200;
+
+/// An identity provider whose tokens a node accepts.
+#[derive(Debug, Clone)]
+pub struct IdentityProvider {
+    /// The claims that its tokens must have. The issuer is the provider's URL.
+    pub required_claims: RequiredTokenClaims,
+    /// The path of the claim that names the user, with one element for each level of nesting.
+    pub name_claim: Vec<String>,
+}
+
+/// The fields of a discovery document that a node needs (OpenID Connect Discovery 1.0, section 3).
+#[derive(Deserialize)]
+struct DiscoveryDocument {
+    issuer: String,
+    jwks_uri: String,
+}
+
+impl IdentityProvider {
+    /// Returns the provider's URL.
+    pub fn issuer(&self) -> &str {
+        &self.required_claims.issuer
+    }
+
+    /// Returns the URL of the discovery document.
+    pub fn discovery_url(&self) -> String {
+        format!("{}/.well-known/openid-configuration", self.issuer().trim_end_matches('/'))
+    }
+
+    /// Returns the URL of the key set from a discovery document.
+    ///
+    /// # Errors
+    /// The text is not this issuer's discovery document, or the URL does not use HTTPS.
+    pub fn keys_url(&self, document: &str) -> Result<String, String> {
+        let Ok(DiscoveryDocument { issuer, jwks_uri }) = serde_json::from_str(document) else {
+            return Err("the discovery document is not JSON with issuer and jwks_uri".into());
+        };
+        let excerpt = |text: &str| text.chars().take(QUOTED_CHARS_MAX).collect::<String>();
+        if issuer != self.issuer() {
+            return Err(format!(
+                "the discovery document names the issuer {:?}, which access.oidc_issuer must equal",
+                excerpt(&issuer)
+            ));
+        }
+        if !jwks_uri.starts_with("https://") || !jwks_uri.chars().all(|c| c.is_ascii_graphic()) {
+            return Err(format!("the jwks_uri {:?} is not an HTTPS URL", excerpt(&jwks_uri)));
+        }
+        Ok(jwks_uri)
+    }
+
+    /// Parses the provider's key set. Symmetric and private keys are ignored, because anyone can download them and
+    /// sign tokens.
+    ///
+    /// # Errors
+    /// The text is not a key set, or none of its keys can be used.
+    pub fn read_keys(&self, text: &str) -> Result<TokenKeys, TokenKeyFileError> {
+        let mut set = read_set(text)?;
+        set.retain(|jwk| jwk.kty != "oct" && jwk.d.is_none());
+        if set.is_empty() {
+            return Err(keys_error("none of them is a public key"));
+        }
+        let mut keys = TokenKeys::of_set(set, self.required_claims.clone())?;
+        if self.name_claim != ["sub"] {
+            keys.name_claim = Some(self.name_claim.clone());
+        }
+        Ok(keys)
+    }
+
+    /// Checks that a token claims to come from this provider, without verifying it.
+    ///
+    /// # Errors
+    /// The token cannot be read, or names another issuer.
+    pub fn check_issuer(&self, token: &str) -> Result<(), TokenError> {
+        TokenSegments::of(token)?.check_issuer(self.issuer())
+    }
+}
+
+/// Returns the user's name from the claim at `path`.
+pub(super) fn prefixed_name(claims: &Value, path: &[String]) -> Result<String, TokenError> {
+    let claim = path.iter().try_fold(claims, |object, name| object.get(name));
+    match claim.and_then(Value::as_str) {
+        None | Some("") => Err(TokenError::MissingName),
+        Some(name) => Ok(format!("{NAME_PREFIX}{name}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::access::{SigningKeys, TokenSigningAlgorithm, new_token};
+    use duramen_model::Timestamp;
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+    use serde_json::json;
+    use std::time::Duration;
+
+    const ISSUER: &str = "https://a/";
+
+    fn provider(name_claim: &str) -> IdentityProvider {
+        let required_claims = RequiredTokenClaims { issuer: ISSUER.into(), ..Default::default() };
+        IdentityProvider { required_claims, name_claim: vec![name_claim.into()] }
+    }
+
+    #[test]
+    fn published_keys_that_can_sign_are_ignored() {
+        let provider = provider("sub");
+        let secret = SigningKeys::generate(TokenSigningAlgorithm::Hs256, "k1").unwrap();
+        let pair = SigningKeys::generate(TokenSigningAlgorithm::EdDsa, "k2").unwrap();
+        assert!(provider.read_keys(&secret.for_nodes()).is_err());
+        assert!(provider.read_keys(&pair.text()).is_err());
+        let both = SigningKeys::merge_sets(vec![secret, pair]).unwrap();
+        assert!(!provider.read_keys(&both.for_nodes()).unwrap().hold_a_secret());
+    }
+
+    #[test]
+    fn every_name_claim_but_sub_gets_a_prefix() {
+        let key = SigningKeys::generate(TokenSigningAlgorithm::EdDsa, "k1").unwrap();
+        let now = Timestamp(1_700_000_000_000);
+        let claims = provider("sub").required_claims;
+        let token = new_token(&key, "root", &claims, now, Duration::from_secs(60)).unwrap();
+        let name_from = |claim: &str| {
+            let keys = provider(claim).read_keys(&key.for_nodes()).unwrap();
+            keys.verify(&token, now).map(|verified| verified.subject.to_string())
+        };
+        assert_eq!(name_from("sub").unwrap(), "root");
+        assert_eq!(name_from("aud").unwrap(), "oidc:duramen");
+        assert_eq!(name_from("exp"), Err(TokenError::MissingName));
+        assert_eq!(name_from("email"), Err(TokenError::MissingName));
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(28), ..Default::default() })]
+
+        #[test]
+        fn discovery_needs_the_same_issuer_and_https(
+            issuer in "https://[ab]/?",
+            url in "https?://[a-z/?]{1,9}",
+        ) {
+            let document = json!({ "issuer": issuer, "jwks_uri": url, "other": [1] }).to_string();
+            let is_valid = issuer == ISSUER && url.starts_with("https:");
+            prop_assert_eq!(provider("sub").keys_url(&document).ok(), is_valid.then_some(url));
+        }
+
+        #[test]
+        fn a_nested_claim_is_found_whatever_its_names_contain(
+            path in prop::collection::vec("[a-z./:~]{1,9}", 1..4),
+        ) {
+            let mut claims = json!("ada");
+            for name in path.iter().rev() {
+                claims = Value::Object([(name.clone(), claims)].into_iter().collect());
+            }
+            prop_assert_eq!(prefixed_name(&claims, &path).unwrap(), "oidc:ada");
+            prop_assert_eq!(prefixed_name(&claims, &path[1..]), Err(TokenError::MissingName));
+        }
+    }
+}
