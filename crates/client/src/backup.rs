@@ -1,6 +1,6 @@
 //! The calls that `duramen backup create` makes to each node.
 
-use super::{Admin, Chunks, ClientError};
+use super::{Admin, Chunks, Client, ClientError};
 use crate::wire::pb::duramen::v1 as pb;
 use duramen_model::Offset;
 use tokio::sync::mpsc;
@@ -11,7 +11,7 @@ use tonic::{Status, Streaming};
 /// call, and the node may delete records again.
 #[derive(Debug)]
 pub struct RetentionHoldStream {
-    address: String,
+    client: Client,
     requests: mpsc::Sender<pb::HoldRequest>,
     responses: Streaming<pb::HoldResponse>,
     /// The number of requests sent on this call whose response has not been read yet.
@@ -28,8 +28,8 @@ impl Admin {
         let (requests, sent) = mpsc::channel(1);
         let result = self.grpc.hold(self.client.request(ReceiverStream::new(sent))).await;
         let responses = self.client.unwrap_response(result)?;
-        let address = self.address().to_owned();
-        Ok(RetentionHoldStream { address, requests, responses, pending_responses: 0 })
+        let client = self.client.clone();
+        Ok(RetentionHoldStream { client, requests, responses, pending_responses: 0 })
     }
 
     /// Reads a partition up to the backup's cut, which is the end offset that the backup has recorded for the
@@ -41,7 +41,7 @@ impl Admin {
     pub async fn read_cut(&mut self, request: pb::ReadCutRequest) -> Result<Chunks, ClientError> {
         let from = Offset(request.from);
         let result = self.grpc.read_cut(self.client.request(request)).await;
-        Ok(Chunks::starting(self.address().to_owned(), self.client.unwrap_response(result)?, from))
+        Ok(Chunks::starting(&self.client, self.client.unwrap_response(result)?, from))
     }
 }
 
@@ -52,14 +52,16 @@ impl RetentionHoldStream {
     /// # Errors
     /// Fails if the `Hold` call was closed, so the node may be deleting records again.
     pub async fn step(&mut self, step: pb::HoldRequest) -> Result<pb::HoldResponse, ClientError> {
+        let renewed_token = self.client.renewed_token().unwrap_or_default();
         // Ignore a failed send. It means that the call has ended, and the response stream will report why.
-        let _ = self.requests.send(step).await;
+        let _ = self.requests.send(pb::HoldRequest { renewed_token, ..step }).await;
         self.pending_responses += 1;
         loop {
             let response = self.responses.message().await;
             let response =
                 response.and_then(|it| it.ok_or(Status::unavailable("the hold has ended")));
-            let response = response.map_err(|status| ClientError::of(status, &self.address))?;
+            let response =
+                response.map_err(|status| ClientError::of(status, self.client.address()))?;
             self.pending_responses -= 1;
             if self.pending_responses == 0 {
                 return Ok(response);

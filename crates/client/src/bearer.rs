@@ -1,10 +1,13 @@
 //! The token or password that a client sends with each call, if it has one.
 
+use crate::token_file::TokenFile;
 use crate::wire::convert::AUDIT_KEY;
 use crate::wire::pb::duramen::v1::SetUserRequest;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use std::fmt;
+use std::path::PathBuf;
+use std::sync::Arc;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
@@ -15,6 +18,8 @@ use tonic::{Request, Status};
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Bearer {
     header: Option<AsciiMetadataValue>,
+    /// The file whose current token replaces `header`.
+    pub(crate) token_file: Option<Arc<TokenFile>>,
     is_audited: bool,
 }
 
@@ -25,6 +30,14 @@ impl Bearer {
     /// Creates credentials from a bearer token. Returns `None` if the token is not a valid header value.
     pub fn new(token: &str) -> Option<Self> {
         Self::of_header(&format!("Bearer {}", token.trim()))
+    }
+
+    /// Like [`Bearer::new`], for a token that was read from `file`. Later calls send the file's current token, unless it
+    /// is a pipe, which can be read only once.
+    #[doc(hidden)]
+    pub fn renewed_from(token: &str, file: PathBuf) -> Option<Self> {
+        let token_file = file.is_file().then(|| Arc::new(TokenFile::new(file, token)));
+        Some(Self { token_file, ..Self::new(token)? })
     }
 
     /// Creates credentials from a user name and password. Returns `None` if the name contains a colon. Without TLS,
@@ -46,7 +59,7 @@ impl Bearer {
     fn of_header(header: &str) -> Option<Self> {
         let mut value: AsciiMetadataValue = header.parse().ok()?;
         value.set_sensitive(true);
-        Some(Self { header: Some(value), is_audited: false })
+        Some(Self { header: Some(value), token_file: None, is_audited: false })
     }
 }
 
@@ -65,8 +78,12 @@ impl fmt::Debug for SetUserRequest {
 
 impl Interceptor for Bearer {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        if let Some(token) = &self.header {
-            request.metadata_mut().insert("authorization", token.clone());
+        let header = match &self.token_file {
+            Some(file) => Self::new(&file.token()).and_then(|current| current.header),
+            None => self.header.clone(),
+        };
+        if let Some(header) = header {
+            request.metadata_mut().insert("authorization", header);
         }
         if self.is_audited {
             request.metadata_mut().insert(AUDIT_KEY, AsciiMetadataValue::from_static("1"));

@@ -17,6 +17,16 @@ impl Client {
         request
     }
 
+    /// Returns whether a new call may carry a newer token than the calls that are already open.
+    pub(crate) fn renews_token(&self) -> bool {
+        self.token_file.is_some()
+    }
+
+    /// Returns the current token of a client that renews its token.
+    pub(crate) fn renewed_token(&self) -> Option<String> {
+        self.token_file.as_ref().map(|file| file.token())
+    }
+
     /// Returns the message of a response, or converts its status into an error that names this node.
     pub(crate) fn unwrap_response<T>(
         &self,

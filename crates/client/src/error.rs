@@ -107,6 +107,20 @@ impl Refusal {
         released_texts::indicates(&self.message, reason)
     }
 
+    /// Returns whether the node has rejected the call's access token.
+    pub(crate) fn rejects_token(&self) -> bool {
+        self.code == Code::Unauthenticated && self.has_reason(DetailedReason::Token)
+    }
+
+    /// Makes the rejection of an open call's token retriable, for a client that renews its token. If the token has not
+    /// been renewed, the next call is rejected as it opens, and that rejection is final.
+    pub(crate) fn allow_retry_with_new_token(&mut self) {
+        if self.rejects_token() {
+            self.code = Code::Unavailable;
+            self.retry_after = Some(Duration::ZERO);
+        }
+    }
+
     /// Whether the node itself does not know if the request took effect.
     #[doc(hidden)]
     pub fn is_outcome_unknown(&self) -> bool {
@@ -174,6 +188,15 @@ impl ClientError {
             None => status.message().to_owned(),
         };
         Self::Refused(Refusal { code: status.code(), message, retry_after, definite, leader })
+    }
+
+    /// Like [`ClientError::of`], for the status that ends an open stream.
+    pub(crate) fn of_stream(status: Status, address: &str, renews_token: bool) -> Self {
+        let mut error = Self::of(status, address);
+        if renews_token && let Self::Refused(refusal) = &mut error {
+            refusal.allow_retry_with_new_token();
+        }
+        error
     }
 
     /// The permanent TLS failure that caused this error; `None` if it has another cause.

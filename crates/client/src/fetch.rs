@@ -83,6 +83,7 @@ pub struct Chunk {
 #[derive(Debug)]
 pub struct Chunks {
     address: String,
+    renews_token: bool,
     responses: Streaming<pb::FetchResponse>,
     next: Option<Offset>,
     topic_id: u32,
@@ -155,7 +156,7 @@ pub(super) async fn open(
     let address = client.address.clone();
     let opened = client.grpc.fetch(request(client, message)).await;
     let responses = opened.map_err(|status| ClientError::of(status, &address))?.into_inner();
-    Ok(Chunks { address, responses, next: None, topic_id })
+    Ok(Chunks { address, renews_token: client.renews_token(), responses, next: None, topic_id })
 }
 
 /// Resolves a position to its current offset. Never waits for records. If `earlier` has a remaining count, the node
@@ -238,11 +239,17 @@ fn rest_of(whole: Bytes, from: Offset) -> Result<Vec<u8>, BatchError> {
 impl Chunks {
     /// Creates a chunk stream from the responses to a fetch. The first chunk must begin at the offset `from`.
     pub(super) fn starting(
-        address: String,
+        client: &Client,
         responses: Streaming<pb::FetchResponse>,
         from: Offset,
     ) -> Self {
-        Self { address, responses, next: Some(from), topic_id: 0 }
+        Self {
+            address: client.address.clone(),
+            renews_token: client.renews_token(),
+            responses,
+            next: Some(from),
+            topic_id: 0,
+        }
     }
 
     /// Returns the topic id, or 0 until a node has sent it.
@@ -257,7 +264,9 @@ impl Chunks {
     pub async fn next(&mut self) -> Result<Option<Chunk>, ClientError> {
         loop {
             let received = self.responses.message().await;
-            let response = received.map_err(|status| ClientError::of(status, &self.address))?;
+            let response = received.map_err(|status| {
+                ClientError::of_stream(status, &self.address, self.renews_token)
+            })?;
             let Some(response) = response else { return Ok(None) };
             if response.topic_id != 0 {
                 self.topic_id = response.topic_id;

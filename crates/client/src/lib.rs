@@ -23,6 +23,7 @@ mod queue;
 mod recoveries;
 mod restores;
 mod schemas;
+mod token_file;
 mod transactions;
 pub mod wire;
 
@@ -59,7 +60,9 @@ use bearer::AuthChannel;
 use bytes::Bytes;
 use duramen_guards::tls::ClientTls;
 use duramen_model::Offset;
+use std::sync::Arc;
 use std::time::Duration;
+use token_file::TokenFile;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Endpoint;
@@ -139,6 +142,8 @@ pub struct Client {
     traceparent: Option<AsciiMetadataValue>,
     /// The id of the cluster member to which the connected node relays each request, if any.
     relay_to: Option<u32>,
+    /// The file from which the access token is renewed, if any.
+    token_file: Option<Arc<TokenFile>>,
 }
 
 /// Configures flow-control windows that are large enough to receive large messages.
@@ -174,6 +179,7 @@ impl Client {
             dial::connect(with_large_windows(endpoint), address, options.tls.as_ref()).await;
         let channel = channel
             .map_err(|source| ClientError::Unavailable { address: address.into(), source })?;
+        let token_file = options.token.token_file.clone();
         let channel = InterceptedService::new(channel, options.token);
         let grpc = LogClient::new(channel.clone())
             .max_decoding_message_size(options.message_bytes_max)
@@ -186,6 +192,7 @@ impl Client {
             grpc,
             traceparent: None,
             relay_to: None,
+            token_file,
         })
     }
 

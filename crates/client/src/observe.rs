@@ -16,7 +16,9 @@ pub struct Observer {
 /// The live stream of the actor messages that a tap captures.
 #[derive(Debug)]
 pub struct Tapped {
-    address: String,
+    observer: Observer,
+    /// The request that reopens the tap when its token has been renewed.
+    request: pb::TapRequest,
     responses: Streaming<pb::TapResponse>,
 }
 
@@ -51,9 +53,10 @@ impl Observer {
     /// # Errors
     /// Fails if nothing matches the pattern, the limit of taps is reached, or the node cannot be reached.
     pub async fn tap(&mut self, request: pb::TapRequest) -> Result<Tapped, ClientError> {
-        let result = self.grpc.tap(self.client.request(request)).await;
+        let result = self.grpc.tap(self.client.request(request.clone())).await;
         Ok(Tapped {
-            address: self.client.address.clone(),
+            observer: self.clone(),
+            request,
             responses: self.client.unwrap_response(result)?,
         })
     }
@@ -227,7 +230,14 @@ impl Tapped {
     /// # Errors
     /// Fails if the tap was interrupted.
     pub async fn next(&mut self) -> Result<Option<pb::TapResponse>, ClientError> {
-        let response = self.responses.message().await;
-        response.map_err(|status| ClientError::of(status, &self.address))
+        loop {
+            let response = self.responses.message().await;
+            let renews_token = self.observer.client.renews_token();
+            match response.map_err(|status| ClientError::of(status, self.observer.address())) {
+                Err(ClientError::Refused(refusal)) if renews_token && refusal.rejects_token() => {}
+                result => return result,
+            }
+            self.responses = self.observer.tap(self.request.clone()).await?.responses;
+        }
     }
 }

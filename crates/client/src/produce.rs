@@ -83,6 +83,7 @@ pub struct ProducerSink {
 #[derive(Debug)]
 pub struct Acks {
     address: String,
+    renews_token: bool,
     responses: Streaming<pb::ProduceResponse>,
     in_flight_permits: Arc<Semaphore>,
     next_id: u64,
@@ -110,7 +111,15 @@ pub(super) async fn open(
         next_id: 0,
         no_forward: false,
     };
-    Ok((sink, Acks { address, responses, in_flight_permits, next_id: 0, is_over_quota: false }))
+    let acks = Acks {
+        address,
+        renews_token: client.renews_token(),
+        responses,
+        in_flight_permits,
+        next_id: 0,
+        is_over_quota: false,
+    };
+    Ok((sink, acks))
 }
 
 impl ProducerSink {
@@ -174,7 +183,8 @@ impl Acks {
 
     async fn read(&mut self) -> Result<Option<Answer>, ClientError> {
         let received = self.responses.message().await;
-        let response = received.map_err(|status| ClientError::of(status, &self.address))?;
+        let response = received
+            .map_err(|status| ClientError::of_stream(status, &self.address, self.renews_token))?;
         let Some(response) = response else { return Ok(None) };
         if response.correlation_id != self.next_id {
             let what = format!(
@@ -186,6 +196,12 @@ impl Acks {
         self.next_id += 1;
         let reason = response.error.as_ref().map(|error| error.reason.as_str());
         self.is_over_quota = matches!(reason, Some("BYTE_QUOTA" | "REQUEST_QUOTA"));
-        Answer::read(response).map(Some)
+        let mut answer = Answer::read(response)?;
+        if self.renews_token
+            && let Answer::Refused { refusal, .. } = &mut answer
+        {
+            refusal.allow_retry_with_new_token();
+        }
+        Ok(Some(answer))
     }
 }

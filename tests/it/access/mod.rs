@@ -14,6 +14,7 @@ mod provider;
 mod quotas;
 pub mod raw;
 mod raw_sasl;
+mod renewal;
 mod revocation;
 mod schemas;
 mod stale;

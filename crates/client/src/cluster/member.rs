@@ -46,6 +46,7 @@ pub struct GroupMember {
 #[derive(Debug)]
 struct GroupMemberStream {
     address: String,
+    renews_token: bool,
     requests: mpsc::Sender<pb::MemberRequest>,
     events: Streaming<pb::MemberEvent>,
 }
@@ -101,7 +102,9 @@ impl GroupMember {
             }
         };
         let received = stream.events.message().await;
-        let received = received.map_err(|status| ClientError::of(status, &stream.address))?;
+        let received = received.map_err(|status| {
+            ClientError::of_stream(status, &stream.address, stream.renews_token)
+        })?;
         let Some(event) = received else {
             let source = "the coordinator closed the member's stream".into();
             return Err(ClientError::Lost { address: stream.address.clone(), source });
@@ -165,5 +168,5 @@ async fn open(
     let address = client.address().to_owned();
     let joined = tokio::time::timeout(OPEN_TIMEOUT, client.groups().join(to_node)).await;
     let events = joined.unwrap_or_else(|_| Err(unresponsive_node_error(&address)))?;
-    Ok(GroupMemberStream { address, requests, events })
+    Ok(GroupMemberStream { address, renews_token: client.renews_token(), requests, events })
 }

@@ -234,7 +234,17 @@ impl QueueLeaseClient {
         };
         let dequeue = |client: Client| {
             let request = request.clone();
-            async move { client.queue().dequeue(request).await }
+            async move {
+                let token = client.renewed_token();
+                let mut result = client.queue().dequeue(request).await;
+                // The token may have expired, and been renewed, while the request waited for a message.
+                if let Err(ClientError::Refused(refusal)) = &mut result
+                    && client.renewed_token() != token
+                {
+                    refusal.allow_retry_with_new_token();
+                }
+                result
+            }
         };
         Ok(finder.request_with_retries(dequeue).await?.messages)
     }

@@ -219,14 +219,17 @@ impl TokenArgs {
             token = variable("DURAMEN_TOKEN").map(|token| token.to_string_lossy().into_owned());
             file = variable_path("DURAMEN_TOKEN_FILE")?;
         }
-        let text = match (token, file) {
-            (Some(token), _) => token,
-            (None, Some(file)) => std::fs::read(&file).and_then(text_of).map_err(|error| {
-                Failure::io(format!("cannot read the token from {}", file.display()), &error)
-            })?,
+        let bearer = match (token, file) {
+            (Some(token), _) => Bearer::new(&token),
+            (None, Some(file)) => {
+                let text = std::fs::read(&file).and_then(text_of).map_err(|error| {
+                    Failure::io(format!("cannot read the token from {}", file.display()), &error)
+                })?;
+                Bearer::renewed_from(&text, file)
+            }
             (None, None) => return Ok(Bearer::default()),
         };
-        Bearer::new(&text).ok_or_else(|| {
+        bearer.ok_or_else(|| {
             Failure::new(FailureClass::BadInput, "the given text is not a token")
                 .advice("`duramen token new` creates one")
         })

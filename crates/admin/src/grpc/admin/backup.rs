@@ -112,13 +112,24 @@ struct BackupSession {
 }
 
 impl BackupSession {
+    /// Replaces the call's token with a valid one for the same client. Otherwise the earlier token stays in force.
+    fn renew_token(&mut self, token: &str) {
+        if !token.is_empty()
+            && let Ok(renewed) = self.auth.with_token(token)
+            && renewed.name() == self.auth.name()
+        {
+            self.auth = renewed;
+        }
+    }
+
     /// Responds to each step of a backup until the final step, and returns the name of the backup.
     async fn serve(&mut self) -> Result<String, Refusal> {
         let silent = || Refusal::unavailable("the client was silent for a minute");
         let gone = || Refusal::unavailable("the client has ended the call");
         loop {
             let step = timeout(IDLE_TIMEOUT, self.steps.message()).await.map_err(|_| silent())?;
-            let step = step.ok().flatten().ok_or_else(gone)?;
+            let mut step = step.ok().flatten().ok_or_else(gone)?;
+            self.renew_token(&std::mem::take(&mut step.renewed_token));
             self.auth.check(Action::Admin, ANYONE)?;
             let is_last = step.step() == pb::HoldStep::Finish;
             let backup =

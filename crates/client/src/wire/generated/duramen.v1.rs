@@ -3201,6 +3201,9 @@ pub struct HoldRequest {
     /// not set this.
     #[prost(bool, tag = "7")]
     pub cuts_schemas_last: bool,
+    /// If set, an access token that replaces the call's token, so that a backup can take longer than a token lives.
+    #[prost(string, tag = "8")]
+    pub renewed_token: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct HoldResponse {

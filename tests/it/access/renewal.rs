@@ -1,0 +1,54 @@
+// A client whose token file is renewed keeps working after its first token has become invalid.
+
+use super::{FOLLOW, Issuer, batch, code};
+use duramen::testing::{PATIENCE, TestNode, block_on, until};
+use duramen::wire::client::{
+    Bearer, Client, ClientOptions, ClusterClient, ClusterOptions, Partitioning, Target,
+};
+use duramen::wire::pb::duramen::v1 as pb;
+use std::fs;
+use tonic::Code;
+
+#[test]
+fn open_streams_continue_with_the_renewed_token_and_fail_without_one() {
+    let first = Issuer::new();
+    let node = TestNode::builder().settings(first.trusted()).start();
+    first.enforce(node.rpc_addr(), "");
+    // Replacing the key invalidates a token as its expiry does, but at a moment that the test chooses.
+    let trust_only = |issuer: &Issuer| {
+        fs::rename(issuer.keys_file(), first.keys_file()).unwrap();
+        let mut client = issuer.client(node.rpc_addr(), "root");
+        until("the new key is in force", || block_on(client.describe("log")).is_ok());
+    };
+    let file = first.keys_file().with_file_name("token");
+    let token = first.token("root");
+    fs::write(&file, &token).unwrap();
+    let token = Bearer::renewed_from(&token, file.clone()).unwrap();
+    let options = ClientOptions { token, ..ClientOptions::default() };
+    let address = node.rpc_addr().to_string();
+    let client = block_on(Client::connect(&address, options.clone())).unwrap();
+    let mut hold = block_on(client.admin().hold()).unwrap();
+    let options = ClusterOptions { client: options, ..ClusterOptions::default() };
+    let cluster = block_on(ClusterClient::connect(&[address], options, None)).unwrap();
+    let mut chunks = block_on(cluster.fetch(&Target::topic("log"), FOLLOW, PATIENCE)).unwrap();
+    let mut producer = cluster.producer("log", Default::default());
+    let mut use_streams = |expected_end: u64| {
+        let receipt = block_on(producer.send(Partitioning::Partition(0), batch("a"))).unwrap();
+        block_on(receipt).unwrap();
+        assert_eq!(block_on(chunks.next()).unwrap().unwrap().next.0, expected_end);
+        let check = pb::HoldRequest { step: pb::HoldStep::Check.into(), ..Default::default() };
+        block_on(hold.step(check)).unwrap();
+    };
+    use_streams(1);
+
+    let second = Issuer::new();
+    fs::write(&file, second.token("root")).unwrap();
+    trust_only(&second);
+    use_streams(2);
+
+    fs::write(&file, "").unwrap();
+    use_streams(3);
+
+    trust_only(&Issuer::new());
+    assert_eq!(code(&block_on(chunks.next())), Some(Code::Unauthenticated));
+}
