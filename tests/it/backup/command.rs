@@ -19,9 +19,12 @@ fn the_commands_need_permission_leave_a_trace_and_name_what_is_damaged() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start_with(1, issuer.trusted());
     append(&cluster, "log", &["a"]);
-    let policy = "p, keeper, *, admin\np, keeper, *, consume\np, keeper, *, observe\n\
+    let policy = "p, keeper, _backups, admin\np, keeper, *, consume\np, keeper, *, observe\n\
                   p, partial, *, admin\np, partial, other, consume\np, reader, *, consume";
     issuer.enforce(cluster.node(1).rpc_addr(), policy);
+    let mut keeper = issuer.client(cluster.node(1).rpc_addr(), "keeper").admin();
+    let acls = duramen::testing::block_on(keeper.get_access(Default::default()));
+    assert_eq!(crate::access::code(&acls), Some(tonic::Code::PermissionDenied));
     let url = directory.path().to_str().unwrap();
     let address = cluster.node(1).rpc_addr().to_string();
     let create = |who| {

@@ -6,7 +6,7 @@ use duramen_metadata::access::Action;
 use duramen_observe::metrics::Protocol;
 
 use Action::{Admin, Alter, Consume, Create, Delete, Describe, Observe, Produce};
-use RequiredAccess::{Authenticated, Cluster, Node, Nothing, Topic};
+use RequiredAccess::{Authenticated, Backup, Cluster, Node, Nothing, Topic};
 
 /// The metric labels and span names of the gRPC methods. A method's spans are named after its path.
 pub static PROTOCOL: Protocol = Protocol {
@@ -137,8 +137,8 @@ const TABLE: &[(&str, RequiredAccess)] = &[
     ("/duramen.v1.Admin/DeregisterService", Topic(Produce)),
     ("/duramen.v1.Admin/ListServices", Topic(Describe)),
     // These handlers also check `consume`: `Hold` on every topic, and `ReadCut` on the topic that it reads.
-    ("/duramen.v1.Admin/Hold", Cluster(Admin)),
-    ("/duramen.v1.Admin/ReadCut", Cluster(Admin)),
+    ("/duramen.v1.Admin/Hold", Backup),
+    ("/duramen.v1.Admin/ReadCut", Backup),
     // As on the Kafka port, access to a topic's committed offsets requires the `consume` permission on that topic. The
     // handlers check this.
     ("/duramen.v1.Groups/ListGroups", Authenticated),

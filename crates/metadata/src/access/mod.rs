@@ -27,7 +27,8 @@ pub use gate::{
     STALE_POLICY, truncate_object,
 };
 pub use policy::{
-    ANYONE, Effect, Membership, Policy, PolicyError, ROLE_PREFIX, RULES_MAX, Rule, is_subject,
+    ANYONE, BACKUPS, Effect, Membership, Policy, PolicyError, ROLE_PREFIX, RULES_MAX, Rule,
+    is_subject,
 };
 pub use token::{
     IdentityProvider, KeyFingerprint, RequiredTokenClaims, SigningKeys, TokenError,

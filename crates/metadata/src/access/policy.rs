@@ -16,6 +16,8 @@ pub const RULES_MAX: usize = 20_000;
 pub const ROLE_PREFIX: &str = "role:";
 /// The wildcard. As a subject it matches every authenticated name, and as an object it matches every object.
 pub const ANYONE: &str = "*";
+/// The object on which `admin` permits taking backups, and nothing else.
+pub const BACKUPS: &str = "_backups";
 pub(super) const SUBJECT_BYTES_MAX: usize = 255;
 pub(super) const TOPIC_BYTES_MAX: usize = 249;
 
@@ -175,6 +177,7 @@ impl Rule {
             )));
         }
         let action = match self.action {
+            Actions::One(Action::Admin) if self.object == BACKUPS => return Ok(()),
             Actions::One(action) if !action.applies_to_topics() && self.object != ANYONE => action,
             _ => return Ok(()),
         };

@@ -6,10 +6,10 @@ use crate::backup::{BackupApi, BackupRetentionGuard, RestoreApi};
 use crate::grpc::observe::check_text_length;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::grpc::{GrpcResponseStream, GrpcResult};
-use duramen_frontends::net::authenticator::CallerAuthorizer;
+use duramen_frontends::net::authenticator::{CallerAuthorizer, RequiredAccess};
 use duramen_frontends::net::drain::GracefulShutdownSignal;
 use duramen_frontends::refusal::Refusal;
-use duramen_metadata::access::{ANYONE, Action};
+use duramen_metadata::access::Action;
 use duramen_metadata::cluster::Catalogue;
 use duramen_model::TIERING_SINCE;
 use std::sync::Arc;
@@ -52,7 +52,7 @@ impl AdminService {
 
 /// Checks that the client may read everything that a backup contains.
 fn check_may_back_up(auth: &CallerAuthorizer, catalogue: &Catalogue) -> Result<(), Refusal> {
-    auth.check(Action::Admin, ANYONE)?;
+    auth.check_required_access(RequiredAccess::Backup)?;
     Ok(catalogue.topics.keys().try_for_each(|topic| auth.check(Action::Consume, topic.as_str()))?)
 }
 
@@ -130,7 +130,7 @@ impl BackupSession {
             let step = timeout(IDLE_TIMEOUT, self.steps.message()).await.map_err(|_| silent())?;
             let mut step = step.ok().flatten().ok_or_else(gone)?;
             self.renew_token(&std::mem::take(&mut step.renewed_token));
-            self.auth.check(Action::Admin, ANYONE)?;
+            self.auth.check_required_access(RequiredAccess::Backup)?;
             let is_last = step.step() == pb::HoldStep::Finish;
             let backup =
                 is_last.then(|| check_text_length(step.backup.clone(), "backup")).transpose()?;
@@ -168,7 +168,7 @@ pub(super) fn read_cut(
         if args.from >= end {
             return Ok(None);
         }
-        auth.check(Action::Admin, ANYONE).map_err(Refusal::from)?;
+        auth.check_required_access(RequiredAccess::Backup).map_err(Refusal::from)?;
         auth.check(Action::Consume, &args.topic).map_err(Refusal::from)?;
         let response = api.read(&args).await?;
         args.from = response.next_offset;

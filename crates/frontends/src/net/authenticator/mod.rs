@@ -25,8 +25,8 @@ use super::sources::AuthFailureLimiter;
 use arc_swap::ArcSwapOption;
 use duramen_client::wire::peer::PeerProof;
 use duramen_metadata::access::{
-    Action, AuditSink, AuditWriteCounts, Denied, Gate, KeyFingerprint, Policies, TokenError,
-    truncate_object,
+    Action, AuditSink, AuditWriteCounts, BACKUPS, Denied, Gate, KeyFingerprint, Policies,
+    TokenError, truncate_object,
 };
 use duramen_metadata::cluster::{OnBehalf, Users};
 use duramen_model::released_texts::THE_TOKEN;
@@ -58,6 +58,8 @@ pub enum RequiredAccess {
     Node,
     /// The caller needs this permission on the cluster as a whole.
     Cluster(Action),
+    /// The caller needs `admin`, either on the cluster or only on [`BACKUPS`].
+    Backup,
     /// The caller needs this permission on the topic that the request names. The method's handler checks it.
     Topic(Action),
 }
@@ -412,6 +414,8 @@ impl CallerAuthorizer {
             RequiredAccess::Authenticated | RequiredAccess::Topic(_) if self.is_node => Ok(()),
             RequiredAccess::Authenticated | RequiredAccess::Topic(_) => self.check_authenticated(),
             RequiredAccess::Cluster(action) => self.check(action, duramen_metadata::access::ANYONE),
+            RequiredAccess::Backup if self.may(Action::Admin, BACKUPS) => Ok(()),
+            RequiredAccess::Backup => self.check(Action::Admin, duramen_metadata::access::ANYONE),
             RequiredAccess::Node => {
                 if self.is_node {
                     return Ok(());
