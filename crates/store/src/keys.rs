@@ -17,6 +17,7 @@ use object_store::aws::{
 };
 use object_store::client::{HttpClient, HttpError, HttpRequest, HttpResponse, HttpService};
 use object_store::{CredentialProvider, StaticCredentialProvider};
+use parking_lot::Mutex;
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -46,12 +47,22 @@ pub(crate) fn credential_provider(
 ) -> Result<AwsCredentialProvider, BackendError> {
     match (&options.access_key_id, &options.secret_access_key) {
         (Some(id), Some(secret)) => {
-            let token = options.session_token.as_ref().map(|token| token.0.clone());
-            let keys = AwsCredential { key_id: id.0.clone(), secret_key: secret.0.clone(), token };
+            let token = options.session_token.as_ref().map(|token| token.expose().to_owned());
+            let keys = AwsCredential {
+                key_id: id.expose().to_owned(),
+                secret_key: secret.expose().to_owned(),
+                token,
+            };
             if !can_sign(&keys) {
                 return Err(BackendError::invalid(
                     "a key has spaces, several lines or non-ASCII letters",
                 ));
+            }
+            if id.has_file() || secret.has_file() {
+                return Ok(Arc::new(FileCredentialProvider {
+                    sources: [id.clone(), secret.clone()],
+                    last_valid: Mutex::new(Arc::new(keys)),
+                }));
             }
             Ok(Arc::new(StaticCredentialProvider::new(keys)))
         }
@@ -74,6 +85,42 @@ pub(crate) fn credential_provider(
 fn can_sign(keys: &AwsCredential) -> bool {
     let mut texts = [&keys.key_id, &keys.secret_key].into_iter().chain(&keys.token);
     texts.all(|text| text.chars().all(|c| c.is_ascii_graphic()))
+}
+
+/// Reads the keys from their files for each request, so that they can be rotated without a restart.
+struct FileCredentialProvider {
+    /// The access key id and the secret access key.
+    sources: [Secret; 2],
+    /// The keys that stay in use while a file is unusable, as in the middle of its replacement.
+    last_valid: Mutex<Arc<AwsCredential>>,
+}
+
+#[async_trait]
+impl CredentialProvider for FileCredentialProvider {
+    type Credential = AwsCredential;
+
+    async fn get_credential(&self) -> object_store::Result<Arc<AwsCredential>> {
+        let sources = self.sources.clone();
+        let read = tokio::task::spawn_blocking(move || sources.each_ref().map(Secret::read_again));
+        let [key_id, secret_key] = read.await.unwrap_or_default();
+        let mut last_valid = self.last_valid.lock();
+        let keys = AwsCredential {
+            key_id: key_id.unwrap_or_else(|| last_valid.key_id.clone()),
+            secret_key: secret_key.unwrap_or_else(|| last_valid.secret_key.clone()),
+            token: last_valid.token.clone(),
+        };
+        if can_sign(&keys) {
+            *last_valid = Arc::new(keys);
+        }
+        Ok(Arc::clone(&*last_valid))
+    }
+}
+
+/// Hides the keys.
+impl fmt::Debug for FileCredentialProvider {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("FileCredentialProvider")
+    }
 }
 
 /// Chooses the source of a role's credentials, in the same order as the AWS SDKs. If a configured source fails, the
@@ -106,7 +153,7 @@ fn choose_role_source(
     let file = variables("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE")
         .map(|it| ContainerAuthToken::File(it.into()));
     let text = variables("AWS_CONTAINER_AUTHORIZATION_TOKEN")
-        .map(|it| ContainerAuthToken::Text(Secret(it)));
+        .map(|it| ContainerAuthToken::Text(Secret::new(it)));
     let container = "the container's credentials endpoint";
     let token = file.or(text);
     if let Some(path) = url(RELATIVE_URI, "http://169.254.170.2")? {
@@ -160,7 +207,8 @@ impl ContainerAuthToken {
                 read.map_err(|no| wrong(no.to_string()))?.map_err(|no| wrong(no.to_string()))?
             }
         };
-        HeaderValue::from_str(&token.0).map_err(|_| wrong("its token has several lines".into()))
+        HeaderValue::from_str(token.expose())
+            .map_err(|_| wrong("its token has several lines".into()))
     }
 }
 
@@ -254,5 +302,30 @@ impl CredentialProvider for RoleCredentialProvider {
 impl fmt::Debug for RoleCredentialProvider {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "RoleCredentialProvider({})", self.source)
+    }
+}
+
+#[cfg(test)]
+#[expect(clippy::disallowed_methods, reason = "the test replaces a key's file")]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_replaced_key_file_is_used_unless_it_is_invalid() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), "old").unwrap();
+        let options = StoreOptions {
+            access_key_id: Some("id".into()),
+            secret_access_key: Some(Secret::from_file(file.path()).unwrap()),
+            ..StoreOptions::default()
+        };
+        let transport = ObjectStoreHttpClient::new(None, false).unwrap();
+        let provider =
+            credential_provider(&options, &|_| None, AmazonS3Builder::new(), &transport).unwrap();
+        for content in ["new\n", "", "two words"] {
+            std::fs::write(file.path(), content).unwrap();
+            let keys = provider.get_credential().await.unwrap();
+            assert_eq!([keys.key_id.as_str(), keys.secret_key.as_str()], ["id", "new"]);
+        }
     }
 }

@@ -35,12 +35,12 @@ impl StoreOptions {
     pub fn from_environment() -> Self {
         let first = |names: &[&str]| names.iter().find_map(|name| variable(name));
         Self {
-            endpoint: first(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]).map(Secret),
+            endpoint: first(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]).map(Secret::new),
             region: first(&["AWS_REGION", "AWS_DEFAULT_REGION"]),
             ca_file: variable("AWS_CA_BUNDLE").map(PathBuf::from),
-            access_key_id: variable("AWS_ACCESS_KEY_ID").map(Secret),
-            secret_access_key: variable("AWS_SECRET_ACCESS_KEY").map(Secret),
-            session_token: variable("AWS_SESSION_TOKEN").map(Secret),
+            access_key_id: variable("AWS_ACCESS_KEY_ID").map(Secret::new),
+            secret_access_key: variable("AWS_SECRET_ACCESS_KEY").map(Secret::new),
+            session_token: variable("AWS_SESSION_TOKEN").map(Secret::new),
             ..Self::default()
         }
     }
@@ -71,12 +71,29 @@ pub(crate) fn variable(name: &str) -> Option<String> {
 
 /// A sensitive string, such as an access key, which is hidden in `Debug` output.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Secret(pub(crate) String);
+pub struct Secret {
+    text: String,
+    /// The file that the text came from, unless that is a pipe, which can be read only once.
+    file: Option<PathBuf>,
+}
 
 impl Secret {
+    pub(crate) fn new(text: String) -> Self {
+        Self { text, file: None }
+    }
+
+    pub(crate) fn has_file(&self) -> bool {
+        self.file.is_some()
+    }
+
+    /// Reads the secret's file again. Returns `None` if it has no file, or the file is unusable. Blocks on disk I/O.
+    pub(crate) fn read_again(&self) -> Option<String> {
+        Some(Self::from_file(self.file.as_deref()?).ok()?.text)
+    }
+
     /// Returns the secret text, which must not reach any output.
     pub fn expose(&self) -> &str {
-        &self.0
+        &self.text
     }
 
     /// Reads a secret from a file, and trims the surrounding whitespace.
@@ -93,13 +110,13 @@ impl Secret {
         if text.trim().is_empty() || text.len() as u64 > SECRET_BYTES_MAX {
             return Err(failed("expected one key of the store in this file".to_owned()));
         }
-        Ok(Self::from(text.trim()))
+        Ok(Self { text: text.trim().to_owned(), file: path.is_file().then(|| path.to_owned()) })
     }
 }
 
 impl From<&str> for Secret {
     fn from(text: &str) -> Self {
-        Self(text.to_owned())
+        Self::new(text.to_owned())
     }
 }
 

@@ -55,7 +55,7 @@ impl S3BucketBackend {
             ));
         }
         let amazon = amazon_endpoint("s3", region);
-        let server = options.endpoint.as_ref().map_or(&amazon, |endpoint| &endpoint.0);
+        let server = options.endpoint.as_ref().map_or(amazon.as_str(), crate::Secret::expose);
         let endpoint = endpoint(server, options.virtual_hosted.then_some(bucket))?;
         let has_keys = options.access_key_id.is_some() && options.secret_access_key.is_some();
         let needs_tls = endpoint.starts_with("https:") && has_keys || options.cloud_role;

@@ -414,12 +414,12 @@ settings! {
         /// Access key ID for the bucket. If none, store.access_key_id_file is used, or else AWS_ACCESS_KEY_ID.
         access_key_id: Option<Secret> = None;
         /// File that contains the access key ID.
-        access_key_id_file: Option<PathBuf> = None;
+        access_key_id_file: Option<PathBuf> = None, applies OnFileChange;
         /// Secret access key for the bucket. If none, store.secret_access_key_file is used, or else
         /// AWS_SECRET_ACCESS_KEY.
         secret_access_key: Option<Secret> = None;
         /// File that contains the secret access key.
-        secret_access_key_file: Option<PathBuf> = None;
+        secret_access_key_file: Option<PathBuf> = None, applies OnFileChange;
         /// If no keys are set, fetches credentials for the machine's or pod's role from STS, the container credentials
         /// endpoint or the instance metadata service. If false, the node never contacts these services.
         cloud_role: bool = false;

@@ -81,7 +81,7 @@ async fn memory_and_directories_keep_the_contract() {
 #[ignore = "needs a server: .ci/nightly runs it under tests/external/store/seaweed.py"]
 async fn a_bucket_keeps_the_contract() {
     let options = StoreOptions::from_environment();
-    assert!(options.endpoint.as_ref().unwrap().0.starts_with("http://127.0.0.1:"));
+    assert!(options.endpoint.as_ref().unwrap().expose().starts_with("http://127.0.0.1:"));
     keeps_the_contract(&open("s3://duramen/contract", &options)).await;
     let no_bucket = open("s3://absent", &options);
     assert!(no_bucket.size("x").await.unwrap_err().is_missing_store());
