@@ -122,3 +122,20 @@ fn a_certificate_without_the_advertised_host_is_reported() {
         fs::read_to_string(&log).unwrap().contains(WARNING)
     });
 }
+
+#[test]
+fn the_first_node_of_a_cluster_needs_a_certificate_with_its_name() {
+    let mut cluster = duramen::testing::Cluster::start(2);
+    let members = cluster.node(1).data_dir().join("members.json");
+    duramen::testing::until("the second member is saved", || {
+        fs::read_to_string(&members).is_ok_and(|text| text.contains("\"2\":"))
+    });
+    cluster.crash(1);
+    let first = cluster.stopped(1);
+    let pki = crate::tls::Pki::new();
+    for (name, code) in [("n1", 0), ("other", 78)] {
+        let tls = pki.node(name).display().to_string();
+        let output = dry_run(first.data_dir(), &["--tls-dir", &tls, "--node-name", "n1"]);
+        assert_eq!(output.status.code(), Some(code), "{}", stderr_of(&output));
+    }
+}

@@ -2,6 +2,7 @@
 
 use super::check_controller_directory;
 use crate::clustering::advertise::expected_rpc_address;
+use crate::clustering::peers::KnownMembers;
 use crate::log::disk::RealDisk;
 use crate::node::Node;
 use crate::ports::dns;
@@ -43,10 +44,12 @@ impl Node {
         eviction::check_directory(&RealDisk, &settings.data_dir)?;
         check_controller_directory(&RealDisk, &settings.data_dir, cluster.as_ref())?;
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
-        // The list of members is in the controller's log, which a dry run does not open. Node 1 bootstrapped the
-        // cluster and may be alone, but every other node has joined one.
-        let has_peers =
-            settings.gossip.joins() || cluster.is_some_and(|cluster| cluster.node != NodeId(1));
+        // A dry run does not open the controller's log, so it relies on the saved list of members. Even without that
+        // list, every node but the first has joined a cluster.
+        let members = KnownMembers::of(&settings.data_dir).load().unwrap_or_default();
+        let has_peers = members.len() > 1
+            || settings.gossip.joins()
+            || cluster.is_some_and(|cluster| cluster.node != NodeId(1));
         let refused = NodeCertificates::dry_run(
             settings,
             &expected_rpc_address(settings),
