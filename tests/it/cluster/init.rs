@@ -145,8 +145,8 @@ fn it_overwrites_nothing_and_a_failure_leaves_nothing() {
 fn a_validity_that_apples_clients_reject_gets_a_warning() {
     let home = tempfile::tempdir().unwrap();
     for (line, warns) in [
-        ("cluster init n1=192.0.2.1 --dir short --days 824", false),
-        ("cluster init n1=192.0.2.1 --dir long --days 825", true),
+        ("cluster init n1=192.0.2.1 --dir short --days 825", false),
+        ("cluster init n1=192.0.2.1 --dir long --days 826", true),
         ("tls init --node-name n1 --days 3000", true),
         ("tls node n2 --days 3000", true),
         ("tls client ada --days 3000", false),
@@ -155,7 +155,7 @@ fn a_validity_that_apples_clients_reject_gets_a_warning() {
         let output = run_command(command.current_dir(home.path()).args(line.split(' ')), b"");
         let errors = String::from_utf8(output.stderr).unwrap();
         assert!(output.status.success(), "{line}: {errors}");
-        assert_eq!(errors.contains("--days 824 or less"), warns, "{line}: {errors}");
+        assert_eq!(errors.contains("--days 825 or less"), warns, "{line}: {errors}");
     }
 }
 

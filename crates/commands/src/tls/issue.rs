@@ -4,8 +4,8 @@
 use super::{ClientArgs, Failure, FailureClass, InitArgs, NodeArgs, RevokeArgs};
 use crate::support::stdout;
 use duramen_guards::tls::{
-    Authority, CertificateOwner, Host, Identity, IssueError, Issued, TlsError, certificates_in,
-    is_name,
+    APPLE_DAYS_MAX, Authority, CertificateOwner, Host, Identity, IssueError, Issued, TlsError,
+    certificates_in, is_name,
 };
 use duramen_model::{Clock, SystemClock, Timestamp};
 use std::fs::OpenOptions;
@@ -16,9 +16,6 @@ use std::sync::Arc;
 
 /// The number of days for which a new CA certificate is valid.
 pub const CA_DAYS: u32 = 3650;
-/// The longest validity that Apple's systems accept for a server certificate. Their limit is 825 days, and our
-/// certificates are backdated by an hour.
-const APPLE_DAYS_MAX: u32 = 824;
 /// The host name and IP addresses by which a node is reached from its own machine.
 const LOOPBACK_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 

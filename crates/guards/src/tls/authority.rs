@@ -28,6 +28,9 @@ use x509_parser::revocation_list::CertificateRevocationList;
 /// The number of seconds by which a certificate or revocation list is backdated, to allow for clock skew.
 const BACKDATE_SECONDS: i64 = 3600;
 const DAY: i64 = 86_400;
+/// The longest validity that Apple's systems accept for a server certificate.
+#[doc(hidden)]
+pub const APPLE_DAYS_MAX: u32 = 825;
 /// The number of days until a revocation list's next update is due.
 const CRL_DAYS: i64 = 3650;
 /// The longest common name, in characters (RFC 5280, appendix A, `ub-common-name`).
@@ -377,6 +380,11 @@ fn validity(now: Timestamp, days: u32) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name.remove(DnType::CommonName);
     params.not_before = datetime_from_unix(now - BACKDATE_SECONDS);
-    params.not_after = datetime_from_unix(now + i64::from(days) * DAY);
+    let mut not_after = now + i64::from(days) * DAY;
+    if days == APPLE_DAYS_MAX {
+        // The backdated hour counts towards Apple's limit, and so does the last second.
+        not_after -= BACKDATE_SECONDS + 1;
+    }
+    params.not_after = datetime_from_unix(not_after);
     params
 }

@@ -20,7 +20,9 @@ mod without_certificate;
 #[cfg(test)]
 mod tests;
 
-pub use authority::{Authority, CertificateOwner, Host, IssueError, Issued, is_name};
+pub use authority::{
+    APPLE_DAYS_MAX, Authority, CertificateOwner, Host, IssueError, Issued, is_name,
+};
 pub use credentials::{ClientTls, Credentials, ExpectedServer, Side};
 pub use describe::{
     Described, ExpiredAuthority, RevokedList, certificates_in, describe, lists_in, revoked_in,

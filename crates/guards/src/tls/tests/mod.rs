@@ -349,3 +349,11 @@ fn only_host_names_that_a_client_can_verify_go_into_a_certificate() {
         assert!(name.parse::<Host>().is_err(), "{name}");
     }
 }
+
+#[test]
+fn a_certificate_for_825_days_stays_within_apples_limit() {
+    let (authority, _) = Authority::new("ca", NOW, 3650).unwrap();
+    let issued = authority.issue(&CertificateOwner::Client { name: "ada".into() }, NOW, 825);
+    let described = describe(&chain(&issued.unwrap())[0]).unwrap();
+    assert_eq!(described.not_after.0 - described.not_before.0, 825 * DAY - 1000);
+}
