@@ -1,8 +1,10 @@
 //! Ports and loopback addresses for nodes under test. None is handed out twice in a process, because clients of a
 //! stopped node keep retrying its address and must not reach another test's node there.
 
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
-use std::net::{Ipv4Addr, TcpListener, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -10,6 +12,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// ports that the OS assigns to outgoing connections and to binds to port 0.
 const PORT_MIN: u16 = 12_000;
 const PORTS: u16 = 20_000;
+/// The gossip port of a node that has a loopback address of its own.
+const GOSSIP_PORT: u16 = 8401;
 
 /// Creates a counter with a random initial value, so that concurrent test processes rarely pick the same address.
 fn counter() -> AtomicU64 {
@@ -43,6 +47,13 @@ impl Subnet {
         Self([(number / 256 % 254 + 1) as u8, number as u8])
     }
 
+    /// Like [`Subnet::allocate`], but returns `None` if 127.0.0.1 is the only loopback address, as on macOS.
+    #[doc(hidden)]
+    pub fn try_allocate() -> Option<Self> {
+        let subnet = Self::allocate();
+        TcpListener::bind((subnet.host(1), 0)).is_ok().then_some(subnet)
+    }
+
     /// Returns the address of the node with the given number, starting at 1.
     ///
     /// # Panics
@@ -50,5 +61,45 @@ impl Subnet {
     pub fn host(self, number: usize) -> Ipv4Addr {
         let last = u8::try_from(number).expect("a cluster in a test has few nodes");
         Ipv4Addr::new(127, self.0[0], self.0[1], last)
+    }
+}
+
+/// The gossip addresses of one test cluster, which its nodes keep across restarts. Where possible, each node gets a
+/// loopback address of its own, so that no other process takes its port while it is down.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct GossipAddresses {
+    subnet: Option<Subnet>,
+    /// Each node's port on 127.0.0.1, if there is no subnet.
+    ports: Mutex<BTreeMap<usize, u16>>,
+}
+
+impl GossipAddresses {
+    /// Allocates addresses that no other test in this process uses.
+    pub fn allocate() -> Self {
+        Self { subnet: Subnet::try_allocate(), ports: Mutex::default() }
+    }
+
+    /// Returns the address of the node with the given number, starting at 1.
+    pub fn of(&self, number: usize) -> SocketAddr {
+        if let Some(subnet) = self.subnet {
+            return (subnet.host(number), GOSSIP_PORT).into();
+        }
+        let port = *self.ports.lock().entry(number).or_insert_with(free_port);
+        (Ipv4Addr::LOCALHOST, port).into()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn without_a_subnet_each_node_keeps_a_port_of_its_own() {
+        let addresses = GossipAddresses { subnet: None, ports: Mutex::default() };
+        let first = addresses.of(1);
+        assert_eq!(first.ip(), Ipv4Addr::LOCALHOST);
+        assert_ne!(addresses.of(2), first);
+        assert_eq!(addresses.of(1), first);
     }
 }

@@ -1,7 +1,7 @@
 //! A cluster of nodes in the process of a test, over real sockets.
 //! Nodes can be cut off from each other, crashed and started again.
 
-use super::address::Subnet;
+use super::address::GossipAddresses;
 use super::builder::TestNodeBuilder;
 use super::load::{Load, LoadGeneratorTarget, LoadPlan};
 use super::node::TestNode;
@@ -15,11 +15,7 @@ use duramen_ops::settings::{HostPort, Settings};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::fmt;
-use std::net::SocketAddr;
 use std::sync::{Arc, PoisonError, RwLock};
-
-/// The gossip port of every node. Each node has a loopback address of its own.
-const GOSSIP_PORT: u16 = 8401;
 
 /// A cluster of nodes under test, numbered from 1 in the order in which they joined. Node 2 is named `n2` and has id 2
 /// in the cluster.
@@ -28,7 +24,7 @@ const GOSSIP_PORT: u16 = 8401;
 /// without further checks.
 pub struct Cluster {
     members: Vec<TestClusterMember>,
-    subnet: Subnet,
+    gossip_addresses: GossipAddresses,
     load_addresses: Arc<RwLock<Vec<String>>>,
     settings: Box<dyn Fn(&mut Settings)>,
     /// The pairs of nodes whose link is cut, the lower number first.
@@ -57,7 +53,7 @@ impl Cluster {
     pub fn start_with(nodes: usize, settings: impl Fn(&mut Settings) + 'static) -> Self {
         let mut cluster = Self {
             members: Vec::new(),
-            subnet: Subnet::allocate(),
+            gossip_addresses: GossipAddresses::allocate(),
             load_addresses: Arc::default(),
             settings: Box::new(settings),
             cut_links: RefCell::default(),
@@ -73,8 +69,8 @@ impl Cluster {
     /// Returns a builder for an additional node, which joins through the first node.
     pub fn builder(&self) -> TestNodeBuilder {
         let number = self.members.len() + 1;
-        let own = self.gossip_addr(number);
-        let first = self.gossip_addr(1);
+        let own = self.gossip_addresses.of(number);
+        let first = self.gossip_addresses.of(1);
         TestNode::builder().settings(|settings| {
             settings.gossip.addr = own;
             settings.node.name = Some(format!("n{number}"));
@@ -107,13 +103,9 @@ impl Cluster {
         self.members.len()
     }
 
-    fn gossip_addr(&self, number: usize) -> SocketAddr {
-        (self.subnet.host(number), GOSSIP_PORT).into()
-    }
-
     /// Returns a node's gossip address, through which other nodes can join the cluster.
     pub fn join_addr(&self, number: usize) -> HostPort {
-        self.gossip_addr(number).into()
+        self.gossip_addresses.of(number).into()
     }
 
     /// Returns the running node with the given number, starting at 1.

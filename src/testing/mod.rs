@@ -59,7 +59,7 @@ mod tests;
 #[doc = include_str!("../../docs/testing.md")]
 struct TestingGuideDoctests;
 
-pub use address::{Subnet, free_port};
+pub use address::{GossipAddresses, Subnet, free_port};
 pub use builder::TestNodeBuilder;
 pub use chance::{SEED_VARIABLE, seed};
 pub use cluster::Cluster;

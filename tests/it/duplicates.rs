@@ -51,7 +51,13 @@ fn a_process_that_still_responds_at_its_old_address_is_no_duplicate() {
         Binary::start_logging_to(&directory.path().join("n1"), &["--node-name=n1"], output());
     let seed = first.until_logged(&log, "gossips")["addr"].as_str().unwrap().to_owned();
     let port = std::net::TcpListener::bind("0.0.0.0:0").unwrap().local_addr().unwrap().port();
-    let hosts = Subnet::allocate();
+    let Some(hosts) = Subnet::try_allocate() else {
+        crate::harness::skip::skip(
+            "two-gossip-addresses",
+            "this machine has only one loopback address",
+        );
+        return;
+    };
     let start_second = |host| {
         let data_dir = directory.path().join("n2");
         let mut command =

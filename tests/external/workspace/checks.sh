@@ -81,6 +81,15 @@ check_bucket() {
   tests/external/store/seaweed.py cargo test --locked -p duramen-store -- --ignored
 }
 
+# On macOS, 127.0.0.1 is the only loopback address. The tests cover both kinds of cluster: in process, and of binaries.
+check_one_loopback() {
+  debian iproute2
+  cargo test --locked --test it --no-run
+  # shellcheck disable=SC2016
+  isolated sh -c 'ip address del 127.0.0.1/8 dev lo && ip address add 127.0.0.1/32 dev lo && exec "$@"' sh \
+    cargo test --locked --offline --test it -- cluster::failover:: upgrade::growth::
+}
+
 check_stalled_disks() {
   cargo test --locked --release --test sim -- --regression one-disk-stalls --seeds 1-20
   cargo test --locked --release --test sim -- --regression all-disks-stall --seeds 2-6

@@ -46,7 +46,10 @@ fn listing(dir: &Path) -> Vec<String> {
 #[test]
 fn three_nodes_from_its_output_form_a_cluster_that_asks_for_passwords_and_can_grow() {
     let home = tempfile::tempdir().unwrap();
-    let subnet = Subnet::allocate();
+    let Some(subnet) = Subnet::try_allocate() else {
+        crate::harness::skip::skip("cluster-init", "this machine has only one loopback address");
+        return;
+    };
     let home = home.path();
     let [a, b, c, d] = [1, 2, 3, 4].map(|number| subnet.host(number));
     let steps = run(home, &format!("cluster init n1={a} n2={b} n3={c} --dir c"), "").unwrap();

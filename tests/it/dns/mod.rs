@@ -412,8 +412,10 @@ fn a_checked_service_is_found_while_it_accepts_connections() {
     let node = Binary::start_with(directory.path(), &["--dns-addr", "127.0.0.1:0"]);
     let client = Client::of(directory.path());
     // An address of its own, at which no other test takes the port while it is closed.
-    let host = Subnet::allocate().host(1).to_string();
-    let service = TcpListener::bind((&*host, 0)).unwrap();
+    let host =
+        Subnet::try_allocate().map_or(std::net::Ipv4Addr::LOCALHOST, |subnet| subnet.host(1));
+    let host = host.to_string();
+    let service = TcpListener::bind((&*host, duramen::testing::free_port())).unwrap();
     let address = service.local_addr().unwrap().to_string();
     let mut command = Command::new(EXE);
     command.args(["service", "register", "web", &address, "--ttl", "2s", "--check", "tcp"]);

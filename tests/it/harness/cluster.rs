@@ -3,7 +3,7 @@
 use super::binary::{Binary, serve};
 use super::free_addr;
 use super::settle::until_settled;
-use duramen::testing::Subnet;
+use duramen::testing::GossipAddresses;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 /// Nodes are numbered from 1, in the order in which they joined. They keep their gRPC addresses over restarts.
 pub struct BinaryCluster {
     directory: PathBuf,
-    network: Subnet,
+    network: GossipAddresses,
     flags: Vec<String>,
     addresses: Vec<String>,
     running: BTreeMap<usize, Binary>,
@@ -22,7 +22,7 @@ impl BinaryCluster {
     pub fn start(directory: &Path, nodes: usize, flags: &[&str]) -> Self {
         let mut cluster = Self {
             directory: directory.to_owned(),
-            network: Subnet::allocate(),
+            network: GossipAddresses::allocate(),
             flags: flags.iter().map(|flag| (*flag).to_owned()).collect(),
             addresses: (0..nodes).map(|_| free_addr()).collect(),
             running: BTreeMap::new(),
@@ -41,7 +41,7 @@ impl BinaryCluster {
 
     /// Starts a node, and waits only until it is ready.
     pub fn restart_unsettled(&mut self, number: usize) {
-        let gossip = |number| format!("{}:8401", self.network.host(number));
+        let gossip = |number| self.network.of(number).to_string();
         let name = format!("n{number}");
         let own = gossip(number);
         let data_dir = self.directory.join(&name);

@@ -1,12 +1,12 @@
 // A cluster that an earlier release created with three nodes grows to five.
 
 use super::storage::store;
-use super::{fixture, start_cluster_in};
+use super::{fixture, start_cluster_at};
 use crate::cluster::five_nodes::{
     NAMESPACE, TOPIC, assert_services_work, command, until_five_voters,
 };
 use crate::harness::binary::{Binary, serve};
-use duramen::testing::{Subnet, until_ok};
+use duramen::testing::{GossipAddresses, until_ok};
 use serde_json::Value;
 use std::process::Stdio;
 
@@ -16,19 +16,20 @@ fn a_cluster_of_f550718c_that_grows_to_five_nodes_survives_the_loss_of_two() {
     let store = store(fixture.path());
     // With a slow tick, five processes on a loaded machine do not keep electing.
     let variables = [("DURAMEN_STORE_URL", store.as_str()), ("DURAMEN_CLUSTER_TICK", "300ms")];
-    let mut nodes = start_cluster_in(fixture.path(), &variables);
+    let network = GossipAddresses::allocate();
+    let seeds = [1, 2, 3].map(|number| network.of(number).to_string());
+    let mut nodes = start_cluster_at(fixture.path(), &variables, &network);
     let rpc = nodes[2].rpc.clone();
     // The catalogue has the fixture's addresses until the nodes have registered again.
     let seed = until_ok("the first node's new address is known", || {
         let text = command(&rpc, "cluster status --json")?;
         let status: Value = serde_json::from_str(&text).unwrap();
         let address = status["nodes"][0]["gossip_addr"].as_str().unwrap();
-        if address.ends_with(":8401") { Ok(address.to_owned()) } else { Err(text) }
+        if seeds.iter().any(|seed| seed == address) { Ok(address.to_owned()) } else { Err(text) }
     });
-    let network = Subnet::allocate();
     for number in 3..5 {
         let name = format!("node-{number}");
-        let gossip = format!("{}:8401", network.host(number));
+        let gossip = network.of(number + 1).to_string();
         let flags = ["--node-name", &name, "--gossip-addr", &gossip, "--join", &seed];
         let directory = fixture.path().join(format!("n{number}"));
         let mut program = serve(&directory, &flags);

@@ -19,7 +19,7 @@ use duramen::cluster::PROTOCOL;
 use duramen::guards::tls::{Tls, TlsFiles};
 use duramen::model::Timestamp;
 use duramen::ops::data_dir::DataDir;
-use duramen::testing::Subnet;
+use duramen::testing::GossipAddresses;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -205,8 +205,15 @@ fn start_cluster(fixture: &Path) -> Vec<Binary> {
 
 /// The same with environment variables.
 fn start_cluster_in(fixture: &Path, variables: &[(&str, &str)]) -> Vec<Binary> {
-    let network = Subnet::allocate();
-    let gossip = |n: usize| format!("{}:8401", network.host(n + 1));
+    start_cluster_at(fixture, variables, &GossipAddresses::allocate())
+}
+
+fn start_cluster_at(
+    fixture: &Path,
+    variables: &[(&str, &str)],
+    network: &GossipAddresses,
+) -> Vec<Binary> {
+    let gossip = |n: usize| network.of(n + 1).to_string();
     let directory = |n: usize| -> PathBuf { fixture.join(format!("n{n}")) };
     let first = gossip(0);
     // All at once: no node is ready before there is a majority.
