@@ -62,6 +62,16 @@ impl LogOptions {
     /// The highest allowed value of `frame_bytes_max`.
     pub(crate) const FRAME_BYTES_MAX: u64 = 1 << 30;
 
+    /// Returns options that open a log whatever settings it was written with.
+    pub(crate) fn for_stored_log() -> Self {
+        Self {
+            segment_bytes_max: Self::FRAME_BYTES_MAX,
+            frame_bytes_max: Self::FRAME_BYTES_MAX,
+            zero_ahead_bytes: 0,
+            ..Self::default()
+        }
+    }
+
     /// The age at which a segment that holds records is closed.
     pub(crate) fn closing_age(&self) -> Option<Duration> {
         self.segment_age_max.or(self.retention_age_max.map(|age| age / 2))

@@ -1,11 +1,9 @@
 //! Copies one partition in whole batches and in order, starting at the end of the local log.
 //!
 //! The local log assigns offsets without gaps, so each batch gets the same offsets as at the source, and the copier
-//! verifies that it did. A gap in the source's offsets stops the copy. Only the gaps of a tiered source are filled
-//! instead (`holes.rs`).
+//! verifies that it did. `holes.rs` takes over at a gap in the source's offsets.
 
-use super::holes::fill_gaps;
-use super::{MirrorError, TopicMirrorTask, blocking};
+use super::{MirrorError, TopicMirrorTask, blocking, holes};
 use crate::log::batch;
 use crate::partition::handle::PartitionHandle;
 use bytes::Bytes;
@@ -14,12 +12,12 @@ use duramen_client::{
     Chunk, ClientError, ClusterClient, Consistency, FetchOptions, Position, Target,
 };
 use duramen_guards::{RetryPolicy, chance_of_machine};
-use duramen_model::{Chance, Offset, with_causes};
+use duramen_model::{Chance, Offset};
 use duramen_ops::data_dir::FORMAT_VERSION;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 use slog::warn;
-use std::convert::Infallible;
+use std::ops::Range;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,7 +27,7 @@ const IN_FLIGHT_BYTES_MAX: usize = 4 << 20;
 /// The maximum size of a fetched chunk, in bytes.
 const CHUNK_BYTES_MAX: usize = 1 << 20;
 /// The timeout for a response from any node of the source.
-const SOURCE_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const SOURCE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval at which the local partition is polled until it is ready.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How many consecutive attempts must find the source's end offset below the mirror's before the source counts as
@@ -59,13 +57,16 @@ pub(super) async fn run(
         required_restarts: 0,
         source_behind_attempts: 0,
         has_new_format: false,
-        is_tiered: false,
         rng: chance_of_machine(),
     };
     let mut failures = 0;
     let mut reached = Offset(0);
     loop {
-        let Err(failure) = copy.follow().await;
+        let failure = match copy.follow().await {
+            CopyInterruption::Hole => Box::pin(copy.cross_hole()).await.err(),
+            CopyInterruption::Failed(failure) => Some(failure),
+        };
+        let Some(failure) = failure else { continue };
         let now = copy.copied_offset();
         if now > reached {
             failures = 0;
@@ -84,6 +85,19 @@ pub(super) async fn run(
                 failures = failures.saturating_add(1);
             }
         }
+    }
+}
+
+/// The reason why a mirror has stopped appending its source's batches.
+enum CopyInterruption {
+    /// The source has no record at one of the next offsets.
+    Hole,
+    Failed(MirrorError),
+}
+
+impl From<MirrorError> for CopyInterruption {
+    fn from(error: MirrorError) -> Self {
+        Self::Failed(error)
     }
 }
 
@@ -140,10 +154,8 @@ struct PartitionCopier {
     required_restarts: u32,
     /// The number of consecutive attempts that found the source's end offset below the mirror's.
     source_behind_attempts: u32,
-    /// Whether the data directory's format version is known to be high enough to store transactional batches.
+    /// Whether the data directory's format version is known to be high enough for transactions and cold files.
     has_new_format: bool,
-    /// Whether the topic is known to be tiered in the source cluster.
-    is_tiered: bool,
     rng: Chance,
 }
 
@@ -162,8 +174,12 @@ impl PartitionCopier {
     /// Waits until the local partition is serving and its whole log is committed.
     async fn wait_until_ready(&self) -> PartitionHandle {
         let Target { topic, partition } = &self.target;
+        let partitions = &self.mirror.partitions;
         loop {
-            if let Some(here) = self.mirror.registry.get(topic, *partition) {
+            if partitions.is_left_stopped(topic, *partition) {
+                // A failure is retried in the next round.
+                let _ = partitions.while_stopped(&self.mirror.plan.topic, *partition, |_| ()).await;
+            } else if let Some(here) = partitions.get(topic, *partition) {
                 let status = here.describe();
                 let is_up = status.state == PartitionState::Serving
                     && status.restarts >= self.required_restarts;
@@ -177,7 +193,7 @@ impl PartitionCopier {
         }
     }
 
-    async fn follow(&mut self) -> Result<Infallible, MirrorError> {
+    async fn follow(&mut self) -> CopyInterruption {
         let here = self.wait_until_ready().await;
         let next = here.high_watermark();
         if let Some(end) = self.source_end() {
@@ -194,7 +210,7 @@ impl PartitionCopier {
         let mut chunks =
             match self.client.fetch_uncommitted(&self.target, options, SOURCE_TIMEOUT).await {
                 Ok(chunks) => chunks,
-                Err(error) => return Err(self.diagnose_fetch_error(next, error).await),
+                Err(error) => return self.diagnose_fetch_error(next, error).await,
             };
         let mut open = InFlightMirrorAppends { appends: FuturesOrdered::new(), bytes: 0, next };
         let failure = loop {
@@ -202,11 +218,11 @@ impl PartitionCopier {
                 biased;
                 Some(stored) = open.appends.next() => {
                     open.bytes -= stored.bytes;
-                    self.note_stored(&here, stored)
+                    self.note_stored(&here, stored).map_err(CopyInterruption::Failed)
                 }
                 chunk = chunks.next(), if open.bytes < IN_FLIGHT_BYTES_MAX => match chunk {
                     Ok(Some(chunk)) => self.store(&here, chunk, &mut open).await,
-                    Ok(None) => Err(MirrorError::Transient("the source ended the read".into())),
+                    Ok(None) => Err(MirrorError::Transient("the source ended the read".into()).into()),
                     Err(error) => Err(self.diagnose_fetch_error(open.next, error).await),
                 },
             };
@@ -220,7 +236,7 @@ impl PartitionCopier {
                 self.handle_append_error(&here, &error);
             }
         }
-        Err(failure)
+        failure
     }
 
     /// Appends a chunk that was fetched from the source cluster to the local partition.
@@ -229,13 +245,14 @@ impl PartitionCopier {
         here: &PartitionHandle,
         chunk: Chunk,
         open: &mut InFlightMirrorAppends,
-    ) -> Result<(), MirrorError> {
+    ) -> Result<(), CopyInterruption> {
         if chunk.base != open.next {
             return Err(MirrorError::Fatal(format!(
                 "the source sends records from offset {} on where {} was due: its batches are not \
                  those that were copied; move the mirror's data directory away and start again",
                 chunk.base, open.next
-            )));
+            ))
+            .into());
         }
         self.mirror.progress.update_offsets(
             self.target.partition,
@@ -248,26 +265,20 @@ impl PartitionCopier {
         if bytes > 0 {
             self.append(here, chunk.batches.slice(..bytes), next, has_transactions, open).await?;
         }
-        while open.next < chunk.next {
-            let part = fill_gaps(&chunk, open.next, self.chunk_bytes_max());
-            let may_fill = self.source_is_tiered().await?;
-            let part = if may_fill { part } else { None };
-            let Some((batches, next)) = part else {
-                return Err(MirrorError::Fatal(format!(
-                    "the source has removed records at or after offset {}, by compaction or because \
-                     they were aborted, and a mirror cannot keep its offsets over such a hole; to \
-                     copy the records under new offsets: duramen consume TOPIC --format json | \
-                     duramen produce TOPIC --input records",
-                    open.next
-                )));
-            };
-            while open.bytes >= IN_FLIGHT_BYTES_MAX
-                && let Some(stored) = open.appends.next().await
-            {
-                open.bytes -= stored.bytes;
-                self.note_stored(here, stored)?;
-            }
-            self.append(here, batches, next, true, open).await?;
+        if open.next < chunk.next { Err(CopyInterruption::Hole) } else { Ok(()) }
+    }
+
+    async fn cross_hole(&mut self) -> Result<(), MirrorError> {
+        let here = self.wait_until_ready().await;
+        self.raise_format().await?;
+        let hole = here.high_watermark();
+        let source_start = self.source_offsets().await?.start;
+        // The partition may be started anew, which resets its count of restarts.
+        self.required_restarts = 0;
+        holes::cross(&self.mirror, &here, &self.client, &self.target, source_start).await?;
+        if source_start > hole {
+            warn!(self.mirror.logger, "the source has deleted records before they were copied";
+                "partition" => self.target.partition, "from" => hole.0, "to" => source_start.0 - 1);
         }
         Ok(())
     }
@@ -276,16 +287,23 @@ impl PartitionCopier {
         CHUNK_BYTES_MAX.min(self.mirror.context.settings.log.batch_bytes_max.len())
     }
 
-    async fn source_is_tiered(&mut self) -> Result<bool, MirrorError> {
-        if !self.is_tiered {
-            let described = self.client.describe(&self.target.topic).await?;
-            let source = described.partitions.iter().find(|one| one.id == self.target.partition);
-            // Only a node that has a replica reports `stable_offset` or `compaction`.
-            let source = source.filter(|it| it.stable_offset.is_some() || it.compaction.is_some());
-            let unknown = || MirrorError::Transient("no replica of the source describes it".into());
-            self.is_tiered = source.ok_or_else(unknown)?.tiering.is_some();
+    async fn source_offsets(&self) -> Result<Range<Offset>, MirrorError> {
+        let described = self.client.describe(&self.target.topic).await?;
+        let source = described.partitions.iter().find(|known| known.id == self.target.partition);
+        let unknown = || MirrorError::Transient("the source does not report this partition".into());
+        source.map(|it| Offset(it.start_offset)..Offset(it.high_watermark)).ok_or_else(unknown)
+    }
+
+    /// Raises the data directory's format version, so that releases without transactions and cold files refuse to open
+    /// the directory. They would serve aborted records, and miss those in cold files.
+    async fn raise_format(&mut self) -> Result<(), MirrorError> {
+        if !self.has_new_format {
+            let data_dir = Arc::clone(&self.mirror.data_dir);
+            let raised = blocking(move || data_dir.raise_format(FORMAT_VERSION)).await;
+            raised.map_err(MirrorError::transient)?;
+            self.has_new_format = true;
         }
-        Ok(self.is_tiered)
+        Ok(())
     }
 
     /// Starts appending `batches`, which cover the offsets from `open.next` up to `next`, to the local partition.
@@ -297,13 +315,8 @@ impl PartitionCopier {
         has_transactions: bool,
         open: &mut InFlightMirrorAppends,
     ) -> Result<(), MirrorError> {
-        if has_transactions && !self.has_new_format {
-            // Raise the data directory's format version, so that releases without transaction support refuse to open
-            // the directory. They would serve aborted records.
-            let data_dir = Arc::clone(&self.mirror.data_dir);
-            let raised = blocking(move || data_dir.raise_format(FORMAT_VERSION)).await;
-            raised.map_err(|error| MirrorError::Transient(with_causes(&error)))?;
-            self.has_new_format = true;
+        if has_transactions {
+            self.raise_format().await?;
         }
         let base = open.next;
         let bytes = batches.len();
@@ -357,35 +370,24 @@ impl PartitionCopier {
     }
 
     /// Finds out why the source did not send the records from `next` on.
-    async fn diagnose_fetch_error(&mut self, next: Offset, error: ClientError) -> MirrorError {
+    async fn diagnose_fetch_error(&mut self, next: Offset, error: ClientError) -> CopyInterruption {
         if !error.is_out_of_range() {
-            return MirrorError::Transient(with_causes(&error));
+            return MirrorError::transient(error).into();
         }
-        let described = match self.client.describe(&self.target.topic).await {
-            Ok(described) => described,
+        let Range { start, end } = match self.source_offsets().await {
+            Ok(offsets) => offsets,
             Err(error) => return error.into(),
         };
-        let mut partitions = described.partitions.into_iter();
-        let Some(source) = partitions.find(|known| known.id == self.target.partition) else {
-            return MirrorError::Transient("the source does not report this partition".into());
-        };
-        let start = source.start_offset;
-        let end = source.high_watermark;
-        if start > next.0 {
-            return MirrorError::Fatal(format!(
-                "the source has dropped the records {next} to {} before they were copied \
-                 (retention): a mirror cannot have a gap; move the mirror's data directory away \
-                 and start again from offset {start}",
-                start - 1
-            ));
+        if start > next {
+            return CopyInterruption::Hole;
         }
         self.source_behind_attempts += 1;
-        if end < next.0 && self.source_behind_attempts >= SOURCE_BEHIND_ATTEMPTS_MAX {
-            return MirrorError::Fatal(format!(
+        if end < next && self.source_behind_attempts >= SOURCE_BEHIND_ATTEMPTS_MAX {
+            return CopyInterruption::Failed(MirrorError::Fatal(format!(
                 "the source ends at offset {end}, before what was copied from it ({next}): it has \
                  lost records; what is here may be all that is left of them"
-            ));
+            )));
         }
-        MirrorError::Transient(with_causes(&error))
+        MirrorError::transient(error).into()
     }
 }

@@ -16,7 +16,7 @@ use crate::actors::task::{self as task_actor, TaskActor, TaskFutureFactory};
 use crate::log::{Log, ResetTo};
 use crate::replicas::files::{self, ReplicaIdentityFile};
 use crate::replicas::partition::{ReplicaStartSpec, SharedReplicaDeps, log_options};
-use crate::replicas::{LocalReplicaRegistry, plan_from};
+use crate::replicas::{Partitions, plan_from};
 use crate::tree::task::{self, blocking, until_stopped};
 use crate::tree::{CLOSE_GRACE, supervisor};
 use duramen_client::{
@@ -94,6 +94,12 @@ pub(crate) enum MirrorError {
     Fatal(String),
 }
 
+impl MirrorError {
+    fn transient(error: impl std::error::Error) -> Self {
+        Self::Transient(with_causes(&error))
+    }
+}
+
 impl Classify for MirrorError {
     fn class(&self) -> ErrorClass {
         match self {
@@ -109,7 +115,7 @@ impl Classify for MirrorError {
 
 impl From<ClientError> for MirrorError {
     fn from(error: ClientError) -> Self {
-        Self::Transient(with_causes(&error))
+        Self::transient(error)
     }
 }
 
@@ -183,7 +189,7 @@ pub(crate) struct TopicMirrorTask {
     pub plan: MirrorPlan,
     pub context: SharedReplicaDeps,
     pub data_dir: Arc<DataDir>,
-    pub registry: LocalReplicaRegistry,
+    pub partitions: Partitions,
     pub control: Arc<ReadOnlyMirrorCatalogue>,
     pub progress: Arc<MirrorProgressTracker>,
     pub logger: Logger,
@@ -194,7 +200,7 @@ impl TopicMirrorTask {
         plan: MirrorPlan,
         context: SharedReplicaDeps,
         data_dir: Arc<DataDir>,
-        registry: LocalReplicaRegistry,
+        partitions: Partitions,
         control: Arc<ReadOnlyMirrorCatalogue>,
     ) -> Self {
         let copies = Arc::new(MirrorProgressTracker {
@@ -203,7 +209,7 @@ impl TopicMirrorTask {
             partitions: Mutex::default(),
         });
         let logger = context.logger.new(o!("actor" => format!("node/mirror/{}", plan.topic)));
-        Self { plan, context, data_dir, registry, control, progress: copies, logger }
+        Self { plan, context, data_dir, partitions, control, progress: copies, logger }
     }
 
     /// Starts the mirror task under the root supervisor. After an error that needs an operator, the task is
@@ -237,7 +243,7 @@ impl TopicMirrorTask {
         };
         if let Some(known) = &known {
             // Serve the records that were already copied, even before the source responds.
-            let here = self.registry.of_topic(self.plan.topic.as_str()).len() as u32;
+            let here = self.partitions.registry().of_topic(self.plan.topic.as_str()).len() as u32;
             self.control.publish(self.control.build_catalogue(known, here));
         }
         let mut source = MirrorSourcePoller {
@@ -323,7 +329,7 @@ impl TopicMirrorTask {
         }
         for (partition, (_, end)) in (0..).zip(&found.partitions) {
             self.progress.update_offsets(partition, None, Some(*end));
-            if let Some(copy) = self.registry.get(self.plan.topic.as_str(), partition) {
+            if let Some(copy) = self.partitions.get(self.plan.topic.as_str(), partition) {
                 copy.published().source_ends(*end);
             }
         }
@@ -447,7 +453,7 @@ impl TopicMirrorTask {
             let data_dir = Arc::clone(&self.data_dir);
             let of = found.identity.clone();
             let written = blocking(move || data_dir.set_mirror(&of)).await;
-            written.map_err(|error| MirrorError::Transient(with_causes(&error)))?;
+            written.map_err(MirrorError::transient)?;
             *known = Some(found.identity.clone());
             info!(self.logger, "a mirror begins"; "from" => self.plan.source(),
                 "cluster" => &found.identity.cluster_id, "partitions" => partitions);
@@ -456,7 +462,8 @@ impl TopicMirrorTask {
             catalogue.hosted_by(MIRROR_NODE_ID).filter(|hosted| hosted.partition >= copying)
         {
             let (start, _) = found.partitions[hosted.partition as usize];
-            let is_here = self.registry.local(hosted.topic.as_str(), hosted.partition).is_some();
+            let is_here =
+                self.partitions.registry().local(hosted.topic.as_str(), hosted.partition).is_some();
             // A partition that begins at offset 0 needs no preparation.
             if is_here || start == Offset(0) {
                 continue;

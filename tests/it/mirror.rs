@@ -1,5 +1,5 @@
 //! A mirror is a read-only copy, with the same offsets and batches as its source. It resumes
-//! after either node was down, and stops with a reason when it could no longer be an exact copy.
+//! after either node was down, passes holes, and stops with a reason if the source is a different one.
 
 use crate::harness::binary::{Binary, EXE, run};
 use crate::harness::{on_a_system, settings, silent};
@@ -39,6 +39,21 @@ pub fn mirror(directory: &Path, from: &str, topic: &str) -> Node {
 
 fn end(node: &Node, topic: &str, partition: u32) -> u64 {
     node.partitions().get(topic, partition).map_or(0, |here| here.high_watermark().0)
+}
+
+/// Waits until a mirror of `log` has reached `last_end`, and returns the offsets of its committed records.
+pub async fn offsets_up_to(node: &Node, last_end: u64) -> Vec<u64> {
+    let copy = || node.partitions().get("log", 0).filter(|here| here.stable_offset().0 == last_end);
+    until_async("all is copied", async || copy().is_some_and(|here| here.readable().is_ok())).await;
+    let here = copy().unwrap();
+    let mut offsets = Vec::new();
+    let mut from = here.start_offset();
+    while from.0 < last_end {
+        let page = here.read_page(from, 99, 1 << 20).await.unwrap();
+        offsets.extend(page.records.iter().map(|(offset, _)| offset.0));
+        from = page.next;
+    }
+    offsets
 }
 
 /// Waits until the mirror stops; returns the reason.
@@ -238,7 +253,7 @@ fn a_mirror_copies_batches_above_its_own_limits() {
 }
 
 #[test]
-fn a_copy_begins_where_the_source_begins_and_never_has_a_gap() {
+fn a_copy_begins_where_the_source_begins_and_passes_deleted_records() {
     let source = TestNode::builder()
         .settings(|it| {
             it.log.segment_bytes_max = ByteSize(64 << 10);
@@ -277,11 +292,10 @@ fn a_copy_begins_where_the_source_begins_and_never_has_a_gap() {
     }
     on_a_system(async {
         let node = mirror(directory.path(), &from, "log");
-        let told = stopped(&node, "log").await;
-        assert!(told.contains("has dropped the records 60 to"), "{told}");
-        assert!(told.contains("move the mirror's data directory away"), "{told}");
-        assert_eq!(end(&node, "log", 0), 60);
-        assert_eq!(batches(&node.rpc_addr().to_string(), "log", 0).await.0, copied, "still read");
+        let source_end = source.log().high_watermark().0;
+        let offsets = offsets_up_to(&node, source_end).await;
+        assert!(offsets.starts_with(&Vec::from_iter(copied..60)), "{offsets:?}");
+        assert!(!offsets.contains(&60) && offsets.last() == Some(&(source_end - 1)), "{offsets:?}");
         node.shutdown(GRACE).await;
     });
 }
@@ -346,7 +360,7 @@ fn a_mirror_copies_transactions_and_serves_only_the_committed_ones() {
 }
 
 #[test]
-fn a_mirror_copies_up_to_a_hole_and_says_why_it_stops() {
+fn a_mirror_keeps_the_offsets_across_holes_and_continues_after_them() {
     let source = TestNode::start();
     let directory = TempDir::new().unwrap();
     holes::done(&source, "topic alter log --set cleanup=compact", "");
@@ -356,9 +370,16 @@ fn a_mirror_copies_up_to_a_hole_and_says_why_it_stops() {
     holes::done(&source, "topic compact log", "");
     on_a_system(async {
         let node = mirror(directory.path(), &source.rpc_addr().to_string(), "log");
-        let told = stopped(&node, "log").await;
-        assert!(told.contains("removed records at or after offset 1"), "{told}");
-        assert_eq!(end(&node, "log", 0), 1);
+        assert_eq!(offsets_up_to(&node, 3).await, [0, 2]);
+        holes::done(&source, "produce log -k c 3", "");
+        assert_eq!(offsets_up_to(&node, 4).await, [0, 2, 3]);
+        node.shutdown(GRACE).await;
+    });
+    holes::done(&source, "produce log -k d 4 5", "");
+    holes::done(&source, "topic compact log", "");
+    on_a_system(async {
+        let node = mirror(directory.path(), &source.rpc_addr().to_string(), "log");
+        assert_eq!(offsets_up_to(&node, 6).await, [0, 2, 3, 5]);
         node.shutdown(GRACE).await;
     });
 }

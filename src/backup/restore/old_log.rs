@@ -15,8 +15,6 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The size of the largest log frame that a node can write under any settings.
-const FRAME_BYTES_MAX: u64 = 1 << 30;
 /// The maximum number of Raft entries that are read from the surviving log at a time.
 const ENTRIES_MAX: u64 = 4096;
 /// The sizes of the reads with which salvaging approaches damaged records.
@@ -53,12 +51,7 @@ impl SurvivingReplicaLog {
     ) -> Result<Self, LogError> {
         let disk = Arc::new(FileCachingDisk::minimal(Arc::new(CopyOnWriteDisk::default())));
         let clock = Arc::new(SystemClock::new());
-        let options = LogOptions {
-            segment_bytes_max: FRAME_BYTES_MAX,
-            frame_bytes_max: FRAME_BYTES_MAX,
-            zero_ahead_bytes: 0,
-            ..LogOptions::default()
-        };
+        let options = LogOptions::for_stored_log();
         let (mut log, _) = Log::open(disk.clone(), clock, directory, options, &mut |_, _| {})?;
         journal.replay_into(&mut log, key)?;
         let view = log.view();

@@ -144,7 +144,7 @@ impl ColdList {
 
     /// Advances the start offset to `offset`, and drops the files that lie entirely below it from the list. The end
     /// offset also advances if it is below `offset`.
-    pub(in crate::log) fn remove_before(&mut self, offset: Offset) {
+    pub(crate) fn remove_before(&mut self, offset: Offset) {
         self.start = self.start.max(offset);
         self.end = self.end.max(offset);
         self.compacted = self.compacted.max(offset);

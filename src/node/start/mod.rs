@@ -129,7 +129,7 @@ impl Node {
         let registry = partitions.registry();
         let (audit, access) = base.audit_and_access();
         let read_only = mirrored.as_ref().map(MirrorPlan::read_only);
-        let (cluster, copies) = base.cluster(mirrored, registry);
+        let (cluster, copies) = base.cluster(mirrored, &partitions);
         access.clone().spawn(&base.root, Arc::clone(&cluster.control), base.limits.quotas.clone());
         let metrics = base.metrics(registry, copies, &access, &cluster);
         let view = base.view(&cluster, &access);
@@ -413,7 +413,7 @@ impl NodeStartupDeps {
     fn cluster(
         &self,
         mirrored: Option<MirrorPlan>,
-        registry: &LocalReplicaRegistry,
+        partitions: &Partitions,
     ) -> (ClusterComponents, Option<Arc<MirrorProgressTracker>>) {
         let context = &self.partition_context;
         let Some(plan) = mirrored else {
@@ -429,7 +429,7 @@ impl NodeStartupDeps {
         let cluster = ClusterComponents::none(context, Arc::clone(&control) as Arc<dyn ControlApi>);
         let data_dir = Arc::clone(&self.data_dir);
         let mirror =
-            TopicMirrorTask::new(plan, context.clone(), data_dir, registry.clone(), control);
+            TopicMirrorTask::new(plan, context.clone(), data_dir, partitions.clone(), control);
         let copies = Arc::clone(&mirror.progress);
         mirror.spawn(&self.root);
         (cluster, Some(copies))
