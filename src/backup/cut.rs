@@ -17,7 +17,7 @@ use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::cluster::{Catalogue, CatalogueRecord, Topic, Users};
 use duramen_metadata::coverage_point;
 use duramen_metadata::injected::{InjectedBug, is_injected};
-use duramen_model::{Offset, TopicId};
+use duramen_model::{GroupId, Offset, TopicId};
 use duramen_services::groups::SERVICE as GROUPS;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -47,6 +47,8 @@ pub(super) struct PartitionBackupBounds {
     pub cut_id: u64,
     /// The cut ids of the backups that the leader has taken part in, or `None` if its version does not record them.
     pub recorded_cuts: Option<Arc<pb::NotedCuts>>,
+    /// The offset at which the partition continued after its latest recovery, or 0.
+    pub reopened_at: Offset,
 }
 
 pub(super) struct ConsistentCut {
@@ -217,6 +219,9 @@ async fn while_paused(
                 node,
                 cut_id: 0,
                 recorded_cuts: None,
+                reopened_at: users
+                    .recoveries()
+                    .reopened_at(GroupId::partition_of(topic.id, number)),
             });
         }
     }

@@ -26,7 +26,10 @@ pub(super) async fn matching_files(
     at: &PartitionBackupBounds,
     earlier: Option<Partition>,
 ) -> Result<Vec<StoredFile>, BackupError> {
-    let Some(earlier) = earlier else { return Ok(Vec::new()) };
+    // A recovery may have removed any record, although the leader still remembers the earlier backup.
+    let Some(earlier) = earlier.filter(|earlier| earlier.end >= at.reopened_at) else {
+        return Ok(Vec::new());
+    };
     let files = reusable(&earlier, &at.cut);
     let Some(last) = files.last() else { return Ok(files) };
     let batches = ReplicaBatchReader::new(to, admin.clone(), at, Offset(last.end.0 - 1), last.end)

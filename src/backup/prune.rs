@@ -1,9 +1,11 @@
 //! Chooses the backups that `--keep` deletes. A backup is surplus once enough newer backups replace it.
 //!
 //! Only backups of the same cluster and series replace each other. A copy of Kafka replaces only the topics that its run
-//! selected. The order of backups is that of their names, so no clock takes part in the choice.
+//! selected. The order of backups is that of their names, so no clock takes part in the choice. Nothing replaces the
+//! last backup before a recovery in place, because it may hold the only copy of the lost records.
 
 use super::check::find_unusable_files;
+use super::error::failed;
 use super::kafka::{TopicSelection, copied_topics};
 use super::{BackupError, Manifest, ReadBack, names, open};
 use duramen_model::TopicName;
@@ -22,6 +24,7 @@ pub async fn surplus_backups(
     peer: Option<&Manifest>,
 ) -> Result<Vec<String>, BackupError> {
     let mut kept_by_series = BTreeMap::<_, Vec<BackupScope>>::new();
+    let mut recoveries_by_series = BTreeMap::new();
     let mut surplus = Vec::new();
     let mut relied_on = BTreeSet::<String>::new();
     for name in names(store).await?.into_iter().rev() {
@@ -33,15 +36,18 @@ pub async fn surplus_backups(
         if peer.is_some_and(|peer| series_of(peer) != series) {
             continue;
         }
+        let recoveries = manifest.snapshot().map_err(failed)?.1.recoveries().count;
+        let of_successor = recoveries_by_series.insert(series.clone(), recoveries);
+        let precedes_recovery = of_successor.is_some_and(|count| count > recoveries);
         let kept = kept_by_series.entry(series).or_default();
         let scope =
             BackupScope { name, topics: copied_topics(&manifest), selection: manifest.selection };
         match scope.replacements(kept, keep as usize) {
-            Some(replacements) => {
+            Some(replacements) if !precedes_recovery => {
                 relied_on.extend(replacements);
                 surplus.push(scope.name);
             }
-            None => kept.push(scope),
+            _ => kept.push(scope),
         }
     }
     for name in relied_on {

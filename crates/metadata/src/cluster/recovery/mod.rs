@@ -23,7 +23,7 @@ use std::ops::Range;
 
 /// The number of offsets that a recovered partition skips beyond the highest known one. No offset is assigned twice
 /// unless the lost replicas were further ahead than this.
-pub const OFFSET_MARGIN: u64 = 1_000_000;
+pub const OFFSET_MARGIN: u64 = 1_000_000_000;
 
 /// All recoveries of a cluster. They are numbered from 1.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -159,6 +159,11 @@ impl Recoveries {
 
     pub fn is_frozen(&self, group: GroupId) -> bool {
         self.partitions.get(&group.raw()).is_some_and(PartitionRecovery::is_frozen)
+    }
+
+    /// Returns the offset at which a partition continued after its latest recovery, or 0 if it has had none.
+    pub fn reopened_at(&self, group: GroupId) -> Offset {
+        self.reopenings(group).last().map_or(Offset(0), |reopening| reopening.gap.end)
     }
 
     /// Returns the results of a partition's recoveries, oldest first.
