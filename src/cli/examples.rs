@@ -207,6 +207,8 @@ const EXAMPLES: &[(&str, &str)] = &[
     (
         "partition",
         "\
+  duramen partition move orders/3 --to n1,n2,n4         n1 leads; the balancer leaves it there
+  duramen partition moves                               all moves, with their remaining time
   duramen partition check orders                        reads all replicas of a topic now
   duramen partition check --known                       the damage that nodes have found so far
   duramen partition repair orders/3                     replaces its damaged replicas
@@ -217,6 +219,7 @@ const EXAMPLES: &[(&str, &str)] = &[
         "node",
         "\
   duramen node list
+  duramen node maintenance n2 on                        returns when n2 may be stopped
   duramen node leave n3                                 moves its replicas away, then removes n3
   duramen node replace n3 --by n4                       n3 will not come back: n4 gets its replicas",
     ),

@@ -144,7 +144,7 @@ enum Command {
     Describe(describe::DescribeArgs),
     /// Create, list, describe, alter and delete topics.
     Topic(topic::TopicArgs),
-    /// Check replicas for damaged files, and repair them.
+    /// Move replicas, check them for damaged files, and repair them.
     Partition(partition::PartitionArgs),
     /// List, describe, reset and delete consumer groups.
     Group(group::GroupArgs),
@@ -174,7 +174,7 @@ enum Command {
     Token(token::TokenCommandArgs),
     /// Show and verify the audit log of denials and admin actions.
     Audit(audit::AuditArgs),
-    /// List the nodes of a cluster, remove one, or replace a dead one.
+    /// List, maintain, remove and replace the nodes of a cluster.
     Node(node::NodeArgs),
     /// Create, list, verify and delete backups.
     Backup(Box<backup::BackupArgs>),

@@ -23,6 +23,7 @@ pub mod getservers;
 pub mod group;
 pub mod health;
 pub mod log;
+mod maintenance;
 pub mod man;
 pub mod mcp;
 pub mod node;

@@ -1,6 +1,7 @@
-//! `duramen node`: lists a cluster's nodes, removes one, or replaces one that died.
+//! `duramen node`: lists a cluster's nodes, takes one out for maintenance, removes one, or replaces one that died.
 
 use crate::cluster::nodes_table;
+use crate::maintenance::NodeMaintenanceArgs;
 use crate::support::admin::ClusterCommonArgs;
 use crate::support::consent::UserConfirmation;
 use crate::support::hook::UpgradeHookArgs;
@@ -8,8 +9,8 @@ use crate::{Failure, FailureClass};
 use clap::{Args, Subcommand};
 use duramen_client::wire::notes::replica_shortage;
 use duramen_client::wire::pb::duramen::v1::{
-    ClusterStatus, ClusterStatusRequest, LeaveNodeRequest, ListTopicsRequest, NodeActionResponse,
-    NodeStatus, RemoveNodeRequest, ReplaceNodeRequest,
+    CancelLeaveRequest, ClusterStatus, ClusterStatusRequest, LeaveNodeRequest, ListTopicsRequest,
+    NodeActionResponse, NodeStatus, RemoveNodeRequest, ReplaceNodeRequest,
 };
 use duramen_model::escape::one_line;
 use duramen_model::{NodeId, NodeNames, NodeNotFound, find_node};
@@ -17,6 +18,8 @@ use std::time::Duration;
 
 /// The interval at which the cluster is polled while waiting for nodes to leave.
 const WATCH_INTERVAL: Duration = Duration::from_millis(500);
+/// The number of polls for which a leaving node may appear as active, because the responding node lags.
+const POLLS_WHILE_ACTIVE_MAX: u32 = 120;
 const LEAVE_CONSEQUENCE: &str =
     "hands over its leaders and replicas and is removed from the cluster";
 
@@ -31,6 +34,11 @@ pub struct NodeArgs {
 enum NodeCommand {
     /// List all nodes.
     List(NodeListArgs),
+    /// Move a node's leaders away and wait until it may be stopped, or end its maintenance.
+    ///
+    /// A node in maintenance keeps its replicas, gets no new ones, and is not replaced automatically. The command fails
+    /// if stopping the node would cost a majority. Nodes that are already in maintenance count as stopped.
+    Maintenance(NodeMaintenanceArgs),
     /// Move leaders and replicas to other nodes, then remove the node.
     Leave(NodeLeaveArgs),
     /// Decommission all nodes except the named ones, and wait until they are removed.
@@ -54,6 +62,9 @@ struct NodeListArgs {
 struct NodeLeaveArgs {
     /// The node's name, number or UUID [default: the node at --addr].
     node: Option<String>,
+    /// Keep a node that is leaving. This works until it has handed over its last replica.
+    #[arg(long, conflicts_with = "require_replicas")]
+    cancel: bool,
     /// Fail if too few nodes would remain for a topic's replication factor, instead of warning.
     #[arg(long)]
     require_replicas: bool,
@@ -120,12 +131,20 @@ pub fn run(args: NodeArgs) -> Result<(), Failure> {
             return common.output_format.print(&status.nodes, |nodes| nodes_table(nodes));
         }
         NodeCommand::Keep(keep) => return keep.run(),
-        NodeCommand::Leave(NodeLeaveArgs { node, require_replicas, yes, mut common }) => {
+        NodeCommand::Maintenance(maintenance) => return maintenance.run(),
+        NodeCommand::Leave(NodeLeaveArgs { node, cancel, require_replicas, yes, mut common }) => {
             if node.is_none() {
                 // Use only the first address. Otherwise another node could receive the request and leave instead.
                 common.cluster.keep_first();
             }
             let node = node.unwrap_or_default();
+            if cancel {
+                let request = CancelLeaveRequest { node };
+                let done = common.request_blocking(async |admin| {
+                    admin.placement().cancel_leave(request).await
+                })?;
+                return common.output_format.print(&done, as_text);
+            }
             if require_replicas {
                 let request = ClusterStatusRequest {};
                 let status = common.request_blocking(async |admin| {
@@ -201,15 +220,28 @@ impl NodeKeepArgs {
         }
         for NodeStatus { id, name, .. } in &surplus {
             eprintln!("waiting until {} has left", one_line(&NodeId(*id).named(name)));
-            while !status.nodes.iter().any(|node| node.id == *id && node.state == "removed") {
-                std::thread::sleep(WATCH_INTERVAL);
-                status = common.request_blocking(async |admin| {
-                    admin.cluster_status(ClusterStatusRequest {}).await
-                })?;
-            }
+            status = wait_for_removal(common, *id)?;
         }
         common.output_format.print(&status.nodes, |nodes| nodes_table(nodes))
     }
+}
+
+/// Polls until a leaving node is removed, and returns the cluster's status then.
+fn wait_for_removal(common: &ClusterCommonArgs, id: u32) -> Result<ClusterStatus, Failure> {
+    let mut polls_while_active = 0;
+    while polls_while_active < POLLS_WHILE_ACTIVE_MAX {
+        std::thread::sleep(WATCH_INTERVAL);
+        let status = common
+            .request_blocking(async |admin| admin.cluster_status(ClusterStatusRequest {}).await)?;
+        match status.nodes.iter().find(|node| node.id == id).map(|node| node.state.as_str()) {
+            Some("removed") => return Ok(status),
+            Some("active") => polls_while_active += 1,
+            _ => polls_while_active = 0,
+        }
+    }
+    Err(Failure::new(FailureClass::Temporary, "the node is not leaving")
+        .cause("its leave was cancelled, or the responding node is far behind")
+        .advice("repeat the command to make it leave"))
 }
 
 /// Returns the members to remove, which are those not listed in `names`.

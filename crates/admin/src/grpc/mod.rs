@@ -48,6 +48,7 @@ impl AdminServices for GrpcServices {
             RestoresService { admin: self.admin.clone(), groups: Arc::clone(&self.groups) };
         let mut services = vec![
             BoxedService::new(AdminServer::new(self.admin.clone().with_drain(drain))),
+            BoxedService::new(PlacementServer::new(self.admin.clone())),
             BoxedService::new(RestoresServer::new(restores)),
             BoxedService::new(RecoveriesServer::new(RecoveriesService(self.admin.clone()))),
             BoxedService::new(SchemasServer::new(SchemasService::of(&self.admin))),

@@ -200,7 +200,11 @@ pub(crate) fn nodes_table(nodes: &[NodeStatus]) -> String {
         rows.push(vec![
             node.name.clone(),
             node.id.to_string(),
-            node.state.clone(),
+            if node.maintenance {
+                format!("{},maintenance", node.state)
+            } else {
+                node.state.clone()
+            },
             node.presence.clone(),
             node.rpc_addr.clone(),
             node.gossip_addr.clone(),

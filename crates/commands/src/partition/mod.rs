@@ -1,6 +1,7 @@
-//! `duramen partition check` and `repair`: find damaged files in the replicas of a running cluster, and replace them.
+//! `duramen partition`: moves the replicas of a running cluster, finds damaged ones, and replaces them.
 
 mod check;
+mod moves;
 mod repair;
 
 use crate::support::admin::{ClusterCommonArgs, admin_failure, with_admin_timeout};
@@ -29,12 +30,24 @@ enum PartitionCommand {
     Check(check::PartitionCheckArgs),
     /// Rebuild damaged replicas from the other replicas, and wait for the repair to finish.
     Repair(repair::PartitionRepairArgs),
+    /// Start moving a partition to the given nodes, and pin it there until it is released.
+    Move(moves::PartitionMoveArgs),
+    /// List the moving and pinned partitions, with the copied bytes and the remaining time.
+    Moves(ClusterCommonArgs),
+    /// Cancel a partition's move, and return it to its original nodes.
+    Cancel(moves::SinglePartitionArgs),
+    /// Remove a partition's pin, so that the cluster places it again.
+    Release(moves::SinglePartitionArgs),
 }
 
 pub fn run(args: PartitionArgs) -> Result<(), Failure> {
     match args.command {
         PartitionCommand::Check(args) => check::run(&args),
         PartitionCommand::Repair(args) => repair::run(&args),
+        PartitionCommand::Move(args) => moves::start(args),
+        PartitionCommand::Moves(common) => moves::list(&common),
+        PartitionCommand::Cancel(args) => moves::cancel(&args),
+        PartitionCommand::Release(args) => moves::release(&args),
     }
 }
 
@@ -91,7 +104,7 @@ fn to_failure(error: ClientError) -> Failure {
 }
 
 /// Returns whether a retry may succeed.
-fn is_retriable(failure: &Failure) -> bool {
+pub(crate) fn is_retriable(failure: &Failure) -> bool {
     matches!(failure.class, FailureClass::Temporary | FailureClass::Unavailable)
 }
 

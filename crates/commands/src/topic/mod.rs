@@ -131,7 +131,7 @@ fn settings_help() -> String {
     format!("Topic settings:\n  {}", cluster::all_topic_setting_names().join(", "))
 }
 
-fn parse_topic_partition(text: &str) -> Result<(String, u32), String> {
+pub(crate) fn parse_topic_partition(text: &str) -> Result<(String, u32), String> {
     let parts = text.rsplit_once('/').filter(|(topic, _)| !topic.is_empty());
     let place = parts.and_then(|(topic, number)| Some((topic.to_owned(), number.parse().ok()?)));
     place.ok_or_else(|| "expected TOPIC/NUMBER, for example orders/0".into())

@@ -299,7 +299,6 @@ impl ClusterView {
                 catalogue.node_argument(*node)
             )
         }));
-        status.notes.extend(self.recovery_note(&catalogue, &snapshot).map(String::from));
         status.notes.extend(blocked_placement_notes(&catalogue, snapshot));
         let all = self.control.catalogue_with_restoring();
         status
@@ -353,6 +352,7 @@ impl ClusterView {
             controller_voter: is_voter(catalogue, id),
             replicas: catalogue.hosted_by(id).count() as u32,
             leaders,
+            maintenance: self.leadership.conditions().of(id).is_in_maintenance,
             progress: if is_leaving { describe_handover(catalogue, id) } else { String::new() },
         }
     }

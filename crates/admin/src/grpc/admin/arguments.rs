@@ -6,9 +6,11 @@ use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::net::authenticator::CallerAuthorizer;
 use duramen_frontends::refusal::Refusal;
 use duramen_metadata::access::{ANYONE, Action, Denied, Evaluator, Named, Policy, PolicyError};
-use duramen_metadata::cluster::{Catalogue, INTERNAL, Topic, TopicSettings, is_hidden_setting};
+use duramen_metadata::cluster::{
+    Catalogue, INTERNAL, Placement, Topic, TopicSettings, is_hidden_setting,
+};
 use duramen_model::released_texts::NO_TOPIC;
-use duramen_model::{DetailedReason, TopicName};
+use duramen_model::{DetailedReason, GroupId, TopicName};
 use tonic::Request;
 use tonic::metadata::MetadataMap;
 
@@ -82,6 +84,19 @@ pub(super) fn find_topic<'c>(
         Refusal::not_found(format!("{NO_TOPIC} {name}: `duramen topic list` shows all"))
             .with_detailed_reason(DetailedReason::UnknownTopic)
     })
+}
+
+pub(super) fn find_partition<'c>(
+    catalogue: &'c Catalogue,
+    name: &TopicName,
+    partition: u32,
+) -> Result<(GroupId, &'c Placement), Refusal> {
+    let topic = find_topic(catalogue, name)?;
+    let Some(placement) = topic.partitions.get(partition as usize) else {
+        let message = format!("topic {name} has {} partitions", topic.partitions.len());
+        return Err(Refusal::not_found(message));
+    };
+    Ok((GroupId::partition_of(topic.id, partition), placement))
 }
 
 /// The client that sent a request, and the request metadata, which carries the deadline.

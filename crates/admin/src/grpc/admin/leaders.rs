@@ -1,7 +1,7 @@
 //! `TransferLeader`: moves the leadership of a partition, and responds once it has moved.
 
 use super::AdminService;
-use super::arguments::{AdminCaller, find_topic, topic_name};
+use super::arguments::{AdminCaller, find_partition, topic_name};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::grpc::deadline;
 use duramen_frontends::refusal::Refusal;
@@ -25,12 +25,7 @@ impl AdminService {
         let call_deadline = Instant::now() + deadline::at_most(self.wait_max, &caller.metadata);
         let name = topic_name(&request.topic)?;
         let catalogue = self.view.catalogue_with(&name).await.map_err(Refusal::from)?;
-        let topic = find_topic(&catalogue, &name)?;
-        let Some(placement) = topic.partitions.get(request.partition as usize) else {
-            let message = format!("topic {name} has {} partitions", topic.partitions.len());
-            return Err(Refusal::not_found(message));
-        };
-        let group = GroupId::partition_of(topic.id, request.partition);
+        let (group, placement) = find_partition(&catalogue, &name, request.partition)?;
         let to = if request.to.is_empty() {
             self.any_successor(&catalogue, group, placement)?
         } else {
@@ -45,6 +40,7 @@ impl AdminService {
                  choose another node, or run `duramen explain node` there"
             )));
         }
+        self.check_pin(&catalogue, group, to.node())?;
         // Make the target the preferred leader in the catalogue, or leadership would move back to the old one.
         self.change(caller, Command::PreferLeader { group: group.raw(), replica: to }).await?;
         // This request only speeds up the transfer. If it is rejected or lost, or this node has no replica, the leader
@@ -71,6 +67,20 @@ impl AdminService {
         Err(Refusal::effect_not_seen(format!(
             "{successor} does not lead {partition} after {wait:.0?}: it is behind, or no majority \
              can elect it. {outcome}; `duramen cluster health` names the cause"
+        )))
+    }
+
+    /// Rejects a transfer that the planner would undo, because the partition is pinned with another leader.
+    fn check_pin(&self, catalogue: &Catalogue, group: GroupId, to: NodeId) -> Result<(), Refusal> {
+        let overrides = self.view.leadership.conditions().overrides();
+        if overrides.pin(group).is_none_or(|pin| pin.target.first() == Some(&to)) {
+            return Ok(());
+        }
+        let partition = catalogue.name_of(group);
+        Err(Refusal::failed_precondition(format!(
+            "{partition} is pinned with another leader: name {} first in `duramen partition move \
+             {partition} --to NODES`, or run `duramen partition release {partition}`",
+            catalogue.node_argument(to)
         )))
     }
 

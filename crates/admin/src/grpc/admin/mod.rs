@@ -6,6 +6,7 @@ mod check;
 mod compaction;
 mod leaders;
 mod nodes;
+mod placement;
 mod quotas;
 mod recoveries;
 mod repair;

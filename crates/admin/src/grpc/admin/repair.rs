@@ -60,8 +60,8 @@ impl AdminService {
             }
             ReplicaRepairDecision::Dropped => return Ok(pb::RepairReplicaResponse {}),
             ReplicaRepairDecision::Wait => Refusal::failed_precondition(
-                "the other replicas have not caught up, or lack disk space; `duramen cluster health` \
-                 shows which; try again when they are in sync",
+                "the other replicas have not caught up, lack disk space or are in maintenance; `duramen \
+                 cluster health` shows which; try again when they are in sync",
             ),
             ReplicaRepairDecision::Refuse(reason) => Refusal::failed_precondition(reason),
         };
@@ -86,7 +86,10 @@ impl AdminService {
             let all = self.checks_of(&catalogue, group.raw()..=group.raw(), &|_| None).await?;
             let highest = all.iter().map(|check| check.high_watermark).max().unwrap_or(0);
             let snapshot = self.view.snapshot(&catalogue);
-            let can_store = |id: ReplicaId| snapshot.node(id.node()).condition.has_writable_disk();
+            let can_store = |id: ReplicaId| {
+                let node = snapshot.node(id.node());
+                node.condition.has_writable_disk() && !node.is_in_maintenance()
+            };
             let decided =
                 decision(&catalogue, &all, replica, *committed.get_or_insert(highest), &can_store);
             match decided {

@@ -425,7 +425,7 @@ fn a_status_lists_the_problems() {
     }
     let mixed = "the nodes run different versions: 1.0.0 (name-1, name-3, name-4), 2.0.0 (name-2)";
     let waiting = "the placement of log/0 is waiting: the nodes that could take another replica \
-                   are down; start them, or add a node";
+                   are down or in maintenance; bring them back, or add a node";
     assert_eq!(status.notes, [mixed, waiting]);
     assert!(!troubles.contains("versions"), "{troubles}");
     assert_eq!(status.nodes[2].state, "leaving");
