@@ -67,7 +67,7 @@ fn offsets(responses: &[pb::FetchResponse]) -> Vec<u64> {
 }
 
 /// The topic `log` has records at exactly these offsets, none at 0, and can be read up to `end`.
-fn assert_read_by_all(node: &TestNode, expected: &[u64], end: u64) {
+pub fn assert_read_by_all(node: &TestNode, expected: &[u64], end: u64) {
     assert_eq!(consumed(node, "-o start"), expected);
     assert_eq!(consumed(node, "-o -3"), expected[expected.len() - 3..]);
     assert_eq!(consumed(node, "-o -99"), expected);

@@ -1,6 +1,7 @@
 //! What is restored from a backup or a survivor has the old records at their offsets, and grows again.
 
 mod access;
+mod after_recovery;
 mod from_backup;
 mod from_kafka;
 mod from_survivor;

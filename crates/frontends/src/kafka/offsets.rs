@@ -79,7 +79,8 @@ pub async fn handle_list_offsets(
 /// Handles `OffsetForLeaderEpoch`, with which a consumer checks whether the log was truncated below its position.
 ///
 /// The response has the partition's current end offset, whichever epoch is requested. This is sufficient because
-/// consumers only see committed records, and those are never replaced.
+/// consumers only see committed records, and those are never replaced. A recovery can lose some, but it skips their
+/// offsets, so a consumer that has read them keeps its position.
 pub async fn handle_offset_for_leader_epoch(
     session: &mut KafkaSession,
     request: OffsetForLeaderEpochRequest,
