@@ -8,7 +8,6 @@ use duramen_api::schemas::{
     RegistryEdit, RegistryState, RegistryUnavailableError, SERVICE, SchemasApi, SchemasFuture,
 };
 use duramen_api::topics::TopicsApi;
-
 use duramen_model::{GroupId, SCHEMAS_SINCE, TERM_STEP, TopicId, TopicName};
 use duramen_services::host::{ServiceHandle, ServiceUnavailable};
 use duramen_services::schemas::{SchemaStoreRequest, SchemaStoreResponse, SchemaStoreService};

@@ -15,7 +15,9 @@ use crate::replicas::topics::NodeTopicService;
 use crate::transactions::coordinator::LocalTransactionCoordinators;
 use crate::tree::task::{self, TracedTaskStep};
 use duramen_api::control::{ControlApi, until_complete};
+use duramen_api::end_offsets::EndOffsetsApi;
 use duramen_api::groups::GroupsApi;
+use duramen_frontends::peers::connection_pool::PeerConnectionPool;
 use duramen_guards::Backoff;
 use duramen_metadata::cluster::Catalogue;
 use duramen_metadata::cluster::options::OptionChange;
@@ -46,6 +48,8 @@ pub(crate) struct RecoveryDeps {
     pub topics: NodeTopicService,
     pub groups: Arc<dyn GroupsApi>,
     pub transactions: LocalTransactionCoordinators,
+    pub end_offsets: Arc<dyn EndOffsetsApi>,
+    pub links: PeerConnectionPool,
     pub store: Option<Store>,
     pub logger: Logger,
 }

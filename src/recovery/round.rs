@@ -274,7 +274,7 @@ impl<'d> RecoveryRound<'d> {
         }
         let recovery = self.recoveries().count;
         if *settled_recovery != recovery {
-            services::finish(self.deps).await?;
+            services::finish(self.deps).await;
             *settled_recovery = recovery;
             coverage_point!("recovery.settled-before-finished");
         }

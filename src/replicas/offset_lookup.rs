@@ -137,7 +137,11 @@ impl PartitionOffsetLookup {
             time_of: offset.map(|offset| offset.0),
             topic_id: self.topic_id(&at.topic).map_or(0, |id| id.0),
         });
-        let request = pb::EndsRequest { cluster_id, partitions: partitions.collect() };
+        let request = pb::EndsRequest {
+            cluster_id,
+            partitions: partitions.collect(),
+            group_coordinator: None,
+        };
         let response = self.links.call_idempotent(
             address,
             CALL_TIMEOUT,

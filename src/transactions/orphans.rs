@@ -13,9 +13,11 @@ use duramen_api::transactions::{
     CoordinatorQueryScope, PendingOffsetsOwner, TransactionDescription, TransactionFilter,
     TransactionParticipant, TransactionPhase, TransactionsApi,
 };
+use duramen_metadata::cluster::options::OptionChange;
+use duramen_metadata::cluster::recovery::{BrokenTransaction, RecoveryStep};
 use duramen_metadata::cluster::{GROUPS_SERVICE, TRANSACTIONS_SERVICE};
 use duramen_metadata::coverage_point;
-use duramen_model::{GroupId, Offset, TERM_STEP};
+use duramen_model::{GroupId, Offset};
 use futures_util::future::join_all;
 use slog::warn;
 use std::collections::BTreeSet;
@@ -24,7 +26,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 /// The interval between searches. Coordinators are queried only about transactions that two searches in a row found.
-const SEARCH_INTERVAL: Duration = Duration::from_secs(2);
+const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of transactions that are looked up and aborted at a time.
 const LOOKUPS_MAX: usize = 100;
 
@@ -59,7 +61,7 @@ impl LocalTransactionCoordinators {
         let mut before = BTreeSet::new();
         loop {
             sleep(SEARCH_INTERVAL).await;
-            if !self.has_rebuilt_coordinator() {
+            if !self.has_recovered_coordinator() {
                 continue;
             }
             let now = self.orphan_candidates().await;
@@ -71,12 +73,17 @@ impl LocalTransactionCoordinators {
         }
     }
 
-    /// Returns whether a coordinator of transactions or groups has ever been recovered or restored.
-    fn has_rebuilt_coordinator(&self) -> bool {
-        let catalogue = self.0.topics.control().catalogue();
-        catalogue.topics.values().any(|topic| {
-            matches!(topic.internal(), Some(TRANSACTIONS_SERVICE | GROUPS_SERVICE))
-                && topic.partitions.iter().any(|placement| placement.term.0 >= TERM_STEP)
+    /// Returns whether a coordinator of transactions or groups has ever been recovered.
+    fn has_recovered_coordinator(&self) -> bool {
+        let control = self.0.topics.control();
+        let users = control.users();
+        let recovered = &users.recoveries().partitions;
+        if recovered.is_empty() {
+            return false;
+        }
+        control.catalogue().partitions().any(|(group, _, topic, _)| {
+            recovered.contains_key(&group.raw())
+                && matches!(topic.internal(), Some(TRANSACTIONS_SERVICE | GROUPS_SERVICE))
         })
     }
 
@@ -88,7 +95,7 @@ impl LocalTransactionCoordinators {
             let Some(replica) = led else { continue };
             for open in replica.handle.open_transactions() {
                 found.insert(OrphanCandidate::Records {
-                    group: local.group,
+                    group: local.plan.group,
                     producer_id: open.producer_id,
                     first_offset: open.first_offset,
                 });
@@ -119,6 +126,22 @@ impl LocalTransactionCoordinators {
     /// Makes one attempt. After a failure, the next search finds the orphan again.
     async fn abort_orphan(&self, orphan: &OrphanCandidate) {
         let Some((participant, marker)) = self.abort_marker(orphan).await else { return };
+        // The transaction may have committed elsewhere. Report it first, because the marker destroys the evidence.
+        let partition = match orphan {
+            OrphanCandidate::Records { group, .. } => {
+                self.0.topics.control().catalogue().name_of(*group)
+            }
+            OrphanCandidate::Offsets(_) => self.participant_name(&participant),
+        };
+        let broken = BrokenTransaction {
+            producer_id: marker.producer_id,
+            transactional_id: String::new(),
+            partition,
+        };
+        let report = OptionChange::Recovery(RecoveryStep::ReportTransactions(vec![broken]));
+        if self.0.topics.control().change_option(None, report).await.is_err() {
+            return;
+        }
         let step = TracedTaskStep::named("AbortOrphan");
         let errors = self.write_local_markers(marker, from_ref(&participant)).await;
         let is_stored = errors.iter().all(Option::is_none);

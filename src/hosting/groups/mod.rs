@@ -400,6 +400,24 @@ impl GroupsApi for LocalGroupCoordinators {
         })
     }
 
+    fn highest_offset(
+        &self,
+        coordinator: u32,
+        topic: TopicId,
+        at: TopicPartition,
+    ) -> GroupFuture<i64> {
+        let catalogue = self.0.topics.control().catalogue();
+        let host =
+            self.topic(&catalogue).and_then(|(_, own)| self.0.hosts.get(own.id, coordinator));
+        Box::pin(async move {
+            let host = host.ok_or(GroupError::NotCoordinator)?;
+            match host.request(GroupCoordinatorRequest::HighestOffset(topic, at)).await {
+                Ok(GroupCoordinatorResponse::HighestOffset(offset)) => Ok(offset),
+                _ => Err(GroupError::NotCoordinator),
+            }
+        })
+    }
+
     fn pending_offsets_hint(&self) -> GroupFuture<Vec<PendingOffsetsOwner>> {
         let hosts = self.0.hosts.all();
         Box::pin(async move {

@@ -188,6 +188,8 @@ impl NodeStartupDeps {
             topics: topics.clone(),
             groups: Arc::clone(&groups.groups),
             transactions: transactions.clone(),
+            end_offsets: Arc::clone(&groups.end_offsets),
+            links: self.links.clone(),
             store,
             logger: self.named_logger("node/recovery"),
         };

@@ -13,7 +13,7 @@ use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::*;
 use std::net::SocketAddr;
 
-const GROUP: &str = "billing";
+pub const GROUP: &str = "billing";
 
 /// A transactional producer. Its requests go to whichever connection the test gives.
 #[derive(Debug, Clone, Copy)]
@@ -29,12 +29,12 @@ fn outcome(code: i16) -> Result<(), Code> {
     Code::try_from_code(code).map_or(Ok(()), Err)
 }
 
-fn connect(address: SocketAddr) -> Client {
+pub fn connect(address: SocketAddr) -> Client {
     block_on(Client::connect(address))
 }
 
 /// A connection to the coordinator of a group (0) or of a transactional id (1), and that node's port.
-fn coordinator(any: SocketAddr, kind: i8, name: &'static str) -> Result<(Client, u16), Code> {
+pub fn coordinator(any: SocketAddr, kind: i8, name: &'static str) -> Result<(Client, u16), Code> {
     let request = FindCoordinatorRequest::default().with_key(name.into()).with_key_type(kind);
     let found = block_on(connect(any).ask(3, &request));
     outcome(found.error_code)?;
@@ -136,7 +136,7 @@ impl Producer {
 }
 
 /// The group's position, for a client that requires a stable one.
-fn position(client: &mut Client) -> Result<i64, Code> {
+pub fn position(client: &mut Client) -> Result<i64, Code> {
     let of = offset_fetch_request::OffsetFetchRequestTopic::default().with_name(topic("log"));
     let request =
         OffsetFetchRequest::default().with_group_id(group(GROUP)).with_require_stable(true);

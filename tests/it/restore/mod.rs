@@ -7,6 +7,7 @@ mod from_kafka;
 mod from_survivor;
 mod into_cluster;
 mod kafka_source;
+mod recovered_transactions;
 mod schemas;
 mod size_limit;
 

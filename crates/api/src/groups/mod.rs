@@ -130,6 +130,18 @@ pub trait GroupsApi: Send + Sync + fmt::Debug {
         Box::pin(std::future::ready(request.without_transactions()))
     }
 
+    /// Returns the highest offset that a group has reached in a partition of the topic with this id. It covers the groups
+    /// in partition `coordinator` of the internal topic, which this node must lead.
+    #[doc(hidden)]
+    fn highest_offset(
+        &self,
+        _coordinator: u32,
+        _topic: TopicId,
+        _at: TopicPartition,
+    ) -> GroupFuture<i64> {
+        Box::pin(std::future::ready(Err(GroupError::NotCoordinator)))
+    }
+
     /// Lists the transactions with pending offsets in the groups that this node coordinates. Like
     /// [`GroupsApi::list_loaded`], the result may be stale or incomplete.
     #[doc(hidden)]

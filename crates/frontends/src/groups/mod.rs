@@ -1,6 +1,7 @@
 //! Consumer group helpers shared by the gRPC and Kafka ports. They present a client's permissions to the group
 //! coordinator, which does the checks. Start reading at the `GroupClientPermissions` implementation for `CallerAuthorizer`.
 
+pub(crate) mod highest_offsets;
 pub(crate) mod shares;
 
 use crate::net::authenticator::CallerAuthorizer;

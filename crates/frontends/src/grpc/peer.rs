@@ -5,6 +5,7 @@
 
 use super::peer_processes::{PeerProcesses, ProcessAdmission, StreamRequest, process_id};
 use super::{ConnectedClient, GrpcResponseStream, GrpcResult};
+use crate::groups::highest_offsets::highest_offsets;
 use crate::net::authenticator::{CachedPermissions, CallerAuthorizer, RequiredAccess};
 use crate::net::drain::GracefulShutdownSignal;
 use crate::peers::renewal::ReconnectSignal;
@@ -592,6 +593,10 @@ impl Peer for DrainablePeerService {
         let args = request.into_inner();
         if args.cluster_id != self.service.local_identity()?.cluster_id {
             return Err(Status::permission_denied("this node belongs to another cluster"));
+        }
+        if let Some(coordinator) = args.group_coordinator {
+            let groups = self.service.deps.groups.as_deref();
+            return highest_offsets(groups, coordinator, args.partitions).await.map(Response::new);
         }
         let partitions = args.partitions.iter().map(|named| {
             let topic = TopicName::new(&named.topic);

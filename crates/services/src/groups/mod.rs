@@ -60,7 +60,7 @@ use duramen_api::groups::{
     ListedGroup, RestoredGroupOffsets, TopicPartition,
 };
 use duramen_api::transactions::{PendingOffsetsOwner, TxnOffsetsRequest};
-use duramen_model::Chance;
+use duramen_model::{Chance, TopicId};
 use duramen_observe::metrics::Counter;
 use group::ConsumerGroupWithOffsets;
 use std::collections::{BTreeMap, BTreeSet};
@@ -112,6 +112,8 @@ pub enum GroupCoordinatorRequest {
     List,
     /// Lists the transactions that have pending offsets in this partition of the internal topic.
     ListPending,
+    /// Finds the highest offset that any group has reached in a partition of the topic with this id.
+    HighestOffset(TopicId, TopicPartition),
     /// Starts a cleanup of all groups, which removes the committed offsets of deleted topics. Send it only after the
     /// controller has confirmed that this node's catalogue is current.
     CleanUp,
@@ -134,6 +136,8 @@ pub enum GroupCoordinatorResponse {
     Groups(Vec<(ListedGroup, GroupType)>),
     /// The response to [`GroupCoordinatorRequest::ListPending`].
     Pending(Vec<PendingOffsetsOwner>),
+    /// The response to [`GroupCoordinatorRequest::HighestOffset`].
+    HighestOffset(i64),
     /// The response to [`GroupCoordinatorRequest::CleanUp`]: the cleanup has begun.
     CleaningUp,
 }
@@ -266,6 +270,16 @@ impl GroupCoordinatorState {
     /// Returns whether there is no room for a group beside `existing` others of its kind.
     fn rejects_new_group(&self, existing: usize) -> bool {
         existing >= GROUPS_MAX || self.room.rejects_outside_reserve()
+    }
+
+    /// Returns the highest committed, pending or shared offset in a partition, or 0 if there is none.
+    fn highest_offset(&self, topic: TopicId, at: &TopicPartition) -> i64 {
+        let committed = self.groups.values().filter_map(|group| group.offsets.get(at));
+        committed
+            .chain(self.pending.offsets_in(at))
+            .filter(|entry| entry.topic.is_none_or(|own| own == topic))
+            .map(|entry| entry.committed.offset)
+            .fold(self.shares.delivered_end(topic, at.partition).cast_signed(), i64::max)
     }
 
     /// Schedules the group's next tick, or removes the group from memory if it has no state left.
@@ -495,6 +509,11 @@ impl ServiceStateMachine for GroupCoordinatorState {
             GroupCoordinatorRequest::ListPending => {
                 let owners = self.pending.owners();
                 step.output.responses.push((ticket, GroupCoordinatorResponse::Pending(owners)));
+            }
+            GroupCoordinatorRequest::HighestOffset(topic, at) => {
+                let response =
+                    GroupCoordinatorResponse::HighestOffset(self.highest_offset(topic, &at));
+                step.output.responses.push((ticket, response));
             }
             GroupCoordinatorRequest::CleanUp => {
                 self.are_topics_confirmed = true;

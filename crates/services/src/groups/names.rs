@@ -31,6 +31,7 @@ impl GroupCoordinatorRequest {
                 TxnOffsetsRequest::Pending => ("PendingPositions", group),
             },
             Self::Restore(group, _) => ("RestorePositions", group),
+            Self::HighestOffset(..) => ("HighestOffset", ""),
             Self::CleanUp => ("CleanUp", ""),
             Self::List | Self::ListPending => return None,
         })

@@ -119,6 +119,11 @@ impl PendingTransactionOffsets {
         open.flat_map(|(_, (_, all))| all.keys().cloned()).collect()
     }
 
+    /// Returns the pending offsets of all groups in one partition.
+    pub fn offsets_in(&self, at: &TopicPartition) -> Vec<&CommittedOffsetEntry> {
+        self.open.values().filter_map(|(_, offsets)| offsets.get(at)).collect()
+    }
+
     /// Returns the open transactions of all groups.
     pub fn owners(&self) -> Vec<PendingOffsetsOwner> {
         let owners =

@@ -335,6 +335,10 @@ pub struct EndsRequest {
     pub cluster_id: ::prost::alloc::string::String,
     #[prost(message, repeated, tag = "2")]
     pub partitions: ::prost::alloc::vec::Vec<PartitionName>,
+    /// If set, `ends` instead holds the highest offsets that groups have reached in the partitions. It covers the groups in
+    /// this partition of their internal topic, which the receiver must lead. Since cluster protocol 17.
+    #[prost(uint32, optional, tag = "3")]
+    pub group_coordinator: ::core::option::Option<u32>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PartitionName {

@@ -146,6 +146,12 @@ impl ShareGroupState {
 }
 
 impl ShareGroupTable {
+    /// Returns the offset after the last record of a partition that was delivered to any share group.
+    pub fn delivered_end(&self, topic: TopicId, partition: u32) -> u64 {
+        let states = self.groups.values().filter_map(|it| it.partitions.get(&(topic, partition)));
+        states.map(|state| state.next).max().unwrap_or(0)
+    }
+
     fn entry(&mut self, id: &str) -> &mut ShareGroupState {
         let new =
             |id: &Arc<str>| ShareGroupState { id: Arc::clone(id), ..ShareGroupState::default() };

@@ -1,0 +1,112 @@
+//! The services' share of a recovery. A recovered partition may have lost the end of its log, while transactions, groups
+//! and other partitions still reflect what was in it. Every step here can be repeated after a crash.
+
+mod transactions;
+
+pub(super) use transactions::finish;
+
+use super::rebuild::open_source;
+use super::{FrozenPartition, RecoveryDeps};
+use crate::log::LogError;
+use crate::log::batch::{self, BatchLimits};
+use crate::tree::task::blocking;
+use bytes::Bytes;
+use duramen_api::groups::TopicPartition;
+use duramen_metadata::cluster::{Catalogue, GROUPS_SERVICE, Topic};
+use duramen_model::{GroupId, Offset, Record, Timestamp, with_causes};
+use duramen_services::recovery::RecoveryCorrections;
+use std::collections::BTreeSet;
+
+/// The services' input to the rebuild of one partition.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Prepared {
+    /// The producers whose open transactions in the survivor are known to have committed.
+    pub committed_producers: BTreeSet<i64>,
+    /// The highest offset that any group has reached in the partition.
+    pub known_end: Offset,
+    /// The records to append after the surviving ones.
+    pub records: Vec<Record>,
+}
+
+/// Runs after all old replicas of a partition have stopped, and before it is rebuilt.
+pub(super) async fn prepare(
+    deps: &RecoveryDeps,
+    frozen: &FrozenPartition,
+) -> Result<Prepared, String> {
+    let Some(service) = &frozen.service else {
+        return Ok(Prepared {
+            committed_producers: transactions::settle(deps, frozen).await?,
+            known_end: highest_group_offset(deps, frozen).await?,
+            records: Vec::new(),
+        });
+    };
+    if service == GROUPS_SERVICE {
+        transactions::settle(deps, frozen).await?;
+    }
+    let corrections = RecoveryCorrections::new(service, frozen.term);
+    let frozen = frozen.clone();
+    let now = deps.context.clock.wall();
+    let records = blocking(move || correcting_records(corrections, &frozen, now)).await;
+    Ok(Prepared { records: records.map_err(|error| with_causes(&error))?, ..Prepared::default() })
+}
+
+/// Blocks on disk I/O.
+fn correcting_records(
+    mut corrections: RecoveryCorrections,
+    frozen: &FrozenPartition,
+    now: Timestamp,
+) -> Result<Vec<Record>, LogError> {
+    if corrections.needs_records()
+        && let Some(log) = open_source(frozen)?
+    {
+        let mut offset = log.offsets.start;
+        log.read_all(&mut |batches: &Bytes| {
+            for read in batch::records(batches.clone(), BatchLimits::STORED) {
+                let (at, record) =
+                    read.map_err(|source| LogError::Undecodable { offset, source })?;
+                offset = at.next();
+                corrections.scan(&record.key.unwrap_or_default(), record.value.as_deref());
+            }
+            Ok(())
+        })?;
+    }
+    Ok(corrections.finish(now))
+}
+
+fn groups_topic(catalogue: &Catalogue) -> Option<&Topic> {
+    catalogue.topics.values().find(|topic| topic.internal() == Some(GROUPS_SERVICE))
+}
+
+/// Queries all group coordinators. Without a survivor, they may have the only evidence of the partition's end.
+async fn highest_group_offset(
+    deps: &RecoveryDeps,
+    frozen: &FrozenPartition,
+) -> Result<Offset, String> {
+    let (Some(groups), Some((topic, _))) =
+        (groups_topic(&frozen.catalogue), frozen.group.partition())
+    else {
+        return Ok(Offset(0));
+    };
+    let mut highest: i64 = 0;
+    for coordinator in 0..groups.partitions.len() as u32 {
+        let group = GroupId::partition_of(groups.id, coordinator);
+        let at = TopicPartition { topic: frozen.topic.clone(), partition: frozen.partition };
+        let offset = match deps.topics.groups.view.leader(group).0 {
+            None => Err("it has no leader".to_owned()),
+            Some(leader) if deps.control.node() == Some(leader) => {
+                let offset = deps.groups.highest_offset(coordinator, topic, at).await;
+                offset.map_err(|error| error.to_string())
+            }
+            Some(leader) => {
+                let client = deps.topics.client_for_node(leader, &deps.links);
+                let offset = client.highest_group_offset(coordinator, topic, at).await;
+                offset.map_err(|error| error.to_string())
+            }
+        };
+        let offset = offset.map_err(|error| {
+            format!("cannot read the offsets in {}: {error}", frozen.catalogue.name_of(group))
+        })?;
+        highest = highest.max(offset);
+    }
+    Ok(Offset(highest.cast_unsigned()))
+}

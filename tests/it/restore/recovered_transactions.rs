@@ -1,0 +1,122 @@
+//! Transactions and committed offsets after a recovery in place.
+
+use crate::frontends::kafka::Client;
+use crate::frontends::kafka_transactions::{
+    GROUP, Producer, connect, coordinator, position, settled,
+};
+use duramen::testing::{Cluster, block_on, until_ok};
+use duramen::wire::pb::duramen::v1 as pb;
+use duramen_metadata::cluster::recovery::OFFSET_MARGIN;
+use duramen_sim::simulate;
+use kafka_protocol::error::ResponseError as Code;
+
+/// No transaction times out during a test.
+const TIMEOUT_MS: i32 = 3_600_000;
+
+/// Pins a partition to these nodes, and waits until they are its only replicas.
+fn pin(cluster: &Cluster, topic: &str, partition: u32, nodes: &[usize]) {
+    let to = nodes.iter().map(|number| format!("n{number}")).collect();
+    let request = pb::MovePartitionRequest { topic: topic.into(), partition, to };
+    until_ok("the move begins", || {
+        block_on(cluster.admin(1).placement().move_partition(request.clone()))
+    });
+    let group = cluster.group(topic, partition);
+    cluster.until("the partition has moved", |cluster| {
+        let catalogue = cluster.node(1).cluster().control.catalogue();
+        let placement = catalogue.placement(group).unwrap();
+        let voters = placement.voters().filter(|id| nodes.contains(&(id.node().0 as usize)));
+        voters.count() == nodes.len() && placement.replicas.len() == nodes.len()
+    });
+}
+
+fn recover(cluster: &Cluster, lost: &[&str]) -> pb::RecoveryReport {
+    let lost = lost.iter().map(ToString::to_string).collect();
+    let request = pb::RecoverRequest { lost, ..Default::default() };
+    until_ok("the recovery finishes", || {
+        match block_on(cluster.client(1).recover(request.clone())) {
+            Ok(report) if report.finished => Ok(report),
+            other => Err(format!("{other:?}")),
+        }
+    })
+}
+
+fn leader(cluster: &Cluster) -> Client {
+    connect(cluster.node(cluster.leader_of("log", 0)).kafka_addr())
+}
+
+/// Opens a transaction with one record in `log`, whose value is the transactional id.
+fn begin(cluster: &Cluster, id: &'static str) -> Producer {
+    let producer = Producer::start(cluster.node(1).kafka_addr(), id, TIMEOUT_MS);
+    until_ok("the record is stored", || producer.send(&mut leader(cluster), "log", 0, id));
+    producer
+}
+
+fn hold_offset(cluster: &Cluster, producer: Producer, offset: i64) {
+    let any = cluster.node(1).kafka_addr();
+    until_ok("the offset is pending", || {
+        producer.set_position(&mut coordinator(any, 0, GROUP)?.0, offset)
+    });
+}
+
+/// Repeats a commit until it has the expected outcome.
+fn commit(cluster: &Cluster, producer: Producer, expected: Result<(), Code>) {
+    let any = cluster.node(1).kafka_addr();
+    until_ok("the commit has its outcome", || {
+        let found = coordinator(any, 1, producer.name);
+        let outcome = found.and_then(|(mut client, _)| producer.end(&mut client, true)).map(drop);
+        if outcome == expected { Ok(()) } else { Err(format!("{outcome:?}")) }
+    });
+}
+
+fn committed(cluster: &Cluster) -> Vec<String> {
+    cluster.until_some("no transaction is open", |cluster| settled(cluster, "log"))
+}
+
+#[test]
+fn a_recovered_partition_keeps_a_decided_commit_and_aborts_an_open_transaction() {
+    simulate(|| {
+        let mut cluster = Cluster::start(3);
+        pin(&cluster, "log", 0, &[3, 2]);
+        let open = begin(&cluster, "open");
+        let decided = begin(&cluster, "decided");
+        hold_offset(&cluster, decided, 5_000);
+        cluster.until_healthy();
+        cluster.crash(3);
+        commit(&cluster, decided, Err(Code::ConcurrentTransactions));
+
+        let report = recover(&cluster, &["n3"]);
+        let named: Vec<_> = report.transactions.iter().map(|it| &*it.transactional_id).collect();
+        assert_eq!(named, ["decided"]);
+        assert_eq!(report.partitions[0].first_new_offset, Some(5_000 + OFFSET_MARGIN));
+        commit(&cluster, open, Err(Code::ProducerFenced));
+        commit(&cluster, decided, Ok(()));
+        assert_eq!(committed(&cluster), ["decided"]);
+    });
+}
+
+#[test]
+fn the_open_transaction_of_a_recovered_coordinator_is_reported_and_aborted() {
+    simulate(|| {
+        let mut cluster = Cluster::start(5);
+        pin(&cluster, "log", 0, &[1]);
+        let orphan = begin(&cluster, "a");
+        hold_offset(&cluster, orphan, 7);
+        pin(&cluster, "__transaction_state", crc32c::crc32c(b"a") % 8, &[3, 4, 5]);
+        cluster.until("all nodes vote in the controller", |cluster| {
+            cluster.node(1).cluster().control.catalogue().controller.voters.len() == 5
+        });
+        cluster.until_healthy();
+        cluster.crash(4);
+        cluster.crash(5);
+
+        let report = recover(&cluster, &["n4", "n5"]);
+        assert!(report.transactions.iter().any(|it| it.producer_id == orphan.id), "{report:?}");
+        let any = cluster.node(1).kafka_addr();
+        let offset =
+            until_ok("no offset is pending", || position(&mut coordinator(any, 0, GROUP)?.0));
+        assert_eq!(offset, -1);
+        commit(&cluster, orphan, Err(Code::InvalidProducerIdMapping));
+        commit(&cluster, begin(&cluster, "a"), Ok(()));
+        assert_eq!(committed(&cluster), ["a"]);
+    });
+}
