@@ -31,9 +31,11 @@ pub(super) struct AuditHashChainsByNode {
     chains_before_restore: Vec<(String, AuditLogHashChain)>,
     /// The names of the current cluster's nodes.
     names: NodeNamesById,
-    /// The cluster's restore count as of the batch that was read last. It is derived from the batch's Raft term rather
-    /// than from the audit lines, because a node that copies its lines cannot forge the term.
+    /// The number of restores before the line that was read last.
     restores: u64,
+    /// The highest Raft term so far, in units of `TERM_STEP`. New hash chains may begin only where it rises, because a
+    /// node that copies its lines cannot forge the term.
+    term_steps: u64,
     problems: Vec<(AuditEntrySourceNode, String)>,
     omitted_problems: u64,
     /// The offsets of the records at which `problems` were found.
@@ -128,7 +130,6 @@ impl AuditHashChainsByNode {
         for batch in batches(&chunk.batches) {
             let (header, batch) = batch.map_err(|error| damaged(error.to_string()))?;
             verify_crc(&batch).map_err(|error| damaged(error.to_string()))?;
-            self.enter_term(header.leader_epoch);
             for record in records(batch, BatchLimits::STORED) {
                 let (offset, record) = record.map_err(|error| damaged(error.to_string()))?;
                 let text = |bytes: Option<Payload>| {
@@ -137,6 +138,7 @@ impl AuditHashChainsByNode {
                 };
                 let node = text(record.key);
                 let line = text(record.value);
+                self.enter_term(header.leader_epoch, &node, &line);
                 if let Some(entry) = self.check_line(offset, &node, &line) {
                     each(AuditEntrySourceNode { label: node, restores: self.restores }, entry);
                 }
@@ -145,14 +147,29 @@ impl AuditHashChainsByNode {
         Ok(())
     }
 
-    /// Starts new hash chains if a batch's Raft term shows that the cluster was restored or recovered. The nodes of the
-    /// restored cluster reuse the node ids, but have new audit logs.
-    fn enter_term(&mut self, term: u32) {
-        let restores = u64::from(term) / TERM_STEP;
-        if restores > self.restores {
-            self.restores = restores;
+    /// Starts new hash chains if a line's Raft term shows that the cluster was restored. The nodes of a restored cluster
+    /// reuse the node ids, but have new audit logs. A recovery in place raises the term too, but the logs continue.
+    fn enter_term(&mut self, term: u32, node: &str, line: &str) {
+        let term_steps = u64::from(term) / TERM_STEP;
+        if term_steps <= self.term_steps {
+            return;
+        }
+        self.term_steps = term_steps;
+        if !self.continues_chain(node, line) {
+            self.restores += 1;
             self.chains_before_restore.extend(std::mem::take(&mut self.nodes));
         }
+    }
+
+    /// Returns whether a line comes after its node's known lines, or repeats one of them.
+    fn continues_chain(&self, node: &str, line: &str) -> bool {
+        let mut chain = None;
+        let (Some(known), Ok(entry)) = (self.nodes.get(node), verify_line(&mut chain, line)) else {
+            return false;
+        };
+        let hash = chain.map(|chain| chain.hash).unwrap_or_default();
+        entry.number > known.last()
+            || known.fingerprint_at(entry.number) == Some(hash_fingerprint(&hash))
     }
 
     /// Verifies one audit line against its node's hash chain, and returns the parsed entry. Returns `None` if the line
@@ -426,6 +443,22 @@ mod tests {
             ) && !cause.contains("; "),
             "{cause}"
         );
+    }
+
+    #[test]
+    fn a_recovery_in_place_continues_the_chains_and_a_restore_starts_new_ones() {
+        let old = lines(&mut AuditHashChain::default(), 6, "a");
+        let report = |after: &[String]| {
+            let mut copies = AuditHashChainsByNode::default();
+            take(&mut copies, &old[..3]);
+            copies.enter_term(TERM_STEP as u32, "n1", &after[0]);
+            take(&mut copies, after);
+            copies.report().map_err(|failure| failure.cause.unwrap())
+        };
+        assert!(report(&old[2..]).unwrap().starts_with("node 1: 6 lines"));
+        assert_eq!(report(&old[5..]).unwrap_err(), "node 1: lines 4 to 5 were not copied");
+        let restored = lines(&mut AuditHashChain::default(), 2, "b");
+        assert!(report(&restored).unwrap().starts_with("node 1 before a restore: 3 lines"));
     }
 
     #[test]
