@@ -49,6 +49,14 @@ access:
   # Lines for `duramen acl load`. Turns access control on, and needs TLS.
   policy: []
 
+# An OpenID Connect provider whose tokens the nodes accept. Needs an image newer than 0.4.0.
+# For clients without a certificate, also set access.policy, and settings.tls.client_certificates to "optional".
+oidc:
+  issuer: "" # its URL, as in https://login.example.net/realms/company; empty: none
+  # A config map whose entry `ca.crt` has the CAs for the provider's certificate. The image has none.
+  caConfigMap: ""
+  nameClaim: [] # the path of the claim that names the user, as in [preferred_username]; empty: sub
+
 # One service for each pod, for clients outside of Kubernetes. Needs TLS.
 external:
   enabled: false

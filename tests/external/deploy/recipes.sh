@@ -41,6 +41,13 @@ renders 'hook-weight: "1"' --is-upgrade || fail "a dead node could not leave bef
 for text in 'concurrencyPolicy: Forbid' '--keep=14$' 'absent(duramen_backup_age_seconds' 'DURAMEN_ALERTS_BACKUP_AGE_MAX.*26h' 'service=.*-nodes.*no_majority' 'DURAMEN_STORE_URL'; do
   renders "$text" -f tests/external/deploy/buckets.yaml || fail "with buckets, the chart lacks $text"
 done
+for text in 'OIDC_ISSUER, value: "https://a"' 'OIDC_NAME_CLAIM, value: "b,c"' 'name: oidc, configMap: {name: "ca"}'; do
+  renders "$text" --set 'oidc.issuer=https://a,oidc.caConfigMap=ca,oidc.nameClaim={b,c}' || fail "the chart lacks $text"
+done
+renders StatefulSet --set oidc=null || fail "a release of an older chart needs the value oidc"
+for wrong in oidc.issuer=https://a oidc.caConfigMap=ca oidc.issuer=http://a,oidc.caConfigMap=ca; do
+  ! helm template log $chart --set "$wrong" >/dev/null 2>&1 || fail "the chart accepts $wrong"
+done
 outside=(--set 'external.enabled=true,external.domain=log.example,tls.enabled=true')
 for wrong in external.kafkaPort={443,8400,65536} 'external.kafkaPort=9094,settings.kafka.listeners[0]=a=0.0.0.0:9095'; do
   ! helm template log $chart "${outside[@]}" --set "$wrong" >/dev/null 2>&1 || fail "the chart accepts $wrong"

@@ -3,6 +3,7 @@
 {{- $outside := include "duramen.outsidePort" . }}
 {{- $store := .Values.store | default dict }}
 {{- if not $store.url }}{{ include "duramen.noBucket" $store }}{{ end }}
+{{- $oidc := .Values.oidc | default dict }}
 {{- $ownKeyOnly := and .Values.tls.enabled .Values.tls.ownKeyOnly }}
 {{- $bootstrap := ne (toString .Values.bootstrap) "false" }}
 apiVersion: apps/v1
@@ -102,6 +103,16 @@ spec:
             - {name: DURAMEN_ACCESS_ENABLED, value: "true"}
             - {name: DURAMEN_ACCESS_ADMINS, value: admin}
             {{- end }}
+            {{- if $oidc.issuer }}
+            {{- if not $oidc.caConfigMap }}{{ fail "oidc.issuer needs oidc.caConfigMap: the image has no CAs" }}{{ end }}
+            - {name: DURAMEN_ACCESS_OIDC_ISSUER, value: {{ quote $oidc.issuer }}}
+            - {name: DURAMEN_ACCESS_OIDC_CA_FILE, value: /oidc/ca.crt}
+            {{- with $oidc.nameClaim }}
+            - {name: DURAMEN_ACCESS_OIDC_NAME_CLAIM, value: {{ join "," . | quote }}}
+            {{- end }}
+            {{- else if or $oidc.caConfigMap $oidc.nameClaim }}
+            {{- fail "oidc.caConfigMap and oidc.nameClaim need oidc.issuer" }}
+            {{- end }}
             {{- if $store.url }}
             - {name: DURAMEN_STORE_URL, value: {{ quote $store.url }}}
             - {name: DURAMEN_STORE_VIRTUAL_HOSTED, value: {{ $store.virtualHosted | default false | quote }}}
@@ -136,12 +147,18 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: config, mountPath: /config, readOnly: true}
+            {{- if $oidc.issuer }}
+            - {name: oidc, mountPath: /oidc, readOnly: true}
+            {{- end }}
             {{- with include "duramen.bucketMount" $store | trim }}{{ nindent 12 . }}{{ end }}
             {{- if .Values.tls.enabled }}
             - {name: {{ if $ownKeyOnly }}own-tls{{ else }}tls{{ end }}, mountPath: /tls, readOnly: true}
             {{- end }}
       volumes:
         - {name: config, configMap: {name: {{ $name }}}}
+        {{- if $oidc.issuer }}
+        - {name: oidc, configMap: {name: {{ quote $oidc.caConfigMap }}}}
+        {{- end }}
         {{- with include "duramen.bucketVolume" $store | trim }}{{ nindent 8 . }}{{ end }}
         {{- if $ownKeyOnly }}
         - {name: own-tls, emptyDir: {medium: Memory}}
