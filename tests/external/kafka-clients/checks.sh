@@ -69,6 +69,19 @@ check_groups() { # [SECONDS]
   python "$here/consumer_groups.py" "$duramen" "$installed/java" "$@"
 }
 
+# Java and librdkafka produce with tokens of a real Keycloak, which rotates its keys and then goes down.
+check_keycloak() {
+  local version=26.4.0
+  debian iproute2
+  python_tools
+  copy_jars "$here/java" "$installed/java"
+  if [ ! -d "$tools/keycloak-$version" ]; then
+    mvn -q -B dependency:unpack -Dartifact=org.keycloak:keycloak-quarkus-dist:$version:tar.gz \
+      -DoutputDirectory="$tools" -DmarkersDirectory="$tools/keycloak-$version"
+  fi
+  isolated python "$here/keycloak.py" "$duramen" "$installed" "$tools/keycloak-$version"
+}
+
 # How long records wait during a rolling restart, with three of Kafka's clients. Run it on a quiet machine.
 check_restarts() { # [WORD…]
   python_tools

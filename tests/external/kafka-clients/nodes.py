@@ -64,12 +64,12 @@ class Node:
         self.process.wait()
 
 
-def start_secured(duramen: str, directory: Path, stack: ExitStack) -> list[Node]:
-    """Three nodes with TLS and access control. The certificates are in `tls`."""
+def start_secured(duramen: str, directory: Path, stack: ExitStack, count: int = 3) -> list[Node]:
+    """Nodes with TLS and access control. The certificates are in `tls`."""
     tls = directory / "tls"
     subprocess.run([duramen, "tls", "init", f"--dir={tls}", "--node-name=n1"], capture_output=True, check=True)
     nodes: list[Node] = []
-    for number in (1, 2, 3):
+    for number in range(1, count + 1):
         if number > 1:
             subprocess.run([duramen, "tls", "node", f"n{number}", f"--dir={tls}"], capture_output=True, check=True)
         settings = directory / f"n{number}.toml"

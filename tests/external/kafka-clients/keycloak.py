@@ -1,0 +1,258 @@
+"""Four nodes with TLS and access control accept the tokens of a real Keycloak.
+
+Java and librdkafka produce while Keycloak rotates its keys twice, and no record may fail. Then Keycloak stops, and a
+restarted node must still accept a token.
+
+usage: keycloak.py DURAMEN CLIENTS-DIRECTORY KEYCLOAK-DIRECTORY
+"""
+
+import base64
+import json
+import os
+import signal
+import ssl
+import subprocess
+import sys
+import tempfile
+import time
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+from urllib.parse import urlencode
+from urllib.request import HTTPSHandler, ProxyHandler, Request, build_opener
+
+from confluent_kafka import KafkaError, Producer
+
+import java_tools
+from nodes import Node, free_port, start_secured, wait
+
+TOKEN_SECONDS = 15
+LEEWAY_SECONDS = 5
+SECRET = "only-for-this-test"
+TOKEN_PATH = "protocol/openid-connect/token"
+OAUTH = "org.apache.kafka.common.security.oauthbearer"
+
+
+def run(*command: str) -> str:
+    return subprocess.run(command, stdout=subprocess.PIPE, text=True, timeout=180, check=True).stdout
+
+
+class Keycloak:
+    """A server with a CA of its own. The client `shop` gets short-lived tokens, and `batch` long-lived ones."""
+
+    def __init__(self, duramen: str, home: Path, directory: Path) -> None:
+        tls = directory / "keycloak-tls"
+        run(duramen, "tls", "init", f"--dir={tls}", "--node-name=keycloak")
+        port = free_port()
+        self.ca = f"{tls}/ca.pem"
+        self.url = f"https://127.0.0.1:{port}"
+        self.issuer = f"{self.url}/realms/company"
+        self.opener = build_opener(ProxyHandler({}), HTTPSHandler(context=ssl.create_default_context(cafile=self.ca)))
+        command = ["sh", f"{home}/bin/kc.sh", "start-dev", "--db=dev-mem", "--http-host=127.0.0.1"]
+        command += [f"--http-port={free_port()}", f"--https-port={port}", "--log-level=warn"]
+        command += [f"--https-certificate-file={tls}/node.pem", f"--https-certificate-key-file={tls}/node-key.pem"]
+        environment = os.environ | {
+            "KC_BOOTSTRAP_ADMIN_USERNAME": "admin",
+            "KC_BOOTSTRAP_ADMIN_PASSWORD": SECRET,
+            "QUARKUS_ANALYTICS_DISABLED": "true",
+            "JAVA_OPTS_APPEND": "-XX:TieredStopAtLevel=1",
+        }
+        self.process = subprocess.Popen(command, env=environment, start_new_session=True)
+
+    def stop(self) -> None:
+        if self.process.poll() is None:
+            os.killpg(self.process.pid, signal.SIGKILL)
+            self.process.wait()
+
+    def send(self, request: Request) -> Any:
+        with self.opener.open(request, timeout=60) as response:
+            return json.loads(response.read() or "null")
+
+    def is_ready(self) -> bool:
+        assert self.process.poll() is None, "Keycloak has exited"
+        try:
+            return bool(self.send(Request(f"{self.url}/realms/master")))
+        except OSError:
+            return False
+
+    def token(self, realm: str, **form: str) -> str:
+        request = Request(f"{self.url}/realms/{realm}/{TOKEN_PATH}", urlencode(form).encode())
+        return str(self.send(request)["access_token"])
+
+    def long_lived_token(self) -> str:
+        return self.token("company", grant_type="client_credentials", client_id="batch", client_secret=SECRET)
+
+    def administer(self, method: str, path: str, body: object = None) -> Any:
+        token = self.token("master", grant_type="password", client_id="admin-cli", username="admin", password=SECRET)
+        headers = {"authorization": f"Bearer {token}", "content-type": "application/json"}
+        data = None if body is None else json.dumps(body).encode()
+        return self.send(Request(f"{self.url}/admin/realms{path}", data, headers, method=method))
+
+    def create_realm(self) -> None:
+        audience = {
+            "name": "audience",
+            "protocol": "openid-connect",
+            "protocolMapper": "oidc-audience-mapper",
+            "config": {"included.custom.audience": "duramen", "access.token.claim": "true"},
+        }
+        common = {"secret": SECRET, "serviceAccountsEnabled": True, "protocolMappers": [audience]}
+        clients = [
+            common | {"clientId": name, "attributes": {"access.token.lifespan": str(seconds)}}
+            for name, seconds in (("shop", TOKEN_SECONDS), ("batch", 3600))
+        ]
+        self.administer("POST", "", {"realm": "company", "enabled": True, "clients": clients})
+
+    def signing_key(self) -> str:
+        header = self.long_lived_token().split(".")[0]
+        return str(json.loads(base64.urlsafe_b64decode(header + "=="))["kid"])
+
+    def add_key(self, priority: int) -> None:
+        key = {"name": f"key-{priority}", "providerId": "rsa-generated", "config": {"priority": [str(priority)]}}
+        self.administer("POST", "/company/components", key | {"providerType": "org.keycloak.keys.KeyProvider"})
+
+    def delete_key(self, kid: str) -> None:
+        keys = self.administer("GET", "/company/keys")["keys"]
+        component = next(key["providerId"] for key in keys if key["kid"] == kid)
+        self.administer("DELETE", f"/company/components/{component}")
+
+
+class LibrdkafkaProducer:
+    def __init__(self, brokers: str, directory: Path, keycloak: Keycloak) -> None:
+        self.acknowledged = 0
+        self.producer = Producer(
+            {
+                "bootstrap.servers": brokers,
+                "enable.idempotence": True,
+                "security.protocol": "SASL_SSL",
+                "ssl.ca.location": f"{directory}/tls/ca.pem",
+                "https.ca.location": keycloak.ca,
+                "sasl.mechanism": "OAUTHBEARER",
+                "sasl.oauthbearer.method": "oidc",
+                "sasl.oauthbearer.token.endpoint.url": f"{keycloak.issuer}/{TOKEN_PATH}",
+                "sasl.oauthbearer.client.id": "shop",
+                "sasl.oauthbearer.client.secret": SECRET,
+            }
+        )
+
+    def on_delivery(self, error: KafkaError | None, _: object) -> None:
+        assert error is None, f"librdkafka: {error}"
+        self.acknowledged += 1
+
+    def send(self) -> None:
+        self.producer.produce("librdkafka", b"record", on_delivery=self.on_delivery)
+        self.producer.poll(0)
+
+
+class JavaProducer:
+    def __init__(self, brokers: str, directory: Path, keycloak: Keycloak, installed: Path) -> None:
+        url = f"{keycloak.issuer}/{TOKEN_PATH}"
+        login = f'clientId="shop" clientSecret="{SECRET}"'
+        trust = f'ssl.truststore.type="PEM" ssl.truststore.location="{keycloak.ca}"'
+        properties = {
+            "security.protocol": "SASL_SSL",
+            "ssl.truststore.type": "PEM",
+            "ssl.truststore.location": f"{directory}/tls/ca.pem",
+            "sasl.mechanism": "OAUTHBEARER",
+            "sasl.oauthbearer.token.endpoint.url": url,
+            "sasl.login.callback.handler.class": f"{OAUTH}.OAuthBearerLoginCallbackHandler",
+            "sasl.jaas.config": f"{OAUTH}.OAuthBearerLoginModule required {login} {trust};",
+            # The client's default, which the tool would replace with 0.
+            "retries": "2147483647",
+        }
+        file = directory / "java.properties"
+        file.write_text("".join(f"{key}={value}\n" for key, value in properties.items()))
+        java, *arguments = f"{java_tools.command(installed)}VerifiableProducer".split()
+        command = [java, f"-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls={url}", *arguments]
+        command += [f"--bootstrap-server={brokers}", f"--command-config={file}", "--topic=java"]
+        command += ["--throughput=10", "--repeating-keys=16"]
+        self.output = directory / "java.out"
+        with self.output.open("w") as output:
+            self.process = subprocess.Popen(command, stdout=output)
+
+    @property
+    def acknowledged(self) -> int:
+        events = self.output.read_text()
+        assert "producer_send_error" not in events, events[-2000:]
+        return events.count("producer_send_success")
+
+
+def produce(java: JavaProducer, librdkafka: LibrdkafkaProducer, seconds: float) -> None:
+    """Produces for this long, and then until both clients have received further acknowledgements."""
+    end = time.monotonic() + seconds
+    while time.monotonic() < end:
+        librdkafka.send()
+        time.sleep(0.1)
+    goals = [java.acknowledged + 16, librdkafka.acknowledged + 16]
+
+    def both_advance() -> bool:
+        librdkafka.send()
+        return java.acknowledged >= goals[0] and librdkafka.acknowledged >= goals[1]
+
+    wait("acknowledgements for both clients", 90, both_advance)
+
+
+def check_rotations(keycloak: Keycloak, java: JavaProducer, librdkafka: LibrdkafkaProducer) -> None:
+    produce(java, librdkafka, 0)
+    for priority in (200, 300):
+        old_key = keycloak.signing_key()
+        keycloak.add_key(priority)
+        assert keycloak.signing_key() != old_key, "Keycloak has not rotated its key"
+        # After this time, every token with the old key has expired.
+        produce(java, librdkafka, TOKEN_SECONDS + LEEWAY_SECONDS + 1)
+        keycloak.delete_key(old_key)
+    java.process.terminate()
+    java.process.wait(60)
+    assert librdkafka.producer.flush(60) == 0, "librdkafka has unsent records"
+    print(f"two rotations: {java.acknowledged} records from Java, {librdkafka.acknowledged} from librdkafka")
+
+
+def check_outage(duramen: str, directory: Path, keycloak: Keycloak, node: Node) -> None:
+    client = [duramen, "topic", "list", f"--addr={node.addresses['rpc']}", f"--ca={directory}/tls/ca.pem"]
+    client += [f"--token={keycloak.long_lived_token()}"]
+    run(*client)
+    key = keycloak.signing_key()
+    wait("the saved key", 30, lambda: key in (directory / node.name / "oidc-keys.json").read_text())
+    keycloak.stop()
+    node.kill()
+    node.start()
+
+    def is_accepted() -> bool:
+        result = subprocess.run(client, capture_output=True, text=True, timeout=60, check=False)
+        assert result.returncode != os.EX_NOPERM, result.stderr
+        return result.returncode == 0
+
+    wait("the restarted node accepts the token", 60, is_accepted)
+    print("a node that restarts while Keycloak is down accepts its token")
+
+
+def main(duramen: str, installed: str, keycloak_home: str) -> None:
+    with ExitStack() as stack:
+        directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        keycloak = Keycloak(duramen, Path(keycloak_home), directory)
+        stack.callback(keycloak.stop)
+        wait("Keycloak's start", 600, keycloak.is_ready)
+        keycloak.create_realm()
+
+        os.environ["DURAMEN_ACCESS_OIDC_ISSUER"] = keycloak.issuer
+        os.environ["DURAMEN_ACCESS_OIDC_CA_FILE"] = keycloak.ca
+        os.environ["DURAMEN_ACCESS_OIDC_NAME_CLAIM"] = "preferred_username"
+        os.environ["DURAMEN_ACCESS_TOKEN_LEEWAY"] = f"{LEEWAY_SECONDS}s"
+        nodes = start_secured(duramen, directory, stack, count=4)
+        as_root = [f"--addr={nodes[0].addresses['rpc']}", f"--tls-dir={directory}/tls"]
+        run(duramen, "cluster", "health", "--nodes=4", "--exit-when-healthy", *as_root)
+        run(duramen, "acl", "add", "oidc:service-account-shop", "*", "produce,describe", *as_root)
+        for topic in ("java", "librdkafka"):
+            run(duramen, "topic", "create", topic, "--partitions=4", *as_root)
+
+        brokers = ",".join(node.addresses["kafka"] for node in nodes)
+        java = JavaProducer(brokers, directory, keycloak, Path(installed))
+        stack.callback(java.process.kill)
+        check_rotations(keycloak, java, LibrdkafkaProducer(brokers, directory, keycloak))
+        for node in nodes:
+            rejections = [line for line in node.log.read_text().splitlines() if "a token is not accepted" in line]
+            assert not rejections, rejections
+        check_outage(duramen, directory, keycloak, nodes[-1])
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
