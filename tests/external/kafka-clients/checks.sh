@@ -82,6 +82,14 @@ check_keycloak() {
   isolated python "$here/keycloak.py" "$duramen" "$installed" "$tools/keycloak-$version"
 }
 
+# Java, librdkafka and franz-go clients that keep running while a majority is lost and recovered in place.
+check_recovery() { # [CLIENT…]
+  python_tools
+  copy_jars "$here/java" "$installed/java"
+  (cd "$here/go" && go build -o "$installed/go/" ./franz)
+  python "$here/recovery.py" "$duramen" "$installed" "$@"
+}
+
 # How long records wait during a rolling restart, with three of Kafka's clients. Run it on a quiet machine.
 check_restarts() { # [WORD…]
   python_tools

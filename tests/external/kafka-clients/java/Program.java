@@ -80,7 +80,7 @@ public class Program {
                     default -> throw new IllegalArgumentException(line);
                 }
                 System.out.println("ok");
-            } catch (KafkaException | ExecutionException error) {
+            } catch (KafkaException | IllegalStateException | ExecutionException error) {
                 System.out.println(error);
             }
         }

@@ -4,10 +4,12 @@ package main
 import (
 	"bufio"
 	"context"
+	"errors"
 	"fmt"
 	"log"
 	"os"
 	"os/signal"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -66,7 +68,7 @@ func produce(nodes []kgo.Opt, topic string) error {
 	return client.Flush(context.Background())
 }
 
-func consume(nodes []kgo.Opt, topic, group string) error {
+func consume(nodes []kgo.Opt, topic, group string, rejoins bool) error {
 	client, err := kgo.NewClient(append(nodes, kgo.ConsumeTopics(topic), kgo.ConsumerGroup(group))...)
 	if err != nil {
 		return err
@@ -79,7 +81,11 @@ func consume(nodes []kgo.Opt, topic, group string) error {
 		if until.Err() != nil {
 			return client.CommitUncommittedOffsets(context.Background())
 		}
-		if err := fetches.Err(); err != nil {
+		// The client reports a lost group session, and then rejoins by itself.
+		var lostSession *kgo.ErrGroupSession
+		if err := fetches.Err(); rejoins && errors.As(err, &lostSession) {
+			log.Print(err)
+		} else if err != nil {
 			return err
 		}
 		fetches.EachRecord(func(record *kgo.Record) { fmt.Println(string(record.Value)) })
@@ -160,7 +166,7 @@ func main() {
 	case "produce":
 		err = produce(nodes, topic)
 	case "consume":
-		err = consume(nodes, topic, os.Args[4])
+		err = consume(nodes, topic, os.Args[4], slices.Contains(os.Args[5:], "rejoin"))
 	case "read":
 		err = read(nodes, topic, os.Args[4], os.Args[5:])
 	case "transact":
