@@ -90,6 +90,13 @@ check_recovery() { # [CLIENT…]
   python "$here/recovery.py" "$duramen" "$installed" "$@"
 }
 
+# Kafka's reassignment tool generates, throttles, lists, cancels and verifies a move under load.
+check_reassign() {
+  python_tools
+  copy_jars "$here/java" "$installed/java"
+  python "$here/reassign.py" "$duramen" "$installed"
+}
+
 # How long records wait during a rolling restart, with three of Kafka's clients. Run it on a quiet machine.
 check_restarts() { # [WORD…]
   python_tools

@@ -36,7 +36,7 @@ fn elected(answer: &ElectLeadersResponse) -> i16 {
 }
 
 #[test]
-fn every_version_says_what_the_node_has_and_changes_by_hand_are_rejected() {
+fn every_version_says_what_the_node_has_and_invalid_changes_are_rejected() {
     let quota = |settings: &mut Settings| settings.quota.bytes_per_second = Some(ByteSize::mib(1));
     let node = TestNode::builder().settings(quota).start();
     node.until_settled();
@@ -65,8 +65,19 @@ fn every_version_says_what_the_node_has_and_changes_by_hand_are_rejected() {
         }
         for version in range(&told, ApiKey::AlterPartitionReassignments) {
             let answer = client.ask(version, &move_of("log")).await;
-            let message = answer.responses[0].partitions[0].error_message.as_ref().unwrap();
-            assert!(message.contains("duramen node leave"));
+            assert_eq!(answer.responses[0].partitions[0].error_code, 0);
+            for (name, brokers, expected) in [
+                ("none", Some(vec![BrokerId(1)]), Code::UnknownTopicOrPartition),
+                ("log", Some(vec![BrokerId(9)]), Code::InvalidReplicaAssignment),
+                ("log", Some(vec![BrokerId(1); 2]), Code::InvalidReplicaAssignment),
+                ("log", Some(Vec::new()), Code::InvalidReplicaAssignment),
+                ("log", None, Code::NoReassignmentInProgress),
+            ] {
+                let mut request = move_of(name);
+                request.topics[0].partitions[0].replicas = brokers;
+                let answer = client.ask(version, &request).await;
+                assert_eq!(answer.responses[0].partitions[0].error_code, expected.code());
+            }
         }
         let all = ListPartitionReassignmentsRequest::default().with_topics(None);
         let moves = client.ask(0, &all).await;

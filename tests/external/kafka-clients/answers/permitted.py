@@ -185,8 +185,7 @@ OPERATORS = [
         f"{BROKER}[sasl.enabled.mechanisms].(Value|Synonyms[0].Value)",
     ),
     *row(
-        "Reassigning partitions, updating features, altering broker settings",
-        ("AlterPartitionReassignments: *: *Partitions[*].ErrorCode", ANY, 44),
+        "Updating features, altering broker settings",
         ("UpdateFeatures: as it is: ErrorCode", 0, 95),
         (f"{ALTER}: a trial with a broker: *ErrorCode", 0, 42),
         (f"{BROKER}[*].ReadOnly", False, True),

@@ -16,8 +16,8 @@ use duramen_frontends::kafka::admin::{Code, KafkaError};
 use duramen_metadata::cluster::kafka_ranges::range_violation;
 use duramen_metadata::cluster::{
     CLEANUP, CLEANUP_KEEP, CLEANUP_NONE, CLEANUP_SINCE, MESSAGE_BYTES_MAX, RENAMED, RecordRules,
-    TopicSettings, UNLIMITED, check_settings, has_no_effect, is_topic_only, kafka_settings,
-    native_setting_name,
+    TopicSettings, UNLIMITED, check_settings, has_no_effect, is_storable, is_topic_only,
+    kafka_settings, native_setting_name,
 };
 use std::collections::BTreeMap;
 
@@ -222,6 +222,11 @@ impl TopicSettingsWithDefaults<'_> {
                 ConfigEdit::Subtract(less) if is_list => list(&now, less),
                 _ => return Err(invalid(format!("{name} is not a list: set its value"))),
             };
+            let value = if name.ends_with(".throttled.replicas") {
+                shortened_throttle(name, value)
+            } else {
+                value
+            };
             if name == CLEANUP_POLICY {
                 if !items(&value).all(|policy| [COMPACT, DELETE].contains(&policy)) {
                     return Err(invalid(format!("{name} must be {DELETE}, {COMPACT} or both")));
@@ -328,6 +333,15 @@ fn scalar(value: &str) -> String {
     let flag = ["true", "false"].into_iter().find(|flag| flag.eq_ignore_ascii_case(value));
     let number = value.parse::<i64>();
     number.map_or_else(|_| flag.unwrap_or(value).into(), |number| number.to_string())
+}
+
+/// Replaces a list of throttled replicas that is too long to store with `*`, which has the same effect here. Kafka's
+/// reassignment tool lists every moving replica, and gives up if that is rejected.
+fn shortened_throttle(name: &str, list: String) -> String {
+    let is_too_long = !list.is_empty()
+        && !is_storable(name, &list)
+        && items(&list).all(|item| is_storable(name, item));
+    if is_too_long { "*".into() } else { list }
 }
 
 fn items(list: &str) -> impl Iterator<Item = &str> {

@@ -347,3 +347,13 @@ fn before_the_upgrade_is_finished_a_change_reads_back_or_is_rejected() {
     topic.alter("retention.ms=1000", false).unwrap();
     assert!(topic.expires());
 }
+
+#[test]
+fn the_throttled_replicas_of_a_large_reassignment_are_accepted() {
+    let setting = "leader.replication.throttled.replicas";
+    let replicas: Vec<_> = (0..1_000).map(|partition| format!("{partition}:1")).collect();
+    let edit = format!("{setting}={}", replicas.join(","));
+    let topic = TopicConfigFixture::new(&edit);
+    assert_eq!(topic.catalogue.topics[&name()].settings.0[setting], "*");
+    assert!(TopicConfigFixture::create(CLEANUP_SINCE, &format!("{edit},x")).is_err());
+}
