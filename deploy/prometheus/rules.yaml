@@ -315,6 +315,15 @@ groups:
           summary: A node's clock is far from the cluster's time.
           description: At {{ or $labels.name $labels.instance }}.
           runbook: docs/runbooks.md#a-clock-is-wrong
+      - alert: DuramenLongMaintenance
+        expr: >-
+          count without (instance, pod) (duramen_alert_culprit{job!="", kind="long_maintenance"}
+          or ignoring (node, name, topic, group, queue) duramen_warnings{job!="", kind="long_maintenance"} > 0)
+        labels: {severity: warning}
+        annotations:
+          summary: A node has been in maintenance for more than four hours.
+          description: Node {{ $labels.name }}.
+          runbook: docs/runbooks.md#a-maintenance-was-forgotten
       - alert: DuramenSlowQueueShard
         expr: >-
           duramen_alert_culprit{job!="", kind="slow_queue_shard"}

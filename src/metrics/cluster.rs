@@ -25,6 +25,12 @@ pub(super) fn add_to_snapshot(snapshot: &mut Snapshot, view: &ClusterView) {
     for (id, node) in catalogue.nodes.iter().filter(|(_, node)| node.state != NodeState::Removed) {
         let is_reachable = u8::from(cluster.node(*id).is_reachable());
         snapshot.number(&of::NODE_REACHABLE, &[&id.label(), &node.name], is_reachable.into());
+        let is_in_maintenance = u8::from(cluster.node(*id).is_in_maintenance());
+        snapshot.number(
+            &of::NODE_MAINTENANCE,
+            &[&id.label(), &node.name],
+            is_in_maintenance.into(),
+        );
     }
     read_partitions(snapshot, view, &catalogue, &cluster);
 }
@@ -38,7 +44,10 @@ fn read_partitions(
     let goals = catalogue.replica_goals();
     let mut leaderless = PartitionCountsByTopic::default();
     let mut under_replicated = PartitionCountsByTopic::default();
+    let mut moving = 0_u32;
     for (group, name, topic, placement) in catalogue.partitions() {
+        moving +=
+            u32::from(cluster.overrides().pending_move(catalogue, group, placement).is_some());
         let (leader, _) = view.leader_with_majority(cluster, group, placement);
         if leader.is_none() {
             leaderless.add(name.as_str());
@@ -49,6 +58,7 @@ fn read_partitions(
             under_replicated.add(name.as_str());
         }
     }
+    snapshot.number(&of::MOVING_PARTITIONS, &[], moving.into());
     leaderless.read(snapshot, &of::LEADERLESS, &of::TOPIC_LEADERLESS);
     under_replicated.read(snapshot, &of::UNDER_REPLICATED, &of::TOPIC_UNDER_REPLICATED);
 }

@@ -4,6 +4,7 @@
 //! often, it also collects *symptoms*, the problems that `cluster health` and `explain node` report. It reads only
 //! state that partitions publish, so it keeps working while a shard thread or a disk hangs.
 
+mod maintenance;
 mod reactions;
 
 use super::explainer::NodeDiagnosticsCollector;
@@ -16,7 +17,7 @@ use duramen_observe::Wait;
 use duramen_observe::alerts::kinds::Kind;
 use duramen_observe::alerts::{
     AlertSymptomTracker, Alerts, AnnouncedNodeShutdowns, Cause, Condition, Finding,
-    ReplicaCounterSample, ReplicaMetricBaselines, ServiceAlert,
+    ReplicaCounterSample, ReplicaMetricBaselines, ServiceAlert, Symptom,
 };
 use duramen_ops::settings::AlertSettings;
 use duramen_supervision::Supervisor;
@@ -94,12 +95,20 @@ impl AlertEvaluator {
         loop {
             self.until_next_check().await;
             // With thousands of partitions, collecting the symptoms takes too long to run on the actors' thread.
-            let explainer = Arc::clone(&self.explainer);
+            let evaluator = self.clone();
             let now = self.clock.monotonic();
-            let mut found = task::blocking(move || explainer.symptoms()).await;
+            let mut found = task::blocking(move || evaluator.symptoms()).await;
             found.extend(self.metrics.queue.slow_shards.symptoms(now));
             symptoms.borrow_mut().observe(found, now);
         }
+    }
+
+    fn symptoms(&self) -> Vec<Symptom> {
+        let mut found = self.explainer.symptoms();
+        let catalogue = self.control.catalogue();
+        let snapshot = self.explainer.groups.view.snapshot(&catalogue);
+        maintenance::adjust_symptoms(&mut found, &catalogue, &snapshot, self.clock.wall());
+        found
     }
 
     async fn evaluate_alerts(&self, symptoms: &RefCell<AlertSymptomTracker>) {
@@ -169,10 +178,13 @@ impl AlertEvaluator {
         let mut before = std::mem::take(watches);
         let mut found = Vec::new();
         let now = self.clock.monotonic();
+        let overrides = self.explainer.groups.view.leadership.conditions().overrides();
         for (topic, number, local) in self.metrics.partitions.all() {
             let (Some(partition), me) = (local.started(), local.plan.replica_id) else { continue };
             let mut sample = sample(partition, me, now);
-            sample.followers.retain(|(node, _)| !stops.explains_lag(*node));
+            sample.followers.retain(|(node, _)| {
+                !stops.explains_lag(*node) && !overrides.maintenance().contains_key(node)
+            });
             // Start learning a partition's baseline only at its first use, so that an empty partition takes no memory
             // and its first load does not raise a flood alert.
             let is_used = sample.records + sample.errors + sample.restarts > 0;

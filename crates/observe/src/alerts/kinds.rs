@@ -118,6 +118,8 @@ kinds! {
     DEGRADED = "degraded", Warning, "a-part-is-out-of-service", 60;
     /// A node's clock is far from the cluster's time.
     WRONG_CLOCK = "wrong_clock", Warning, "a-clock-is-wrong", 20;
+    /// A node has been in maintenance for hours.
+    LONG_MAINTENANCE = "long_maintenance", Warning, "a-maintenance-was-forgotten", 10;
     /// A work queue shard responds so slowly that dequeue requests skip it.
     SLOW_QUEUE_SHARD = "slow_queue_shard", Warning, "a-queue-shard-is-slow", 60;
     /// Disk flushes or responses from replicas keep taking longer than 100 ms.

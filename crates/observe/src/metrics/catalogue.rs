@@ -326,6 +326,10 @@ catalogue! {
          holds the id, so `n2` means the node with id 2 even if that node is named n3.";
     NODE_REACHABLE = "duramen_node_reachable" Gauge "1" ["node", "name"]
         "1 if this node can reach the given cluster member, and 0 if it cannot.";
+    NODE_MAINTENANCE = "duramen_node_maintenance" Gauge "1" ["node", "name"]
+        "1 if the given cluster member is in maintenance, and 0 if it is not.";
+    MOVING_PARTITIONS = "duramen_cluster_moving_partitions" Gauge "{partition}" []
+        "Partitions in the cluster that are gaining or losing a replica, or waiting for a requested move.";
     LEADERLESS = "duramen_cluster_leaderless_partitions" Gauge "{partition}" []
         "Partitions in the cluster that have no leader, or whose leader cannot reach a majority of the replicas. Each \
          node reports its own view.";

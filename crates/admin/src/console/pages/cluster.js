@@ -1,13 +1,13 @@
-// The nodes, and which of them leads and follows each partition.
+// The nodes, which of them leads and follows each partition, and the replicas that are moving between them.
 
-/** @import {ClusterStatus, NodeStatus, PartitionPlacement, UsageResponse} from "duramen" */
+/** @import {ClusterStatus, NodeStatus, PartitionMove, PartitionPlacement, UsageResponse} from "duramen" */
 /** @import {Child} from "../dom.js" */
 /** @import {Page} from "../route.js" */
 
 import { call, optional } from "../api.js";
 import { bar } from "../charts.js";
 import { h } from "../dom.js";
-import { bytes, count, plural } from "../format.js";
+import { bytes, count, millis, plural } from "../format.js";
 import { isInternal, nodeName, nodesUp } from "../gather.js";
 import { allUsage } from "../members.js";
 import { param } from "../route.js";
@@ -37,10 +37,12 @@ function diskUse(usage) {
 }
 
 /** @type {(status: ClusterStatus, node: NodeStatus, usage?: UsageResponse) => Node} */
-function nodeCard(status, { id, presence, state, rpc_addr, version, leaders, replicas, labels, progress }, usage) {
+function nodeCard(status, node, usage) {
+  const { id, presence, state, maintenance, rpc_addr, version, leaders, replicas, labels, progress } = node;
   const marks = [
     presence,
     state !== "active" && state,
+    maintenance && "maintenance",
     id === status.controller_leader && "controller",
     id === status.node && "this node",
   ];
@@ -74,12 +76,37 @@ function role({ leader, replicas }, { id, presence }) {
   return replica.state === "member" ? muted("follower") : badge(replica.state);
 }
 
+/** @param {PartitionMove} move */
+function copied({ adding, copied_bytes, total_bytes }) {
+  if (adding.length === 0 || !total_bytes) return "–";
+  return bar(copied_bytes, total_bytes, (done) => `${bytes(done)} of ${bytes(total_bytes)}`);
+}
+
+/** @param {PartitionMove[]} moves */
+function movesCard(moves) {
+  const running = moves.filter(({ state }) => state !== "pinned");
+  const pinned = moves.filter(({ state }) => state === "pinned");
+  const { rows, pager } = paged([...running, ...pinned], ROWS, "moves");
+  const list = table("Moves", rows, {
+    Partition: ({ topic, partition }) => link(`${topic}/${partition}`, "topic", { topic }),
+    State: ({ state, blocked }) => badge(state, blocked ? "warn" : ""),
+    Nodes: ({ nodes }) => nodes.join(", "),
+    Adding: ({ adding }) => adding.join(", ") || "–",
+    Removing: ({ removing }) => removing.join(", ") || "–",
+    Copied: copied,
+    Remaining: ({ blocked, remaining_ms }) => blocked || millis(remaining_ms || undefined),
+  });
+  return card("Moves and pins", list, pager);
+}
+
 /** @type {Page} */
 export const cluster = () => async () => {
-  const [status, usage] = await Promise.all([
+  const [status, usage, listed] = await Promise.all([
     call("Admin/ClusterStatus"),
     optional(call("Log/Metadata").then(allUsage)),
+    optional(call("Placement/ListMoves")),
   ]);
+  const moves = listed?.moves ?? [];
   const nodes = status.nodes.filter(({ state }) => state !== "removed");
   return () => {
     const topics = status.topics.filter((topic) => passes(topic.name) && (param("internal") || !isInternal(topic)));
@@ -110,6 +137,7 @@ export const cluster = () => async () => {
         {},
         nodes.map((node) => nodeCard(status, node, usage?.responses.get(node.id))),
       ),
+      moves.length > 0 && movesCard(moves),
       h("div.row", {}, filterBox("Filter topics"), toggle("Internal", "internal")),
       card("", table("Replicas", rows, { Partition, ...Object.fromEntries(roles) }), pager),
     ];
