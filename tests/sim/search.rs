@@ -8,9 +8,12 @@ use crate::{counters, operator, workloads};
 use duramen_sim::SimulationRunResult;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 const TWICE_ONE_IN: u64 = 10;
+/// A search prints its progress after this many seeds.
+const PROGRESS_SEEDS: u64 = 10;
 /// A coverage point is rare while at most one in this many seeds has reached it.
 const RARE_ONE_IN: u64 = 10;
 
@@ -37,6 +40,7 @@ pub fn search(seeds: impl Iterator<Item = u64> + Send, options: &Options) -> Tot
     let start = Instant::now();
     let seeds = Mutex::new(seeds);
     let totals = Mutex::new(Totals::default());
+    let finished = AtomicU64::new(0);
     let stops_early = options.fail_fast || (options.bug.is_some() && options.regression.is_none());
     let next_seed = || {
         if stops_early && !totals.lock().unwrap().failed.is_empty() {
@@ -48,6 +52,11 @@ pub fn search(seeds: impl Iterator<Item = u64> + Send, options: &Options) -> Tot
         let options = Options { job: Some(job), ..options.clone() };
         while let Some(seed) = next_seed() {
             run_seed(seed, &options, &totals);
+            let done = finished.fetch_add(1, Ordering::Relaxed) + 1;
+            if done.is_multiple_of(PROGRESS_SEEDS) && options.regression.is_none() {
+                let failed = totals.lock().unwrap().failed.clone();
+                println!("{done} seeds after {:.0?}; failed so far: {failed:?}", start.elapsed());
+            }
         }
     });
     Totals { real_time: start.elapsed(), ..totals.into_inner().unwrap() }
@@ -61,7 +70,8 @@ fn run_seed(seed: u64, options: &Options, totals: &Mutex<Totals>) {
     let run = finish(launch(seed, options));
     totals.lock().unwrap().add(&run);
     if let Some(failure) = failure(&run) {
-        return report_failure(failure, options);
+        report_failure(failure, options);
+        return save_story(seed, options, &run);
     }
 
     let is_plain_search = options.bug.is_none() && options.regression.is_none();
@@ -80,6 +90,15 @@ fn run_seed(seed: u64, options: &Options, totals: &Mutex<Totals>) {
         if let Some(failure) = failure(&finish(launch(seed, &options))) {
             report_failure(failure, &options);
         }
+    }
+}
+
+/// Keeps the output of a failed run, so that reading it takes no second run.
+fn save_story(seed: u64, options: &Options, run: &SimulationRunResult) {
+    let name = options.regression.as_deref().unwrap_or("seed");
+    let path = format!("{}/sim-{name}-{seed}.log", env!("CARGO_TARGET_TMPDIR"));
+    if std::fs::write(&path, &run.output).is_ok() {
+        println!("  its story is in {path}");
     }
 }
 
