@@ -9,7 +9,8 @@ use std::rc::{Rc, Weak};
 /// The number of ticks, a second apart, in which a node may still report the effects of a fault that has ended.
 const GRACE_TICKS: u32 = 3;
 /// The grace period does not run while one of these delays the node's reports.
-const DELAYS: [Impairment; 3] = [Impairment::Paused, Impairment::ThreadHung, Impairment::DiskSlow];
+pub const DELAYS: [Impairment; 3] =
+    [Impairment::Paused, Impairment::ThreadHung, Impairment::DiskSlow];
 
 #[derive(Default)]
 pub struct Excuses(RefCell<Vec<Grant>>);

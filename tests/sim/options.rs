@@ -122,6 +122,11 @@ impl Options {
         Ok(options)
     }
 
+    /// Returns whether `--without` leaves this part in the plan.
+    pub fn keeps(&self, part: &str) -> bool {
+        !self.without.iter().any(|dropped| dropped == part)
+    }
+
     /// The options that, with a seed, decide what happens.
     pub fn of_plan(&self) -> Vec<String> {
         let without = (!self.without.is_empty()).then(|| self.without.join(","));

@@ -6,7 +6,7 @@ use crate::drills::Drill;
 use crate::faults::aimed::PointFault;
 use crate::faults::{self, Fault, FaultKind};
 use crate::layout::Layout;
-use crate::operator::OperatorPlan;
+use crate::operator::{MOVES, OperatorPlan};
 use crate::options::Options;
 use crate::slow_links::{SLOW_LINKS, SlowLinks};
 use crate::unequal_settings::{UNEQUAL_SETTINGS, UnequalSettings};
@@ -130,7 +130,7 @@ impl Plan {
             }
             _ => {}
         }
-        let is_kept = |part: &str| !options.without.iter().any(|dropped| dropped == part);
+        let is_kept = |part: &str| options.keeps(part);
         faults.retain(|fault| is_kept(&fault.number.to_string()));
         point_faults.retain(|aimed| is_kept(&aimed.fault.number.to_string()));
         if shape.nodes >= LARGE_NODES_MIN && is_kept(LAYOUT) {
@@ -145,6 +145,7 @@ impl Plan {
         shape.has_default_stale_after = chance_for(seed, "stale-after").below(4) == 0;
         let drill = options.drill.or_else(|| Drill::draw(&mut chance_for(seed, DRILL), &shape));
         let drill = drill.filter(|_| is_kept(DRILL));
+        let drill = drill.filter(|drill| *drill != Drill::Maintenance || is_kept(MOVES));
         lasting.take_if(|_| !is_kept(LASTING));
         let seeded = workloads.into_iter().map(|kind| (kind, chance.next_u64()));
         let workloads = seeded.filter(|(kind, _)| is_kept(kind.name)).collect();

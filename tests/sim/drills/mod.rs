@@ -7,6 +7,7 @@ mod shrinks;
 pub mod zones;
 
 use crate::cluster::Cluster;
+use crate::operator::maintenance;
 use crate::plan::Shape;
 use crate::scenario::{PATIENCE, within};
 use crate::story;
@@ -36,14 +37,17 @@ pub enum Drill {
     CrashAfterShrink,
     /// Bulk producers offer more than slow links can carry. [`crate::slow_links`] decides which seeds get it.
     FillLinks,
+    /// All nodes whose maintenance the cluster accepts lose power together.
+    Maintenance,
 }
 
 impl Drill {
-    pub const ALL: [Self; 4] = [
+    pub const ALL: [Self; 5] = [
         Self::LoseWhatHealthAllows,
         Self::ShrinkDamagedTopic,
         Self::CrashAfterShrink,
         Self::FillLinks,
+        Self::Maintenance,
     ];
     pub const NODES_MIN: usize = 3;
 
@@ -67,6 +71,7 @@ impl Drill {
                 }
                 Self::ShrinkDamagedTopic => shrinks::shrink_damaged_topic(cluster, chance).await,
                 Self::CrashAfterShrink => shrinks::crash_after_shrink(cluster, chance).await,
+                Self::Maintenance => maintenance::stop_all_that_may(cluster, chance).await,
                 Self::FillLinks => {
                     // A planned transfer may leave outcomes unknown, so only the scripts count them.
                     Box::pin(full_links::BulkLoad::draw(chance).run(cluster)).await;

@@ -22,6 +22,10 @@ pub struct CutGuard<'a> {
 }
 
 impl LinkCuts {
+    pub fn is_any_cut(&self) -> bool {
+        self.0.borrow().values().any(|count| *count > 0)
+    }
+
     pub fn cut(&self, links: Vec<Link>) -> CutGuard<'_> {
         for &link in &links {
             *self.0.borrow_mut().entry(link).or_default() += 1;

@@ -1,7 +1,7 @@
 //! The kinds of action, and how each is taken.
 
 use super::tracked_topic::{self, TrackedTopic};
-use super::{apply_change, certificates, eventually, nodes, unless_it_is_gone};
+use super::{apply_change, certificates, eventually, maintenance, moves, nodes, unless_it_is_gone};
 use crate::cluster::{ANSWER_MAX, Cluster};
 use crate::plan::{Shape, pick};
 use crate::workloads::Kind;
@@ -13,7 +13,7 @@ use futures_util::future::join_all;
 use tokio::time::timeout;
 
 /// The workloads' topics whose checks allow for new partitions.
-const GROWING_TOPICS: [&str; 6] =
+pub const GROWING_TOPICS: [&str; 6] =
     ["records", "tiered", "pipelined", "shared", "work", "job-results"];
 /// The topics with these prefixes must keep the shape that their owners gave them.
 const RESERVED_PREFIXES: [&str; 2] = ["probe", tracked_topic::PREFIX];
@@ -34,10 +34,13 @@ pub enum Action {
     TransferLeaders,
     ChangeReplication,
     AddAndRemoveNode,
+    MovePartitions,
+    CancelLeave,
+    Maintenance,
 }
 
 impl Action {
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 14] = [
         Self::ChangeSettings,
         Self::ChangeQuotas,
         Self::RenewCertificates,
@@ -49,6 +52,9 @@ impl Action {
         Self::TransferLeaders,
         Self::ChangeReplication,
         Self::AddAndRemoveNode,
+        Self::MovePartitions,
+        Self::CancelLeave,
+        Self::Maintenance,
     ];
 
     pub fn name(self) -> String {
@@ -65,6 +71,10 @@ impl Action {
         matches!(self, Self::ChangeSettings | Self::ChangeQuotas) || self.needs_tls()
     }
 
+    pub fn controls_placement(self) -> bool {
+        matches!(self, Self::MovePartitions | Self::CancelLeave | Self::Maintenance)
+    }
+
     fn needs_tls(self) -> bool {
         matches!(self, Self::RenewCertificates | Self::RevokeCertificate | Self::RotateCa)
     }
@@ -75,7 +85,8 @@ impl Action {
         match self {
             Self::TransferLeaders => shape.nodes > 1,
             Self::ChangeReplication => shape.nodes > 1 && may_move_replicas,
-            Self::AddAndRemoveNode => may_move_replicas,
+            Self::AddAndRemoveNode | Self::CancelLeave => may_move_replicas,
+            Self::MovePartitions | Self::Maintenance => shape.nodes >= 3 && may_move_replicas,
             _ => shape.is_secure || !self.needs_tls(),
         }
     }
@@ -92,6 +103,9 @@ impl Action {
             Self::RecreateTopic => topic.recreate(cluster, chance).await,
             Self::TransferLeaders => transfer_leaders(cluster, chance).await,
             Self::ChangeReplication => change_replication(cluster, topic, chance).await,
+            Self::MovePartitions => moves::move_partitions(cluster, &topic.name(), chance).await,
+            Self::CancelLeave => moves::cancel_leave(cluster, chance).await,
+            Self::Maintenance => maintenance::restart_one_node(cluster, chance).await,
             Self::AddAndRemoveNode => {
                 let _topology = cluster.topology.lock().await;
                 let node = nodes::join(cluster).await;

@@ -5,12 +5,15 @@
 
 mod actions;
 mod certificates;
+pub mod maintenance;
+pub mod moves;
 pub mod nodes;
 pub mod tracked_topic;
 
 pub use actions::Action;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, status};
+use crate::excuses::DELAYS;
 use crate::faults::Impairment;
 use crate::options::Options;
 use crate::plan::{Shape, chance_for, up_to};
@@ -21,10 +24,21 @@ use duramen::wire::client::{Admin, ClientError};
 use std::cell::Cell;
 use std::time::Duration;
 use tokio::time::sleep;
+use tonic::Code;
 use tracked_topic::TrackedTopic;
 
 /// What the actions count. A long search fails if one of these stays at zero.
-pub const COUNTERS: &[&str] = &[ACTIONS, UNNOTICED];
+pub const COUNTERS: &[&str] = &[
+    ACTIONS,
+    UNNOTICED,
+    moves::MOVED,
+    moves::CANCELLED_MOVES,
+    moves::CANCELLED_LEAVES,
+    maintenance::STOPPED,
+    maintenance::REFUSED,
+];
+/// The name by which `--without` drops all moves by hand, cancellations and maintenance.
+pub const MOVES: &str = "moves";
 
 const ACTIONS: &str = "actions of the operator";
 const UNNOTICED: &str = "actions that caused no error and no election";
@@ -36,6 +50,8 @@ const PAUSE_MAX: Duration = Duration::from_millis(1500);
 const SETTLING_TIME: Duration = Duration::from_secs(2);
 /// How long a seed without faults watches for the effects of its last action.
 const OBSERVATION_TIME: Duration = Duration::from_secs(1);
+/// A request that a fault has delayed takes effect within this time after the fault.
+const LATE_REQUEST_TIME: Duration = Duration::from_secs(2);
 const PRODUCE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The actions of one seed.
@@ -76,7 +92,8 @@ impl OperatorPlan {
         while actions.len() < count && !candidates.is_empty() {
             actions.push(candidates.swap_remove(chance.below(candidates.len() as u64) as usize));
         }
-        actions.retain(|action| !options.without.contains(&action.name()));
+        actions.retain(|action| options.keeps(&action.name()));
+        actions.retain(|action| options.keeps(MOVES) || !action.controls_placement());
         Self { is_fault_free, actions, seed }
     }
 
@@ -171,6 +188,51 @@ pub async fn apply_change<T>(
     };
     cluster.administer(what, counted).await;
     attempts.get() == 1
+}
+
+/// Repeats an administrative call until it succeeds, and returns when no earlier attempt can take effect any more.
+async fn apply_conclusively<T>(
+    cluster: &Cluster,
+    what: &str,
+    call: impl AsyncFn(Admin) -> Result<T, ClientError>,
+) -> T {
+    let response = Cell::new(None);
+    let keep_response = async |admin: Admin| call(admin).await.map(|it| response.set(Some(it)));
+    if !apply_change(cluster, what, keep_response).await {
+        let attempt = async || {
+            let node = cluster.any_node();
+            check_nothing_is_delayed(cluster, node).await?;
+            sleep(LATE_REQUEST_TIME).await;
+            check_nothing_is_delayed(cluster, node).await
+        };
+        cluster.retry("late requests have arrived", attempt).await;
+    }
+    response.take().unwrap()
+}
+
+async fn check_nothing_is_delayed(cluster: &Cluster, node: usize) -> Result<(), String> {
+    let now = duramen_sim::elapsed();
+    let is_delayed = DELAYS.into_iter().any(|delay| cluster.history.affected_any(delay, now..=now));
+    if is_delayed || cluster.cuts.is_any_cut() {
+        return Err("a fault lasts".into());
+    }
+    match status(node).await?.controller_leader {
+        0 => Err("the controller has no leader".into()),
+        _ => Ok(()),
+    }
+}
+
+/// Treats a rejection that is due to the cluster's state as a response.
+fn is_accepted<T>(result: Result<T, ClientError>) -> Result<bool, ClientError> {
+    match result {
+        Err(ClientError::Refused(refusal))
+            if matches!(refusal.code, Code::FailedPrecondition | Code::NotFound) =>
+        {
+            story::say(format!("the request is rejected: {}", refusal.message));
+            Ok(false)
+        }
+        result => result.map(|_| true),
+    }
 }
 
 /// Treats "not found" as success, because an earlier attempt may have removed the object without a response.

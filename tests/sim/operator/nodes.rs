@@ -15,6 +15,11 @@ pub async fn join(cluster: &Cluster) -> usize {
 /// Moves a running node's replicas away, and then destroys the node.
 pub async fn decommission(cluster: &Cluster, node: usize) {
     cluster.until_whole().await;
+    leave(cluster, node).await;
+}
+
+/// Like [`decommission`], for a node that may be leaving or have left already.
+pub async fn leave(cluster: &Cluster, node: usize) {
     story::say(format!("n{node} is asked to leave"));
     cluster.beginnings.send_replace(node);
     let request = pb::LeaveNodeRequest { node: format!("n{node}") };
