@@ -8,9 +8,10 @@
 use crate::{replica_state, story};
 use duramen_metadata::raft_events::{self, RaftEvent, ReplicaLogState};
 use duramen_model::{GroupId, NodeId, RaftIndex, ReplicaId, Term};
-use duramen_sim::{Machine, unobserved};
+use duramen_sim::{Machine, elapsed, unobserved};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
+use std::time::Duration;
 
 const SAME_ENTRIES: &str = "replicas commit the same entry at each index";
 const WRITTEN_ENTRIES: &str = "a replica commits only entries that it has written";
@@ -62,6 +63,38 @@ pub fn deposed_leaders() -> BTreeSet<(GroupId, Term)> {
     })
 }
 
+/// The committed entries that one replica has written.
+pub struct CommittedPrefix {
+    pub founder: ReplicaId,
+    /// The last of these entries.
+    pub index: RaftIndex,
+    /// When the group first committed a later entry.
+    pub next_commit_at: Option<Duration>,
+    /// Whether the replica has another entry at the index of a later committed one.
+    pub has_diverged: bool,
+}
+
+/// Returns `None` for a replica that has never started. The result holds only if no write has failed or was lost.
+pub fn committed_prefix(group: GroupId, replica: ReplicaId) -> Option<CommittedPrefix> {
+    unobserved(|| {
+        let groups = GROUPS.lock().unwrap();
+        let ((_, founder), history) = groups
+            .iter()
+            .find(|((id, _), history)| *id == group && history.replicas.contains_key(&replica))?;
+        let mut index = RaftIndex(0);
+        let mut has_diverged = false;
+        for (written, terms) in &history.replicas[&replica].written {
+            let Some(committed) = history.committed.get(written) else { continue };
+            has_diverged = terms.keys().next_back() != Some(&committed.term);
+            if !has_diverged {
+                index = *written;
+            }
+        }
+        let next_commit_at = history.commit_times.range(index.next()..).map(|(_, at)| *at).min();
+        Some(CommittedPrefix { founder: *founder, index, next_commit_at, has_diverged })
+    })
+}
+
 fn on_event(group: GroupId, replica: ReplicaId, log: ReplicaLogState<'_>, event: RaftEvent) {
     let node = Machine::current().number();
     if node >= FIRST_STANDALONE_MACHINE {
@@ -69,7 +102,12 @@ fn on_event(group: GroupId, replica: ReplicaId, log: ReplicaLogState<'_>, event:
     }
     // The kernel cannot switch threads in here, so no thread is killed while it holds the lock.
     let result = unobserved(|| {
-        GROUPS.lock().unwrap().entry((group, log.founder)).or_default().record(replica, log, event)
+        let mut groups = GROUPS.lock().unwrap();
+        let history = groups.entry((group, log.founder)).or_default();
+        if let RaftEvent::Committed { index } = event {
+            history.commit_times.entry(index).or_insert_with(elapsed);
+        }
+        history.record(replica, log, event)
     });
     if let Err(Violation { rule, detail }) = result {
         story::broken(rule, format_args!("n{node}, replica {replica} of {group}: {detail}"));
@@ -84,6 +122,8 @@ pub struct Violation {
 #[derive(Default)]
 struct GroupHistory {
     committed: BTreeMap<RaftIndex, CommittedEntry>,
+    /// When each commit index was first reported. Clients get their acknowledgements after that.
+    commit_times: BTreeMap<RaftIndex, Duration>,
     leaders: BTreeMap<Term, ReplicaId>,
     /// The terms whose leader has transferred leadership.
     handed_over: BTreeSet<Term>,

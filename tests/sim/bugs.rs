@@ -79,6 +79,7 @@ const TESTS: &[(InjectedBug, Test)] = &[
     (DropIntactReplicas, SwarmWith("--workload topics --alone --drill ShrinkDamagedTopic")),
     (ReportUnsavedMembers, SwarmWith("--workload topics --alone --drill CrashAfterShrink")),
     (ShareOneConnection, SwarmWith("--workload topics --alone --without lasting,drill")),
+    (ReuseLostOffsets, SwarmWith("--recovery")),
     (VotersIgnoreZones, SwarmWith("--workload topics --alone --nodes 4")),
     (
         LeadWithoutController,

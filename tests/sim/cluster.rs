@@ -7,6 +7,7 @@ use crate::faults::network::LinkCuts;
 use crate::layout::ZONE_LABEL;
 use crate::node::{self, Excuse, Port, Process};
 use crate::plan::{Shape, pick, up_to};
+use crate::recovery::Loss;
 use crate::rights::{APPLICATION_RULE, client_options, stale_after};
 use crate::story::{self, LogFilter, PendingOperation};
 use crate::workloads::{Restored, Step};
@@ -14,10 +15,11 @@ use duramen::ops::settings::Settings;
 use duramen::testing::Chance;
 use duramen::wire::client::{Admin, Client, ClientError, ClientOptions};
 use duramen::wire::pb::duramen::v1 as pb;
-use duramen_sim::Machine;
+use duramen_sim::{Machine, PowerCutDataLoss};
 use duramen_store::{Faults, Location, Store};
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::{Mutex, watch};
@@ -54,6 +56,8 @@ pub struct Cluster {
     pub tier: (Store, Faults),
     pub history: FaultHistory,
     pub cuts: LinkCuts,
+    /// Set only in the seeds that destroy majorities.
+    pub loss: OnceCell<Loss>,
     /// Held while nodes are added or removed, replicas move, or a replica is damaged, until the cluster is whole again.
     pub topology: Mutex<()>,
     /// The factor by which the clients' long pauses are stretched.
@@ -65,6 +69,8 @@ pub struct Cluster {
     filter: LogFilter,
     /// The nodes that the operator wants to run, by number from 1.
     members: RefCell<BTreeMap<usize, Member>>,
+    /// The settings of the nodes that are lost, but still have their disks.
+    lost: RefCell<BTreeMap<usize, Settings>>,
     added: Cell<usize>,
     turn: Cell<usize>,
     excuses: Excuses,
@@ -83,6 +89,8 @@ impl Cluster {
             tier: Store::in_memory(),
             history: FaultHistory::default(),
             cuts: LinkCuts::default(),
+            loss: OnceCell::new(),
+            lost: RefCell::default(),
             topology: Mutex::new(()),
             slowdown: Cell::new(1),
             is_load_suspended: watch::Sender::new(false),
@@ -179,6 +187,31 @@ impl Cluster {
         }
     }
 
+    /// Cuts a node's power, and no longer counts it as a member. It keeps its disk.
+    pub fn lose(&self, node: usize) {
+        story::say(format!("n{node} is lost"));
+        Machine::new(node).cut_power(PowerCutDataLoss::Torn);
+        let member = self.members.borrow_mut().remove(&node).unwrap();
+        self.lost.borrow_mut().insert(node, member.settings);
+    }
+
+    /// Starts a lost node, which nothing restarts if it fails.
+    pub fn start_lost(&self, node: usize) -> Process {
+        story::say(format!("the lost n{node} starts"));
+        let settings = self.lost.borrow()[&node].clone();
+        Process::start(node, settings, self.filter, Excuse::Outage)
+    }
+
+    /// Like [`Loss::may_undo`], and `false` unless the seed has destroyed a majority.
+    pub fn may_have_lost(
+        &self,
+        service: &str,
+        partition: usize,
+        request: &Range<Duration>,
+    ) -> bool {
+        self.loss.get().is_some_and(|loss| loss.may_undo(service, partition, request))
+    }
+
     /// Kills a node, and keeps it down until each such call has had its [`Cluster::release`].
     pub fn hold(&self, node: usize) {
         Machine::new(node).kill();
@@ -254,15 +287,21 @@ impl Cluster {
     }
 
     /// Repeats an attempt until it succeeds. If it never does, its last error is part of the story.
-    pub async fn retry<T>(
+    pub async fn retry<T>(&self, what: &str, attempt: impl AsyncFnMut() -> Result<T, String>) -> T {
+        self.retry_with_timeout(what, ANSWER_MAX * 2, attempt).await
+    }
+
+    /// Like [`Cluster::retry`], with another time limit for each attempt.
+    pub async fn retry_with_timeout<T>(
         &self,
         what: &str,
+        limit: Duration,
         mut attempt: impl AsyncFnMut() -> Result<T, String>,
     ) -> T {
         let waiting = PendingOperation::new(what.into());
         let mut pause = RETRY_PAUSE_MIN;
         loop {
-            match timeout(ANSWER_MAX * 2, attempt()).await.unwrap_or(Err("no answer".into())) {
+            match timeout(limit, attempt()).await.unwrap_or(Err("no answer".into())) {
                 Ok(found) => return found,
                 Err(error) => waiting.note(error),
             }

@@ -2,7 +2,7 @@
 
 use crate::node::{self, Port};
 use crate::rights::client_options;
-use crate::{availability, connection, drills, faults, story};
+use crate::{availability, connection, drills, faults, recovery, story};
 
 /// Each with the beginning of a metric's line. They are read at the end, so they miss what a node did before a restart.
 const METRICS: [(&str, &str); 7] = [
@@ -25,7 +25,11 @@ const LINES: [(&str, &str); 4] = [
 
 pub fn names() -> impl Iterator<Item = &'static str> {
     let of_nodes = METRICS.into_iter().chain(LINES).map(|(name, _)| name);
-    of_nodes.chain(faults::COUNTERS).chain(availability::COUNTERS).chain(drills::COUNTERS)
+    of_nodes
+        .chain(faults::COUNTERS)
+        .chain(availability::COUNTERS)
+        .chain(drills::COUNTERS)
+        .chain(recovery::COUNTERS)
 }
 
 pub fn count_line(message: &str) {

@@ -14,6 +14,7 @@ use tokio::sync::oneshot;
 pub const REACHED: &str = " reached point ";
 /// A random breakpoint watches one in this many points, so that frequent points do not crowd out the rare ones.
 const WATCHED_ONE_IN: u64 = 12;
+const WATCHED_STEPS_ONE_IN: u64 = 3;
 
 /// Selects the coverage point at which a node stops.
 #[derive(Debug, Clone)]
@@ -22,6 +23,8 @@ pub enum PointSelector {
     AnyOf(&'static [&'static str]),
     /// One of a few points, which this seed chooses.
     Random(u64),
+    /// One of a few steps of a recovery in place, which this seed chooses.
+    RecoveryStep(u64),
 }
 
 struct Breakpoint {
@@ -92,14 +95,17 @@ fn on_point(point: &'static str) {
 }
 
 fn take_breakpoint(point: &str, hits: u64) -> Option<Breakpoint> {
+    let is_drawn = |seed: u64, one_in: u64| {
+        chance_for(seed, point).below(one_in) == 0 && chance_for(seed ^ hits, point).coin()
+    };
     let mut breakpoints = BREAKPOINTS.lock().unwrap();
     breakpoints.retain(|breakpoint| !breakpoint.stopped_at.is_closed());
     let index = breakpoints.iter().position(|breakpoint| match &breakpoint.selector {
         PointSelector::Named(name) => name == point,
         PointSelector::AnyOf(names) => names.contains(&point),
-        PointSelector::Random(seed) => {
-            chance_for(*seed, point).below(WATCHED_ONE_IN) == 0
-                && chance_for(seed ^ hits, point).coin()
+        PointSelector::Random(seed) => is_drawn(*seed, WATCHED_ONE_IN),
+        PointSelector::RecoveryStep(seed) => {
+            point.starts_with("recovery.") && is_drawn(*seed, WATCHED_STEPS_ONE_IN)
         }
     })?;
     Some(breakpoints.remove(index))

@@ -38,6 +38,14 @@ impl Layout {
         Self { zones: Some(zones), disks_mib: Some(disks_mib) }
     }
 
+    /// Assigns the machines to three zones in turn.
+    pub fn in_three_zones() -> Self {
+        Self {
+            zones: Some(std::array::from_fn(|index| ZONES[index % ZONES.len()])),
+            disks_mib: None,
+        }
+    }
+
     pub fn has_shared_zones(&self) -> bool {
         self.zones.is_some()
     }

@@ -6,6 +6,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "the simulated kernel provides files and clocks")]
 #![allow(missing_docs)]
+#![recursion_limit = "256"] // for the layout of deeply nested futures
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 #[cfg(all(target_os = "linux", target_arch = "x86_64", target_env = "gnu"))]

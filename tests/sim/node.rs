@@ -88,6 +88,8 @@ pub struct State {
     pub excuse: Excuse,
     /// For a reason that is excused.
     pub needs_restart: bool,
+    /// The error with which the process has ended, if that was excused.
+    pub exit_reason: Option<String>,
 }
 
 impl Process {
@@ -142,7 +144,8 @@ impl Process {
         if self.state().excuse == Excuse::Nothing {
             return story::broken(rule, detail);
         }
-        story::say(detail);
+        story::say(&detail);
+        self.state().exit_reason = Some(detail);
         self.state().needs_restart = true;
     }
 }

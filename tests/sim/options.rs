@@ -24,6 +24,7 @@ Without options it runs the scripts of regressions/, and those of bugs.rs also w
   --faults LIST     draws only these kinds of fault: Kill,SlowDisk
   --lasting KIND    gives every seed this lasting fault, and a cluster that suits it: StalledDisk
   --drill KIND      ends every seed with this drill, on at least three nodes: CrashAfterShrink
+  --recovery        makes every seed destroy majorities, and recover them in place
   --actions LIST    draws only these actions of an operator
   --nodes N         gives every seed a cluster of this size
   --aim POINT       adds a crash, a network cut or a disk fault at this coverage point
@@ -32,7 +33,7 @@ Without options it runs the scripts of regressions/, and those of bugs.rs also w
   --bugs [LIST]     runs the test of each bug in bugs.rs, or of these, until it finds the bug (default: --seeds 1-200)
 with --seed:
   --shrink          drops faults and workloads while the same rule breaks
-  --without LIST    drops these, by number and name: 0,3,members,lasting,drill,layout,settings,links,knobs
+  --without LIST    drops these, by number and name: 0,3,members,lasting,drill,layout,settings,links,knobs,moves,recovery
   --log LEVEL       adds the nodes' lines of this level: info, debug
   --from SECONDS    ... only from this simulated time on
   --keep            keeps the machines' directories";
@@ -55,6 +56,8 @@ pub struct Options {
     pub faults: Vec<FaultKind>,
     pub lasting: Option<LastingFaultKind>,
     pub drill: Option<Drill>,
+    /// Every seed destroys majorities, and recovers them.
+    pub recovery: bool,
     /// The names of the actions that the operator draws from; if absent, each seed chooses some.
     pub actions: Option<String>,
     pub nodes: Option<usize>,
@@ -89,6 +92,7 @@ impl Options {
                 }
                 "--workload" => options.workload = Some(workload(value()?)?),
                 "--alone" => options.is_alone = true,
+                "--recovery" => options.recovery = true,
                 "--faults" => {
                     options.faults = value()?
                         .split(',')
@@ -119,7 +123,20 @@ impl Options {
         if options.is_alone && options.workload.is_none() {
             return Err("--alone needs --workload".into());
         }
+        if options.recovery && options.needs_ordinary_seed() {
+            return Err("--recovery has its own clients and faults, and needs three nodes".into());
+        }
         Ok(options)
+    }
+
+    /// Returns whether an option selects something that seeds with a recovery do not have.
+    pub fn needs_ordinary_seed(&self) -> bool {
+        self.workload.is_some()
+            || !self.faults.is_empty()
+            || self.lasting.is_some()
+            || self.drill.is_some()
+            || self.actions.is_some()
+            || self.nodes.is_some_and(|nodes| nodes < 3)
     }
 
     /// Returns whether `--without` leaves this part in the plan.
@@ -149,7 +166,8 @@ impl Options {
             ("--without", &without),
         ];
         let given = all.into_iter().filter_map(|(flag, value)| Some([flag.into(), value.clone()?]));
-        given.flatten().chain(self.is_alone.then(|| "--alone".to_owned())).collect()
+        let switches = [self.is_alone.then_some("--alone"), self.recovery.then_some("--recovery")];
+        given.flatten().chain(switches.into_iter().flatten().map(String::from)).collect()
     }
 
     /// The arguments of a seed's process. Their number does not depend on the logging, which would change the heap.

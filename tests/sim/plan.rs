@@ -8,6 +8,7 @@ use crate::faults::{self, Fault, FaultKind};
 use crate::layout::Layout;
 use crate::operator::{MOVES, OperatorPlan};
 use crate::options::Options;
+use crate::recovery::RecoveryPlan;
 use crate::slow_links::{SLOW_LINKS, SlowLinks};
 use crate::unequal_settings::{UNEQUAL_SETTINGS, UnequalSettings};
 use crate::workloads::{self, Kind};
@@ -68,6 +69,8 @@ pub struct Plan {
     pub slow_links: Option<SlowLinks>,
     /// Follows the checks of the workloads.
     pub drill: Option<Drill>,
+    /// Replaces the workloads, faults and actions.
+    pub recovery: Option<RecoveryPlan>,
 }
 
 pub fn pick<T: Copy>(chance: &mut Chance, choices: &[T]) -> T {
@@ -89,6 +92,9 @@ impl Plan {
     pub fn draw(seed: u64, options: &Options) -> Self {
         // The kernel draws from `seed` itself.
         let chance = &mut Chance::new(!seed);
+        if let Some(recovery) = RecoveryPlan::draw(seed, options) {
+            return Self::with_recovery(recovery, seed, chance, options);
+        }
         let (shape, mut workloads) = draw_workloads(chance, options);
         let changes_members = workloads::changes_members(&workloads);
         let mut shape = Shape { changes_members, ..shape };
@@ -161,6 +167,38 @@ impl Plan {
             wrong_clocks,
             slow_links: SlowLinks::draw(seed, shape.nodes).filter(|_| is_kept(SLOW_LINKS)),
             drill,
+            recovery: None,
+        }
+    }
+
+    /// The plan has no wrong clocks, which could become a majority.
+    fn with_recovery(
+        recovery: RecoveryPlan,
+        seed: u64,
+        chance: &mut Chance,
+        options: &Options,
+    ) -> Self {
+        let nodes = recovery.nodes;
+        let unequal_settings =
+            UnequalSettings::draw(seed, nodes).filter(|_| options.keeps(UNEQUAL_SETTINGS));
+        Self {
+            shape: Shape {
+                nodes,
+                layout: recovery.layout(),
+                unequal_settings,
+                has_store: true,
+                ..Shape::draw(chance)
+            },
+            timing: draw_timing(chance),
+            workloads: Vec::new(),
+            faults: Vec::new(),
+            point_faults: Vec::new(),
+            lasting: None,
+            operator: OperatorPlan::default(),
+            wrong_clocks: None,
+            slow_links: SlowLinks::draw(seed, nodes).filter(|_| options.keeps(SLOW_LINKS)),
+            drill: None,
+            recovery: Some(recovery),
         }
     }
 
@@ -179,11 +217,15 @@ impl Plan {
         parts.extend(self.point_faults.iter().map(|aimed| aimed.fault.number.to_string()));
         parts.extend(self.lasting.map(|_| LASTING.to_owned()));
         parts.extend(self.drill.map(|_| DRILL.to_owned()));
-        parts.extend(self.shape.layout.has_shared_zones().then(|| LAYOUT.to_owned()));
+        parts.extend(
+            (self.shape.layout.has_shared_zones() && self.recovery.is_none())
+                .then(|| LAYOUT.to_owned()),
+        );
         parts.extend(self.shape.unequal_settings.map(|_| UNEQUAL_SETTINGS.to_owned()));
         parts.extend(self.wrong_clocks.map(|_| CLOCKS.to_owned()));
         parts.extend(self.slow_links.map(|_| SLOW_LINKS.to_owned()));
         parts.extend(self.operator.parts());
+        parts.extend(self.recovery.iter().flat_map(RecoveryPlan::parts));
         parts.extend(self.workloads.iter().map(|(kind, _)| kind.name.to_owned()));
         parts.push(crate::knobs::ALL_KNOBS.to_owned());
         parts

@@ -45,6 +45,15 @@ pub fn expect_damage() {
     IS_FILE_DAMAGED.store(true, Ordering::Relaxed);
 }
 
+/// Returns the highest end offset that was published for the committed entries up to `index`.
+pub fn known_end(group: GroupId, founder: ReplicaId, index: RaftIndex) -> Offset {
+    let end = unobserved(|| {
+        let groups = GROUPS.lock().unwrap();
+        groups.get(&(group, founder))?.ends.range(..=index).next_back().map(|(_, end)| *end)
+    });
+    end.unwrap_or_default()
+}
+
 struct Inspector;
 
 impl ReplicaInspector for Inspector {

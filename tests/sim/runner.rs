@@ -4,7 +4,7 @@ use crate::options::Options;
 use crate::plan::Plan;
 use crate::search::{Totals, search, search_for};
 use crate::story::BROKEN;
-use crate::{agreement, bugs, coverage, workloads};
+use crate::{agreement, bugs, coverage, recovery, workloads};
 use duramen_sim::{SimulationLauncher, SimulationRunResult};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -19,6 +19,7 @@ pub fn run(options: &Options) -> ExitCode {
     }
     agreement::prove();
     workloads::prove();
+    recovery::prove();
     bugs::assert_all_have_tests();
     let has_passed = match (options.seed, options.seeds.clone(), options.minutes) {
         (Some(seed), ..) => tell(seed, options),

@@ -68,11 +68,15 @@ pub fn play(seed: u64, options: &Options) -> bool {
     !story::is_broken()
 }
 
-async fn run_regression(regression: &regressions::Regression, cluster: &Cluster, seed: u64) {
-    for _ in 0..regression.nodes {
+async fn start_nodes(cluster: &Cluster) {
+    for _ in 0..cluster.shape.nodes {
         cluster.add(|_| {});
     }
     within(PATIENCE, "a new cluster serves", cluster.until_whole()).await;
+}
+
+async fn run_regression(regression: &regressions::Regression, cluster: &Rc<Cluster>, seed: u64) {
+    start_nodes(cluster).await;
     within(SCRIPT_PATIENCE, "the script ends", (regression.script)(cluster, seed as u32)).await;
     within(PATIENCE, "a healed cluster becomes whole", cluster.until_whole()).await;
 }
@@ -82,6 +86,10 @@ async fn run(plan: &Plan, cluster: &Rc<Cluster>, mut chance: Chance) {
     story::say(format!("{names:?}, {:?}, {:?}", plan.shape, plan.timing));
     duramen_sim::set_timing(plan.timing);
     slow_links::set_bandwidth(plan.slow_links.map(|links| links.megabits));
+    if let Some(recovery) = &plan.recovery {
+        start_nodes(cluster).await;
+        return Box::pin(recovery.run(cluster)).await;
+    }
     let create = |(kind, seed): &(&crate::workloads::Kind, u64)| {
         (kind.create)(Rc::clone(cluster), Chance::new(*seed))
     };
@@ -190,7 +198,7 @@ async fn cut_off_one_node(plan: &Plan, cluster: &Cluster, progress: Step<'_>) {
     progress.await;
 }
 
-async fn check(cluster: &Cluster, workloads: &[Box<dyn Workload>]) {
+pub async fn check(cluster: &Cluster, workloads: &[Box<dyn Workload>]) {
     within(PATIENCE, "a healed cluster becomes whole", cluster.until_whole()).await;
     within(
         PATIENCE,

@@ -20,6 +20,7 @@ pub mod node;
 pub mod operator;
 pub mod options;
 pub mod plan;
+pub mod recovery;
 pub mod regressions;
 pub mod replica_state;
 pub mod rights;

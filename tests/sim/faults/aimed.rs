@@ -1,6 +1,6 @@
 //! Faults that wait until a node reaches a coverage point, and hit the node there or shortly afterwards.
 
-use super::draw::draw_duration;
+use super::draw::{draw_crash, draw_duration};
 use super::{Fault, FaultKind, Impairment};
 use crate::cluster::Cluster;
 use crate::coverage::{self, PointSelector};
@@ -66,6 +66,17 @@ impl PointFault {
             };
             Self { selector, fault }
         };
+        (FIRST_NUMBER..).zip(selectors).map(draw_one).collect()
+    }
+
+    /// Draws crashes at the steps of a recovery in place.
+    pub fn draw_for_recovery(seed: u64, options: &Options) -> Vec<Self> {
+        let chance = &mut chance_for(seed, "point faults");
+        let count = chance.below(3);
+        let mut selectors: Vec<_> =
+            (0..count).map(|_| PointSelector::RecoveryStep(chance.next_u64())).collect();
+        selectors.extend(options.aim.clone().map(PointSelector::Named));
+        let draw_one = |(number, selector)| Self { selector, fault: draw_crash(chance, number) };
         (FIRST_NUMBER..).zip(selectors).map(draw_one).collect()
     }
 

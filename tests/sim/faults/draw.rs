@@ -32,6 +32,8 @@ const FAVOURED: [FaultKind; 6] = [
 const STORE_FAULT_DELAY_MAX: Duration = Duration::from_secs(3);
 /// The time after which the load has usually closed a segment.
 const DECAY_DELAY: Duration = Duration::from_secs(7);
+/// About the duration of a recovery in place.
+const RECOVERY_TIME: Duration = Duration::from_secs(3);
 
 /// Draws faults of the `wanted` kinds. If there are none, it draws from about a third of all kinds, so that those happen
 /// often enough to overlap.
@@ -94,6 +96,24 @@ pub fn draw_decay(chance: &mut Chance, number: u64) -> Fault {
     let kind = FaultKind::Decay;
     let lasts = draw_duration(chance, kind);
     Fault { number, at: DECAY_DELAY, kind, aim: None, lasts, seed: chance.next_u64() }
+}
+
+/// Draws at most one short crash, for the time of a recovery in place.
+pub fn draw_crashes(chance: &mut Chance) -> Vec<Fault> {
+    let count = chance.below(2);
+    let draw_one = |number| Fault {
+        at: up_to(chance, RECOVERY_TIME),
+        aim: chance.coin().then(|| draw_aim(chance)),
+        ..draw_crash(chance, number)
+    };
+    (0..count).map(draw_one).collect()
+}
+
+/// Draws a short crash that hits at once.
+pub(super) fn draw_crash(chance: &mut Chance, number: u64) -> Fault {
+    let kind = pick(chance, &FaultKind::CRASHES);
+    let lasts = up_to(chance, ELECTION_TIMEOUT);
+    Fault { number, at: Duration::ZERO, kind, aim: None, lasts, seed: chance.next_u64() }
 }
 
 fn draw_aim(chance: &mut Chance) -> Aim {

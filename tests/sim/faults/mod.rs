@@ -7,7 +7,7 @@ mod draw;
 pub mod history;
 pub mod network;
 
-pub use draw::{draw, draw_decay, draw_store_fault};
+pub use draw::{draw, draw_crashes, draw_decay, draw_store_fault};
 pub use history::Impairment;
 pub use network::isolate;
 

@@ -20,14 +20,8 @@ const DOWNTIME_MAX: Duration = Duration::from_secs(2);
 pub async fn restart_one_node(cluster: &Cluster, chance: &mut Chance) {
     let _topology = cluster.topology.lock().await;
     let node = pick(chance, &cluster.nodes());
-    // Some workloads have topics with a single replica. Other faults make the cluster refuse for a while.
-    let begin = async |admin: Admin| set(admin, node, true, true).await;
-    within(
-        PATIENCE,
-        "a healthy cluster allows maintenance",
-        apply_conclusively(cluster, "maintenance begins", begin),
-    )
-    .await;
+    // Some workloads have topics with a single replica.
+    begin_forced(cluster, node).await;
     until_it_may_stop(cluster, node).await;
     cluster.hold(node);
     cluster.wake.send_replace(());
@@ -84,7 +78,18 @@ async fn until_it_may_stop(cluster: &Cluster, node: usize) {
     story::count(STOPPED, 1);
 }
 
-async fn end(cluster: &Cluster, node: usize) {
+/// Retries while faults make the cluster refuse.
+pub async fn begin_forced(cluster: &Cluster, node: usize) {
+    let begin = async |admin: Admin| set(admin, node, true, true).await;
+    within(
+        PATIENCE,
+        "a healthy cluster allows maintenance",
+        apply_conclusively(cluster, "maintenance begins", begin),
+    )
+    .await;
+}
+
+pub async fn end(cluster: &Cluster, node: usize) {
     let end = async |admin: Admin| set(admin, node, false, false).await;
     cluster.administer("maintenance ends", end).await;
 }

@@ -32,6 +32,7 @@ use duramen::wire::pb::duramen::v1 as pb;
 use duramen_sim::{Machine, PowerCutDataLoss, SimulatedDiskFault};
 use futures_util::future::join_all;
 use std::ops::RangeInclusive;
+use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tonic::Code;
@@ -42,7 +43,7 @@ pub struct Regression {
     pub nodes: usize,
     /// A script that aims at a sync or rename takes the seed as its number.
     pub seeds: RangeInclusive<u64>,
-    pub script: fn(&Cluster, u32) -> Step<'_>,
+    pub script: fn(&Rc<Cluster>, u32) -> Step<'_>,
 }
 
 impl Regression {

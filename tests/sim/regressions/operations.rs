@@ -7,6 +7,7 @@ use crate::node::{self, Excuse, Port};
 use crate::operator::nodes::decommission;
 use crate::operator::tracked_topic::TrackedTopic;
 use crate::operator::{Action, OperatorPlan};
+use crate::recovery::RecoveryPlan;
 use crate::rights::{self, STALE_AFTER, application_options, client_options};
 use crate::{connection, story};
 use duramen::supervision::Fault;
@@ -66,6 +67,16 @@ pub static ALL: &[Regression] = &[
         nodes: 4,
         seeds: 1..=1,
         script: |cluster, _| Box::pin(node_is_replaced_by_a_named_node(cluster)),
+    },
+    Regression {
+        name: "recovery-after-a-lost-tail",
+        nodes: 5,
+        seeds: 1..=1,
+        script: |cluster, seed| {
+            Box::pin(async move {
+                RecoveryPlan::with_lost_tail(cluster.shape.nodes, seed.into()).run(cluster).await
+            })
+        },
     },
 ];
 

@@ -2,23 +2,23 @@
 //! a row in [`ALL`].
 
 mod access;
-mod backups;
+pub mod backups;
 mod compaction;
 mod foreign_topic;
 mod groups;
-mod interleaving;
+pub mod interleaving;
 mod kafka;
 mod keys;
 mod members;
 mod pipelines;
-mod queue;
+pub mod queue;
 mod records;
 mod restores;
-mod schemas;
-mod shares;
-mod single_transaction;
+pub mod schemas;
+pub mod shares;
+pub mod single_transaction;
 mod topics;
-mod transactions;
+pub mod transactions;
 
 use crate::cluster::Cluster;
 use crate::plan::Shape;
@@ -84,12 +84,12 @@ pub type Step<'a> = LocalBoxFuture<'a, ()>;
 /// The outcome of a check. An error has the broken rule, and the details.
 pub type CheckResult = Result<(), (&'static str, String)>;
 
-fn ensure(holds: bool, rule: &'static str, detail: impl FnOnce() -> String) -> CheckResult {
+pub fn ensure(holds: bool, rule: &'static str, detail: impl FnOnce() -> String) -> CheckResult {
     if holds { Ok(()) } else { Err((rule, detail())) }
 }
 
 /// Fails the run if the check has failed.
-fn report(result: CheckResult) {
+pub fn report(result: CheckResult) {
     if let Err((rule, detail)) = result {
         crate::story::broken(rule, detail);
     }

@@ -11,11 +11,13 @@ use duramen::log::batch::BatchBuilder;
 use duramen::model::{Record, Timestamp};
 use duramen::testing::Chance;
 use duramen::wire::client::{ClientOptions, Target};
+use duramen_api::schemas::SERVICE;
 use duramen_sim::elapsed;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -47,7 +49,8 @@ const DELETE_ONE_IN: u64 = 5;
 struct Given {
     /// The name of its only type.
     name: String,
-    at: Duration,
+    /// From the first request to the response.
+    request: Range<Duration>,
     is_deleted: bool,
 }
 
@@ -93,7 +96,7 @@ impl Workload for Schemas {
             self.expect_all(&listed, restored.began, "a backup has the earlier schemas");
             for (id, name) in self.records(restored.node).await {
                 story::count(RESTORED, 1);
-                if listed.get(&id) != Some(&name) {
+                if !self.is_allowed(id, &name, listed.get(&id)) {
                     story::broken(
                         "a restored record has its schema",
                         format!("{name} with the id {id}"),
@@ -112,7 +115,7 @@ impl Workload for Schemas {
 }
 
 /// Sends a request as the administrator. Returns an error if the request should be retried.
-pub(super) async fn send(node: usize, request: &str, body: &str) -> Result<Value, String> {
+pub async fn send(node: usize, request: &str, body: &str) -> Result<Value, String> {
     let (status, body) = exchange(node, &client_options(), request, body).await?;
     parse(node, status, &body)
 }
@@ -175,8 +178,11 @@ impl Schemas {
             story::count(REGISTERED, 1);
             self.served_at.set(began);
             let is_deleted = chance.below(DELETE_ONE_IN) == 0;
-            let given = Given { name: name.clone(), at: elapsed(), is_deleted };
-            if let Some(other) = self.given.borrow_mut().insert(id, given) {
+            let given = Given { name: name.clone(), request: began..elapsed(), is_deleted };
+            let may_be_replaced = self.may_be_replaced(id);
+            if let Some(other) = self.given.borrow_mut().insert(id, given)
+                && !may_be_replaced
+            {
                 story::broken(
                     "an id means one schema",
                     format!("{id} is {} and {name}", other.name),
@@ -187,7 +193,7 @@ impl Schemas {
             }
             if let Ok(found) =
                 self.send_as_application(any(), &format!("GET /schemas/ids/{id}"), "").await
-                && name_in(&found).as_ref() != Some(&name)
+                && !self.is_allowed(id, &name, name_in(&found).as_ref())
             {
                 story::broken("no node denies an id", format!("{id} of {name}: {found}"));
             }
@@ -263,9 +269,30 @@ impl Schemas {
         }
     }
 
+    /// Returns whether only nodes that the seed has destroyed may have had the schema.
+    fn may_be_lost(&self, id: u64) -> bool {
+        let given = self.given.borrow();
+        given.get(&id).is_some_and(|it| self.cluster.may_have_lost(SERVICE, 0, &it.request))
+    }
+
+    /// A surviving deposed leader may have an uncommitted schema with a lost id, which a recovery must keep.
+    fn may_be_replaced(&self, id: u64) -> bool {
+        self.may_be_lost(id)
+            && self.cluster.loss.get().is_some_and(|loss| loss.has_diverged(SERVICE))
+    }
+
+    /// Returns whether the id that was given to `name` may now have the schema `found`.
+    fn is_allowed(&self, id: u64, name: &str, found: Option<&String>) -> bool {
+        match found {
+            Some(found) => found == name || self.may_be_replaced(id),
+            None => self.may_be_lost(id),
+        }
+    }
+
     fn expect_all(&self, listed: &BTreeMap<u64, String>, before: Duration, rule: &str) {
-        for (id, Given { name, at, is_deleted }) in &*self.given.borrow() {
-            if listed.get(id).map_or(*at < before && !is_deleted, |found| found != name) {
+        for (id, Given { name, request, is_deleted }) in &*self.given.borrow() {
+            let is_due = request.end < before && !is_deleted;
+            if (is_due || listed.contains_key(id)) && !self.is_allowed(*id, name, listed.get(id)) {
                 story::broken(rule, format!("{id} was {name}, and is {:?}", listed.get(id)));
             }
         }

@@ -55,6 +55,10 @@ impl SingleTransaction {
         Ok(Self { id, coordinator, producer, offset })
     }
 
+    pub fn producer_id(&self) -> i64 {
+        self.producer.producer_id.0
+    }
+
     pub async fn end(self, client: &mut Client, is_commit: bool) -> Answered {
         let request = EndTxnRequest::default()
             .with_transactional_id(self.id)

@@ -7,6 +7,8 @@
 mod recovery;
 mod store_checks;
 
+pub use store_checks::verify;
+
 use super::interleaving::{self, Driver, Model, TopicNames};
 use super::{Kind, Restored, Step, Workload};
 use crate::cluster::{Cluster, rpc_address};
@@ -25,6 +27,7 @@ use duramen::testing::Chance;
 use duramen_sim::{Machine, PowerCutDataLoss, elapsed};
 use duramen_store::Store;
 use std::cell::{Cell, RefCell};
+use std::ops::Range;
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
@@ -63,7 +66,7 @@ const BACKUP_TIME: Duration = Duration::from_millis(300);
 const FAILING_WRITE_MAX: u64 = 12;
 const FULL_ONE_IN: u64 = 8;
 /// The machines of the restored nodes.
-const MACHINES: std::ops::Range<usize> = 10..14;
+const MACHINES: Range<usize> = 10..14;
 const TOPICS: TopicNames = ["saved", "saved-tiered", "saved-table"];
 /// The names under which [`TOPICS`] are restored into a running cluster.
 const COPIES: TopicNames = ["copied", "copied-tiered", "copied-table"];
@@ -164,7 +167,8 @@ impl Workload for Backups {
             rights::leave_enforcement_to_catalogue();
             let kept = self.kept.borrow().clone();
             for (node, backup) in MACHINES.zip(&kept) {
-                self.restore(node, backup).await;
+                restore_as_node(&self.cluster, node, &backup.name, backup.began..backup.ended)
+                    .await;
             }
         })
     }
@@ -344,22 +348,22 @@ impl Backups {
             Err(error) => story::broken("a backup can be restored", error),
         }
     }
+}
 
-    async fn restore(&self, node: usize, source: &Backup) {
-        story::say(format!("{} is restored as n{node}", source.name));
-        let store = self.store().clone();
-        let manifest = backup::open(&store, Some(&source.name)).await.unwrap();
-        let runtime = tokio::runtime::Handle::current();
-        let build = move |path: &Path| restore((&store, &runtime), manifest, &[], path, &|_, _| {});
-        let lowered_positions = match start_restored(&self.cluster, node, build).await {
-            Ok(restored) => restored.lowered_positions,
-            Err(error) => return story::broken("a backup can be restored", error),
-        };
-        let restored =
-            Restored { node, began: source.began, ended: source.ended, lowered_positions };
-        self.cluster.restored.borrow_mut().push(restored);
-        story::count(RESTORED, 1);
-    }
+/// Starts a node from the backup that was taken during `taken`, and adds it to [`Cluster::restored`].
+pub async fn restore_as_node(cluster: &Cluster, node: usize, name: &str, taken: Range<Duration>) {
+    story::say(format!("{name} is restored as n{node}"));
+    let store = cluster.backups.0.clone();
+    let manifest = backup::open(&store, Some(name)).await.unwrap();
+    let runtime = tokio::runtime::Handle::current();
+    let build = move |path: &Path| restore((&store, &runtime), manifest, &[], path, &|_, _| {});
+    let lowered_positions = match start_restored(cluster, node, build).await {
+        Ok(restored) => restored.lowered_positions,
+        Err(error) => return story::broken("a backup can be restored", error),
+    };
+    let restored = Restored { node, began: taken.start, ended: taken.end, lowered_positions };
+    cluster.restored.borrow_mut().push(restored);
+    story::count(RESTORED, 1);
 }
 
 /// Builds a node's data directory, and starts the node after a power cut, which the new files must survive.

@@ -184,7 +184,9 @@ impl Driver {
             records.len(),
             log.end
         ));
-        let offset = sender.write(&mut self.client, index, log, &records, compression).await?;
+        let offset = sender
+            .write(&mut self.client, (log.topic, log.partition), &records, compression)
+            .await?;
         report(ensure(offset == log.end, "each batch and marker is stored once", || {
             format!("{} continues at {offset}, not {}", log.topic, log.end)
         }));
@@ -241,9 +243,12 @@ impl Driver {
         let records = self.draw_records(index);
         let client = &mut self.client;
         let log = &self.model.logs[index];
-        let written = zombie.write(client, index, log, &records, Compression::None).await;
+        let written =
+            zombie.write(client, (log.topic, log.partition), &records, Compression::None).await;
         expect_refusal(&zombie, "Produce", written);
-        let committed = zombie.commit_offset(client, &self.model.groups[0].name, log, 0).await;
+        let committed = zombie
+            .commit_offset(client, &self.model.groups[0].name, (log.topic, log.partition), 0)
+            .await;
         expect_refusal(&zombie, "TxnOffsetCommit", committed);
         let version = pick(&mut self.chance, &[OLD_END_VERSION, END_VERSION]);
         expect_refusal(&zombie, "EndTxn", zombie.end(client, version, self.chance.coin()).await);
@@ -278,7 +283,7 @@ impl Driver {
             _ => {
                 let producer = holder.unwrap_or(producer);
                 self.transactional[producer]
-                    .commit_offset(client, &group.name, log, offset)
+                    .commit_offset(client, &group.name, (log.topic, log.partition), offset)
                     .await?;
                 group.pending[index] = Some(PendingOffset { producer, offset });
             }

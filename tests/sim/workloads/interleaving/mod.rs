@@ -13,6 +13,7 @@ mod stores;
 
 pub use driver::Driver;
 pub use model::{Model, TopicNames};
+pub use producer::{END_VERSION, Producer};
 pub use reads::check_all;
 pub use stores::check_backup;
 

@@ -1,12 +1,12 @@
 //! The requests of a producer. It uses the protocol of KIP-890, in which a late request cannot affect a later
 //! transaction.
 
-use super::model::{LOGS, LogModel};
 use super::offsets::metadata_of;
 use crate::kafka::{Answered, Client, Target, group_id, topic_name};
 use duramen::log::batch::{BatchBuilder, Compression};
 use duramen::model::Record;
 use kafka_protocol::messages::*;
+use std::collections::BTreeMap;
 
 /// Longer than any run, so that only requests end transactions.
 const TIMEOUT_MS: i32 = 30 * 60 * 1000;
@@ -20,17 +20,23 @@ pub struct Producer {
     pub transactional_id: Option<String>,
     pub id: i64,
     pub epoch: i16,
-    sequences: [i32; LOGS],
+    /// The next sequence number, by topic and partition.
+    sequences: BTreeMap<(&'static str, usize), i32>,
 }
 
 impl Producer {
     pub fn idempotent(id: i64) -> Self {
-        Self { transactional_id: None, id, epoch: 0, sequences: [0; LOGS] }
+        Self { transactional_id: None, id, epoch: 0, sequences: BTreeMap::new() }
     }
 
     /// Creates a producer that has yet to call [`Self::init`].
     pub fn transactional(transactional_id: String) -> Self {
-        Self { transactional_id: Some(transactional_id), id: -1, epoch: -1, sequences: [0; LOGS] }
+        Self {
+            transactional_id: Some(transactional_id),
+            id: -1,
+            epoch: -1,
+            sequences: BTreeMap::new(),
+        }
     }
 
     fn name(&self) -> Option<TransactionalId> {
@@ -42,7 +48,7 @@ impl Producer {
     }
 
     fn in_epoch(&self, id: ProducerId, epoch: i16) -> Self {
-        Self { id: id.0, epoch, sequences: [0; LOGS], ..self.clone() }
+        Self { id: id.0, epoch, sequences: BTreeMap::new(), ..self.clone() }
     }
 
     /// Aborts the open transaction, if any. Returns the producer in its next epoch.
@@ -68,26 +74,25 @@ impl Producer {
         Ok(self.in_epoch(response.producer_id, response.producer_epoch))
     }
 
-    /// Writes one batch to the log with this index, and returns its offset.
+    /// Writes one batch, and returns its offset.
     pub async fn write(
         &mut self,
         client: &mut Client,
-        index: usize,
-        log: &LogModel,
+        partition: (&'static str, usize),
         records: &[Record],
         compression: Compression,
     ) -> Answered<i64> {
         let mut batch = BatchBuilder::new().with_compression(compression).with_producer(
             self.id,
             self.epoch,
-            self.sequences[index],
+            self.sequences.get(&partition).copied().unwrap_or(0),
         );
         if self.transactional_id.is_some() {
             batch = batch.transactional();
         }
         records.iter().for_each(|record| batch.push(record).unwrap());
-        let offset = client.produce(12, (log.topic, log.partition), batch, self.name()).await?;
-        self.sequences[index] += records.len() as i32;
+        let offset = client.produce(12, partition, batch, self.name()).await?;
+        *self.sequences.entry(partition).or_default() += records.len() as i32;
         Ok(offset)
     }
 
@@ -95,15 +100,15 @@ impl Producer {
         &self,
         client: &mut Client,
         group: &str,
-        log: &LogModel,
+        (topic, index): (&str, usize),
         offset: i64,
     ) -> Answered {
         let partition = txn_offset_commit_request::TxnOffsetCommitRequestPartition::default()
-            .with_partition_index(log.partition as i32)
+            .with_partition_index(index as i32)
             .with_committed_offset(offset)
             .with_committed_metadata(Some(metadata_of(group).into()));
         let topic = txn_offset_commit_request::TxnOffsetCommitRequestTopic::default()
-            .with_name(topic_name(log.topic))
+            .with_name(topic_name(topic))
             .with_partitions(vec![partition]);
         let request = TxnOffsetCommitRequest::default()
             .with_transactional_id(self.name().unwrap())

@@ -9,6 +9,8 @@ mod pool;
 mod results;
 mod state_machine;
 
+pub use client::QueueClient;
+
 use super::{Kind, Restored, Step, Workload, ensure, report};
 use crate::cluster::{Cluster, connect};
 use crate::plan::{chance_for, pick};
@@ -16,7 +18,7 @@ use crate::rights::client_options;
 use crate::scenario::within;
 use crate::state_machines::job_results::JobResultsRun;
 use crate::{read, state_machines, story};
-use client::{QueueClient, unless_refused};
+use client::unless_refused;
 use duramen::log::batch::{self, BatchLimits};
 use duramen::testing::Chance;
 use duramen::wire::client::{Client, ClientError, Consistency, FetchOptions, Queue, Target};

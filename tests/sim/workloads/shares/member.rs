@@ -43,6 +43,8 @@ pub struct Member {
     pub bytes_max: i32,
     /// How many deliveries of a record its failed and slow fetches may have used up.
     pub hidden_deliveries: u32,
+    /// Whether a recovery may roll the group back to an earlier epoch.
+    pub may_be_fenced: bool,
 }
 
 struct Session {
@@ -75,6 +77,7 @@ impl Member {
             session: None,
             bytes_max: 200,
             hidden_deliveries: 0,
+            may_be_fenced: false,
         }
     }
 
@@ -102,6 +105,7 @@ impl Member {
                     }
                 }
                 Err(Code::UnknownMemberId) => self.epoch = 0,
+                Err(Code::FencedMemberEpoch) if self.may_be_fenced => self.epoch = 0,
                 Err(code) => {
                     story::broken("no client is denied", format!("{}: {code}", self.id));
                     sleep(RETRY_PAUSE).await;

@@ -9,6 +9,7 @@ mod outage;
 mod worker;
 
 pub use history::prove;
+pub use member::{ACCEPT, Member, Subscription};
 
 use super::single_transaction::SingleTransaction;
 use super::{Kind, Restored, Step, Workload, report};
@@ -25,7 +26,7 @@ use duramen_sim::{Machine, elapsed};
 use futures_util::future::{join, join_all};
 use history::{History, Place};
 use kafka_protocol::messages::{IncrementalAlterConfigsRequest, incremental_alter_configs_request};
-use member::{ACCEPT, Member, Subscription};
+
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -108,7 +109,7 @@ async fn interrupt_fetches(client: &mut Client) {
 }
 
 /// Gives a group the common [`SETTINGS`], except for those in `overrides`.
-async fn configure(
+pub async fn configure(
     cluster: &Rc<Cluster>,
     subscription: Subscription,
     overrides: &[(&'static str, String)],

@@ -6,7 +6,7 @@ mod checks;
 mod history;
 mod processor;
 mod proof;
-mod reader;
+pub mod reader;
 mod refusals;
 mod scripts;
 mod worker;
