@@ -15,6 +15,7 @@ mod init;
 mod interrupted;
 mod leader_moves;
 mod minority;
+mod moves;
 mod names;
 mod orchestrated;
 mod order;

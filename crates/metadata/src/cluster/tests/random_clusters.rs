@@ -1,7 +1,8 @@
-//! Runs the planner on random clusters, with failures between its steps.
+//! Runs the planner on random clusters, with failures and operators' requests between its steps.
 
 use super::reporting_cluster::{Failure, MIB, ReportingCluster};
 use super::*;
+use crate::cluster::overrides::PlacementChange;
 use duramen_model::{Chance, Clock, SystemClock};
 
 fn pick<T: Clone>(chance: &mut Chance, items: impl IntoIterator<Item = T>) -> T {
@@ -45,6 +46,43 @@ fn cause_event(cluster: &mut ReportingCluster, chance: &mut Chance, zones: &str)
         9 if cluster.catalogue.nodes.len() < CLUSTER_NODES_MAX => join(cluster, chance, zones),
         10 => create_topic(cluster, chance),
         _ => {}
+    }
+}
+
+/// Makes an operator's request, which the catalogue may reject.
+fn override_planner(cluster: &mut ReportingCluster, chance: &mut Chance) {
+    let active: Vec<_> = cluster.catalogue.active_nodes().map(|(id, _)| id).collect();
+    let node = pick(chance, cluster.catalogue.nodes.keys().copied());
+    // Few partitions, so that requests interrupt each other.
+    let group = pick(chance, cluster.catalogue.partitions().take(5).map(|(it, ..)| it.raw()));
+    let change = match chance.below(12) {
+        0..=4 => {
+            let target = (0..=chance.below(4)).map(|_| pick(chance, active.clone())).collect();
+            PlacementChange::Move { group, target }
+        }
+        5 | 6 => PlacementChange::CancelMove { group },
+        7 => PlacementChange::Release { group },
+        8 => PlacementChange::CancelLeave { node },
+        9 => return cluster.start_maintenance(pick(chance, active)),
+        _ => PlacementChange::EndMaintenance { node },
+    };
+    cluster.request(change);
+}
+
+/// Ends all maintenance, asserts that each move reaches its target unless a disk is too small, and releases the pins.
+fn finish_overrides(cluster: &mut ReportingCluster) {
+    for node in cluster.options.overrides.maintenance().clone().into_keys() {
+        cluster.request(PlacementChange::EndMaintenance { node });
+    }
+    cluster.settle();
+    let blocked = BTreeMap::from_iter(cluster.inputs().blocked_partitions(&cluster.catalogue));
+    let catalogue = cluster.catalogue.clone();
+    for (group, .., placement) in catalogue.partitions() {
+        let Some(pin) = cluster.options.overrides.pin(group) else { continue };
+        let has_arrived = !pin.is_moving() && pin.missing_nodes(&catalogue, placement).count() == 0;
+        let lacks_room = blocked.get(&group).is_some_and(|reason| reason.contains("room"));
+        assert!(has_arrived || lacks_room, "{pin:?}: {placement:?}");
+        cluster.request(PlacementChange::Release { group: group.raw() });
     }
 }
 
@@ -105,6 +143,9 @@ fn every_step_is_safe_and_moves_end_with_the_best_zones() {
         create_topic(&mut cluster, chance);
         for _ in 0..40 {
             cause_event(&mut cluster, chance, zones);
+            if seed % 4 >= 2 {
+                override_planner(&mut cluster, chance);
+            }
             cluster.groups_follow(|| chance.coin());
             cluster.step(ClusterBalancingMode::All, chance.below(8) as usize);
         }
@@ -113,6 +154,7 @@ fn every_step_is_safe_and_moves_end_with_the_best_zones() {
         cluster.failures.clear();
         cluster.settle();
         cluster.damaged.clear();
+        finish_overrides(&mut cluster);
         cluster.settle();
         assert_eq!(cluster.catalogue.fault(), None);
         assert_nothing_is_left_to_do(&cluster);

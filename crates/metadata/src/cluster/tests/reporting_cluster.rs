@@ -1,6 +1,8 @@
 //! A simulated cluster whose nodes have zones and disks, and report to the planner. It checks every step.
 
 use super::*;
+use crate::cluster::options::{ClusterOptions, OptionChange};
+use crate::cluster::overrides::{NodeMaintenance, PlacementChange};
 use crate::cluster::view::{
     MemoryPoolStatus, NodeSelfReportedHealth, NodeStatusReport, NodeView, Reachability,
     ReplicaStatus, check_removal,
@@ -22,6 +24,7 @@ pub enum Failure {
 #[derive(Default)]
 pub struct ReportingCluster {
     pub catalogue: Catalogue,
+    pub options: ClusterOptions,
     pub capacities: BTreeMap<NodeId, u64>,
     pub sizes: BTreeMap<GroupId, u64>,
     pub queue_pool_bytes: BTreeMap<NodeId, u64>,
@@ -60,6 +63,26 @@ impl ReportingCluster {
         let absent =
             planner::nodes_to_avoid(&self.catalogue, &self.inputs().snapshot, command, &[]);
         self.catalogue.apply_avoiding(command, &absent).unwrap();
+        self.options.overrides.follow_command(&self.catalogue, command);
+    }
+
+    /// Applies an operator's change, and returns why it was rejected, if it was.
+    pub fn request(&mut self, change: PlacementChange) -> Option<RejectionKind> {
+        let applied = self.options.apply(&mut self.catalogue, &OptionChange::Placement(change));
+        applied.err().map(|rejection| rejection.kind)
+    }
+
+    pub fn start_maintenance(&mut self, node: NodeId) {
+        let maintenance = NodeMaintenance { since_ms: 0, is_forced: false };
+        let counted = self.options.overrides.maintenance().keys().copied().collect();
+        assert_eq!(
+            self.request(PlacementChange::StartMaintenance { node, maintenance, counted }),
+            None
+        );
+    }
+
+    fn is_in_maintenance(&self, node: NodeId) -> bool {
+        self.options.overrides.maintenance().contains_key(&node)
     }
 
     pub fn create(&mut self, name: &str, factor: u32, sizes: &[u64]) {
@@ -116,6 +139,7 @@ impl ReportingCluster {
             let condition = NodeSelfReportedHealth {
                 is_disk_stalled: has(Failure::Stalled),
                 is_disk_full: has(Failure::Full),
+                is_in_maintenance: self.is_in_maintenance(*id),
                 failed_replicas: has(Failure::Quarantined)
                     .then_some(GroupId::LOG)
                     .into_iter()
@@ -144,7 +168,9 @@ impl ReportingCluster {
                 },
             )
         });
-        PlannerInputs { snapshot: views.collect(), ..PlannerInputs::default() }
+        let overrides = Arc::new(self.options.overrides.clone());
+        let snapshot = views.collect::<view::ClusterSnapshot>().with_overrides(overrides);
+        PlannerInputs { snapshot, ..PlannerInputs::default() }
     }
 
     /// Takes up to `steps_max` steps of the planner, and returns them.
@@ -160,6 +186,7 @@ impl ReportingCluster {
             {
                 kept.push((group, id));
             }
+            self.options.overrides.follow_command(&self.catalogue, step);
         }
         // A replica whose removal was revoked still votes, which its leader reports at once.
         for (group, id) in kept {
@@ -194,6 +221,7 @@ impl ReportingCluster {
                 let fits = self.size(group) == 0
                     || self.used_bytes(node) + self.size(group) <= self.capacities[&node];
                 assert!(fits || !are_sizes_known, "{step:?} overfills a disk");
+                assert!(!self.is_in_maintenance(node), "{step:?}: maintenance");
             }
             _ => {}
         }
@@ -233,7 +261,9 @@ impl ReportingCluster {
             }
         }
         let has_changed = !groups.is_empty();
-        self.catalogue.apply(&Command::GroupsAre { groups }).unwrap();
+        let reports = Command::GroupsAre { groups };
+        self.catalogue.apply(&reports).unwrap();
+        self.options.overrides.follow_command(&self.catalogue, &reports);
         has_changed
     }
 

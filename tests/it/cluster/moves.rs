@@ -1,0 +1,95 @@
+// An operator's moves and maintenance, on running nodes.
+
+use super::*;
+use duramen::model::GroupId;
+use duramen_sim::simulate;
+
+fn until_move(cluster: &Cluster, what: &str, holds: impl Fn(Option<&pb::PartitionMove>) -> bool) {
+    let mut client = cluster.admin(2).placement();
+    cluster.until(what, |_| {
+        std::thread::sleep(std::time::Duration::from_millis(200));
+        let listed = block_on(client.list_moves(pb::ListMovesRequest {}));
+        listed.is_ok_and(|listed| holds(listed.moves.iter().find(|it| it.topic == "hot")))
+    });
+}
+
+fn limit_copies(cluster: &Cluster, bytes_per_second: u64) {
+    let request =
+        pb::SetQuotaRequest { copy_bytes_per_second: Some(bytes_per_second), ..Default::default() };
+    cluster.until("the limit is stored", |_| {
+        block_on(cluster.admin(2).set_quota(request.clone())).is_ok()
+    });
+}
+
+#[test]
+fn a_move_shows_its_progress_can_be_cancelled_and_survives_a_crash_of_the_controller() {
+    simulate(|| {
+        let mut cluster = Cluster::start(3);
+        cluster.create_topic("hot", 1, 1);
+        let move_to = |cluster: &Cluster, node: &str| {
+            let request = pb::MovePartitionRequest {
+                topic: "hot".into(),
+                partition: 0,
+                to: vec![node.into()],
+            };
+            block_on(cluster.admin(2).placement().move_partition(request)).unwrap();
+        };
+        let until_pinned = |cluster: &Cluster, node: &str| {
+            until_move(cluster, "the move ends", |it| {
+                it.is_some_and(|it| it.state == "pinned" && it.nodes == [node])
+            });
+        };
+        move_to(&cluster, "n2");
+        until_pinned(&cluster, "n2");
+        for _ in 0..64 {
+            let record = Record::of_value(vec![0; 64 << 10], Timestamp(0));
+            block_on(cluster.node(2).partition("hot", 0).propose_records(vec![record]).unwrap())
+                .unwrap();
+        }
+
+        limit_copies(&cluster, 128 << 10);
+        move_to(&cluster, "n3");
+        until_move(&cluster, "the progress is known", |it| {
+            it.is_some_and(|it| it.copied_bytes > 0 && it.remaining_ms > Some(5_000))
+        });
+        let request = pb::PartitionRequest { topic: "hot".into(), partition: 0 };
+        block_on(cluster.admin(3).placement().cancel_move(request)).unwrap();
+        until_pinned(&cluster, "n2");
+
+        move_to(&cluster, "n3");
+        cluster
+            .until("n1 leads the controller", |it| it.leader_now(GroupId::CONTROLLER) == Some(1));
+        cluster.crash(1);
+        limit_copies(&cluster, 0);
+        until_pinned(&cluster, "n3");
+        assert_eq!(*cluster.node(3).partition("hot", 0).watch().borrow(), Offset(64));
+    });
+}
+
+#[test]
+fn a_node_leads_nothing_until_its_maintenance_ends_and_no_second_node_may_stop() {
+    simulate(|| {
+        let cluster = Cluster::start(3);
+        cluster.create_topic("orders", 3, 3);
+        cluster.until_healthy();
+        let set = |node: &str, on| {
+            let request = pb::SetMaintenanceRequest { node: node.into(), on, force: true };
+            block_on(cluster.admin(3).placement().set_maintenance(request))
+        };
+        set("n1", true).unwrap();
+        let mut client = cluster.admin(3).placement();
+        cluster.until("n1 may be stopped", |_| {
+            let request = pb::DescribeMaintenanceRequest { node: "n1".into() };
+            block_on(client.describe_maintenance(request)).is_ok_and(|it| it.may_stop)
+        });
+        let during = cluster.node(3).cluster().status();
+        assert!(during.nodes[0].maintenance);
+        assert_eq!(during.nodes[0].leaders, 0);
+        assert_ne!(during.controller_leader, 1);
+        let refusal = set("n2", true).unwrap_err().to_string();
+        assert!(refusal.contains("would lose their majority"), "{refusal}");
+
+        assert!(!set("n1", false).unwrap().on);
+        cluster.until("n1 leads again", |it| it.node(3).cluster().status().nodes[0].leaders > 0);
+    });
+}
