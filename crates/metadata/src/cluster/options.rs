@@ -80,9 +80,11 @@ impl ClusterOptions {
                 return Ok(std::mem::replace(&mut self.copy_bytes_per_second, *rate) != *rate);
             }
             OptionChange::Placement(change) => self.overrides.apply(catalogue, change)?,
-            OptionChange::Recovery(step) => self.recoveries.apply(catalogue, step)?,
+            OptionChange::Recovery(step) => {
+                self.recoveries.apply(catalogue, step)?;
+                self.overrides.follow_catalogue(catalogue);
+            }
         }
-        self.overrides.follow_catalogue(catalogue);
         Ok(true)
     }
 }

@@ -83,10 +83,24 @@ impl PlacementOverrides {
             }
             has_changed |= pin.is_moving();
             has_changed |= pin.adopt_substitutes(catalogue, placement);
-            let state = std::mem::replace(&mut pin.state, PinState::Reached);
-            state != PinState::Cancelling { stays_pinned: false }
+            pin.end_move()
         });
         has_changed || counts != (self.pins.len(), self.maintenance.len())
+    }
+
+    /// Stores a pin. Its move ends at once if the partition is on the target's nodes already.
+    fn set_pin(
+        &mut self,
+        catalogue: &Catalogue,
+        group: u64,
+        placement: &Placement,
+        mut pin: PartitionPin,
+    ) {
+        if !pin.is_reached(catalogue, placement) || pin.end_move() {
+            self.pins.insert(group, pin);
+        } else {
+            self.pins.remove(&group);
+        }
     }
 
     fn start_move(
@@ -125,7 +139,7 @@ impl PlacementOverrides {
                 PinState::Moving { original, was_pinned: false }
             }
         };
-        self.pins.insert(group, PartitionPin { target: target.to_vec(), state });
+        self.set_pin(catalogue, group, placement, PartitionPin { target: target.to_vec(), state });
         Ok(())
     }
 
@@ -152,7 +166,7 @@ impl PlacementOverrides {
             }
         };
         let state = PinState::Cancelling { stays_pinned };
-        self.pins.insert(group, PartitionPin { target, state });
+        self.set_pin(catalogue, group, placement, PartitionPin { target, state });
         Ok(())
     }
 
@@ -211,6 +225,12 @@ impl PartitionPin {
         })
     }
 
+    /// Marks the target as reached, and returns whether the partition stays pinned.
+    fn end_move(&mut self) -> bool {
+        let state = std::mem::replace(&mut self.state, PinState::Reached);
+        state != PinState::Cancelling { stays_pinned: false }
+    }
+
     fn is_reached(&self, catalogue: &Catalogue, placement: &Placement) -> bool {
         placement.replicas.len() <= self.target.len()
             && placement.replicas.iter().all(|replica| replica.state == ReplicaState::Member)
@@ -247,8 +267,11 @@ fn find_partition(
     catalogue: &Catalogue,
     group: u64,
 ) -> Result<(&TopicName, &Topic, &Placement), Rejection> {
-    let found = catalogue.partitions().find(|(known, ..)| known.raw() == group);
-    let Some((_, name, topic, placement)) = found else {
+    let found = GroupId::from_raw(group).and_then(GroupId::partition).and_then(|(id, number)| {
+        let (name, topic) = catalogue.topics.iter().find(|(_, topic)| topic.id == id)?;
+        Some((name, topic, topic.partitions.get(number as usize)?))
+    });
+    let Some((name, topic, placement)) = found else {
         return Err(Rejection::invalid("the partition's topic has been deleted"));
     };
     if placement.nodes_in(ReplicaState::Member).next().is_none() {
