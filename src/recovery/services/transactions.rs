@@ -27,8 +27,25 @@ const ABORTS_MAX: usize = 1_000;
 const ORPHANS_WAIT_MAX: Duration = Duration::from_secs(10);
 const ORPHANS_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The producers with an open transaction in a survivor, each with the transaction number in its last marker there.
-type LastMarkers = BTreeMap<i64, u32>;
+/// A transaction that has records in the survivor, but no marker.
+#[derive(Debug, Clone, Copy)]
+struct SurvivingTransaction {
+    epoch: i16,
+    /// The transaction number in its producer's previous marker there.
+    last_marker: u32,
+}
+
+impl SurvivingTransaction {
+    /// Returns whether this is provably the producer's `latest` transaction. The survivor may have missed markers, so
+    /// no other number may lie in between. Ending an empty transaction keeps the number, but bumps the epoch again.
+    fn is(self, latest: &TransactionDescription) -> bool {
+        // A recovered coordinator's producers have the highest epoch, and their numbers may be outdated.
+        let epochs = self.epoch..self.epoch.saturating_add(2);
+        self.last_marker + 1 == latest.transaction_number && epochs.contains(&latest.producer.epoch)
+    }
+}
+
+type SurvivingByProducer = BTreeMap<i64, SurvivingTransaction>;
 
 /// The outcome of a frozen partition's transactions, by producer id.
 #[derive(Debug, Default)]
@@ -40,16 +57,18 @@ struct Settlement {
 }
 
 impl Settlement {
-    /// `decided` are the committing and aborting transactions that include the partition.
-    fn new(open: &LastMarkers, decided: &[TransactionDescription]) -> Self {
+    /// `decided` are the committing and aborting transactions that include the partition, and the finished commits of
+    /// the producers in `open`.
+    fn new(open: &SurvivingByProducer, decided: &[TransactionDescription]) -> Self {
         let mut kept = BTreeSet::new();
         let mut broken: BTreeSet<i64> = open.keys().copied().collect();
         for transaction in decided {
             let producer = transaction.producer.id;
-            // The survivor may have missed markers, so a decision applies only if no other number lies in between.
-            let is_the_open_one =
-                open.get(&producer).is_some_and(|last| last + 1 == transaction.transaction_number);
-            if transaction.phase == TransactionPhase::Committing {
+            let is_the_open_one = open.get(&producer).is_some_and(|open| open.is(transaction));
+            if matches!(
+                transaction.phase,
+                TransactionPhase::Committing | TransactionPhase::Committed
+            ) {
                 broken.insert(producer);
                 kept.extend(is_the_open_one.then_some(producer));
             } else if is_the_open_one {
@@ -75,7 +94,14 @@ pub(super) async fn settle(
 
     let source = frozen.clone();
     let open =
-        blocking(move || last_markers(&source)).await.map_err(|error| with_causes(&error))?;
+        blocking(move || read_surviving(&source)).await.map_err(|error| with_causes(&error))?;
+    if !open.is_empty() {
+        let producers = open.keys().copied().collect();
+        let phases = vec![TransactionPhase::Committed];
+        decided.extend(
+            list(deps, TransactionFilter { phases, producers, ..Default::default() }).await?,
+        );
+    }
     let Settlement { kept, broken } = Settlement::new(&open, &decided);
     if !broken.is_empty() {
         report(deps, frozen, broken.into_iter().collect()).await?;
@@ -142,10 +168,13 @@ fn includes(
 }
 
 /// Blocks on disk I/O.
-fn last_markers(frozen: &FrozenPartition) -> Result<LastMarkers, LogError> {
-    let Some(log) = open_source(frozen)? else { return Ok(LastMarkers::new()) };
-    let producers = log.open_transactions().iter().map(|open| open.producer_id);
-    Ok(producers.map(|producer| (producer, log.last_marker(producer))).collect())
+fn read_surviving(frozen: &FrozenPartition) -> Result<SurvivingByProducer, LogError> {
+    let Some(log) = open_source(frozen)? else { return Ok(BTreeMap::new()) };
+    let surviving = log.open_transactions().iter().map(|open| {
+        let last_marker = log.last_marker(open.producer_id);
+        (open.producer_id, SurvivingTransaction { epoch: open.epoch, last_marker })
+    });
+    Ok(surviving.collect())
 }
 
 async fn report(
@@ -200,7 +229,7 @@ async fn until_stable(deps: &RecoveryDeps, catalogue: &Catalogue) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use TransactionPhase::{Aborting, Committing};
+    use TransactionPhase::{Aborting, Committed, Committing};
     use duramen_api::transactions::ProducerIdAndEpoch;
 
     fn decided(
@@ -224,7 +253,10 @@ mod tests {
 
     #[test]
     fn an_open_transaction_is_kept_only_with_proof_of_its_commit() {
-        let open = (1..=5).map(|producer| (producer, 7)).collect();
+        let surviving = SurvivingTransaction { epoch: 0, last_marker: 7 };
+        let open = [1, 2, 3, 4, 5, 8, 9].map(|producer| (producer, surviving)).into();
+        let mut empty_commit_after_abort = decided(9, 8, Committed);
+        empty_commit_after_abort.producer.epoch = 2;
         let decisions = [
             decided(1, 8, Committing),
             decided(2, 9, Committing),
@@ -232,9 +264,11 @@ mod tests {
             decided(4, 9, Aborting),
             decided(6, 1, Committing),
             decided(7, 1, Aborting),
+            decided(8, 8, Committed),
+            empty_commit_after_abort,
         ];
         let Settlement { kept, broken } = Settlement::new(&open, &decisions);
-        assert_eq!(kept, BTreeSet::from([1]));
-        assert_eq!(broken, BTreeSet::from([1, 2, 4, 5, 6]));
+        assert_eq!(kept, BTreeSet::from([1, 8]));
+        assert_eq!(broken, BTreeSet::from([1, 2, 4, 5, 6, 8, 9]));
     }
 }

@@ -1,9 +1,10 @@
-//! Transactions and committed offsets after a recovery in place.
+//! Transactions, committed offsets and schema ids after a recovery in place.
 
 use crate::frontends::kafka::Client;
 use crate::frontends::kafka_transactions::{
     GROUP, Producer, connect, coordinator, position, settled,
 };
+use crate::schemas::body;
 use duramen::testing::{Cluster, block_on, until_ok};
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen_metadata::cluster::recovery::OFFSET_MARGIN;
@@ -118,5 +119,36 @@ fn the_open_transaction_of_a_recovered_coordinator_is_reported_and_aborted() {
         commit(&cluster, orphan, Err(Code::InvalidProducerIdMapping));
         commit(&cluster, begin(&cluster, "a"), Ok(()));
         assert_eq!(committed(&cluster), ["a"]);
+    });
+}
+
+/// Registers a schema of a primitive type, and returns its id.
+fn register(cluster: &Cluster, primitive: &str) -> u64 {
+    let request = pb::SchemaRequest {
+        method: "POST".into(),
+        target: format!("/subjects/{primitive}/versions"),
+        body: body(&format!("{primitive:?}")).into(),
+    };
+    cluster.until_some("the schema is registered", |cluster| {
+        let response = block_on(cluster.client(1).schemas(request.clone())).ok()?;
+        serde_json::from_slice::<serde_json::Value>(&response.body).ok()?["id"].as_u64()
+    })
+}
+
+#[test]
+fn a_recovered_registry_skips_the_ids_that_it_may_have_lost() {
+    simulate(|| {
+        // n4 shares a zone with n3, so it has no vote in the controller. The registry has four voters.
+        let mut cluster = Cluster::start_with(4, |settings| {
+            let rack = settings.node.name.as_ref().unwrap().replace("n4", "n3");
+            settings.node.labels.0.insert("rack".into(), rack);
+        });
+        pin(&cluster, "log", 0, &[1]);
+        assert_eq!(register(&cluster, "int"), 1);
+        cluster.until_healthy();
+        cluster.crash(3);
+        cluster.crash(4);
+        recover(&cluster, &["n3", "n4"]);
+        assert_eq!([register(&cluster, "int"), register(&cluster, "long")], [1, 1_000_002]);
     });
 }
