@@ -385,6 +385,20 @@ fn a_mirror_keeps_the_offsets_across_holes_and_continues_after_them() {
 }
 
 #[test]
+fn a_mirror_does_not_report_a_controller_without_a_leader() {
+    let source = TestNode::start();
+    source.append("one").unwrap();
+    let directory = TempDir::new().unwrap();
+    on_a_system(async {
+        let node = mirror(directory.path(), &source.rpc_addr().to_string(), "log");
+        assert_eq!(offsets_up_to(&node, 1).await, [0]);
+        let problems = node.cluster().troubles(&node.cluster().control.catalogue());
+        assert!(!problems.iter().any(|it| it.sentence.contains("controller")), "{problems:?}");
+        node.shutdown(GRACE).await;
+    });
+}
+
+#[test]
 fn a_mirror_is_not_warned_about_the_node_name_in_its_certificate() {
     let directory = TempDir::new().unwrap();
     let tls = directory.path().join("tls").display().to_string();

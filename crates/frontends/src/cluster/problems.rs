@@ -98,7 +98,10 @@ impl ClusterView {
         problems: &mut Vec<Symptom>,
     ) {
         let voters = &catalogue.controller.voters;
-        if let Some((kind, reason)) = self.unwritable_reason(snapshot, GroupId::CONTROLLER, voters)
+        // A mirror has no controller.
+        if !voters.is_empty()
+            && let Some((kind, reason)) =
+                self.unwritable_reason(snapshot, GroupId::CONTROLLER, voters)
         {
             let sentence =
                 format!("the controller has {reason}: topics, nodes and access cannot be changed");
