@@ -5,6 +5,7 @@ pub mod health;
 mod problems;
 
 use crate::net::authenticator::CallerAuthorizer;
+use duramen_api::blocking::blocking;
 use duramen_api::cluster_observer::ClusterObserver;
 use duramen_api::cluster_time::WrongClock;
 use duramen_api::confirm::is_confirmed;
@@ -68,7 +69,12 @@ pub async fn change<E: From<ControlError> + Display>(
     time: Duration,
     late: fn() -> E,
 ) -> Result<Outcome, E> {
-    let what = command.to_audit_text();
+    // Encoding thousands of ACLs would delay the heartbeats that this thread sends.
+    let (what, command) = if matches!(command, Command::Access(_)) {
+        blocking(move || (command.to_audit_text(), command)).await
+    } else {
+        (command.to_audit_text(), command)
+    };
     await_and_audit(auth, what, control.change_for(auth.on_behalf(), command), time, late).await
 }
 
@@ -299,6 +305,7 @@ impl ClusterView {
                 catalogue.node_argument(*node)
             )
         }));
+        status.notes.extend(self.recovery_note(&catalogue, &snapshot).map(String::from));
         status.notes.extend(blocked_placement_notes(&catalogue, snapshot));
         let all = self.control.catalogue_with_restoring();
         status

@@ -130,17 +130,20 @@ impl AdminService {
     }
 
     /// Returns whether access control is on, and the current policy.
-    fn access(&self, auth: &CallerAuthorizer) -> pb::AccessState {
+    async fn access(&self, auth: &CallerAuthorizer) -> pb::AccessState {
         let catalogue = self.view.control.catalogue();
         let access = &catalogue.access;
         let on = access.is_on;
         let generation = access.generation;
         let mut here = auth.describe_policy_source(on, generation);
-        let members = catalogue.nodes.values().filter(|node| node.state != NodeState::Removed);
-        if auth.lacks_node_authentication() && members.count() > 1 {
+        let members =
+            catalogue.nodes.values().filter(|node| node.state != NodeState::Removed).count();
+        if auth.lacks_node_authentication() && members > 1 {
             here = format!("{here}; {CANNOT_FORWARD}");
         }
-        pb::AccessState { on, generation, policy: access.policy.to_string(), here }
+        let listed = Arc::clone(&catalogue);
+        let policy = blocking(move || listed.access.policy.to_string()).await;
+        pb::AccessState { on, generation, policy, here }
     }
 }
 
@@ -437,7 +440,7 @@ impl pb::admin_server::Admin for AdminService {
     ) -> GrpcResult<pb::AccessState> {
         let auth = CallerAuthorizer::of(request.extensions());
         self.view.whole_catalogue().await.map_err(Refusal::from)?;
-        Ok(Response::new(self.access(&auth)))
+        Ok(Response::new(self.access(&auth).await))
     }
 
     async fn change_access(
@@ -474,7 +477,7 @@ impl pb::admin_server::Admin for AdminService {
         // The change should be in effect, at least on this node, by the time the client gets its response.
         let generation = self.view.control.catalogue().access.generation;
         caller.auth.wait_for_policy(generation, APPLY_TIMEOUT).await;
-        Ok(Response::new(self.access(&caller.auth)))
+        Ok(Response::new(self.access(&caller.auth).await))
     }
 
     async fn test_access(
