@@ -88,6 +88,7 @@ fn a_node_leads_nothing_until_its_maintenance_ends_and_no_second_node_may_stop()
         assert_ne!(during.controller_leader, 1);
         let refusal = set("n2", true).unwrap_err().to_string();
         assert!(refusal.contains("would lose their majority"), "{refusal}");
+        assert!(refusal.contains("already in maintenance: n1"), "{refusal}");
 
         assert!(!set("n1", false).unwrap().on);
         cluster.until("n1 leads again", |it| it.node(3).cluster().status().nodes[0].leaders > 0);

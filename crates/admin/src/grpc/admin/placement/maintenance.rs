@@ -75,12 +75,17 @@ pub(super) async fn checked_start(
     admin.confirm_placement().await?;
     let groups = AffectedGroups::find(admin, node).await;
     let outage = groups.unaccepted_outage(is_forced);
+    let others: Vec<_> = groups.counted.iter().copied().filter(|other| *other != node).collect();
     let since_ms = admin.view.leadership.cluster_time().wall().0;
     let maintenance = NodeMaintenance { since_ms, is_forced };
     let change = PlacementChange::StartMaintenance { node, maintenance, counted: groups.counted };
     let Some(outage) = outage else { return Ok(change) };
     let catalogue = admin.view.control.catalogue();
-    let message = format!("without {}, {outage}", catalogue.node_name(node));
+    let mut message = format!("without {}, {outage}", catalogue.node_name(node));
+    if !others.is_empty() {
+        let names: Vec<_> = others.into_iter().map(|other| catalogue.node_name(other)).collect();
+        message += &format!("; already in maintenance: {}", join_names(&names));
+    }
     caller.auth.audit_admin_action(change.describe(&catalogue), message.clone());
     Err(Refusal::failed_precondition(message))
 }

@@ -92,7 +92,10 @@ fn progress_of(
     let pending = pending.unwrap_or_default();
     let progress = snapshot.copy_progress(group, placement, &pending.adding);
     let remaining = progress.and_then(|it| it.remaining);
-    let members: Vec<_> = placement.nodes_in(ReplicaState::Member).collect();
+    let mut members: Vec<_> = placement.nodes_in(ReplicaState::Member).collect();
+    if let Some(pin) = pin {
+        pin.sort_nodes(&mut members);
+    }
     pb::PartitionMove {
         partition: group.partition().map_or(0, |(_, number)| number),
         state: state.into(),
