@@ -93,8 +93,8 @@ pub(super) async fn settle(
     decided.retain(|it| includes(it, &frozen.catalogue, |group| group == frozen.group));
 
     let source = frozen.clone();
-    let open =
-        blocking(move || read_surviving(&source)).await.map_err(|error| with_causes(&error))?;
+    let examined = blocking(move || examine_survivor(&source, decided)).await;
+    let (open, mut decided) = examined.map_err(|error| with_causes(&error))?;
     if !open.is_empty() {
         let producers = open.keys().copied().collect();
         let phases = vec![TransactionPhase::Committed];
@@ -167,14 +167,18 @@ fn includes(
     })
 }
 
-/// Blocks on disk I/O.
-fn read_surviving(frozen: &FrozenPartition) -> Result<SurvivingByProducer, LogError> {
-    let Some(log) = open_source(frozen)? else { return Ok(BTreeMap::new()) };
+/// Returns the survivor's open transactions, and those of `decided` that it may not have in full. Blocks on disk I/O.
+fn examine_survivor(
+    frozen: &FrozenPartition,
+    mut decided: Vec<TransactionDescription>,
+) -> Result<(SurvivingByProducer, Vec<TransactionDescription>), LogError> {
+    let Some(log) = open_source(frozen)? else { return Ok((BTreeMap::new(), decided)) };
+    decided.retain(|it| frozen.salvages || log.last_marker(it.producer.id) < it.transaction_number);
     let surviving = log.open_transactions().iter().map(|open| {
         let last_marker = log.last_marker(open.producer_id);
         (open.producer_id, SurvivingTransaction { epoch: open.epoch, last_marker })
     });
-    Ok(surviving.collect())
+    Ok((surviving.collect(), decided))
 }
 
 async fn report(

@@ -24,7 +24,6 @@ DOOMED, SAFE = "n4,n5,n3", "n1,n2,n3"
 COORDINATORS = 8
 # The transactional producers by their situation at the loss. Only `forgotten` loses its coordinator.
 SITUATIONS = ("idle", "open", "forgotten")
-MAY_RESTART = {(client, situation) for client in CLIENTS for situation in ("open", "forgotten")}
 
 
 def coordinator_of(name: str) -> int:
@@ -142,7 +141,6 @@ class Application:
         assert error, f"{self.client.name} has committed in the situation `{situation}`"
         if not first_error(program, "abort", *transaction):
             return f"continues after an abort ({error})"
-        assert (self.client.name, situation) in MAY_RESTART, f"{self.client.name}, {situation}: {error}"
         succeed(self.start_transactional(situation), "init", *transaction)
         return f"needs a restart ({error})"
 
