@@ -38,7 +38,7 @@ struct SurvivingTransaction {
 impl SurvivingTransaction {
     /// Returns whether this is provably the producer's `latest` transaction. The survivor may have missed markers, so
     /// no other number may lie in between. Ending an empty transaction keeps the number, but bumps the epoch again.
-    fn is(self, latest: &TransactionDescription) -> bool {
+    fn matches(self, latest: &TransactionDescription) -> bool {
         // A recovered coordinator's producers have the highest epoch, and their numbers may be outdated.
         let epochs = self.epoch..self.epoch.saturating_add(2);
         self.last_marker + 1 == latest.transaction_number && epochs.contains(&latest.producer.epoch)
@@ -64,14 +64,15 @@ impl Settlement {
         let mut broken: BTreeSet<i64> = open.keys().copied().collect();
         for transaction in decided {
             let producer = transaction.producer.id;
-            let is_the_open_one = open.get(&producer).is_some_and(|open| open.is(transaction));
+            let is_open_in_survivor =
+                open.get(&producer).is_some_and(|open| open.matches(transaction));
             if matches!(
                 transaction.phase,
                 TransactionPhase::Committing | TransactionPhase::Committed
             ) {
                 broken.insert(producer);
-                kept.extend(is_the_open_one.then_some(producer));
-            } else if is_the_open_one {
+                kept.extend(is_open_in_survivor.then_some(producer));
+            } else if is_open_in_survivor {
                 broken.remove(&producer);
             }
         }
