@@ -4,7 +4,8 @@
 //! verifies that it did. `holes.rs` takes over at a gap in the source's offsets.
 
 use super::{MirrorError, TopicMirrorTask, blocking, holes};
-use crate::log::batch;
+use crate::log::batch::{self, Marker};
+use crate::log::cold::ColdFileEncoder;
 use crate::partition::handle::PartitionHandle;
 use bytes::Bytes;
 use duramen_api::partition::{Ack, PartitionApi, PartitionState, ProduceError};
@@ -130,11 +131,13 @@ impl BatchesBeforeOffsetGap {
         let mut dense = Self { bytes: 0, next: chunk.base, has_transactions: false };
         for one in batch::batches(&chunk.batches) {
             // Pass damaged batches on, so that the partition rejects them with a proper error.
-            let Ok((header, _)) = one else {
+            let Ok((header, bytes)) = one else {
                 return Self { bytes: chunk.batches.len(), next: chunk.next, ..dense };
             };
             let next = dense.next.plus(header.record_count.into());
-            if header.base_offset != dense.next || header.next_offset() != next {
+            // A restore's end marker may have taken the offset of the marker that committed the preceding records.
+            let is_end_marker = Marker::of(&header, &bytes) == Some(ColdFileEncoder::END_MARKER);
+            if header.base_offset != dense.next || header.next_offset() != next || is_end_marker {
                 break;
             }
             dense.has_transactions |= header.is_transactional();

@@ -24,6 +24,10 @@ pub struct ColdFileEncoder {
 }
 
 impl ColdFileEncoder {
+    /// The marker that [`ColdFileEncoder::push_end_marker`] writes.
+    pub(crate) const END_MARKER: Marker =
+        Marker { producer_id: 0, epoch: 0, number: 1, is_commit: true };
+
     /// Starts a file that covers the offsets from `base` on, with room for `capacity_bytes`.
     pub fn new(base: Offset, capacity_bytes: usize) -> Self {
         Self::in_buffer(base, Vec::with_capacity(capacity_bytes))
@@ -90,8 +94,7 @@ impl ColdFileEncoder {
         term: Term,
         time: Timestamp,
     ) -> Result<(), LogError> {
-        let marker = Marker { producer_id: 0, epoch: 0, number: 1, is_commit: true };
-        let marker = marker.to_batch(time).expect("its fields are in range");
+        let marker = Self::END_MARKER.to_batch(time).expect("its fields are in range");
         self.push(marker.stamped(Offset(end.0 - 1), term.0 as u32).bytes())
     }
 

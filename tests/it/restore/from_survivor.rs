@@ -219,3 +219,19 @@ fn a_survivor_has_the_deliveries_of_share_groups() {
     // The count depends on whether the node has released the locks before it stopped.
     assert!(matches!(left[..], [(0, 0, _), (3, 3, _)]), "{left:?}");
 }
+
+#[test]
+fn a_mirror_serves_a_transaction_whose_marker_the_recovery_has_replaced() {
+    let node = TestNode::start();
+    crate::holes::begin(&node, 1, 1);
+    crate::holes::end(&node, 1, true);
+    let stopped = node.stop();
+    let new = cluster_from(|new| assert_eq!(recover(stopped.data_dir(), new, "--yes").0, 0));
+    let source = new.node(1).rpc_addr().to_string();
+    let directory = tempfile::tempdir().unwrap();
+    crate::harness::on_a_system(async {
+        let mirror = crate::mirror::mirror(directory.path(), &source, "log");
+        assert_eq!(crate::mirror::offsets_up_to(&mirror, 2).await, [0]);
+        mirror.shutdown(std::time::Duration::from_secs(2)).await;
+    });
+}
