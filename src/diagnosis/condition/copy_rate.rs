@@ -16,7 +16,7 @@ impl SizeSamples {
         if self.0.back().is_none_or(|(_, latest)| *latest != bytes) {
             self.0.push_back((now, bytes));
         }
-        // Keep two sizes however old they are, because a cold file counts only once it has arrived whole.
+        // Keep two sizes however old they are, because a slow copy may need longer than the window for one entry.
         while self.0.len() > 2 && self.0[0].0 + WINDOW < now {
             self.0.pop_front();
         }

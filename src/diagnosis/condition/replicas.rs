@@ -4,6 +4,7 @@ use super::copy_rate::SizeSamples;
 use super::lag::LogEndSamples;
 use crate::partition::handle::PartitionHandle;
 use crate::partition::published::Phase;
+use duramen_api::compaction::CompactionState;
 use duramen_api::conditions::NodeSelfReportedHealth;
 use duramen_api::partition::{PartitionState, ReplicaRole};
 use duramen_metadata::cluster::view::ReplicaStatus;
@@ -48,6 +49,13 @@ pub(super) fn size_bytes(replica: &PartitionHandle) -> Option<u64> {
     replica.published().size_bytes().map(rounded)
 }
 
+/// Returns the size of a joining replica with its incoming cold files, which become its own only when all have arrived.
+fn copied_bytes(replica: &PartitionHandle) -> Option<u64> {
+    let published = replica.published();
+    let incoming = published.history().status().filter(|it| it.state == CompactionState::Copying);
+    Some(published.size_bytes()?.max(incoming.map_or(0, |it| it.done_bytes)))
+}
+
 /// Returns the size of all replicas, or `None` while one is starting, because its files would count as a smaller disk.
 pub(super) fn total_bytes(replicas: &[HostedReplica]) -> Option<u64> {
     let started = || replicas.iter().filter_map(|(_, handle)| handle.as_ref());
@@ -78,9 +86,10 @@ impl ReplicaMeter {
             let mut status = status_of(handle, ends, now);
             if *group != GroupId::CONTROLLER
                 && handle.published().replica().role == ReplicaRole::Learner
-                && let Some(bytes) = handle.published().size_bytes()
+                && let Some(bytes) = copied_bytes(handle)
             {
                 let mut sizes = earlier_sizes.remove(group).unwrap_or_default();
+                status.bytes = Some(rounded(bytes));
                 status.copy_bytes_per_second = sizes.observe(bytes, now);
                 self.learner_sizes.insert(*group, sizes);
             }

@@ -2,6 +2,7 @@
 
 use super::*;
 use duramen::model::GroupId;
+use duramen::testing::PATIENCE;
 use duramen_sim::simulate;
 
 fn until_move(cluster: &Cluster, what: &str, holds: impl Fn(Option<&pb::PartitionMove>) -> bool) {
@@ -21,37 +22,69 @@ fn limit_copies(cluster: &Cluster, bytes_per_second: u64) {
     });
 }
 
+fn move_to(cluster: &Cluster, node: &str) {
+    let request =
+        pb::MovePartitionRequest { topic: "hot".into(), partition: 0, to: vec![node.into()] };
+    block_on(cluster.admin(2).placement().move_partition(request)).unwrap();
+}
+
+fn until_pinned(cluster: &Cluster, node: &str) {
+    until_move(cluster, "the move ends", |it| {
+        it.is_some_and(|it| it.state == "pinned" && it.nodes == [node])
+    });
+}
+
+fn fill_on_n2(cluster: &Cluster) {
+    move_to(cluster, "n2");
+    until_pinned(cluster, "n2");
+    for key in 0..64_u8 {
+        let mut record = Record::of_value(vec![0; 64 << 10], Timestamp(0));
+        record.key = Some(vec![key].into());
+        block_on(cluster.node(2).partition("hot", 0).propose_records(vec![record]).unwrap())
+            .unwrap();
+    }
+}
+
+/// Starts a throttled move, and waits until it shows its progress.
+fn move_slowly_to(cluster: &Cluster, node: &str) {
+    limit_copies(cluster, 128 << 10);
+    move_to(cluster, node);
+    until_move(cluster, "the progress is known", |it| {
+        it.is_some_and(|it| it.copied_bytes > 0 && it.remaining_ms > Some(5_000))
+    });
+}
+
+#[test]
+fn a_move_shows_the_progress_of_cold_files() {
+    simulate(|| {
+        let cluster = Cluster::start(2);
+        let mut admin = cluster.admin(2);
+        let values = [("cleanup".to_owned(), "compact".to_owned())].into();
+        let topic = pb::CreateTopicRequest {
+            name: "hot".into(),
+            partitions: 1,
+            replication_factor: 1,
+            settings: Some(pb::TopicSettings { values }),
+        };
+        block_on(admin.create_led_topic(topic, PATIENCE)).unwrap();
+        fill_on_n2(&cluster);
+        block_on(admin.compact_topic(pb::CompactTopicRequest { name: "hot".into() })).unwrap();
+        cluster.until("the topic is compacted", |_| {
+            let request = pb::DescribeCompactionRequest { name: "hot".into() };
+            let replicas = block_on(admin.describe_compaction(request)).unwrap().replicas;
+            replicas[0].compaction.as_ref().is_some_and(|it| !it.requested)
+        });
+        move_slowly_to(&cluster, "n1");
+    });
+}
+
 #[test]
 fn a_move_shows_its_progress_can_be_cancelled_and_survives_a_crash_of_the_controller() {
     simulate(|| {
         let mut cluster = Cluster::start(3);
         cluster.create_topic("hot", 1, 1);
-        let move_to = |cluster: &Cluster, node: &str| {
-            let request = pb::MovePartitionRequest {
-                topic: "hot".into(),
-                partition: 0,
-                to: vec![node.into()],
-            };
-            block_on(cluster.admin(2).placement().move_partition(request)).unwrap();
-        };
-        let until_pinned = |cluster: &Cluster, node: &str| {
-            until_move(cluster, "the move ends", |it| {
-                it.is_some_and(|it| it.state == "pinned" && it.nodes == [node])
-            });
-        };
-        move_to(&cluster, "n2");
-        until_pinned(&cluster, "n2");
-        for _ in 0..64 {
-            let record = Record::of_value(vec![0; 64 << 10], Timestamp(0));
-            block_on(cluster.node(2).partition("hot", 0).propose_records(vec![record]).unwrap())
-                .unwrap();
-        }
-
-        limit_copies(&cluster, 128 << 10);
-        move_to(&cluster, "n3");
-        until_move(&cluster, "the progress is known", |it| {
-            it.is_some_and(|it| it.copied_bytes > 0 && it.remaining_ms > Some(5_000))
-        });
+        fill_on_n2(&cluster);
+        move_slowly_to(&cluster, "n3");
         let request = pb::PartitionRequest { topic: "hot".into(), partition: 0 };
         block_on(cluster.admin(3).placement().cancel_move(request)).unwrap();
         until_pinned(&cluster, "n2");
