@@ -87,6 +87,12 @@ static GENERAL: &[Regression] = &[
         script: |cluster, _| Box::pin(stalls::backup_with_a_stalled_disk(cluster)),
     },
     Regression {
+        name: "backup-from-hanging-reads",
+        nodes: 3,
+        seeds: 1..=1,
+        script: |cluster, _| Box::pin(stalls::backup_from_hanging_reads(cluster)),
+    },
+    Regression {
         name: "rolling-restart",
         nodes: 3,
         seeds: 1..=1,

@@ -1,6 +1,7 @@
 //! Scripts for stalled disks. Clients use each service once in every round, and all that was acknowledged must be there
 //! in the end.
 
+use super::{TOPIC, append, leader_of};
 use crate::availability::{OUTAGE_MAX, Probes};
 use crate::cluster::{Cluster, rpc_address, status};
 use crate::rights::client_options;
@@ -72,24 +73,39 @@ pub async fn all_disks_stall(cluster: &Cluster, seed: u32) {
 
 /// A backup succeeds although one node cannot save that it has taken part. The next one leaves that node out.
 pub async fn backup_with_a_stalled_disk(cluster: &Cluster) {
+    let progress = ProgressReporter::default();
+    Machine::new(3).set_disk_stalled(true);
+    for pause in [Duration::ZERO, NOTICED_AFTER] {
+        sleep(pause).await;
+        expect_backup(cluster, &progress).await;
+    }
+    let warnings = progress.take_warnings();
+    assert!(warnings.iter().any(|it| it.contains("its disk has stalled")), "{warnings:?}");
+    Machine::new(3).set_disk_stalled(false);
+}
+
+/// The backup chooses the leader before anybody knows that its reads hang, and must start over without it.
+pub async fn backup_from_hanging_reads(cluster: &Cluster) {
+    cluster.create_topic(TOPIC, 1, &[]).await;
+    append(cluster, 1, 0, 10).await;
+    let leader = Machine::new(leader_of(cluster, TOPIC).await);
+    leader.set_reads_stalled(true);
+    expect_backup(cluster, &ProgressReporter::default()).await;
+    assert!(leader.has_blocked_read());
+    leader.set_reads_stalled(false);
+}
+
+async fn expect_backup(cluster: &Cluster, progress: &ProgressReporter) {
     let source = ClusterBackupOptions {
         addresses: vec![rpc_address(1)],
         options: client_options(),
         is_full: false,
         run: Default::default(),
     };
-    let progress = ProgressReporter::default();
-    Machine::new(3).set_disk_stalled(true);
-    for pause in [Duration::ZERO, NOTICED_AFTER] {
-        sleep(pause).await;
-        let creating = Box::pin(backup::create(&cluster.backups.0, &source, &progress));
-        if let Err(error) = within(OUTAGE_MAX, "a backup succeeds", creating).await {
-            story::broken("a backup succeeds", error);
-        }
+    let creating = Box::pin(backup::create(&cluster.backups.0, &source, progress));
+    if let Err(error) = within(OUTAGE_MAX, "a backup succeeds", creating).await {
+        story::broken("a backup succeeds", error);
     }
-    let warnings = progress.take_warnings();
-    assert!(warnings.iter().any(|it| it.contains("its disk has stalled")), "{warnings:?}");
-    Machine::new(3).set_disk_stalled(false);
 }
 
 /// Returns the term of each group.
