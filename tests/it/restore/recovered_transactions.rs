@@ -138,17 +138,25 @@ fn register(cluster: &Cluster, primitive: &str) -> u64 {
 #[test]
 fn a_recovered_registry_skips_the_ids_that_it_may_have_lost() {
     simulate(|| {
-        // n4 shares a zone with n3, so it has no vote in the controller. The registry has four voters.
+        // n4 shares a zone with n3, so it has no vote in the controller.
         let mut cluster = Cluster::start_with(4, |settings| {
             let rack = settings.node.name.as_ref().unwrap().replace("n4", "n3");
             settings.node.labels.0.insert("rack".into(), rack);
         });
-        pin(&cluster, "log", 0, &[1]);
+        // Of these two, the registry uses the node with fewer replicas.
+        pin(&cluster, "log", 0, &[3]);
         assert_eq!(register(&cluster, "int"), 1);
+        let registry = cluster.group("__duramen_schemas", 0);
+        cluster.until("the registry does without n3, and the controller without n4", |cluster| {
+            let catalogue = cluster.node(1).cluster().control.catalogue();
+            let mut voters = catalogue.placement(registry).unwrap().voters();
+            voters.all(|id| id.node().0 != 3)
+                && catalogue.controller.voters.iter().all(|id| id.node().0 != 4)
+        });
         cluster.until_healthy();
-        cluster.crash(3);
+        cluster.crash(2);
         cluster.crash(4);
-        recover(&cluster, &["n3", "n4"]);
+        assert_eq!(recover(&cluster, &["n2", "n4"]).partitions[0].service, "schemas");
         assert_eq!([register(&cluster, "int"), register(&cluster, "long")], [1, 1_000_002]);
     });
 }
