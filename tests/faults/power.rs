@@ -1,5 +1,5 @@
 //! Power cuts of one node with many busy partitions, on a real file system. It is shut down without writing anything
-//! more, and mounted again: what was not synced is gone. `POWER_CUT_FILE_SYSTEM` chooses `ext4` or `xfs`.
+//! more, and mounted again: unsynced writes are lost. `POWER_CUT_FILE_SYSTEM` chooses `ext4` or `xfs`.
 
 use crate::cluster::{Cluster, Net, mounts_missing, run};
 use crate::load::Load;

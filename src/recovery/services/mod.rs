@@ -1,5 +1,5 @@
 //! The services' share of a recovery. A recovered partition may have lost the end of its log, while transactions, groups
-//! and other partitions still reflect what was in it. Every step here can be repeated after a crash.
+//! and other partitions still reflect its records. Every step here can be repeated after a crash.
 
 mod transactions;
 

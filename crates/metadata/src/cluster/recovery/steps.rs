@@ -196,7 +196,7 @@ impl Recoveries {
         let survives = |replica: &ReplicaId| is_member(catalogue, replica.node());
         self.retained.retain(survives);
         for partition in self.partitions.values_mut().filter(|it| it.is_frozen()) {
-            // The source may change, so the new number invalidates what was rebuilt under the old one.
+            // The source may change, so the new number invalidates replicas rebuilt under the old one.
             partition.recovery = self.count;
             partition.survivors.retain(|replica, _| survives(replica));
             partition.consent.allows_empty |= consent.allows_empty;
