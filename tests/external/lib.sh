@@ -20,6 +20,21 @@ find_program() {
   duramen=${CHECK_PROGRAM:-$root/target/release/duramen}
 }
 
+# Like find_program, but by default makes a release, and takes its static program.
+find_static_program() {
+  [ -n "${CHECK_PROGRAM:-}" ] || deploy/release
+  duramen=${CHECK_PROGRAM:-$root/target/dist/duramen}
+}
+
+# Unpacks and builds an earlier release in target/released/COMMIT, unless that was done before.
+build_release() { # COMMIT
+  local checkout=$root/target/released/$1
+  [ ! -x "$checkout/target/release/duramen" ] || return 0
+  mkdir -p "$checkout"
+  git archive "$1" | tar -x -C "$checkout"
+  cargo build --release --locked --manifest-path "$checkout/Cargo.toml"
+}
+
 # Keeps the caller's settings and addresses away from the nodes and commands of a check.
 unset_duramen_variables() {
   local variable
@@ -31,6 +46,12 @@ isolated() {
   # shellcheck disable=SC2016
   unshare --net --mount --pid --fork --kill-child --mount-proc \
     sh -c 'mount -t tmpfs run /run && ip link set lo up && exec "$@"' sh "$@"
+}
+
+# Like `isolated`, for a command that runs containers. It starts in an empty directory.
+sandboxed() {
+  debian aardvark-dns binutils catatonit iproute2 iptables netavark podman runc
+  bash "$root/tests/external/deploy/sandbox.sh" "$@"
 }
 
 # --- A temporary directory, and one node ---
@@ -97,6 +118,16 @@ need_program() { # PROGRAM [PACKAGE…]
 
 debian() { # PACKAGE…
   dpkg -s "$@" >/dev/null 2>&1 || apt_install --no-install-recommends "$@"
+}
+
+# Builds $tools/debian-NAME.tar, a root file system with Debian's essential packages and the given ones.
+debian_root() { # NAME [PACKAGE,…]
+  local archive=$tools/debian-$1.tar
+  [ ! -f "$archive" ] || return 0
+  debian mmdebstrap
+  unshare --mount mmdebstrap --quiet --variant=essential --include="${2:-}" --format=tar \
+    --dpkgopt='path-exclude=/usr/share/'{doc,locale,man}'/*' bookworm "$archive.new"
+  mv "$archive.new" "$archive"
 }
 
 # Installs packages of conda-forge, and puts their programs into PATH.

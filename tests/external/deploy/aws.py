@@ -8,8 +8,7 @@ import sys
 from pathlib import Path
 from typing import Any
 
-from hosts import Host, network, replace_file, run, start, succeeds, until
-from kubelet import DEPLOY
+from hosts import DEPLOY, Host, network, replace_file, run, start, succeeds, until
 
 
 def main(duramen: str) -> None:

@@ -1,113 +1,106 @@
-"""Installs the chart, then restarts and scales it under load. usage: chart.py PATH/TO/duramen plain|everything"""
+"""Installs the chart on a real kubelet, and operates it under load.
+
+usage: chart.py PROGRAM PREVIOUS-RELEASE plain|everything [STEP…]
+
+PREVIOUS-RELEASE is a directory with that release's source and program. Only the step `upgrade` needs it.
+"""
 
 import json
 import os
+import re
 import signal
 import sys
 import threading
-from datetime import datetime
-from itertools import pairwise
+import time
 from pathlib import Path
 
-from addons import DOMAIN, issue, start_addons
-from control_plane import CORE, NAMESPACE, Json, api, start_control_plane
-from hosts import network, run, start, succeeds, until
-from kubelet import DEPLOY
+from addons import CA, issue, pod_objects, pods, start_addons
+from hosts import DEPLOY, manual_block, run, run_steps, start, succeeds, until
+from images import build_duramen, podman
+from kube_machine import CORE, DOMAIN, NAMESPACE, Json, api, start_kubernetes
+from load import Load
 
-DURAMEN, HAS_TLS = sys.argv[1], sys.argv[2] == "everything"
+DURAMEN, PREVIOUS, VALUES, *CHOSEN = sys.argv[1:]
+HAS_TLS = VALUES == "everything"
+IMAGE = "localhost/duramen"
 SERVICE = f"duramen.{DOMAIN}"
 ADMIN = "duramen-admin-tls"
-KCAT_TLS = f"""-X security.protocol=ssl -X ssl.ca.location=ca.pem -X ssl.certificate.location={ADMIN}/client.pem
-    -X ssl.key.location={ADMIN}/client-key.pem"""
-
-
-class Load(threading.Thread):
-    """A producer of duramen and one of Kafka, each with up to 1,000 records a second, and a consumer of each topic.
-    None of them is ever restarted."""
-
-    def __init__(self) -> None:
-        super().__init__(daemon=True)
-        for topic in ["orders", "clicks"]:
-            run(DURAMEN, "topic", "create", topic, "--partitions=6")
-        kcat = f"kcat -P -E -b {SERVICE} -t clicks -K= -X enable.idempotence=true {KCAT_TLS if HAS_TLS else ''}"
-        self.producers = [
-            start("produce", DURAMEN, "produce", "orders", "--partition=key", "--key-separator=="),
-            start("kcat", *kcat.split()),
-        ]
-        follow = 'exec "$0" consume "$1" --follow >"$1"'
-        self.consumers = [start(topic, "sh", "-c", follow, DURAMEN, topic) for topic in ["orders", "clicks"]]
-        self.sent, self.ended = 0, threading.Event()
-
-    def run(self) -> None:
-        while not self.ended.wait(0.05):
-            assert all(client.poll() is None for client in self.producers + self.consumers), "a client gave up"
-            lines = "".join(f"{number}={number}\n" for number in range(self.sent, self.sent + 50))
-            for producer in self.producers:
-                assert producer.stdin
-                producer.stdin.write(lines.encode())
-                producer.stdin.flush()
-            self.sent += 50
-
-    def finish(self) -> None:
-        self.ended.set()
-        self.join()
-        for producer in self.producers:
-            producer.communicate(timeout=120)
-            assert producer.returncode == 0, producer
-        read = [Path("orders"), Path("clicks")]
-        until("all records are read", lambda: all(file.read_text().count("\n") >= self.sent for file in read))
-        for file, consumer in zip(read, self.consumers, strict=True):
-            consumer.terminate()
-            self.check(file.read_text())
-        print(f"2 x {self.sent} records, each read exactly once", flush=True)
-
-    def check(self, records: str) -> None:
-        assert sorted(map(int, records.split())) == list(range(self.sent)), "records are missing or repeated"
+KAFKA_TLS = {
+    "security.protocol": "ssl",
+    "ssl.ca.location": CA,
+    "ssl.certificate.location": f"{ADMIN}/client.pem",
+    "ssl.key.location": f"{ADMIN}/client-key.pem",
+}
+KCAT_TLS = " ".join(f"-X{name}={value}" for name, value in KAFKA_TLS.items())
+RESTARTS = 3
+DELAY_SECONDS_MAX = 5
 
 
 def members() -> list[Json]:
     return [node for node in json.loads(run(DURAMEN, "node", "list", "--json")) if node["state"] != "removed"]
 
 
-def pods() -> dict[str, str]:
-    """The address of each node's pod. A new pod has a new one."""
-    found = api("GET", f"{CORE}/pods?labelSelector=app.kubernetes.io/name=duramen")["items"]
-    return {pod["metadata"]["name"]: pod["status"].get("podIP") for pod in found}
+def ready_pods() -> list[str]:
+    statuses = {pod["metadata"]["name"]: pod["status"].get("containerStatuses") for pod in pod_objects()}
+    return [name for name, containers in statuses.items() if containers and containers[0]["ready"]]
 
 
-def roll_out(tag: str, replicas: int, *flags: str) -> None:
-    run(DEPLOY / "ci/rollout", NAMESPACE, "duramen", tag, f"--set=replicas={replicas}", *flags)
+def roll_out(*flags: str, tag: str = "latest", replicas: int = 3, deploy: Path = DEPLOY) -> None:
+    run(deploy / "ci/rollout", NAMESPACE, IMAGE, tag, f"--set=replicas={replicas}", *flags)
     names = [f"duramen-{number}" for number in range(replicas)]
     until(f"{replicas} pods", lambda: sorted(pods()) == names)
     assert sorted(node["name"] for node in members()) == names, members()
-    print(f"image {tag}: {replicas} nodes are healthy", flush=True)
 
 
-def check_pauses() -> None:
-    """After a rolling restart: each node had minReadySeconds before the next pod began its 3 s of preStop."""
-    found = api("GET", f"{CORE}/pods?labelSelector=app.kubernetes.io/name=duramen")["items"]
-    created = sorted(datetime.fromisoformat(pod["metadata"]["creationTimestamp"]) for pod in found)
-    assert all((later - earlier).total_seconds() >= 13 for earlier, later in pairwise(created)), created
+def until_whole() -> None:
+    until("all pods are ready", lambda: len(ready_pods()) == 3)
+    run(DURAMEN, "cluster", "health", "--nodes=3", "--exit-when-healthy")
+
+
+def check_upgrade() -> None:
+    roll_out(tag="previous")
+    roll_out()
+
+
+def check_restarts(load: Load) -> None:
+    # The probe alone must make a restart safe.
+    for number in range(RESTARTS):
+        before = pods()
+        first_record = load.sent
+        roll_out("--set=minReadySeconds=0", f"--set-string=podAnnotations.restart={number}")
+        assert not before.items() & pods().items(), "a pod was not replaced"
+        delay = load.longest_delay(first_record)
+        print(f"a rolling restart delayed a record by {delay:.1f} s")
+        assert delay <= DELAY_SECONDS_MAX
+
+
+def check_scaling() -> None:
+    run("kubectl", "wait", "pdb/duramen", "--for=jsonpath={.status.disruptionsAllowed}=1")
+    before = pods()
+    roll_out(replicas=5)
+    until("the new nodes have replicas", lambda: all(node["replicas"] > 3 for node in members()))
+    roll_out()
+    assert pods() == before, "scaling restarted a pod"
+    run("kubectl", "delete", "pvc", "data-duramen-3", "data-duramen-4")
 
 
 def check_upgrade_waits() -> None:
     """While a node is down, an upgrade stops no other."""
     before = pods()
-    flags = ["--timeout=30s", "--set=leaveBeforeScaleIn=false"]  # that job could fail first
-    assert not succeeds(DEPLOY / "ci/rollout", NAMESPACE, "duramen", "3", *flags)
+    flags = ["--timeout=15s", "--set=leaveBeforeScaleIn=false"]  # that job could fail first
+    assert not succeeds(DEPLOY / "ci/rollout", NAMESPACE, IMAGE, "missing", *flags)
     assert succeeds("kubectl", "get", "job/duramen-health")
     assert pods() == before, "a second pod was stopped"
 
 
 def check_access() -> None:
+    assert {node["labels"]["rack"] for node in members()} == {"zone-a"}, members()
     issue({"secretName": "shop", "commonName": "shop", "uris": ["duramen://shop"], "usages": ["client auth"]})
     assert succeeds(DURAMEN, "acl", "test", "shop", "produce", "orders")
     assert not succeeds(DURAMEN, "produce", "log", "x", "--tls-dir=shop")
 
     def curl(client: str, *words: str) -> str:
-        return run(
-            *f"curl -sS --cacert ca.pem --cert {client}/client.pem --key {client}/client-key.pem".split(), *words
-        )
+        return run(*f"curl -sS --cacert {CA} --cert {client}/client.pem --key {client}/client-key.pem".split(), *words)
 
     [scrape] = api("GET", "/apis/monitoring.coreos.com/v1/servicemonitors")["items"][0]["spec"]["endpoints"]
     url = f"{scrape['scheme']}://{scrape['tlsConfig']['serverName']}:8080{scrape['path']}"
@@ -134,61 +127,123 @@ def check_listeners() -> None:
     print("Kafka's clients inside and outside each get their own names", flush=True)
 
 
-def check_mishaps(load: Load) -> None:
-    def is_whole() -> bool:
-        if not succeeds(DURAMEN, "cluster", "health"):
-            return False
-        return pods() == {node["name"]: node["gossip_addr"].split(":")[0] for node in members()}
+def check_admin_commands() -> None:
+    *setup, forward, command = manual_block("kubernetes.md", "port-forward").splitlines()
+    run("bash", "-ec", "\n".join(setup))
+    forwarder = start("forward", "bash", "-c", f"exec {forward}")
+    until("the command works", lambda: succeeds("env", "-u", "DURAMEN_ADDR", DURAMEN, *command.split()[1:]))
+    forwarder.terminate()
+    assert "others may read it" not in run("kubectl", "logs", "duramen-0")
 
-    run("kubectl", "delete", "pod", *pods())
-    until("all pods are back, at new addresses", is_whole)
+
+def check_certificates() -> None:
+    """Each node sees only its own key. A revocation and a renewal reach it without a restart."""
+    roll_out("--set=tls.ownKeyOnly=true")
+    show = ["kubectl", "exec", "duramen-1", "--", "/duramen", "tls", "show"]
+    assert succeeds(*show, "/tls/duramen-1") and not succeeds(*show, "/tls/duramen-0")
+    run(DURAMEN, "tls", "revoke", "duramen-0-tls/client.pem", "--dir=duramen-tls")
+    revocations = {"stringData": {"crl.pem": Path("duramen-tls/crl.pem").read_text()}}
+    for pod in ["duramen-1", "duramen-2"]:
+        api("PATCH", f"{CORE}/secrets/{pod}-tls", revocations)
+    until("the list has arrived", lambda: succeeds(*show, "/tls/duramen-1/crl.pem"))
+    time.sleep(10)  # longer than a failing probe needs to take effect
+    assert {"duramen-1", "duramen-2"} <= set(ready_pods())
+    spec = api("GET", f"/apis/cert-manager.io/v1/namespaces/{NAMESPACE}/certificates/duramen-0")["spec"]
+    api("PATCH", f"{CORE}/secrets/duramen-0-tls", {"stringData": issue(spec)})
+    until_whole()
+    assert all(pod["status"]["containerStatuses"][0]["restartCount"] == 0 for pod in pod_objects())
+
+
+def check_lost_volume() -> None:
     run("kubectl", "delete", "pvc/data-duramen-0", "pod/duramen-0")
-    until("the empty node is refused", lambda: "belongs to node" in Path("duramen-0.log").read_text())
+    until("the empty node is refused", lambda: succeeds("sh", "-c", "kubectl logs duramen-0 | grep 'belongs to node'"))
     check_upgrade_waits()
+    assert ready_pods() == ["duramen-1", "duramen-2"]
     until("its old self is removed", lambda: succeeds(DURAMEN, "node", "remove", "duramen-0"))
-    until("it has joined", is_whole)
-    load.check(run(DURAMEN, "consume", "orders"))
-    print("all pods were replaced at once, and the first lost its disk", flush=True)
-    run("kubectl", "delete", "pvc", "data-duramen-3", "data-duramen-4")
-    roll_out("2", 4)
+    until_whole()
+
+
+def check_cold_start(load: Load) -> None:
+    load.finish()
+    run("kubectl", "delete", "pod", *pods())
+    until_whole()
+    load.check_stored()
+
+
+def check_backup(load: Load) -> None:
+    load.finish()
+    claim = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+    api("POST", f"{CORE}/persistentvolumeclaims", {"metadata": {"name": "backups"}, "spec": claim})
+    roll_out("--set=backup.schedule=@yearly,backup.existingClaim=backups")
+    run("kubectl", "create", "job", "first-backup", "--from=cronjob/duramen-backup")
+    run("kubectl", "wait", "--for=condition=complete", "job/first-backup", "--timeout=3m")
+    Path("my-values.yaml").write_text(run("helm", "get", "values", "duramen", "--output=yaml"))
+    run("helm", "uninstall", "duramen")
+    run("kubectl", "delete", "pvc", "--selector=app.kubernetes.io/name=duramen")
+    run("cp", "-r", DEPLOY, "deploy")
+    job = Path("deploy/helm/restore.yaml")
+    for pattern, replacement in {
+        r"image: .*": f"image: {IMAGE}\n          imagePullPolicy: Never",
+        r"s3://backups": "/backup",
+        r" *envFrom:\n.*\n": "",
+        r"mountPath: /bucket": "mountPath: /backup",
+        r"configMap: {name: bucket-ca}": "persistentVolumeClaim: {claimName: backups}",
+    }.items():
+        job.write_text(re.sub(pattern, replacement, job.read_text()))
+    run("bash", "-ec", manual_block("kubernetes.md", "job/duramen-restore"))
+    load.check_stored()
 
 
 def check_new_size() -> None:
     """Another storage.size, as the manual sets it. These disks cannot grow, so the claims stay."""
     before = pods()
     run("kubectl", "delete", "statefulset", "duramen", "--cascade=orphan")
-    roll_out("2", len(before), "--set=storage.size=50Gi")
+    roll_out("--set=storage.size=50Gi")
     assert pods() == before, "the new StatefulSet restarted a pod"
 
 
-def main() -> None:
-    start_control_plane(pods_know_zones=HAS_TLS)
+def install() -> None:
+    is_upgrade = not CHOSEN or "upgrade" in CHOSEN
+    programs = {"latest": DURAMEN}
+    if is_upgrade:
+        programs["previous"] = f"{PREVIOUS}/target/release/duramen"
+    for tag, program in programs.items():
+        build_duramen(program, tag)
+    start_kubernetes([f"{IMAGE}:{tag}" for tag in programs], pods_know_zones=HAS_TLS)
     start_addons(DURAMEN)
     os.environ["DURAMEN_ADDR"] = f"{SERVICE}:8400"
+    flags = ["--set=image.pullPolicy=Never"]
     if HAS_TLS:
         os.environ["DURAMEN_TLS_DIR"] = ADMIN
-        values = DEPLOY.parent / "tests/external/deploy/everything.yaml"
-        roll_out("1", 3, f"--values={values}")
-        assert {node["labels"]["rack"] for node in members()} == {"zone-a", "zone-b", "zone-c"}, members()
-        check_access()
-        check_listeners()
+        flags.append(f"--values={Path(__file__).parent}/everything.yaml")
+    if is_upgrade:
+        roll_out(*flags, tag="previous", deploy=Path(PREVIOUS, "deploy"))
     else:
-        roll_out("1", 3)
-    run("kubectl", "wait", "pdb/duramen", "--for=jsonpath={.status.disruptionsAllowed}=1")
-    load, first = Load(), pods()
+        roll_out(*flags)
+
+
+def main() -> None:
+    install()
+    load = Load(DURAMEN, {"bootstrap.servers": SERVICE} | (KAFKA_TLS if HAS_TLS else {}))
     load.start()
-    roll_out("2", 3)
-    second = pods()
-    assert not first.items() & second.items(), "a pod was not replaced"
-    check_pauses()
-    roll_out("2", 5)
-    until("the new nodes have replicas", lambda: all(node["replicas"] > 3 for node in members()))
-    roll_out("2", 3)
-    assert pods() == second, "scaling restarted a pod"
+    steps = {
+        "upgrade": check_upgrade,
+        "restarts": lambda: check_restarts(load),
+        "scaling": check_scaling,
+        "lost-volume": check_lost_volume,
+        "cold-start": lambda: check_cold_start(load),
+        "backup": lambda: check_backup(load),
+        "new-size": check_new_size,
+    }
+    if HAS_TLS:
+        steps |= {
+            "access": check_access,
+            "listeners": check_listeners,
+            "admin-commands": check_admin_commands,
+            "certificates": check_certificates,
+        }
+    run_steps(steps, CHOSEN)
     load.finish()
-    if not HAS_TLS:
-        check_mishaps(load)
-        check_new_size()
 
 
 def fail_main_thread(failure: threading.ExceptHookArgs) -> None:
@@ -200,7 +255,7 @@ def fail_main_thread(failure: threading.ExceptHookArgs) -> None:
 if __name__ == "__main__":
     signal.signal(signal.SIGUSR1, lambda *_: sys.exit("a thread has failed"))
     threading.excepthook = fail_main_thread
-    with network():
+    with podman():
         try:
             main()
         finally:

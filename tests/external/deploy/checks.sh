@@ -6,6 +6,7 @@ here=tests/external/deploy
 # Discovery: dig, getent, curl and dnsperf against three nodes (names.py), the resolvers of glibc and Go (resolvers.py),
 # and the packets of gossip with and without multicast (gossip.py). Needs Go and a release build.
 check_dns() {
+  find_program
   debian bind9-dnsutils curl dnsmasq-base dnsperf iproute2 python3
   gofmt -d $here/lookup.go
   go vet $here/lookup.go
@@ -16,20 +17,49 @@ check_dns() {
   isolated python3 $here/gossip.py "$duramen"
 }
 
-# The Helm chart on a real control plane (chart.py), and the files that Terraform gives its nodes (aws.py).
-check_kubernetes() {
+# The files that Terraform gives its nodes (aws.py), and the syntax of the Jenkinsfile.
+check_terraform() {
+  find_program
   recipe_tools
-  debian curl default-jre-headless dnsmasq-base groovy kcat openssl
-  conda kubernetes kubernetes-server=1.34.3 kubernetes-client=1.34.3 etcd=3.4.16
-
+  debian default-jre-headless groovy
   groovy -e 'new GroovyShell().parse(new File("deploy/ci/Jenkinsfile"))'
   isolated python3 $here/aws.py "$duramen"
-  isolated python3 $here/chart.py "$duramen" everything
-  # The oldest version that Chart.yaml permits.
-  conda kubernetes-oldest kubernetes-server=1.30.3 kubernetes-client=1.30.3
-  isolated python3 $here/chart.py "$duramen" plain
 }
 
-find_program
+# The Helm chart on a real kubelet. chart.py lists the steps.
+check_chart() { # KUBERNETES-VERSION plain|everything [STEP…]
+  local previous=f19a2a9d
+  find_static_program
+  recipe_tools
+  debian conntrack containerd containernetworking-plugins curl kcat openssl
+  conda "kubernetes-$1" kubernetes-{server,node,client}="$1" etcd coredns
+  if [[ $# = 2 || " $* " = *" upgrade "* ]]; then build_release $previous; fi
+  sandboxed python3 "$root/$here/chart.py" "$duramen" "$root/target/released/$previous" "${@:2}"
+}
+
+# The Debian package under systemd. systemd.py lists the steps.
+check_systemd() { # [STEP…]
+  local packages=$root/target/dist
+  find_static_program
+  debian_root systemd adduser,apt,dbus,mount,sudo,systemd,systemd-sysv
+  if [ -n "${CHECK_PROGRAM:-}" ]; then
+    make_work_directory
+    packages=$work
+    package_program
+  fi
+  sandboxed python3 "$root/$here/systemd.py" "$duramen" "$tools/debian-systemd.tar" "$packages"/*.deb "$@"
+}
+
+# Packs CHECK_PROGRAM with the shipped files. Unlike a release, this package lacks the scripts that cargo-deb generates.
+package_program() {
+  install -D -s "$duramen" "$work/root/usr/bin/duramen"
+  install -D -m 644 -t "$work/root/lib/systemd/system" deploy/systemd/duramen.service
+  install -D -m 644 -t "$work/root/etc/duramen" deploy/debian/node.toml
+  install -D -t "$work/root/DEBIAN" deploy/debian/postinst
+  printf '%s\n' 'Package: duramen' 'Version: 0' 'Architecture: all' 'Maintainer: test' 'Description: test' \
+    >"$work/root/DEBIAN/control"
+  dpkg-deb -Znone --build "$work/root" "$work" >/dev/null
+}
+
 "$@"
 echo "$CHECK_NAME: ok"

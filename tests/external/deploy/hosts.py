@@ -1,15 +1,17 @@
-"""Hosts as network namespaces on one bridge. Only for use under `isolated` of tools.sh, which removes them."""
+"""Runs the commands of a check, and creates hosts as network namespaces. Those need `isolated` of lib.sh."""
 
 import itertools
 import os
+import re
 import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 
+DEPLOY = Path(__file__).resolve().parents[3] / "deploy"
 BRIDGE = "10.84.0.1"
 Word = str | Path
 Process = subprocess.Popen[bytes]
@@ -53,7 +55,7 @@ def replace_file(path: str, text: str) -> None:
 
 @contextmanager
 def network() -> Iterator[None]:
-    """Makes the bridge and enters an empty directory. After a failure it shows the ends of all logs."""
+    """Makes the bridge and enters an empty directory."""
     assert os.getpid() == 1, "run this with .ci/check, which gives it namespaces of its own"
     for name in [name for name in os.environ if name.upper().endswith("_PROXY") or name.startswith("DURAMEN_")]:
         del os.environ[name]
@@ -62,17 +64,41 @@ def network() -> Iterator[None]:
     run("ip", "link", "set", "bridge0", "up")
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as work:
         os.chdir(work)
-        try:
+        with supervised():
             yield
-        except (Exception, SystemExit):
-            for log in sorted(Path().glob("*.log")):
-                lines = log.read_text(errors="replace").splitlines()[-8:]
-                print(f"== {log}", *(line[:400] for line in lines), sep="\n", file=sys.stderr)
-            raise
-        finally:
-            for process in started:
-                process.kill()
-                process.wait()
+
+
+@contextmanager
+def supervised() -> Iterator[None]:
+    """Ends all started processes. After a failure it shows the ends of their logs."""
+    try:
+        yield
+    except (Exception, SystemExit):
+        for log in sorted(Path().glob("*.log")):
+            lines = log.read_text(errors="replace").splitlines()[-8:]
+            print(f"== {log}", *(line[:400] for line in lines), sep="\n", file=sys.stderr)
+        raise
+    finally:
+        for process in started:
+            process.kill()
+            process.wait()
+
+
+def run_steps(steps: Mapping[str, Callable[[], None]], chosen: list[str]) -> None:
+    """Runs the chosen steps, or else all, in the order of `steps`."""
+    assert set(chosen) <= set(steps), f"the steps are {', '.join(steps)}"
+    for name, step in steps.items():
+        if name in chosen or not chosen:
+            begun = time.monotonic()
+            step()
+            print(f"{name}: passed in {time.monotonic() - begun:.0f} s", flush=True)
+
+
+def manual_block(page: str, text: str) -> str:
+    """Returns the one code block of a page that contains `text`."""
+    blocks: list[str] = re.findall(r"```\w*\n(.*?)```", (DEPLOY.parent / "docs" / page).read_text(), re.DOTALL)
+    [block] = [block for block in blocks if text in block]
+    return block
 
 
 class Host:

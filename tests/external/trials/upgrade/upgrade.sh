@@ -28,11 +28,6 @@ if [ -n "${DURAMEN_RELEASED:-}" ]; then
   exit
 fi
 for commit in "${releases[@]}"; do
-  checkout=$root/target/released/$commit
-  if [ ! -x "$checkout/target/release/duramen" ]; then
-    mkdir -p "$checkout"
-    git archive "$commit" | tar -x -C "$checkout"
-    cargo build --release --locked --manifest-path "$checkout/Cargo.toml"
-  fi
-  upgrade_from "$checkout/target/release/duramen"
+  build_release "$commit"
+  upgrade_from "$root/target/released/$commit/target/release/duramen"
 done
