@@ -119,9 +119,9 @@ impl<'d> RecoveryRound<'d> {
         });
         let needed: Vec<_> = needed.map(|(group, state)| (group, state.recovery)).collect();
         let context = self.deps.context.clone();
-        let control = Arc::clone(&self.deps.control);
+        let users = Arc::clone(&self.users);
         on_disk(move || {
-            retained::sweep(&context, &*control, me)?;
+            retained::sweep(&context, &users.recoveries().released, me)?;
             staging::sweep(&context, &needed)
         })
         .await

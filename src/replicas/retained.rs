@@ -6,11 +6,11 @@ use super::partition::{ReplicaStartSpec, SharedReplicaDeps, log_options};
 use crate::log::disk::Disk;
 use crate::log::journal::LogKey;
 use crate::log::{Log, LogError};
-use duramen_api::control::ControlApi;
 use duramen_metadata::coverage_point;
 use duramen_model::{NodeId, ReplicaId, with_causes};
 use duramen_ops::data_dir::remove_empty;
 use slog::{info, warn};
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -92,20 +92,18 @@ fn replay_journal(
     log.close().map(drop)
 }
 
-/// Deletes the replicas that the operator has released. The node's catalogue must be current.
+/// Deletes the replicas that the operator has released.
 pub(crate) fn sweep(
     context: &SharedReplicaDeps,
-    control: &dyn ControlApi,
+    released: &BTreeSet<ReplicaId>,
     me: NodeId,
 ) -> io::Result<()> {
     let data_dir = &context.settings.data_dir;
     let names = files::entries(&data_dir.join(DIRECTORY))?;
-    // This is read after the listing, so it includes the recovery that set each listed replica aside.
-    let users = control.users();
     let incarnations =
         names.iter().filter_map(|name| name.parse::<u32>().ok()).filter(|it| *it > 0);
     for replica in incarnations.map(|incarnation| ReplicaId::new(me, incarnation)) {
-        if !users.recoveries().retained.contains(&replica) {
+        if released.contains(&replica) {
             let directory = directory(data_dir, replica);
             files::reject_symlinks(data_dir, &directory)?;
             files::wipe(&*context.disk, &directory)?;

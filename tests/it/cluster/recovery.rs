@@ -60,13 +60,17 @@ fn a_partition_continues_from_its_survivor_and_the_lost_node_stops_for_good() {
         assert_eq!(records[0].0, last);
 
         let retained = cluster.node(2).data_dir().join("retained");
-        assert_eq!(std::fs::read_dir(&retained).unwrap().count(), 1);
+        let kept: Vec<_> = std::fs::read_dir(&retained).unwrap().map(Result::unwrap).collect();
+        assert_eq!(kept.len(), 1);
+        let unknown = retained.join("1000");
+        std::fs::create_dir(&unknown).unwrap();
         assert_eq!(block_on(client.release_retained()).unwrap().replicas, 1);
-        cluster.until("the old replica is deleted", |_| !retained.exists());
+        cluster.until("the old replica is deleted", |_| !kept[0].path().exists());
 
         let returned = lost.start_unsettled();
         let exit = block_on(returned.tree().outcome()).unwrap_err();
         assert!(exit.to_string().contains("was given up as lost"), "{exit}");
+        assert!(unknown.exists(), "no release has named this directory");
         let Err(error) = returned.crash().try_start() else { panic!("the lost node started") };
         assert!(error.to_string().contains("was given up as lost"), "{error}");
     });

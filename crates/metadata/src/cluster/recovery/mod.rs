@@ -40,6 +40,8 @@ pub struct Recoveries {
     pub partitions: BTreeMap<u64, PartitionRecovery>,
     /// The old replicas whose files are kept until the operator releases them.
     pub retained: BTreeSet<ReplicaId>,
+    /// The old replicas that the operator has released. Nodes delete only these.
+    pub released: BTreeSet<ReplicaId>,
     /// The transactions that may have lost their atomicity, by the number of the recovery.
     pub transactions: BTreeMap<u32, BTreeSet<BrokenTransaction>>,
     /// The errors of the steps that nodes are retrying.

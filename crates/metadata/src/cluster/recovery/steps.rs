@@ -121,7 +121,7 @@ impl Recoveries {
                 ));
             }
             RecoveryStep::Release => {
-                self.retained.clear();
+                self.released.append(&mut self.retained);
                 self.transactions.clear();
                 self.partitions.values_mut().for_each(|partition| partition.survivors.clear());
             }
@@ -195,6 +195,7 @@ impl Recoveries {
         }
         let survives = |replica: &ReplicaId| is_member(catalogue, replica.node());
         self.retained.retain(survives);
+        self.released.retain(survives);
         for partition in self.partitions.values_mut().filter(|it| it.is_frozen()) {
             // The source may change, so the new number invalidates replicas rebuilt under the old one.
             partition.recovery = self.count;

@@ -104,9 +104,11 @@ fn a_partition_reopens_once_from_its_newest_log() {
     assert_eq!(placement.term, Term(TERM_STEP));
 
     fixture.apply(&RecoveryStep::Finish { recovery: 1 }).unwrap();
-    assert_eq!(fixture.recoveries.retained.len(), 2);
+    let retained = fixture.recoveries.retained.clone();
+    assert_eq!((retained.len(), fixture.recoveries.released.len()), (2, 0));
     fixture.apply(&RecoveryStep::Release).unwrap();
     assert!(fixture.recoveries.retained.is_empty());
+    assert_eq!(fixture.recoveries.released, retained);
 }
 
 #[test]
