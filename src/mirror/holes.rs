@@ -38,7 +38,7 @@ pub(super) async fn cross(
     // Open transactions are fetched again, because the hole may have taken their markers.
     snapshot.add_local(here, source_start.max(here.stable_offset()).min(hole)).await?;
     snapshot.offsets.end = snapshot.offsets.end.max(source_start);
-    snapshot.add_fetched(client, target, hole).await?;
+    snapshot.add_fetched(here, client, target, hole).await?;
     snapshot.finish().await?;
     let install = move |directory: &Path| snapshot.install(directory);
     let installed = mirror.partitions.while_stopped(&mirror.plan.topic, target.partition, install);
@@ -96,6 +96,7 @@ impl MirrorSnapshot {
     /// Adds the source's committed records. Fails unless they lead beyond the offset `hole`.
     async fn add_fetched(
         &mut self,
+        here: &PartitionHandle,
         client: &ClusterClient,
         target: &Target,
         hole: Offset,
@@ -111,6 +112,17 @@ impl MirrorSnapshot {
         let files_max = self.files.len() + FETCHED_FILES_MAX;
         while self.offsets.end <= hole || self.files.len() < files_max {
             match chunks.next().await {
+                Ok(Some(chunk)) if (self.offsets.end..chunk.next).contains(&hole) => {
+                    let before = batch::batches(&chunk.batches)
+                        .map_while(Result::ok)
+                        .take_while(|(header, _)| header.base_offset < hole);
+                    let split: usize = before.map(|(header, _)| header.length_bytes).sum();
+                    self.add(&chunk.batches.slice(..split), hole).await?;
+                    // The mirror may have the only copy of the last records before the hole.
+                    self.offsets.end = self.open_file.next();
+                    self.add_local(here, hole).await?;
+                    self.add(&chunk.batches.slice(split..), chunk.next).await?;
+                }
                 Ok(Some(chunk)) => self.add(&chunk.batches, chunk.next).await?,
                 _ if self.offsets.end > hole => break,
                 Ok(None) => {

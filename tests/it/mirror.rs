@@ -385,6 +385,29 @@ fn a_mirror_keeps_the_offsets_across_holes_and_continues_after_them() {
 }
 
 #[test]
+fn a_mirror_keeps_its_records_between_an_open_transaction_and_a_hole() {
+    let source = TestNode::start();
+    let directory = TempDir::new().unwrap();
+    holes::begin(&source, 1, 1);
+    holes::done(&source, "produce log -k a 1", "");
+    on_a_system(async {
+        let node = mirror(directory.path(), &source.rpc_addr().to_string(), "log");
+        until_async("both are copied", async || end(&node, "log", 0) == 2).await;
+        node.shutdown(GRACE).await;
+    });
+    holes::done(&source, "produce log -k a 2 3", "");
+    holes::end(&source, 1, false);
+    holes::done(&source, "topic alter log --set cleanup=compact", "");
+    source.until("the replica has the new settings", |node| node.log().compaction().is_some());
+    holes::done(&source, "topic compact log", "");
+    on_a_system(async {
+        let node = mirror(directory.path(), &source.rpc_addr().to_string(), "log");
+        assert_eq!(offsets_up_to(&node, 5).await, [1, 3]);
+        node.shutdown(GRACE).await;
+    });
+}
+
+#[test]
 fn a_mirror_does_not_report_a_controller_without_a_leader() {
     let source = TestNode::start();
     source.append("one").unwrap();
