@@ -1,5 +1,5 @@
 # Restores a backup into the volume of the first pod of a release `duramen` that is not installed yet.
-# Change the lines that are marked, and follow "Restore into a new release" in docs/kubernetes.md.
+# Change the lines that are marked, and follow "Restore into a new release" in docs/operate/kubernetes.md.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:

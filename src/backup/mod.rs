@@ -1,4 +1,4 @@
-//! Backups of a running cluster in an object store. `docs/formats/backup.md` describes the objects.
+//! Backups of a running cluster in an object store. `docs/dev/formats/backup.md` describes the objects.
 //!
 //! `create` is a client of the nodes. It makes them retain their records (a *hold*), chooses consistent end offsets for
 //! all partitions (a *cut*), copies the records up to those offsets into immutable cold files, and writes the

@@ -4,7 +4,7 @@
 //!
 //! Terms: a *record batch* is a group of records in Kafka's format, and a *frame* is one Raft entry on disk. A *store*
 //! is a data file of frames, a *segment* is a store with its index and time index, and the *log* is all segments.
-//! `docs/formats/segment.md` describes the file format.
+//! `docs/dev/formats/segment.md` describes the file format.
 //!
 //! The writer, owned by one thread that may block:
 //! ```text

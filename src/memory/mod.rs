@@ -1,4 +1,4 @@
-//! Sizes the node's memory budget, and divides it into pools. `docs/adr/024-memory.md` gives the reasons.
+//! Sizes the node's memory budget, and divides it into pools. `docs/dev/adr/024-memory.md` gives the reasons.
 
 mod limit;
 

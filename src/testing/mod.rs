@@ -2,7 +2,7 @@
 //!
 //! Tests can wait for nodes, inject faults, put load on them, crash them and start them again. Then they can check that
 //! no acknowledged record is lost, that the right actors restarted in the right order, and that a stopped node leaked
-//! nothing. The harness serves both duramen's own tests and those of programs that use duramen. `docs/testing.md` is
+//! nothing. The harness serves both duramen's own tests and those of programs that use duramen. `docs/build/testing.md` is
 //! the guide.
 //!
 //! ```
@@ -54,9 +54,9 @@ mod retention_tests;
 #[cfg(test)]
 mod tests;
 
-/// Makes the examples in `docs/testing.md` run as doctests.
+/// Makes the examples in `docs/build/testing.md` run as doctests.
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/testing.md")]
+#[doc = include_str!("../../docs/build/testing.md")]
 struct TestingGuideDoctests;
 
 pub use address::{GossipAddresses, Subnet, free_port};

@@ -1,4 +1,4 @@
-// The work queue from outside: by HTTP as docs/queue.md has it, by the commands, and on three nodes.
+// The work queue from outside: by HTTP as docs/build/queue.md has it, by the commands, and on three nodes.
 
 use crate::harness::binary::{Binary, run};
 use crate::harness::free_addr;

@@ -257,7 +257,7 @@ fn the_client_crate_needs_nothing_of_the_server() {
 #[test]
 fn the_manual_shows_the_example_of_the_client_crate() {
     let example = include_str!("../../crates/client/examples/append_and_read.rs");
-    assert!(include_str!("../../docs/clients.md").contains(example));
+    assert!(include_str!("../../docs/build/clients.md").contains(example));
 }
 
 #[test]
@@ -324,7 +324,7 @@ fn the_release_profile_unwinds() {
 
 #[test]
 fn every_place_that_deletes_data_names_a_test_that_exists() {
-    let page = fs::read_to_string(root().join("docs/internals.md")).unwrap();
+    let page = fs::read_to_string(root().join("docs/dev/internals.md")).unwrap();
     let (_, rest) = page.split_once("\n## Where data is deleted\n").unwrap();
     let section = rest.split("\n## ").next().unwrap();
     let mut sources = sources();
@@ -343,7 +343,7 @@ fn every_place_that_deletes_data_names_a_test_that_exists() {
 
 #[test]
 fn every_test_in_the_table_of_failures_exists() {
-    let page = fs::read_to_string(root().join("docs/reliability.md")).unwrap();
+    let page = fs::read_to_string(root().join("docs/reference/reliability.md")).unwrap();
     let (_, rest) = page.split_once("\n| Failure | What clients see |").unwrap();
     let rows: Vec<_> = rest.lines().skip(2).take_while(|line| line.starts_with('|')).collect();
     assert!(!rows.is_empty(), "the table of failures is empty");

@@ -1,4 +1,4 @@
-"""The programs of docs/python.md, exactly as the page prints them."""
+"""The programs of docs/build/python.md, exactly as the page prints them."""
 
 import contextlib
 import gzip

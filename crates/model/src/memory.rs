@@ -1,7 +1,7 @@
 //! Accounts for a node's memory. A [`MemoryBudget`] is divided into one [`MemoryPool`] for each use.
 //!
 //! A pool only counts. Each component decides what it does when its pool is full: it waits, rejects or evicts.
-//! `docs/adr/024-memory.md` lists these reactions.
+//! `docs/dev/adr/024-memory.md` lists these reactions.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};

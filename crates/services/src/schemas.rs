@@ -1,5 +1,5 @@
 //! The schema registry's storage as a replicated service. The front ends decide what to change, and
-//! `SchemaStoreService` stores it in the format of `docs/formats/schemas.md`.
+//! `SchemaStoreService` stores it in the format of `docs/dev/formats/schemas.md`.
 
 use super::memory::RoomToGrow;
 use super::state_machine::{

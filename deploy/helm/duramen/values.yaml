@@ -1,4 +1,4 @@
-# docs/kubernetes.md explains these values.
+# docs/operate/kubernetes.md explains these values.
 
 # No image is published: build deploy/container/Containerfile, and push it to your registry.
 image:
@@ -21,7 +21,7 @@ minReadySeconds: 10
 terminationGracePeriodSeconds: 30
 clusterDomain: cluster.local
 
-# An upgrade cannot change these: see "Grow the volumes" in docs/kubernetes.md.
+# An upgrade cannot change these: see "Grow the volumes" in docs/operate/kubernetes.md.
 storage:
   size: 10Gi
   className: "" # empty: the cluster's default

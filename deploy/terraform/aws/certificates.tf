@@ -1,5 +1,5 @@
 locals {
-  # By the name in their URI (docs/security.md#certificates).
+  # By the name in their URI (docs/operate/security.md#certificates).
   holders = merge(
     { for name, node in local.nodes : "peer/${name}" => { hosts = [node.host, var.domain], uses = ["server_auth"] } },
     { for name in var.clients : name => { hosts = [], uses = [] } },

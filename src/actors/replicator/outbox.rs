@@ -27,7 +27,7 @@ pub struct OutboxLimits {
     pub bytes_max: u64,
 }
 
-/// The metric counters for the traffic to one peer. `docs/metrics.md` describes them.
+/// The metric counters for the traffic to one peer. `docs/reference/metrics.md` describes them.
 #[derive(Debug, Default)]
 #[allow(missing_docs, reason = "the catalogue of metrics says what each is")]
 pub struct PeerCounters {

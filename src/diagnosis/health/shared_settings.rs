@@ -45,7 +45,7 @@ mod tests {
 
     #[test]
     fn each_key_is_a_setting_that_the_manual_lists() {
-        let manual = include_str!("../../../docs/settings.md");
+        let manual = include_str!("../../../docs/reference/settings.md");
         for key in KEYS {
             assert!(fields::find(key).is_some() && manual.contains(&format!("`{key}`")), "{key}");
         }

@@ -1,5 +1,5 @@
 //! Cold files: immutable files with the records that lie before the start of a Raft log. In Raft's
-//! terms they are the snapshot. `docs/formats/cold.md` describes the file format.
+//! terms they are the snapshot. `docs/dev/formats/cold.md` describes the file format.
 //!
 //! A [`ColdFileStore`] holds the [`ColdList`] of one replica. A file is part of the partition only while it is in that
 //! list, so every change first writes its new file and then replaces the list. Readers take a [`ColdView`], without

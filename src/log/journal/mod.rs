@@ -1,5 +1,5 @@
 //! The node's journal, which makes the small appends of many logs durable with a single sync.
-//! `docs/formats/journal.md` describes the file format.
+//! `docs/dev/formats/journal.md` describes the file format.
 //!
 //! A log writes its entries to its segment as usual, and also copies them into the journal's next group commit, called
 //! a *round* ([`super::Log::stage`]). [`Journal::sync`] writes and syncs the round. The journal keeps the copies until

@@ -1,4 +1,4 @@
-//! Tests that the log writes exactly the bytes of the worked example in `docs/formats/segment.md`. Also tests the
+//! Tests that the log writes exactly the bytes of the worked example in `docs/dev/formats/segment.md`. Also tests the
 //! metadata files and the offline inspection tools.
 
 use super::harness::*;

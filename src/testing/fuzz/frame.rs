@@ -66,7 +66,7 @@ pub(super) fn reseal(frame: &mut [u8]) {
     frame[8..12].copy_from_slice(&crc.to_be_bytes());
 }
 
-/// Computes a frame's checksum as defined in `docs/formats/segment.md`.
+/// Computes a frame's checksum as defined in `docs/dev/formats/segment.md`.
 fn checksum(frame: &[u8], is_data: bool) -> u32 {
     let mut crc = crc32c_append(crc32c(&frame[..8]), &frame[12..HEADER_BYTES]);
     let mut rest = &frame[HEADER_BYTES..];

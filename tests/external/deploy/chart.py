@@ -128,7 +128,7 @@ def check_listeners() -> None:
 
 
 def check_admin_commands() -> None:
-    *setup, forward, command = manual_block("kubernetes.md", "port-forward").splitlines()
+    *setup, forward, command = manual_block("operate/kubernetes.md", "port-forward").splitlines()
     run("bash", "-ec", "\n".join(setup))
     forwarder = start("forward", "bash", "-c", f"exec {forward}")
     until("the command works", lambda: succeeds("env", "-u", "DURAMEN_ADDR", DURAMEN, *command.split()[1:]))
@@ -190,7 +190,7 @@ def check_backup(load: Load) -> None:
         r"configMap: {name: bucket-ca}": "persistentVolumeClaim: {claimName: backups}",
     }.items():
         job.write_text(re.sub(pattern, replacement, job.read_text()))
-    run("bash", "-ec", manual_block("kubernetes.md", "job/duramen-restore"))
+    run("bash", "-ec", manual_block("operate/kubernetes.md", "job/duramen-restore"))
     load.check_stored()
 
 

@@ -54,7 +54,7 @@ def install() -> None:
     shutil.copy(PACKAGE, "duramen-cluster")
     for machine in MACHINES:
         boot(machine)
-        on(machine, manual_block("production.md", "systemctl mask").replace("n1/", f"{machine}/"))
+        on(machine, manual_block("operate/production.md", "systemctl mask").replace("n1/", f"{machine}/"))
     os.environ["DURAMEN_ADDR"] = ",".join(f"{machine}.example.net" for machine in MACHINES)
     os.environ["DURAMEN_TLS_DIR"] = os.path.abspath("duramen-cluster/admin")
     until_healthy()
@@ -84,13 +84,13 @@ def check_watchdog() -> None:
 
 def check_backup() -> None:
     os.symlink(DURAMEN, "duramen")
-    run("bash", "-ec", "PATH=$PWD:$PATH; cd duramen-cluster\n" + manual_block("backup.md", "user add backup"))
+    run("bash", "-ec", "PATH=$PWD:$PATH; cd duramen-cluster\n" + manual_block("operate/backup.md", "user add backup"))
     shutil.copy("duramen-cluster/admin/ca.pem", "duramen-cluster")
-    on("n1", manual_block("backup.md", "useradd"))
+    on("n1", manual_block("operate/backup.md", "useradd"))
     for unit in ["duramen-backup.service", "duramen-backup.timer"]:
-        Path("duramen-cluster", unit).write_text(manual_block("backup.md", f"# /etc/systemd/system/{unit}"))
+        Path("duramen-cluster", unit).write_text(manual_block("operate/backup.md", f"# /etc/systemd/system/{unit}"))
         on("n1", f"cp {unit} /etc/systemd/system")
-    on("n1", manual_block("backup.md", "systemctl start duramen-backup"))
+    on("n1", manual_block("operate/backup.md", "systemctl start duramen-backup"))
     for machine in MACHINES:
         on(machine, "systemctl stop duramen; find /var/lib/duramen -mindepth 1 -delete")
     on("n1", "duramen restore /mnt/backups/duramen --data-dir /var/lib/duramen")

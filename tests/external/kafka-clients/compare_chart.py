@@ -1,4 +1,4 @@
-"""Draws the output of compare.py as the SVG chart of docs/performance.md.
+"""Draws the output of compare.py as the SVG chart of docs/reference/performance.md.
 
 usage: compare_chart.py RESULTS.txt CHART.svg
 """

@@ -1,4 +1,4 @@
-"""Finds a hung and a slow consumer as docs/groups.md says, and takes a healthy one for neither.
+"""Finds a hung and a slow consumer as docs/build/groups.md says, and takes a healthy one for neither.
 
 usage: lag.py PATH/TO/duramen KAFKA_ADDRESS RPC_ADDRESS
 """

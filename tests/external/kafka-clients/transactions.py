@@ -21,7 +21,7 @@ class Trial:
     def __init__(self, client: Client, nodes: str, errors: Path, stack: ExitStack) -> None:
         self.client, self.nodes, self.errors, self.stack = client, nodes, errors, stack
         self.topic, self.group = f"transactions-{client.name}", f"input-{client.name}"
-        # See "Requests that arrive late" in docs/transactions.md.
+        # See "Requests that arrive late" in docs/build/transactions.md.
         self.repeats_end = client.name != "kafkajs"
         self.values: dict[str, list[str]] = {isolation: [] for isolation in ISOLATIONS}
         admin = AdminClient({"bootstrap.servers": nodes})

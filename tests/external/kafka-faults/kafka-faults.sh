@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # Faults on request, with real clients. After a lost answer, an idempotent producer of Java, librdkafka and franz-go has
 # stored its record once, and a plain one twice. A node that was not started for faults rejects them by gRPC and HTTP.
-# The tests that docs/faults.md shows pass, and fail without their faults.
+# The tests that docs/build/faults.md shows pass, and fail without their faults.
 # Uses the clients' versions of tests/external/kafka-clients. Needs Go, and Java with Maven.
 source tests/external/lib.sh
 here=$root/tests/external/kafka-faults
@@ -24,11 +24,11 @@ python "$here/lost_answers.py" "$duramen" "$installed"
 
 mkdir "$work/bin" && ln -s "$duramen" "$work/bin/duramen"
 PATH=$work/bin:$PATH
-awk '/^```/ { on = $0 == "```python"; if (on) print "\n"; next } on' docs/faults.md >"$work/test_faults.py"
+awk '/^```/ { on = $0 == "```python"; if (on) print "\n"; next } on' docs/build/faults.md >"$work/test_faults.py"
 cd "$work"
 ruff check -q --no-cache --line-length 120 test_faults.py
 timeout 300 pytest -q test_faults.py | tee passed
-grep -q '^3 passed' passed || fail "docs/faults.md does not have three tests"
+grep -q '^3 passed' passed || fail "docs/build/faults.md does not have three tests"
 cat >conftest.py <<'END'
 from duramen.testing import Cluster
 

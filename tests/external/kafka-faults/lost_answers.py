@@ -108,7 +108,7 @@ def check_permission() -> None:
 
 
 def check_limits() -> None:
-    """Those that docs/faults.md names."""
+    """Those that docs/build/faults.md names."""
     with temporary(1) as [node]:
         assert http(node, "POST", {"request": "fetch", "delay_ms": 600_001})[0] == 400
         for _ in range(64):

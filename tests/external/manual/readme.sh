@@ -22,7 +22,10 @@
 source tests/external/lib.sh
 find_program
 
-typed_pages=(README.md docs/{getting-started,production,clients,proglog,files,queue,backup,schemas,keys,rotate-ca,zones}.md)
+typed_pages=(
+  README.md docs/start/getting-started.md docs/build/{clients,files,queue,schemas,keys}.md
+  docs/operate/{production,backup,rotate-ca,zones}.md docs/extras/proglog.md
+)
 
 # The pages make this environment. It is kept, and installed before the network is left.
 python=$tools/readme-python
@@ -355,7 +358,7 @@ walk() { # FILE: types its commands
 
 cd "$root"
 pages=$*
-pages=${pages:-$(ls README.md ARCHITECTURE.md CHANGELOG.md CONTRIBUTING.md docs/*.md docs/*/*.md examples/{,*/}README.md)}
+pages=${pages:-$(ls README.md ARCHITECTURE.md CHANGELOG.md CONTRIBUTING.md docs/{,*/,dev/*/}*.md examples/{,*/}README.md)}
 for file in $pages; do links "$file"; examples "$file"; done
 mode=''
 for file in "${typed_pages[@]}"; do

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Builds the jars of clients/java, and installs them for a project outside the checkout as docs/packages.md says.
+# Builds the jars of clients/java, and installs them for a project outside the checkout as docs/build/packages.md says.
 # There the page's test and the tests of the folder java pass: with Spring Boot 4 and JUnit 6, with Spring Boot 3 and
 # JUnit 5, without Spring, and without JUnit. kill -9 of the test runner leaves no node and no directory.
 source tests/external/packages/runner.sh
@@ -37,7 +37,7 @@ rm -r target
 cd project
 manual Java java >src/test/java/shop/OrdersTest.java
 manual Java xml | sed "s/linux-x86_64/$platform/" >../dependencies
-sed -i '/<!-- docs\/packages.md -->/r ../dependencies' pom.xml
+sed -i '/<!-- docs\/build\/packages.md -->/r ../dependencies' pom.xml
 export DURAMEN_KAFKA_NUM_PARTITIONS=5 # must not reach the nodes
 passes() { # NAME
   TMPDIR=$work/tmp mvn -B test >../test.log 2>&1 || { tail -n 150 ../test.log; fail "the tests failed with $1"; }

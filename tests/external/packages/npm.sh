@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # Wraps the program in npm packages, installs those in an empty project outside the checkout, and runs the tests of
-# docs/packages.md and of the folder javascript there, without duramen in PATH. Needs Python 3.10 or later.
+# docs/build/packages.md and of the folder javascript there, without duramen in PATH. Needs Python 3.10 or later.
 # usage: .ci/check npm [ARGUMENTS OF vitest]
 source tests/external/lib.sh
 find_program
@@ -10,7 +10,7 @@ make_work_directory
 deploy/packages/npm "$duramen" "linux-$(uname -m | sed s/aarch64/arm64/)" "$work/packages" >/dev/null
 copy_project tests/external/packages/javascript "$work/project"
 cd "$work/project"
-awk '/^```js$/ { on = 1; next } on && /^```/ { exit } on' "$root/docs/packages.md" >manual.test.js
+awk '/^```js$/ { on = 1; next } on && /^```/ { exit } on' "$root/docs/build/packages.md" >manual.test.js
 npm ci --silent --prefer-offline
 npm install --silent --offline --save-dev "$work"/packages/duramen-[0-9]*.tgz
 npm run --silent check

@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # Builds the wheel of clients/python, and runs the package's tests against that wheel, outside the checkout. They include
-# the programs of docs/python.md. usage: .ci/check python [ARGUMENTS OF pytest]    PYTHON names another Python.
+# the programs of docs/build/python.md. usage: .ci/check python [ARGUMENTS OF pytest]    PYTHON names another Python.
 source tests/external/lib.sh
 find_program
 make_work_directory
@@ -14,5 +14,5 @@ pip install --quiet --no-index --target "$work/installed" "$work"/duramen-*-py3-
 cp -r clients/python/{tests,pyproject.toml} "$work"
 cd "$work"
 export PATH=$work/env/bin:$PATH PYTHONPATH=$work/installed
-pytest -q tests --basetemp="$work/tmp" --duramen="$duramen" --manual="$root/docs/python.md" "$@"
+pytest -q tests --basetemp="$work/tmp" --duramen="$duramen" --manual="$root/docs/build/python.md" "$@"
 echo "python: ok"

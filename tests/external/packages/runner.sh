@@ -2,13 +2,13 @@
 # The functions that maven.sh and go.sh share. It also makes their temporary directory, $work.
 source tests/external/lib.sh
 
-manual() { # HEADING KIND: prints the blocks of that kind in that section of docs/packages.md
+manual() { # HEADING KIND: prints the blocks of that kind in that section of docs/build/packages.md
   awk -v heading="## $1" -v fence="\`\`\`$2" '
     /^## / { inside = $0 == heading }
     $0 == "```" { on = 0 }
     on { print; found = 1 }
     inside && $0 == fence { on = 1 }
-    END { exit !found }' "$root/docs/packages.md" || fail "docs/packages.md has no block of $2 under $1"
+    END { exit !found }' "$root/docs/build/packages.md" || fail "docs/build/packages.md has no block of $2 under $1"
 }
 
 await() { # WHAT COMMAND…

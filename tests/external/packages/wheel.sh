@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # Wraps the program in a wheel, installs that in an empty environment outside the checkout, and runs the tests of
-# README.md, docs/packages.md and the folder python there, with nothing in PATH.
+# README.md, docs/build/packages.md and the folder python there, with nothing in PATH.
 # usage: .ci/check wheel [ARGUMENTS OF pytest]    PYTHON names another Python.
 source tests/external/lib.sh
 tests=$root/tests/external/packages/python
@@ -15,7 +15,7 @@ mkdir "$work/"{tmp,readme,tests}
 cp "$tests"/*.{py,toml} "$work/tests"
 first_block() { awk '/^```python$/ { on = 1; next } on && /^```/ { exit } on' "$1"; }
 first_block README.md >"$work/readme/test_readme.py"
-first_block docs/packages.md >"$work/tests/test_manual.py"
+first_block docs/build/packages.md >"$work/tests/test_manual.py"
 alone() {
   timeout 600 env -i PATH=/nowhere HOME="$work" TMPDIR="$work/tmp" PIP_DISABLE_PIP_VERSION_CHECK=1 \
     WHEEL_SCRIPT="$root/deploy/packages/wheel" UV="$uv" PACKAGES="$work/packages" "$work/env/bin/$1" "${@:2}"

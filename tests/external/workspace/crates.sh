@@ -16,7 +16,7 @@ cp Cargo.lock rust-toolchain.toml "$work/program"
 {
   printf '[package]\nname = "program"\nedition = "2024"\n\n'
   # shellcheck disable=SC2016
-  sed -n '/^\[dependencies\]$/,/^```$/{/^```$/!p}' docs/clients.md | sed "s#\"PATH/TO/duramen/#\"$root/#"
+  sed -n '/^\[dependencies\]$/,/^```$/{/^```$/!p}' docs/build/clients.md | sed "s#\"PATH/TO/duramen/#\"$root/#"
 } >"$work/program/Cargo.toml"
 printed=$(cd "$work/program" && cargo run -- "$rpc")
 [ "$printed" = "0: hello" ] || fail "the client's program printed: $printed"

@@ -132,7 +132,7 @@ fn work_off(cluster: &ClusterClient) -> Result<(), ClientError> {
     Ok(())
 }
 
-/// The position of a group that has one, from its records as docs/formats/groups.md describes them.
+/// The position of a group that has one, from its records as docs/dev/formats/groups.md describes them.
 pub fn position(store: &Store, manifest: &Manifest, group: &str) -> u64 {
     let prefix = [&[2, group.len() as u8], group.as_bytes()].concat();
     let all = records(store, manifest, "__consumer_offsets");

@@ -1,4 +1,4 @@
-//! proglog's gRPC clients get the responses that its own server gave them (docs/proglog.md).
+//! proglog's gRPC clients get the responses that its own server gave them (docs/extras/proglog.md).
 
 use super::raw_http2;
 use super::server::Server;

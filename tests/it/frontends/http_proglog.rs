@@ -1,4 +1,4 @@
-//! proglog's HTTP interface (docs/proglog.md), as curl uses it.
+//! proglog's HTTP interface (docs/extras/proglog.md), as curl uses it.
 
 use super::http_server::HttpServer;
 use duramen::api::partition::ProduceError;

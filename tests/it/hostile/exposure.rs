@@ -91,7 +91,7 @@ fn listening(pid: u32) -> BTreeSet<(&'static str, u16)> {
 
 /// The rows of the documentation's table of ports: setting and protocol.
 fn documented() -> BTreeSet<(String, String)> {
-    let text = include_str!("../../../docs/security.md");
+    let text = include_str!("../../../docs/operate/security.md");
     let table = text.split_once("## Ports\n").expect("the section Ports").1;
     let table = table.split("\n## ").next().unwrap();
     let rows = table.lines().filter(|line| line.starts_with("| `"));

@@ -182,11 +182,11 @@ fn markdown() -> String {
 
 #[test]
 fn the_documentation_is_made_from_the_catalogue() {
-    let path = in_repository("docs/metrics.md");
+    let path = in_repository("docs/reference/metrics.md");
     let made = format!(
         "# Metrics\n\n\
          This page lists every metric that a node exports. To choose metrics for dashboards and\n\
-         alerts, start with [Monitoring](monitoring.md), or import the Grafana dashboard\n\
+         alerts, start with [Monitoring](../operate/monitoring.md), or import the Grafana dashboard\n\
          `deploy/grafana/duramen.json`.\n\n\
          Each node serves its metrics in the Prometheus text format at `GET /metrics` on its HTTP\n\
          port. If you set `telemetry.otlp_endpoint`, the node also sends them to that\n\

@@ -308,6 +308,6 @@ fn without_key_and_tls_a_member_must_be_known_to_be_posed_as() {
         assert_eq!(refused_with(&outcome), Some(wanted));
     }
     assert_eq!(standing(&cluster), before);
-    // As docs/security.md says, a caller that knows all of this is accepted as a node.
+    // As docs/operate/security.md says, a caller that knows all of this is accepted as a node.
     a_node_moves_a_term(&cluster, &Caller::default());
 }

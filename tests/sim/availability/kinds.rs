@@ -100,7 +100,7 @@ impl LastingFaultKind {
         }
     }
 
-    /// Returns whether `docs/monitoring.md` counts a cluster with this fault as unhealthy.
+    /// Returns whether `docs/operate/monitoring.md` counts a cluster with this fault as unhealthy.
     pub(super) fn is_unhealthy(self) -> bool {
         !matches!(self, Self::SlowDisk | Self::SlowLink | Self::WrongClock | Self::StoreOutage)
     }

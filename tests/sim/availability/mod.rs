@@ -1,5 +1,5 @@
 //! Lasting faults. Each hits a whole cluster and leaves it a healthy majority, so all services must work again within
-//! the bound of `docs/reliability.md`, and `cluster health` must tell whether another node can be stopped.
+//! the bound of `docs/reference/reliability.md`, and `cluster health` must tell whether another node can be stopped.
 
 mod full_cluster;
 mod health;

@@ -1,4 +1,4 @@
-//! Renews and revokes certificates, and rotates the CA as `docs/rotate-ca.md` describes.
+//! Renews and revokes certificates, and rotates the CA as `docs/operate/rotate-ca.md` describes.
 
 use super::control_thread_stood_still;
 use crate::cluster::{ANSWER_MAX, Cluster};

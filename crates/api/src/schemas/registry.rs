@@ -1,4 +1,4 @@
-//! The content of the schema registry, with its indexes. `docs/formats/schemas.md` describes its records.
+//! The content of the schema registry, with its indexes. `docs/dev/formats/schemas.md` describes its records.
 
 use duramen_model::schema::{CompatibilityLevel, Definition};
 use serde::{Deserialize, Serialize};

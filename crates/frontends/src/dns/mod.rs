@@ -1,5 +1,5 @@
 //! The DNS front end. It serves the locations of the cluster's nodes and topics and the records of a file, and forwards
-//! other queries to an upstream server. `docs/dns.md` describes the responses. Start reading at `serve.rs`.
+//! other queries to an upstream server. `docs/extras/dns.md` describes the responses. Start reading at `serve.rs`.
 //!
 //! ```text
 //! serve.rs          packets and connections

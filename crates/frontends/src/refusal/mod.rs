@@ -144,7 +144,7 @@ impl Refusal {
     /// Creates the error for a search for keys that did not complete before its deadline.
     pub fn search_deadline() -> Self {
         let message = "the deadline passed before the search had ended, so it is not known whether the key exists: \
-                       name its partition, or use a table (docs/keys.md)";
+                       name its partition, or use a table (docs/build/keys.md)";
         Self::new(Code::DeadlineExceeded, "DEADLINE", message)
     }
 

@@ -1,4 +1,4 @@
-//! The table of all metrics of a node, from which the Prometheus exposition, the OTLP metrics and `docs/metrics.md` are
+//! The table of all metrics of a node, from which the Prometheus exposition, the OTLP metrics and `docs/reference/metrics.md` are
 //! generated.
 //!
 //! Names follow Prometheus' conventions: they use base units, and counters end in `_total`. Labels have low

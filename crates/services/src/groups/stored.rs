@@ -1,4 +1,4 @@
-//! The stored records of consumer groups. `docs/formats/groups.md` specifies the byte layout. A key begins with its
+//! The stored records of consumer groups. `docs/dev/formats/groups.md` specifies the byte layout. A key begins with its
 //! kind, and a value with its format version. The decoder rejects any data that it does not know, so a change to any
 //! field needs a new version.
 

@@ -1,4 +1,4 @@
-//! The stored record of a transactional id. `docs/formats/transactions.md` specifies the byte layout. A key begins with
+//! The stored record of a transactional id. `docs/dev/formats/transactions.md` specifies the byte layout. A key begins with
 //! its kind, and a value with its version. A change to any field needs a new version.
 
 use super::entry::TransactionalIdState;

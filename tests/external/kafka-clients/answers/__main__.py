@@ -21,7 +21,7 @@ from apps.broker import start_broker
 from apps.java import Java
 from nodes import Cluster, free_port, wait
 
-MANUAL = Path(__file__).parents[4] / "docs/kafka-differences.md"
+MANUAL = Path(__file__).parents[4] / "docs/reference/kafka-differences.md"
 MODULES = (records, topics, groups, transactions, security, cluster, shares)
 SCENARIOS = [one for module in MODULES for one in module.SCENARIOS]
 SCRAM = "sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required;"
@@ -97,7 +97,7 @@ def main(program: str, installed: str) -> None:
         wait("Apache Kafka's start", 3 * PATIENCE_S, lambda: listens(kafka.address))
         cases, found = run(kafka, duramen)
     if wrong := list(faults(duramen, cases, found)):
-        advice = "fix each difference, or add it to docs/kafka-differences.md and to answers/permitted.py"
+        advice = "fix each difference, or add it to docs/reference/kafka-differences.md and to answers/permitted.py"
         sys.exit("\n".join([*wrong, f"kafka-answers: {len(wrong)} faults; {advice}"]))
     shutil.rmtree(directory)
     print(f"kafka-answers: {len(cases)} answers to {len(duramen.versions)} requests differ only as the manual says")

@@ -1,4 +1,4 @@
-"""MirrorMaker as in docs/migrate.md, with its settings and commands: from Apache Kafka to duramen, and back."""
+"""MirrorMaker as in docs/operate/migrate.md, with its settings and commands: from Apache Kafka to duramen, and back."""
 
 import os
 import re
@@ -14,7 +14,7 @@ from apps.java import Java, Process
 from apps.steps import PATIENCE_S, Topics, until
 from nodes import Cluster
 
-PAGE = Path(__file__).parents[4] / "docs/migrate.md"
+PAGE = Path(__file__).parents[4] / "docs/operate/migrate.md"
 # The heading with which this trial's part of the page begins.
 MIRROR_MAKER = "\n## With MirrorMaker\n"
 # The scripts of Kafka's distribution, which Maven does not have, and the classes that they start.

@@ -47,7 +47,7 @@ def member(nodes: str, topic: str, group: str, name: str) -> None:
             "auto.offset.reset": "error",
             "enable.auto.commit": False,
             "fetch.min.bytes": 100_000,
-            # Above fetch.wait.max.ms; docs/groups.md says why.
+            # Above fetch.wait.max.ms; docs/build/groups.md says why.
             "retry.backoff.ms": 1000,
             "log_level": 2,
         }

@@ -122,7 +122,7 @@ def secured(duramen: str, directory: Path, stack: ExitStack) -> Broker:
 
 def manual(broker: Broker, java: Java) -> str:
     """Runs the worker of the manual, as it stands there."""
-    page = (HERE.parents[3] / "docs/share-groups.md").read_text()
+    page = (HERE.parents[3] / "docs/build/share-groups.md").read_text()
     program = re.findall(r"(?s)```python\n(.*?)```", page)[0].replace("127.0.0.1:9092", broker.address)
     broker.prepare("jobs", 1, {"auto.offset.reset": "earliest"})
     producer = Producer(broker.settings())

@@ -12,7 +12,7 @@
   <version>1</version>
 
   <dependencies>
-    <!-- docs/packages.md -->
+    <!-- docs/build/packages.md -->
     <dependency>
       <groupId>org.springframework.boot</groupId>
       <artifactId>spring-boot-starter-kafka</artifactId>

@@ -1,4 +1,4 @@
-//! A model of one queue and its dead-letter queue, as `docs/queue.md` describes them. It predicts the responses to a
+//! A model of one queue and its dead-letter queue, as `docs/build/queue.md` describes them. It predicts the responses to a
 //! single client that knows the outcome of all its requests.
 
 use crate::workloads::{CheckResult, ensure};

@@ -1,5 +1,5 @@
 //! Fault injection for Kafka requests. The next requests of a given kind fail, are delayed or lose their response, so
-//! that users can test how their clients react. `docs/faults.md` is the manual.
+//! that users can test how their clients react. `docs/build/faults.md` is the manual.
 //!
 //! ```text
 //! rule.rs     one fault, and its representation in the gRPC and HTTP APIs

@@ -1,4 +1,4 @@
-//! Consumer groups whose coordinator assigns the partitions (KIP-848). `docs/adr/009-consumer-groups.md` explains the
+//! Consumer groups whose coordinator assigns the partitions (KIP-848). `docs/dev/adr/009-consumer-groups.md` explains the
 //! design.
 //!
 //! An assignor computes each member's *target* assignment. Each member converges on its target through its own

@@ -1,4 +1,4 @@
-//! The stored records of KIP-848 groups and their members. `docs/formats/groups.md` specifies the byte layout.
+//! The stored records of KIP-848 groups and their members. `docs/dev/formats/groups.md` specifies the byte layout.
 
 use super::ConsumerGroupState;
 use super::assignors::Assignor;

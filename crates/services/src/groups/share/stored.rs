@@ -1,4 +1,4 @@
-//! The stored records of share groups. `docs/formats/groups.md` specifies the byte layout.
+//! The stored records of share groups. `docs/dev/formats/groups.md` specifies the byte layout.
 
 use super::deliveries::{AcquisitionLock, InFlightOffsetRange, PartitionDeliveryState};
 use super::members::ShareMemberState;
