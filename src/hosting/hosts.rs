@@ -12,10 +12,10 @@ use arc_swap::ArcSwap;
 use duramen_api::control::{ControlError, until_complete};
 use duramen_api::partition::Partition;
 use duramen_metadata::cluster::{
-    Catalogue, Command, INTERNAL, INTERNAL_SINCE, OnBehalf, RejectionKind, Topic, TopicSettings,
+    Catalogue, Command, INTERNAL, OnBehalf, RejectionKind, Topic, TopicSettings,
 };
 use duramen_model::memory::MemoryBudget;
-use duramen_model::{GroupId, TopicId, TopicName, with_causes};
+use duramen_model::{Feature, GroupId, TopicId, TopicName, with_causes};
 use duramen_services::host::{self, ServiceHandle};
 use duramen_services::state_machine::ServiceStateMachine;
 use duramen_supervision::{ActorPath, ActorThread, Shard, Supervisor};
@@ -181,7 +181,7 @@ impl<S: ServiceStateMachine> PerPartitionServiceActors<S> {
     ) -> Result<bool, CreateServiceTopicError> {
         until_complete(self.topics.control()).await;
         let control = self.topics.control();
-        if control.catalogue().protocol < INTERNAL_SINCE {
+        if !control.catalogue().supports(Feature::InternalTopics) {
             return Err(CreateServiceTopicError::UpgradeRequired);
         }
         let settings = TopicSettings([(INTERNAL.to_owned(), self.service.to_owned())].into());

@@ -8,7 +8,7 @@ use duramen_api::schemas::{
     RegistryEdit, RegistryState, RegistryUnavailableError, SERVICE, SchemasApi, SchemasFuture,
 };
 use duramen_api::topics::TopicsApi;
-use duramen_model::{GroupId, SCHEMAS_SINCE, TERM_STEP, TopicId, TopicName};
+use duramen_model::{Feature, GroupId, TERM_STEP, TopicId, TopicName};
 use duramen_services::host::{ServiceHandle, ServiceUnavailable};
 use duramen_services::schemas::{SchemaStoreRequest, SchemaStoreResponse, SchemaStoreService};
 use duramen_supervision::Supervisor;
@@ -116,7 +116,7 @@ impl SchemaRegistryHandle {
         if !catalogue.is_founded() {
             return Err(RegistryUnavailableError::NoLeader);
         }
-        if catalogue.protocol < SCHEMAS_SINCE {
+        if !catalogue.supports(Feature::Schemas) {
             return Err(not_now(&CreateServiceTopicError::UpgradeRequired));
         }
         let is_free = |name: &TopicName| {

@@ -37,11 +37,9 @@ use crate::tree::supervisor;
 use crate::tree::task::{blocking, is_large};
 use changes::{PlannedReplicas, changed_topics};
 use duramen_metadata::cluster::recovery::Recoveries;
-use duramen_metadata::cluster::{CLEANUP_SINCE, Catalogue, Hosted, Placement};
+use duramen_metadata::cluster::{Catalogue, Hosted, Placement};
 use duramen_metadata::coverage_point;
-use duramen_model::{
-    Disposition, FIRST_TOPIC, GroupId, NodeId, RESTORES_SINCE, ReplicaId, TopicName,
-};
+use duramen_model::{Disposition, FIRST_TOPIC, Feature, GroupId, NodeId, ReplicaId, TopicName};
 use duramen_ops::data_dir::{DataDir, DataDirError, FORMAT_VERSION, ReplicaRecord, ReplicasChange};
 use duramen_supervision::{
     Exhausted, Order, Strategy, Supervisor, SupervisorSpec, TreeError, TreeHandle,
@@ -286,14 +284,14 @@ impl Partitions {
         let dropped = self.drop_replicas(unlisted, &placements, recoveries).await;
         // Raise the data directory's format version at this point. Dropping replicas has just made room on a full disk,
         // and no setting that older releases would ignore has been recorded yet.
-        if catalogue.protocol >= CLEANUP_SINCE {
+        if catalogue.supports(Feature::Journal) {
             if !self.0.data_dir.has_format(FORMAT_VERSION) {
                 let data_dir = Arc::clone(&self.0.data_dir);
                 blocking(move || data_dir.raise_format(FORMAT_VERSION)).await?;
             }
             self.0.context.io_pool.journal().inspect(|journal| journal.allow());
         }
-        if catalogue.protocol >= duramen_model::COLD_FILES_SINCE {
+        if catalogue.supports(Feature::ColdFiles) {
             self.0.context.history.allow_cold_files();
         }
         let reconfigured = self.reconfigure(changed).await;
@@ -331,7 +329,7 @@ impl Partitions {
 
     async fn sweep_uploads(&self, catalogue: &Catalogue, me: NodeId) -> Result<(), ReconcileError> {
         let uploads = Arc::clone(&self.0.context.uploads);
-        if catalogue.protocol < RESTORES_SINCE || !uploads.may_have_any() {
+        if !catalogue.supports(Feature::Restores) || !uploads.may_have_any() {
             return Ok(());
         }
         let catalogue = catalogue.clone();

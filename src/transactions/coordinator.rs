@@ -17,7 +17,7 @@ use duramen_api::transactions::{
 };
 use duramen_frontends::peers::RemoteNodeClient;
 use duramen_frontends::peers::connection_pool::PeerConnectionPool;
-use duramen_model::{Chance, Clock, GroupId, NodeId, TRANSACTIONS_SINCE, TopicId, TopicName};
+use duramen_model::{Chance, Clock, Feature, GroupId, NodeId, TopicId, TopicName};
 use duramen_services::host::{ServiceHandle, ServiceUnavailable};
 use duramen_services::transactions::{
     TransactionCoordinatorRequest, TransactionCoordinatorResponse, TransactionCoordinatorState,
@@ -116,7 +116,7 @@ impl LocalTransactionCoordinators {
             return Err(TransactionError::Mirror);
         }
         let is_early = hosts.is_catalogue_current()
-            && topics.control().catalogue().protocol < TRANSACTIONS_SINCE;
+            && !topics.control().catalogue().supports(Feature::Transactions);
         let missing = if is_early { TransactionError::TooEarly } else { TransactionError::Loading };
         self.topic().map(|(_, topic)| topic).ok_or(missing)
     }

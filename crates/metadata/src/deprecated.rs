@@ -1,10 +1,10 @@
-//! Names that 0.3.0 documented, kept so that its users' programs still compile. Nothing in duramen uses them.
+//! Names that earlier releases documented, kept so that users' programs still compile. Nothing in duramen uses them.
 //!
 //! Enums have type aliases here, because rustdoc would show even a hidden re-export in `duramen::cluster`.
 
 pub(crate) mod cluster {
     use crate::cluster as current;
-    use duramen_model::{Offset, TopicName, released_texts};
+    use duramen_model::{Feature, Offset, TopicName, released_texts};
 
     #[doc(hidden)]
     #[deprecated = "use `ForwardedCommandResponse`"]
@@ -37,6 +37,22 @@ pub(crate) mod cluster {
     #[doc(hidden)]
     #[deprecated = "use `model::released_texts::NO_ACL`"]
     pub const NOT_HELD: &str = released_texts::NO_ACL;
+
+    #[doc(hidden)]
+    #[deprecated = "an internal detail of the cluster protocol"]
+    pub const INTERNAL_SINCE: u32 = Feature::InternalTopics.since();
+
+    #[doc(hidden)]
+    #[deprecated = "an internal detail of the cluster protocol"]
+    pub const SHARDS_SINCE: u32 = Feature::QueueShards.since();
+
+    #[doc(hidden)]
+    #[deprecated = "an internal detail of the cluster protocol"]
+    pub const CLEANUP_SINCE: u32 = Feature::KafkaSettings.since();
+
+    #[doc(hidden)]
+    #[deprecated = "an internal detail of the cluster protocol"]
+    pub const STORE_MARKER_SINCE: u32 = Feature::StoreMarker.since();
 
     #[doc(hidden)]
     #[deprecated = "use `restoring_message`"]

@@ -12,6 +12,7 @@ mod clock;
 mod deprecated;
 mod detailed_reason;
 pub mod escape;
+mod feature;
 mod identity;
 mod key;
 mod membership;
@@ -33,6 +34,8 @@ pub use chance::Chance;
 pub use clock::{Clock, ManualClock, SystemClock, Timestamp};
 #[doc(hidden)]
 pub use detailed_reason::DetailedReason;
+#[doc(hidden)]
+pub use feature::Feature;
 pub use identity::{GroupId, NodeId, NodeNames, NodeNotFound, ReplicaId, TopicId, find_node};
 pub use key::partition_of_key;
 pub use membership::Membership;
@@ -49,40 +52,12 @@ use std::fmt;
 #[doc(hidden)]
 pub use LogThrottle as Seldom;
 
+#[doc(hidden)]
+pub use deprecated::protocol::*;
+
 /// The newest cluster protocol version that this release supports. The version covers the catalogue's records and the
 /// messages between replicas.
 pub const PROTOCOL: u32 = 17;
-/// The first cluster protocol version with cold files: the immutable files into which compacted and fixed-length
-/// topics rewrite their closed segments.
-pub const COLD_FILES_SINCE: u32 = 8;
-/// The first cluster protocol version with users, ACLs for groups and transactional ids, and Kafka's new group
-/// protocol.
-pub const USERS_SINCE: u32 = 9;
-/// The first cluster protocol version with transactions.
-pub const TRANSACTIONS_SINCE: u32 = 10;
-/// The first cluster protocol version with topics whose old records move to an object store.
-pub const TIERING_SINCE: u32 = 11;
-/// The first cluster protocol version in which consumer groups store assignment epochs. A partition's assignment epoch
-/// is the epoch in which it was assigned to its current member.
-pub const ASSIGNMENT_EPOCHS_SINCE: u32 = 12;
-/// The first cluster protocol version with a schema registry.
-pub const SCHEMAS_SINCE: u32 = 13;
-/// The first cluster protocol version with share groups.
-pub const SHARE_GROUPS_SINCE: u32 = 13;
-/// The first cluster protocol version with tables, which are compacted topics with an index by key.
-pub const TABLES_SINCE: u32 = 14;
-/// The first cluster protocol version with quotas for users.
-pub const QUOTAS_SINCE: u32 = 14;
-/// The first cluster protocol version in which topics can be restored into the running cluster.
-pub const RESTORES_SINCE: u32 = 15;
-/// The first cluster protocol version in which a deletion of records carries the id of its topic.
-pub const DELETE_RECORDS_BY_ID_SINCE: u32 = 16;
-/// The first cluster protocol version in which the command that fills a restored partition carries a term.
-pub const RESTORE_FILL_TERM_SINCE: u32 = 16;
-/// The first cluster protocol version whose nodes report their disk space, links and replicas, and in which the
-/// controller can revoke the removal of a replica.
-#[doc(hidden)]
-pub const CLUSTER_VIEW_SINCE: u32 = 17;
 /// The oldest cluster protocol version that this release still supports.
 pub const PROTOCOL_MIN: u32 = 1;
 

@@ -11,8 +11,8 @@ use bytes::Bytes;
 use duramen_api::control::until_catalogue;
 use duramen_api::partition::PartitionState;
 use duramen_guards::RetryPolicy;
-use duramen_metadata::cluster::{Command, STORE_MARKER_SINCE};
-use duramen_model::{TIERING_SINCE, with_causes};
+use duramen_metadata::cluster::Command;
+use duramen_model::{Feature, with_causes};
 use slog::{info, warn};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -45,7 +45,7 @@ impl TieringActorDeps {
     /// to a protocol with store markers.
     pub(super) async fn check_store(&self, cluster: &str) -> Result<(), String> {
         let catalogue = self.control.catalogue();
-        if catalogue.protocol < STORE_MARKER_SINCE {
+        if !catalogue.supports(Feature::StoreMarker) {
             return Ok(());
         }
         let id = match catalogue.store_marker() {
@@ -64,10 +64,10 @@ impl TieringActorDeps {
     pub(super) async fn try_store(&self, cluster: &str) {
         let mut catalogues = self.control.watch();
         let mut tried = 0;
-        for protocol in [TIERING_SINCE, STORE_MARKER_SINCE] {
-            let reached = catalogues.wait_for(|catalogue| catalogue.protocol >= protocol).await;
+        for feature in [Feature::Tiering, Feature::StoreMarker] {
+            let reached = catalogues.wait_for(|catalogue| catalogue.supports(feature)).await;
             let Ok(reached) = reached.map(|catalogue| catalogue.protocol) else { return };
-            if std::mem::replace(&mut tried, reached) < protocol {
+            if !feature.is_in(std::mem::replace(&mut tried, reached)) {
                 self.until_usable(cluster).await;
             }
         }

@@ -25,10 +25,8 @@ use duramen_api::topics::TopicsApi;
 use duramen_api::transactions::{PendingOffsetsOwner, TxnOffsetsRequest};
 use duramen_frontends::peers::connection_pool::PeerConnectionPool;
 use duramen_metadata::access::{Action, Named};
-use duramen_metadata::cluster::{Catalogue, INTERNAL_SINCE, Topic};
-use duramen_model::{
-    ASSIGNMENT_EPOCHS_SINCE, Clock, GroupId, NodeId, Term, TopicId, TopicName, USERS_SINCE,
-};
+use duramen_metadata::cluster::{Catalogue, Topic};
+use duramen_model::{Clock, Feature, GroupId, NodeId, Term, TopicId, TopicName};
 use duramen_services::groups::SERVICE;
 use duramen_services::groups::{
     ClusterTopicsSnapshot, GroupCoordinatorOptions, GroupCoordinatorRequest,
@@ -45,10 +43,6 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
-/// The first cluster protocol whose nodes can read committed offsets that include a topic id.
-const TOPIC_IDS_SINCE_PROTOCOL: u32 = 7;
-/// The first cluster protocol whose nodes can read records that include the authenticated client of each member.
-const MEMBER_OWNERS_SINCE_PROTOCOL: u32 = 17;
 /// The maximum time that a request waits for coordinators that are loading or being elected.
 const LOADING_TIMEOUT: Duration = Duration::from_secs(1);
 /// The interval at which a group listing polls coordinators that are still loading.
@@ -256,7 +250,7 @@ impl LocalGroupCoordinators {
         let is_known = self.0.hosts.is_catalogue_current();
         let reason = match () {
             () if read_only.is_some() => "a mirror has no consumer groups: use those of its source",
-            () if is_known && catalogue.protocol < INTERNAL_SINCE => {
+            () if is_known && !catalogue.supports(Feature::InternalTopics) => {
                 "consumer groups cannot be used yet: upgrade all nodes, then run `duramen cluster \
                  finish-upgrade`"
             }
@@ -466,7 +460,8 @@ impl GroupsApi for LocalGroupCoordinators {
         let permitted =
             by.as_ref().map_or(Ok(()), |by| by.check_named(action, Named::Group, group));
         let coordinator = permitted.and_then(|()| self.host_of(group));
-        let is_early = is_heartbeat && self.0.topics.control().catalogue().protocol < USERS_SINCE;
+        let is_early = is_heartbeat
+            && !self.0.topics.control().catalogue().supports(Feature::ConsumerProtocol);
         let this = self.clone();
         let group = group.to_owned();
         let request = GroupCoordinatorRequest::Consumer { group: group.clone(), request, by };
@@ -559,9 +554,9 @@ impl TopicLookup for NodeTopicService {
         TopicMetadataVersion {
             newest: TopicId(catalogue.last_topic),
             deleted: (catalogue.last_topic as usize).saturating_sub(catalogue.topics.len()),
-            stores_topic_ids: catalogue.protocol >= TOPIC_IDS_SINCE_PROTOCOL,
-            stores_epochs: catalogue.protocol >= ASSIGNMENT_EPOCHS_SINCE,
-            stores_owners: catalogue.protocol >= MEMBER_OWNERS_SINCE_PROTOCOL,
+            stores_topic_ids: catalogue.supports(Feature::OffsetTopicIds),
+            stores_epochs: catalogue.supports(Feature::AssignmentEpochs),
+            stores_owners: catalogue.supports(Feature::MemberOwners),
         }
     }
 }

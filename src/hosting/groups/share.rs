@@ -8,8 +8,7 @@ use duramen_api::groups::share::{
 use duramen_api::groups::{CallerPermissions, GroupError, GroupsApi};
 use duramen_api::topics::TopicsApi;
 use duramen_metadata::access::{Action, Named};
-use duramen_model::NodeId;
-use duramen_model::SHARE_GROUPS_SINCE;
+use duramen_model::{Feature, NodeId};
 use duramen_services::groups::{GroupCoordinatorRequest, GroupCoordinatorResponse};
 use duramen_services::host::ServiceUnavailable;
 use futures_util::future::try_join_all;
@@ -18,7 +17,7 @@ impl LocalGroupCoordinators {
     /// Returns whether the cluster may have nodes that do not support share groups.
     fn may_lack_share_support(&self) -> bool {
         self.0.hosts.is_catalogue_current()
-            && self.0.topics.control().catalogue().protocol < SHARE_GROUPS_SINCE
+            && !self.0.topics.control().catalogue().supports(Feature::ShareGroups)
     }
 
     pub(super) async fn handle_share_request(

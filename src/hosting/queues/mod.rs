@@ -27,11 +27,9 @@ use duramen_api::queue::{
 use duramen_api::topics::TopicsApi;
 use duramen_frontends::net::response_memory::ResponseMemory;
 use duramen_frontends::route::PartitionRouter;
-use duramen_metadata::cluster::{
-    Catalogue, Command, INTERNAL_REPLICATION_MIN, OnBehalf, SHARDS_SINCE, Topic,
-};
+use duramen_metadata::cluster::{Catalogue, Command, INTERNAL_REPLICATION_MIN, OnBehalf, Topic};
 use duramen_model::memory::MemoryPool;
-use duramen_model::{Clock, GroupId, TopicId, TopicName};
+use duramen_model::{Clock, Feature, GroupId, TopicId, TopicName};
 use duramen_services::host::ServiceUnavailable;
 use duramen_services::queue::{
     PurgeOrRedriveCursor, QueueShard, QueueShardRequest, QueueShardResponse, RecentMessageCache,
@@ -231,7 +229,7 @@ impl WorkQueueService {
         by: Option<OnBehalf>,
     ) -> Result<Namespace, QueueError> {
         until_complete(self.topics.control()).await;
-        if shards > 1 && self.topics.control().catalogue().protocol < SHARDS_SINCE {
+        if shards > 1 && !self.topics.control().catalogue().supports(Feature::QueueShards) {
             let advice = CreateServiceTopicError::UpgradeRequired;
             return Err(QueueError::NotNow(format!("several shards cannot be used yet: {advice}")));
         }

@@ -14,7 +14,7 @@ use duramen_api::partition::{PendingAck, ProduceError, SequenceFault};
 use duramen_api::queue::TimeOrderedUniqueId;
 use duramen_frontends::route::{AppendPayload, PartitionRouter, RoutedAppendError};
 use duramen_metadata::cluster::Catalogue;
-use duramen_model::{Clock, Record, TopicName, with_causes};
+use duramen_model::{Clock, Feature, Record, TopicName, with_causes};
 use duramen_services::host::ServiceHandle;
 use duramen_services::queue::{
     JobResultDeliveryReport, JobResultRejectionCause, OutgoingJobResult, QueueShard,
@@ -40,8 +40,6 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of concurrent requests that result appenders send to queue shards. The limit leaves room for
 /// client requests, which use the same mailboxes.
 const SHARD_REQUESTS_MAX: usize = 1_000;
-/// The first cluster protocol in which the work queue may start a new producer epoch at a non-zero sequence number.
-const ANY_FIRST_SEQUENCE_SINCE_PROTOCOL: u32 = 7;
 /// The error reported when results need a new producer epoch, but the cluster's protocol is too old to allow that.
 const NOT_UPGRADED: &str = "they need new sequence numbers, and too many wait for the cluster's \
      protocol to allow that: upgrade all nodes, then run `duramen cluster finish-upgrade`";
@@ -238,7 +236,7 @@ impl JobResultAppender {
     }
 
     fn is_upgraded(&self) -> bool {
-        self.results.control.catalogue().protocol >= ANY_FIRST_SEQUENCE_SINCE_PROTOCOL
+        self.results.control.catalogue().supports(Feature::AnyFirstSequence)
     }
 
     /// Appends results in order, and returns how many were stored. An error describes only the first result. The

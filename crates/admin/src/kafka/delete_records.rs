@@ -10,7 +10,7 @@ use duramen_frontends::kafka::admin::{
 };
 use duramen_metadata::access::Action;
 use duramen_metadata::cluster::Command;
-use duramen_model::{DELETE_RECORDS_BY_ID_SINCE, Offset, TopicId, TopicName};
+use duramen_model::{Feature, Offset, TopicId, TopicName};
 use kafka_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
 };
@@ -133,7 +133,7 @@ async fn deletion_command(
     id: TopicId,
     before: BTreeMap<u32, Offset>,
 ) -> Result<Command, Code> {
-    let supports_id = || session.app.control.catalogue().protocol >= DELETE_RECORDS_BY_ID_SINCE;
+    let supports_id = || session.app.control.catalogue().supports(Feature::DeleteRecordsById);
     if !supports_id() {
         let current = FreshlyResolvedTopic::confirm(&session.app.topics, name.as_str()).await;
         if current.map_err(|error| resolve_error_code(&error))?.layout().id != id.0 {

@@ -10,7 +10,7 @@ pub use agreement::{ClockReport, REPORT_INTERVAL, WrongClock};
 use agreement::{ClockAgreement, LocalTime, TimeSource};
 use duramen_metadata::cluster::{Catalogue, NodeState};
 use duramen_metadata::injected::{InjectedBug, is_injected};
-use duramen_model::{CLUSTER_VIEW_SINCE, Clock, NodeId, Timestamp};
+use duramen_model::{Clock, Feature, NodeId, Timestamp};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -88,7 +88,7 @@ impl ClusterTime {
     pub fn follow(&self, catalogue: &Catalogue, is_current: bool) {
         let members = catalogue.nodes.values().filter(|node| node.state != NodeState::Removed);
         let has_old_protocol =
-            catalogue.protocol < CLUSTER_VIEW_SINCE || is_injected(InjectedBug::TrustOwnClock);
+            !catalogue.supports(Feature::ClusterTime) || is_injected(InjectedBug::TrustOwnClock);
         self.update(|agreement, now| {
             if is_current {
                 agreement.keep_time_of_single_node(now);

@@ -31,7 +31,8 @@ use duramen_metadata::cluster::view::NodeStatusReport;
 use duramen_metadata::cluster::{NodeReport, Rejection, RejectionKind};
 use duramen_model::released_texts::GIVEN_UP;
 use duramen_model::{
-    Caller, Clock, DetailedReason, GroupId, NodeId, Offset, ReplicaId, Term, TopicId, TopicName,
+    Caller, Clock, DetailedReason, Feature, GroupId, NodeId, Offset, ReplicaId, Term, TopicId,
+    TopicName,
 };
 use futures_util::future::OptionFuture;
 use parking_lot::Mutex;
@@ -463,7 +464,7 @@ impl Peer for DrainablePeerService {
         }
         // The peer may have restarted. A newer node replaces its reports with its next frame, but an older one sends a
         // report only if it is unhealthy.
-        if introduction.protocol_max < duramen_model::CLUSTER_VIEW_SINCE {
+        if !Feature::StatusReports.is_in(introduction.protocol_max) {
             self.service.deps.leadership.conditions().forget(from);
         }
         let service = self.service.clone();

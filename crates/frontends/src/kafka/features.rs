@@ -1,7 +1,7 @@
 //! Kafka's feature flags, which `ApiVersions` lists. They are derived from the cluster's protocol version, and no
 //! request can set them.
 
-use duramen_model::{PROTOCOL_MIN, SHARE_GROUPS_SINCE, TRANSACTIONS_SINCE, USERS_SINCE};
+use duramen_model::{Feature, PROTOCOL_MIN};
 use kafka_protocol::messages::ApiVersionsResponse;
 use kafka_protocol::messages::api_versions_response::{FinalizedFeatureKey, SupportedFeatureKey};
 
@@ -10,10 +10,10 @@ use kafka_protocol::messages::api_versions_response::{FinalizedFeatureKey, Suppo
 const FEATURES: [(&str, &[(i16, u32)]); 4] = [
     // Level 7 is Kafka's 3.3-IV3, the oldest that its tools know. Level 22 is 4.0-IV0, which has SCRAM and the new
     // group protocol, but does not promise eligible leader replicas.
-    ("metadata.version", &[(7, PROTOCOL_MIN), (22, USERS_SINCE)]),
-    ("group.version", &[(1, USERS_SINCE)]),
-    ("transaction.version", &[(2, TRANSACTIONS_SINCE)]),
-    ("share.version", &[(1, SHARE_GROUPS_SINCE)]),
+    ("metadata.version", &[(7, PROTOCOL_MIN), (22, Feature::ConsumerProtocol.since())]),
+    ("group.version", &[(1, Feature::ConsumerProtocol.since())]),
+    ("transaction.version", &[(2, Feature::Transactions.since())]),
+    ("share.version", &[(1, Feature::ShareGroups.since())]),
 ];
 
 /// Adds two lists to an `ApiVersions` response: the features that this build supports, and the features that are
@@ -50,8 +50,11 @@ mod tests {
             used.map(|one| format!("{}={} ", &*one.name, one.max_version_level)).collect::<String>()
         };
         assert_eq!(used(None), "");
-        assert_eq!(used(Some(USERS_SINCE - 1)), "metadata.version=7 ");
-        assert_eq!(used(Some(USERS_SINCE)), "metadata.version=22 group.version=1 ");
-        assert!(used(Some(TRANSACTIONS_SINCE)).ends_with("transaction.version=2 "));
+        assert_eq!(used(Some(Feature::ConsumerProtocol.since() - 1)), "metadata.version=7 ");
+        assert_eq!(
+            used(Some(Feature::ConsumerProtocol.since())),
+            "metadata.version=22 group.version=1 "
+        );
+        assert!(used(Some(Feature::Transactions.since())).ends_with("transaction.version=2 "));
     }
 }

@@ -6,7 +6,7 @@ use super::brokers::{RACK_LABEL, broker_id};
 use super::errors::{Code, read_error_code};
 use super::session::KafkaSession;
 use duramen_api::partition::{Partition, PartitionApi, ReplicaProgress};
-use duramen_model::USERS_SINCE;
+use duramen_model::Feature;
 use std::collections::HashMap;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
@@ -96,7 +96,9 @@ impl KafkaSession {
         let number = partition as u32;
         let key = (self.app.topics.topic_id(topic, number), number, false);
         // Nodes of older versions cannot serve fetches as followers.
-        if !self.racks.is_due(key) || self.app.control.catalogue().protocol < USERS_SINCE {
+        if !self.racks.is_due(key)
+            || !self.app.control.catalogue().supports(Feature::FollowerFetches)
+        {
             return None;
         }
         let leader = self.leader_to_read(topic, partition, known_epoch).ok()?;

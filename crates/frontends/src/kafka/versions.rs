@@ -7,7 +7,7 @@ use super::session::KafkaSession;
 use super::table::KafkaApiSpec;
 use super::{features, librdkafka, share};
 use bytes::BytesMut;
-use duramen_model::SHARE_GROUPS_SINCE;
+use duramen_model::Feature;
 use kafka_protocol::messages::ApiVersionsResponse;
 use kafka_protocol::messages::api_versions_response::ApiVersion;
 use kafka_protocol::protocol::Encodable;
@@ -23,7 +23,7 @@ pub fn handle_api_versions(
 ) -> Result<Option<ResponseFrame>, FatalRequestError> {
     let catalogue = Some(session.app.control.catalogue()).filter(|it| it.is_founded());
     let protocol = catalogue.map(|catalogue| catalogue.protocol);
-    let has_shares = protocol.is_none_or(|protocol| protocol >= SHARE_GROUPS_SINCE);
+    let has_shares = protocol.is_none_or(|protocol| Feature::ShareGroups.is_in(protocol));
     let listed =
         KafkaApiSpec::ALL.iter().filter(|api| has_shares || !share::REQUESTS.contains(&api.key));
     let versions = listed.map(|api| {

@@ -4,13 +4,11 @@ use super::command::{Command, Rejection, RejectionKind};
 use crate::access::{
     ANYONE, Action, Actions, Denied, Effect, Policy, PolicyError, RULES_MAX, Rule,
 };
-use duramen_model::Caller;
 use duramen_model::released_texts::NO_ACL;
+use duramen_model::{Caller, Feature};
 use serde::{Deserialize, Serialize};
 use std::mem::replace;
 
-/// The first cluster protocol version in which a policy can have [`RULES_MAX`] ACLs.
-const LARGE_POLICY_SINCE: u32 = 17;
 /// The limit under earlier protocols. Commands that it rejected stay in the controller's log, and must be rejected again
 /// at every replay.
 const EARLIER_RULES_MAX: usize = 1_000;
@@ -131,7 +129,8 @@ impl Access {
         change: &AccessChange,
         protocol: u32,
     ) -> Result<Option<AccessChange>, Rejection> {
-        let count_max = if protocol >= LARGE_POLICY_SINCE { RULES_MAX } else { EARLIER_RULES_MAX };
+        let count_max =
+            if Feature::LargePolicies.is_in(protocol) { RULES_MAX } else { EARLIER_RULES_MAX };
         let has = &self.policy;
         match change {
             AccessChange::Add(more) => {

@@ -3,7 +3,7 @@
 use super::access::Access;
 use super::shards::Shards;
 use duramen_model::{
-    GroupId, NodeId, NodeNames, NodeNotFound, Offset, ReplicaId, Term, TopicId, TopicName,
+    Feature, GroupId, NodeId, NodeNames, NodeNotFound, Offset, ReplicaId, Term, TopicId, TopicName,
     find_node,
 };
 use serde::{Deserialize, Serialize};
@@ -97,8 +97,6 @@ pub struct Topic {
 /// The setting that marks a topic as internal. Its value names the service that keeps its state there. No topic names
 /// are reserved, so a name alone does not show that a topic is internal.
 pub const INTERNAL: &str = "internal";
-/// The first cluster protocol version that accepts the `internal` topic setting.
-pub const INTERNAL_SINCE: u32 = 5;
 
 impl Topic {
     /// Returns the service that keeps its state in this topic, or `None` for a user topic.
@@ -171,6 +169,12 @@ pub struct Hosted<'c> {
 }
 
 impl Catalogue {
+    /// Returns whether the cluster's protocol version has `feature`.
+    #[doc(hidden)]
+    pub fn supports(&self, feature: Feature) -> bool {
+        feature.is_in(self.protocol)
+    }
+
     /// Returns the name of the topic with this id, unless the topic was deleted.
     pub fn topic_name(&self, number: TopicId) -> Option<&TopicName> {
         self.topics.iter().find(|(_, topic)| topic.id == number).map(|(name, _)| name)

@@ -1,14 +1,14 @@
 //! Validates the values in commands: names, addresses, settings and counts. Every node keeps the catalogue forever, so
 //! all values in it are bounded and have a known form.
 
-use super::catalogue::{INTERNAL, INTERNAL_SINCE, TopicSettings};
+use super::catalogue::{INTERNAL, TopicSettings};
 use super::command::{NodeReport, Rejection, RejectionKind};
 use super::compaction::{COMPACTION_SETTINGS, RECORD_BYTES, RECORD_BYTES_MAX};
 use super::record::{PROTOCOL, PROTOCOL_MIN};
 use super::tables::KEY_INDEX;
 use super::tiering::{LOCAL_RETENTION, LOCAL_RETENTION_BYTES};
 use super::topic_settings::{CLEANUP, RECORD_RULE_SETTINGS, kind_of};
-use duramen_model::Durability;
+use duramen_model::{Durability, Feature};
 use std::time::Duration;
 
 /// The maximum total number of partitions across all topics.
@@ -56,11 +56,15 @@ const SETTINGS: [(&str, TopicSettingValueType, u32); 9] = [
     ("retention_age", TopicSettingValueType::Age, PROTOCOL_MIN),
     ("segment_bytes_max", TopicSettingValueType::Size, PROTOCOL_MIN),
     ("durability", TopicSettingValueType::Durability, PROTOCOL_MIN),
-    ("segment_age_max", TopicSettingValueType::Age, 4),
-    (INTERNAL, TopicSettingValueType::Service, INTERNAL_SINCE),
-    ("plugins", TopicSettingValueType::Plugins, 6),
-    ("plugin_deadline", TopicSettingValueType::Age, 6),
-    ("plugin_unavailable", TopicSettingValueType::OneOf(&["reject", "skip"]), 6),
+    ("segment_age_max", TopicSettingValueType::Age, Feature::SegmentAge.since()),
+    (INTERNAL, TopicSettingValueType::Service, Feature::InternalTopics.since()),
+    ("plugins", TopicSettingValueType::Plugins, Feature::Plugins.since()),
+    ("plugin_deadline", TopicSettingValueType::Age, Feature::Plugins.since()),
+    (
+        "plugin_unavailable",
+        TopicSettingValueType::OneOf(&["reject", "skip"]),
+        Feature::Plugins.since(),
+    ),
 ];
 
 /// The value that means "unlimited" for each retention setting. It is the largest value that a node accepts.

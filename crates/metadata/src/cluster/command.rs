@@ -4,16 +4,12 @@ use super::access::AccessChange;
 use super::catalogue::TopicSettings;
 use super::record::PROTOCOL_MIN;
 use super::restoring::RestoreStep;
-use super::shards::SHARDS_SINCE;
 use crate::access::{ANYONE, Action};
-use duramen_model::{Disposition, GroupId, NodeId, Offset, ReplicaId, Term, TopicId, TopicName};
+use duramen_model::{
+    Disposition, Feature, GroupId, NodeId, Offset, ReplicaId, Term, TopicId, TopicName,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-
-/// The first cluster protocol version that supports deleting records up to an offset.
-const DELETE_RECORDS_SINCE: u32 = 5;
-/// The first protocol version in which a client can choose the nodes that host new partitions.
-const NAMED_NODES_SINCE: u32 = 12;
 
 /// A change of the catalogue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -257,20 +253,21 @@ impl Command {
     /// Returns the first protocol version that supports this command. The command must not be proposed under an earlier
     /// version, because an older node could not decode it and would stop applying the controller's log.
     pub fn since(&self) -> u32 {
-        match self {
-            Self::CreateTopicOn { .. } | Self::AddPartitionsOn { .. } => NAMED_NODES_SINCE,
-            Self::Restore(RestoreStep::FillAtTerm { .. }) => duramen_model::RESTORE_FILL_TERM_SINCE,
-            Self::Restore(_) => duramen_model::RESTORES_SINCE,
-            Self::DeleteRecords { .. } => DELETE_RECORDS_SINCE,
-            Self::DeleteRecordsById { .. } => duramen_model::DELETE_RECORDS_BY_ID_SINCE,
-            Self::ResizeNamespace { .. } | Self::RetireShard { .. } => SHARDS_SINCE,
+        let feature = match self {
+            Self::CreateTopicOn { .. } | Self::AddPartitionsOn { .. } => Feature::NamedNodes,
+            Self::Restore(RestoreStep::FillAtTerm { .. }) => Feature::RestoreFillTerm,
+            Self::Restore(_) => Feature::Restores,
+            Self::DeleteRecords { .. } => Feature::DeleteRecords,
+            Self::DeleteRecordsById { .. } => Feature::DeleteRecordsById,
+            Self::ResizeNamespace { .. } | Self::RetireShard { .. } => Feature::QueueShards,
             Self::Access(AccessChange::Add(policy) | AccessChange::Load(policy))
                 if policy.has_acls() =>
             {
-                duramen_model::USERS_SINCE
+                Feature::KafkaAcls
             }
-            _ => PROTOCOL_MIN,
-        }
+            _ => return PROTOCOL_MIN,
+        };
+        feature.since()
     }
 
     /// Returns the command as JSON for the audit log, whose format does not depend on the cluster's protocol.

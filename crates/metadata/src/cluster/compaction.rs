@@ -2,7 +2,7 @@
 //! fixed-length records.
 //!
 //! Older releases stored `cleanup=compact` but never compacted, and an upgrade must not start deleting records. When
-//! the cluster's protocol reaches [`COLD_FILES_SINCE`], `compact` is therefore replaced by `keep` in all topics. A
+//! the cluster's protocol gains [`Feature::ColdFiles`], `compact` is therefore replaced by `keep` in all topics. A
 //! topic is compacted only if a later command turns compaction on.
 
 use super::catalogue::{INTERNAL, TopicSettings};
@@ -10,7 +10,7 @@ use super::command::Rejection;
 use super::hidden_settings::describes_cluster;
 use super::tiering::REMOTE_STORAGE;
 use super::topic_settings::{CLEANUP, CLEANUP_KEEP, has_no_effect};
-use duramen_model::COLD_FILES_SINCE;
+use duramen_model::Feature;
 use std::time::Duration;
 
 /// The setting that fixes the length of every value in a topic.
@@ -81,7 +81,7 @@ impl TopicSettings {
     pub fn for_replica(&self, protocol: u32) -> Self {
         let mut settings = self.clone();
         settings.0.retain(|key, _| !describes_cluster(key));
-        if protocol >= COLD_FILES_SINCE && self.asks_compaction() {
+        if Feature::ColdFiles.is_in(protocol) && self.asks_compaction() {
             settings.0.insert(MAY_COMPACT.into(), "true".into());
         }
         settings
@@ -114,7 +114,7 @@ impl TopicSettings {
         }
         self.check_tiering(before)?;
         self.check_table()?;
-        if protocol < COLD_FILES_SINCE || !self.asks_compaction() {
+        if !Feature::ColdFiles.is_in(protocol) || !self.asks_compaction() {
             return Ok(());
         }
         if self.record_bytes().is_some() {

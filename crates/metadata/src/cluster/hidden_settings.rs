@@ -7,18 +7,13 @@ use super::catalogue::{Catalogue, TopicSettings};
 use super::check::TopicSettingValueType;
 use super::command::Command;
 use super::tables::TABLE_PARTITIONS;
-use duramen_model::{CLUSTER_VIEW_SINCE, FIRST_TOPIC, TABLES_SINCE, TERM_STEP, TopicId, TopicName};
-
-/// The first cluster protocol version in which a marker object identifies the cluster's object store.
-pub const STORE_MARKER_SINCE: u32 = 12;
-/// The first cluster protocol version in which segments roll at a fraction of the topic's `retention_bytes`.
-const EARLY_ROLL_SINCE: u32 = 12;
+use duramen_model::{FIRST_TOPIC, Feature, TERM_STEP, TopicId, TopicName};
 
 /// The key for the id of the marker object that identifies the cluster's object store. It is set on the topic `log`,
 /// because that topic is never deleted.
 const STORE_MARKER: &str = "store_marker";
 /// The key that makes segments roll at a fraction of the topic's `retention_bytes`. It is present only if that limit
-/// was set under protocol [`EARLY_ROLL_SINCE`] or later. Older limits are exempt, because smaller segments would let
+/// was set under a protocol with [`Feature::EarlyRoll`]. Older limits are exempt, because smaller segments would let
 /// retention remove records that it has kept so far, and an upgrade must not delete anything.
 const EARLY_ROLL: &str = "early_roll";
 /// The key for the highest id of a topic that existed before protocol 17. It is set on the topic `log` by the upgrade.
@@ -38,10 +33,12 @@ pub(super) fn describes_cluster(name: &str) -> bool {
 /// Returns the type of the hidden setting `name`, and the first protocol version that accepts it.
 pub(super) fn kind_of(name: &str) -> Option<(TopicSettingValueType, u32)> {
     match name {
-        STORE_MARKER => Some((TopicSettingValueType::Service, STORE_MARKER_SINCE)),
-        EARLY_ROLL => Some((TopicSettingValueType::OneOf(&["true"]), EARLY_ROLL_SINCE)),
-        LAST_UPGRADED_TOPIC => Some((TopicSettingValueType::Count, CLUSTER_VIEW_SINCE)),
-        TABLE_PARTITIONS => Some((TopicSettingValueType::Count, TABLES_SINCE)),
+        STORE_MARKER => Some((TopicSettingValueType::Service, Feature::StoreMarker.since())),
+        EARLY_ROLL => Some((TopicSettingValueType::OneOf(&["true"]), Feature::EarlyRoll.since())),
+        LAST_UPGRADED_TOPIC => {
+            Some((TopicSettingValueType::Count, Feature::UpgradedTopics.since()))
+        }
+        TABLE_PARTITIONS => Some((TopicSettingValueType::Count, Feature::Tables.since())),
         _ => None,
     }
 }
@@ -63,7 +60,7 @@ impl TopicSettings {
         }
         if !self.0.contains_key(RETENTION_BYTES) {
             self.0.remove(EARLY_ROLL);
-        } else if protocol >= EARLY_ROLL_SINCE && changes.0.contains_key(RETENTION_BYTES) {
+        } else if Feature::EarlyRoll.is_in(protocol) && changes.0.contains_key(RETENTION_BYTES) {
             self.0.insert(EARLY_ROLL.into(), "true".into());
         }
     }
@@ -74,7 +71,7 @@ impl Catalogue {
     /// backup. Returns `None` before that upgrade, and for an unknown topic.
     #[doc(hidden)]
     pub fn is_upgraded_topic(&self, topic: TopicId) -> Option<bool> {
-        if self.protocol < CLUSTER_VIEW_SINCE {
+        if !self.supports(Feature::UpgradedTopics) {
             return None;
         }
         let last = self.topics.get(FIRST_TOPIC)?.settings.0.get(LAST_UPGRADED_TOPIC);

@@ -13,7 +13,7 @@ use super::voters::choose_voters;
 use crate::access::AUDIT_TOPIC;
 use crate::coverage_point;
 use crate::injected::{InjectedBug, is_injected};
-use duramen_model::{CLUSTER_VIEW_SINCE, GroupId, TopicName};
+use duramen_model::{Feature, GroupId, TopicName};
 
 // Only the internal topics of the following services can have their replication factor changed.
 
@@ -30,7 +30,7 @@ pub const INTERNAL_REPLICATION_MIN: u32 = 3;
 /// Returns whether all applications depend on this topic, so that the placement planner raises its replication factor.
 fn is_shared(name: &TopicName, topic: &Topic, protocol: u32) -> bool {
     match topic.internal() {
-        Some(QUEUE_SERVICE) => protocol >= CLUSTER_VIEW_SINCE,
+        Some(QUEUE_SERVICE) => Feature::SharedReplication.is_in(protocol),
         Some(service) => [GROUPS_SERVICE, TRANSACTIONS_SERVICE].contains(&service),
         // Leave an audit topic with a low replication factor alone. The topic cannot be altered, so the operator must
         // have chosen that factor when the topic was created.
@@ -78,7 +78,7 @@ impl Catalogue {
     pub fn replica_goals(&self) -> ReplicaGoals {
         let active: Vec<_> = self.active_nodes().map(|(id, _)| id).collect();
         // An older node would report the smaller number as a lack of replicas.
-        let widest = if self.protocol >= CLUSTER_VIEW_SINCE {
+        let widest = if self.supports(Feature::SharedReplication) {
             choose_voters(self, &active, REPLICATION_MAX as usize).len()
         } else {
             active.len()

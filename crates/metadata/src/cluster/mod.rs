@@ -39,8 +39,8 @@ mod voters;
 pub use access::{Access, AccessChange, OnBehalf};
 pub use balance::{BALANCE_AFTER, BalanceParameters, Balancer, ClusterBalancingMode, Usage};
 pub use catalogue::{
-    Catalogue, GroupMembers, Hosted, INTERNAL, INTERNAL_SINCE, Node, NodeState, Placement, Replica,
-    ReplicaState, SLOW_DISK_LABEL, Topic, TopicSettings,
+    Catalogue, GroupMembers, Hosted, INTERNAL, Node, NodeState, Placement, Replica, ReplicaState,
+    SLOW_DISK_LABEL, Topic, TopicSettings,
 };
 pub use check::{
     LABELS_MAX, PARTITIONS_MAX, REPLICATION_MAX, UNLIMITED, all_topic_setting_names,
@@ -50,7 +50,7 @@ pub use check::{
 pub use command::{Command, GroupReport, NodeReport, Outcome, Rejection, RejectionKind};
 pub use compaction::{CompactionSettings, MAY_COMPACT, RECORD_BYTES};
 pub use damage::{DAMAGED_LABEL, damaged_label};
-pub use hidden_settings::{STORE_MARKER_SINCE, is_hidden_setting};
+pub use hidden_settings::is_hidden_setting;
 pub use internal_topics::INTERNAL_REPLICATION_MIN;
 pub use internal_topics::{GROUPS_SERVICE, QUEUE_SERVICE, TRANSACTIONS_SERVICE};
 pub use placement::{
@@ -65,14 +65,14 @@ pub use record::{
 };
 pub use replay::{CatalogueLogReplayer, RecordReplayOutcome, ReplayError};
 pub use restoring::{RESTORING, RestoreStep, restoring_message};
-pub use shards::{SHARDS_SINCE, Shards};
+pub use shards::Shards;
 pub use tables::KEY_INDEX;
 pub use tiering::{
     LOCAL_RENAMED, LOCAL_RETENTION, LOCAL_RETENTION_BYTES, NO_STORE, REMOTE_STORAGE,
 };
 pub use topic_settings::{
-    CLEANUP, CLEANUP_KEEP, CLEANUP_NONE, CLEANUP_SINCE, MESSAGE_BYTES_MAX, RENAMED, RecordRules,
-    has_no_effect, is_topic_only, kafka_settings, native_setting_name,
+    CLEANUP, CLEANUP_KEEP, CLEANUP_NONE, MESSAGE_BYTES_MAX, RENAMED, RecordRules, has_no_effect,
+    is_topic_only, kafka_settings, native_setting_name,
 };
 pub use users::{SEED_BYTES, USERS_MAX, User, UserChange, Users, check_user_name};
 pub use voters::{controller_group, controller_members};

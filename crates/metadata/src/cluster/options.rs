@@ -6,16 +6,14 @@
 use super::access::OnBehalf;
 use super::catalogue::Catalogue;
 use super::command::Rejection;
-use super::overrides::{OVERRIDES_SINCE, PlacementChange, PlacementOverrides};
+use super::overrides::{PlacementChange, PlacementOverrides};
 use super::record::{CatalogueRecord, CatalogueRecordDecodeError, FORMAT, json, read};
 use super::recovery::{Recoveries, RecoveryStep};
 use bytes::Bytes;
+use duramen_model::Feature;
 use serde::{Deserialize, Serialize};
 
 use std::num::NonZeroU64;
-
-/// The first cluster protocol version that stores a rate limit for copies.
-const COPY_RATE_SINCE: u32 = 17;
 
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -96,8 +94,10 @@ impl OptionChange {
     /// Fails if the cluster's protocol version is too old.
     pub fn check_protocol(&self, catalogue: &Catalogue) -> Result<(), Rejection> {
         match self {
-            Self::CopyRate(_) => catalogue.check_stores("a quota for copies", COPY_RATE_SINCE),
-            Self::Placement(_) => catalogue.check_stores("moves and maintenance", OVERRIDES_SINCE),
+            Self::CopyRate(_) => catalogue.check_stores("a quota for copies", Feature::CopyRate),
+            Self::Placement(_) => {
+                catalogue.check_stores("moves and maintenance", Feature::PlacementOverrides)
+            }
             Self::Recovery(_) => Recoveries::check_protocol(catalogue),
         }
     }
@@ -165,17 +165,17 @@ mod tests {
     #[test]
     fn the_copy_rate_needs_the_protocol_and_the_permission_and_is_in_snapshots() {
         let none = Users::default();
-        let mut early = replay(COPY_RATE_SINCE - 1, &none);
+        let mut early = replay(Feature::CopyRate.since() - 1, &none);
         assert_eq!(set(&mut early, 5, None), Some(RejectionKind::NotNow));
-        let mut first = replay(COPY_RATE_SINCE, &none);
+        let mut first = replay(Feature::CopyRate.since(), &none);
         let eve = Some(OnBehalf { subject: Some("eve".into()), always: true });
         assert_eq!(set(&mut first, 5, eve), Some(RejectionKind::Denied));
         assert_eq!(set(&mut first, 5, None), None);
-        let second = replay(COPY_RATE_SINCE, first.users());
+        let second = replay(Feature::CopyRate.since(), first.users());
         assert_eq!(second.users().options().copy_bytes_per_second, NonZeroU64::new(5));
 
         assert_eq!(set(&mut first, 0, None), None);
-        let written = snapshot(COPY_RATE_SINCE, first.users());
+        let written = snapshot(Feature::CopyRate.since(), first.users());
         assert!(!String::from_utf8_lossy(&written).contains("options"), "older nodes reject it");
     }
 }

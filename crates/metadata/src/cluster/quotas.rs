@@ -6,7 +6,7 @@
 use super::catalogue::Catalogue;
 use super::command::{Rejection, RejectionKind};
 use crate::access::is_subject;
-use duramen_model::QUOTAS_SINCE;
+use duramen_model::Feature;
 use duramen_model::released_texts::{NO_DEFAULT_QUOTA, NO_QUOTA};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -138,7 +138,7 @@ impl Catalogue {
     /// # Errors
     /// Fails if the cluster's protocol version is too old for quotas.
     pub fn check_stores_quotas(&self) -> Result<(), Rejection> {
-        self.check_stores("quotas", QUOTAS_SINCE)
+        self.check_stores("quotas", Feature::Quotas)
     }
 }
 
@@ -278,18 +278,19 @@ pub(super) mod tests {
         };
         let set = alter(Some("ada"), Set(5), Keep);
         let none = Users::default();
-        let early = rejection(&mut replay(QUOTAS_SINCE - 1, &none), set.clone(), None).unwrap();
+        let early =
+            rejection(&mut replay(Feature::Quotas.since() - 1, &none), set.clone(), None).unwrap();
         assert!(early.message.contains("finish-upgrade"), "{early}");
-        let mut first = replay(QUOTAS_SINCE, &none);
+        let mut first = replay(Feature::Quotas.since(), &none);
         let eve = Some(OnBehalf { subject: Some("eve".into()), always: true });
         assert_eq!(rejection(&mut first, set.clone(), eve).unwrap().kind, RejectionKind::Denied);
         assert_eq!(rejection(&mut first, set, None), None);
-        let second = replay(QUOTAS_SINCE, first.users());
+        let second = replay(Feature::Quotas.since(), first.users());
         assert_eq!(second.users().quotas().rate("ada", Flow::Write), Some(5));
         // A snapshot without quotas must omit the `quotas` field, because older nodes cannot read it.
         let delete = QuotaChange::Delete { user: Some("ada".into()) };
         assert_eq!(rejection(&mut first, delete, None), None);
-        let written = snapshot(QUOTAS_SINCE, first.users());
+        let written = snapshot(Feature::Quotas.since(), first.users());
         assert!(!String::from_utf8_lossy(&written).contains("quotas"));
     }
 }

@@ -7,13 +7,10 @@ use super::command::{Command, Outcome, Rejection};
 use super::quotas::QuotaChange;
 use super::users::{UserChange, Users};
 use bytes::Bytes;
-use duramen_model::{NodeId, Offset};
+use duramen_model::{Feature, NodeId, Offset};
 use serde::{Deserialize, Serialize};
 
 pub use duramen_model::{PROTOCOL, PROTOCOL_MIN};
-
-/// The first cluster protocol version in which catalogue commands name the client that requested them.
-const ON_BEHALF_SINCE: u32 = 3;
 
 /// The format version of the records that this release writes.
 pub(super) const FORMAT: u32 = 1;
@@ -152,7 +149,7 @@ impl CatalogueRecord {
         by: Option<OnBehalf>,
         protocol: u32,
     ) -> Self {
-        let by = if protocol >= ON_BEHALF_SINCE { by } else { None };
+        let by = if Feature::CommandsOnBehalf.is_in(protocol) { by } else { None };
         Self::Command { command, absent, by }
     }
 

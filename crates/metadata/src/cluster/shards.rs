@@ -11,9 +11,6 @@ use super::command::{Outcome, Rejection, RejectionKind};
 use duramen_model::{NodeId, TopicId, TopicName};
 use serde::{Deserialize, Serialize};
 
-/// The first cluster protocol version in which a work queue namespace can have several shards.
-pub const SHARDS_SINCE: u32 = 6;
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shards {
     /// The number of shards that the namespace was created with. Messages with a unique key go only to these shards, so
@@ -102,11 +99,12 @@ impl Shards {
 mod tests {
     use super::*;
     use crate::cluster::{Command, INTERNAL, NodeReport, Placement};
+    use duramen_model::Feature;
 
     #[test]
     fn shards_are_added_drained_and_retired_only_by_a_current_report() {
         let node = serde_json::json!({"uuid": "u", "name": "n", "rpc_addr": "a", "gossip_addr": "",
-            "version": "", "protocol_min": 1, "protocol_max": SHARDS_SINCE - 1, "labels": {}});
+            "version": "", "protocol_min": 1, "protocol_max": Feature::QueueShards.since() - 1, "labels": {}});
         let node: NodeReport = serde_json::from_value(node).unwrap();
         let mut catalogue = Catalogue::default();
         catalogue.apply(&Command::Found { cluster_id: "c".into(), node }).unwrap();
@@ -118,7 +116,7 @@ mod tests {
         let resize = |shards| Command::ResizeNamespace { name: name.clone(), shards };
         let retire = |shard, generation| Command::RetireShard { topic, shard, generation };
         assert_eq!(catalogue.apply(&resize(4)).unwrap_err().kind, RejectionKind::NotNow);
-        catalogue.protocol = SHARDS_SINCE;
+        catalogue.protocol = Feature::QueueShards.since();
         assert_eq!(catalogue.apply(&resize(1)).unwrap_err().kind, RejectionKind::Invalid);
         for (command, active, used) in [
             (resize(4), 4, 4),

@@ -8,17 +8,15 @@ use super::hidden_settings;
 use super::restoring::RESTORING;
 use super::tables::KEY_INDEX;
 use super::tiering::{LOCAL_RETENTION, LOCAL_RETENTION_BYTES};
-use duramen_model::{COLD_FILES_SINCE, TABLES_SINCE, TIERING_SINCE};
+use duramen_model::Feature;
 
-/// The first protocol version that accepts `cleanup` and the topic settings that keep Kafka's names.
-pub const CLEANUP_SINCE: u32 = 7;
 /// The setting that decides how old records are removed. It corresponds to Kafka's `cleanup.policy`.
 pub const CLEANUP: &str = "cleanup";
 /// The value of [`CLEANUP`] that corresponds to an empty `cleanup.policy` in Kafka.
 pub const CLEANUP_NONE: &str = "none";
 /// The value of [`CLEANUP`] for a topic that Kafka clients see as `compact`, but that is not compacted. A topic gets
 /// this value in two cases: its retention was changed while it [looked compacted](TopicSettings::looks_compacted), or
-/// it was set to `compact` before protocol [`COLD_FILES_SINCE`] introduced compaction.
+/// it was set to `compact` before cluster protocol 8 introduced compaction.
 pub const CLEANUP_KEEP: &str = "keep";
 pub(super) const CLEANUP_DELETE: &str = "delete";
 const CLEANUPS: &[&str] = &[
@@ -31,7 +29,7 @@ const CLEANUPS: &[&str] = &[
     "keep,delete",
     "delete,keep",
 ];
-/// The number of leading entries of `CLEANUPS` that are accepted before [`COLD_FILES_SINCE`].
+/// The number of leading entries of `CLEANUPS` that are accepted before [`Feature::ColdFiles`].
 const FIRST_CLEANUPS: usize = 6;
 
 /// Pairs of a Kafka setting and the equivalent setting in duramen's `log` section. Only duramen's setting has an
@@ -140,17 +138,19 @@ pub fn has_no_effect(name: &str) -> bool {
 
 /// Returns whether `name` is a topic setting that has no counterpart among the node's settings.
 pub fn is_topic_only(name: &str) -> bool {
-    kind_of(name, COLD_FILES_SINCE).is_some() || name == MAY_COMPACT || name == RESTORING
+    kind_of(name, Feature::ColdFiles.since()).is_some() || name == MAY_COMPACT || name == RESTORING
 }
 
 /// Returns the type of a setting under the protocol version `protocol`, and the first version that accepts the setting.
 pub(super) fn kind_of(name: &str, protocol: u32) -> Option<(TopicSettingValueType, u32)> {
     let kind = match name {
-        RECORD_BYTES => return Some((TopicSettingValueType::Length, COLD_FILES_SINCE)),
-        KEY_INDEX => return Some((FLAG, TABLES_SINCE)),
-        LOCAL_RETENTION => return Some((TopicSettingValueType::Age, TIERING_SINCE)),
-        LOCAL_RETENTION_BYTES => return Some((TopicSettingValueType::Size, TIERING_SINCE)),
-        CLEANUP if protocol < COLD_FILES_SINCE => {
+        RECORD_BYTES => return Some((TopicSettingValueType::Length, Feature::ColdFiles.since())),
+        KEY_INDEX => return Some((FLAG, Feature::Tables.since())),
+        LOCAL_RETENTION => return Some((TopicSettingValueType::Age, Feature::Tiering.since())),
+        LOCAL_RETENTION_BYTES => {
+            return Some((TopicSettingValueType::Size, Feature::Tiering.since()));
+        }
+        CLEANUP if !Feature::ColdFiles.is_in(protocol) => {
             TopicSettingValueType::OneOf(&CLEANUPS[..FIRST_CLEANUPS])
         }
         CLEANUP => TopicSettingValueType::OneOf(CLEANUPS),
@@ -158,7 +158,7 @@ pub(super) fn kind_of(name: &str, protocol: u32) -> Option<(TopicSettingValueTyp
         _ if native_setting_name(name).is_some() => TopicSettingValueType::Integer,
         _ => KAFKA.iter().find(|(known, ..)| *known == name)?.1,
     };
-    Some((kind, CLEANUP_SINCE))
+    Some((kind, Feature::KafkaSettings.since()))
 }
 
 impl TopicSettings {
@@ -179,7 +179,7 @@ impl TopicSettings {
     }
 
     /// Returns whether the topic has no `cleanup` setting and unlimited retention, which is how Kafka's `compact`
-    /// policy was stored before [`CLEANUP_SINCE`]. Such a topic must never be compacted, because its owner may have
+    /// policy was stored before cluster protocol 7. Such a topic must never be compacted, because its owner may have
     /// wanted only unlimited retention.
     pub fn looks_compacted(&self) -> bool {
         let is_set = |(key, value): &(&str, &str)| self.0.get(*key).is_some_and(|own| own == value);
@@ -208,13 +208,16 @@ impl TopicSettings {
         }
     }
 
-    /// Returns these settings with `changes` applied, where an empty value removes a key. From [`CLEANUP_SINCE`] on,
+    /// Returns these settings with `changes` applied, where an empty value removes a key. From cluster protocol 7 on,
     /// making retention unlimited no longer causes Kafka clients to see the topic as `compact`; see `looks_compacted`.
     pub fn changed(&self, changes: &Self, protocol: u32) -> Self {
         let mut after = self.clone();
         after.0.extend(changes.0.clone());
         after.0.retain(|_, value| !value.is_empty());
-        if protocol >= CLEANUP_SINCE && after.looks_compacted() && !self.looks_compacted() {
+        if Feature::KafkaSettings.is_in(protocol)
+            && after.looks_compacted()
+            && !self.looks_compacted()
+        {
             after.0.insert(CLEANUP.into(), CLEANUP_DELETE.into());
         }
         after.update_hidden(self, changes, protocol);

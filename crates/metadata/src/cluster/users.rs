@@ -8,7 +8,7 @@ use super::quotas::{QuotaChange, UserQuotas};
 use super::recovery::Recoveries;
 use crate::access::is_subject;
 use crate::access::scram::{SaltedKeys, Scram, SecretBytes};
-use duramen_model::USERS_SINCE;
+use duramen_model::Feature;
 use duramen_model::released_texts::NO_USER;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -99,12 +99,12 @@ impl Catalogue {
     /// # Errors
     /// Fails if the cluster's protocol version is too old for users.
     pub fn check_stores_users(&self) -> Result<(), Rejection> {
-        self.check_stores("users", USERS_SINCE)
+        self.check_stores("users", Feature::Users)
     }
 
-    /// Checks that the cluster's protocol is at least `since`, the first protocol that can store `what`.
-    pub(super) fn check_stores(&self, what: &str, since: u32) -> Result<(), Rejection> {
-        if self.protocol >= since {
+    /// Checks that the cluster's protocol has `feature`, which is needed to store `what`.
+    pub(super) fn check_stores(&self, what: &str, feature: Feature) -> Result<(), Rejection> {
+        if self.supports(feature) {
             return Ok(());
         }
         let message = format!(
@@ -309,13 +309,14 @@ mod tests {
                 RecordReplayOutcome::Skipped => panic!("a change is applied or rejected"),
             }
         };
-        let early = rejection(&mut replay(USERS_SINCE - 1, &Users::default()), None).unwrap();
+        let early =
+            rejection(&mut replay(Feature::Users.since() - 1, &Users::default()), None).unwrap();
         assert!(early.message.contains("finish-upgrade"), "{early}");
-        let mut first = replay(USERS_SINCE, &Users::default());
+        let mut first = replay(Feature::Users.since(), &Users::default());
         let eve = OnBehalf { subject: Some("eve".into()), always: true };
         assert_eq!(rejection(&mut first, Some(eve)).unwrap().kind, RejectionKind::Denied);
         assert_eq!(rejection(&mut first, None), None);
         assert_eq!(first.users().by_name.len(), 1);
-        assert_eq!(replay(USERS_SINCE, first.users()).users(), first.users());
+        assert_eq!(replay(Feature::Users.since(), first.users()).users(), first.users());
     }
 }

@@ -11,7 +11,7 @@ use duramen_frontends::net::drain::GracefulShutdownSignal;
 use duramen_frontends::refusal::Refusal;
 use duramen_metadata::access::Action;
 use duramen_metadata::cluster::Catalogue;
-use duramen_model::TIERING_SINCE;
+use duramen_model::Feature;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -65,7 +65,7 @@ pub(super) async fn hold(
     let BackupAndRestoreApis { api, drain, .. } = admin.backups()?.clone();
     let catalogue = admin.view.whole_catalogue().await.map_err(Refusal::from)?;
     check_may_back_up(&auth, &catalogue)?;
-    if catalogue.protocol < TIERING_SINCE {
+    if !catalogue.supports(Feature::Backups) {
         let reason = "no backup can be made before the upgrade is finished: upgrade all nodes, then \
              run `duramen cluster finish-upgrade`";
         return Err(Refusal::failed_precondition(reason).into());

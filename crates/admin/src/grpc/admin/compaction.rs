@@ -5,7 +5,7 @@ use super::arguments::find_topic;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::refusal::Refusal;
 use duramen_metadata::cluster::Topic;
-use duramen_model::{COLD_FILES_SINCE, TopicName};
+use duramen_model::{Feature, TopicName};
 
 impl AdminService {
     /// Returns the compaction status of all replicas of a topic. With `start`, first requests a compaction run on each
@@ -32,7 +32,7 @@ fn check_supports_compaction(
     topic: &Topic,
     protocol: u32,
 ) -> Result<(), Refusal> {
-    if protocol < COLD_FILES_SINCE {
+    if !Feature::ColdFiles.is_in(protocol) {
         return Err(Refusal::failed_precondition(
             "no topic is compacted before the upgrade is finished: upgrade all nodes, then run \
              `duramen cluster finish-upgrade`",

@@ -13,7 +13,7 @@ use duramen_metadata::cluster::{
     Catalogue, Command, LOCAL_RETENTION, PARTITIONS_MAX, Placement, RestoreStep, Topic,
     TopicSettings,
 };
-use duramen_model::{NodeId, Offset, RESTORE_FILL_TERM_SINCE, Term, TopicId, TopicName};
+use duramen_model::{Feature, NodeId, Offset, Term, TopicId, TopicName};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use tonic::{Request, Response};
@@ -127,7 +127,7 @@ impl pb::restores_server::Restores for RestoresService {
             && let Some(term) = term_before
         {
             let node = control.node().ok_or_else(|| Refusal::unavailable(CATALOGUE_BEHIND))?;
-            let supports_term = control.catalogue().protocol >= RESTORE_FILL_TERM_SINCE;
+            let supports_term = control.catalogue().supports(Feature::RestoreFillTerm);
             let step = Command::Restore(if supports_term {
                 RestoreStep::FillAtTerm { topic, partition, node, start, term }
             } else {

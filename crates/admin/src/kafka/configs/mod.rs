@@ -15,10 +15,11 @@ use duramen_frontends::kafka::TopicDefaults;
 use duramen_frontends::kafka::admin::{Code, KafkaError};
 use duramen_metadata::cluster::kafka_ranges::range_violation;
 use duramen_metadata::cluster::{
-    CLEANUP, CLEANUP_KEEP, CLEANUP_NONE, CLEANUP_SINCE, MESSAGE_BYTES_MAX, RENAMED, RecordRules,
-    TopicSettings, UNLIMITED, check_settings, has_no_effect, is_storable, is_topic_only,
-    kafka_settings, native_setting_name,
+    CLEANUP, CLEANUP_KEEP, CLEANUP_NONE, MESSAGE_BYTES_MAX, RENAMED, RecordRules, TopicSettings,
+    UNLIMITED, check_settings, has_no_effect, is_storable, is_topic_only, kafka_settings,
+    native_setting_name,
 };
+use duramen_model::Feature;
 use std::collections::BTreeMap;
 
 const CLEANUP_POLICY: &str = "cleanup.policy";
@@ -235,7 +236,7 @@ impl TopicSettingsWithDefaults<'_> {
                 continue;
             } else {
                 let single_setting = TopicSettings([(name.into(), value.clone())].into());
-                check_settings(&single_setting, false, CLEANUP_SINCE)
+                check_settings(&single_setting, false, Feature::KafkaSettings.since())
                     .map_err(|error| invalid(error.message))?;
             }
             values.insert(name, value);
@@ -268,7 +269,7 @@ impl TopicSettingsWithDefaults<'_> {
             after.0.entry(CLEANUP.into()).or_insert_with(|| CLEANUP_KEEP.into());
         }
         let keeps_all = policy.is_some_and(|policy| !policy.contains(DELETE));
-        if self.protocol < CLEANUP_SINCE && !after.is_tiered() {
+        if !Feature::KafkaSettings.is_in(self.protocol) && !after.is_tiered() {
             self.for_old_nodes(&mut after, keeps_all)?;
         }
         if !keeps_all && after.looks_compacted() {
@@ -304,8 +305,9 @@ impl TopicSettingsWithDefaults<'_> {
 
     fn needs_upgrade(&self, what: &str) -> KafkaError {
         let message = format!(
-            "{what} needs protocol {CLEANUP_SINCE} for this topic, and the cluster speaks {}: \
+            "{what} needs protocol {} for this topic, and the cluster speaks {}: \
              upgrade all nodes, then run `duramen cluster finish-upgrade`",
+            Feature::KafkaSettings.since(),
             self.protocol
         );
         (Code::PolicyViolation, message)

@@ -2,11 +2,11 @@
 
 use super::*;
 use duramen_metadata::cluster::{Catalogue, Command, NodeReport, PROTOCOL_MIN};
-use duramen_model::{Chance, TopicName};
+use duramen_model::{Chance, Feature, TopicName};
 use std::time::Duration;
 
 const LONG_MAX: &str = "9223372036854775807";
-const OLD: u32 = CLEANUP_SINCE - 1;
+const OLD: u32 = Feature::KafkaSettings.since() - 1;
 
 /// A test fixture that holds the topic under test in a real catalogue.
 struct TopicConfigFixture {
@@ -65,13 +65,13 @@ impl TopicConfigFixture {
     }
 
     fn new(text: &str) -> Self {
-        Self::create(CLEANUP_SINCE, text).unwrap()
+        Self::create(Feature::KafkaSettings.since(), text).unwrap()
     }
 
-    /// Creates a topic under the cluster protocol version `OLD`, and then upgrades the cluster to `CLEANUP_SINCE`.
+    /// Creates a topic under the cluster protocol version `OLD`, and then upgrades the cluster to the next one.
     fn upgraded(text: &str) -> Self {
         let mut topic = Self::create(OLD, text).unwrap();
-        topic.catalogue.protocol = CLEANUP_SINCE;
+        topic.catalogue.protocol = Feature::KafkaSettings.since();
         topic
     }
 
@@ -200,7 +200,7 @@ fn after_any_changes_clients_read_what_they_set_and_only_delete_expires() {
 #[test]
 fn only_remote_storage_enable_gives_the_local_limits_an_effect_and_it_stays_on() {
     const ON: &str = "remote.storage.enable=true";
-    let protocol = duramen_model::TIERING_SINCE;
+    let protocol = Feature::Tiering.since();
     assert_eq!(TopicConfigFixture::create(protocol - 1, ON).err(), Some(Code::PolicyViolation));
     let mut topic = TopicConfigFixture::create(protocol, "local.retention.ms=5000").unwrap();
     assert!(!topic.stored().is_tiered());
@@ -292,7 +292,7 @@ fn a_compact_that_was_stored_without_effect_gets_none_by_the_upgrade_or_by_writi
             topic.stored().for_replica(topic.catalogue.protocol).compaction().is_some()
         };
         let before = (topic.all(), topic.expires());
-        let protocol = duramen_model::COLD_FILES_SINCE;
+        let protocol = Feature::ColdFiles.since();
         assert!(!compacts(&topic));
         topic.catalogue.nodes.values_mut().for_each(|node| node.protocol_max = protocol);
         topic.catalogue.apply(&Command::RaiseProtocol { protocol }).unwrap();
@@ -355,5 +355,7 @@ fn the_throttled_replicas_of_a_large_reassignment_are_accepted() {
     let edit = format!("{setting}={}", replicas.join(","));
     let topic = TopicConfigFixture::new(&edit);
     assert_eq!(topic.catalogue.topics[&name()].settings.0[setting], "*");
-    assert!(TopicConfigFixture::create(CLEANUP_SINCE, &format!("{edit},x")).is_err());
+    assert!(
+        TopicConfigFixture::create(Feature::KafkaSettings.since(), &format!("{edit},x")).is_err()
+    );
 }

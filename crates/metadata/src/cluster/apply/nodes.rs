@@ -7,7 +7,7 @@ use crate::cluster::catalogue::{
 use crate::cluster::check::{self, NODES_MAX};
 use crate::cluster::command::{NodeReport, Outcome, Rejection};
 use crate::cluster::record::PROTOCOL_MIN;
-use duramen_model::{FIRST_TOPIC, NodeId, ReplicaId, TopicId, TopicName};
+use duramen_model::{FIRST_TOPIC, Feature, NodeId, ReplicaId, TopicId, TopicName};
 
 /// The replication factor of a cluster's first topic. While the cluster has fewer nodes, the topic has fewer replicas.
 const FIRST_REPLICATION: u32 = 3;
@@ -172,10 +172,10 @@ impl Catalogue {
                 node.protocol_max
             )));
         }
-        if (self.protocol + 1..=protocol).contains(&duramen_model::COLD_FILES_SINCE) {
+        if (self.protocol + 1..=protocol).contains(&Feature::ColdFiles.since()) {
             self.topics.values_mut().for_each(|topic| topic.settings.keep_uncompacted());
         }
-        if (self.protocol + 1..=protocol).contains(&duramen_model::CLUSTER_VIEW_SINCE) {
+        if (self.protocol + 1..=protocol).contains(&Feature::UpgradedTopics.since()) {
             self.mark_topics_as_upgraded();
         }
         self.protocol = self.protocol.max(protocol);

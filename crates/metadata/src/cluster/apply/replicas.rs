@@ -6,7 +6,7 @@ use crate::cluster::catalogue::{
 };
 use crate::cluster::check::REPLICAS_MAX;
 use crate::cluster::command::{GroupReport, Outcome, Rejection};
-use duramen_model::{GroupId, NodeId, ReplicaId, Term};
+use duramen_model::{Feature, GroupId, NodeId, ReplicaId, Term};
 
 /// The maximum number of Raft groups whose membership one command may report.
 const REPORTS_MAX: usize = 1024;
@@ -31,7 +31,7 @@ impl Catalogue {
             return Err(not_now(format!("{name} is leaving and accepts no replicas")));
         }
         let incarnation = self.last_incarnation.checked_add(1).ok_or_else(ids_exhausted)?;
-        let can_revoke_drop = self.protocol >= duramen_model::CLUSTER_VIEW_SINCE;
+        let can_revoke_drop = self.supports(Feature::RevocableDrops);
         let (group, placement) = self.placement_mut(group)?;
         let is_leaving = |it: &Replica| it.id.node() == node && it.state == ReplicaState::Leaving;
         if can_revoke_drop && let Some(position) = placement.replicas.iter().position(is_leaving) {

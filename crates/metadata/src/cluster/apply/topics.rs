@@ -8,11 +8,8 @@ use crate::cluster::check::{self, PARTITIONS_MAX};
 use crate::cluster::command::{Outcome, Rejection};
 use crate::cluster::placement::NodeLoads;
 use duramen_model::released_texts::NO_TOPIC;
-use duramen_model::{FIRST_TOPIC, NodeId, Offset, ReplicaId, TopicId, TopicName};
+use duramen_model::{FIRST_TOPIC, Feature, NodeId, Offset, ReplicaId, TopicId, TopicName};
 use std::collections::{BTreeMap, BTreeSet};
-
-/// The first protocol version in which all replicas of a new partition are voters from the start.
-const ALL_INITIAL_VOTERS_SINCE: u32 = 2;
 
 impl Catalogue {
     pub(super) fn create_topic(
@@ -179,7 +176,7 @@ impl Catalogue {
         if nodes.is_empty() {
             return Err(not_now("no node accepts replicas: all of them are leaving"));
         }
-        let begin_together = self.protocol >= ALL_INITIAL_VOTERS_SINCE;
+        let begin_together = self.supports(Feature::AllInitialVoters);
         let mut placed = Vec::new();
         for _ in 0..partitions {
             let mut placement = Placement::default();

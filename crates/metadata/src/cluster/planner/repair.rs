@@ -6,7 +6,7 @@ use crate::cluster::catalogue::{Replica, ReplicaState};
 use crate::cluster::command::Command;
 use crate::cluster::view::{NodeImpairment, RemovalRisk, ReplicaCondition, Room, check_removal};
 use crate::injected::{InjectedBug, is_injected};
-use duramen_model::{CLUSTER_VIEW_SINCE, GroupId, NodeId, ReplicaId};
+use duramen_model::{Feature, GroupId, NodeId, ReplicaId};
 use std::cmp::Reverse;
 
 /// The maximum number of new replicas that may be joining their Raft groups at once. Each of them copies a partition
@@ -111,7 +111,7 @@ impl PlacementPlanner<'_> {
     fn wrongly_dropped(&self, partition: PlannedPartition<'_>) -> Option<NodeId> {
         let leaving = leaving_replica(partition)?;
         let replicas = self.conditions(partition);
-        let is_wrong = self.catalogue.protocol >= CLUSTER_VIEW_SINCE
+        let is_wrong = self.catalogue.supports(Feature::RevocableDrops)
             && self.is_active(leaving.node())
             && replicas.iter().any(|replica| replica.id == leaving && replica.is_in_sync())
             && check_removal(&replicas, &[leaving]).is_err();

@@ -5,13 +5,10 @@ use crate::cluster::apply::{ids_exhausted, not_now};
 use crate::cluster::catalogue::{Catalogue, NodeState, Placement, Replica, ReplicaState};
 use crate::cluster::command::{Command, Rejection};
 use crate::cluster::restoring::TERM_MAX;
-use duramen_model::{GroupId, NodeId, Offset, ReplicaId, Term};
+use duramen_model::{Feature, GroupId, NodeId, Offset, ReplicaId, Term};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::ops::Range;
-
-/// The first cluster protocol version that stores recoveries.
-const RECOVERIES_SINCE: u32 = 17;
 
 /// A change of [`Recoveries`]. Partitions are identified by [`GroupId::raw`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -83,7 +80,7 @@ impl Recoveries {
     /// # Errors
     /// Fails if the cluster's protocol version is too old.
     pub fn check_protocol(catalogue: &Catalogue) -> Result<(), Rejection> {
-        catalogue.check_stores("a recovery", RECOVERIES_SINCE)
+        catalogue.check_stores("a recovery", Feature::Recoveries)
     }
 
     /// Applies a step.

@@ -3,7 +3,7 @@
 
 use super::*;
 use crate::access::{Action, Effect, Policy, Rule};
-use duramen_model::Offset;
+use duramen_model::{Feature, Offset};
 
 /// An in-memory stand-in for the controller's log, with the catalogue that its records build.
 struct CatalogueLogFixture {
@@ -161,7 +161,7 @@ fn old_records_are_read_and_a_cluster_with_an_old_protocol_gets_no_new_fields() 
 fn rules_in_kafkas_terms_wait_for_the_upgrade() {
     let mut catalogue = CatalogueLogFixture::new().replay.catalogue().unwrap().clone();
     let add = Command::Access(AccessChange::Add("p, ada, group:shop, Read".parse().unwrap()));
-    catalogue.protocol = duramen_model::USERS_SINCE - 1;
+    catalogue.protocol = Feature::KafkaAcls.since() - 1;
     assert!(catalogue.apply(&add).unwrap_err().message.contains("finish-upgrade"));
     catalogue.protocol += 1;
     assert_eq!(catalogue.apply(&add), Ok(Outcome::Done));

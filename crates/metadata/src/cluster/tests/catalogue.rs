@@ -2,7 +2,7 @@
 //! builds the same catalogue, regardless of the offset from which it replays the controller's log.
 
 use super::*;
-use duramen_model::{NodeNotFound, Offset};
+use duramen_model::{Feature, NodeNotFound, Offset};
 use proptest::prelude::*;
 
 #[track_caller]
@@ -508,7 +508,7 @@ fn a_late_deletion_of_records_spares_a_recreated_topic() {
         before: [(0, Offset(7))].into(),
     };
     let start = |catalogue: &Catalogue| catalogue.topics[&topic("a")].partitions[0].start;
-    catalogue.protocol = duramen_model::DELETE_RECORDS_BY_ID_SINCE - 1;
+    catalogue.protocol = Feature::DeleteRecordsById.since() - 1;
     assert_eq!(rejected(&mut catalogue, &delete).0, RejectionKind::NotNow);
     catalogue.protocol = PROTOCOL;
     catalogue.apply(&delete).unwrap();

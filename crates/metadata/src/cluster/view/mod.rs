@@ -22,7 +22,7 @@ use super::catalogue::{Catalogue, Node, Placement, ReplicaState, SLOW_DISK_LABEL
 use super::damage::{self, DAMAGED_LABEL};
 use super::overrides::PlacementOverrides;
 use super::placement::majority;
-use duramen_model::{CLUSTER_VIEW_SINCE, GroupId, NodeId, ReplicaId};
+use duramen_model::{Feature, GroupId, NodeId, ReplicaId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -58,7 +58,7 @@ impl NodeView {
     pub fn of(entry: &Node, reachability: Reachability) -> Self {
         Self {
             reachability,
-            sends_status: entry.protocol_max >= CLUSTER_VIEW_SINCE,
+            sends_status: Feature::StatusReports.is_in(entry.protocol_max),
             damage_label: entry.labels.get(DAMAGED_LABEL).cloned(),
             has_slow_disk_label: entry.labels.contains_key(SLOW_DISK_LABEL),
             ..Self::default()
