@@ -76,8 +76,10 @@ check_keycloak() {
   python_tools
   copy_jars "$here/java" "$installed/java"
   if [ ! -d "$tools/keycloak-$version" ]; then
-    mvn -q -B dependency:unpack -Dartifact=org.keycloak:keycloak-quarkus-dist:$version:tar.gz \
-      -DoutputDirectory="$tools" -DmarkersDirectory="$tools/keycloak-$version"
+    # Maven's own `unpack` loses the files with long names.
+    mvn -q -B dependency:copy -Dartifact=org.keycloak:keycloak-quarkus-dist:$version:tar.gz -DoutputDirectory="$tools"
+    tar -xzf "$tools/keycloak-quarkus-dist-$version.tar.gz" -C "$tools"
+    rm "$tools/keycloak-quarkus-dist-$version.tar.gz"
   fi
   isolated python "$here/keycloak.py" "$duramen" "$installed" "$tools/keycloak-$version"
 }
