@@ -1,25 +1,28 @@
 // A client whose token file is renewed keeps working after its first token has become invalid.
 
 use super::{FOLLOW, Issuer, batch, code};
+use crate::harness::process::{EXE, Process};
 use duramen::testing::{PATIENCE, TestNode, block_on, until};
 use duramen::wire::client::{
     Bearer, Client, ClientOptions, ClusterClient, ClusterOptions, Partitioning, Target,
 };
 use duramen::wire::pb::duramen::v1 as pb;
 use std::fs;
+use std::process::{Command, Stdio};
 use tonic::Code;
+
+/// Replaces the key of `first`. That invalidates a token as its expiry does, but at a moment that the test chooses.
+fn trust_only(node: &TestNode, first: &Issuer, issuer: &Issuer) {
+    fs::rename(issuer.keys_file(), first.keys_file()).unwrap();
+    let mut client = issuer.client(node.rpc_addr(), "root");
+    until("the new key is in force", || block_on(client.describe("log")).is_ok());
+}
 
 #[test]
 fn open_streams_continue_with_the_renewed_token_and_fail_without_one() {
     let first = Issuer::new();
     let node = TestNode::builder().settings(first.trusted()).start();
     first.enforce(node.rpc_addr(), "");
-    // Replacing the key invalidates a token as its expiry does, but at a moment that the test chooses.
-    let trust_only = |issuer: &Issuer| {
-        fs::rename(issuer.keys_file(), first.keys_file()).unwrap();
-        let mut client = issuer.client(node.rpc_addr(), "root");
-        until("the new key is in force", || block_on(client.describe("log")).is_ok());
-    };
     let file = first.keys_file().with_file_name("token");
     let token = first.token("root");
     fs::write(&file, &token).unwrap();
@@ -43,12 +46,47 @@ fn open_streams_continue_with_the_renewed_token_and_fail_without_one() {
 
     let second = Issuer::new();
     fs::write(&file, second.token("root")).unwrap();
-    trust_only(&second);
+    trust_only(&node, &first, &second);
     use_streams(2);
 
     fs::write(&file, "").unwrap();
     use_streams(3);
 
-    trust_only(&Issuer::new());
+    trust_only(&node, &first, &Issuer::new());
     assert_eq!(code(&block_on(chunks.next())), Some(Code::Unauthenticated));
+}
+
+#[test]
+fn a_benchmark_continues_with_the_renewed_token_and_fails_without_one() {
+    let first = Issuer::new();
+    let node = TestNode::builder().settings(first.trusted()).start();
+    first.enforce(node.rpc_addr(), "");
+    let file = first.keys_file().with_file_name("token");
+    fs::write(&file, first.token("root")).unwrap();
+    let line = format!("bench steady --rate 50 --seconds 3600 --rpc-addr {}", node.rpc_addr());
+    let mut bench = Process::spawn(
+        Command::new(EXE)
+            .args(line.split(' '))
+            .arg("--token-file")
+            .arg(&file)
+            .stderr(Stdio::null()),
+    );
+    let mut until_records_arrive = |issuer: &Issuer| {
+        let mut client = issuer.client(node.rpc_addr(), "root");
+        let mut end = || block_on(client.describe("log")).unwrap().partitions[0].high_watermark;
+        let goal = end() + 20;
+        until("records arrive", || {
+            assert!(bench.is_running(), "the benchmark has failed");
+            end() >= goal
+        });
+    };
+    until_records_arrive(&first);
+
+    let second = Issuer::new();
+    fs::write(&file, second.token("root")).unwrap();
+    trust_only(&node, &first, &second);
+    until_records_arrive(&second);
+
+    trust_only(&node, &first, &Issuer::new());
+    assert!(!bench.wait().success());
 }

@@ -3,15 +3,13 @@
 
 use super::BenchError;
 use super::process::{LogGrpcClient, ServerAddressAndCredentials, connect};
+use super::streams::{BenchFetchStream, BenchProduceStream};
 use bytes::Bytes;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::batch::BatchBuilder;
 use duramen_model::{Clock, Record, SystemClock, Timestamp};
 use hdrhistogram::Histogram;
 use std::time::Duration;
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
-use tonic::Streaming;
 
 /// How long a load generator warms up, and how long it is then measured.
 #[derive(Debug, Clone, Copy)]
@@ -106,17 +104,6 @@ pub fn encoded_batch(records: usize, record_bytes: usize) -> Bytes {
     builder.finish().expect("a batch of the benchmark holds records").into_bytes()
 }
 
-pub fn require_ack(
-    response: Option<pb::ProduceResponse>,
-) -> Result<pb::ProduceResponse, BenchError> {
-    let message = "the stream ended before the acknowledgement".to_owned();
-    let response = response.ok_or(BenchError::Refused { message })?;
-    match response.error {
-        Some(error) => Err(BenchError::Refused { message: error.message }),
-        None => Ok(response),
-    }
-}
-
 /// Opens the connections of the lock-step producers before the load starts, so that connecting is not measured.
 pub async fn connect_producers(
     access: &ServerAddressAndCredentials,
@@ -158,22 +145,20 @@ pub async fn lock_step(
 }
 
 async fn lock_step_stream(
-    mut client: LogGrpcClient,
+    client: LogGrpcClient,
     record_bytes: usize,
     window: MeasurementWindow,
     clock: SystemClock,
 ) -> Result<LoadGeneratorStats, BenchError> {
     let request = one_record(record_bytes);
-    let (sender, receiver) = mpsc::channel(1);
-    let mut acks = client.produce(ReceiverStream::new(receiver)).await?.into_inner();
+    let mut stream = BenchProduceStream::open(client, 1).await?;
     let mut sample = LoadGeneratorStats::empty();
     let stop = window.warmup + window.measured;
     let mut now = clock.monotonic();
     while now < stop {
         let started_at = now;
-        // A send error can be ignored, because a closed stream also makes the acknowledgement fail.
-        let _ = sender.send(request.clone()).await;
-        require_ack(acks.message().await?)?;
+        stream.send(request.clone()).await;
+        stream.ack().await?;
         now = clock.monotonic();
         sample.count(1, started_at, now, window.warmup);
     }
@@ -218,9 +203,7 @@ pub async fn pipe(
 ) -> Result<LoadGeneratorStats, BenchError> {
     let batch = encoded_batch(batch_records, record_bytes);
     let request = pb::ProduceRequest { topic: "log".into(), batch, ..Default::default() };
-    let (sender, receiver) = mpsc::channel(outstanding);
-    let mut client = connect(access).await?;
-    let mut acks = client.produce(ReceiverStream::new(receiver)).await?.into_inner();
+    let mut stream = BenchProduceStream::open(connect(access).await?, outstanding).await?;
     let clock = SystemClock::new();
     let (warm, stop, batches_max) = match until {
         ProducerStopCondition::Time(window) => {
@@ -236,12 +219,12 @@ pub async fn pipe(
     let mut last = now;
     loop {
         while sent.len() < outstanding && now < stop && begun < batches_max {
-            let _ = sender.send(request.clone()).await;
+            stream.send(request.clone()).await;
             sent.push_back(clock.monotonic());
             begun += 1;
         }
         let Some(started_at) = sent.pop_front() else { break };
-        require_ack(acks.message().await?)?;
+        stream.ack().await?;
         now = clock.monotonic();
         // Records acknowledged after the measurement window count towards the total, but not towards the rate.
         if now <= stop {
@@ -263,10 +246,10 @@ pub async fn read(
     access: &ServerAddressAndCredentials,
     request: pb::FetchRequest,
 ) -> Result<LoadGeneratorStats, BenchError> {
-    let mut client = connect(access).await?;
+    let client = connect(access).await?;
     let clock = SystemClock::new();
     let started_at = clock.monotonic();
-    let mut responses: Streaming<pb::FetchResponse> = client.fetch(request).await?.into_inner();
+    let mut responses = BenchFetchStream::open(client, request).await?;
     let mut sample = LoadGeneratorStats::empty();
     while let Some(response) = responses.message().await? {
         sample.records += response.next_offset - response.base_offset;
@@ -284,17 +267,8 @@ pub async fn tail(
     record_bytes: usize,
     window: MeasurementWindow,
 ) -> Result<LoadGeneratorStats, BenchError> {
-    let mut follower = connect(access).await?;
-    let follow = pb::FetchRequest {
-        topic: "log".into(),
-        position: Some(pb::fetch_request::Position::End(true)),
-        follow: true,
-        ..Default::default()
-    };
-    let mut followed = follower.fetch(follow).await?.into_inner();
-    let mut producer = connect(access).await?;
-    let (sender, receiver) = mpsc::channel(1);
-    let mut acks = producer.produce(ReceiverStream::new(receiver)).await?.into_inner();
+    let mut followed = BenchFetchStream::tail(connect(access).await?, "log", 0).await?;
+    let mut stream = BenchProduceStream::open(connect(access).await?, 1).await?;
     let request = one_record(record_bytes);
     let mut sample = LoadGeneratorStats::empty();
     let stop = window.warmup + window.measured;
@@ -302,15 +276,16 @@ pub async fn tail(
     let mut now = clock.monotonic();
     while now < stop {
         let started_at = now;
-        let _ = sender.send(request.clone()).await;
-        let received = followed.message().await?;
-        now = clock.monotonic();
+        stream.send(request.clone()).await;
+        // Read the acknowledgement meanwhile, because a rejected record never arrives.
+        let arrival =
+            async { followed.message().await.map(|received| (received, clock.monotonic())) };
+        let ((received, arrived_at), ()) = tokio::try_join!(arrival, stream.ack())?;
         if received.is_none_or(|response| response.records.is_empty()) {
             let message = "the tailing consumer's stream ended".to_owned();
             return Err(BenchError::Refused { message });
         }
-        sample.count(1, started_at, now, window.warmup);
-        require_ack(acks.message().await?)?;
+        sample.count(1, started_at, arrived_at, window.warmup);
         now = clock.monotonic();
     }
     sample.seconds = window.measured.as_secs_f64();

@@ -26,6 +26,7 @@ mod route;
 mod secured;
 mod startup;
 mod steady;
+mod streams;
 
 use case::{BenchCase, BenchWorkload};
 use cluster::BenchCluster;

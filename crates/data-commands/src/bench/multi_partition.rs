@@ -2,16 +2,14 @@
 //! partitions, and each is sent directly to the partition's leader.
 
 use super::BenchError;
-use super::load::{self, LoadGeneratorStats, MeasurementWindow, require_ack};
-use super::process::{LogGrpcClient, connect};
+use super::load::{self, LoadGeneratorStats, MeasurementWindow};
+use super::process::connect;
 use super::route::BenchTopicLeaders;
+use super::streams::BenchProduceStream;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{Clock, SystemClock};
 use std::collections::VecDeque;
-use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use tokio_stream::wrappers::ReceiverStream;
-use tonic::Streaming;
 
 /// The requests that each producer sends.
 #[derive(Debug, Clone)]
@@ -25,27 +23,6 @@ pub struct ProduceRequestTemplate {
     pub unary: bool,
 }
 
-/// A connection to one node, with a stream of appends on it.
-#[derive(Debug)]
-pub struct BenchProduceStream {
-    client: LogGrpcClient,
-    pub requests: mpsc::Sender<pb::ProduceRequest>,
-    pub acks: Streaming<pb::ProduceResponse>,
-}
-
-impl BenchProduceStream {
-    pub async fn open(
-        route: &BenchTopicLeaders,
-        node: usize,
-        outstanding: usize,
-    ) -> Result<Self, BenchError> {
-        let mut client = connect(&route.nodes[node]).await?;
-        let (requests, receiver) = mpsc::channel(outstanding);
-        let acks = client.produce(ReceiverStream::new(receiver)).await?.into_inner();
-        Ok(Self { client, requests, acks })
-    }
-}
-
 /// Runs `producers` producers, which together cycle through the partitions.
 pub async fn produce(
     route: &BenchTopicLeaders,
@@ -57,8 +34,9 @@ pub async fn produce(
     let mut connected = Vec::new();
     for _ in 0..producers {
         let mut streams = Vec::new();
-        for node in 0..route.nodes.len() {
-            streams.push(BenchProduceStream::open(route, node, requests.outstanding).await?);
+        for access in &route.nodes {
+            let client = connect(access).await?;
+            streams.push(BenchProduceStream::open(client, requests.outstanding).await?);
         }
         connected.push(streams);
     }
@@ -120,13 +98,12 @@ impl MultiPartitionBenchProducer {
                 if unary {
                     self.streams[node].client.produce_once(request).await?;
                 } else {
-                    // A send error can be ignored, because a closed stream also makes the acknowledgement fail.
-                    let _ = self.streams[node].requests.send(request).await;
+                    self.streams[node].send(request).await;
                 }
             }
             let Some((node, started_at)) = sent.pop_front() else { return Ok(sample) };
             if !unary {
-                require_ack(self.streams[node].acks.message().await?)?;
+                self.streams[node].ack().await?;
             }
             sample.count(records, started_at, clock.monotonic(), window.warmup);
         }

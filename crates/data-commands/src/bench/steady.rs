@@ -4,10 +4,10 @@
 //! producers, the stall therefore shows up in the latency.
 
 use super::BenchError;
-use super::load::{self, LoadGeneratorStats, MeasurementWindow, require_ack};
-use super::multi_partition::BenchProduceStream;
+use super::load::{self, LoadGeneratorStats, MeasurementWindow};
 use super::process::connect;
 use super::route::BenchTopicLeaders;
+use super::streams::{BenchFetchStream, BenchProduceStream};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{Clock, SystemClock};
 use parking_lot::Mutex;
@@ -16,7 +16,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use tonic::Streaming;
 
 /// The size of the timestamp at the start of each record value. It holds the scheduled send time in nanoseconds.
 pub const TIMESTAMP_BYTES: usize = 8;
@@ -100,14 +99,10 @@ async fn producers(
             senders.push(senders[first].clone());
             continue;
         }
-        let BenchProduceStream { requests, mut acks, .. } =
-            BenchProduceStream::open(route, *node, 1).await?;
-        senders.push(requests);
-        readers.spawn(async move {
-            loop {
-                require_ack(acks.message().await?)?;
-            }
-        });
+        let stream = BenchProduceStream::open(connect(&route.nodes[*node]).await?, 1).await?;
+        let (sender, requests) = mpsc::channel(1);
+        senders.push(sender);
+        readers.spawn(stream.send_all(requests));
     }
     Ok(senders)
 }
@@ -116,7 +111,7 @@ async fn producers(
 async fn fetches(
     route: &BenchTopicLeaders,
     other_calls: usize,
-) -> Result<Vec<Streaming<pb::FetchResponse>>, BenchError> {
+) -> Result<Vec<BenchFetchStream>, BenchError> {
     let are_few = route.leaders.len() + other_calls <= CALLS_MAX;
     let each = if are_few { FETCHES_PER_CONNECTION.0 } else { FETCHES_PER_CONNECTION.1 };
     let mut fetches = Vec::new();
@@ -124,16 +119,10 @@ async fn fetches(
         let led = (0..).zip(&route.leaders).filter(|(_, leader)| **leader == node);
         let led: Vec<u32> = led.map(|(partition, _)| partition).collect();
         for partitions in led.chunks(each) {
-            let mut client = connect(access).await?;
+            let client = connect(access).await?;
             for partition in partitions {
-                let request = pb::FetchRequest {
-                    topic: route.topic.clone(),
-                    partition: *partition,
-                    position: Some(pb::fetch_request::Position::End(true)),
-                    follow: true,
-                    ..Default::default()
-                };
-                fetches.push(client.fetch(request).await?.into_inner());
+                fetches
+                    .push(BenchFetchStream::tail(client.clone(), &route.topic, *partition).await?);
             }
         }
     }
@@ -178,7 +167,7 @@ async fn send(
 }
 
 async fn consume(
-    mut fetch: Streaming<pb::FetchResponse>,
+    mut fetch: BenchFetchStream,
     sample: Arc<Mutex<LoadGeneratorStats>>,
     clock: SystemClock,
     warm: Duration,
