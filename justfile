@@ -42,7 +42,7 @@ bench *ARGS:
 bench-cores:
     cargo bench -p duramen-benches
 
-# A fuzz target (CONTRIBUTING.md) for so many seconds; without a name the list of them.
+# A fuzz target (docs/dev/tests.md) for so many seconds; without a name the list of them.
 fuzz TARGET="--list" SECONDS="60":
     .ci/check fuzz {{TARGET}} {{SECONDS}}
 

@@ -341,17 +341,27 @@ fn every_place_that_deletes_data_names_a_test_that_exists() {
     }
 }
 
+/// Returns the rows of the Markdown table whose first line begins with `header`.
+fn table_rows(page: &str, header: &str) -> Vec<String> {
+    let text = fs::read_to_string(root().join(page)).unwrap();
+    let rows = text.lines().skip_while(|line| !line.starts_with(header)).skip(2);
+    rows.take_while(|line| line.starts_with('|')).map(str::to_owned).collect()
+}
+
 #[test]
 fn every_test_in_the_table_of_failures_exists() {
-    let page = fs::read_to_string(root().join("docs/reference/reliability.md")).unwrap();
-    let (_, rest) = page.split_once("\n| Failure | What clients see |").unwrap();
-    let rows: Vec<_> = rest.lines().skip(2).take_while(|line| line.starts_with('|')).collect();
-    assert!(!rows.is_empty(), "the table of failures is empty");
+    let failures = table_rows("docs/reference/reliability.md", "| Failure | What clients see |");
+    let rows = table_rows("docs/dev/tests.md", "| Failure | Test |");
+    for failure in &failures {
+        let name = failure.split('|').nth(1);
+        assert!(rows.iter().any(|row| row.split('|').nth(1) == name), "no test for {failure}");
+    }
+    assert!(!failures.is_empty(), "the table of failures is empty");
     let mut sources = Vec::new();
     for directory in ["tests/it", "tests/sim", "tests/faults"] {
         collect(&root().join(directory), &mut sources);
     }
-    for row in rows {
+    for row in &rows {
         let last_cell = row.trim_end_matches('|').rsplit('|').next().unwrap();
         for entry in last_cell.split(';') {
             let (suite, tests) = entry.trim().split_once(": ").expect(row);

@@ -1,5 +1,5 @@
 //! The swarm: whole clusters on the simulated kernel. Each seed draws a cluster, its workloads and its faults.
-//! `CONTRIBUTING.md` is the guide.
+//! `docs/dev/simulation.md` is the guide.
 //!
 //! `runner` starts a process for each seed. In it, `scenario` plays the seed's `plan`: `faults` hit the nodes of the
 //! `cluster`, while `workloads` use them and check the answers. `story` prints what happens.

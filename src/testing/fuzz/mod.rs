@@ -1,6 +1,6 @@
 //! Fuzz targets, with one function for each kind of input that comes from a disk, the network or a user. `fuzz/` runs
 //! them with coverage guidance. `replay` runs them in the unit tests, on the stored corpus and mutations of it.
-//! `CONTRIBUTING.md` has the guide.
+//! `docs/dev/tests.md` has the guide.
 //!
 //! A target checks more than the absence of panics. Accepted input must be the same when it
 //! is written and read again, the same bytes must always give the same result, and memory

@@ -1,5 +1,5 @@
 //! Runs the fuzz targets as unit tests, without a fuzzer, on the stored corpus and on deterministic mutations of it.
-//! See "Fuzzing" in `CONTRIBUTING.md`.
+//! See "Fuzzing" in `docs/dev/tests.md`.
 
 #![allow(clippy::disallowed_methods, reason = "tests use real files and clocks")]
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
