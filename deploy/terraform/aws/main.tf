@@ -1,4 +1,4 @@
-# Three nodes in three zones of a private network. See docs/start/install.md#aws.
+# Three nodes in three zones of a private network. See docs/operate/aws.md.
 terraform {
   required_version = ">= 1.7"
   required_providers {

@@ -106,7 +106,7 @@ impl TieringActorDeps {
         }
         format!(
             "the directory must be mounted, and the node's user must be able to read and write it; \
-             the systemd unit allows that only with ReadWritePaths={} (docs/build/topics.md)",
+             the systemd unit allows that only with ReadWritePaths={} (docs/build/tiering.md)",
             self.store
         )
     }

@@ -1,5 +1,5 @@
 //! Maps typed errors to Kafka error codes. The code alone determines whether a client refreshes its metadata, retries
-//! the batch or gives up. `docs/build/kafka.md` has the table.
+//! the batch or gives up. `docs/reference/kafka-protocol.md` has the table.
 
 use duramen_api::append::AppendError;
 use duramen_api::control::ControlError;

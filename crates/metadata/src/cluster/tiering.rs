@@ -15,7 +15,7 @@ pub const LOCAL_RENAMED: [(&str, &str); 2] =
     [("local.retention.ms", LOCAL_RETENTION), ("local.retention.bytes", LOCAL_RETENTION_BYTES)];
 /// The error message with which a node that has no object store rejects tiering settings.
 pub const NO_STORE: &str = "this node has no object store for old records: give every node the same \
-                            store.url, and start it again (docs/build/topics.md)";
+                            store.url, and start it again (docs/build/tiering.md)";
 const COPY_DISABLE: &str = "remote.log.copy.disable";
 
 impl TopicSettings {

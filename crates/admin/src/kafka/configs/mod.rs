@@ -1,5 +1,5 @@
 //! Translates between a topic's stored settings and Kafka's topic configs. Clients read back exactly what they set, and
-//! the order of their changes does not matter. `docs/build/kafka.md` lists what each setting does.
+//! the order of their changes does not matter. `docs/reference/topic-settings.md` lists what each setting does.
 
 mod imported;
 mod numbers;
