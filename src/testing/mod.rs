@@ -2,8 +2,8 @@
 //!
 //! Tests can wait for nodes, inject faults, put load on them, crash them and start them again. Then they can check that
 //! no acknowledged record is lost, that the right actors restarted in the right order, and that a stopped node leaked
-//! nothing. The harness serves both duramen's own tests and those of programs that use duramen. `docs/build/testing.md` is
-//! the guide.
+//! nothing. The harness serves both duramen's own tests and those of programs that use duramen. `docs/build/testing.md`
+//! is the guide.
 //!
 //! ```
 //! use duramen::supervision::Fault;

@@ -1,4 +1,5 @@
-//! Tiering moves old records from the local disk to an object store. `docs/dev/formats/tiered.md` describes the objects.
+//! Tiering moves old records from the local disk to an object store. `docs/dev/formats/tiered.md` describes the
+//! objects.
 //!
 //! Start with `state.rs`, which holds a replica's knowledge of its objects. It is a pure state machine, and a part of
 //! [`crate::history`]. A replica works on the store in *sync cycles* (also called turns), each a short sequence of

@@ -258,14 +258,23 @@ fn every_page_of_the_manual_is_a_resource() {
     let mut session = Session::start(&[]);
     let listed = session.ask("resources/list", json!({}))["result"]["resources"].take();
     let docs = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("docs");
-    let names =
-        docs.read_dir().unwrap().map(|file| file.unwrap().file_name().into_string().unwrap());
-    for name in names.filter(|name| name.ends_with(".md")) {
-        let page = listed.as_array().unwrap().iter().find(|page| page["name"] == name);
-        let page = page.unwrap_or_else(|| panic!("add {name} to src/cli/manual.rs"));
-        let read = session.ask("resources/read", json!({"uri": page["uri"]}));
-        let text = read["result"]["contents"][0]["text"].as_str().unwrap();
-        assert!(text.starts_with(&format!("# {}", page["title"].as_str().unwrap())), "{name}");
+    for folder in ["", "start/", "build/", "operate/", "reference/", "extras/"] {
+        let files = docs.join(folder).read_dir().unwrap();
+        let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
+        for name in names.filter(|name| name.ends_with(".md") && name != "SUMMARY.md") {
+            let page = listed.as_array().unwrap().iter().find(|page| page["name"] == name);
+            let page = page.unwrap_or_else(|| panic!("add {name} to src/cli/manual.rs"));
+            assert_eq!(page["uri"], format!("duramen://manual/{folder}{name}"));
+            let read = session.ask("resources/read", json!({"uri": page["uri"]}));
+            let text = read["result"]["contents"][0]["text"].as_str().unwrap();
+            assert!(text.starts_with(&format!("# {}", page["title"].as_str().unwrap())), "{name}");
+        }
+    }
+    // Released URIs have no folder.
+    for name in ["kafka.md#java", "internals.md", "benchmarks.md"] {
+        let uri = format!("duramen://manual/{name}");
+        let read = session.ask("resources/read", json!({"uri": uri}));
+        assert!(read["result"]["contents"][0]["text"].is_string(), "{read}");
     }
     let unknown = session.ask("resources/read", json!({"uri": "duramen://manual/none.md"}));
     assert!(unknown["error"].is_object(), "{unknown}");

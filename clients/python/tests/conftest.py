@@ -12,7 +12,7 @@ from duramen.testing import Node
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--manual", default=Path(__file__).parent / "../../../docs/build/python.md", help="docs/build/python.md")
+    parser.addoption("--manual", default=Path(__file__).parent / "../../../docs/build/python.md", help="python.md")
 
 
 @pytest.fixture(autouse=True)

@@ -1,7 +1,8 @@
 """Java, librdkafka and franz-go clients keep running while two of five nodes are lost and `duramen cluster recover`
 brings the partitions back. The survivor lacks records that the clients have written and read.
 
-Idempotent producers and group consumers must continue. Transactional producers must do what docs/build/transactions.md says.
+Idempotent producers and group consumers must continue. Transactional producers must do what
+docs/build/transactions.md says.
 
 usage: recovery.py DURAMEN TOOLS [CLIENT…]
 """

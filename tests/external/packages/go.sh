@@ -1,6 +1,6 @@
 # shellcheck shell=bash
-# Installs clients/go in a project outside the checkout as docs/build/packages.md says. There the page's test and the tests of
-# the folder go pass with franz-go, and kill -9 of the test runner leaves no node and no directory.
+# Installs clients/go in a project outside the checkout as docs/build/packages.md says. There the page's test and the
+# tests of the folder go pass with franz-go, and kill -9 of the test runner leaves no node and no directory.
 # usage: .ci/check go [ARGUMENTS OF go test]
 source tests/external/packages/runner.sh
 find_program

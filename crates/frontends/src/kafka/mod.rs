@@ -1,5 +1,5 @@
-//! The Kafka front end, which lets Kafka clients use a node unmodified. `docs/build/kafka.md` lists what is supported. Start
-//! reading at `serve.rs` and `table.rs`.
+//! The Kafka front end, which lets Kafka clients use a node unmodified. `docs/build/kafka.md` lists what is supported.
+//! Start reading at `serve.rs` and `table.rs`.
 //!
 //! ```text
 //! serve.rs        a connection: reads requests, and writes responses in the same order

@@ -1,5 +1,5 @@
-//! The table of all metrics of a node, from which the Prometheus exposition, the OTLP metrics and `docs/reference/metrics.md` are
-//! generated.
+//! The table of all metrics of a node, from which the Prometheus exposition, the OTLP metrics and
+//! `docs/reference/metrics.md` are generated.
 //!
 //! Names follow Prometheus' conventions: they use base units, and counters end in `_total`. Labels have low
 //! cardinality: an actor is named by its kind (the last segment of its path), never by its path.

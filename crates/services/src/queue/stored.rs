@@ -1,6 +1,6 @@
-//! The stored records of a queue shard, which `docs/dev/formats/queue.md` specifies. Each message is one record, with its
-//! id as the key. Later events, such as leases, are stored as event records ("notes"). An event record has no key, and
-//! updates the state of the messages that it lists.
+//! The stored records of a queue shard, which `docs/dev/formats/queue.md` specifies. Each message is one record, with
+//! its id as the key. Later events, such as leases, are stored as event records ("notes"). An event record has no key,
+//! and updates the state of the messages that it lists.
 
 use bytes::Bytes;
 use duramen_api::queue::TimeOrderedUniqueId;

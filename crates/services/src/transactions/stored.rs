@@ -1,5 +1,5 @@
-//! The stored record of a transactional id. `docs/dev/formats/transactions.md` specifies the byte layout. A key begins with
-//! its kind, and a value with its version. A change to any field needs a new version.
+//! The stored record of a transactional id. `docs/dev/formats/transactions.md` specifies the byte layout. A key begins
+//! with its kind, and a value with its version. A change to any field needs a new version.
 
 use super::entry::TransactionalIdState;
 use bytes::{Buf, BufMut, Bytes};

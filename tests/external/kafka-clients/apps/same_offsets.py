@@ -1,4 +1,4 @@
-"""`backup create --from-kafka` and `restore` as in docs/operate/migrate.md, from three brokers of which one is killed."""
+"""`backup create --from-kafka` and `restore` as in docs/operate/migrate.md, while one of three brokers is killed."""
 
 import os
 import random

@@ -36,7 +36,8 @@ async function produce(idempotent = false) {
   const producer = kafka.producer({ idempotent });
   await producer.connect();
   for await (const value of createInterface({ input: process.stdin })) {
-    // Without a key, a retry goes to another partition, and a later record reuses its sequence number: docs/build/kafka.md.
+    // Without a key, a retry goes to another partition, and a later record reuses its sequence number:
+    // docs/build/kafka.md.
     await producer.send({ topic, messages: [{ key: value, value }] });
   }
   await producer.disconnect();

@@ -26,7 +26,8 @@ TEMPLATES = {
         }""",
         {"totals": {"cups": 2}, "paid": {"cents": 42}, "note": "tea"},
     ),
-    # A leader of the release does not find an id that the new version gave to such a schema (docs/dev/adr/017-schemas.md).
+    # A leader of the release does not find an id that the new version gave to such a schema
+    # (docs/dev/adr/017-schemas.md).
     AFTER_MAP: (
         'syntax = "proto3"; message NAME { map<string, int32> totals = 1; message Paid { int32 cents = 1; } }',
         {"totals": {"cups": 2}},

@@ -1,4 +1,5 @@
-//! A model of the access policy over time, written from `docs/operate/access.md` and independent of the product's evaluator.
+//! A model of the access policy over time, written from `docs/operate/access.md` and independent of the product's
+//! evaluator.
 //!
 //! A node may enforce any recent version of the policy. So the model says what must happen only if all versions within
 //! a window of time agree.

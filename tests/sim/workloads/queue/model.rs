@@ -1,5 +1,5 @@
-//! A model of one queue and its dead-letter queue, as `docs/build/queue.md` describes them. It predicts the responses to a
-//! single client that knows the outcome of all its requests.
+//! A model of one queue and its dead-letter queue, as `docs/build/queue.md` describes them. It predicts the responses
+//! to a single client that knows the outcome of all its requests.
 
 use crate::workloads::{CheckResult, ensure};
 use duramen::wire::pb::duramen::v1 as pb;

@@ -1,5 +1,5 @@
-//! Consumer groups whose coordinator assigns the partitions (KIP-848). `docs/dev/adr/009-consumer-groups.md` explains the
-//! design.
+//! Consumer groups whose coordinator assigns the partitions (KIP-848). `docs/dev/adr/009-consumer-groups.md` explains
+//! the design.
 //!
 //! An assignor computes each member's *target* assignment. Each member converges on its target through its own
 //! heartbeats, while the others keep reading:
