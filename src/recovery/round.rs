@@ -114,7 +114,7 @@ impl<'d> RecoveryRound<'d> {
         let me = self.me;
         let needed = self.recoveries().since(0).filter(|(group, state)| {
             state
-                .reopening()
+                .result()
                 .is_none_or(|it| it.founder.node() == me && !self.is_registered(*group, it.founder))
         });
         let needed: Vec<_> = needed.map(|(group, state)| (group, state.recovery)).collect();
@@ -216,9 +216,9 @@ impl<'d> RecoveryRound<'d> {
         let attempt = self.attempt;
         let unsealed = staged.clone();
         let building = async {
-            let prepared = services::prepare(self.deps, &frozen).await?;
+            let service_inputs = services::prepare(self.deps, &frozen).await?;
             let target = on_disk(move || unsealed.begin(attempt)).await?;
-            rebuild::rebuild(self.deps, &frozen, &prepared, &target).await
+            rebuild::rebuild(self.deps, &frozen, &service_inputs, &target).await
         };
         let gap = building.await;
         let group = partition.group.raw();

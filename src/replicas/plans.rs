@@ -35,9 +35,8 @@ pub(super) fn plan_of_new(
     catalogue: &Catalogue,
     recoveries: &Recoveries,
 ) -> ReplicaStartSpec {
-    let reopening =
-        recoveries.reopenings(hosted.group).iter().find(|it| it.founder == hosted.replica.id);
-    ReplicaStartSpec { rebuilt_by: reopening.map(|it| it.recovery), ..plan_from(hosted, catalogue) }
+    let result = recoveries.results(hosted.group).iter().find(|it| it.founder == hosted.replica.id);
+    ReplicaStartSpec { rebuilt_by: result.map(|it| it.recovery), ..plan_from(hosted, catalogue) }
 }
 
 pub(crate) fn plan_from(hosted: &Hosted<'_>, catalogue: &Catalogue) -> ReplicaStartSpec {

@@ -9,7 +9,7 @@
 #[cfg(test)]
 mod tests;
 
-use super::services::Prepared;
+use super::services::ServiceInputs;
 use super::{FrozenPartition, RecoveryDeps};
 use crate::backup::restore::uploads::read_hard_state;
 use crate::backup::restore::{
@@ -81,7 +81,7 @@ pub(super) fn open_source(
 pub(super) async fn rebuild(
     deps: &RecoveryDeps,
     frozen: &FrozenPartition,
-    prepared: &Prepared,
+    service_inputs: &ServiceInputs,
     target: &Path,
 ) -> Result<Range<Offset>, String> {
     let objects = list_objects(deps, frozen).await?;
@@ -89,7 +89,7 @@ pub(super) async fn rebuild(
     let rebuild = ReplicaRebuild {
         disk: Arc::clone(&context.disk),
         frozen: frozen.clone(),
-        prepared: prepared.clone(),
+        service_inputs: service_inputs.clone(),
         objects,
         now: context.clock.wall(),
     };
@@ -145,7 +145,7 @@ async fn list_objects(
 struct ReplicaRebuild {
     disk: Arc<dyn Disk>,
     frozen: FrozenPartition,
-    prepared: Prepared,
+    service_inputs: ServiceInputs,
     objects: Option<PartitionObjectListing>,
     now: Timestamp,
 }
@@ -156,7 +156,7 @@ impl ReplicaRebuild {
         target: &Path,
         on_copy: CopyCallback<'_>,
     ) -> Result<Range<Offset>, RestoreError> {
-        let Self { frozen, prepared, .. } = self;
+        let Self { frozen, service_inputs, .. } = self;
         let replica = RestoredReplicaBuilder::without_id(
             Arc::clone(&self.disk),
             target.to_owned(),
@@ -175,14 +175,14 @@ impl ReplicaRebuild {
         }
         if let Some(mut log) = source {
             log.skip_before(replica.offsets().start);
-            log.committed_producers.clone_from(&prepared.committed_producers);
+            log.committed_producers.clone_from(&service_inputs.committed_producers);
             replica.copy_records(&log, on_copy)?;
         }
         coverage_point!("recovery.records-copied");
         let end = replica.offsets().end;
-        let next = first_new_offset(end.max(known_end), prepared.known_end);
+        let next = first_new_offset(end.max(known_end), service_inputs.known_end);
         replica.skip_to(next, frozen.term, self.now)?;
-        replica.finish(frozen.term, &prepared.records)?;
+        replica.finish(frozen.term, &service_inputs.records)?;
         Ok(end..next)
     }
 

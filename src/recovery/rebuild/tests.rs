@@ -66,8 +66,8 @@ fn rebuild_from(source: Option<&TempDir>) -> ReplicaRebuild {
         known_end: Offset(0),
         term: OLD_TERM.after_restore(),
     };
-    let prepared = Prepared::default();
-    ReplicaRebuild { disk: Arc::new(RealDisk), frozen, prepared, objects: None, now: NOW }
+    let service_inputs = ServiceInputs::default();
+    ReplicaRebuild { disk: Arc::new(RealDisk), frozen, service_inputs, objects: None, now: NOW }
 }
 
 /// Returns the gap, and the offsets of the new replica's records. Checks the marker that a reader in the gap receives.
@@ -107,14 +107,14 @@ fn records_keep_their_offsets_and_new_ones_start_above_all_known_offsets() {
     assert_eq!(run(&rebuild), (3..3 + OFFSET_MARGIN, vec![0, 1, 2]));
     rebuild.frozen.known_end = Offset(10);
     assert_eq!(run(&rebuild).0, 3..10 + OFFSET_MARGIN);
-    rebuild.prepared.known_end = Offset(20);
+    rebuild.service_inputs.known_end = Offset(20);
     assert_eq!(run(&rebuild).0, 3..20 + OFFSET_MARGIN);
 }
 
 #[test]
 fn an_absurd_committed_offset_does_not_exhaust_the_offsets() {
     let mut rebuild = rebuild_from(None);
-    rebuild.prepared.known_end = Offset(i64::MAX as u64);
+    rebuild.service_inputs.known_end = Offset(i64::MAX as u64);
     let (gap, records) = run(&rebuild);
     assert!(records.is_empty() && gap.start == 0 && gap.end < 1 << 53, "{gap:?}");
 }
@@ -125,7 +125,7 @@ fn an_open_transaction_is_kept_only_with_proof_of_its_commit() {
         survivor(vec![transactional(1), marker(1, false), transactional(1), transactional(2)]);
     let mut rebuild = rebuild_from(Some(&source));
     assert!(run(&rebuild).1.is_empty());
-    rebuild.prepared.committed_producers.insert(1);
+    rebuild.service_inputs.committed_producers.insert(1);
     assert_eq!(run(&rebuild).1, [2]);
 }
 

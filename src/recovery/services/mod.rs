@@ -19,7 +19,7 @@ use std::collections::BTreeSet;
 
 /// The services' input to the rebuild of one partition.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Prepared {
+pub(super) struct ServiceInputs {
     /// The producers whose open transactions in the survivor are known to have committed.
     pub committed_producers: BTreeSet<i64>,
     /// The highest offset that any group has reached in the partition.
@@ -32,9 +32,9 @@ pub(super) struct Prepared {
 pub(super) async fn prepare(
     deps: &RecoveryDeps,
     frozen: &FrozenPartition,
-) -> Result<Prepared, String> {
+) -> Result<ServiceInputs, String> {
     let Some(service) = &frozen.service else {
-        return Ok(Prepared {
+        return Ok(ServiceInputs {
             committed_producers: transactions::settle(deps, frozen).await?,
             known_end: highest_group_offset(deps, frozen).await?,
             records: Vec::new(),
@@ -47,7 +47,10 @@ pub(super) async fn prepare(
     let frozen = frozen.clone();
     let now = deps.context.clock.wall();
     let records = blocking(move || correcting_records(corrections, &frozen, now)).await;
-    Ok(Prepared { records: records.map_err(|error| with_causes(&error))?, ..Prepared::default() })
+    Ok(ServiceInputs {
+        records: records.map_err(|error| with_causes(&error))?,
+        ..ServiceInputs::default()
+    })
 }
 
 /// Blocks on disk I/O.

@@ -245,6 +245,12 @@ impl Catalogue {
         name.cloned().unwrap_or_else(|| node.to_string())
     }
 
+    /// Returns a node's state. An unknown node counts as removed.
+    #[doc(hidden)]
+    pub fn node_state(&self, node: NodeId) -> NodeState {
+        self.nodes.get(&node).map_or(NodeState::Removed, |entry| entry.state)
+    }
+
     /// Finds a node by a name that a user has typed; see [`find_node`].
     ///
     /// # Errors

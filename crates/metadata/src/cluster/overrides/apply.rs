@@ -69,7 +69,7 @@ impl PlacementOverrides {
             return false;
         }
         let counts = (self.pins.len(), self.maintenance.len());
-        self.maintenance.retain(|node, _| node_state(catalogue, *node) != NodeState::Removed);
+        self.maintenance.retain(|node, _| catalogue.node_state(*node) != NodeState::Removed);
         let topics: BTreeMap<_, _> = catalogue.topics.values().map(|it| (it.id, it)).collect();
         let placement_of = |group: u64| {
             let (topic, number) = GroupId::from_raw(group)?.partition()?;
@@ -220,7 +220,7 @@ impl PartitionPin {
         placement: &Placement,
     ) -> impl Iterator<Item = NodeId> {
         self.target.iter().copied().filter(move |node| {
-            node_state(catalogue, *node) == NodeState::Active
+            catalogue.node_state(*node) == NodeState::Active
                 && placement.on(*node).is_none_or(|it| it.state != ReplicaState::Member)
         })
     }
@@ -241,7 +241,7 @@ impl PartitionPin {
     fn adopt_substitutes(&mut self, catalogue: &Catalogue, placement: &Placement) -> bool {
         let members = placement.nodes_in(ReplicaState::Member);
         let substitutes: Vec<_> = members.filter(|node| !self.target.contains(node)).collect();
-        let is_removed = |node: &&mut NodeId| node_state(catalogue, **node) == NodeState::Removed;
+        let is_removed = |node: &&mut NodeId| catalogue.node_state(**node) == NodeState::Removed;
         let mut has_changed = false;
         for (node, substitute) in self.target.iter_mut().filter(is_removed).zip(substitutes) {
             *node = substitute;
@@ -251,14 +251,10 @@ impl PartitionPin {
     }
 }
 
-fn node_state(catalogue: &Catalogue, node: NodeId) -> NodeState {
-    catalogue.nodes.get(&node).map_or(NodeState::Removed, |entry| entry.state)
-}
-
 /// Returns whether a replica is joining a partition that has all its replicas without it.
 fn has_spare_copy(catalogue: &Catalogue, topic: &Topic, placement: &Placement) -> bool {
     let members = placement.nodes_in(ReplicaState::Member);
-    let active = members.filter(|node| node_state(catalogue, *node) == NodeState::Active);
+    let active = members.filter(|node| catalogue.node_state(*node) == NodeState::Active);
     active.count() >= topic.replication_factor as usize
         && placement.nodes_in(ReplicaState::Joining).next().is_some()
 }

@@ -60,7 +60,7 @@ pub struct PartitionRecovery {
     /// The highest end offset that any survey has shown, even if that survivor was lost later.
     pub surveyed_end: Offset,
     /// The results, oldest first.
-    pub reopenings: Vec<Reopening>,
+    pub results: Vec<RecoveryResult>,
 }
 
 /// The losses that the operator accepts besides the records that only lost nodes had.
@@ -96,10 +96,10 @@ pub struct Survey {
     pub damage: Option<String>,
 }
 
-/// The start of a partition's new Raft group.
+/// The result of one recovery of a partition, from which its new Raft group starts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Reopening {
+pub struct RecoveryResult {
     /// The number of the recovery.
     pub recovery: u32,
     /// The survivor whose records were kept, if any.
@@ -165,27 +165,27 @@ impl Recoveries {
 
     /// Returns the offset at which a partition continued after its latest recovery, or 0 if it has had none.
     pub fn reopened_at(&self, group: GroupId) -> Offset {
-        self.reopenings(group).last().map_or(Offset(0), |reopening| reopening.gap.end)
+        self.results(group).last().map_or(Offset(0), |result| result.gap.end)
     }
 
     /// Returns the results of a partition's recoveries, oldest first.
-    pub fn reopenings(&self, group: GroupId) -> &[Reopening] {
-        self.partitions.get(&group.raw()).map_or(&[], |partition| &partition.reopenings)
+    pub fn results(&self, group: GroupId) -> &[RecoveryResult] {
+        self.partitions.get(&group.raw()).map_or(&[], |partition| &partition.results)
     }
 }
 
 impl PartitionRecovery {
     /// Returns the result of the latest recovery, or `None` while the partition is frozen.
-    pub fn reopening(&self) -> Option<&Reopening> {
-        self.reopenings.last().filter(|last| last.recovery == self.recovery)
+    pub fn result(&self) -> Option<&RecoveryResult> {
+        self.results.last().filter(|last| last.recovery == self.recovery)
     }
 
     pub fn is_frozen(&self) -> bool {
-        self.reopening().is_none()
+        self.result().is_none()
     }
 
     /// Returns the highest end offset that a replica is known to have had.
     pub fn known_end(&self) -> Offset {
-        self.reopenings.iter().map(|it| it.gap.end).fold(self.surveyed_end, Offset::max)
+        self.results.iter().map(|it| it.gap.end).fold(self.surveyed_end, Offset::max)
     }
 }

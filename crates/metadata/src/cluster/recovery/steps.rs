@@ -1,6 +1,6 @@
 //! Applies the steps of a recovery. A step that is repeated, or that belongs to an earlier recovery, changes nothing.
 
-use super::{BrokenTransaction, Consent, Recoveries, Reopening, Source, Survey};
+use super::{BrokenTransaction, Consent, Recoveries, RecoveryResult, Source, Survey};
 use crate::cluster::apply::{ids_exhausted, not_now};
 use crate::cluster::catalogue::{Catalogue, NodeState, Placement, Replica, ReplicaState};
 use crate::cluster::command::{Command, Rejection};
@@ -52,7 +52,7 @@ pub struct RebuiltPartition {
     pub node: NodeId,
     pub source: Option<ReplicaId>,
     pub term: Term,
-    /// See [`Reopening::gap`].
+    /// See [`RecoveryResult::gap`].
     pub gap: Range<Offset>,
 }
 
@@ -190,7 +190,8 @@ impl Recoveries {
                 self.freeze(*group, placement);
             }
         }
-        let survives = |replica: &ReplicaId| is_member(catalogue, replica.node());
+        let survives =
+            |replica: &ReplicaId| catalogue.node_state(replica.node()) != NodeState::Removed;
         self.retained.retain(survives);
         self.released.retain(survives);
         for partition in self.partitions.values_mut().filter(|it| it.is_frozen()) {
@@ -247,7 +248,7 @@ impl Recoveries {
             return Ok(());
         };
         if partition.source() != source.map_or(Source::Empty, Source::Survivor)
-            || !is_member(catalogue, node)
+            || catalogue.node_state(node) == NodeState::Removed
         {
             return Err(not_now("the partition is no longer to be rebuilt from this source"));
         }
@@ -261,7 +262,7 @@ impl Recoveries {
         placement.founders = vec![founder];
         placement.term = term;
         catalogue.last_incarnation = incarnation;
-        partition.reopenings.push(Reopening { recovery, source, founder, gap });
+        partition.results.push(RecoveryResult { recovery, source, founder, gap });
         Ok(())
     }
 
@@ -275,8 +276,4 @@ impl Recoveries {
             GroupId::from_raw(*group).is_some_and(|group| catalogue.placement(group).is_some())
         });
     }
-}
-
-fn is_member(catalogue: &Catalogue, node: NodeId) -> bool {
-    catalogue.nodes.get(&node).is_some_and(|known| known.state != NodeState::Removed)
 }

@@ -94,10 +94,8 @@ fn groups_to_recover(
     states: &ReplicaStates,
     lost: &BTreeSet<NodeId>,
 ) -> Result<BTreeSet<u64>, Refusal> {
-    let is_lost = |node: NodeId| {
-        lost.contains(&node)
-            || catalogue.nodes.get(&node).is_none_or(|it| it.state == NodeState::Removed)
-    };
+    let is_lost =
+        |node: NodeId| lost.contains(&node) || catalogue.node_state(node) == NodeState::Removed;
     let mut groups = BTreeSet::new();
     for (group, _, _, placement) in catalogue.partitions() {
         let mut survivors = Vec::new();

@@ -53,9 +53,9 @@ fn describe_state(catalogue: &Catalogue, state: &PartitionRecovery) -> pb::Recov
     let node_name = |replica: ReplicaId| {
         catalogue.nodes.get(&replica.node()).map(|node| node.name.clone()).unwrap_or_default()
     };
-    let reopening = state.reopening();
-    let (stage, survivor) = match (reopening, state.source()) {
-        (Some(reopening), _) => (pb::RecoveryStage::Reopened, reopening.source),
+    let result = state.result();
+    let (stage, survivor) = match (result, state.source()) {
+        (Some(result), _) => (pb::RecoveryStage::Reopened, result.source),
         (None, Source::Survivor(replica)) => (pb::RecoveryStage::Rebuilding, Some(replica)),
         (None, Source::Empty) => (pb::RecoveryStage::Rebuilding, None),
         (None, Source::AwaitsSurveys) => (pb::RecoveryStage::Surveying, None),
@@ -71,8 +71,8 @@ fn describe_state(catalogue: &Catalogue, state: &PartitionRecovery) -> pb::Recov
     pb::RecoveredPartition {
         stage: stage.into(),
         survivor: survivor.map(node_name).unwrap_or_default(),
-        end_offset: reopening.map(|it| it.gap.start).or(surveyed_end).unwrap_or_default().0,
-        first_new_offset: reopening.map(|it| it.gap.end.0),
+        end_offset: result.map(|it| it.gap.start).or(surveyed_end).unwrap_or_default().0,
+        first_new_offset: result.map(|it| it.gap.end.0),
         candidates: candidates.collect(),
         ..Default::default()
     }
