@@ -74,6 +74,8 @@ impl ReplicaGoals {
 impl Catalogue {
     /// Returns the numbers of replicas that partitions should have. Like the controller, the topics of schemas and of
     /// registered services do without a replica that would give one zone half of the votes.
+    ///
+    /// Stored moves are replayed with these numbers, so a change of them needs a new cluster protocol.
     #[doc(hidden)]
     pub fn replica_goals(&self) -> ReplicaGoals {
         let active: Vec<_> = self.active_nodes().map(|(id, _)| id).collect();

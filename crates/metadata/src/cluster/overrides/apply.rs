@@ -24,7 +24,10 @@ impl PlacementOverrides {
             PlacementChange::Release { group } => {
                 self.pins.remove(group);
             }
-            PlacementChange::CancelLeave { node } => self.cancel_leave(catalogue, *node)?,
+            PlacementChange::CancelLeave { node } => {
+                self.cancel_leave(catalogue, *node)?;
+                self.follow_catalogue(catalogue);
+            }
             PlacementChange::StartMaintenance { node, maintenance, counted } => {
                 self.start_maintenance(catalogue, *node, *maintenance, counted)?;
             }
@@ -56,6 +59,7 @@ impl PlacementOverrides {
             Command::GroupIs { .. }
             | Command::GroupsAre { .. }
             | Command::DeleteTopic { .. }
+            | Command::Register(_)
             | Command::Leave { .. }
             | Command::Remove { .. } => self.follow_catalogue(catalogue),
             _ => false,
@@ -70,14 +74,21 @@ impl PlacementOverrides {
         }
         let counts = (self.pins.len(), self.maintenance.len());
         self.maintenance.retain(|node, _| catalogue.node_state(*node) != NodeState::Removed);
-        let topics: BTreeMap<_, _> = catalogue.topics.values().map(|it| (it.id, it)).collect();
-        let placement_of = |group: u64| {
-            let (topic, number) = GroupId::from_raw(group)?.partition()?;
-            topics.get(&topic).copied()?.partitions.get(number as usize)
+        let topics: BTreeMap<_, _> =
+            catalogue.topics.iter().map(|(name, topic)| (topic.id, (name, topic))).collect();
+        let partition_of = |group: u64| {
+            let (id, number) = GroupId::from_raw(group)?.partition()?;
+            let (name, topic) = topics.get(&id).copied()?;
+            Some((name, topic, topic.partitions.get(number as usize)?))
         };
+        let goals = catalogue.replica_goals();
         let mut has_changed = false;
         self.pins.retain(|group, pin| {
-            let Some(placement) = placement_of(*group) else { return false };
+            let Some((name, topic, placement)) = partition_of(*group) else { return false };
+            // A pin must not keep an internal topic from growing with the cluster.
+            if is_internal(name, topic) && pin.target.len() < goals.of(topic) {
+                return false;
+            }
             if !pin.is_reached(catalogue, placement) {
                 return true;
             }
@@ -111,10 +122,10 @@ impl PlacementOverrides {
     ) -> Result<(), Rejection> {
         let (name, topic, placement) = find_partition(catalogue, group)?;
         catalogue.check_named(&[target.to_vec()], target.len(), &[])?;
-        let factor = topic.replication_factor as usize;
-        if (topic.internal().is_some() || name.as_str() == AUDIT_TOPIC) && target.len() < factor {
+        let goal = catalogue.replica_goals().of(topic);
+        if is_internal(name, topic) && target.len() < goal {
             return Err(Rejection::invalid(format!(
-                "{name} is an internal topic with a replication factor of {factor}: name at least that many nodes"
+                "{name} is an internal topic that needs {goal} replicas: name at least that many nodes"
             )));
         }
         let mut new_nodes = target.iter().filter(|node| placement.on(**node).is_none());
@@ -134,7 +145,7 @@ impl PlacementOverrides {
             }
             None => {
                 let mut original: Vec<_> = placement.nodes_in(ReplicaState::Member).collect();
-                let missing = factor.saturating_sub(original.len());
+                let missing = goal.saturating_sub(original.len());
                 original.extend(placement.nodes_in(ReplicaState::Joining).take(missing));
                 PinState::Moving { original, was_pinned: false }
             }
@@ -255,8 +266,12 @@ impl PartitionPin {
 fn has_spare_copy(catalogue: &Catalogue, topic: &Topic, placement: &Placement) -> bool {
     let members = placement.nodes_in(ReplicaState::Member);
     let active = members.filter(|node| catalogue.node_state(*node) == NodeState::Active);
-    active.count() >= topic.replication_factor as usize
-        && placement.nodes_in(ReplicaState::Joining).next().is_some()
+    placement.nodes_in(ReplicaState::Joining).next().is_some()
+        && active.count() >= catalogue.replica_goals().of(topic)
+}
+
+fn is_internal(name: &TopicName, topic: &Topic) -> bool {
+    topic.internal().is_some() || name.as_str() == AUDIT_TOPIC
 }
 
 fn find_partition(

@@ -93,6 +93,25 @@ fn a_pin_outlasts_one_of_its_nodes_but_not_another_replication_factor() {
 }
 
 #[test]
+fn the_schema_topic_moves_with_fewer_replicas_than_its_factor_and_still_grows() {
+    let mut cluster = ReportingCluster::of("abca", 1024 * MIB);
+    let schemas = cluster.catalogue.topics.get_mut("log").unwrap();
+    schemas.replication_factor = 7;
+    schemas.settings.0.insert("internal".into(), "schemas".into());
+
+    cluster.apply(&Command::AddReplica { group: GroupId::LOG.raw(), node: NodeId(4) });
+    assert_eq!(cluster.request(cancel()), None);
+    cluster.settle();
+    assert!(cluster.request(move_to(&[2, 3])).is_some());
+    assert_eq!(cluster.request(move_to(&[2, 3, 4])), None);
+    cluster.settle();
+    assert_eq!((hosts(&cluster), pin_state(&cluster)), (vec![2, 3, 4], Some(&PinState::Reached)));
+
+    cluster.join('b', 1024 * MIB);
+    assert_eq!(pin_state(&cluster), None);
+}
+
+#[test]
 fn requested_copies_do_not_hold_up_a_repair() {
     let mut cluster = ReportingCluster::of("---", 1024 * MIB);
     cluster.create("many", 1, &[0; 70]);
