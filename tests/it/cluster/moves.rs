@@ -1,7 +1,8 @@
 // An operator's moves and maintenance, on running nodes.
 
 use super::*;
-use duramen::model::GroupId;
+use duramen::cluster::Command;
+use duramen::model::{GroupId, NodeId};
 use duramen::testing::PATIENCE;
 use duramen_sim::simulate;
 
@@ -22,10 +23,10 @@ fn limit_copies(cluster: &Cluster, bytes_per_second: u64) {
     });
 }
 
-fn move_to(cluster: &Cluster, node: &str) {
+fn move_to(cluster: &Cluster, node: &str) -> pb::PartitionMove {
     let request =
         pb::MovePartitionRequest { topic: "hot".into(), partition: 0, to: vec![node.into()] };
-    block_on(cluster.admin(2).placement().move_partition(request)).unwrap();
+    block_on(cluster.admin(2).placement().move_partition(request)).unwrap()
 }
 
 fn until_pinned(cluster: &Cluster, node: &str) {
@@ -100,6 +101,27 @@ fn a_move_shows_its_progress_can_be_cancelled_and_survives_a_crash_of_the_contro
 }
 
 #[test]
+fn a_move_reports_its_zones_and_a_pinned_partition_its_repair() {
+    simulate(|| {
+        let cluster = Cluster::start_with(2, |settings| {
+            let zone = settings.node.name.clone().unwrap();
+            settings.node.labels.0.insert("rack".into(), zone);
+        });
+        cluster.create_topic("hot", 1, 2);
+        let moved = move_to(&cluster, "n2");
+        assert_eq!((moved.zones, moved.target_zones), (2, 1));
+
+        fill_on_n2(&cluster);
+        limit_copies(&cluster, 128 << 10);
+        block_on(cluster.node(1).cluster().control.change(Command::Leave { node: NodeId(2) }))
+            .unwrap();
+        until_move(&cluster, "the repair is listed", |it| {
+            it.is_some_and(|it| it.state == "repairing" && it.adding == ["n1"])
+        });
+    });
+}
+
+#[test]
 fn a_node_leads_nothing_until_its_maintenance_ends_and_no_second_node_may_stop() {
     simulate(|| {
         let cluster = Cluster::start(3);
@@ -122,6 +144,10 @@ fn a_node_leads_nothing_until_its_maintenance_ends_and_no_second_node_may_stop()
         let refusal = set("n2", true).unwrap_err().to_string();
         assert!(refusal.contains("would lose their majority"), "{refusal}");
         assert!(refusal.contains("already in maintenance: n1"), "{refusal}");
+
+        let request = pb::ReplaceNodeRequest { dead: "n2".into(), replacement: "n1".into() };
+        let refusal = block_on(cluster.admin(3).replace_node(request)).unwrap_err().to_string();
+        assert!(refusal.contains("is in maintenance"), "{refusal}");
 
         assert!(!set("n1", false).unwrap().on);
         cluster.until("n1 leads again", |it| it.node(3).cluster().status().nodes[0].leaders > 0);

@@ -55,6 +55,12 @@ pub(super) fn start(
             moved.target.len()
         );
     }
+    if moved.target_zones < moved.zones {
+        eprintln!(
+            "warning: the partition goes from {} zones to {}, so it may not survive the loss of a zone",
+            moved.zones, moved.target_zones
+        );
+    }
     args.print(moved)
 }
 

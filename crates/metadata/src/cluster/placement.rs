@@ -123,6 +123,15 @@ impl NodeLoads {
     }
 }
 
+impl Catalogue {
+    /// Counts the zones that these nodes span. All nodes without a zone together count as one.
+    #[doc(hidden)]
+    pub fn zone_count(&self, nodes: &[NodeId]) -> usize {
+        let zones: BTreeSet<_> = nodes.iter().map(|node| rack(self.nodes.get(node))).collect();
+        zones.len()
+    }
+}
+
 pub(super) fn rack(node: Option<&Node>) -> Option<&String> {
     node.and_then(|node| node.labels.get(RACK))
 }

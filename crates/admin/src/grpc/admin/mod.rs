@@ -318,8 +318,8 @@ impl pb::admin_server::Admin for AdminService {
             none if none.is_empty() => None,
             args => Some(self.member(args, None).await?),
         };
-        if replacement.as_ref().is_some_and(|(to, _)| *to == dead) {
-            return Err(Refusal::invalid("a node cannot be its own replacement").into());
+        if let Some((to, _)) = &replacement {
+            self.check_replacement(dead, *to)?;
         }
         if self.is_alive(dead) && self.view.control.catalogue().nodes.len() > 1 {
             return Err(Refusal::failed_precondition(format!(

@@ -3,6 +3,7 @@
 use super::AdminService;
 use super::arguments::AdminCaller;
 use crate::grpc::observe::check_text_length;
+use duramen_api::control::ControlError;
 use duramen_frontends::cluster::join_names;
 use duramen_frontends::refusal::Refusal;
 use duramen_metadata::cluster::view::Room;
@@ -61,6 +62,17 @@ impl AdminService {
 
     pub(super) fn is_alive(&self, node: NodeId) -> bool {
         self.view.alive(&self.view.control.catalogue()).contains(&node)
+    }
+
+    /// Checks that `to` may take over the replicas of `dead`.
+    pub(super) fn check_replacement(&self, dead: NodeId, to: NodeId) -> Result<(), Refusal> {
+        if to == dead {
+            return Err(Refusal::invalid("a node cannot be its own replacement"));
+        }
+        let catalogue = self.view.control.catalogue();
+        let users = self.view.control.users();
+        let checked = users.options().overrides.check_accepts_replicas(&catalogue, to);
+        checked.map_err(|rejection| ControlError::Rejected(rejection).into())
     }
 
     /// Adds a replica on `to` for each partition that has one on `from` and none on `to`. Partitions for which `to`

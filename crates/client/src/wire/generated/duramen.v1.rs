@@ -2763,8 +2763,8 @@ pub struct PartitionMove {
     pub topic: ::prost::alloc::string::String,
     #[prost(uint32, tag = "2")]
     pub partition: u32,
-    /// moving, cancelling or pinned, if an operator chose the nodes. Otherwise automatic while the controller moves the
-    /// partition, and unpinned while it does not.
+    /// moving, cancelling, pinned or repairing, if an operator chose the nodes. Otherwise automatic while the controller
+    /// moves the partition, and unpinned while it does not.
     #[prost(string, tag = "3")]
     pub state: ::prost::alloc::string::String,
     /// The nodes that the operator chose, if any.
@@ -2790,6 +2790,11 @@ pub struct PartitionMove {
     /// The reason why the move cannot continue now, if any.
     #[prost(string, tag = "11")]
     pub blocked: ::prost::alloc::string::String,
+    /// The numbers of zones that `nodes` and `target` span. All nodes without a zone together count as one.
+    #[prost(uint32, tag = "12")]
+    pub zones: u32,
+    #[prost(uint32, tag = "13")]
+    pub target_zones: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CancelLeaveRequest {

@@ -99,6 +99,26 @@ impl PlacementOverrides {
         has_changed || counts != (self.pins.len(), self.maintenance.len())
     }
 
+    /// Checks that an operator may give a node new replicas.
+    ///
+    /// # Errors
+    /// Fails if the node is in maintenance.
+    pub fn check_accepts_replicas(
+        &self,
+        catalogue: &Catalogue,
+        node: NodeId,
+    ) -> Result<(), Rejection> {
+        if !self.maintenance.contains_key(&node) {
+            return Ok(());
+        }
+        Err(Rejection::invalid(format!(
+            "{} is in maintenance and accepts no replicas: choose another node, or run `duramen node \
+             maintenance {} off`",
+            catalogue.node_name(node),
+            catalogue.node_argument(node)
+        )))
+    }
+
     /// Stores a pin. Its move ends at once if the partition is on the target's nodes already.
     fn set_pin(
         &mut self,
@@ -128,14 +148,8 @@ impl PlacementOverrides {
                 "{name} is an internal topic that needs {goal} replicas: name at least that many nodes"
             )));
         }
-        let mut new_nodes = target.iter().filter(|node| placement.on(**node).is_none());
-        if let Some(node) = new_nodes.find(|node| self.maintenance.contains_key(*node)) {
-            return Err(Rejection::invalid(format!(
-                "{} is in maintenance and accepts no replicas: choose another node, or run `duramen node \
-                 maintenance {} off`",
-                catalogue.node_name(*node),
-                catalogue.node_argument(*node)
-            )));
+        for node in target.iter().filter(|node| placement.on(**node).is_none()) {
+            self.check_accepts_replicas(catalogue, *node)?;
         }
         let state = match self.pins.remove(&group) {
             Some(PartitionPin { state: state @ PinState::Moving { .. }, .. }) => state,

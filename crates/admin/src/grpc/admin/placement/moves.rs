@@ -85,6 +85,7 @@ fn progress_of(
     let state = match pin.map(|pin| &pin.state) {
         Some(PinState::Moving { .. }) => "moving",
         Some(PinState::Cancelling { .. }) => "cancelling",
+        Some(PinState::Reached) if pending.is_some() => "repairing",
         Some(PinState::Reached) => "pinned",
         None if pending.is_some() => "automatic",
         None => "unpinned",
@@ -101,6 +102,8 @@ fn progress_of(
         state: state.into(),
         target: pin.map(|pin| names(&pin.target)).unwrap_or_default(),
         nodes: names(&members),
+        zones: catalogue.zone_count(&members) as u32,
+        target_zones: pin.map_or(0, |pin| catalogue.zone_count(&pin.target) as u32),
         adding: names(&pending.adding),
         removing: names(&pending.removing),
         copied_bytes: progress.map_or(0, |it| it.copied_bytes),
