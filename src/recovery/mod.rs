@@ -127,6 +127,13 @@ impl RecoveryDeps {
         &self,
         transactions: Vec<BrokenTransaction>,
     ) -> Result<(), String> {
+        // The report has a limit, so only the log is sure to name them all.
+        for transaction in &transactions {
+            warn!(self.logger, "a transaction may be incomplete after a recovery";
+                "producer_id" => transaction.producer_id,
+                "transactional_id" => ?transaction.transactional_id,
+                "partition" => &transaction.partition);
+        }
         for some in transactions.chunks(TRANSACTIONS_PER_STEP_MAX) {
             self.store_step(RecoveryStep::ReportTransactions(some.to_vec())).await?;
         }

@@ -8564,6 +8564,9 @@ pub struct RecoveryReport {
     /// The errors of the steps that nodes are retrying.
     #[prost(string, repeated, tag = "7")]
     pub failures: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether `transactions` has reached its limit. The nodes' logs name all transactions.
+    #[prost(bool, tag = "8")]
+    pub transactions_truncated: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RecoveredPartition {

@@ -52,6 +52,9 @@ pub(super) fn as_text(report: &RecoveryReport) -> String {
             it.transactional_id, it.producer_id, it.partition
         )
     }));
+    if report.transactions_truncated {
+        lines.push("More transactions may be incomplete. The nodes' logs name all of them.".into());
+    }
     lines.push(format!(
         "Each partition skips {} offsets, so none is reused unless more records than that were lost.",
         report.offset_margin
@@ -122,6 +125,7 @@ pub(super) fn as_json(report: &RecoveryReport) -> Value {
         "offset_margin": report.offset_margin,
         "partitions": report.partitions.iter().map(partition_as_json).collect::<Value>(),
         "transactions": transactions.collect::<Value>(),
+        "transactions_truncated": report.transactions_truncated,
     })
 }
 

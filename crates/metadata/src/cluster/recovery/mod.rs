@@ -25,6 +25,9 @@ use std::ops::Range;
 /// unless the lost replicas were further ahead than this.
 pub const OFFSET_MARGIN: u64 = 1_000_000_000;
 
+/// The maximum number of transactions that are stored for the report of one recovery.
+pub const REPORTED_TRANSACTIONS_MAX: usize = 1_000;
+
 /// All recoveries of a cluster. They are numbered from 1.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -1,6 +1,9 @@
 //! Applies the steps of a recovery. A step that is repeated, or that belongs to an earlier recovery, changes nothing.
 
-use super::{BrokenTransaction, Consent, Recoveries, RecoveryResult, Source, Survey};
+use super::{
+    BrokenTransaction, Consent, REPORTED_TRANSACTIONS_MAX, Recoveries, RecoveryResult, Source,
+    Survey,
+};
 use crate::cluster::apply::{ids_exhausted, not_now};
 use crate::cluster::catalogue::{Catalogue, NodeState, Placement, Replica, ReplicaState};
 use crate::cluster::command::{Command, Rejection};
@@ -101,7 +104,12 @@ impl Recoveries {
                 self.store_survey(*group, *replica, survey)
             }
             RecoveryStep::ReportTransactions(broken) => {
-                self.transactions.entry(self.count).or_default().extend(broken.iter().cloned());
+                let reported = self.transactions.entry(self.count).or_default();
+                for transaction in broken {
+                    if reported.len() < REPORTED_TRANSACTIONS_MAX {
+                        reported.insert(transaction.clone());
+                    }
+                }
             }
             RecoveryStep::ReportFailure { node, error: Some(error) } if self.is_running() => {
                 self.failures.insert(*node, error.clone());

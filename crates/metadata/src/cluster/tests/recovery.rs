@@ -180,3 +180,15 @@ fn majorities_are_judged_by_the_newest_configuration_of_a_survivor() {
     assert!(needs_recovery(placement, &[], is_lost));
     assert!(!needs_recovery(placement, &[], |_| false), "other outages are left alone");
 }
+
+#[test]
+fn the_reported_transactions_have_a_limit() {
+    let mut fixture = Fixture::surveyed();
+    let broken = (0..=REPORTED_TRANSACTIONS_MAX as i64).map(|producer_id| BrokenTransaction {
+        producer_id,
+        transactional_id: String::new(),
+        partition: "t/0".into(),
+    });
+    fixture.apply(&RecoveryStep::ReportTransactions(broken.collect())).unwrap();
+    assert_eq!(fixture.recoveries.transactions[&1].len(), REPORTED_TRANSACTIONS_MAX);
+}

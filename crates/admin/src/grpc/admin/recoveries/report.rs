@@ -2,7 +2,9 @@
 
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::cluster::Catalogue;
-use duramen_metadata::cluster::recovery::{OFFSET_MARGIN, PartitionRecovery, Recoveries, Source};
+use duramen_metadata::cluster::recovery::{
+    OFFSET_MARGIN, PartitionRecovery, REPORTED_TRANSACTIONS_MAX, Recoveries, Source,
+};
 use duramen_model::{NodeId, ReplicaId};
 use std::collections::BTreeSet;
 
@@ -30,15 +32,18 @@ pub(super) fn describe(
         .map(|(node, error)| format!("{}: {error}", catalogue.node_name(*node)));
     let broken: BTreeSet<_> =
         recoveries.transactions.range(first..).flat_map(|(_, all)| all).collect();
-    let transactions = broken.into_iter().map(|it| pb::BrokenTransaction {
-        producer_id: it.producer_id,
-        transactional_id: it.transactional_id.clone(),
-        partition: it.partition.clone(),
-    });
+    let transactions_truncated = broken.len() >= REPORTED_TRANSACTIONS_MAX;
+    let transactions =
+        broken.into_iter().take(REPORTED_TRANSACTIONS_MAX).map(|it| pb::BrokenTransaction {
+            producer_id: it.producer_id,
+            transactional_id: it.transactional_id.clone(),
+            partition: it.partition.clone(),
+        });
     pb::RecoveryReport {
         partitions: partitions.collect(),
         offset_margin: OFFSET_MARGIN,
         transactions: transactions.collect(),
+        transactions_truncated,
         failures: failures.collect(),
         is_plan: false,
         finished: numbers.len() == lost.len() && !recoveries.is_running(),
