@@ -220,7 +220,8 @@ impl ColdFilePeerClient for NodeCompactionService {
         if self.topics.read_only.is_some() {
             return Some(true);
         }
-        self.topics.control().catalogue().is_upgraded_topic(topic)
+        let control = self.topics.control();
+        control.catalogue().is_upgraded_topic(topic, control.users().recoveries())
     }
 
     fn confirm_settings(&self) -> BoxFuture<'_, ()> {

@@ -6,8 +6,9 @@
 use super::catalogue::{Catalogue, TopicSettings};
 use super::check::TopicSettingValueType;
 use super::command::Command;
+use super::recovery::Recoveries;
 use super::tables::TABLE_PARTITIONS;
-use duramen_model::{FIRST_TOPIC, Feature, TERM_STEP, TopicId, TopicName};
+use duramen_model::{FIRST_TOPIC, Feature, GroupId, TERM_STEP, TopicId, TopicName};
 
 /// The key for the id of the marker object that identifies the cluster's object store. It is set on the topic `log`,
 /// because that topic is never deleted.
@@ -70,14 +71,17 @@ impl Catalogue {
     /// Returns whether a topic may hold records from before protocol 17, because it existed at the upgrade or comes from a
     /// backup. Returns `None` before that upgrade, and for an unknown topic.
     #[doc(hidden)]
-    pub fn is_upgraded_topic(&self, topic: TopicId) -> Option<bool> {
+    pub fn is_upgraded_topic(&self, topic: TopicId, recoveries: &Recoveries) -> Option<bool> {
         if !self.supports(Feature::UpgradedTopics) {
             return None;
         }
         let last = self.topics.get(FIRST_TOPIC)?.settings.0.get(LAST_UPGRADED_TOPIC);
         let last = last.and_then(|id| id.parse::<u32>().ok());
-        let partitions = &self.topics.values().find(|it| it.id == topic)?.partitions;
-        let is_restored = partitions.first().is_some_and(|placement| placement.term.0 >= TERM_STEP);
+        let first = GroupId::partition_of(topic, 0);
+        let term = self.placement(first)?.term;
+        // A recovery raises the term just as a restore does.
+        let recovered = recoveries.partitions.get(&first.raw());
+        let is_restored = recovered.map_or(term, |it| it.original_term).0 >= TERM_STEP;
         Some(is_restored || last.is_some_and(|last| topic.0 <= last))
     }
 

@@ -62,6 +62,8 @@ pub struct PartitionRecovery {
     pub survivors: BTreeMap<ReplicaId, Option<Survey>>,
     /// The highest end offset that any survey has shown, even if that survivor was lost later.
     pub surveyed_end: Offset,
+    /// The partition's term in the catalogue before its first recovery.
+    pub original_term: Term,
     /// The results, oldest first.
     pub results: Vec<RecoveryResult>,
 }

@@ -221,6 +221,9 @@ impl Recoveries {
 
     fn freeze(&mut self, group: u64, placement: &mut Placement) {
         let partition = self.partitions.entry(group).or_default();
+        if partition.results.is_empty() {
+            partition.original_term = placement.term;
+        }
         // The survivors of an unfinished recovery remain candidates, because its result may not have been copied yet.
         if partition.recovery <= self.finished {
             partition.survivors.clear();

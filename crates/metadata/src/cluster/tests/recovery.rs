@@ -192,3 +192,12 @@ fn the_reported_transactions_have_a_limit() {
     fixture.apply(&RecoveryStep::ReportTransactions(broken.collect())).unwrap();
     assert_eq!(fixture.recoveries.transactions[&1].len(), REPORTED_TRANSACTIONS_MAX);
 }
+
+#[test]
+fn a_recovered_topic_does_not_count_as_restored() {
+    let mut fixture = Fixture::surveyed();
+    fixture.apply(&fixture.reopen_from(2)).unwrap();
+    fixture.begin(&[2]);
+    let Fixture { catalogue, recoveries, .. } = fixture;
+    assert_eq!(catalogue.is_upgraded_topic(catalogue.topics["t"].id, &recoveries), Some(false));
+}
