@@ -30,7 +30,7 @@ pub(super) struct PeerSession<'a> {
     control: &'a mut PeerConnection,
     route: EntryRoute<'a>,
     queue: ControlQueue,
-    pacing: CopyPacing,
+    pacing: CopyPacing<'a>,
     /// Set while copies wait for the rate limit.
     copy_pause: Option<Pin<Box<Sleep>>>,
     live_bytes_since_copy: u64,
@@ -49,7 +49,7 @@ impl<'a> PeerSession<'a> {
             route: EntryRoute::new(link, place, control),
             control,
             queue: ControlQueue::default(),
-            pacing: CopyPacing::new(&link.parts),
+            pacing: CopyPacing::new(&link.parts.leadership, link.peer),
             copy_pause: None,
             live_bytes_since_copy: 0,
             drop_log: DroppedMessageLogger::default(),
