@@ -275,7 +275,9 @@ fn every_kind_has_a_rule_with_its_severity_and_a_runbook_that_exists() {
         assert!(names_culprit || **kind == kinds::BACKUPS_STOPPED, "{rule} names no culprit");
         let (page, anchor) = kind.runbook.split_once('#').unwrap();
         let heading = format!("## {}\n", anchor.replace('-', " "));
-        assert!(read(page).unwrap().to_lowercase().contains(&heading), "{page} lacks {heading}");
+        let renamed = format!("<a id=\"{anchor}\"></a>\n\n## ");
+        let text = read(page).unwrap().to_lowercase();
+        assert!(text.contains(&heading) || text.contains(&renamed), "{page} lacks {heading}");
     }
 }
 

@@ -23,6 +23,7 @@ const PAGES = {
   actors: "housekeeping",
   alerts: "slow disk",
   "runbook?name=a-replica-is-damaged": "duramen partition repair orders",
+  "runbook?name=the-store-is-away": "Fix the network, the credentials or the mount",
   crashes: "maintenance",
   crash: "Last messages",
   settings: "--data-dir",

@@ -47,9 +47,12 @@ export function runbook() {
   let manual = "";
   return async () => {
     manual ||= await (await send("console/runbooks.md")).text();
-    const sections = `${manual}\n`.replace(/<!--.*?-->/gs, "").split(/^(?=## )/m);
+    // Alerts link to a renamed runbook by its old name, which an anchor before the heading keeps.
+    const renamed = [...manual.matchAll(/^<a id="(.+)"><\/a>\n\n## (.+)$/gm)].find(([, id]) => id === param("name"));
+    const name = renamed ? anchorOf(renamed[2]) : param("name");
+    const sections = `${manual}\n`.replace(/<!--.*?-->|<a id=.*?<\/a>/gs, "").split(/^(?=## )/m);
     const hasName = (/** @type {string} */ section) =>
-      [...section.matchAll(/^#+ (.+)$/gm)].some(([, title]) => anchorOf(title) === param("name"));
+      [...section.matchAll(/^#+ (.+)$/gm)].some(([, title]) => anchorOf(title) === name);
     const [title, ...blocks] = sections.find(hasName)?.match(/^```.*?^```|\S.*?(?=\n\n)/gms) ?? [];
     return () =>
       title
