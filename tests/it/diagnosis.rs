@@ -1,5 +1,5 @@
 // Common faults, and what an operator sees of each: `explain` names the cause, and the log has the line that
-// reveals it. `docs/operate/monitoring.md` describes the same faults; run with `--nocapture` to see the lines
+// reveals it. `docs/operate/diagnose.md` describes the same faults; run with `--nocapture` to see the lines
 // themselves.
 
 use crate::harness::binary::run;

@@ -1,4 +1,4 @@
-//! The limits on schemas and records. `docs/build/schemas.md` lists them.
+//! The limits on schemas and records. `docs/reference/limits.md` lists them.
 
 use crate::Error;
 

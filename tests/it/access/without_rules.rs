@@ -1,6 +1,6 @@
 // A client that has proved its name and has no rule makes every request of every protocol. It changes nothing, and
-// learns only what `docs/operate/access.md` grants to all. The requests come from the node, so a new one fails these
-// tests until it is added here.
+// learns only what `docs/reference/permissions.md` grants to all. The requests come from the node, so a new one fails
+// these tests until it is added here.
 
 use super::kafka::signed_in;
 use super::raw::OPEN_TO_THE_KNOWN;

@@ -1,5 +1,5 @@
 //! A client with random permissions sends a request to a group whose member reads two topics. The coordinator must
-//! decide as `docs/operate/access.md` says.
+//! decide as `docs/reference/permissions.md` says.
 
 use super::coordinator::{
     Coordinator, SESSION_TIMEOUT, TOPICS, classic_join, commit, consumer_join, first_partition,

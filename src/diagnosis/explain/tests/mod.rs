@@ -429,9 +429,9 @@ fn every_reason_has_a_code_of_its_own_and_the_list_is_sorted_by_how_bad_it_is() 
     let codes: std::collections::BTreeSet<_> = Reason::ALL.iter().map(|r| r.code()).collect();
     assert_eq!(codes.len(), Reason::ALL.len());
     assert!(Reason::ALL.is_sorted());
-    let guide = include_str!("../../../../docs/operate/monitoring.md");
+    let guide = include_str!("../../../../docs/operate/diagnose.md");
     let listed = codes.iter().all(|code| guide.contains(&format!("`{code}`")));
-    assert!(listed, "docs/operate/monitoring.md lists them");
+    assert!(listed, "docs/operate/diagnose.md lists them");
 }
 
 #[test]

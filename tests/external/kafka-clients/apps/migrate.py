@@ -1,4 +1,4 @@
-"""MirrorMaker as in docs/operate/migrate.md, with its settings and commands: from Apache Kafka to duramen, and back."""
+"""MirrorMaker as in docs/operate/mirrormaker.md, with its settings and commands: from Kafka to duramen, and back."""
 
 import os
 import re
@@ -14,9 +14,7 @@ from apps.java import Java, Process
 from apps.steps import PATIENCE_S, Topics, until
 from nodes import Cluster
 
-PAGE = Path(__file__).parents[4] / "docs/operate/migrate.md"
-# The heading with which this trial's part of the page begins.
-MIRROR_MAKER = "\n## With MirrorMaker\n"
+PAGE = Path(__file__).parents[4] / "docs/operate/mirrormaker.md"
 # The scripts of Kafka's distribution, which Maven does not have, and the classes that they start.
 SCRIPTS = {
     "connect-mirror-maker.sh": "connect.mirror.MirrorMaker",
@@ -32,7 +30,7 @@ class Page:
     """The page's blocks, with the addresses of two clusters."""
 
     def __init__(self, java: Java, old: Topics, new: Topics) -> None:
-        text = PAGE.read_text().partition(MIRROR_MAKER)[2].replace("kafka.example.net:9092", old.brokers)
+        text = PAGE.read_text().replace("kafka.example.net:9092", old.brokers)
         text = text.replace("duramen.example.net:9092", new.brokers)
         blocks = re.findall(r"(?ms)^```\w+\n(.*?)^```", text)
         properties, self.copy, self.old_lag, self.ends, self.new_lag, self.clean_up, self.make_room = blocks

@@ -14,11 +14,11 @@ from confluent_kafka.admin import ConfigResource, ResourceType  # type: ignore[a
 from apps.broker import start_brokers
 from apps.flink import SINKS, STATUS_OF_DEATH
 from apps.java import Java, Process
-from apps.migrate import MIRROR_MAKER, PAGE
 from apps.steps import PATIENCE_S, Topics, ask, has_coordinator, until
 from apps.streams import counted
 from nodes import Cluster, wait
 
+PAGE = Path(__file__).parents[4] / "docs/operate/migrate.md"
 BROKERS = """
     transaction.max.timeout.ms=3600000
     log.cleaner.backoff.ms=500
@@ -52,7 +52,7 @@ class Page:
     def __init__(self, java: Java, kafka: Topics, cluster: Cluster) -> None:
         self.java, self.store, self.new_cluster = java, java.directory / "move", java.directory / "restored"
         self.new_cluster.mkdir()
-        text = PAGE.read_text().partition(MIRROR_MAKER)[0]
+        text = PAGE.read_text()
         for example, real in {
             "kafka.example.net:9092": kafka.brokers,
             "duramen.example.net:8400": cluster.addresses("rpc"),
