@@ -2,7 +2,7 @@
 brings the partitions back. The survivor lacks records that the clients have written and read.
 
 Idempotent producers and group consumers must continue. Transactional producers must do what
-docs/build/transactions.md says.
+docs/reference/reliability.md says.
 
 usage: recovery.py DURAMEN TOOLS [CLIENT…]
 """
