@@ -50,6 +50,10 @@ fuzz TARGET="--list" SECONDS="60":
 readme:
     .ci/check readme
 
+# The manual as a site, in a browser.
+site:
+    mdbook serve --open
+
 # One check; `--list` names them.
 check *ARGS:
     .ci/check {{ARGS}}

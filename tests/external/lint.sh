@@ -26,7 +26,8 @@ ruff_and_mypy_in() { # FOLDER [ARGUMENT-OF-MYPY…]
 lint_python() {
   local folder
   python_tools
-  for folder in tests/external/{containers,deploy,kafka-faults,library,mcp,schema-clients,store,trials} examples/models; do
+  for folder in tests/external/{containers,deploy,kafka-faults,library,manual,mcp,schema-clients,store,trials} \
+    examples/models tools/site; do
     ruff_and_mypy_in "$folder" .
   done
   ruff_and_mypy_in tests/external/kafka-clients . ../../fixtures/clients.py
