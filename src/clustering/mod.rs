@@ -19,8 +19,9 @@ use crate::actors::controller::{
 use crate::actors::membership::{LocalNodeInfo, fallback_addresses};
 use crate::actors::raft::Transfer;
 use crate::actors::replicator::{OutboxLimits, Peers, PeersParts, ReplicatorOptions};
-use crate::partition::groups::{Groups, TargetMembers};
+use crate::partition::groups::Groups;
 use crate::partition::handle::PartitionHandle;
+use crate::raft::TargetMembers;
 use crate::replicas::case_conflicts::ignores_case;
 use crate::replicas::files::CONTROLLER;
 use crate::replicas::partition::{ReplicaStartSpec, RunningReplica, SharedReplicaDeps};

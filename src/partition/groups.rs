@@ -3,6 +3,7 @@
 pub use duramen_api::replicas::Undelivered;
 
 use crate::actors::raft::{Committed, FromPeer, RaftActor, TargetMembersChanged};
+use crate::raft::TargetMembers;
 use arc_swap::ArcSwap;
 use duramen_model::{CommitNotice, GroupId, PeerMessage, ReplicaId};
 use duramen_supervision::ActorRef;
@@ -33,15 +34,6 @@ pub struct LocalReplica {
 
 #[doc(hidden)]
 pub use LocalReplica as Here;
-
-/// The members that a Raft group should have.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub struct TargetMembers {
-    /// The voters, in order of leader preference.
-    pub voters: Vec<ReplicaId>,
-    /// The replicas that stay learners. Only the controller has any.
-    pub learners: Vec<ReplicaId>,
-}
 
 /// A Raft group's [`TargetMembers`], which survive restarts of the raft actor.
 pub type Wanted = Arc<ArcSwap<TargetMembers>>;

@@ -1,5 +1,6 @@
 //! One replica's Raft state machine: events in, effects out, with no I/O, clock or runtime. Start reading at
-//! `PartitionRaft` in `partition.rs`; `effects.rs` has its inputs and outputs.
+//! `PartitionRaft` in `partition.rs`; `effects.rs` has its inputs and outputs. `policy/` decides about leadership
+//! transfers, promotions and idling.
 //!
 //! The Raft library, called the engine in this module, is TiKV's `raft` crate. No other top-level module uses that
 //! crate, so that it can be replaced. The commit log on disk *is* the Raft log. Payloads never pass through the
@@ -14,6 +15,7 @@ mod membership;
 mod messages;
 mod outbox;
 mod partition;
+mod policy;
 mod queries;
 pub(crate) mod reconcile;
 mod starvation;
@@ -36,5 +38,7 @@ pub use hard_state::{
 pub use membership::{ChangeError, MemberStep, Membership, MembershipChange};
 pub use messages::InvalidPeerMessage;
 pub use partition::PartitionRaft;
+pub use policy::TargetMembers;
+pub(crate) use policy::{GroupEnvironment, GroupPolicy, GroupView, PolicyEffect, TransferReason};
 pub use reconcile::{LedGroup, MembershipReconcileAction, reconcile};
 pub use term_runs::RunLengthEncodedRaftTerms;

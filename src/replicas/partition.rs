@@ -292,7 +292,7 @@ impl RunningReplica {
             rollback: Arc::clone(&context.rollback),
             cache_memory: context.memory.caches.clone(),
             producer_memory: context.memory.producers.clone(),
-            post: Arc::clone(&context.peer_sender),
+            peers: Arc::clone(&context.peer_sender),
             options: raft_options(settings, &log_settings, context.seed),
             instruments: instruments.clone(),
             metrics: Arc::clone(&metrics),

@@ -81,7 +81,7 @@ impl RaftActor {
     pub(super) fn is_copy(&self, to: ReplicaId) -> bool {
         let group = self.plan.group;
         let can_store = |voter: ReplicaId| {
-            let is_reached = voter == self.plan.me || self.plan.post.reaches(voter.node());
+            let is_reached = voter == self.plan.me || self.plan.peers.reaches(voter.node());
             is_reached && self.plan.leadership.conditions().of(voter.node()).can_store(group)
         };
         group != GroupId::CONTROLLER

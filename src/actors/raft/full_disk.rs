@@ -5,14 +5,10 @@
 use super::RaftActor;
 use crate::log::batch;
 use crate::raft::Role;
-use duramen_api::conditions::NodeImpairment;
 use duramen_model::{PeerEntry, PeerKind, PeerMessage, PeerPayload, ReplicaId};
-use slog::info;
 
 /// The factor by which a replica's election timeout is extended while its disk is full, so that other replicas win.
 const ELECTION_SLOWDOWN: u64 = 4;
-/// The interval at which a leader with a full disk tries to transfer leadership, in election timeouts.
-const HAND_OVER_ELECTIONS: u64 = 2;
 
 impl RaftActor {
     /// Whether the current tick is passed to the Raft state machine. A non-leader with a full disk ticks more slowly,
@@ -46,32 +42,6 @@ impl RaftActor {
              there, no restart is needed",
             names.join(" and ")
         ))
-    }
-
-    /// If this replica leads and its disk is full, transfers leadership to a replica that has all entries and free disk
-    /// space. Called at each tick.
-    pub(super) fn hand_over_if_full(&mut self) {
-        let pause_ticks = HAND_OVER_ELECTIONS * self.plan.options.election_ticks as u64;
-        if self.disk_full_reason.is_none() || !self.ticks.is_multiple_of(pause_ticks) {
-            return;
-        }
-        let Some(raft) = self.raft.as_mut().filter(|raft| raft.role() == Role::Leader) else {
-            return;
-        };
-        let conditions = self.plan.leadership.conditions();
-        let successor = raft.progress().into_iter().find(|peer| {
-            peer.replica != self.plan.me
-                && !peer.is_learner
-                && peer.matched == raft.last()
-                && self.plan.post.reaches(peer.replica.node())
-                && conditions.of(peer.replica.node()).leader_rank(self.plan.group)
-                    < NodeImpairment::FullDisk
-        });
-        if let Some(to) = successor.map(|peer| peer.replica) {
-            info!(self.env.logger(), "transferring leadership"; "to" => %to,
-                "to_node" => self.plan.name_of(to.node()), "reason" => "the disk is full");
-            raft.transfer(to);
-        }
     }
 }
 

@@ -6,7 +6,6 @@
 //! to the peers → `Persisted`, and the peers' responses → committed → published → acknowledged. One flush is in flight
 //! at a time, so a producer waits for the current flush, or on a busy node for its commit, and then for its own.
 
-mod catch_up;
 mod confirm;
 mod copies;
 mod events;
@@ -16,6 +15,7 @@ mod invariants;
 mod members;
 mod messages;
 mod plan;
+mod policy;
 mod producer_expiry;
 mod proposals;
 mod reads;
@@ -30,7 +30,6 @@ mod table;
 mod tail;
 mod ticks;
 mod traces;
-mod unhealthy_node;
 mod writes;
 
 pub use crate::transactions::sequences::{BatchTransactionInfo, RecoveredProducerState};
@@ -56,7 +55,7 @@ use crate::partition::commit_wait::CommitWait;
 use crate::partition::gather::FlushDecision;
 use crate::partition::published::Phase;
 use crate::raft::{
-    CatchUpRound, HardState, LogStartAfterSnapshot, PartitionRaft, RaftEntryContent,
+    GroupPolicy, HardState, LogStartAfterSnapshot, PartitionRaft, RaftEntryContent,
     RaftEntryToAppend, RaftError, RaftStepEffects, Role,
 };
 use crate::transactions::sequences::{ProducerExpiry, ProducerSequenceTracker};
@@ -65,7 +64,7 @@ use duramen_api::leadership::ElectionPermit;
 use duramen_api::target_confirmations::ConfirmationRequest;
 use duramen_metadata::coverage_point;
 use duramen_metadata::raft_events::RaftEvent;
-use duramen_model::{Disposition, Durability, RaftIndex, ReplicaId, Term};
+use duramen_model::{Disposition, Durability, RaftIndex, Term};
 use duramen_observe::{Mail, Wait};
 use duramen_supervision::{ActorEnv, ActorRef, ChildSpec, Receives};
 use proposals::{ProposalBatch, ProposalOutcomes, ProposalQueue};
@@ -140,21 +139,11 @@ pub struct RaftActor {
     /// The time of the last tick.
     last_tick_at: Option<Instant>,
     ticks: u64,
-    /// The preferred leader, and the tick since which it has been ready to take over. Only a leader sets this.
-    successor: Option<(ReplicaId, u64)>,
-    /// Set while this replica leads, and has not reached its target members.
-    catch_up: Option<Box<CatchUpRound>>,
-    /// The last request to confirm the target replicas, and the term in which this replica made it as the leader.
-    target_confirmation: Option<(Term, ConfirmationRequest)>,
-    /// The number of ticks for which the Raft group has been idle with its log ending at `idle_index`.
-    idle_ticks: usize,
-    idle_index: RaftIndex,
+    policy: GroupPolicy,
+    /// The last request to confirm the target members.
+    target_confirmation: Option<ConfirmationRequest>,
     /// Permission to stand for election, and the tick at which it was given.
     election_permit: Option<(ElectionPermit, u64)>,
-    /// Whether this replica has stopped ticking because its Raft group is idle.
-    is_quiesced: bool,
-    hand_over: Option<Box<send::DeferredLeadershipTransfer>>,
-    hand_over_attempts: unhealthy_node::LeadershipTransferAttempts,
     /// The progress of followers, tracked only while the replica has or creates cold files.
     followers: FollowerProgressTracker,
     copies: copies::CopyTracker,
@@ -201,15 +190,9 @@ impl RaftActor {
             tick_timer: None,
             last_tick_at: None,
             ticks: 0,
-            successor: None,
-            catch_up: None,
+            policy: GroupPolicy::default(),
             target_confirmation: None,
-            idle_ticks: 0,
-            idle_index: RaftIndex(0),
             election_permit: None,
-            is_quiesced: false,
-            hand_over: None,
-            hand_over_attempts: unhealthy_node::LeadershipTransferAttempts::default(),
             pump_queued: false,
             is_linger_requested: false,
             has_lingered: false,
@@ -309,7 +292,7 @@ impl RaftActor {
         self.staged_payloads.clear();
         self.flush();
         self.assert_state_is_persisted();
-        self.release_hand_over();
+        self.release_timeout_now();
         self.publish_role();
     }
 

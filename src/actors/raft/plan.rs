@@ -84,7 +84,7 @@ pub struct RaftPlan {
     /// The memory in which a leader caches entries for its followers.
     pub(crate) cache_memory: MemoryPool,
     /// Sends messages to the replica's peers.
-    pub post: Arc<dyn PeerPost>,
+    pub peers: Arc<dyn PeerPost>,
     pub options: RaftOptions,
     /// Metrics and traces of the node.
     pub instruments: Instruments,

@@ -47,7 +47,10 @@ impl RaftActor {
         match raft.receive(&message) {
             Ok(()) => {
                 self.drive();
-                self.note_response(&message);
+                if self.policy.promotions.on_message(&message) {
+                    self.reconcile();
+                    self.drive();
+                }
             }
             Err(error) => self.log_unusable(&message, &error.to_string()),
         }

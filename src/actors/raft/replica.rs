@@ -29,6 +29,10 @@ impl RaftActor {
         members.is_some_and(|members| members.is_alone(self.plan.me))
     }
 
+    pub(super) fn is_disk_stalled(&self) -> bool {
+        self.plan.leadership.conditions().is_own_disk_stalled()
+    }
+
     pub(super) fn not_leader(&self) -> ProduceError {
         let leader = self.raft.as_ref().and_then(PartitionRaft::leader);
         let message = match leader {
@@ -90,7 +94,7 @@ impl RaftActor {
         };
         let was_leader = self.published_role.role == Some(Role::Leader);
         if role == Role::Leader && !was_leader {
-            self.successor = None;
+            self.policy.transfers.cancel_hand_back();
         }
         if role == Role::Leader && !(was_leader && self.published_role.term == term) {
             self.sequences.become_leader(raft.last());
@@ -170,6 +174,13 @@ impl RaftActor {
         let growing = self.track_copies(&view.progress);
         self.plan.published.set_growing_backlogs(growing);
         self.plan.published.set_replica_view(term, view);
+    }
+
+    /// Publishes whether this replica is a follower with a stalled disk, so that readers stop waiting for records here.
+    pub(super) fn publish_left_behind(&self) {
+        let leader = self.raft.as_ref().and_then(|raft| raft.leader());
+        let follows = leader.is_some_and(|leader| leader != self.plan.me);
+        self.plan.published.set_left_behind(follows && self.is_disk_stalled());
     }
 
     /// Fails all outstanding proposals. The next leader may or may not store the entries that were proposed here.

@@ -7,43 +7,28 @@ use crate::partition::peers::Outgoing;
 use duramen_metadata::coverage_point;
 use duramen_model::{PeerKind, PeerMessage};
 
-/// The maximum number of ticks that a leadership transfer waits for entries to be committed. The limit ensures that
-/// even a leader with a slow disk completes the transfer.
-const TRANSFER_DELAY_TICKS_MAX: u64 = 2;
-
-/// The final message of a leadership transfer, which tells the successor to start an election. The leader delays it
-/// while entries are uncommitted, because their producers would otherwise get an unknown outcome.
-#[derive(Debug)]
-pub(super) struct DeferredLeadershipTransfer {
-    message: PeerMessage,
-    since_tick: u64,
-}
-
 impl RaftActor {
     pub(super) fn send(&mut self, messages: Vec<PeerMessage>) {
         for message in messages {
             if message.kind == PeerKind::TimeoutNow {
-                let since_tick =
-                    self.hand_over.as_ref().map_or(self.ticks, |deferred| deferred.since_tick);
-                self.hand_over = Some(Box::new(DeferredLeadershipTransfer { message, since_tick }));
+                self.policy.transfers.defer_timeout_now(message, self.ticks);
             } else {
                 coverage_point!(
                     "raft.vote-granted-after-failover",
                     message.kind == PeerKind::VoteAnswer && !message.reject && message.term.0 > 1
                 );
-                self.post(message);
+                self.send_now(message);
             }
         }
     }
 
-    /// Sends the [`DeferredLeadershipTransfer`] once the entries in flight are committed, or after `TRANSFER_DELAY_TICKS_MAX` ticks.
-    pub(super) fn release_hand_over(&mut self) {
-        let is_due = |deferred: &mut Box<DeferredLeadershipTransfer>| {
-            !self.proposals.has_in_flight()
-                || self.ticks >= deferred.since_tick + TRANSFER_DELAY_TICKS_MAX
-        };
-        if let Some(deferred) = self.hand_over.take_if(is_due) {
-            self.post(deferred.message);
+    /// Sends the final message of a leadership transfer, if it is due.
+    pub(super) fn release_timeout_now(&mut self) {
+        let has_uncommitted = self.proposals.has_in_flight();
+        if let Some(message) =
+            self.policy.transfers.release_timeout_now(self.ticks, has_uncommitted)
+        {
+            self.send_now(message);
             coverage_point!("raft.leadership-handed-over");
         }
     }
@@ -53,7 +38,7 @@ impl RaftActor {
         if let Some(raft) = &mut self.raft
             && self.proposals.is_idle()
         {
-            raft.announce_commits(|notice| self.plan.post.announce(notice));
+            raft.announce_commits(|notice| self.plan.peers.announce(notice));
         }
     }
 
@@ -61,21 +46,21 @@ impl RaftActor {
     pub(super) fn check_backlogs(&mut self) {
         let Some(raft) = &mut self.raft else { return };
         let group = self.plan.group;
-        let waiting = raft.update_backlogs(|to| self.plan.post.has_backlog(to.node(), group));
+        let waiting = raft.update_backlogs(|to| self.plan.peers.has_backlog(to.node(), group));
         for to in waiting {
             // A copy becomes urgent when another voter fails.
-            self.plan.post.set_copying(to.node(), group, self.is_copy(to));
+            self.plan.peers.set_copying(to.node(), group, self.is_copy(to));
         }
     }
 
-    fn post(&mut self, message: PeerMessage) {
+    fn send_now(&mut self, message: PeerMessage) {
         self.report_vote(&message);
         self.assert_claims_are_durable(&message);
         let to = message.to;
         if matches!(message.kind, PeerKind::Append | PeerKind::Snapshot) {
-            self.plan.post.set_copying(to.node(), self.plan.group, self.is_copy(to));
+            self.plan.peers.set_copying(to.node(), self.plan.group, self.is_copy(to));
         }
-        if self.attach_payloads(message).is_some_and(|outgoing| !self.plan.post.post_one(outgoing))
+        if self.attach_payloads(message).is_some_and(|outgoing| !self.plan.peers.post_one(outgoing))
             && let Some(raft) = &mut self.raft
         {
             raft.report_unreachable(to);

@@ -59,7 +59,7 @@ impl RaftActor {
     /// Records the followers' progress, so that housekeeping knows which records they still need.
     pub(super) fn note_followers(&mut self, progress: &[ReplicaProgress]) {
         let others = progress.iter().filter(|one| one.replica != self.plan.me);
-        let mut others = others.map(|one| (one, self.plan.post.reaches(one.replica.node())));
+        let mut others = others.map(|one| (one, self.plan.peers.reaches(one.replica.node())));
         self.followers.update_progress(&mut others, self.env.clock().monotonic());
     }
 }

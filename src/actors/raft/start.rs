@@ -47,8 +47,9 @@ impl RaftActor {
         // The first of a new group's initial voters stands for election at once. Otherwise each new group would have no
         // leader for a whole election timeout.
         let is_new = recovered.hard_state.is_none() && recovered.terms.last() == RaftIndex(0);
-        let is_well = self.condition_of(*me).handicap() == NodeImpairment::None;
-        let begins = is_new && is_well && founders.first() == Some(me);
+        let is_healthy =
+            self.plan.leadership.conditions().of(me.node()).handicap() == NodeImpairment::None;
+        let begins = is_new && is_healthy && founders.first() == Some(me);
         let mut raft = PartitionRaft::start(config, founders, recovered, sizes, &logger)?;
         let commit = raft.commit();
         self.plan.leadership.starts_at(*group, raft.term());

@@ -1,18 +1,15 @@
 //! Drives a replica's Raft ticks. An idle group *quiesces*: its replicas stop ticking until something wakes them.
 
 use super::{RaftActor, RaftOptions, RaftPlan};
-use crate::raft::{PartitionRaft, Role};
+use crate::raft::{PartitionRaft, PolicyEffect, Role};
 use actix::prelude::*;
 use duramen_api::conditions::NodeImpairment;
-use duramen_metadata::injected::{InjectedBug, is_injected};
-use duramen_model::{PeerKind, PeerMessage, RaftIndex, ReplicaId, Term};
+use duramen_model::{PeerMessage, RaftIndex, Term};
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// The number of ticks between checks that the Raft group's members match the desired replicas.
 const RECONCILE_TICKS: u64 = 4;
-/// The time for which a Raft group must be idle before it quiesces (stops ticking), in election timeouts.
-const QUIET_AFTER_ELECTIONS: usize = 3;
 /// The number of election timeouts for which a node counts as starved of CPU time after a tick has fired late.
 const STARVED_ELECTIONS: u32 = 2;
 /// The number of election timeouts during which only the first initial voter of a new group stands for election.
@@ -27,8 +24,8 @@ impl RaftActor {
         let is_idle_alone = self.is_alone() && leads && self.reads.is_empty();
         let has_work =
             !is_idle_alone || self.plan.wanted.load().voters.iter().any(|one| *one != self.plan.me);
-        let is_needed = self.raft.is_some() && has_work && !self.is_quiesced;
-        self.plan.published.set_quiet(self.is_quiesced);
+        let is_needed = self.raft.is_some() && has_work && !self.policy.idling.is_quiesced();
+        self.plan.published.set_quiet(self.policy.idling.is_quiesced());
         match (self.tick_timer, is_needed) {
             (None, true) => {
                 let every = self.plan.options.tick;
@@ -54,11 +51,11 @@ impl RaftActor {
         }
         self.ticks += 1;
         self.check_backlogs();
-        self.hand_over_if_full();
-        let goes_on =
+        self.run_policy(|policy, view| policy.transfers.hand_over_if_full(view));
+        let may_tick =
             self.ticks_with_full_disk() && self.tick_during_bootstrap() && self.may_campaign();
         let Some(raft) = &mut self.raft else { return };
-        match (goes_on, self.plan.leadership.is_starved()) {
+        match (may_tick, self.plan.leadership.is_starved()) {
             (true, false) => raft.tick(),
             (true, true) => raft.tick_starved(),
             (false, _) => {}
@@ -70,7 +67,7 @@ impl RaftActor {
             self.reconcile();
             self.publish_left_behind();
         }
-        self.hand_over_if_sick();
+        self.run_policy(|policy, view| policy.transfers.hand_over_if_sick(view));
         self.drive();
         self.announce_commits();
         if self.ticks.is_multiple_of(RECONCILE_TICKS)
@@ -78,7 +75,8 @@ impl RaftActor {
         {
             self.publish_progress();
         }
-        self.quiesce_if_idle();
+        let has_work = self.has_pending_io() || !self.proposals.is_idle();
+        self.run_policy(|policy, view| policy.quiesce_if_idle(view, has_work));
         self.update_ticking(context);
         if !self.proposals.is_empty() {
             self.queue_pump(context); // a leadership transfer may have failed
@@ -90,7 +88,7 @@ impl RaftActor {
     /// The preferred leader repeats its vote requests, because they are lost until the other replicas have started. The
     /// other replicas delay their own elections, unless the preferred leader's node is unreachable or unfit to lead.
     fn tick_during_bootstrap(&mut self) -> bool {
-        let RaftPlan { founders, me, options, post, .. } = &*self.plan;
+        let RaftPlan { founders, me, options, peers, .. } = &*self.plan;
         let is_early = self.ticks < BOOTSTRAP_ELECTIONS * options.election_ticks as u64;
         let is_new = |raft: &&mut PartitionRaft| {
             is_early && raft.last() == RaftIndex(0) && raft.leader().is_none()
@@ -106,7 +104,7 @@ impl RaftActor {
         if first == me && raft.term() == Term(0) && is_due {
             raft.campaign_at_next_tick();
         }
-        first == me || post.misses(first.node())
+        first == me || peers.misses(first.node())
     }
 
     /// Returns whether this replica may tick. To limit concurrent elections on this node, a replica that is about to
@@ -128,83 +126,23 @@ impl RaftActor {
         self.election_permit.is_some()
     }
 
-    /// Quiesces an idle group, as CockroachDB does. An idle leader whose active followers have all entries stops
-    /// ticking and asks them to do the same, so that idle groups cost nothing.
-    ///
-    /// A replica wakes when it receives a message from a peer. The handlers of `PeerLost`, `PeerFound`,
-    /// `ConditionsChanged` and `TargetMembersChanged` wake it for the other events that can give it work.
-    fn quiesce_if_idle(&mut self) {
-        let Some(raft) = &self.raft else { return };
-        let is_away = |replica: ReplicaId| !self.plan.post.reaches(replica.node());
-        let is_reachable = |replica| replica == self.plan.me || !is_away(replica);
-        let is_idle = raft.is_idle_without(is_away)
-            // A leader without a reachable majority must keep ticking, because only ticks make it step down.
-            && (raft.membership().has_majority(is_reachable) || is_injected(InjectedBug::QuietWithoutMajority))
-            && self.proposals.is_idle()
-            && self.reads.is_empty()
-            && self.successor.is_none()
-            && !self.is_sick_leader()
-            // No message announces that the catalogue has caught up, unless the targets change.
-            && !self.has_member_newer_than_catalogue()
-            && self.in_flight_append.is_none()
-            && self.disk_full_reason.is_none();
-        let is_same =
-            is_idle && std::mem::replace(&mut self.idle_index, raft.last()) == raft.last();
-        self.idle_ticks = if is_same { self.idle_ticks + 1 } else { 0 };
-        if self.idle_ticks < QUIET_AFTER_ELECTIONS * self.plan.options.election_ticks {
-            return;
-        }
-        let others = raft.progress().into_iter();
-        let others = others.filter(|p| p.replica != self.plan.me && !is_away(p.replica));
-        let others: Vec<_> = others.collect();
-        if !others.iter().all(|other| other.is_active) {
-            return; // a follower that gets no message keeps ticking, and would wake the rest
-        }
-        if self.has_possible_step() {
-            return; // a membership change or transfer became possible, and only ticks execute it
-        }
-        let group = self.plan.group;
-        let me = self.plan.me;
-        let term = raft.term();
-        let last = raft.last();
-        let commit = raft.commit();
-        let messages = others.iter().map(|progress| PeerMessage {
-            index: last,
-            commit,
-            ..PeerMessage::new(group, PeerKind::Quiesce, me, progress.replica, term)
-        });
-        let messages = messages.collect();
-        self.is_quiesced = true;
-        self.catch_up = None; // a round ends only by ticks
-        self.send(messages);
-        self.publish_progress();
+    /// Returns whether a read or a write keeps this replica from quiescing. Ticks drive the retries and timeouts of reads.
+    fn has_pending_io(&self) -> bool {
+        !self.reads.is_empty() || self.in_flight_append.is_some()
     }
 
-    /// Handles the leader's notice that the group is idle, and stops ticking if this replica agrees. A follower that
-    /// disagrees keeps ticking, and wakes the leader when it misses the heartbeats.
-    pub(super) fn quiesce(&mut self, message: &PeerMessage) {
-        let Some(raft) = &self.raft else { return };
-        let agrees = raft.leader() == Some(message.from)
-            && raft.term() == message.term
-            && (raft.last(), raft.commit()) == (message.index, message.commit)
-            && raft.role() != Role::Leader
-            // `PeerLost` and `ConditionsChanged` can overtake the leader's last messages, and are not repeated.
-            && !self.plan.post.misses(message.from.node())
-            && !self.has_failed(message.from)
-            // A replica with waiting reads must keep ticking, because ticks drive their retries and timeouts.
-            && self.reads.is_empty()
-            && self.in_flight_append.is_none();
-        self.is_quiesced = agrees;
+    /// Handles the leader's notice that the group is idle.
+    pub(super) fn quiesce(&mut self, notice: &PeerMessage) {
+        let has_work = self.has_pending_io();
+        if let Some((policy, view)) = self.policy_with_view() {
+            policy.idling.on_notice(&view, notice, has_work);
+        }
     }
 
     /// Leaves the quiesced state, so that the replica ticks again.
     pub(super) fn wake(&mut self) {
-        if !std::mem::take(&mut self.is_quiesced) {
-            return;
-        }
-        self.idle_ticks = 0;
-        if let Some(raft) = &mut self.raft {
-            raft.ping();
+        if self.policy.idling.wake() {
+            self.carry_out(PolicyEffect::Ping);
         }
     }
 }

@@ -3,6 +3,7 @@ mod followers;
 mod fuzz;
 mod group;
 mod lone;
+mod policy;
 mod reconciling;
 mod simulation;
 mod starvation;

@@ -1,0 +1,135 @@
+//! Gives the [`GroupPolicy`] its inputs, and carries out its effects.
+
+use super::{RaftActor, RaftPlan};
+use crate::raft::MemberStep::{self, AddLearner, AddVoter, Remove};
+use crate::raft::{
+    GroupEnvironment, GroupPolicy, GroupView, PolicyEffect, Role, TargetMembers, TransferReason,
+};
+use duramen_api::cluster_observer::ClusterObserver;
+use duramen_metadata::cluster::NodeState;
+use duramen_metadata::cluster::view::{ClusterSnapshot, NodeSelfReportedHealth};
+use duramen_metadata::coverage_point;
+use duramen_model::NodeId;
+use slog::{debug, info};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+impl RaftActor {
+    /// Returns the policy with its input, or `None` until the log is recovered.
+    pub(super) fn policy_with_view(&mut self) -> Option<(&mut GroupPolicy, GroupView<'_>)> {
+        let view = GroupView {
+            raft: self.raft.as_ref()?,
+            env: &*self.plan,
+            tick: self.ticks,
+            leads: self.published_role.role == Some(Role::Leader),
+            is_disk_full: self.disk_full_reason.is_some(),
+        };
+        Some((&mut self.policy, view))
+    }
+
+    /// Passes an event to the policy, and carries out the effects.
+    pub(super) fn run_policy<Effects: IntoIterator<Item = PolicyEffect>>(
+        &mut self,
+        event: impl FnOnce(&mut GroupPolicy, &GroupView<'_>) -> Effects,
+    ) {
+        let Some((policy, view)) = self.policy_with_view() else { return };
+        let effects = event(policy, &view);
+        for effect in effects {
+            self.carry_out(effect);
+        }
+    }
+
+    pub(super) fn reconcile(&mut self) {
+        // Read this before the targets. In the other order, stale targets could be taken for confirmed.
+        let is_confirmed = self.target_confirmation.is_some_and(|request| {
+            self.plan.leadership.target_confirmations().is_confirmed(request)
+        });
+        self.run_policy(|policy, view| policy.reconcile(view, is_confirmed));
+    }
+
+    pub(super) fn carry_out(&mut self, effect: PolicyEffect) {
+        let Some(raft) = &mut self.raft else { return };
+        match effect {
+            PolicyEffect::Ping => raft.ping(),
+            PolicyEffect::ConfirmTargets => {
+                self.target_confirmation =
+                    Some(self.plan.leadership.target_confirmations().request());
+            }
+            PolicyEffect::Change(change) => match raft.change(&change) {
+                Ok(()) => {
+                    let name = |step: &MemberStep| {
+                        let (AddVoter(replica) | AddLearner(replica) | Remove(replica)) = step;
+                        self.plan.name_of(replica.node())
+                    };
+                    let nodes: Vec<_> = change.steps.iter().map(name).collect();
+                    info!(self.env.logger(), "membership change"; "change" => ?change,
+                        "nodes" => nodes.join(", "));
+                }
+                // Raft allows only one membership change at a time. A later tick retries this one.
+                Err(error) => debug!(self.env.logger(), "change deferred"; "reason" => %error),
+            },
+            PolicyEffect::Transfer(to, reason) => {
+                info!(self.env.logger(), "transferring leadership"; "to" => %to,
+                    "to_node" => self.plan.name_of(to.node()), "last" => raft.last().0,
+                    "reason" => reason.as_str());
+                coverage_point!("sick.leader-hands-over", reason == TransferReason::UnhealthyNode);
+                raft.transfer(to);
+            }
+            PolicyEffect::Resign => {
+                info!(
+                    self.env.logger(),
+                    "resigning, because the disk has stalled and leadership transfers have failed"
+                );
+                raft.resign();
+            }
+            PolicyEffect::Quiesce(notices) => {
+                self.send(notices);
+                self.publish_progress();
+            }
+        }
+    }
+}
+
+impl GroupEnvironment for RaftPlan {
+    fn reaches(&self, node: NodeId) -> bool {
+        self.peers.reaches(node)
+    }
+
+    fn misses(&self, node: NodeId) -> bool {
+        self.peers.misses(node)
+    }
+
+    fn is_removed(&self, node: NodeId) -> bool {
+        let catalogue = self.leadership.names().catalogue();
+        catalogue.nodes.get(&node).is_some_and(|entry| entry.state == NodeState::Removed)
+    }
+
+    fn condition(&self, node: NodeId) -> Arc<NodeSelfReportedHealth> {
+        self.leadership.conditions().of(node)
+    }
+
+    fn own_condition(&self) -> Arc<NodeSelfReportedHealth> {
+        self.leadership.conditions().own()
+    }
+
+    fn snapshot(&self) -> ClusterSnapshot {
+        let catalogue = self.leadership.names().catalogue();
+        // A leader hears from its members itself, so it needs no hint from gossip.
+        let observer = ClusterObserver {
+            catalogue: &catalogue,
+            me: Some(self.me.node()),
+            gossip: Arc::default(),
+            connections: Some(&*self.peers),
+            reports: self.leadership.conditions(),
+        };
+        observer.snapshot()
+    }
+
+    fn targets(&self) -> Arc<TargetMembers> {
+        self.wanted.load_full()
+    }
+
+    fn planned_incarnation(&self) -> u32 {
+        self.planned_incarnation.load(Ordering::Acquire)
+    }
+}

@@ -1,0 +1,84 @@
+//! The decisions that Raft leaves to its user: when a leader transfers leadership, when it changes its members, and
+//! when a group stops ticking. Each is a small state machine that reads a [`GroupView`] and returns effects.
+
+mod idling;
+mod promotions;
+mod successor;
+mod transfers;
+mod view;
+
+pub use view::{GroupEnvironment, GroupView, TargetMembers};
+
+use super::MembershipChange;
+use duramen_model::{PeerMessage, ReplicaId};
+
+/// An action that the caller must carry out.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum PolicyEffect {
+    /// Send heartbeats now.
+    Ping,
+    /// Ask the controller to confirm that the target members are current.
+    ConfirmTargets,
+    Change(MembershipChange),
+    Transfer(ReplicaId, TransferReason),
+    /// Stop leading without a successor.
+    Resign,
+    /// Send these notices, which ask the followers to stop ticking too.
+    Quiesce(Vec<PeerMessage>),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TransferReason {
+    Requested,
+    Placement,
+    UnhealthyNode,
+    FullDisk,
+}
+
+impl TransferReason {
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Requested => "a transfer was requested",
+            Self::Placement => "another replica is preferred",
+            Self::UnhealthyNode => "node is unhealthy",
+            Self::FullDisk => "the disk is full",
+        }
+    }
+}
+
+/// The state machines of one replica. Its methods handle the events that concern more than one of them.
+#[derive(Debug, Default)]
+pub struct GroupPolicy {
+    pub transfers: transfers::Transfers,
+    pub promotions: promotions::Promotions,
+    pub idling: idling::Idling,
+}
+
+impl GroupPolicy {
+    /// Takes the next step towards the target members and their preferred leader. `is_confirmed` says whether the last
+    /// [`PolicyEffect::ConfirmTargets`] has succeeded.
+    pub fn reconcile(&mut self, view: &GroupView<'_>, is_confirmed: bool) -> Vec<PolicyEffect> {
+        let mut effects = self.promotions.advance(view, is_confirmed);
+        effects.retain(|effect| match effect {
+            PolicyEffect::Transfer(to, _) => self.transfers.may_hand_back(view, *to),
+            _ => true,
+        });
+        effects
+    }
+
+    pub fn on_targets_changed(&mut self) {
+        self.transfers.cancel_hand_back();
+        self.promotions.end_round();
+    }
+
+    /// Call this at each tick. `has_work` says whether a request or a write is in progress.
+    pub fn quiesce_if_idle(
+        &mut self,
+        view: &GroupView<'_>,
+        has_work: bool,
+    ) -> Option<PolicyEffect> {
+        let effect = self.idling.on_tick(view, has_work || self.transfers.awaits_hand_back())?;
+        self.promotions.end_round(); // only ticks would end it
+        Some(effect)
+    }
+}

@@ -1,0 +1,100 @@
+use super::*;
+use crate::raft::PolicyEffect::{Ping, Resign, Transfer};
+use crate::raft::TransferReason::{FullDisk, Placement, UnhealthyNode};
+
+fn transfers_to_two(reason: TransferReason, ticks: &[u64]) -> Vec<(u64, PolicyEffect)> {
+    ticks.iter().map(|tick| (*tick, Transfer(replica(2), reason))).collect()
+}
+
+/// Returns a leader that has begun a round, in which the preferred leader, node 2, responds at tick 2.
+fn substitute_leader() -> Fixture {
+    let mut leader = Fixture::leader(&[2, 1, 3]);
+    assert_eq!(leader.run_until(1), [(1, Ping)]);
+    leader
+}
+
+#[test]
+fn a_hand_back_that_keeps_failing_waits_before_each_attempt() {
+    let mut leader = substitute_leader();
+    assert_eq!(leader.run_until(64), transfers_to_two(Placement, &[22, 43, 64]));
+    assert!(leader.raft.is_handing_over());
+    assert_eq!(leader.run_until(74), []);
+    assert!(!leader.raft.is_handing_over(), "writes resume between the attempts");
+}
+
+#[test]
+fn a_lost_connection_to_the_preferred_leader_restarts_its_delay() {
+    for (lost, tick) in [(2, 31), (3, 22)] {
+        let mut leader = substitute_leader();
+        assert_eq!(leader.run_until(10), []);
+        leader.policy.transfers.on_peer_lost(NodeId(lost));
+        assert_eq!(leader.run_until(35), transfers_to_two(Placement, &[tick]));
+    }
+}
+
+#[test]
+fn a_sick_preferred_leader_waits_again_after_it_has_recovered() {
+    let mut leader = substitute_leader();
+    assert_eq!(leader.run_until(10), []);
+    leader.env.conditions.insert(2, slow_disk());
+    let (policy, view) = leader.policy_with_view();
+    policy.transfers.on_conditions_changed(&view);
+    assert_eq!(leader.run_until(35), []);
+    leader.env.conditions.clear();
+    assert_eq!(leader.run_until(60), transfers_to_two(Placement, &[56]));
+}
+
+#[test]
+fn a_leader_that_is_to_be_removed_hands_over_without_a_delay() {
+    let effects = Fixture::leader(&[2, 3]).run_until(2);
+    assert_eq!(effects, [(1, Ping), (2, Transfer(replica(2), Placement))]);
+}
+
+#[test]
+fn a_sick_leader_whose_transfers_keep_failing_resigns_only_if_its_disk_has_stalled() {
+    for (condition, fourth) in
+        [(stalled_disk(), Resign), (slow_disk(), Transfer(replica(2), UnhealthyNode))]
+    {
+        let mut leader = Fixture::leader(&[1, 2, 3]);
+        leader.env.conditions.insert(1, condition);
+        assert_eq!(leader.run_until(60), transfers_to_two(UnhealthyNode, &[1, 21, 41]));
+        assert_eq!(leader.run_until(61), [(61, fourth)]);
+    }
+}
+
+#[test]
+fn a_leader_that_recovers_forgets_its_failed_transfers() {
+    let mut leader = Fixture::leader(&[1, 2, 3]);
+    leader.env.conditions.insert(1, stalled_disk());
+    assert_eq!(leader.run_until(54).len(), 3);
+    leader.env.conditions.clear();
+    assert_eq!(leader.run_until(55), []);
+    leader.env.conditions.insert(1, stalled_disk());
+    assert_eq!(leader.run_until(70), transfers_to_two(UnhealthyNode, &[56]));
+}
+
+#[test]
+fn a_leader_with_a_full_disk_hands_over_only_to_a_voter_with_space() {
+    let full = NodeSelfReportedHealth { is_disk_full: true, ..NodeSelfReportedHealth::default() };
+    let mut leader = Fixture::leader(&[1, 2, 3]);
+    leader.is_disk_full = true;
+    leader.env.conditions.extend([(2, full.clone()), (3, full)]);
+    assert_eq!(leader.run_until(40), []);
+    leader.env.conditions.remove(&2);
+    assert_eq!(leader.run_until(80), transfers_to_two(FullDisk, &[60, 80]));
+}
+
+#[test]
+fn a_transfer_waits_at_most_two_ticks_for_uncommitted_proposals() {
+    let timeout_now = || message(PeerKind::TimeoutNow, 1, 2, 1);
+    let mut transfers = GroupPolicy::default().transfers;
+    for tick in [5, 6] {
+        transfers.defer_timeout_now(timeout_now(), tick);
+        assert_eq!(transfers.release_timeout_now(tick, true), None);
+    }
+    assert_eq!(transfers.release_timeout_now(7, true), Some(timeout_now()));
+
+    transfers.defer_timeout_now(timeout_now(), 8);
+    assert_eq!(transfers.release_timeout_now(8, false), Some(timeout_now()));
+    assert_eq!(transfers.release_timeout_now(8, false), None);
+}
