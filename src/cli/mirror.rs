@@ -13,9 +13,9 @@ use std::path::PathBuf;
 #[derive(Debug, Args)]
 #[command(
     after_help = "A mirror copies all partitions with their offsets, and serves them for reading \
-                  only. After a restart it continues where it stopped. It stops copying, and \
-                  logs the reason, if the source has removed records that were not copied yet, \
-                  or if the topic was deleted and created again."
+                  only. After a restart it continues where it stopped. It logs a warning and skips \
+                  records that the source has deleted before they were copied. It stops copying \
+                  if the topic was deleted and created again."
 )]
 pub struct MirrorArgs {
     /// gRPC addresses of one or more nodes of the source cluster; the other nodes are discovered automatically.
