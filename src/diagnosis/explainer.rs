@@ -150,7 +150,7 @@ impl NodeDiagnosticsCollector {
         let names = catalogue.nodes.keys().map(|node| (*node, name_of(&catalogue, *node)));
         ClusterStateSeenByNode {
             nodes: names.collect(),
-            is_behind: !(view.control.is_current() && catalogue.is_founded()),
+            is_behind: !view.control.has_loaded(),
             is_removed: state == Some(NodeState::Removed),
             memory: MemoryPoolUsage::of_all(&self.memory),
             is_disk_stalled: view.leadership.conditions().is_own_disk_stalled(),

@@ -152,10 +152,9 @@ impl<S: ServiceStateMachine> PerPartitionServiceActors<S> {
         catalogue.topics.iter().filter(move |(_, topic)| topic.internal() == Some(service))
     }
 
-    /// Returns whether this node's catalogue is current, so that it knows all topics.
-    pub fn is_catalogue_current(&self) -> bool {
-        let control = self.topics.control();
-        control.is_current() && control.catalogue().is_founded()
+    /// Returns whether this node has loaded its catalogue since it started.
+    pub fn has_loaded_catalogue(&self) -> bool {
+        self.topics.control().has_loaded()
     }
 
     /// Creates an internal topic for the service unless it exists, and returns its id. Waits until this node's
@@ -218,7 +217,7 @@ impl<S: ServiceStateMachine> PerPartitionServiceActors<S> {
         what: &str,
         logger: &Logger,
     ) {
-        let knows_all = self.is_catalogue_current();
+        let knows_all = self.has_loaded_catalogue();
         let catalogue = self.topics.control().catalogue_with_restoring();
         if !knows_all || self.topics_in(&catalogue).next().is_some() {
             return;

@@ -96,6 +96,19 @@ impl ControlApi for ReadOnlyMirrorCatalogue {
         self.catalogue.subscribe()
     }
 
+    // Only this node changes the catalogue, so it cannot be stale.
+    fn is_current(&self) -> bool {
+        true
+    }
+
+    fn confirm(&self) -> Answering<()> {
+        Box::pin(std::future::ready(Ok(())))
+    }
+
+    fn has_applied_own_changes(&self) -> bool {
+        true
+    }
+
     fn node(&self) -> Option<NodeId> {
         Some(MIRROR_NODE_ID)
     }

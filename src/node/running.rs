@@ -7,6 +7,7 @@ use crate::ports::readiness::CATALOGUE_TIMEOUT;
 use crate::replicas::partition::RunningReplica;
 use crate::replicas::{Partitions, journal};
 use crate::tree::CLOSE_GRACE;
+use duramen_api::control::until_complete;
 use duramen_api::observe::ObserveApi;
 use duramen_api::partition::PartitionState;
 use duramen_api::presence::PresenceBoard;
@@ -157,8 +158,7 @@ impl Node {
     /// Returns whether the node is still reading its catalogue, and can finish doing so without other nodes.
     fn reads_its_catalogue(&self) -> bool {
         let control = &self.view.control;
-        let is_read = control.is_current() && control.catalogue().is_founded();
-        if self.is_new || is_read || control.joining().is_some() {
+        if self.is_new || control.has_loaded() || control.joining().is_some() {
             return false;
         }
         let group = self.formation_host.as_ref().map(|home| home.group());
@@ -176,11 +176,7 @@ impl Node {
     /// Waits until the node is a member of its cluster and its catalogue is current. Never returns if no cluster
     /// accepts the node.
     pub async fn settled(&self) {
-        let control = &self.view.control;
-        while control.node().is_none() || !control.is_current() || !control.catalogue().is_founded()
-        {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
+        until_complete(&*self.view.control).await;
     }
 
     /// Waits until the root supervisor gives up restarting a failed component, and returns the reason.

@@ -50,7 +50,7 @@ impl NodeReadiness {
     /// Returns the node's readiness, judged only by whether its catalogue is current.
     fn catalogue_condition(&self) -> SubsystemReadiness {
         let control = &self.groups.view.control;
-        if self.groups.is_new || control.is_current() && control.catalogue().is_founded() {
+        if self.groups.is_new || control.has_loaded() {
             return SubsystemReadiness::Ready;
         }
         let since = self.groups.clock.monotonic().saturating_sub(self.started);

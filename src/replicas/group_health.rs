@@ -53,7 +53,7 @@ impl RaftGroupHealth {
             growing_backlogs,
             copy_bytes_per_second: copy_rate.filter(|_| group != GroupId::CONTROLLER),
             are_learners_permanent: group == GroupId::CONTROLLER
-                && self.view.control.is_current()
+                && self.view.control.has_loaded()
                 && has_all_voters(),
             voters: reached(catalogue_voters.as_ref().unwrap_or(&members.voters)),
             outgoing: reached(&members.outgoing),

@@ -245,14 +245,14 @@ impl Partitions {
     /// Like [`Partitions::follow`], but skips the topics that are unchanged since `before`. That is the catalogue of
     /// the previous call, or `None` if that call failed.
     ///
-    /// Existing replicas get new settings only if `is_current` is set. A stale catalogue may have a lower retention
+    /// Existing replicas get new settings only if `has_loaded` is set. A stale catalogue may have a lower retention
     /// than the current one, and applying it would delete records.
     async fn follow_since(
         &self,
         before: Option<&Catalogue>,
         catalogue: &Catalogue,
         recoveries: &Recoveries,
-        is_current: bool,
+        has_loaded: bool,
         me: NodeId,
     ) -> Result<(), ReconcileError> {
         if catalogue.cluster_id.is_empty() {
@@ -274,7 +274,7 @@ impl Partitions {
                     readers::end(local, Some(catalogue));
                     unlisted.push(here);
                 }
-                Some(_) if !is_current => {}
+                Some(_) if !has_loaded => {}
                 Some(hosted) => {
                     let settings = hosted.settings.for_replica(catalogue.protocol);
                     changed.extend(ReplicaSettingsChange::of(local, settings));

@@ -35,12 +35,12 @@ async fn follow(partitions: Partitions, control: Arc<dyn ControlApi>, logger: Lo
     let mut before: Option<Arc<Catalogue>> = None;
     let targets = partitions.0.context.leadership.target_confirmations();
     let mut served_request = None;
-    let mut is_current = false;
+    let mut has_loaded = false;
     loop {
         catalogues.mark_unchanged();
-        // Read `is_current` before the catalogue. In the other order, a stale catalogue could be taken for current.
-        if !is_current && control.is_current() {
-            is_current = true;
+        // Read `has_loaded` before the catalogue. In the other order, a stale catalogue could be taken for current.
+        if !has_loaded && control.has_loaded() {
+            has_loaded = true;
             // Compare all topics again, because settings were not applied while the catalogue was stale.
             before = None;
         }
@@ -53,7 +53,7 @@ async fn follow(partitions: Partitions, control: Arc<dyn ControlApi>, logger: Lo
         let followed = match me {
             Some(me) => {
                 partitions
-                    .follow_since(before.as_deref(), &catalogue, users.recoveries(), is_current, me)
+                    .follow_since(before.as_deref(), &catalogue, users.recoveries(), has_loaded, me)
                     .await
             }
             None => Ok(()),
@@ -94,7 +94,7 @@ async fn follow(partitions: Partitions, control: Arc<dyn ControlApi>, logger: Lo
 
 /// Resolves once the node's catalogue has all changes that were made before the call.
 async fn until_confirmed(control: &dyn ControlApi) {
-    until_catalogue(control, |_| control.is_current()).await;
+    until_catalogue(control, |_| control.has_loaded()).await;
     while tokio::time::timeout(CONFIRM_TIMEOUT, control.confirm()).await != Ok(Ok(())) {
         tokio::time::sleep(RETRY_DELAY).await;
     }

@@ -87,7 +87,7 @@ impl StartupSync {
         groups: &RaftGroupHealth,
         controller: &PartitionHandle,
     ) -> Result<Vec<GroupId>, String> {
-        if !groups.view.control.is_current() {
+        if !groups.view.control.has_loaded() {
             return Err("the catalogue is not current".into());
         }
         let catalogue = groups.view.control.catalogue();

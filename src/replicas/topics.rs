@@ -240,7 +240,7 @@ impl TopicsApi for NodeTopicService {
     }
 
     fn is_current(&self) -> bool {
-        self.control().is_current() && self.control().catalogue().is_founded()
+        self.control().has_loaded()
     }
 
     fn awaits_first_leader(&self, topic: &str, partition: u32) -> bool {

@@ -200,13 +200,13 @@ impl AccessControlManager {
 
     fn policy_status(
         &self,
-        is_current: bool,
+        has_loaded: bool,
         is_on: bool,
         is_doubtful: bool,
     ) -> AccessPolicyStatus {
         let clients_wait = || self.clients_wait_until.is_some_and(|until| Instant::now() < until);
         let uses_saved = || self.saved_policy_from.is_some_and(|from| Instant::now() >= from);
-        match (is_current, is_on) {
+        match (has_loaded, is_on) {
             (true, true) if is_doubtful => AccessPolicyStatus::Doubtful,
             (true, true) => AccessPolicyStatus::On,
             (true, false) => AccessPolicyStatus::Off,
@@ -256,20 +256,20 @@ impl AccessControlManager {
         let mut saved_is_on = None;
         let mut marker_update = pin!(Fuse::terminated());
         loop {
+            catalogues.mark_unchanged();
             // Read these two before the catalogue. In the other order, a stale catalogue could be taken for current.
             let confirmed_at = *confirmations.borrow_and_update();
-            let has_caught_up = control.is_current();
-            let catalogue = catalogues.borrow_and_update().clone();
-            let is_current = has_caught_up && catalogue.is_founded();
+            let has_loaded = control.has_loaded();
+            let catalogue = catalogues.borrow().clone();
             let is_on = self.is_on(&catalogue);
             let doubtful = *doubts.borrow_and_update();
             let generation = catalogue.access.generation;
-            let state = self.policy_status(is_current, is_on, doubtful);
+            let state = self.policy_status(has_loaded, is_on, doubtful);
             // Apply the quotas even if they may be stale, which is better than having none. Apply them before the
             // users, because a request that changes a quota completes once the users' new generation is in effect.
             let users = control.users();
             quotas.set_users(users.quotas());
-            let users = (is_current && state != AccessPolicyStatus::Doubtful).then_some(users);
+            let users = (has_loaded && state != AccessPolicyStatus::Doubtful).then_some(users);
             let users_generation = users.as_ref().map(|users| users.generation);
             let has_other_users =
                 std::mem::replace(&mut known_users, users_generation) != users_generation;
@@ -287,7 +287,7 @@ impl AccessControlManager {
                 }
                 // Update the `ACCESS` file before the policy takes effect, so that the node knows whether access
                 // control is on even if it restarts right afterwards.
-                if is_current && saved_is_on != Some(is_on) && marker_update.is_terminated() {
+                if has_loaded && saved_is_on != Some(is_on) && marker_update.is_terminated() {
                     marker_update.set(self.update_marker(is_on).fuse());
                     // A stalled disk must not freeze the policy, so a slow update continues beside this loop.
                     let saved = tokio::time::timeout(MARKER_WAIT_MAX, &mut marker_update).await;
@@ -323,7 +323,7 @@ impl AccessControlManager {
                         known = None; // makes the next iteration update the marker again
                     }
                 }
-                () = self.wait_for_next_check(state, is_current) => {}
+                () = self.wait_for_next_check(state, has_loaded) => {}
             }
         }
     }
@@ -354,13 +354,13 @@ impl AccessControlManager {
         saved.is_ok().then_some(is_on)
     }
 
-    async fn wait_for_next_check(&self, state: AccessPolicyStatus, is_current: bool) {
+    async fn wait_for_next_check(&self, state: AccessPolicyStatus, has_loaded: bool) {
         match state {
             AccessPolicyStatus::Awaited => tokio::time::sleep(POLL_INTERVAL_WHILE_WAITING).await,
             AccessPolicyStatus::Unknown | AccessPolicyStatus::Saved => {
                 tokio::time::sleep(POLL_INTERVAL_WHILE_DENYING).await
             }
-            _ if !is_current || self.names_files() => tokio::time::sleep(POLL_INTERVAL).await,
+            _ if !has_loaded || self.names_files() => tokio::time::sleep(POLL_INTERVAL).await,
             _ => std::future::pending().await,
         }
     }

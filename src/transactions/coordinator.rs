@@ -115,7 +115,7 @@ impl LocalTransactionCoordinators {
         if topics.read_only.is_some() {
             return Err(TransactionError::Mirror);
         }
-        let is_early = hosts.is_catalogue_current()
+        let is_early = hosts.has_loaded_catalogue()
             && !topics.control().catalogue().supports(Feature::Transactions);
         let missing = if is_early { TransactionError::TooEarly } else { TransactionError::Loading };
         self.topic().map(|(_, topic)| topic).ok_or(missing)

@@ -204,7 +204,7 @@ fn retention_frees_three_full_disks_after_a_restart_of_all_nodes() {
     (1..=3).for_each(|number| cluster.crash(number));
     (1..=3).for_each(|number| cluster.restart_unsettled(number));
     cluster.until("the controller has a leader", |cluster| {
-        cluster.nodes().all(|(_, node)| node.cluster().control.is_current())
+        cluster.nodes().all(|(_, node)| node.cluster().control.has_loaded())
     });
     done(cluster.node(1), LOWER_RETENTION, "");
     until_all_are_freed(&cluster);

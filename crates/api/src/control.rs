@@ -23,20 +23,29 @@ pub type Answering<T> = Pin<Box<dyn Future<Output = Result<T, ControlError>> + S
 /// Resolves once the cluster has been bootstrapped and this node's catalogue has caught up, so that it lists all topics
 /// and nodes. Never resolves if the node stops first.
 pub async fn until_complete(control: &dyn ControlApi) {
-    until_catalogue(control, |catalogue| control.is_current() && catalogue.is_founded()).await;
+    until_catalogue(control, |_| control.has_loaded()).await;
 }
 
 /// Resolves once the catalogue satisfies `condition`, or never if the node stops first. `condition` is called whenever
-/// the catalogue changes or becomes current. It must use its argument, and must not read the catalogue from `control`.
+/// the catalogue changes or becomes current.
 pub async fn until_catalogue(control: &dyn ControlApi, condition: impl Fn(&Catalogue) -> bool) {
     let mut catalogues = control.watch();
-    let has_stopped = catalogues.wait_for(|catalogue| condition(catalogue)).await.is_err();
-    if has_stopped {
-        std::future::pending::<()>().await;
+    loop {
+        // Release the channel's lock first, because `condition` may read the catalogue from `control`.
+        let catalogue = catalogues.borrow_and_update().clone();
+        if condition(&catalogue) {
+            return;
+        }
+        drop(catalogue);
+        if catalogues.changed().await.is_err() {
+            std::future::pending::<()>().await;
+        }
     }
 }
 
 /// The interface through which a node reads and changes the catalogue. Callable from any thread.
+///
+/// The defaults of `is_current`, `confirm` and `has_applied_own_changes` suit only a catalogue that is not replicated.
 pub trait ControlApi: Send + Sync + fmt::Debug {
     /// The catalogue as this node has applied it, without the topics that are being restored.
     fn catalogue(&self) -> Arc<Catalogue>;
@@ -55,10 +64,17 @@ pub trait ControlApi: Send + Sync + fmt::Debug {
         self.watch()
     }
 
-    /// Returns whether this node's catalogue includes every change that was committed before the node started. If so,
-    /// anything that is missing from the catalogue either does not exist or was only just created.
+    /// Returns whether this node's catalogue includes every change that was committed before the node started. It may
+    /// still lack any later change.
     fn is_current(&self) -> bool {
         true
+    }
+
+    /// Returns whether the cluster exists, and this node has caught up with its catalogue once since it started. That
+    /// stays true on an isolated node, so it is no substitute for a `ConfirmedCatalogue`.
+    #[doc(hidden)]
+    fn has_loaded(&self) -> bool {
+        self.is_current() && self.catalogue().is_founded()
     }
 
     /// Resolves once this node has applied everything that was committed before the call. Sends a request to the

@@ -37,7 +37,7 @@ impl TieringActorDeps {
     /// restart, so it counts only once it is confirmed as current.
     pub(super) async fn until_marker_is_known(&self) {
         let control = &*self.control;
-        until_catalogue(control, |known| control.is_current() || known.store_marker().is_some())
+        until_catalogue(control, |known| control.has_loaded() || known.store_marker().is_some())
             .await;
     }
 

@@ -30,12 +30,12 @@ impl TopicRestoreService {
         let unknown = || Refusal::unavailable("this node knows of no restore of the partition");
         let group = (topic > 0).then(|| GroupId::partition_of(TopicId(topic), partition));
         let uploads = self.uploads.lock_partition(group.ok_or_else(unknown)?);
+        if !self.control.has_loaded() {
+            return Err(unknown());
+        }
         let catalogue = self.control.catalogue_with_restoring();
         let found = catalogue.restoring().find(|(_, it, _)| it.id.0 == topic);
         let (name, topic, _) = found.ok_or_else(unknown)?;
-        if !self.control.is_current() {
-            return Err(unknown());
-        }
         let placement = topic.partitions.get(partition as usize).ok_or_else(unknown)?;
         if placement.is_filled() {
             return Ok(T::default());

@@ -206,7 +206,7 @@ impl LocalGroupCoordinators {
         confirmation: LeadershipCheckMode,
     ) -> (Vec<(ListedGroup, GroupType)>, bool) {
         let SharedGroupCoordinatorsState { topics, hosts, .. } = &*self.0;
-        if topics.read_only.is_some() || !hosts.is_catalogue_current() {
+        if topics.read_only.is_some() || !hosts.has_loaded_catalogue() {
             return (Vec::new(), topics.read_only.is_some());
         }
         let catalogue = topics.control().catalogue();
@@ -247,7 +247,7 @@ impl LocalGroupCoordinators {
     fn permanent_error(&self) -> Option<GroupError> {
         let catalogue = self.0.topics.control().catalogue();
         let read_only = &self.0.topics.read_only;
-        let is_known = self.0.hosts.is_catalogue_current();
+        let is_known = self.0.hosts.has_loaded_catalogue();
         let reason = match () {
             () if read_only.is_some() => "a mirror has no consumer groups: use those of its source",
             () if is_known && !catalogue.supports(Feature::InternalTopics) => {
@@ -281,7 +281,7 @@ impl LocalGroupCoordinators {
             return Err(self.permanent_error().unwrap_or(GroupError::Loading));
         };
         let host = self.0.hosts.get(topic, partition).ok_or(GroupError::NotCoordinator)?;
-        if self.0.hosts.is_catalogue_current() {
+        if self.0.hosts.has_loaded_catalogue() {
             return Ok(host);
         }
         // Reject the request until the catalogue is current, because the coordinator would treat new topics as deleted.

@@ -16,7 +16,7 @@ use futures_util::future::try_join_all;
 impl LocalGroupCoordinators {
     /// Returns whether the cluster may have nodes that do not support share groups.
     fn may_lack_share_support(&self) -> bool {
-        self.0.hosts.is_catalogue_current()
+        self.0.hosts.has_loaded_catalogue()
             && !self.0.topics.control().catalogue().supports(Feature::ShareGroups)
     }
 

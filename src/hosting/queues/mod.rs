@@ -344,7 +344,7 @@ impl QueueApi for WorkQueueService {
         let queues = self.clone();
         Box::pin(async move {
             let is_confirmed = is_confirmed(queues.topics.control().confirm()).await;
-            (is_confirmed && queues.hosts.is_catalogue_current())
+            (is_confirmed && queues.hosts.has_loaded_catalogue())
                 .then_some(())
                 .ok_or(QueueError::NotKnownYet)
         })
@@ -352,13 +352,13 @@ impl QueueApi for WorkQueueService {
 
     fn namespaces(&self) -> Result<Vec<Namespace>, QueueError> {
         let all = || namespaces_in(&self.topics.control().catalogue());
-        self.hosts.is_catalogue_current().then(all).ok_or(QueueError::NotKnownYet)
+        self.hosts.has_loaded_catalogue().then(all).ok_or(QueueError::NotKnownYet)
     }
 
     fn namespace(&self, requested_name: &str) -> Result<Namespace, QueueError> {
         // Check whether the catalogue is current before reading it. In the other order, it could catch up in between,
         // and a namespace that is missing from the stale copy would be reported as unknown.
-        let knows_all = self.hosts.is_catalogue_current();
+        let knows_all = self.hosts.has_loaded_catalogue();
         let catalogue = self.topics.control().catalogue();
         let named = catalogue.topics.get_key_value(requested_name).and_then(namespace);
         match named.or_else(|| namespace_by_number(&catalogue, requested_name.parse().ok()?)) {

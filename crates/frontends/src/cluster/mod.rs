@@ -44,7 +44,7 @@ pub const CATALOGUE_BEHIND: &str = "this node does not know all topics and nodes
 
 /// Waits briefly for a node that has just started to load its catalogue. Returns whether it is loaded.
 pub async fn wait_for_catalogue(control: &dyn ControlApi) -> bool {
-    if control.is_current() && control.catalogue().is_founded() {
+    if control.has_loaded() {
         return true;
     }
     tokio::time::timeout(CATALOGUE_WAIT, until_complete(control)).await.is_ok()

@@ -43,7 +43,7 @@ impl ClusterView {
             )];
         }
         let mut problems = Vec::new();
-        if !self.control.is_current() {
+        if !self.control.has_loaded() {
             problems.push(not_ready(
                 "has not read all of its cluster's catalogue since it started: its view may be \
                  stale",

@@ -124,7 +124,7 @@ impl ClusterDnsZone {
             (ClusterDnsName::Service(name), Some(directory)) => directory.find(name).is_some(),
             _ => true,
         };
-        is_known && self.control.is_current() && self.control.catalogue().is_founded()
+        is_known && self.control.has_loaded()
     }
 
     fn nodes(&self) -> impl Iterator<Item = NodeEndpoint> {

@@ -54,7 +54,7 @@ impl TemporaryNodeStartupPlan {
         }
         // Do not wait for a majority after a restart, because the caller may start the other nodes only after this node
         // has printed its JSON line.
-        let lacks_others = is_restart && !node.cluster().control.is_current();
+        let lacks_others = is_restart && !node.cluster().control.has_loaded();
         let member = self.readiness.unwrap_or(if lacks_others && self.topics.is_empty() {
             ReadinessCondition::Recovered
         } else {
@@ -127,10 +127,10 @@ fn gossip_addr(node: &Node) -> Result<String, String> {
 
 fn check_membership(node: &Node, nodes: usize) -> Result<(), String> {
     let control = &node.cluster().control;
-    let is_current = control.is_current();
+    let has_loaded = control.has_loaded();
     let catalogue = control.catalogue();
     let is_listed = control.node().is_some_and(|me| catalogue.nodes.contains_key(&me));
-    if !is_current || !is_listed {
+    if !has_loaded || !is_listed {
         return Err("it is not a member of a cluster with a majority".into());
     }
     if nodes >= VOTERS_NEEDED && catalogue.controller.voters.len() < VOTERS_NEEDED {
