@@ -14,10 +14,11 @@ use duramen_api::topics::{LocalOrRemotePartition, Topics};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::wire::peer::ENDS_MAX;
 use duramen_frontends::peers::connection_pool::{ON_OWN_BEHALF, PeerConnectionPool};
-use duramen_model::{NodeId, Offset, Timestamp, TopicId, TopicName};
+use duramen_model::{GroupId, NodeId, Offset, Timestamp, TopicId, TopicName};
 use futures_util::future::join_all;
 use pb::peer_client::PeerClient;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
@@ -226,5 +227,10 @@ impl EndOffsetsApi for PartitionOffsetLookup {
 
     fn topic_id(&self, topic: &TopicName) -> Option<TopicId> {
         self.control.catalogue().topics.get(topic).map(|topic| topic.id)
+    }
+
+    fn recovery_gaps(&self, at: &TopicPartition) -> Vec<Range<Offset>> {
+        let Some(topic) = self.topic_id(&at.topic) else { return Vec::new() };
+        self.control.users().recoveries().gaps(GroupId::partition_of(topic, at.partition))
     }
 }

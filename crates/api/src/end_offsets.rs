@@ -4,6 +4,7 @@
 use super::groups::TopicPartition;
 use duramen_model::{Offset, Timestamp, TopicId, TopicName};
 use std::fmt;
+use std::ops::Range;
 use std::pin::Pin;
 
 /// The maximum number of records that one request reads to get their timestamps.
@@ -91,6 +92,12 @@ pub trait EndOffsetsApi: Send + Sync + fmt::Debug {
     /// Returns the id of a topic, if it is known. A topic that is recreated under the same name gets a new id.
     fn topic_id(&self, _topic: &TopicName) -> Option<TopicId> {
         None
+    }
+
+    /// Returns the offsets that a partition's recoveries have skipped, oldest first.
+    #[doc(hidden)]
+    fn recovery_gaps(&self, _partition: &TopicPartition) -> Vec<Range<Offset>> {
+        Vec::new()
     }
 }
 

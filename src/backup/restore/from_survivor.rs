@@ -194,14 +194,18 @@ impl<'s> Survivor<'s> {
         for old in &self.directories {
             Self::check_apart(&old.path, path)?;
         }
-        let Self { catalogue, users, .. } = self;
         let found = &self.findings.partitions;
+        let mut users = self.users.clone();
+        for partition in found.iter().filter(|it| it.next_offset > it.end) {
+            users
+                .inherit_gap(partition.group, Offset(partition.end)..Offset(partition.next_offset));
+        }
         let term = *self.highest_term.lock();
         let bytes = found.iter().map(|it| it.bytes).sum();
         let settings_access = Some(self.settings_access()?);
         let origin = ClusterMetadataToRestore {
-            catalogue,
-            users,
+            catalogue: &self.catalogue,
+            users: &users,
             selected_topics: &[],
             term,
             bytes,

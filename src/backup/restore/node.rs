@@ -175,7 +175,13 @@ impl<'n> DataDirBuilder<'n> {
 
     fn write_controller(&self) -> Result<(), RestoreError> {
         let catalogue = self.catalogue.clone();
-        let users = self.origin.users.for_new_cluster();
+        let mut users = self.origin.users.for_new_cluster();
+        for (group, replica) in &self.replicas {
+            let gaps = self.origin.users.recoveries().gaps(*group);
+            for gap in gaps.into_iter().filter(|gap| gap.end <= replica.offsets().end) {
+                users.inherit_gap(*group, gap);
+            }
+        }
         let snapshot = CatalogueRecord::Snapshot { catalogue, users, at: CATALOGUE_START_OFFSET };
         let record = Record::of_value(snapshot.encode(), SystemClock::new().wall());
         let directory = self.data_dir.path().join(CONTROLLER);

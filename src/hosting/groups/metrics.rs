@@ -138,11 +138,13 @@ impl GroupMetrics {
             tokio::task::yield_now().await;
             match description {
                 DescribedConsumerOrShareGroup::Share(group) => {
+                    let partitions = lag::gaps::close_for_share_group(ends, &group, &partitions);
                     gathered.add_share_series(&name, &group, &partitions, wall_time);
                     let findings = lag::share::diagnose_share_group(&group, &partitions);
                     gathered.raise_stuck_alert(&before, &name, &group.group, findings, now);
                 }
                 DescribedConsumerOrShareGroup::Consumer(group) => {
+                    let partitions = lag::gaps::close(ends, &partitions);
                     gathered.add_series(&name, &partitions, wall_time);
                     consumer_groups.push((name, group, partitions));
                 }

@@ -65,6 +65,7 @@ fn a_damaged_partition_is_named_and_can_be_given_up() {
         assert!(code == 0 && text.contains("ALL records") && !text.contains("lowered"), "{text}");
     });
     ask(new.node(1), "produce orders w x y z");
+    assert_eq!(lag_and_end(new.node(1)), (4, 7 + OFFSET_MARGIN));
     assert_eq!(ask(new.node(1), "consume orders --group billing --format %v"), "wxyz");
     let first = ask(new.node(1), "consume orders -o 3 --format %o%v%n");
     assert!(first.starts_with(&format!("{}w\n", 3 + OFFSET_MARGIN)), "{first}");

@@ -48,6 +48,16 @@ fn ask(node: &TestNode, line: &str) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
+/// Returns the lag and the end offset that the group `billing` shows for its only partition.
+fn lag_and_end(node: &TestNode) -> (u64, u64) {
+    until_ok("the lag is known", || {
+        let group: Value =
+            serde_json::from_str(&ask(node, "group describe billing --json")).unwrap();
+        let known = group["lag"].as_u64().zip(group["partitions"][0]["end"].as_u64());
+        known.ok_or_else(|| group.to_string())
+    })
+}
+
 fn records(node: &TestNode, topic: &str) -> String {
     ask(node, &format!("consume {topic} --format json"))
 }

@@ -9,6 +9,8 @@
 //! Only [`measure`] sends requests. Everything else is pure, and takes the time as an argument.
 
 mod findings;
+#[doc(hidden)]
+pub mod gaps;
 mod history;
 mod progress;
 mod rates;

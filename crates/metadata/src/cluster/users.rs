@@ -8,11 +8,12 @@ use super::quotas::{QuotaChange, UserQuotas};
 use super::recovery::Recoveries;
 use crate::access::is_subject;
 use crate::access::scram::{SaltedKeys, Scram, SecretBytes};
-use duramen_model::Feature;
 use duramen_model::released_texts::NO_USER;
+use duramen_model::{Feature, GroupId, Offset};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::Range;
 
 /// The maximum number of users in a cluster. All users must fit into one record of the controller's log.
 pub const USERS_MAX: usize = 1_000;
@@ -200,6 +201,13 @@ impl Users {
     #[must_use]
     pub fn for_new_cluster(&self) -> Self {
         Self { options: Box::new(self.options.for_new_cluster()), ..self.clone() }
+    }
+
+    /// Records offsets that a recovery has skipped, for a cluster that is being built.
+    #[doc(hidden)]
+    pub fn inherit_gap(&mut self, group: GroupId, gap: Range<Offset>) {
+        self.options.recoveries.inherited_gaps.entry(group.raw()).or_default().push(gap);
+        self.generation += 1;
     }
 
     pub(super) fn apply_option(

@@ -17,7 +17,7 @@ pub struct GroupLagReport {
 
 impl GroupLagReport {
     /// Computes a consumer group's lag and diagnoses. `partitions` holds the current progress in those partitions that
-    /// the client may see.
+    /// the client may see, with closed gaps.
     pub fn of(
         name: &str,
         group: &DescribedGroup,
@@ -40,15 +40,20 @@ impl GroupLagReport {
     }
 }
 
-pub fn partition(progress: &GroupPartitionProgress, wall: Timestamp) -> pb::GroupPartition {
+/// Takes the offsets from `progress`, and the counts from `gapless`, its copy with [closed gaps](lag::gaps).
+pub fn partition(
+    progress: &GroupPartitionProgress,
+    gapless: &GroupPartitionProgress,
+    wall: Timestamp,
+) -> pb::GroupPartition {
     pb::GroupPartition {
         topic: progress.topic_partition.topic.to_string(),
         partition: progress.topic_partition.partition,
         position: progress.committed_offset,
         end: progress.extent.map(|extent| extent.end.0),
-        lag: progress.lag(),
+        lag: gapless.lag(),
         member: progress.member.clone().unwrap_or_default(),
-        unread: progress.unread(),
+        unread: gapless.unread(),
         oldest_unread_ms: progress.age(wall).map(millis),
         deliveries: None,
     }

@@ -137,12 +137,16 @@ impl GroupsService {
         let mut all = [self.partitions(&group, &described, auth).await?];
         lag::measure(&**ends, &mut all, &mut OffsetTimestampCache::default()).await;
         let [all] = all;
+        let gapless = lag::gaps::close(&**ends, &all);
         let (_, wall) = histories.now();
         let GroupLagReport { lag, unread, oldest_unread_ms, findings } =
-            GroupLagReport::of(&group, &described, &all, &**histories);
+            GroupLagReport::of(&group, &described, &gapless, &**histories);
         let select = |is_untouched: bool| {
-            let selected = all.iter().filter(|entry| entry.is_untouched() == is_untouched);
-            selected.map(|entry| lag_report::partition(entry, wall)).collect::<Vec<_>>()
+            let selected =
+                all.iter().zip(&gapless).filter(|(entry, _)| entry.is_untouched() == is_untouched);
+            selected
+                .map(|(entry, gapless)| lag_report::partition(entry, gapless, wall))
+                .collect::<Vec<_>>()
         };
         let partitions = select(false);
         let other_partitions = select(true);
@@ -219,8 +223,8 @@ impl GroupsService {
         let all = groups.into_iter().zip(described).zip(partitions);
         let summaries = all.map(|(((listed, kind), described), partitions)| {
             let ListedGroup { group, protocol_type, state, members, .. } = listed;
-            let judge =
-                |known| GroupLagReport::of(&group, &known, &partitions, &*self.deps.histories);
+            let gapless = lag::gaps::close(&*self.deps.end_offsets, &partitions);
+            let judge = |known| GroupLagReport::of(&group, &known, &gapless, &*self.deps.histories);
             let GroupLagReport { lag, unread, oldest_unread_ms, findings } =
                 described.map(judge).unwrap_or_default();
             pb::GroupSummary {

@@ -68,7 +68,13 @@ impl GroupsService {
         let (_, wall) = self.deps.histories.now();
         let all = groups.into_iter().zip(measured).map(|((name, group), measured)| {
             let coordinator = self.deps.groups.coordinator(&name).map_or(0, |NodeId(node)| node);
-            pb::GroupDescription { group: name, coordinator, ..description(group, &measured, wall) }
+            let gapless =
+                lag::gaps::close_for_share_group(&*self.deps.end_offsets, &group, &measured);
+            pb::GroupDescription {
+                group: name,
+                coordinator,
+                ..description(group, &measured, &gapless, wall)
+            }
         });
         all.collect()
     }
@@ -90,17 +96,19 @@ impl GroupsService {
 fn description(
     share: ShareGroup,
     measured: &[GroupPartitionProgress],
+    gapless: &[GroupPartitionProgress],
     wall: Timestamp,
 ) -> pb::GroupDescription {
-    let findings = share::diagnose_share_group(&share, measured)
+    let findings = share::diagnose_share_group(&share, gapless)
         .into_iter()
         .map(lag_report::diagnosis_to_pb)
         .collect();
     let ShareGroup { group, partitions, terms, .. } = share;
-    let partitions = partitions
-        .iter()
-        .zip(measured)
-        .map(|(share_partition, it)| partition(share_partition, it, &terms, wall));
+    let partitions = partitions.iter().zip(measured).zip(gapless).map(
+        |((share_partition, measured), gapless)| {
+            partition(share_partition, measured, gapless, &terms, wall)
+        },
+    );
     let partitions: Vec<_> = partitions.collect();
     let lag = partitions
         .iter()
@@ -129,10 +137,11 @@ fn description(
 fn partition(
     share_partition: &SharePartition,
     measured: &GroupPartitionProgress,
+    gapless: &GroupPartitionProgress,
     config: &ShareGroupConfig,
     wall: Timestamp,
 ) -> pb::GroupPartition {
-    let lag = share::unsettled(share_partition, measured, config);
+    let lag = share::unsettled(share_partition, gapless, config);
     let in_flight = share_partition.in_flight();
     let range = |offsets: &Range<u64>| pb::ShareRecords {
         first: offsets.start,
@@ -158,7 +167,7 @@ fn partition(
         unsettled: unsettled.collect(),
         last_dropped: share_partition.last_dropped.iter().map(range).collect(),
     };
-    let plain = lag_report::partition(measured, wall);
+    let plain = lag_report::partition(measured, gapless, wall);
     let oldest_unread_ms = if lag > Some(0) { plain.oldest_unread_ms } else { None };
     pb::GroupPartition {
         end: measured.extent.map(|extent| extent.end_for(config.reads_committed).0),

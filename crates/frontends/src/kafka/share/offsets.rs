@@ -10,6 +10,7 @@ use duramen_api::groups::TopicPartition;
 use duramen_api::groups::share::{
     ShareGroup, ShareGroupRequest, ShareGroupResponse, SharePartition,
 };
+use duramen_api::lag::gaps;
 use duramen_model::TopicName;
 use kafka_protocol::messages::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, DeleteShareGroupOffsetsRequest,
@@ -123,7 +124,9 @@ impl KafkaSession {
         };
         extents.resize(visible.len(), None);
         let starts = visible.into_iter().zip(extents).filter_map(|(entry, extent)| {
-            let lag = extent.and_then(|extent| entry.lag_in(extent, &terms));
+            let lag = extent.zip(self.app.end_offsets.as_deref()).and_then(|(extent, ends)| {
+                entry.lag_in(gaps::close_undelivered(ends, &entry, extent), &terms)
+            });
             let at = (entry.at.topic.to_string().into(), entry.at.partition as i32);
             Some((at, (entry.start()?, lag)))
         });

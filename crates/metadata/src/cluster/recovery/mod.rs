@@ -49,6 +49,8 @@ pub struct Recoveries {
     pub transactions: BTreeMap<u32, BTreeSet<BrokenTransaction>>,
     /// The errors of the steps that nodes are retrying.
     pub failures: BTreeMap<NodeId, String>,
+    /// The offsets that recoveries had skipped when this cluster was built from another, by [`GroupId::raw`].
+    pub inherited_gaps: BTreeMap<u64, Vec<Range<Offset>>>,
 }
 
 /// The latest recovery of one partition, and the results of all its recoveries.
@@ -171,6 +173,14 @@ impl Recoveries {
     /// Returns the offset at which a partition continued after its latest recovery, or 0 if it has had none.
     pub fn reopened_at(&self, group: GroupId) -> Offset {
         self.results(group).last().map_or(Offset(0), |result| result.gap.end)
+    }
+
+    /// Returns the offsets that a partition's recoveries have skipped, oldest first. They can overlap.
+    pub fn gaps(&self, group: GroupId) -> Vec<Range<Offset>> {
+        let mut gaps = self.inherited_gaps.get(&group.raw()).cloned().unwrap_or_default();
+        gaps.extend(self.results(group).iter().map(|result| result.gap.clone()));
+        gaps.sort_by_key(|gap| gap.end);
+        gaps
     }
 
     /// Returns the results of a partition's recoveries, oldest first.

@@ -108,6 +108,7 @@ fn a_partition_reopens_once_from_its_newest_log() {
     assert_eq!((retained.len(), fixture.recoveries.released.len()), (2, 0));
     fixture.apply(&RecoveryStep::Release).unwrap();
     assert!(fixture.recoveries.retained.is_empty());
+    assert_eq!(fixture.recoveries.gaps(fixture.group).pop(), Some(Offset(7)..Offset(100)));
     assert_eq!(fixture.recoveries.released, retained);
 }
 
