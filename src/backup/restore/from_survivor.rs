@@ -64,7 +64,7 @@ pub struct FoundPartition {
     pub start: u64,
     /// The offset after the last record on the surviving node or in the object store, whichever is higher.
     pub end: u64,
-    /// The offset that the first new record will get. It is above `end` if no current replica has survived.
+    /// The offset that the first new record will get. It is above `end` if the lost offsets are skipped.
     pub next_offset: u64,
     /// The end offset of the records in the object store. `None` if the topic is not tiered or no store was given.
     pub tiered_end: Option<u64>,
@@ -74,6 +74,13 @@ pub struct FoundPartition {
     pub bytes: u64,
     #[serde(skip)]
     group: GroupId,
+}
+
+impl FoundPartition {
+    /// Returns whether new records may take the offsets of records that only other replicas had.
+    pub fn may_reuse_offsets(&self) -> bool {
+        !self.other_nodes.is_empty() && self.next_offset == self.end
+    }
 }
 
 /// The data directories of one or more stopped nodes. No node can start on them while this value exists.
@@ -126,6 +133,9 @@ impl<'s> Survivor<'s> {
             runtime.block_on(tiering::check_marker(store, &survivor.catalogue, "--store"))?;
         }
         survivor.findings = survivor.examine(node)?;
+        let recoveries = survivor.users.recoveries().clone();
+        // These have no surviving replica, or only one from before a recovery in place.
+        survivor.skip_offsets(|it| !it.is_here || it.end < recoveries.reopened_at(it.group).0)?;
         Ok(survivor)
     }
 
@@ -229,26 +239,27 @@ impl<'s> Survivor<'s> {
             found.lock().insert(number, examined);
             Ok(())
         })?;
-        let mut partitions: Vec<_> = found.into_inner().into_values().collect();
-        let mut lowered_positions = self.offsets_beyond_end(&partitions)?;
-        if partitions.iter().any(|found| self.has_lost_replicas(found)) {
-            self.skip_lost_offsets(&mut partitions, &lowered_positions);
-            lowered_positions = self.offsets_beyond_end(&partitions)?;
-        }
+        let partitions: Vec<_> = found.into_inner().into_values().collect();
+        let lowered_positions = self.offsets_beyond_end(&partitions)?;
         let cluster_id = self.catalogue.cluster_id.clone();
         let node = self.name_of(catalogue_node);
         Ok(Findings { cluster_id, node, partitions, lowered_positions })
     }
 
-    /// Returns whether a partition has no surviving replica, or only one from before a recovery in place.
-    fn has_lost_replicas(&self, found: &FoundPartition) -> bool {
-        !found.is_here || found.end < self.users.recoveries().reopened_at(found.group).0
-    }
-
-    /// Makes the partitions that have lost all replicas continue above every offset that is known of them.
-    fn skip_lost_offsets(&self, partitions: &mut [FoundPartition], beyond_end: &[LoweredPosition]) {
-        for found in partitions.iter_mut().filter(|found| self.has_lost_replicas(found)) {
-            let committed = beyond_end
+    /// Makes the selected partitions continue far above every offset that is known of them.
+    ///
+    /// # Errors
+    /// [`RestoreError`]: the committed offsets cannot be read.
+    pub fn skip_offsets(
+        &mut self,
+        is_selected: impl Fn(&FoundPartition) -> bool,
+    ) -> Result<(), RestoreError> {
+        let Findings { partitions, lowered_positions, .. } = &mut self.findings;
+        if !partitions.iter().any(&is_selected) {
+            return Ok(());
+        }
+        for found in partitions.iter_mut().filter(|found| is_selected(found)) {
+            let committed = lowered_positions
                 .iter()
                 .filter(|it| it.partition == found.partition && it.topic == found.topic)
                 .map(|it| Offset(it.from.cast_unsigned()))
@@ -256,6 +267,8 @@ impl<'s> Survivor<'s> {
             let end = Offset(found.end).max(self.users.recoveries().reopened_at(found.group));
             found.next_offset = first_new_offset(end, committed.unwrap_or_default()).0;
         }
+        self.findings.lowered_positions = self.offsets_beyond_end(&self.findings.partitions)?;
+        Ok(())
     }
 
     /// Returns the committed offsets that lie beyond the offset of their partition's first new record.

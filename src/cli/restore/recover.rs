@@ -27,6 +27,9 @@ pub struct RecoverArgs {
     /// Leave out the damaged replicas of this partition, or with TOPIC/NUMBER@NODE only that node's; repeatable.
     #[arg(long, value_name = "TOPIC/NUMBER")]
     without: Vec<String>,
+    /// Continue each replicated partition a billion offsets later, so that no new record takes a lost record's offset.
+    #[arg(long)]
+    skip_lost_offsets: bool,
     /// Do not ask for confirmation.
     #[arg(long, short)]
     yes: bool,
@@ -46,8 +49,11 @@ pub fn run_recover(args: RecoverArgs) -> Result<(), Failure> {
     let store = args.store.as_deref().map(|url| args.flags.open(url)).transpose()?;
     run_blocking(Box::new(move |runtime| {
         let tier = store.as_ref().map(|store| (store, runtime));
-        let survivor =
+        let mut survivor =
             Survivor::open_all(&args.survivors, &args.without, tier).map_err(restore_failure)?;
+        if args.skip_lost_offsets {
+            survivor.skip_offsets(FoundPartition::may_reuse_offsets).map_err(restore_failure)?;
+        }
         let found = &survivor.findings;
         let can_prompt = std::io::stdin().is_terminal();
         if !args.json {
@@ -56,6 +62,12 @@ pub fn run_recover(args: RecoverArgs) -> Result<(), Failure> {
             eprint!("{}", duramen_model::escape::lines(&findings_text(found)));
         } else if !args.yes {
             print_json(&json!({"found": found, "restored": null}))?;
+        }
+        if found.partitions.iter().any(FoundPartition::may_reuse_offsets) {
+            eprintln!(
+                "warning: new records will take the offsets of any that the survivors lack, so a consumer \
+                 that stores its own offsets may miss them; --skip-lost-offsets prevents that"
+            );
         }
         if !args.yes && !can_prompt {
             let error = "nothing was done: standard input is not a terminal, so confirmation is \

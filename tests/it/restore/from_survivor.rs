@@ -77,6 +77,7 @@ fn each_partition_and_the_catalogue_come_from_the_best_survivor() {
     ask(old.node(1), "topic create orders");
     ask(old.node(1), "topic create spread --partitions 3 --replication-factor 1");
     ask(old.node(1), "produce orders a");
+    ask(old.node(1), "consume orders --group billing");
     for partition in 0..3 {
         ask(old.node(1), &format!("produce spread --partition {partition} v{partition}"));
     }
@@ -96,6 +97,15 @@ fn each_partition_and_the_catalogue_come_from_the_best_survivor() {
     assert_eq!(ask(new.node(1), "consume orders --format %o%v"), "0a1b");
     assert_eq!(records(new.node(1), "spread").lines().count(), 3);
     assert!(ask(new.node(1), "acl list").contains("alice"));
+
+    let skipping = cluster_from(|new| {
+        assert!(recover(&stale, new, "").1.contains("--skip-lost-offsets"));
+        let (code, text) = recover(&stale, new, "--yes --skip-lost-offsets");
+        assert!(code == 0 && !text.contains("--skip-lost-offsets"), "{text}");
+    });
+    ask(skipping.node(1), "produce orders c");
+    let unread = ask(skipping.node(1), "consume orders --group billing --format %o%v");
+    assert_eq!(unread, format!("{}c", 1 + OFFSET_MARGIN));
 
     let paths = [first, stale];
     let orders_without = |without: &[String]| {
