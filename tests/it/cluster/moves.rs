@@ -15,7 +15,7 @@ fn until_move(cluster: &Cluster, what: &str, holds: impl Fn(Option<&pb::Partitio
     });
 }
 
-fn limit_copies(cluster: &Cluster, bytes_per_second: u64) {
+pub(super) fn limit_copies(cluster: &Cluster, bytes_per_second: u64) {
     let request =
         pb::SetQuotaRequest { copy_bytes_per_second: Some(bytes_per_second), ..Default::default() };
     cluster.until("the limit is stored", |_| {

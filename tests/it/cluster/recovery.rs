@@ -1,23 +1,27 @@
 // `duramen cluster recover`: partitions that have lost their majority continue in the same cluster.
 
+use super::moves::limit_copies;
 use crate::harness::binary::run;
 use duramen::api::partition::PartitionApi;
 use duramen::cluster::recovery::OFFSET_MARGIN;
 use duramen::cluster::{Command, TopicSettings};
 use duramen::model::{NodeId, Offset, Record, Timestamp, TopicName};
-use duramen::testing::{Cluster, block_on};
+use duramen::testing::{Cluster, block_on, until_ok};
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen_sim::simulate;
 use serde_json::Value;
+use std::os::unix::fs::FileExt;
 
 const TOPIC: &str = "orders";
+/// A segment holds six such values.
+const VALUE_BYTES: usize = 10_000;
 
 /// Creates a topic whose only partition is on the given nodes.
 fn create_on(cluster: &Cluster, nodes: &[u32]) {
     let command = Command::CreateTopicOn {
         name: TopicName::new(TOPIC).unwrap(),
         nodes: vec![nodes.iter().copied().map(NodeId).collect()],
-        settings: TopicSettings::default(),
+        settings: TopicSettings([("segment_bytes_max".into(), "64KiB".into())].into()),
     };
     block_on(cluster.node(1).cluster().control.change(command)).unwrap();
     cluster.until_settled();
@@ -26,7 +30,7 @@ fn create_on(cluster: &Cluster, nodes: &[u32]) {
 fn append(cluster: &Cluster) -> Offset {
     cluster.until_some("a leader takes a record", |cluster| {
         let leader = cluster.leader_now(cluster.group(TOPIC, 0))?;
-        let record = Record::of_value(b"order".to_vec(), Timestamp(0));
+        let record = Record::of_value(vec![b'x'; VALUE_BYTES], Timestamp(0));
         let partition = cluster.node(leader).partitions().get(TOPIC, 0)?;
         block_on(partition.propose_records(vec![record]).ok()?).ok().map(|ack| ack.base_offset)
     })
@@ -55,7 +59,7 @@ fn a_partition_continues_from_its_survivor_and_the_lost_node_stops_for_good() {
         assert!(append(&cluster).0 > OFFSET_MARGIN);
         let copy = cluster.node(1).partition(TOPIC, 0);
         let records = cluster.until_some("the new replica is readable", |_| {
-            block_on(copy.read_records(last, 1, 1 << 10)).ok().filter(|records| !records.is_empty())
+            block_on(copy.read_records(last, 1, 1 << 20)).ok().filter(|records| !records.is_empty())
         });
         assert_eq!(records[0].0, last);
 
@@ -104,4 +108,78 @@ fn the_command_empties_a_partition_only_with_its_flag_and_a_confirmation() {
     assert_eq!(done["partitions"][0]["stage"], "reopened");
     assert!(append(&cluster).0 >= OFFSET_MARGIN);
     assert_eq!(report(&[]), done, "a repetition changes nothing");
+}
+
+#[test]
+fn the_command_uses_a_damaged_survivor_only_with_its_flag() {
+    let mut cluster = Cluster::start(3);
+    create_on(&cluster, &[2, 3]);
+    while append(&cluster) < Offset(13) {}
+    let directory = cluster.node(2).partitions().directory(TOPIC, 0).unwrap();
+    cluster.stop_node(3);
+    let segment = directory.join("00000000000000000000.store");
+    let segment = std::fs::File::options().write(true).open(segment).unwrap();
+    let in_third_record = 5 * VALUE_BYTES as u64 / 2;
+    segment.write_all_at(b"damage", in_third_record).unwrap();
+
+    let addr = cluster.node(1).rpc_addr().to_string();
+    let recover = |flags: &[&str], code| {
+        let command = ["cluster", "recover", "--lost", "n3", "--yes", "--addr", &addr];
+        until_ok("the command exits with the expected code", || {
+            let output = run(&[&command[..], flags].concat(), b"");
+            let message = String::from_utf8_lossy(&output.stderr).into_owned();
+            if output.status.code() == Some(code) { Ok(message) } else { Err(message) }
+        })
+    };
+    assert!(recover(&[], 64).contains("repeat the command with --if-damaged"));
+    assert!(
+        recover(&["--if-damaged", "skip"], 64).contains("repeat the command with --allow-empty")
+    );
+    recover(&["--if-damaged", "salvage"], 0);
+
+    let read = run(&["consume", TOPIC, "-n", "4", "--format", "%o,", "--addr", &addr], b"");
+    assert_eq!(String::from_utf8_lossy(&read.stdout), "0,1,3,4,");
+}
+
+#[test]
+fn the_other_survivor_takes_over_after_a_second_loss_during_the_recovery() {
+    simulate(|| {
+        let mut cluster = Cluster::start(5);
+        create_on(&cluster, &[1, 3, 4, 5]);
+        let last = append(&cluster);
+        cluster.until("both survivors have the record", |cluster| {
+            [1, 3]
+                .iter()
+                .all(|node| cluster.node(*node).partition(TOPIC, 0).high_watermark() > last)
+        });
+        // The recovery cannot finish while the rebuilt replica is not copied.
+        limit_copies(&cluster, 1);
+        let client = cluster.client(2);
+        let recover = |lost: &[usize]| {
+            let lost = lost.iter().map(|node| format!("n{node}")).collect();
+            let request = pb::RecoverRequest { lost, ..Default::default() };
+            let report = block_on(client.recover(request)).ok()?;
+            let partition = report.partitions.into_iter().find(|it| it.topic == TOPIC)?;
+            Some((report.finished, partition.first_new_offset?, partition.survivor))
+        };
+        cluster.crash(4);
+        cluster.crash(5);
+        cluster.until("the controller can lose another node", |cluster| {
+            recover(&[4, 5]).is_some()
+                && cluster.node(2).cluster().control.catalogue().controller.voters.len() == 3
+        });
+        let (is_finished, first_gap_end, chosen) = recover(&[4, 5]).unwrap();
+        assert!(!is_finished);
+
+        let (chosen, other) = if chosen == "n1" { (1, 3) } else { (3, 1) };
+        cluster.crash(chosen);
+        limit_copies(&cluster, 0);
+        let (.., survivor) = cluster.until_some("the recovery has finished", |_| {
+            recover(&[chosen, 4, 5]).filter(|(is_finished, ..)| *is_finished)
+        });
+        assert_eq!(survivor, format!("n{other}"));
+        assert!(append(&cluster).0 >= first_gap_end + OFFSET_MARGIN);
+        let leader = cluster.node(cluster.leader_of(TOPIC, 0)).partition(TOPIC, 0);
+        assert_eq!(block_on(leader.read_records(last, 1, 1 << 20)).unwrap()[0].0, last);
+    });
 }
