@@ -5,6 +5,7 @@ use super::hosts::{CreateServiceTopicError, PerPartitionServiceActors, ServiceAc
 use super::leader_wait::LeaderChangeWaiter;
 use crate::replicas::topics::NodeTopicService;
 use crate::tree::task;
+use duramen_api::confirmed_catalogue::ConfirmedCatalogue;
 use duramen_api::directory::{
     DIRECTORY_TOPIC, DirectoryApi, DirectoryResult, RegisteredServiceAddress,
     ServiceDirectoryError, ServiceDiscoveryRequest,
@@ -89,7 +90,9 @@ impl ServiceDirectoryHandle {
             } else {
                 // If the topic does not exist, nothing was ever registered. This node's catalogue may be stale, though,
                 // so bring it up to date and look for the topic again.
-                self.topics.control().confirm().await.map_err(|_| ServiceDirectoryError::Busy)?;
+                ConfirmedCatalogue::read_within(self.topics.control(), REQUEST_TIMEOUT)
+                    .await
+                    .map_err(|_| ServiceDirectoryError::Busy)?;
                 if self.topic().is_none() {
                     return Ok(Vec::new());
                 }

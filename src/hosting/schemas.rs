@@ -3,6 +3,7 @@
 use super::hosts::{CreateServiceTopicError, PerPartitionServiceActors, ServiceActorPlacement};
 use crate::replicas::topics::NodeTopicService;
 use crate::tree::task;
+use duramen_api::confirmed_catalogue::ConfirmedCatalogue;
 use duramen_api::control::ControlError;
 use duramen_api::schemas::{
     RegistryEdit, RegistryState, RegistryUnavailableError, SERVICE, SchemasApi, SchemasFuture,
@@ -73,9 +74,7 @@ impl SchemaRegistryHandle {
     async fn snapshot(self) -> Result<Arc<RegistryState>, RegistryUnavailableError> {
         if self.topic().is_none() {
             // Bring the catalogue up to date, because the registry's topic may exist without this node knowing yet.
-            self.topics
-                .control()
-                .confirm()
+            ConfirmedCatalogue::read(self.topics.control())
                 .await
                 .map_err(|_| RegistryUnavailableError::NoLeader)?;
         }

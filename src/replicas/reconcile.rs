@@ -2,7 +2,8 @@
 
 use super::{Partitions, ReconcileError};
 use crate::tree::task;
-use duramen_api::control::{ControlApi, until_catalogue};
+use duramen_api::confirmed_catalogue::ConfirmedCatalogue;
+use duramen_api::control::{ControlApi, until_complete};
 use duramen_metadata::cluster::Catalogue;
 use duramen_model::with_causes;
 use duramen_ops::data_dir::FORMAT_VERSION;
@@ -13,8 +14,6 @@ use std::time::Duration;
 
 /// The delay before retrying a failed attempt to bring this node's replicas in line with the catalogue.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// How long to wait for the controller to confirm that the node's catalogue is current, before asking again.
-const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Spawns the task that reconciles the node's replicas with the catalogue, as a child of `root`.
 pub(crate) fn spawn(
@@ -94,8 +93,8 @@ async fn follow(partitions: Partitions, control: Arc<dyn ControlApi>, logger: Lo
 
 /// Resolves once the node's catalogue has all changes that were made before the call.
 async fn until_confirmed(control: &dyn ControlApi) {
-    until_catalogue(control, |_| control.has_loaded()).await;
-    while tokio::time::timeout(CONFIRM_TIMEOUT, control.confirm()).await != Ok(Ok(())) {
+    until_complete(control).await;
+    while ConfirmedCatalogue::read(control).await.is_err() {
         tokio::time::sleep(RETRY_DELAY).await;
     }
 }

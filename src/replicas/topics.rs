@@ -235,6 +235,7 @@ impl TopicsApi for NodeTopicService {
         lacks() && self.is_current() && TopicName::new(topic).is_ok()
     }
 
+    #[allow(clippy::disallowed_methods, reason = "front ends confirm through `api::confirm`")]
     fn confirm_catalogue(&self) -> Answering<()> {
         self.control().confirm()
     }

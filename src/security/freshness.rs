@@ -1,6 +1,7 @@
 //! Tracks how long ago this node's catalogue was last confirmed to be current. Only the controller's leader can confirm
 //! that, and only while a majority follows it. An open connection is not sufficient proof.
 
+use duramen_api::confirmed_catalogue::ConfirmedCatalogue;
 use duramen_api::control::ControlApi;
 use duramen_metadata::cluster::Catalogue;
 use duramen_metadata::coverage_point;
@@ -49,9 +50,8 @@ impl<F: Fn(&Catalogue) -> bool> CatalogueFreshnessMonitor<F> {
                 self.last_confirmation.send_replace(Some(requested_at));
             }
             let confirm_timeout = self.publish(&staleness);
-            let response = tokio::time::timeout(confirm_timeout, self.control.confirm()).await;
             let mut pause = RETRY_DELAY;
-            if matches!(response, Ok(Ok(()))) {
+            if ConfirmedCatalogue::read_within(&*self.control, confirm_timeout).await.is_ok() {
                 self.last_confirmation.send_replace(Some(requested_at));
                 // Count from the request, so that a slow confirmation leaves time for the next.
                 let took = self.clock.monotonic().saturating_sub(requested_at);

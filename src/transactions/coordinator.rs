@@ -6,6 +6,7 @@ use crate::hosting::leader_wait::LeaderChangeWaiter;
 use crate::log::batch::Marker;
 use crate::replicas::topics::NodeTopicService;
 use crate::transactions::metrics::TransactionMetrics;
+use duramen_api::confirmed_catalogue::ConfirmedCatalogue;
 use duramen_api::groups::GroupsApi;
 use duramen_api::leadership::ELECTION_WAIT_MAX;
 use duramen_api::topics::TopicsApi;
@@ -125,8 +126,8 @@ impl LocalTransactionCoordinators {
     /// transactional id exists either.
     async fn confirmed_topic(&self) -> Result<Option<TopicId>, TransactionError> {
         if self.topic().is_none() && self.0.topics.read_only.is_none() {
-            let confirmed = timeout(ELECTION_TIMEOUT, self.0.topics.control().confirm()).await;
-            confirmed.ok().and_then(Result::ok).ok_or(TransactionError::Loading)?;
+            let confirmed = ConfirmedCatalogue::read(self.0.topics.control()).await;
+            confirmed.map_err(|_| TransactionError::Loading)?;
         }
         Ok(self.topic().map(|(_, topic)| topic))
     }

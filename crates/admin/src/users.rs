@@ -1,6 +1,7 @@
 //! Lists and changes users and their quotas, for all protocols. Callers must already have checked the client's
 //! permission.
 
+use duramen_api::confirmed_catalogue::{ConfirmError, ConfirmedCatalogue};
 use duramen_api::control::{Answering, ControlApi, ControlError};
 use duramen_frontends::cluster::await_and_audit;
 use duramen_frontends::net::authenticator::CallerAuthorizer;
@@ -89,12 +90,13 @@ pub(crate) async fn read_confirmed_users(
     control: &dyn ControlApi,
     time: Duration,
 ) -> Result<Arc<Users>, ControlError> {
-    timeout(time, control.confirm()).await.unwrap_or_else(|_| {
-        let message =
-            "the controller has not confirmed that this node's users and quotas are current: \
-             retry the request"
-                .into();
-        Err(ControlError::Unavailable { message, retry_after: RETRY_AFTER })
-    })?;
-    Ok(control.users())
+    match ConfirmedCatalogue::read_within(control, time).await {
+        Ok(confirmed) => Ok(Arc::clone(confirmed.users())),
+        Err(ConfirmError::Failed(error)) => Err(error),
+        Err(ConfirmError::TimedOut) => {
+            let message = "the controller has not confirmed that this node's users and quotas are \
+                           current: retry the request";
+            Err(ControlError::Unavailable { message: message.into(), retry_after: RETRY_AFTER })
+        }
+    }
 }

@@ -2,6 +2,7 @@
 //! A replaced leader cannot commit writes, but it could still serve stale reads. A majority must therefore confirm the
 //! leader before it responds from memory, for example with an end offset, a committed offset or "not found".
 
+use super::confirmed_catalogue::CONFIRM_TIMEOUT;
 use super::control::Answering;
 use super::partition::{PartitionApi, ReadError};
 use super::topics::{TopicError, Topics};
@@ -14,9 +15,6 @@ pub use crate::deprecated::confirm::*;
 
 /// How often a leader checks whether it has stepped down, while it waits for a majority to confirm its leadership.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-
-/// The maximum time that a request waits for this node to catch up with the catalogue.
-const CATALOGUE_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The reason why leadership could not be confirmed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -79,7 +77,7 @@ pub async fn catch_up_if_unknown(
     Ok(())
 }
 
-/// Returns whether the controller confirms within `CATALOGUE_WAIT_MAX` that this node's catalogue is up to date.
+/// Returns whether the controller confirms in time that this node's catalogue is up to date.
 pub async fn is_confirmed(confirming: Answering<()>) -> bool {
-    matches!(tokio::time::timeout(CATALOGUE_WAIT_MAX, confirming).await, Ok(Ok(())))
+    matches!(tokio::time::timeout(CONFIRM_TIMEOUT, confirming).await, Ok(Ok(())))
 }

@@ -18,6 +18,8 @@ pub mod compaction;
 #[doc(hidden)]
 pub mod conditions;
 pub mod confirm;
+#[doc(hidden)]
+pub mod confirmed_catalogue;
 pub mod control;
 #[doc(hidden)]
 pub mod current_topic;

@@ -4,6 +4,7 @@
 use super::change::Control;
 use crate::actors::task::blocking_if_large;
 use crate::raft::Membership;
+use duramen_api::confirmed_catalogue::CONFIRM_TIMEOUT;
 use duramen_api::control::{ControlApi, ControlError};
 use duramen_metadata::cluster::planner::{ControllerTargets, PlannerInputs};
 use duramen_metadata::cluster::{
@@ -51,8 +52,6 @@ const STEPS_MAX: usize = 64;
 const REPORTS_MAX: usize = 512;
 /// The timeout for one proposal of placement steps.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
-/// The timeout for a new leader's attempt to confirm that its catalogue is current.
-const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout for collecting the partitions' usage statistics. Balancing works without them, but makes worse choices.
 const USAGE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The age at which the partitions' usage statistics count as stale and are collected again.
@@ -141,11 +140,7 @@ impl ClusterMaintenanceTask {
             self.balancer = Balancer::default();
             return;
         }
-        if !self.confirm_catalogue().await {
-            return;
-        }
-        // The catalogue may have changed during the waits above.
-        let catalogue = self.control.catalogue_with_restoring();
+        let Some(catalogue) = self.confirm_catalogue().await else { return };
         let inputs = self.planner_inputs(&catalogue, now, options);
         self.set_members(ControllerTargets::now(&catalogue, &inputs.snapshot));
         self.upgrade.observe(catalogue.protocol_to_raise(), now);
@@ -296,19 +291,19 @@ impl ClusterMaintenanceTask {
         self.control.parts().leadership.of(GroupId::CONTROLLER).map(|known| known.term)
     }
 
-    /// Catches up with the catalogue once per term, and returns whether that has succeeded. Until then, a new leader
+    /// Catches up with the catalogue once per term, and returns it if that has succeeded. Until then, a new leader
     /// must decide nothing: it could undo an earlier leader's membership change, or remove a node that is still needed.
-    async fn confirm_catalogue(&mut self) -> bool {
-        let Some(term) = self.controller_term() else { return false };
+    async fn confirm_catalogue(&mut self) -> Option<Arc<Catalogue>> {
+        let term = self.controller_term()?;
         if self.confirmed_term != Some(term) {
             let caught_up =
                 tokio::time::timeout(CONFIRM_TIMEOUT, self.control.try_catch_up()).await;
             if caught_up != Ok(Ok(())) || self.controller_term() != Some(term) {
-                return false;
+                return None;
             }
             self.confirmed_term = Some(term);
         }
-        true
+        Some(self.control.catalogue_with_restoring())
     }
 
     /// Sets the desired members of the controller's Raft group.

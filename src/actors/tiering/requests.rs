@@ -8,17 +8,14 @@ use crate::tiering::{
     conflict_name, list_again, partition_prefix, start_name,
 };
 use bytes::Bytes;
+use duramen_api::confirmed_catalogue::{CONFIRM_TIMEOUT, ConfirmedCatalogue};
 use duramen_api::partition::PartitionApi;
 use duramen_metadata::coverage_point;
 use duramen_model::{Clock, Offset, with_causes};
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 use tokio::time::timeout;
-
-/// The timeout for a confirmation by the controller or by a majority.
-const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl TieringActorDeps {
     pub(super) async fn execute(
@@ -137,12 +134,10 @@ impl StoreRequestExecutor<'_> {
     }
 
     async fn has_current_settings(&self) -> bool {
-        let control = &self.node.control;
         let config = self.tier.config.load_full();
-        if timeout(CONFIRM_TIMEOUT, control.confirm()).await != Ok(Ok(())) {
+        let Ok(catalogue) = ConfirmedCatalogue::read(&*self.node.control).await else {
             return false;
-        }
-        let catalogue = control.catalogue();
+        };
         let topic = catalogue.topics.get(&config.topic);
         topic.is_some_and(|topic| topic.settings.for_replica(catalogue.protocol) == config.settings)
     }

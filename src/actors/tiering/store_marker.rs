@@ -8,6 +8,7 @@ use crate::tiering::{
     ObjectStoreIdentityMarker, PartitionObjectListing, ReplicaTieringState, list_objects,
 };
 use bytes::Bytes;
+use duramen_api::confirmed_catalogue::ConfirmedCatalogue;
 use duramen_api::control::until_catalogue;
 use duramen_api::partition::PartitionState;
 use duramen_guards::RetryPolicy;
@@ -15,7 +16,7 @@ use duramen_metadata::cluster::Command;
 use duramen_model::{Feature, with_causes};
 use slog::{info, warn};
 use std::time::Duration;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 /// The polling interval while waiting for a replica to recover.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -118,7 +119,7 @@ impl TieringActorDeps {
         let recorded_id = || self.control.catalogue().store_marker().map(str::to_owned);
         let unconfirmed = || "the controller has not confirmed the store's marker".to_owned();
         if recorded_id().is_none()
-            && timeout(REQUEST_TIMEOUT, self.control.confirm()).await != Ok(Ok(()))
+            && ConfirmedCatalogue::read_within(&*self.control, REQUEST_TIMEOUT).await.is_err()
         {
             return Err(unconfirmed());
         }

@@ -22,6 +22,7 @@ use cut_history::BackupCutHistory;
 use disk_call::DiskCallSlot;
 use duramen_admin::backup::{BackupApi, BackupRetentionGuard};
 use duramen_api::confirm::confirm_leadership;
+use duramen_api::confirmed_catalogue::ConfirmedCatalogue;
 use duramen_api::partition::PartitionApi;
 use duramen_api::schemas;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -37,10 +38,10 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 /// The maximum time that a backup step waits for confirmation by a majority of a Raft group.
-const CONFIRM_TIMEOUT: Duration = Duration::from_secs(10);
+const MAJORITY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum time that a backup step waits for this node to save a file or measure its free space. A backup is valid
 /// without either, so one node's stalled disk must not fail it.
 const DISK_TIMEOUT: Duration = Duration::from_secs(3);
@@ -148,13 +149,11 @@ impl BackupRequestHandler {
     /// Returns a snapshot of the catalogue and the users that includes all changes acknowledged before this call.
     async fn catalogue(&self) -> Result<Bytes, &'static str> {
         let control = self.0.topics.control();
-        let confirmed = timeout(CONFIRM_TIMEOUT, control.confirm()).await;
-        confirmed
-            .ok()
-            .and_then(Result::ok)
-            .ok_or("the controller has no leader with a majority")?;
-        let catalogue = Catalogue::clone(&control.catalogue());
-        let users = Users::clone(&control.users());
+        let confirmed = ConfirmedCatalogue::read_within(control, MAJORITY_TIMEOUT)
+            .await
+            .map_err(|_| "the controller has no leader with a majority")?;
+        let catalogue = Catalogue::clone(&confirmed);
+        let users = Users::clone(confirmed.users());
         Ok(CatalogueRecord::Snapshot { catalogue, users, at: Offset(0) }.encode())
     }
 
@@ -172,7 +171,7 @@ impl BackupRequestHandler {
             }
         }
         let mut cuts = Vec::new();
-        let until = Instant::now() + CONFIRM_TIMEOUT;
+        let until = Instant::now() + MAJORITY_TIMEOUT;
         while let Ok(Some(cut)) = timeout_at(until, pending_cuts.next()).await {
             cuts.extend(cut);
         }

@@ -13,8 +13,8 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// How long a replica waits for the controller to confirm its settings.
-const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a replica waits for confirmed settings. The time covers a second request to the controller.
+const SETTINGS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The cluster operations that retention and cold files depend on.
 pub(crate) trait ColdFilePeerClient: Send + Sync {
@@ -84,7 +84,7 @@ impl NodeWideRecordLifecycleState {
                 None => std::future::pending().await,
             }
         };
-        tokio::time::timeout(CONFIRM_TIMEOUT, confirmed).await.is_ok()
+        tokio::time::timeout(SETTINGS_TIMEOUT, confirmed).await.is_ok()
     }
 
     pub(super) fn has_cluster_time(&self) -> bool {

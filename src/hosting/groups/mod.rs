@@ -9,6 +9,7 @@ use super::hosts::{PerPartitionServiceActors, ServiceActorPlacement};
 use crate::hosting::groups::metrics::GroupMetrics;
 use crate::replicas::topics::NodeTopicService;
 use crate::tree::task;
+use duramen_api::confirmed_catalogue::ConfirmedCatalogue;
 use duramen_api::end_offsets::EndOffsetsApi;
 use duramen_api::groups::assigned::{
     ConsumerGroupError, ConsumerGroupRequest, ConsumerResponseFuture, GroupType,
@@ -50,8 +51,8 @@ const LOADING_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The interval at which a request checks whether its group coordinator has started on this node. Polling is needed,
 /// because neither the coordinator nor its partition's replica sends a notification when it starts.
 const START_POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// The timeout for the controller to confirm that the catalogue is current.
-const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
+/// The delay before a failed attempt to discard the state of deleted topics is repeated.
+const CLEAN_UP_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// A handle to this node's group coordinators. Cheap to clone.
 #[derive(Clone)]
@@ -167,7 +168,7 @@ impl LocalGroupCoordinators {
                 changed = catalogues.changed() => if changed.is_err() { return },
                 changed = leaders.changed() => if changed.is_err() { return },
                 () = wanted.notified() => hosts.create_missing(&NAMES, PARTITIONS, "consumer groups", logger).await,
-                () = sleep(CONFIRM_TIMEOUT), if !is_clean => {}
+                () = sleep(CLEAN_UP_RETRY_DELAY), if !is_clean => {}
             }
         }
     }
@@ -190,7 +191,7 @@ impl LocalGroupCoordinators {
         if led.is_empty() {
             return true;
         }
-        if !matches!(timeout(CONFIRM_TIMEOUT, topics.control().confirm()).await, Ok(Ok(()))) {
+        if ConfirmedCatalogue::read(topics.control()).await.is_err() {
             return false;
         }
         let requests = led.iter().map(|&(topic, partition, _)| async move {
@@ -331,14 +332,13 @@ impl LocalGroupCoordinators {
     ) -> GroupFuture<GroupResponse> {
         let this = self.clone();
         let group = group.to_owned();
-        let control = self.0.topics.control();
-        // Before fetching committed offsets, confirm that the catalogue is current, because a topic may just have been
-        // recreated. If the controller is unavailable, proceed anyway, since topics cannot be recreated without it.
-        let confirmed = matches!(request, GroupRequest::Fetch(Some(_))).then(|| control.confirm());
         Box::pin(async move {
             let coordinator = this.started_host_of(&group).await?;
-            if let Some(confirmed) = confirmed {
-                let _ = timeout(CONFIRM_TIMEOUT, confirmed).await;
+            // Confirm the catalogue before fetching committed offsets, because a topic may just have been recreated. If
+            // the controller is unavailable, proceed anyway, since topics cannot be recreated without it.
+            if matches!(request, GroupRequest::Fetch(Some(_))) {
+                let _ =
+                    ConfirmedCatalogue::read_within(this.0.topics.control(), LOADING_TIMEOUT).await;
             }
             let request = GroupCoordinatorRequest::Group { group: group.clone(), request, by };
             match confirmation.send_request(&coordinator, request).await {

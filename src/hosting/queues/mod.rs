@@ -15,7 +15,7 @@ use super::leader_wait::LeaderChangeWaiter;
 use crate::hosting::queues::metrics::QueueMetrics;
 use crate::replicas::topics::NodeTopicService;
 use crate::tree::task;
-use duramen_api::confirm::is_confirmed;
+use duramen_api::confirmed_catalogue::ConfirmedCatalogue;
 use duramen_api::control::{ControlError, until_complete};
 use duramen_api::partition::{LeaderHint, PartitionApi};
 use duramen_api::queue::{
@@ -343,7 +343,7 @@ impl QueueApi for WorkQueueService {
     fn catch_up(&self) -> QueueFuture<()> {
         let queues = self.clone();
         Box::pin(async move {
-            let is_confirmed = is_confirmed(queues.topics.control().confirm()).await;
+            let is_confirmed = ConfirmedCatalogue::read(queues.topics.control()).await.is_ok();
             (is_confirmed && queues.hosts.has_loaded_catalogue())
                 .then_some(())
                 .ok_or(QueueError::NotKnownYet)

@@ -1,8 +1,9 @@
 //! `CreateAcls`, `DescribeAcls` and `DeleteAcls`. These requests manage only the ACLs of the cluster's policy that are
 //! expressed in Kafka's terms. Other ACLs have no exact Kafka equivalent, so they are neither listed nor deleted.
 
-use super::operators::{cluster_error_to_kafka, until_confirmed};
+use super::operators::{cluster_error_to_kafka, confirm_catalogue};
 use duramen_api::blocking::blocking;
+use duramen_api::confirmed_catalogue::ConfirmedCatalogue;
 use duramen_api::control::ControlError;
 use duramen_frontends::kafka::admin::{Code, KafkaError, KafkaSession, OK, code_and_text};
 use duramen_metadata::access::{
@@ -196,10 +197,9 @@ fn select(policy: &Policy, filters: &[Filter]) -> (Policy, Vec<Vec<Binding>>) {
 
 /// Runs [`select`] on the cluster's policy.
 async fn select_in_cluster(
-    session: &KafkaSession,
+    catalogue: ConfirmedCatalogue,
     filters: Vec<Filter>,
 ) -> (Policy, Vec<Vec<Binding>>) {
-    let catalogue = session.app.control.catalogue();
     blocking(move || select(&catalogue.access.policy, &filters)).await
 }
 
@@ -213,8 +213,8 @@ async fn change_policy(session: &KafkaSession, change: AccessChange) -> Result<(
 async fn find_acls(session: &KafkaSession, filter: Filter) -> Result<Vec<Binding>, KafkaError> {
     session.may_describe_cluster()?;
     check_filter(&filter)?;
-    until_confirmed(session).await?;
-    let (_, mut found) = select_in_cluster(session, vec![filter]).await;
+    let catalogue = confirm_catalogue(session).await?;
+    let (_, mut found) = select_in_cluster(catalogue, vec![filter]).await;
     Ok(found.pop().unwrap_or_default())
 }
 
@@ -224,8 +224,8 @@ async fn delete_matching_acls(
 ) -> Result<Vec<Vec<Binding>>, KafkaError> {
     session.may_administer()?;
     for _ in 0..TRIES_MAX {
-        until_confirmed(session).await?;
-        let (rules, found) = select_in_cluster(session, filters.to_vec()).await;
+        let catalogue = confirm_catalogue(session).await?;
+        let (rules, found) = select_in_cluster(catalogue, filters.to_vec()).await;
         if rules.is_empty() {
             return Ok(found);
         }

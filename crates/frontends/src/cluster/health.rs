@@ -1,6 +1,7 @@
 //! Health problems that a node has detected in itself and in other running members.
 
 use crate::cluster::ClusterView;
+use duramen_api::confirmed_catalogue::ConfirmedCatalogue;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::cluster::NodeState;
 use std::collections::HashMap;
@@ -9,7 +10,7 @@ use std::time::Duration;
 
 /// How long a health probe waits for a majority of the controller's Raft group to confirm its leader. This wait does
 /// not delay failover, because a client with several addresses probes its next node in the meantime.
-const CONFIRM_MAX: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Detects unhealthy nodes and replicas. It can be called from any thread, and never waits for an actor or a disk.
 pub trait HealthApi: Send + Sync + fmt::Debug {
@@ -44,7 +45,7 @@ pub(crate) async fn check_fitness(view: &ClusterView, health: &dyn HealthApi) ->
     // Knowing a leader is not enough, because a node does not notice a network partition at once. Have a majority of
     // the controller's Raft group confirm that the leader is still current.
     let has_majority = control.leader().is_some()
-        && matches!(tokio::time::timeout(CONFIRM_MAX, control.confirm()).await, Ok(Ok(())));
+        && ConfirmedCatalogue::read_within(&**control, PROBE_TIMEOUT).await.is_ok();
     let sick = health.problems().iter().any(|problem| problem.node == me.0);
     pb::NodeFitness { has_majority, sick, removed: false }
 }

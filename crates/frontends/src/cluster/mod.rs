@@ -8,7 +8,7 @@ use crate::net::authenticator::CallerAuthorizer;
 use duramen_api::blocking::blocking;
 use duramen_api::cluster_observer::ClusterObserver;
 use duramen_api::cluster_time::WrongClock;
-use duramen_api::confirm::is_confirmed;
+use duramen_api::confirmed_catalogue::ConfirmedCatalogue;
 use duramen_api::control::{ControlApi, ControlError, until_complete};
 use duramen_api::leadership::Leadership;
 use duramen_api::presence::{Connections, PresenceBoard, Seen};
@@ -199,8 +199,11 @@ impl ClusterView {
     /// See [`ClusterView::whole_catalogue`].
     pub async fn catalogue_with(&self, name: &TopicName) -> Result<Arc<Catalogue>, ControlError> {
         let catalogue = self.whole_catalogue().await?;
-        if catalogue.topics.contains_key(name) || is_confirmed(self.control.confirm()).await {
-            return Ok(self.control.catalogue());
+        if catalogue.topics.contains_key(name) {
+            return Ok(catalogue);
+        }
+        if let Ok(confirmed) = ConfirmedCatalogue::read(&*self.control).await {
+            return Ok(Arc::clone(&confirmed));
         }
         let message = CATALOGUE_BEHIND.into();
         Err(ControlError::Unavailable { message, retry_after: CATALOGUE_RETRY_AFTER })

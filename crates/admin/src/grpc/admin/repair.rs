@@ -6,6 +6,7 @@
 //! repair continues even if a process exits.
 
 use super::AdminService;
+use duramen_api::confirmed_catalogue::{ConfirmError, ConfirmedCatalogue};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::grpc::deadline;
 use duramen_frontends::refusal::Refusal;
@@ -44,15 +45,16 @@ impl AdminService {
         let (Some(group), Some(replica)) = (group, replica) else {
             return Err(Refusal::invalid("identify the replica as CheckReplicas reports it"));
         };
-        let confirmed = self.view.control.confirm();
-        let confirmed =
-            tokio::time::timeout(deadline::at_most(self.wait_max, &caller.metadata), confirmed);
-        confirmed.await.map_err(|_| Refusal::action_deadline())??;
-        let catalogue = self.view.control.catalogue();
+        let time = deadline::at_most(self.wait_max, &caller.metadata);
+        let catalogue = match ConfirmedCatalogue::read_within(&*self.view.control, time).await {
+            Ok(catalogue) => catalogue,
+            Err(ConfirmError::Failed(error)) => return Err(error.into()),
+            Err(ConfirmError::TimedOut) => return Err(Refusal::action_deadline()),
+        };
         let name = catalogue.name_of(group);
         let node = catalogue.node_name(replica.node());
         let what = format!("repair {name} on {node}");
-        let refusal = match self.decide(group, replica).await? {
+        let refusal = match self.decide(&catalogue, group, replica).await? {
             ReplicaRepairDecision::Drop => {
                 self.change(&caller, Command::DropReplica { group: group.raw(), replica }).await?;
                 caller.auth.audit_admin_action(what, "begun".into());
@@ -71,11 +73,12 @@ impl AdminService {
 
     async fn decide(
         &self,
+        confirmed: &ConfirmedCatalogue,
         group: GroupId,
         replica: ReplicaId,
     ) -> Result<ReplicaRepairDecision, Refusal> {
         if group == GroupId::CONTROLLER {
-            let node = self.view.control.catalogue().node_argument(replica.node());
+            let node = confirmed.node_argument(replica.node());
             return Ok(ReplicaRepairDecision::Refuse(controller_advice(&node)));
         }
         // An intact replica only has to reach the high watermark seen at the first poll. Under load a follower is

@@ -2,7 +2,7 @@
 
 use super::AdminService;
 use super::arguments::topic_name;
-use duramen_api::confirm::is_confirmed;
+use duramen_api::confirmed_catalogue::ConfirmedCatalogue;
 use duramen_api::groups::share::ShareSettingOverrides;
 use duramen_api::groups::{CommittedOffset, GroupError, GroupsApi, RestoredGroupOffsets};
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -69,17 +69,17 @@ impl pb::restores_server::Restores for RestoresService {
     ) -> GrpcResult<pb::RestoreState> {
         let (_, args) = self.admin.split_mutating_request(request)?;
         self.admin.backups()?;
-        let control = &self.admin.view.control;
-        if !is_confirmed(control.confirm()).await || !control.catalogue().is_founded() {
+        let confirmed = ConfirmedCatalogue::read(&*self.admin.view.control).await;
+        let Some(confirmed) = confirmed.ok().filter(|catalogue| catalogue.is_founded()) else {
             return Err(Refusal::unavailable(CATALOGUE_BEHIND).into());
-        }
-        let catalogue = control.catalogue_with_restoring();
-        let alive = self.admin.view.alive(&catalogue);
+        };
+        let catalogue = confirmed.with_restoring();
+        let alive = self.admin.view.alive(catalogue);
         let found = args.topics.iter().filter_map(|name| catalogue.topics.get_key_value(&**name));
         Ok(Response::new(pb::RestoreState {
             rpc_addrs: catalogue.active_nodes().map(|(_, node)| node.rpc_addr.clone()).collect(),
             topics: found
-                .map(|(name, topic)| describe_restoring_topic(&catalogue, &alive, name, topic))
+                .map(|(name, topic)| describe_restoring_topic(catalogue, &alive, name, topic))
                 .collect(),
         }))
     }

@@ -4,7 +4,7 @@
 //! A leader on this node hands over immediately. Leaders on other nodes hand over by themselves, two election timeouts
 //! after the preferred replica has caught up, and the response waits for that.
 
-use super::until_confirmed;
+use super::confirm_catalogue;
 use duramen_frontends::kafka::admin::{Code, KafkaSession, OK};
 use duramen_metadata::cluster::Catalogue;
 use duramen_model::{GroupId, ReplicaId};
@@ -72,13 +72,15 @@ pub async fn elect_leaders(
             Code::InvalidRequest,
             "the election type must be preferred (0) or unclean (1)".into(),
         )),
-        Ok(()) => until_confirmed(session).await,
-        denied => denied,
+        Ok(()) => confirm_catalogue(session).await,
+        Err(denied) => Err(denied),
     };
-    if let Err((code, message)) = allowed {
-        return rejection_response(request, code, message.into(), session.version);
-    }
-    let catalogue = session.app.control.catalogue();
+    let catalogue = match allowed {
+        Ok(catalogue) => catalogue,
+        Err((code, message)) => {
+            return rejection_response(request, code, message.into(), session.version);
+        }
+    };
     let topics = &session.app.topics;
     let leader = |topic: &str, partition: i32| Some(topics.leader(topic, partition as u32)?.node);
     let nodes = topics.nodes();

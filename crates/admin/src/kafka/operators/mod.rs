@@ -18,6 +18,7 @@ pub use quotas::{alter_quotas, describe_quotas};
 pub use reassignments::{alter_reassignments, list_reassignments};
 pub use throttles::alter_node;
 
+use duramen_api::confirmed_catalogue::{ConfirmError, ConfirmedCatalogue};
 use duramen_api::control::ControlError;
 use duramen_frontends::kafka::admin::{Code, KafkaError, KafkaSession, control_error_code};
 
@@ -30,12 +31,13 @@ pub fn cluster_error_to_kafka(error: &ControlError) -> KafkaError {
     (code, error.to_string())
 }
 
-/// Waits until this node has applied every catalogue change that any node acknowledged before the call.
-pub async fn until_confirmed(session: &KafkaSession) -> Result<(), KafkaError> {
+/// Returns a catalogue with every change that any node acknowledged before the call.
+pub async fn confirm_catalogue(session: &KafkaSession) -> Result<ConfirmedCatalogue, KafkaError> {
     let time = session.app.limits.request_deadline;
-    match tokio::time::timeout(time, session.app.control.confirm()).await {
-        Ok(confirmed) => confirmed.map_err(|error| cluster_error_to_kafka(&error)),
-        Err(_) => {
+    match ConfirmedCatalogue::read_within(&*session.app.control, time).await {
+        Ok(catalogue) => Ok(catalogue),
+        Err(ConfirmError::Failed(error)) => Err(cluster_error_to_kafka(&error)),
+        Err(ConfirmError::TimedOut) => {
             let message = "the controller does not respond: see `duramen cluster status`";
             Err((Code::RequestTimedOut, message.into()))
         }

@@ -1,6 +1,6 @@
 //! `DescribeQuorum`: the controller's Raft group, which Kafka's tools know as the partition `__cluster_metadata-0`.
 
-use super::until_confirmed;
+use super::confirm_catalogue;
 use duramen_api::partition::PartitionStatus;
 use duramen_api::topics::NodeEndpoint;
 use duramen_frontends::kafka::admin::{Code, KafkaError, KafkaSession, broker_id, epoch, split};
@@ -28,7 +28,7 @@ async fn quorum(
             format!("the request must name {TOPIC}, partition 0"),
         ));
     }
-    until_confirmed(session).await?;
+    confirm_catalogue(session).await?;
     let control = &session.app.control;
     let Some(status @ PartitionStatus { leader: Some(leader), .. }) = &control.status() else {
         return Err((Code::NotLeaderOrFollower, "the controller is electing a leader".into()));

@@ -1,7 +1,8 @@
 //! `AlterPartitionReassignments` starts and cancels moves, and `ListPartitionReassignments` shows all moves.
 
-use super::{cluster_error_to_kafka, until_confirmed};
+use super::{cluster_error_to_kafka, confirm_catalogue};
 use crate::users;
+use duramen_api::confirmed_catalogue::ConfirmedCatalogue;
 use duramen_api::control::ControlError;
 use duramen_frontends::kafka::admin::{Code, KafkaError, KafkaSession, broker_id, code_and_text};
 use duramen_metadata::cluster::options::OptionChange;
@@ -46,19 +47,15 @@ pub async fn list_reassignments(
 ) -> ListPartitionReassignmentsResponse {
     // Tools take a partition that is not listed for finished, so the list must not be stale.
     let allowed = match session.may_describe_cluster() {
-        Ok(()) => until_confirmed(session).await,
-        denied => denied,
+        Ok(()) => confirm_catalogue(session).await,
+        Err(denied) => Err(denied),
     };
     let (code, message) = code_and_text(&allowed);
     let response = ListPartitionReassignmentsResponse::default()
         .with_error_code(code)
         .with_error_message(message);
-    if allowed.is_err() {
-        return response;
-    }
-    let catalogue = session.app.control.catalogue();
-    let users = session.app.control.users();
-    let overrides = &users.options().overrides;
+    let Ok(catalogue) = allowed else { return response };
+    let overrides = &catalogue.users().options().overrides;
     let topics = catalogue.topics.iter().filter_map(|(name, topic)| {
         let is_requested = |moving: &OngoingPartitionReassignment| {
             request.topics.as_ref().is_none_or(|topics| {
@@ -86,8 +83,8 @@ pub async fn alter_reassignments(
 ) -> AlterPartitionReassignmentsResponse {
     let session = &*session;
     let allowed = match session.may_administer() {
-        Ok(()) => until_confirmed(session).await,
-        denied => denied,
+        Ok(()) => confirm_catalogue(session).await,
+        Err(denied) => Err(denied),
     };
     let may_resize = request.allow_replication_factor_change;
     let mut topics = Vec::new();
@@ -96,9 +93,9 @@ pub async fn alter_reassignments(
         for partitions in topic.partitions.chunks(CONCURRENT_CHANGES_MAX) {
             let mut changes = Vec::new();
             for partition in partitions {
-                let change = allowed
-                    .clone()
-                    .and_then(|()| requested_change(session, &topic.name, partition, may_resize));
+                let change = allowed.clone().and_then(|catalogue| {
+                    requested_change(&catalogue, &topic.name, partition, may_resize)
+                });
                 changes.push(reassign(session, partition.partition_index, change));
             }
             response.partitions.extend(join_all(changes).await);
@@ -115,12 +112,11 @@ pub async fn alter_reassignments(
 }
 
 fn requested_change(
-    session: &KafkaSession,
+    catalogue: &ConfirmedCatalogue,
     topic: &str,
     partition: &ReassignablePartition,
     may_resize: bool,
 ) -> Result<PlacementChange, KafkaError> {
-    let catalogue = session.app.control.catalogue();
     let found = catalogue.topics.get(topic).zip(u32::try_from(partition.partition_index).ok());
     let Some((topic, number)) =
         found.filter(|(it, number)| (*number as usize) < it.partitions.len())
@@ -137,7 +133,7 @@ fn requested_change(
     let checked = catalogue.check_named(std::slice::from_ref(&target), target.len(), &[]);
     checked.map_err(|rejection| (Code::InvalidReplicaAssignment, rejection.message))?;
     if !may_resize {
-        let users = session.app.control.users();
+        let users = catalogue.users();
         let replicas =
             catalogue.replica_goals().of_partition(group, topic, &users.options().overrides);
         if target.len() != replicas {

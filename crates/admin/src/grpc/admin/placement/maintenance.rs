@@ -72,7 +72,7 @@ pub(super) async fn checked_start(
     node: NodeId,
     is_forced: bool,
 ) -> Result<PlacementChange, Refusal> {
-    admin.confirm_placement().await?;
+    let catalogue = admin.confirm_placement().await?;
     let groups = AffectedGroups::find(admin, node).await;
     let outage = groups.unaccepted_outage(is_forced);
     let others: Vec<_> = groups.counted.iter().copied().filter(|other| *other != node).collect();
@@ -80,7 +80,6 @@ pub(super) async fn checked_start(
     let maintenance = NodeMaintenance { since_ms, is_forced };
     let change = PlacementChange::StartMaintenance { node, maintenance, counted: groups.counted };
     let Some(outage) = outage else { return Ok(change) };
-    let catalogue = admin.view.control.catalogue();
     let mut message = format!("without {}, {outage}", catalogue.node_name(node));
     if !others.is_empty() {
         let names: Vec<_> = others.into_iter().map(|other| catalogue.node_name(other)).collect();

@@ -7,7 +7,7 @@ mod moves;
 use super::AdminService;
 use super::arguments::AdminCaller;
 use crate::users;
-use duramen_api::confirm::is_confirmed;
+use duramen_api::confirmed_catalogue::ConfirmedCatalogue;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::grpc::{GrpcResult, deadline};
 use duramen_frontends::refusal::Refusal;
@@ -17,13 +17,12 @@ use tonic::{Request, Response};
 
 impl AdminService {
     /// Waits until this node has applied every change that was acknowledged before the call.
-    async fn confirm_placement(&self) -> Result<(), Refusal> {
-        if !is_confirmed(self.view.control.confirm()).await {
-            return Err(Refusal::unavailable(
+    async fn confirm_placement(&self) -> Result<ConfirmedCatalogue, Refusal> {
+        ConfirmedCatalogue::read(&*self.view.control).await.map_err(|_| {
+            Refusal::unavailable(
                 "the controller has not confirmed that this node is up to date: retry the request",
-            ));
-        }
-        Ok(())
+            )
+        })
     }
 
     /// Changes the overrides, and records the caller in the audit log. `command` displays the result.

@@ -7,7 +7,7 @@ use super::AdminService;
 use super::arguments::AdminCaller;
 use crate::users;
 use duramen_api::blocking::blocking;
-use duramen_api::confirm::is_confirmed;
+use duramen_api::confirmed_catalogue::ConfirmedCatalogue;
 use duramen_api::control::ControlError;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::grpc::{GrpcResult, deadline};
@@ -39,16 +39,15 @@ impl RecoveriesService {
         Ok(lost)
     }
 
-    async fn confirm(&self) -> Result<(), Refusal> {
-        let control = &self.0.view.control;
-        if !is_confirmed(control.confirm()).await {
+    async fn confirm(&self) -> Result<ConfirmedCatalogue, Refusal> {
+        let Ok(catalogue) = ConfirmedCatalogue::read(&*self.0.view.control).await else {
             return Err(Refusal::unavailable(
                 "the controller has no leader with a majority; if that majority is lost for good, \
                  stop all nodes and use `duramen recover`",
             ));
-        }
-        Recoveries::check_protocol(&control.catalogue())
-            .map_err(|it| ControlError::Rejected(it).into())
+        };
+        Recoveries::check_protocol(&catalogue).map_err(ControlError::Rejected)?;
+        Ok(catalogue)
     }
 
     /// Queries the replicas of all members. Fails unless exactly the lost ones are silent.
@@ -161,8 +160,7 @@ impl pb::recoveries_server::Recoveries for RecoveriesService {
         request: Request<pb::ReleaseRetainedRequest>,
     ) -> GrpcResult<pb::ReleaseRetainedResponse> {
         let (caller, _) = self.0.split_mutating_request(request)?;
-        self.confirm().await?;
-        let replicas = self.0.view.control.users().recoveries().retained.len() as u32;
+        let replicas = self.confirm().await?.users().recoveries().retained.len() as u32;
         self.store(&caller, RecoveryStep::Release).await?;
         Ok(Response::new(pb::ReleaseRetainedResponse { replicas }))
     }
