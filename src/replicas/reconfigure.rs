@@ -65,9 +65,6 @@ impl Partitions {
         let record = ReplicasChange { put, ..ReplicasChange::default() };
         let mut outcome = self.record(record, Vec::new()).await;
         let is_recorded = outcome.is_ok();
-        if is_injected(InjectedBug::RestartOnSettingsChange) && is_recorded {
-            return self.restart_with_settings(changes).await;
-        }
         for change in &changes {
             let plan = if is_recorded { change.plan.clone() } else { change.unrecorded_plan() };
             if change.replica.has_settings(&plan.settings) {
@@ -76,6 +73,9 @@ impl Partitions {
             info!(self.0.logger, "a partition gets new settings"; "partition" => plan.name());
             let applied = change.replica.reconfigure(&self.0.context, &plan).await;
             outcome = outcome.and(applied.map_err(ReconcileError::from));
+            if is_injected(InjectedBug::RestartOnSettingsChange) {
+                let _ = self.0.parent.handle().restart(&change.replica.path).await;
+            }
             // Yield after each replica, because there may be thousands and the controller runs on this thread too.
             tokio::task::yield_now().await;
         }
@@ -84,22 +84,6 @@ impl Partitions {
             self.0
                 .registry
                 .put(changes.into_iter().filter_map(ReplicaSettingsChange::into_entry).collect());
-        }
-        outcome
-    }
-
-    /// Applies new settings by restarting the replicas. Only an injected bug does this.
-    async fn restart_with_settings(
-        &self,
-        changes: Vec<ReplicaSettingsChange>,
-    ) -> Result<(), ReconcileError> {
-        let entries: Vec<_> =
-            changes.into_iter().filter_map(ReplicaSettingsChange::into_entry).collect();
-        let (closed, outcome) = self.remove(entries).await;
-        for (topic, partition, local) in closed {
-            let restarted =
-                super::slots::start(&self.0.parent, &self.0.context, local.plan.clone());
-            self.0.registry.put(vec![(topic, partition, restarted)]);
         }
         outcome
     }

@@ -34,6 +34,7 @@ use duramen_api::producers::{Marker, OpenTransaction, ProducerState};
 use duramen_api::readers::Reader;
 use duramen_api::tiering::TieringStatus;
 use duramen_metadata::cluster::RecordRules;
+use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::{Clock, Durability, LogThrottle, Offset, Record, Term, Timestamp};
 use duramen_observe::Instruments;
 use duramen_supervision::{ActorRef, State};
@@ -427,7 +428,7 @@ impl PartitionApi for PartitionHandle {
     }
 
     fn disk_start(&self) -> Option<Offset> {
-        self.inner.published.tier()?;
+        self.inner.published.tier().filter(|_| !is_injected(InjectedBug::LockBeforeLoad))?;
         Some(self.local_start(&*self.inner.published.view()?))
     }
 
@@ -469,7 +470,7 @@ impl PartitionApi for PartitionHandle {
         max_bytes: usize,
         isolation: Isolation,
     ) -> Result<Option<Chunk>, ReadError> {
-        if self.must_load(from)? {
+        if !is_injected(InjectedBug::LockBeforeLoad) && self.must_load(from)? {
             return Ok(None);
         }
         self.read_visible(from, max_bytes, isolation).await.map(Some)

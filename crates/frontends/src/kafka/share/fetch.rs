@@ -441,10 +441,7 @@ impl KafkaSession {
         let start = here.known_start().map_err(|error| read_error_code(&error))?.0;
         let stable = here.stable_offset().0;
         let end = here.high_watermark().0;
-        let mut disk_start = here.disk_start().map(|at| at.0).filter(|at| *at > start);
-        if is_injected(InjectedBug::LockBeforeLoad) {
-            disk_start = None;
-        }
+        let disk_start = here.disk_start().map(|at| at.0).filter(|at| *at > start);
         let offer =
             LeaderReportedOffsets { term, start, stable, end, begin, readable_from: disk_start };
         Ok(LocallyLedSharePartition {

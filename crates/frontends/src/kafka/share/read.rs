@@ -4,7 +4,6 @@
 use bytes::Bytes;
 use duramen_api::groups::share::{AcquiredRecordRange, ShareOffsetRange};
 use duramen_api::partition::{Isolation, Partition, PartitionApi, ReadError};
-use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::Offset;
 use duramen_model::batch::{self, BatchHeader};
 
@@ -59,12 +58,7 @@ impl ShareFetchReadResult {
             let from = wanted.as_ref().map_or(found.next, |wanted| wanted.start);
             let bytes = wanted.map_or(READ_BYTES_MAX, |wanted| found.bytes_for(&wanted));
             found.next = from;
-            let read = if is_injected(InjectedBug::LockBeforeLoad) {
-                replica.read_isolated(Offset(from), bytes, isolation).await.map(Some)
-            } else {
-                replica.read_or_load(Offset(from), bytes, isolation).await
-            };
-            match read {
+            match replica.read_or_load(Offset(from), bytes, isolation).await {
                 Ok(Some(chunk)) if chunk.next.0 > from => {
                     if found.add_batches(&chunk.batches, chunk.next.0, locked, room).is_none() {
                         hole_reads = HOLE_READS_MAX;
