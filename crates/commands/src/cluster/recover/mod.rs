@@ -130,7 +130,10 @@ impl ClusterRecoverArgs {
             while polls < POLLS_PER_PLAN {
                 sleep_before_next_poll(&mut polls).await;
                 let request = pb::DescribeRecoveryRequest { lost: lost.to_vec() };
-                if node.describe_recovery(request).await?.finished {
+                let progress = node.describe_recovery(request).await?;
+                let needs_flag =
+                    progress.partitions.iter().any(|it| report::missing_flag(it).is_some());
+                if progress.finished || needs_flag {
                     break;
                 }
             }
