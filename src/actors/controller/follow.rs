@@ -101,20 +101,29 @@ fn item_count(replay: &CatalogueLogReplayer) -> usize {
 
 async fn apply_and_publish(
     control: &Control,
-    mut replay: CatalogueLogReplayer,
+    replay: CatalogueLogReplayer,
     records: Vec<(Offset, Record)>,
 ) -> Result<CatalogueLogReplayer, ReplayError> {
+    let (replay, AppliedRecords { catalogue, outcomes, result }) =
+        apply_without_blocking(replay, records, control.catalogue_with_restoring()).await;
+    // Publish only here, because the other thread keeps running if this actor is restarted.
+    control.publish(&replay, catalogue, outcomes);
+    result.map(|()| replay)
+}
+
+/// Applies the records, on another thread if they or the catalogue are large.
+async fn apply_without_blocking(
+    mut replay: CatalogueLogReplayer,
+    records: Vec<(Offset, Record)>,
+    published: Arc<Catalogue>,
+) -> (CatalogueLogReplayer, AppliedRecords) {
     let values = records.iter().filter_map(|(_, record)| record.value.as_ref());
     let bytes: usize = values.map(|value| value.len()).sum();
-    let published = control.catalogue_with_restoring();
     let applying = blocking_if_large(item_count(&replay) + bytes / ITEM_BYTES, move || {
         let applied = apply_records(&mut replay, records, published);
         (replay, applied)
     });
-    let (replay, AppliedRecords { catalogue, outcomes, result }) = applying.await;
-    // Publish only here, because the other thread keeps running if this actor is restarted.
-    control.publish(&replay, catalogue, outcomes);
-    result.map(|()| replay)
+    applying.await
 }
 
 struct AppliedRecords {
@@ -152,5 +161,44 @@ fn apply_records(
 async fn wait_readable(handle: &PartitionHandle) {
     while handle.readable().is_err() {
         tokio::time::sleep(RECOVERY_POLL_INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use duramen_metadata::cluster::{CatalogueRecord, Users};
+    use duramen_model::Timestamp;
+    use std::sync::mpsc;
+
+    /// Applies the records, and asserts that the runtime has started a thread for them.
+    fn apply_on_other_thread(
+        replay: CatalogueLogReplayer,
+        records: Vec<(Offset, Record)>,
+    ) -> CatalogueLogReplayer {
+        let (started, starts) = mpsc::channel();
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .on_thread_start(move || started.send(()).unwrap())
+            .build()
+            .unwrap();
+        let (replay, applied) =
+            runtime.block_on(apply_without_blocking(replay, records, Arc::default()));
+        applied.result.unwrap();
+        assert!(starts.try_recv().is_ok(), "the work ran on the caller's thread");
+        replay
+    }
+
+    #[test]
+    fn a_large_access_policy_is_neither_loaded_nor_copied_on_the_control_thread() {
+        let member = |number: u32| serde_json::json!({"subject": format!("user-{number}"), "role": "role:reader"});
+        let mut catalogue = Catalogue::default();
+        catalogue.access.policy.members =
+            serde_json::from_value((0..1_000).map(member).collect()).unwrap();
+        let at = Offset(5);
+        let snapshot = CatalogueRecord::Snapshot { catalogue, users: Users::default(), at };
+        let record = Record::of_value(snapshot.encode(), Timestamp(0));
+        let loaded = apply_on_other_thread(CatalogueLogReplayer::from(at), vec![(at, record)]);
+        let copied = apply_on_other_thread(loaded, Vec::new());
+        assert_eq!(item_count(&copied), 1_000);
     }
 }
