@@ -95,11 +95,6 @@ impl LeaderHint {
 }
 
 impl Refusal {
-    /// A phrase that appears in a node's error message when the requested records are in the object store and cannot be
-    /// read at the moment.
-    #[doc(hidden)]
-    pub const IN_STORE: &str = released_texts::IN_OBJECT_STORE;
-
     /// Returns whether the node refused the request for this reason. This works both for nodes that send a reason code,
     /// and for older nodes, which state the reason only in the error message.
     #[doc(hidden)]
