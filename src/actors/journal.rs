@@ -2,7 +2,7 @@
 //! erases old journal files, and reports changes of the journal's state. The journal's group commits (*sync rounds*)
 //! run on the log pool instead, and are recorded for debugging under the path `journal/rounds`.
 
-use super::log::{IoPool, JournalActorAddrAndRecorder, LogActor, SyncSegment, Work};
+use super::log::{IoPool, JournalHost, LogActor, SyncSegment, Work};
 use crate::log::LogError;
 use crate::log::journal::{JournalTrouble, LogKey};
 use actix::prelude::*;
@@ -44,7 +44,7 @@ pub struct RoundPanicked {
 pub struct JournalActor {
     env: ActorEnv<Self>,
     io_pool: Arc<IoPool>,
-    host: Arc<JournalActorAddrAndRecorder>,
+    host: Arc<JournalHost>,
     find_logs: FindLogs,
     /// The kind of journal problem that was logged last.
     last_logged_problem: Option<Discriminant<JournalTrouble>>,
@@ -70,7 +70,7 @@ impl JournalActor {
     ) -> Self {
         let actor = env.addr(context);
         let recorder = env.recorder().below("rounds");
-        let host = Arc::new(JournalActorAddrAndRecorder { actor, recorder });
+        let host = Arc::new(JournalHost { actor, recorder });
         io_pool.set_journal_host(&host);
         Self {
             env,

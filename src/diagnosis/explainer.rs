@@ -6,11 +6,11 @@ use crate::actors::tiering::SharedObjectStoreHandle;
 use crate::backup::node::LastBackupTimeFile;
 use crate::clustering::advertise::is_loopback;
 use crate::diagnosis::explain::{
-    ClusterStateSeenByNode, DiskTlsAndBackupStatus, Explanation, MemoryPoolUsage,
+    ClusterStateSeenByNode, EarlyWarningInputs, Explanation, MemoryPoolUsage,
     NodeDiagnosticSnapshot, PartitionFacts, PortConnectionUsage, RemotePartitionInfo, Subject,
     ThrottledClientInfo, explain, symptoms,
 };
-use crate::history::runner::NodeWideRecordLifecycleState;
+use crate::history::runner::NodeHistoryState;
 use crate::hosting::groups::metrics::GroupMetrics;
 use crate::hosting::queues::failures::JobResultAppendFailures;
 use crate::integrity::IntegrityChecker;
@@ -69,7 +69,7 @@ pub(crate) struct NodeDiagnosticsCollector {
     pub checker: Arc<IntegrityChecker>,
     pub groups: RaftGroupHealth,
     pub consumer_groups: Arc<GroupMetrics>,
-    pub history: Arc<NodeWideRecordLifecycleState>,
+    pub history: Arc<NodeHistoryState>,
     /// The node's access to the object store, or `None` if it has no store.
     pub store: Option<Arc<SharedObjectStoreHandle>>,
     pub result_failures: Arc<JobResultAppendFailures>,
@@ -217,13 +217,13 @@ impl NodeDiagnosticsCollector {
         [view.troubles(&view.control.catalogue()), symptoms(&self.facts())].concat()
     }
 
-    fn early_warning_inputs(&self) -> DiskTlsAndBackupStatus {
+    fn early_warning_inputs(&self) -> EarlyWarningInputs {
         let (free_bytes, trend) = self.space.last_measurement();
         let now = self.groups.clock.monotonic();
         let certificate =
             self.certificates.as_ref().and_then(|all| all.first_expiring_certificate());
         let ca = self.certificates.as_ref().and_then(|all| all.first_expiring_ca());
-        DiskTlsAndBackupStatus {
+        EarlyWarningInputs {
             free_bytes,
             full_for: trend.full_since().map(|since| now.saturating_sub(since)),
             lacks_inodes: self.space.lacks_inodes(),

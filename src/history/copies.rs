@@ -1,9 +1,7 @@
 //! Decides when a follower copies the cold files that its leader's snapshot lists. The raft actor ignores the snapshot
 //! until all these files have been copied, and the leader keeps resending it.
 
-use super::{
-    CompactionFailure, RecordLifecycleCommand, RecordLifecycleInputs, RecordLifecycleStateMachine,
-};
+use super::{CompactionFailure, HistoryCommand, HistoryInputs, HistoryStateMachine};
 use crate::log::cold::ColdList;
 use duramen_api::compaction::CompactionState;
 use duramen_model::{GroupId, NodeId};
@@ -51,7 +49,7 @@ pub(super) struct PendingColdFileCopy {
     offered_at: Duration,
 }
 
-impl RecordLifecycleStateMachine {
+impl HistoryStateMachine {
     /// Returns whether all cold files in `list`, which comes from a Raft snapshot, have been copied to this replica.
     pub fn has_copied(&self, list: &ColdList) -> bool {
         self.pending_copy.as_ref().is_some_and(|it| it.is_copied && it.source.list == *list)
@@ -64,8 +62,8 @@ impl RecordLifecycleStateMachine {
     pub(super) fn on_snapshot_offered(
         &mut self,
         source: Arc<ColdFileCopySource>,
-        inputs: &RecordLifecycleInputs<'_>,
-        out: &mut Vec<RecordLifecycleCommand>,
+        inputs: &HistoryInputs<'_>,
+        out: &mut Vec<HistoryCommand>,
     ) {
         let is_copied = self.has_copied(&source.list);
         let is_known = self.pending_copy.as_ref().is_some_and(|wanted| wanted.source == source);
@@ -89,7 +87,7 @@ impl RecordLifecycleStateMachine {
         let reason =
             format!("the replica copies the cold files of {}", inputs.names.of(source.node));
         self.enter_state(CompactionState::Copying, reason);
-        out.push(RecordLifecycleCommand::Copy(source));
+        out.push(HistoryCommand::Copy(source));
     }
 
     /// Sets the cold files that are to be copied. Cancels all work on the current cold files, because their list is
@@ -97,17 +95,17 @@ impl RecordLifecycleStateMachine {
     pub(super) fn set_pending_copy(
         &mut self,
         wanted: Option<PendingColdFileCopy>,
-        out: &mut Vec<RecordLifecycleCommand>,
+        out: &mut Vec<HistoryCommand>,
     ) {
         self.pending_copy = wanted;
         self.cancel_compaction(out);
-        out.extend(self.is_copying.then_some(RecordLifecycleCommand::Cancel));
+        out.extend(self.is_copying.then_some(HistoryCommand::Cancel));
     }
 
     pub(super) fn on_copy_ended(
         &mut self,
         outcome: ColdFileCopyOutcome,
-        inputs: &RecordLifecycleInputs<'_>,
+        inputs: &HistoryInputs<'_>,
     ) {
         self.is_copying = false;
         match (outcome, &mut self.pending_copy) {

@@ -34,7 +34,7 @@ pub enum Event {
         floor: Option<Offset>,
     },
     Housekept(LogHousekeepingOutcome),
-    /// The response to [`RecordLifecycleCommand::ApproveRemoval`].
+    /// The response to [`HistoryCommand::ApproveRemoval`].
     RemovalApproved(RemovalApproval),
     PassBegan,
     PassEnded(CompactionRunOutcome),
@@ -49,16 +49,16 @@ pub enum Event {
     ColdFileDamaged(String),
     /// The partition now has these replicas, according to the catalogue.
     ReplicasAre(Vec<ReplicaId>),
-    /// The response to [`RecordLifecycleCommand::RequestExpiryLimit`], which says which tombstones may expire. It also lists the queried
+    /// The response to [`HistoryCommand::RequestExpiryLimit`], which says which tombstones may expire. It also lists the queried
     /// replicas, in case an [`Event::ReplicasAre`] was lost.
     ExpiryAllowed(TombstoneExpiryOffsetLimit, Vec<ReplicaId>),
-    /// The timer set by [`RecordLifecycleCommand::ScheduleCheck`] has expired.
+    /// The timer set by [`HistoryCommand::ScheduleCheck`] has expired.
     Look,
-    /// The replica has been granted the permit for object store requests that [`RecordLifecycleCommand::AcquireStorePermit`] asked for.
+    /// The replica has been granted the permit for object store requests that [`HistoryCommand::AcquireStorePermit`] asked for.
     StoreTurn {
         may_upload: bool,
     },
-    /// The response to [`RecordLifecycleCommand::Store`].
+    /// The response to [`HistoryCommand::Store`].
     Store(ObjectStoreResponse),
     /// A reader needs a tiered offset that no known object in the object store covers.
     ObjectUnlisted,
@@ -97,7 +97,7 @@ impl Event {
 }
 
 #[derive(Debug)]
-pub enum RecordLifecycleCommand {
+pub enum HistoryCommand {
     /// Start a housekeeping run.
     RunHousekeeping,
     /// Have the topic's settings confirmed, so that retention may remove the records below this offset.
@@ -131,7 +131,7 @@ pub enum RecordLifecycleCommand {
 
 /// The state of the node and the replica that the state machine reads while it handles an event.
 #[derive(Clone, Copy)]
-pub struct RecordLifecycleInputs<'f> {
+pub struct HistoryInputs<'f> {
     /// The node's monotonic time.
     pub now: Duration,
     pub wall: Timestamp,

@@ -1,9 +1,8 @@
 //! Decides what housekeeping may remove and whether a replica needs compaction, and records why compaction is waiting.
 
 use super::{
-    ClosingTimes, CompactionFailure, FollowerProgressTracker, RecordLifecycleCommand,
-    RecordLifecycleInputs, RecordLifecycleStateMachine, RemovalApproval,
-    TombstoneExpiryOffsetLimit,
+    ClosingTimes, CompactionFailure, FollowerProgressTracker, HistoryCommand, HistoryInputs,
+    HistoryStateMachine, RemovalApproval, TombstoneExpiryOffsetLimit,
 };
 use crate::log::compact::{CompactionBacklogSizes, Verdict, Wait};
 use crate::tiering::ReplicaTieringState;
@@ -130,14 +129,14 @@ pub(super) enum CompactionRequestState {
     Compacted,
 }
 
-impl RecordLifecycleStateMachine {
+impl HistoryStateMachine {
     /// Plans a housekeeping run. The caller must report the outcome with
     /// [`Event::Housekept`](super::Event::Housekept) before calling this method again.
     pub fn plan_housekeeping(
         &mut self,
         followers: &FollowerProgressTracker,
-        inputs: &RecordLifecycleInputs<'_>,
-    ) -> (LogHousekeepingPlan, Vec<RecordLifecycleCommand>) {
+        inputs: &HistoryInputs<'_>,
+    ) -> (LogHousekeepingPlan, Vec<HistoryCommand>) {
         let mut plan = LogHousekeepingPlan::default();
         let mut commands = Vec::new();
         // Retention removes nothing during a compaction run. A busy topic would waste each approval on such a time.
@@ -168,11 +167,11 @@ impl RecordLifecycleStateMachine {
     }
 
     /// Cancels the compaction run, and discards any pending backlog measurement so that it cannot start another run.
-    pub(super) fn cancel_compaction(&mut self, out: &mut Vec<RecordLifecycleCommand>) {
+    pub(super) fn cancel_compaction(&mut self, out: &mut Vec<HistoryCommand>) {
         self.measuring = None;
         if let Some(pass) = self.compaction.as_mut().filter(|pass| !pass.is_cancelled) {
             pass.is_cancelled = true;
-            out.push(RecordLifecycleCommand::Cancel);
+            out.push(HistoryCommand::Cancel);
         }
     }
 
@@ -207,8 +206,8 @@ impl RecordLifecycleStateMachine {
     fn plan_measure(
         &mut self,
         followers: &FollowerProgressTracker,
-        inputs: &RecordLifecycleInputs<'_>,
-        out: &mut Vec<RecordLifecycleCommand>,
+        inputs: &HistoryInputs<'_>,
+        out: &mut Vec<HistoryCommand>,
     ) -> Option<CompactionBacklogQuery> {
         if !matches!(
             self.request,
@@ -250,8 +249,8 @@ impl RecordLifecycleStateMachine {
     /// Determines which tombstones must be kept. Returns `None` while waiting for the other replicas.
     fn resolve_tombstone_limit(
         &mut self,
-        inputs: &RecordLifecycleInputs<'_>,
-        out: &mut Vec<RecordLifecycleCommand>,
+        inputs: &HistoryInputs<'_>,
+        out: &mut Vec<HistoryCommand>,
     ) -> Option<PendingCompactionBacklogQuery> {
         let due = |retention| Some((retention, inputs.cold.oldest_due(retention, inputs.wall)?));
         let Some((retention, due)) = self.policy.tombstone_retention.and_then(due) else {
@@ -262,9 +261,7 @@ impl RecordLifecycleStateMachine {
         };
         let limit = self.expiry.take(retention, inputs.now);
         out.extend(
-            self.expiry
-                .is_awaiting_response()
-                .then_some(RecordLifecycleCommand::RequestExpiryLimit),
+            self.expiry.is_awaiting_response().then_some(HistoryCommand::RequestExpiryLimit),
         );
         let TombstoneExpiryOffsetLimit { kept_from: keep_tombstones_from, reason } = limit?;
         Some(PendingCompactionBacklogQuery {
@@ -276,8 +273,8 @@ impl RecordLifecycleStateMachine {
     pub(super) fn on_housekeeping_done(
         &mut self,
         done: LogHousekeepingOutcome,
-        inputs: &RecordLifecycleInputs<'_>,
-        out: &mut Vec<RecordLifecycleCommand>,
+        inputs: &HistoryInputs<'_>,
+        out: &mut Vec<HistoryCommand>,
     ) {
         let measuring = self.measuring.take();
         if let Some(end) = done.closed_at {
@@ -305,7 +302,7 @@ impl RecordLifecycleStateMachine {
                 self.retry_at = Duration::ZERO;
                 self.enter_state(State::Queued, "compaction is queued behind other partitions");
                 self.end_request();
-                out.push(RecordLifecycleCommand::Compact { until, keep_tombstones_from });
+                out.push(HistoryCommand::Compact { until, keep_tombstones_from });
             }
             Err((state, reason)) => self.record_wait_reason(state, reason, hold_reason),
         }
@@ -316,7 +313,7 @@ impl RecordLifecycleStateMachine {
     fn decide(
         &mut self,
         it: &MeasuredCompactionBacklog,
-        inputs: &RecordLifecycleInputs<'_>,
+        inputs: &HistoryInputs<'_>,
     ) -> Result<(Offset, bool), (State, String)> {
         let backlog = &it.backlog;
         let now = inputs.now;
@@ -396,8 +393,8 @@ impl RecordLifecycleStateMachine {
     pub(super) fn on_compaction_ended(
         &mut self,
         outcome: CompactionRunOutcome,
-        inputs: &RecordLifecycleInputs<'_>,
-        out: &mut Vec<RecordLifecycleCommand>,
+        inputs: &HistoryInputs<'_>,
+        out: &mut Vec<HistoryCommand>,
     ) {
         let Some(pass) = self.compaction.take() else { return };
         let (has_ended, needs_pause) = match outcome {
@@ -425,7 +422,7 @@ impl RecordLifecycleStateMachine {
         if pass.is_requested && has_ended {
             self.request = CompactionRequestState::Compacted;
         }
-        out.push(RecordLifecycleCommand::RunHousekeeping);
+        out.push(HistoryCommand::RunHousekeeping);
     }
 }
 

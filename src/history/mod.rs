@@ -1,6 +1,6 @@
 //! A pure state machine that manages a replica's old records. It decides when to compact them, copy the leader's cold
 //! files, and upload or delete tiered objects, and when a running backup defers such work. It turns events into
-//! commands. Start reading at `RecordLifecycleStateMachine::step`.
+//! commands. Start reading at `HistoryStateMachine::step`.
 //!
 //! The log actor runs the state machine (`runner/`), because the commands must be ordered with the log's appends and
 //! resets. After each event, the actor publishes a copy of the state for readers and status reports. The decisions
@@ -20,9 +20,7 @@ mod tests;
 pub use approval::RemovalApproval;
 pub use closing_times::ClosingTimes;
 pub use copies::{ColdFileCopyOutcome, ColdFileCopySource};
-pub use events::{
-    CompactionFailure, Event, LocalLogOffsetsAndSize, RecordLifecycleCommand, RecordLifecycleInputs,
-};
+pub use events::{CompactionFailure, Event, HistoryCommand, HistoryInputs, LocalLogOffsetsAndSize};
 pub use expiry::{TombstoneExpiryOffsetLimit, TombstoneExpiryState};
 pub use followers::FollowerProgressTracker;
 pub use housekeeping_plan::{
@@ -58,7 +56,7 @@ pub struct TopicCompactionPolicy {
 
 /// The state machine that manages one replica's old records. Its times come from the monotonic clock.
 #[derive(Debug, Clone, Default)]
-pub struct RecordLifecycleStateMachine {
+pub struct HistoryStateMachine {
     policy: TopicCompactionPolicy,
     /// The compaction status, without the fields that come from the list of cold files.
     status: CompactionStatus,
@@ -88,7 +86,7 @@ pub struct RecordLifecycleStateMachine {
     tier: Option<ReplicaTieringState>,
 }
 
-impl RecordLifecycleStateMachine {
+impl HistoryStateMachine {
     pub fn new(policy: TopicCompactionPolicy, tier: Option<ReplicaTieringState>) -> Self {
         Self { policy, tier, ..Self::default() }
     }
@@ -123,11 +121,7 @@ impl RecordLifecycleStateMachine {
     }
 
     /// Cancels any compaction planned under the old rules, so that the next housekeeping run plans it afresh.
-    fn on_rules_changed(
-        &mut self,
-        inputs: &RecordLifecycleInputs<'_>,
-        out: &mut Vec<RecordLifecycleCommand>,
-    ) {
+    fn on_rules_changed(&mut self, inputs: &HistoryInputs<'_>, out: &mut Vec<HistoryCommand>) {
         self.cancel_compaction(out);
         self.retry_at = Duration::ZERO;
         self.pause_until = Duration::ZERO;
@@ -136,11 +130,7 @@ impl RecordLifecycleStateMachine {
         }
     }
 
-    pub fn step(
-        &mut self,
-        event: Event,
-        inputs: &RecordLifecycleInputs<'_>,
-    ) -> Vec<RecordLifecycleCommand> {
+    pub fn step(&mut self, event: Event, inputs: &HistoryInputs<'_>) -> Vec<HistoryCommand> {
         let mut commands = Vec::new();
         let out = &mut commands;
         match event {
@@ -161,14 +151,12 @@ impl RecordLifecycleStateMachine {
             Event::Housekept(done) => {
                 self.with_tier(|tier| tier.on_housekeeping_done(&done, inputs, out));
                 let due_before = done.retention_target.filter(|_| self.tier.is_none());
-                out.extend(
-                    self.approval.end_run(due_before).map(RecordLifecycleCommand::ApproveRemoval),
-                );
+                out.extend(self.approval.end_run(due_before).map(HistoryCommand::ApproveRemoval));
                 self.on_housekeeping_done(done, inputs, out);
             }
             Event::RemovalApproved(approval) => {
                 self.approval = ApprovalState::Received(approval);
-                out.push(RecordLifecycleCommand::RunHousekeeping);
+                out.push(HistoryCommand::RunHousekeeping);
             }
             Event::PassBegan => self.on_compaction_started(),
             Event::PassEnded(outcome) => self.on_compaction_ended(outcome, inputs, out),
@@ -186,7 +174,7 @@ impl RecordLifecycleStateMachine {
             Event::ExpiryAllowed(limit, replicas) => {
                 self.expiry.set_replicas(replicas, inputs.now);
                 self.expiry.record_response(limit, inputs.now);
-                out.push(RecordLifecycleCommand::RunHousekeeping);
+                out.push(HistoryCommand::RunHousekeeping);
             }
             Event::Look => self.with_tier(|tier| tier.check_for_work(inputs, out)),
             Event::StoreTurn { may_upload } => {
@@ -226,7 +214,7 @@ impl RecordLifecycleStateMachine {
         }
     }
 
-    fn start_clean(&mut self, inputs: &RecordLifecycleInputs<'_>) {
+    fn start_clean(&mut self, inputs: &HistoryInputs<'_>) {
         self.wants_reminder = self.policy.is_compaction_enabled || !inputs.cold.is_empty();
         self.enter_state(CompactionState::Clean, String::new());
     }
@@ -276,7 +264,7 @@ impl RecordLifecycleStateMachine {
     }
 
     /// Returns the compaction status, or `None` if the replica does not use cold files. `requests` is the number of
-    /// client requests for compaction, as in [`RecordLifecycleInputs::compaction_requests`].
+    /// client requests for compaction, as in [`HistoryInputs::compaction_requests`].
     pub fn status(&self, list: Option<&ColdList>, requests: u64) -> Option<CompactionStatus> {
         let is_in_use =
             self.policy.is_compaction_enabled || list.is_some_and(|list| !list.is_empty());

@@ -37,7 +37,7 @@ impl LocalLogOffsetsAndSize for FakeLocalLogOffsets {
 
 /// The simulated tasks that the state machine's commands have started, and that have not completed yet.
 #[derive(Default)]
-struct PendingRecordLifecycleTasks {
+struct PendingHistoryTasks {
     housekeeping: Option<LogHousekeepingPlan>,
     pass: bool,
     copy: Option<Arc<ColdFileCopySource>>,
@@ -46,8 +46,8 @@ struct PendingRecordLifecycleTasks {
 }
 
 struct RetentionAndTieringSimulation {
-    history: RecordLifecycleStateMachine,
-    running: PendingRecordLifecycleTasks,
+    history: HistoryStateMachine,
+    running: PendingHistoryTasks,
     disk: FakeLocalLogOffsets,
     store: PartitionObjectListing,
     is_held: bool,
@@ -69,11 +69,11 @@ impl RetentionAndTieringSimulation {
             ..TopicCompactionPolicy::default()
         };
         let mut world = Self {
-            history: RecordLifecycleStateMachine::new(
+            history: HistoryStateMachine::new(
                 policy,
                 is_tiered.then(|| ReplicaTieringState::new(retention, true)),
             ),
-            running: PendingRecordLifecycleTasks::default(),
+            running: PendingHistoryTasks::default(),
             disk: FakeLocalLogOffsets { start: Offset(0), closed_end: Offset(0) },
             store: PartitionObjectListing::default(),
             is_held: false,
@@ -92,9 +92,9 @@ impl RetentionAndTieringSimulation {
 
     fn decide<T>(
         &mut self,
-        decide: impl FnOnce(&mut RecordLifecycleStateMachine, &RecordLifecycleInputs<'_>) -> T,
+        decide: impl FnOnce(&mut HistoryStateMachine, &HistoryInputs<'_>) -> T,
     ) -> T {
-        let facts = RecordLifecycleInputs {
+        let facts = HistoryInputs {
             now: self.now,
             wall: Timestamp(0),
             instant: self.began + self.now,
@@ -119,18 +119,18 @@ impl RetentionAndTieringSimulation {
         for command in self.decide(|history, facts| history.step(event, facts)) {
             let running = &mut self.running;
             match command {
-                RecordLifecycleCommand::Compact { .. } => {
+                HistoryCommand::Compact { .. } => {
                     assert!(!running.pass && running.copy.is_none() && !self.is_held);
                     running.pass = true;
                 }
-                RecordLifecycleCommand::Copy(source) => {
+                HistoryCommand::Copy(source) => {
                     assert!(running.copy.replace(source).is_none() && !running.pass);
                 }
-                RecordLifecycleCommand::AcquireStorePermit { may_upload } => {
+                HistoryCommand::AcquireStorePermit { may_upload } => {
                     assert!(!running.turns.contains(&may_upload));
                     running.turns.push(may_upload);
                 }
-                RecordLifecycleCommand::Store(request) => {
+                HistoryCommand::Store(request) => {
                     let removes = matches!(
                         request,
                         ObjectStoreRequest::StartAt(_) | ObjectStoreRequest::Delete(_)
@@ -180,7 +180,7 @@ impl RetentionAndTieringSimulation {
             4 if self.fault(2) => self.tell(Event::Resetting),
             5 if self.fault(10) => {
                 self.history = self.history.restarted();
-                self.running = PendingRecordLifecycleTasks::default();
+                self.running = PendingHistoryTasks::default();
                 self.tell(Event::Opened { floor: None });
             }
             6..=8 => self.disk.closed_end.0 += SEGMENT,

@@ -238,12 +238,12 @@ impl Log {
             });
             let is_overdue =
                 segment.base < inputs.expired_before && extent.next <= inputs.expired_before;
-            let goes = if too_large || is_overdue {
+            let is_removable = if too_large || is_overdue {
                 Some(true)
             } else {
                 inputs.now.map_or(Some(false), |now| self.is_expired(segment, now))
             };
-            match goes {
+            match is_removable {
                 Some(false) => break,
                 // The last segment to remove must be readable, because the log has to remember its last entry's term.
                 Some(true) if locate(segment, segment.last_index()).is_ok() => count = position + 1,

@@ -4,7 +4,7 @@
 use super::entry_memory::EntryMemory;
 use super::table::Table;
 use crate::actors::raft::TopicAppendSettings;
-use crate::history::runner::PublishedRecordLifecycleState;
+use crate::history::runner::PublishedHistory;
 use crate::log::scrub::DamagedFileReporter;
 use crate::log::{FreeSpaceWaiter, LogView};
 use crate::raft::Membership;
@@ -107,7 +107,7 @@ pub struct Published {
     flush_wait: Arc<WaitCell>,
     raft_wait: Arc<WaitCell>,
     readers: Arc<Readers>,
-    history: PublishedRecordLifecycleState,
+    history: PublishedHistory,
     tier: OnceLock<Box<TieredReplica>>,
     /// The table state. It is kept when the topic stops being a table, because the topic may become one again.
     table: OnceLock<Arc<Table>>,
@@ -143,7 +143,7 @@ impl Default for Published {
             flush_wait: Arc::default(),
             raft_wait: Arc::default(),
             readers: Arc::default(),
-            history: PublishedRecordLifecycleState::default(),
+            history: PublishedHistory::default(),
             tier: OnceLock::new(),
             table: OnceLock::new(),
             is_table: AtomicBool::new(false),
@@ -300,7 +300,7 @@ impl Published {
     }
 
     /// Returns the published state of the replica's old records: its cold files, and the progress of work on them.
-    pub(crate) fn history(&self) -> &PublishedRecordLifecycleState {
+    pub(crate) fn history(&self) -> &PublishedHistory {
         &self.history
     }
 

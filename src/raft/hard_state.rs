@@ -91,8 +91,8 @@ impl HardState {
         let before = log.first().0 - 1;
         let count_before = self.pending.len();
         self.pending.retain(|pending| {
-            let is_there = log.term(pending.index) == Some(pending.term);
-            pending.index > self.membership_index && (pending.index.0 < before || is_there)
+            let is_in_log = log.term(pending.index) == Some(pending.term);
+            pending.index > self.membership_index && (pending.index.0 < before || is_in_log)
         });
         // A change that precedes the log's first entry must have been applied, because only applied entries are
         // removed from the start of the log.

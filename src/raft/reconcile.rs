@@ -80,9 +80,10 @@ pub fn reconcile(
     let goal: BTreeSet<ReplicaId> = wanted.iter().copied().collect();
     let of = |replica: ReplicaId| progress.iter().find(|progress| progress.replica == replica);
     let learner_step = {
-        let goes = membership.learners.difference(&goal).find(|it| !wanted_learners.contains(it));
-        let goes = goes.map(|replica| MemberStep::Remove(*replica));
-        goes.or_else(|| {
+        let removal =
+            membership.learners.difference(&goal).find(|it| !wanted_learners.contains(it));
+        let removal = removal.map(|replica| MemberStep::Remove(*replica));
+        removal.or_else(|| {
             let missing = goal.iter().find(|replica| !membership.contains(**replica));
             missing.map(|replica| MemberStep::AddLearner(*replica))
         })

@@ -14,8 +14,8 @@ use crate::actors::raft::{
 };
 use crate::actors::tiering::SharedObjectStoreHandle;
 use crate::backup::restore::uploads::RestoreStagingArea;
-use crate::history::RecordLifecycleStateMachine;
-use crate::history::runner::NodeWideRecordLifecycleState;
+use crate::history::HistoryStateMachine;
+use crate::history::runner::NodeHistoryState;
 use crate::log::batch::BatchLimits;
 use crate::log::disk::Disk;
 use crate::log::journal::LogKey;
@@ -80,7 +80,7 @@ pub(crate) struct SharedReplicaDeps {
     pub shard: ActorThread,
     pub shards: Arc<NodeShardThreads>,
     pub io_pool: Arc<IoPool>,
-    pub history: Arc<NodeWideRecordLifecycleState>,
+    pub history: Arc<NodeHistoryState>,
     pub memory: MemoryBudget,
     pub entry_memory: EntryMemory,
     pub index_memory: Arc<IndexMemory>,
@@ -253,7 +253,7 @@ impl RunningReplica {
         ));
         let tier =
             config.tier_settings().map(|it| ReplicaTieringState::new(it.retention, it.has_store));
-        published.history().begin(RecordLifecycleStateMachine::new(config.policy, tier));
+        published.history().begin(HistoryStateMachine::new(config.policy, tier));
         if let Some(tier) = &config.tier {
             published.set_tier(tier);
         }

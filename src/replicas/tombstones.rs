@@ -4,7 +4,7 @@
 use super::partition::RunningReplica;
 use super::topics::NodeTopicService;
 use crate::actors::task::TracedTaskStep;
-use crate::history::runner::NodeWideRecordLifecycleState;
+use crate::history::runner::NodeHistoryState;
 use crate::history::{Event, TombstoneExpiryOffsetLimit};
 use crate::replicas::group_health::name_of;
 use crate::tree::task;
@@ -29,7 +29,7 @@ pub(crate) fn spawn(
     root: &Supervisor,
     topics: NodeTopicService,
     compaction: Arc<dyn CompactionApi>,
-    history: Arc<NodeWideRecordLifecycleState>,
+    history: Arc<NodeHistoryState>,
 ) {
     task::spawn(root, "tombstones", move || {
         run(topics.clone(), Arc::clone(&compaction), Arc::clone(&history))
@@ -48,7 +48,7 @@ pub(super) fn due_before(replica: &RunningReplica) -> Offset {
 async fn run(
     topics: NodeTopicService,
     compaction: Arc<dyn CompactionApi>,
-    history: Arc<NodeWideRecordLifecycleState>,
+    history: Arc<NodeHistoryState>,
 ) {
     let mut catalogues = topics.control().watch();
     loop {

@@ -2,7 +2,7 @@
 
 use super::ReplicaTieringState;
 use super::state::PAUSE_MIN;
-use crate::history::{RecordLifecycleCommand, RecordLifecycleInputs};
+use crate::history::{HistoryCommand, HistoryInputs};
 use duramen_metadata::{coverage_point, knob};
 use duramen_model::Offset;
 use std::ops::Range;
@@ -53,8 +53,8 @@ impl ReplicaTieringState {
     /// object store. Also schedules the next check.
     pub(crate) fn check_for_work(
         &mut self,
-        inputs: &RecordLifecycleInputs<'_>,
-        out: &mut Vec<RecordLifecycleCommand>,
+        inputs: &HistoryInputs<'_>,
+        out: &mut Vec<HistoryCommand>,
     ) {
         if !self.has_store || !self.is_open {
             return;
@@ -65,12 +65,12 @@ impl ReplicaTieringState {
             for may_upload in [false, true] {
                 let kind = usize::from(may_upload);
                 if needs[kind] && !std::mem::replace(&mut self.requested_cycles[kind], true) {
-                    out.push(RecordLifecycleCommand::AcquireStorePermit { may_upload });
+                    out.push(HistoryCommand::AcquireStorePermit { may_upload });
                 }
             }
         }
         let is_at_rest = due.is_idle && needs == [false; 2];
-        out.push(RecordLifecycleCommand::ScheduleCheck(if is_at_rest {
+        out.push(HistoryCommand::ScheduleCheck(if is_at_rest {
             IDLE_CHECK_INTERVAL
         } else {
             Self::ACTIVE_CHECK_INTERVAL
@@ -82,7 +82,7 @@ impl ReplicaTieringState {
     pub(super) fn begin_listing(
         &mut self,
         local: Offset,
-        inputs: &RecordLifecycleInputs<'_>,
+        inputs: &HistoryInputs<'_>,
     ) -> Option<Offset> {
         let is_routine = self.last_full_listing_at.is_some_and(|at| inputs.instant - at < REFRESH)
             && self.last_listing.is_some_and(|(_, listed_as)| listed_as == inputs.leader_term)
@@ -100,10 +100,8 @@ impl ReplicaTieringState {
         first.map(|object| object.base)
     }
 
-    pub(super) fn due_work(&self, inputs: &RecordLifecycleInputs<'_>) -> DueTieringWork {
-        let RecordLifecycleInputs {
-            instant: now, deleted_before: deleted, leader_term: led, ..
-        } = *inputs;
+    pub(super) fn due_work(&self, inputs: &HistoryInputs<'_>) -> DueTieringWork {
+        let HistoryInputs { instant: now, deleted_before: deleted, leader_term: led, .. } = *inputs;
         let listing = &self.listing;
         if self.retry_at.is_some_and(|at| at > now) {
             return DueTieringWork::default();

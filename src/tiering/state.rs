@@ -2,9 +2,7 @@
 //! are due, and `sync_cycle.rs` issues them one after another.
 
 use super::sync_cycle::TieringSyncCycle;
-use crate::history::{
-    ClosingTimes, LogHousekeepingOutcome, RecordLifecycleCommand, RecordLifecycleInputs,
-};
+use crate::history::{ClosingTimes, HistoryCommand, HistoryInputs, LogHousekeepingOutcome};
 use crate::tiering::{PartitionObjectListing, TieredObject, TieredRetentionLimits};
 use duramen_model::{Offset, Term};
 use std::ops::Range;
@@ -132,8 +130,8 @@ impl ReplicaTieringState {
     pub(crate) fn on_log_opened(
         &mut self,
         floor: Option<Offset>,
-        inputs: &RecordLifecycleInputs<'_>,
-        out: &mut Vec<RecordLifecycleCommand>,
+        inputs: &HistoryInputs<'_>,
+        out: &mut Vec<HistoryCommand>,
     ) {
         self.is_open = true;
         self.floor = floor.unwrap_or(self.floor);
@@ -143,8 +141,8 @@ impl ReplicaTieringState {
     pub(crate) fn on_housekeeping_done(
         &mut self,
         done: &LogHousekeepingOutcome,
-        inputs: &RecordLifecycleInputs<'_>,
-        out: &mut Vec<RecordLifecycleCommand>,
+        inputs: &HistoryInputs<'_>,
+        out: &mut Vec<HistoryCommand>,
     ) {
         if let Some(times) = &done.closing_times {
             self.closing_times = Arc::clone(times);
@@ -164,7 +162,7 @@ impl ReplicaTieringState {
         listing: PartitionObjectListing,
         local_start: Offset,
         leader_term: Option<Term>,
-        inputs: &RecordLifecycleInputs<'_>,
+        inputs: &HistoryInputs<'_>,
     ) -> bool {
         let is_same = self.last_listing.is_some() && *self.listing == listing;
         self.poll_interval =
@@ -196,8 +194,8 @@ impl ReplicaTieringState {
 
     pub(crate) fn mark_listing_suspect(
         &mut self,
-        inputs: &RecordLifecycleInputs<'_>,
-        out: &mut Vec<RecordLifecycleCommand>,
+        inputs: &HistoryInputs<'_>,
+        out: &mut Vec<HistoryCommand>,
     ) {
         self.is_listing_stale = true;
         self.check_for_work(inputs, out);
@@ -206,15 +204,13 @@ impl ReplicaTieringState {
     pub(crate) fn on_load_finished(
         &mut self,
         failure: Option<String>,
-        inputs: &RecordLifecycleInputs<'_>,
-        out: &mut Vec<RecordLifecycleCommand>,
+        inputs: &HistoryInputs<'_>,
+        out: &mut Vec<HistoryCommand>,
     ) {
         if self.load_failure.is_none()
             && let Some(reason) = &failure
         {
-            out.push(RecordLifecycleCommand::Log(TieringDiagnosticEvent::LoadFailed(
-                reason.clone(),
-            )));
+            out.push(HistoryCommand::Log(TieringDiagnosticEvent::LoadFailed(reason.clone())));
         }
         self.is_listing_stale |= failure.is_some();
         self.load_failure = failure.map(|failure| (inputs.instant, failure));
@@ -225,14 +221,14 @@ impl ReplicaTieringState {
         &mut self,
         at: Offset,
         damage: Option<String>,
-        out: &mut Vec<RecordLifecycleCommand>,
+        out: &mut Vec<HistoryCommand>,
     ) {
         let Some(damage) = damage else {
             self.damage.take_if(|(known, _)| *known == at);
             return;
         };
         if self.damage.replace((at, damage.clone())).is_none() {
-            out.push(RecordLifecycleCommand::Log(TieringDiagnosticEvent::ObjectDamaged(damage)));
+            out.push(HistoryCommand::Log(TieringDiagnosticEvent::ObjectDamaged(damage)));
         }
     }
 }

@@ -3,7 +3,7 @@
 
 use super::ReplicaTieringState;
 use super::state::{PAUSE_MIN, TieringDiagnosticEvent};
-use crate::history::{RecordLifecycleCommand, RecordLifecycleInputs};
+use crate::history::{HistoryCommand, HistoryInputs};
 use crate::tiering::{PartitionObjectListing, TieredObject};
 use duramen_guards::RetryPolicy;
 use duramen_metadata::knob;
@@ -127,8 +127,8 @@ impl ReplicaTieringState {
     pub(crate) fn begin_cycle(
         &mut self,
         may_upload: bool,
-        inputs: &RecordLifecycleInputs<'_>,
-        out: &mut Vec<RecordLifecycleCommand>,
+        inputs: &HistoryInputs<'_>,
+        out: &mut Vec<HistoryCommand>,
     ) {
         self.requested_cycles[usize::from(may_upload)] = false;
         let due = self.due_work(inputs);
@@ -140,17 +140,17 @@ impl ReplicaTieringState {
                 at_listing_start: (Offset(0), None),
                 has_new_settings: false,
             });
-            out.push(RecordLifecycleCommand::Store(ObjectStoreRequest::Check));
+            out.push(HistoryCommand::Store(ObjectStoreRequest::Check));
         } else {
-            out.push(RecordLifecycleCommand::ReleaseStorePermit);
+            out.push(HistoryCommand::ReleaseStorePermit);
         }
     }
 
     pub(crate) fn on_store_response(
         &mut self,
         response: ObjectStoreResponse,
-        inputs: &RecordLifecycleInputs<'_>,
-        out: &mut Vec<RecordLifecycleCommand>,
+        inputs: &HistoryInputs<'_>,
+        out: &mut Vec<HistoryCommand>,
     ) {
         let Some(cycle) = self.cycle else { return };
         let has_uploaded =
@@ -163,7 +163,7 @@ impl ReplicaTieringState {
                 return self.abort_cycle(out);
             }
             Ok(None) if is_interrupted => return self.abort_cycle(out),
-            Ok(Some(request)) => return out.push(RecordLifecycleCommand::Store(request)),
+            Ok(Some(request)) => return out.push(HistoryCommand::Store(request)),
             Ok(None) => None,
             Err(reason) => Some(reason),
         };
@@ -173,7 +173,7 @@ impl ReplicaTieringState {
         if has_uploaded {
             self.check_for_work(inputs, out)
         } else {
-            out.push(RecordLifecycleCommand::ScheduleCheck(Self::ACTIVE_CHECK_INTERVAL))
+            out.push(HistoryCommand::ScheduleCheck(Self::ACTIVE_CHECK_INTERVAL))
         }
     }
 
@@ -182,8 +182,8 @@ impl ReplicaTieringState {
         &mut self,
         response: ObjectStoreResponse,
         cycle: TieringSyncCycle,
-        inputs: &RecordLifecycleInputs<'_>,
-        out: &mut Vec<RecordLifecycleCommand>,
+        inputs: &HistoryInputs<'_>,
+        out: &mut Vec<HistoryCommand>,
     ) -> Result<Option<ObjectStoreRequest>, String> {
         Ok(match response {
             ObjectStoreResponse::Checked => {
@@ -198,8 +198,8 @@ impl ReplicaTieringState {
             ObjectStoreResponse::Started(start) => {
                 self.set_listing(self.listing.starting_at(start));
                 out.extend([
-                    RecordLifecycleCommand::WakeReaders,
-                    RecordLifecycleCommand::Log(TieringDiagnosticEvent::StartAdvanced(start)),
+                    HistoryCommand::WakeReaders,
+                    HistoryCommand::Log(TieringDiagnosticEvent::StartAdvanced(start)),
                 ]);
                 self.delete(inputs)
             }
@@ -223,7 +223,7 @@ impl ReplicaTieringState {
     fn list(
         &mut self,
         cycle: TieringSyncCycle,
-        inputs: &RecordLifecycleInputs<'_>,
+        inputs: &HistoryInputs<'_>,
     ) -> Option<ObjectStoreRequest> {
         let local = inputs.local?;
         if !self.due_work(inputs).needs_listing {
@@ -241,8 +241,8 @@ impl ReplicaTieringState {
         &mut self,
         listing: PartitionObjectListing,
         cycle: TieringSyncCycle,
-        inputs: &RecordLifecycleInputs<'_>,
-        out: &mut Vec<RecordLifecycleCommand>,
+        inputs: &HistoryInputs<'_>,
+        out: &mut Vec<HistoryCommand>,
     ) -> Result<(), String> {
         // Treat an unexpectedly empty listing as a failed request, not as lost data, which would make consumers fail.
         // SeaweedFS, for example, returns empty listings while it shuts down.
@@ -257,16 +257,16 @@ impl ReplicaTieringState {
         let (local_start, leader_term) = cycle.at_listing_start;
         out.extend(
             self.take_listing(listing, local_start, leader_term, inputs)
-                .then_some(RecordLifecycleCommand::RunHousekeeping),
+                .then_some(HistoryCommand::RunHousekeeping),
         );
         if was_whole && let Some(reason) = self.damage_in_store(inputs.deleted_before) {
-            out.push(RecordLifecycleCommand::Log(TieringDiagnosticEvent::Damaged(reason)));
+            out.push(HistoryCommand::Log(TieringDiagnosticEvent::Damaged(reason)));
         }
-        out.push(RecordLifecycleCommand::WakeReaders);
+        out.push(HistoryCommand::WakeReaders);
         Ok(())
     }
 
-    fn confirm(&self, inputs: &RecordLifecycleInputs<'_>) -> Option<ObjectStoreRequest> {
+    fn confirm(&self, inputs: &HistoryInputs<'_>) -> Option<ObjectStoreRequest> {
         if self.due_work(inputs).required_start.is_some() && !inputs.is_held_by_backup {
             Some(ObjectStoreRequest::Confirm)
         } else {
@@ -277,7 +277,7 @@ impl ReplicaTieringState {
     fn move_start(
         &self,
         may_remove: bool,
-        inputs: &RecordLifecycleInputs<'_>,
+        inputs: &HistoryInputs<'_>,
     ) -> Option<ObjectStoreRequest> {
         let due = self.due_work(inputs);
         let start =
@@ -285,7 +285,7 @@ impl ReplicaTieringState {
         start.map(ObjectStoreRequest::StartAt).or_else(|| self.delete(inputs))
     }
 
-    fn delete(&self, inputs: &RecordLifecycleInputs<'_>) -> Option<ObjectStoreRequest> {
+    fn delete(&self, inputs: &HistoryInputs<'_>) -> Option<ObjectStoreRequest> {
         if self.due_work(inputs).needs_deletion && !inputs.is_held_by_backup {
             let names_max = knob!("tiering.deletions", DELETIONS_MAX, [1, 2]);
             Some(ObjectStoreRequest::Delete(self.listing.obsolete_names(names_max)))
@@ -294,28 +294,28 @@ impl ReplicaTieringState {
         }
     }
 
-    fn upload(&self, inputs: &RecordLifecycleInputs<'_>) -> Option<ObjectStoreRequest> {
+    fn upload(&self, inputs: &HistoryInputs<'_>) -> Option<ObjectStoreRequest> {
         self.due_work(inputs).upload_range.map(ObjectStoreRequest::Upload)
     }
 
     /// Abandons the current sync cycle without counting it as a success or a failure. Releases the permit to use the
     /// object store, and schedules the next check.
-    fn abort_cycle(&mut self, out: &mut Vec<RecordLifecycleCommand>) {
+    fn abort_cycle(&mut self, out: &mut Vec<HistoryCommand>) {
         self.cycle = None;
         out.extend([
-            RecordLifecycleCommand::ReleaseStorePermit,
-            RecordLifecycleCommand::ScheduleCheck(Self::ACTIVE_CHECK_INTERVAL),
+            HistoryCommand::ReleaseStorePermit,
+            HistoryCommand::ScheduleCheck(Self::ACTIVE_CHECK_INTERVAL),
         ]);
     }
 
     fn end_cycle(
         &mut self,
         failure: Option<String>,
-        inputs: &RecordLifecycleInputs<'_>,
-        out: &mut Vec<RecordLifecycleCommand>,
+        inputs: &HistoryInputs<'_>,
+        out: &mut Vec<HistoryCommand>,
     ) {
         if failure.is_some() != self.failure.is_some() {
-            out.push(RecordLifecycleCommand::Log(
+            out.push(HistoryCommand::Log(
                 failure
                     .clone()
                     .map_or(TieringDiagnosticEvent::Working, TieringDiagnosticEvent::Failing),
@@ -326,6 +326,6 @@ impl ReplicaTieringState {
         self.failures = failure.as_ref().map_or(0, |_| self.failures.saturating_add(1));
         self.failure = failure;
         self.cycle = None;
-        out.push(RecordLifecycleCommand::ReleaseStorePermit);
+        out.push(HistoryCommand::ReleaseStorePermit);
     }
 }

@@ -6,10 +6,10 @@ use std::task::{Context, Poll, Waker};
 /// The set of partitions that have changed. The reader identifies each of its partitions by a slot number of its
 /// choice. Any thread may mark a slot as changed, but only one task collects the marked slots.
 #[derive(Debug, Default)]
-pub struct ChangeSet(Mutex<ChangedPartitionsAndWaker>);
+pub struct ChangeSet(Mutex<ChangeSetState>);
 
 #[derive(Debug, Default)]
-struct ChangedPartitionsAndWaker {
+struct ChangeSetState {
     slots: Vec<u32>,
     waker: Option<Waker>,
 }

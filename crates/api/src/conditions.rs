@@ -77,28 +77,28 @@ impl NodeHealthTable {
     /// Publishes the overrides, and marks the conditions of the nodes in maintenance.
     pub fn set_overrides(&self, overrides: &PlacementOverrides) {
         let published = Arc::new(overrides.clone());
-        let mut unwell = self.unhealthy.write();
+        let mut unhealthy = self.unhealthy.write();
         let earlier = std::mem::replace(&mut *self.overrides.write(), published);
         for node in earlier.maintenance().keys().chain(overrides.maintenance().keys()) {
             let condition =
-                NodeSelfReportedHealth::clone(unwell.get(node).unwrap_or(&self.healthy));
-            self.store(&mut unwell, *node, condition);
+                NodeSelfReportedHealth::clone(unhealthy.get(node).unwrap_or(&self.healthy));
+            self.store(&mut unhealthy, *node, condition);
         }
     }
 
     fn store(
         &self,
-        unwell: &mut BTreeMap<NodeId, Arc<NodeSelfReportedHealth>>,
+        unhealthy: &mut BTreeMap<NodeId, Arc<NodeSelfReportedHealth>>,
         node: NodeId,
         mut condition: NodeSelfReportedHealth,
     ) {
         condition.is_in_maintenance = self.overrides.read().maintenance().contains_key(&node);
         if condition == *self.healthy {
-            unwell.remove(&node);
+            unhealthy.remove(&node);
         } else {
-            unwell.insert(node, Arc::new(condition));
+            unhealthy.insert(node, Arc::new(condition));
         }
-        let is_any_full = unwell.values().any(|condition| condition.is_disk_full);
+        let is_any_full = unhealthy.values().any(|condition| condition.is_disk_full);
         self.is_any_disk_full.store(is_any_full, Ordering::Relaxed);
     }
 
@@ -137,7 +137,7 @@ impl NodeHealthTable {
     }
 
     /// Returns the health reports of all nodes that currently report a problem.
-    pub fn unwell(&self) -> BTreeMap<NodeId, Arc<NodeSelfReportedHealth>> {
+    pub fn unhealthy(&self) -> BTreeMap<NodeId, Arc<NodeSelfReportedHealth>> {
         self.unhealthy.read().clone()
     }
 }

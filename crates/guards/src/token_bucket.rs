@@ -46,11 +46,11 @@ impl TokenBucket {
 
     /// Takes a token if one is available. Returns whether it did.
     pub fn allow(&mut self, now: Duration) -> bool {
-        let is_there = self.wait(now).is_zero();
-        if is_there {
+        let has_token = self.wait(now).is_zero();
+        if has_token {
             self.take(1, now);
         }
-        is_there
+        has_token
     }
 
     /// Takes `tokens` tokens, even if that makes the fill level negative. No further tokens are available until refills

@@ -109,7 +109,7 @@ impl fmt::Debug for PanicTrace {
     }
 }
 
-struct PanicLocationAndBacktrace {
+struct PanicOrigin {
     location: String,
     backtrace: PanicTrace,
 }
@@ -117,7 +117,7 @@ struct PanicLocationAndBacktrace {
 thread_local! {
     /// The number of nested `contain` calls on this thread. The panic hook uses it to recognise supervised code.
     static SUPERVISED: Cell<u32> = const { Cell::new(0) };
-    static LAST: RefCell<Option<PanicLocationAndBacktrace>> = const { RefCell::new(None) };
+    static LAST: RefCell<Option<PanicOrigin>> = const { RefCell::new(None) };
 }
 
 /// Installs the panic hook, once per process. The hook records panics in supervised code so that the tree can log each
@@ -132,9 +132,7 @@ pub(super) fn install_hook() {
             }
             let location = info.location().map(ToString::to_string).unwrap_or_default();
             let backtrace = PanicTrace(Arc::new(Backtrace::force_capture()));
-            LAST.with_borrow_mut(|last| {
-                *last = Some(PanicLocationAndBacktrace { location, backtrace })
-            });
+            LAST.with_borrow_mut(|last| *last = Some(PanicOrigin { location, backtrace }));
         }));
     });
 }

@@ -4,9 +4,7 @@
 use super::plan::CounterIncrementGuard;
 use super::{Append, LogConfig, timers};
 use crate::actors::raft::LogReady;
-use crate::history::runner::{
-    ColdFileCopyTask, ColdFileListChangeRequest, RecordLifecycleTaskDeps,
-};
+use crate::history::runner::{ColdFileCopyTask, ColdFileListChangeRequest, HistoryTaskDeps};
 use crate::history::{LogHousekeepingOutcome, LogHousekeepingPlan};
 use crate::log::producers::ProducerTable;
 use crate::log::{Entry, EntryPayload};
@@ -46,7 +44,7 @@ pub(crate) enum LogJob {
 #[rtype(result = "()")]
 pub(crate) enum Report {
     /// The log is open.
-    Recovered(Box<LogReady>, Arc<RecordLifecycleTaskDeps>),
+    Recovered(Box<LogReady>, Arc<HistoryTaskDeps>),
     /// Housekeeping is done.
     RetentionDone(RetentionDone, LogHousekeepingOutcome),
     /// A compaction run has written a file, and waits for the file to be added to the list of cold files.

@@ -30,14 +30,14 @@ pub use excess::OversizedReplicaReport;
 pub use jobs::RetentionDone;
 pub use plan::{LogPlan, SharedLogState};
 pub use pool::IoPool;
-pub(crate) use rounds::JournalActorAddrAndRecorder;
+pub(crate) use rounds::JournalHost;
 
 // These aliases keep the names under which the released API of `node::controller` exposed the types.
 #[doc(hidden)]
 pub use {plan::SharedLogState as Lives, pool::IoPool as Crew};
 
 use super::raft::{LogReady, RaftActor, RetentionDue};
-use crate::history::runner::RecordLifecycleRunner;
+use crate::history::runner::HistoryRunner;
 use crate::history::{Event, FollowerProgressTracker};
 use crate::log::cold::ColdList;
 use crate::log::producers::ProducerTable;
@@ -175,7 +175,7 @@ pub struct LogActor {
     request_poll: Option<SpawnHandle>,
     /// Set when this actor instance stops, to cancel any compaction run or cold file copy that it has started.
     pub(crate) is_stopped: Arc<AtomicBool>,
-    pub(crate) history: RecordLifecycleRunner,
+    pub(crate) history: HistoryRunner,
 }
 
 impl LogActor {
@@ -190,7 +190,7 @@ impl LogActor {
             is_stopped: Arc::clone(&is_stopped),
         };
         let config = plan.config();
-        let history = RecordLifecycleRunner::new(&plan, &config, &env);
+        let history = HistoryRunner::new(&plan, &config, &env);
         let jobs = opening::start(Arc::clone(&plan), Arc::clone(&config), &env, reports);
         Self {
             env,

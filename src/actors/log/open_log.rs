@@ -19,7 +19,7 @@ use super::worker::{LogWorker, LogWorkerFailure};
 use crate::actors::inspection::inspect_log;
 use crate::actors::raft::{LogReady, WaitOver};
 use crate::history::ClosingTimes;
-use crate::history::runner::RecordLifecycleTaskDeps;
+use crate::history::runner::HistoryTaskDeps;
 use crate::log::{FreeSpaceWaiter, Log, Priority, RESUME_BYTES, Recovered, loss_marker};
 use crate::partition::published::Phase;
 use crate::raft::{HardState, RunLengthEncodedRaftTerms};
@@ -46,7 +46,7 @@ pub(crate) struct OpenLogWithJobState {
     pub config: Arc<LogConfig>,
     pub fence: FenceToken,
     pub log: Log,
-    pub cold: Arc<RecordLifecycleTaskDeps>,
+    pub cold: Arc<HistoryTaskDeps>,
     /// The content of the vote file.
     pub(super) saved_hard_state: Option<HardState>,
     /// Loaded by housekeeping.
@@ -204,7 +204,7 @@ impl OpenLogWithJobState {
             None => 0,
         };
         log.reconfigure(&config.running_options(), config.early_roll_bytes)?;
-        let cold = RecordLifecycleTaskDeps::open(&worker, &fence, &log)?;
+        let cold = HistoryTaskDeps::open(&worker, &fence, &log)?;
         let hard_state = read_hard_state(&plan)?;
         // The only voter commits its whole log at once, unless the log holds a change of the members.
         if let Some(state) = &hard_state

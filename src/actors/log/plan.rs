@@ -3,7 +3,7 @@
 use super::background::{Running, Work};
 use super::config::LogConfig;
 use super::pool::IoPool;
-use crate::history::runner::NodeWideRecordLifecycleState;
+use crate::history::runner::NodeHistoryState;
 use crate::log::disk::Disk;
 use crate::log::journal::LogKey;
 use crate::log::{LogOptions, Priority, SpaceAccount};
@@ -65,16 +65,13 @@ pub struct SharedLogState {
     /// The log's key in the journal, or `None` if it never uses the journal.
     pub(super) journal_key: Option<LogKey>,
     /// The resources for handling old records, which all replicas on the node share.
-    pub(crate) history: Arc<NodeWideRecordLifecycleState>,
+    pub(crate) history: Arc<NodeHistoryState>,
     /// The newest version of the log's configuration. See [`LogPlan::config`].
     pub(crate) config: OnceLock<ArcSwap<LogConfig>>,
 }
 
 impl SharedLogState {
-    pub(crate) fn new(
-        history: Arc<NodeWideRecordLifecycleState>,
-        journal_key: Option<LogKey>,
-    ) -> Self {
+    pub(crate) fn new(history: Arc<NodeHistoryState>, journal_key: Option<LogKey>) -> Self {
         Self { history, journal_key, ..Self::default() }
     }
 

@@ -6,7 +6,7 @@
 use super::background::Background;
 use super::opening::LogOpeningTask;
 use super::queue::LogJobQueue;
-use super::rounds::{JournalActorAddrAndRecorder, JournalGroupCommitter, LogAwaitingJournalSync};
+use super::rounds::{JournalGroupCommitter, JournalHost, LogAwaitingJournalSync};
 use super::scheduler::{
     IoPoolScheduler, IoTaskOrJournalSync, IoTaskPriority, LINGER, PoolThreadActionAfterWakeup,
     RunningThreadToken, WorkerWakeupAction,
@@ -127,12 +127,12 @@ impl IoPool {
 
     /// Connects the journal actor to the pool, which records the journal's sync rounds and reports to the actor through
     /// `host`. The actor disconnects itself when it stops.
-    pub(crate) fn set_journal_host(&self, host: &Arc<JournalActorAddrAndRecorder>) {
+    pub(crate) fn set_journal_host(&self, host: &Arc<JournalHost>) {
         self.rounds.host.store(Some(Arc::clone(host)));
         self.rounds.resume();
     }
 
-    pub(crate) fn remove_journal_host(&self, host: &Arc<JournalActorAddrAndRecorder>) {
+    pub(crate) fn remove_journal_host(&self, host: &Arc<JournalHost>) {
         drop(self.rounds.host.compare_and_swap(&Some(Arc::clone(host)), None));
     }
 

@@ -25,7 +25,7 @@ const STICKY_APPENDS: u32 = 32;
 
 /// The pool's link to the journal actor: the actor's address, and the flight recorder for the journal's sync rounds.
 #[derive(Debug)]
-pub(crate) struct JournalActorAddrAndRecorder {
+pub(crate) struct JournalHost {
     pub actor: InstanceAddr<JournalActor>,
     pub recorder: Arc<Recorder>,
 }
@@ -33,7 +33,7 @@ pub(crate) struct JournalActorAddrAndRecorder {
 #[derive(Debug, Default)]
 pub(super) struct JournalGroupCommitter {
     pub journal: Option<Arc<Journal>>,
-    pub host: ArcSwapOption<JournalActorAddrAndRecorder>,
+    pub host: ArcSwapOption<JournalHost>,
     /// The number of queued or running appends, across all logs, that could use the journal.
     appends: Arc<AtomicUsize>,
     sticky_appends_left: AtomicU32,

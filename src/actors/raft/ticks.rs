@@ -97,7 +97,7 @@ impl RaftActor {
         else {
             return true;
         };
-        if self.plan.leadership.conditions().of(first.node()).handicap() > NodeImpairment::None {
+        if self.plan.leadership.conditions().of(first.node()).impairment() > NodeImpairment::None {
             return true;
         }
         let is_due = self.ticks.is_multiple_of(options.heartbeat_ticks as u64);

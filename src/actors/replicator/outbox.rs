@@ -148,12 +148,12 @@ impl Outbox {
         if state.open && !fits(state.usage) {
             let PeerOutboxState { queue, usage: load, .. } = state;
             queue.retain(|outgoing| {
-                let goes = is_heartbeat(outgoing) && !fits(*load);
-                if goes {
+                let is_evicted = is_heartbeat(outgoing) && !fits(*load);
+                if is_evicted {
                     *load = load.minus(OutboxUsage::of(outgoing));
                     self.counters.dropped.one();
                 }
-                !goes
+                !is_evicted
             });
         }
         let is_admitted = state.open && fits(state.usage);

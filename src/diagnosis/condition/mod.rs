@@ -126,7 +126,7 @@ impl NodeConditionMonitor {
         for round in 0u64.. {
             rounds.tick().await;
             now += MEASURE_INTERVAL;
-            let handicap_before = condition.handicap();
+            let impairment_before = condition.impairment();
             let pending_rounds = if is_injected(InjectedBug::IgnoreStalledDisk) {
                 Ok(0)
             } else {
@@ -176,9 +176,9 @@ impl NodeConditionMonitor {
                 me.is_some_and(|me| self.conditions().of(me).is_in_maintenance);
             self.conditions().set_own(me, condition.clone());
             self.conditions().set_own_status(&status);
-            if condition.handicap() != handicap_before {
+            if condition.impairment() != impairment_before {
                 coverage_point!("sick.probation-begun", condition.is_on_probation);
-                self.log_change(condition.handicap(), probation.length());
+                self.log_change(condition.impairment(), probation.length());
             }
             self.announce_changes(&mut announced);
         }
@@ -248,7 +248,7 @@ impl NodeConditionMonitor {
     /// of idle Raft groups do not tick, so they would not notice the change by themselves.
     fn announce_changes(&self, announced: &mut BTreeMap<NodeId, NodeSelfReportedHealth>) {
         let mut current = BTreeMap::new();
-        for (node, condition) in self.conditions().unwell() {
+        for (node, condition) in self.conditions().unhealthy() {
             // Do not wake the replicas for `is_disk_delayed`, which changes often. Only leaders on unhealthy nodes use
             // it, and they are awake anyway.
             let condition =
@@ -269,8 +269,8 @@ impl NodeConditionMonitor {
         *announced = current;
     }
 
-    fn log_change(&self, handicap: NodeImpairment, probation: Duration) {
-        let reason = match handicap {
+    fn log_change(&self, impairment: NodeImpairment, probation: Duration) {
+        let reason = match impairment {
             NodeImpairment::None => return info!(self.logger, "this node may lead again"),
             NodeImpairment::Probation => {
                 return info!(self.logger, "this node has recovered, and regains leadership later";

@@ -24,7 +24,7 @@ const FULL_REPORT_DELAY: Duration = Duration::from_secs(20);
 
 /// The disk, certificate and backup state from which early warnings are derived.
 #[derive(Debug, Clone, Default)]
-pub struct DiskTlsAndBackupStatus {
+pub struct EarlyWarningInputs {
     /// The free disk space in bytes, including the space that the node keeps in reserve.
     pub free_bytes: u64,
     /// The time for which the disk has been too full for appends.

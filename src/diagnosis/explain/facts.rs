@@ -38,7 +38,7 @@ pub struct NodeDiagnosticSnapshot {
     pub journal: JournalStatus,
     /// The slowest flush of the last minute, if any was slow.
     pub slowest_flush: Option<crate::actors::log::SlowFlush>,
-    pub early_warning_inputs: super::DiskTlsAndBackupStatus,
+    pub early_warning_inputs: super::EarlyWarningInputs,
     /// Clients that sent invalid requests.
     pub invalid_requests: Vec<ClientInvalidRequestStats>,
     /// The time without progress after which an actor is replaced.

@@ -25,7 +25,7 @@ mod tests;
 pub(crate) mod wording;
 
 pub use duramen_api::observe::{Explanation, Reason, Subject};
-pub use early_warnings::{CERTIFICATE_WARNING_PERIOD, DiskTlsAndBackupStatus};
+pub use early_warnings::{CERTIFICATE_WARNING_PERIOD, EarlyWarningInputs};
 pub use facts::{
     ClusterStateSeenByNode, DamagedReplicaInfo, GroupFacts, JobResultWriteFailure,
     NodeDiagnosticSnapshot, OverloadFacts, PartitionFacts, PortConnectionUsage,

@@ -1,6 +1,6 @@
 //! Executes one compaction run of a replica, on a thread that the compactor starts.
 
-use super::RecordLifecycleTaskDeps;
+use super::HistoryTaskDeps;
 use crate::actors::log::Work;
 use crate::actors::log::jobs::Report;
 use crate::history::{CompactionFailure, CompactionRunOutcome, Event};
@@ -39,7 +39,7 @@ pub(crate) struct ColdFileListChangeRequest {
 pub(crate) struct CompactionRunTask {
     /// The partition's name, as `TOPIC/N`.
     pub partition: String,
-    pub session: Arc<RecordLifecycleTaskDeps>,
+    pub session: Arc<HistoryTaskDeps>,
     pub cancel: Arc<AtomicBool>,
     pub log: Arc<LogView>,
     /// The compaction rules. The run is cancelled if they change.

@@ -44,7 +44,7 @@ pub(crate) trait ColdFilePeerClient: Send + Sync {
 
 /// The state that all replicas of a node share for the retention and compaction of their records.
 #[derive(Default)]
-pub(crate) struct NodeWideRecordLifecycleState {
+pub(crate) struct NodeHistoryState {
     /// The node's compactor. It is `None` for a standalone log outside a node, which never requests compaction.
     pub compactor: Option<Compactor>,
     /// The pool that compaction runs charge for their key maps.
@@ -59,7 +59,7 @@ pub(crate) struct NodeWideRecordLifecycleState {
     pub expiry_limit_requested: Notify,
 }
 
-impl NodeWideRecordLifecycleState {
+impl NodeHistoryState {
     pub fn new(names: NodeNameLookup, compactor: Compactor, memory: MemoryPool) -> Self {
         Self { compactor: Some(compactor), memory, names, ..Self::default() }
     }
@@ -108,9 +108,9 @@ impl NodeWideRecordLifecycleState {
     }
 }
 
-impl fmt::Debug for NodeWideRecordLifecycleState {
+impl fmt::Debug for NodeHistoryState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "NodeWideRecordLifecycleState({:?}, {:?})", self.compactor, self.backup_holds)
+        write!(f, "NodeHistoryState({:?}, {:?})", self.compactor, self.backup_holds)
     }
 }
 

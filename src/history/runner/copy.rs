@@ -1,6 +1,6 @@
 //! Copies the cold files that a leader's snapshot names. An interrupted copy resumes where it stopped.
 
-use super::{ColdFilePeerClient, RecordLifecycleTaskDeps};
+use super::{ColdFilePeerClient, HistoryTaskDeps};
 use crate::actors::log::Work;
 use crate::history::{ColdFileCopyOutcome, ColdFileCopySource, Event};
 use crate::log::LogError;
@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 
 pub(crate) struct ColdFileCopyTask {
-    pub(super) session: Arc<RecordLifecycleTaskDeps>,
+    pub(super) session: Arc<HistoryTaskDeps>,
     pub(crate) cancel: Arc<AtomicBool>,
     pub(super) peers: Arc<dyn ColdFilePeerClient>,
     pub(super) source: Arc<ColdFileCopySource>,
@@ -137,7 +137,7 @@ impl ColdFileCopyTask {
     /// Runs `work` on a blocking thread while holding the log's write fence, unless the copy has been cancelled.
     async fn blocking<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&RecordLifecycleTaskDeps) -> Result<T, LogError> + Send + 'static,
+        work: impl FnOnce(&HistoryTaskDeps) -> Result<T, LogError> + Send + 'static,
     ) -> Result<T, ColdFileCopyInterruption> {
         if self.cancel.load(Ordering::SeqCst) {
             return Err(ColdFileCopyInterruption::Cancelled);

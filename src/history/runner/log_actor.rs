@@ -2,15 +2,15 @@
 //! new state, and executes the resulting commands.
 
 use super::compaction_run::CompactionRunTask;
-use super::{ColdFileCopyTask, ColdFileListChangeRequest, RecordLifecycleTaskDeps, calls};
+use super::{ColdFileCopyTask, ColdFileListChangeRequest, HistoryTaskDeps, calls};
 use crate::actors::compactor::{CancelPass, CompactorActor};
 use crate::actors::log::jobs::LogJob;
 use crate::actors::log::{LogActor, LogConfig, LogPlan};
 use crate::actors::tiering::SharedObjectStoreHandle;
 use crate::history::{
     ColdFileCopyOutcome, ColdFileCopySource, CompactionRunOutcome, Event, FollowerProgressTracker,
-    LocalLogOffsetsAndSize, LogHousekeepingPlan, RecordLifecycleCommand, RecordLifecycleInputs,
-    RecordLifecycleStateMachine, RemovalApproval,
+    HistoryCommand, HistoryInputs, HistoryStateMachine, LocalLogOffsetsAndSize,
+    LogHousekeepingPlan, RemovalApproval,
 };
 use crate::log::cold::ColdList;
 use crate::log::compact::CompactionRunProgress;
@@ -66,11 +66,11 @@ impl Handler<HistoryEvent> for LogActor {
 }
 
 #[derive(Debug)]
-pub(crate) struct RecordLifecycleRunner {
-    state: Arc<RecordLifecycleStateMachine>,
+pub(crate) struct HistoryRunner {
+    state: Arc<HistoryStateMachine>,
     me: Arc<ActorRef<LogActor>>,
     /// The context in which compaction runs and copies of cold files work. It is set once the log is open.
-    session: Option<Arc<RecordLifecycleTaskDeps>>,
+    session: Option<Arc<HistoryTaskDeps>>,
     /// The flag that cancels the current compaction run or copy of cold files. The two never run at the same time.
     cancel: Option<Arc<AtomicBool>>,
     /// The concurrency permits that this replica holds during its current series of object store requests.
@@ -79,7 +79,7 @@ pub(crate) struct RecordLifecycleRunner {
     check_timer: Option<(SpawnHandle, Duration)>,
 }
 
-impl RecordLifecycleRunner {
+impl HistoryRunner {
     pub fn new(plan: &LogPlan, config: &LogConfig, env: &ActorEnv<LogActor>) -> Self {
         let me = Arc::new(env.me().clone());
         if let Some(tier) = &config.tier {
@@ -109,7 +109,7 @@ impl LogActor {
 
     pub(crate) fn history_opened(
         &mut self,
-        session: Arc<RecordLifecycleTaskDeps>,
+        session: Arc<HistoryTaskDeps>,
         context: &mut Context<Self>,
     ) {
         let floor = self.history.session.insert(session).floor;
@@ -156,7 +156,7 @@ impl LogActor {
 
     fn decide<T>(
         &mut self,
-        decide: impl FnOnce(&mut RecordLifecycleStateMachine, &RecordLifecycleInputs<'_>) -> T,
+        decide: impl FnOnce(&mut HistoryStateMachine, &HistoryInputs<'_>) -> T,
     ) -> T {
         let plan = &self.plan;
         let published = &self.plan.published;
@@ -164,7 +164,7 @@ impl LogActor {
         let local = published.local();
         let no_files = ColdList::default();
         let bounds = published.settled();
-        let inputs = RecordLifecycleInputs {
+        let inputs = HistoryInputs {
             now: plan.clock.monotonic(),
             wall: plan.clock.wall(),
             instant: tokio::time::Instant::now().into_std(),
@@ -181,7 +181,7 @@ impl LogActor {
             deleted_before: published.deleted_before(),
             leader_term: active_leader_term(published),
         };
-        let RecordLifecycleRunner { state, me, .. } = &mut self.history;
+        let HistoryRunner { state, me, .. } = &mut self.history;
         let decided = decide(Arc::make_mut(state), &inputs);
         published.history().publish(me, state);
         if let Some((tier, start)) =
@@ -192,33 +192,27 @@ impl LogActor {
         decided
     }
 
-    fn execute_commands(
-        &mut self,
-        commands: Vec<RecordLifecycleCommand>,
-        context: &mut Context<Self>,
-    ) {
+    fn execute_commands(&mut self, commands: Vec<HistoryCommand>, context: &mut Context<Self>) {
         for command in commands {
             match command {
-                RecordLifecycleCommand::RunHousekeeping => self.run_retention(),
-                RecordLifecycleCommand::ApproveRemoval(before) => {
-                    self.approve_removal(before, context)
-                }
-                RecordLifecycleCommand::RequestExpiryLimit => {
+                HistoryCommand::RunHousekeeping => self.run_retention(),
+                HistoryCommand::ApproveRemoval(before) => self.approve_removal(before, context),
+                HistoryCommand::RequestExpiryLimit => {
                     self.plan.shared.history.expiry_limit_requested.notify_one()
                 }
-                RecordLifecycleCommand::Compact { until, keep_tombstones_from } => {
+                HistoryCommand::Compact { until, keep_tombstones_from } => {
                     self.queue_compaction(until, keep_tombstones_from, context)
                 }
-                RecordLifecycleCommand::Copy(source) => self.queue_copy(source, context),
-                RecordLifecycleCommand::Cancel => self.cancel(),
-                RecordLifecycleCommand::ScheduleCheck(time) => self.schedule_check(time, context),
-                RecordLifecycleCommand::AcquireStorePermit { may_upload } => {
+                HistoryCommand::Copy(source) => self.queue_copy(source, context),
+                HistoryCommand::Cancel => self.cancel(),
+                HistoryCommand::ScheduleCheck(time) => self.schedule_check(time, context),
+                HistoryCommand::AcquireStorePermit { may_upload } => {
                     self.await_store_permit(may_upload, context)
                 }
-                RecordLifecycleCommand::Store(request) => self.call_store(request, context),
-                RecordLifecycleCommand::ReleaseStorePermit => self.history.store_permits.clear(),
-                RecordLifecycleCommand::WakeReaders => self.plan.published.readers().changed(),
-                RecordLifecycleCommand::Log(note) => self.log_note(note),
+                HistoryCommand::Store(request) => self.call_store(request, context),
+                HistoryCommand::ReleaseStorePermit => self.history.store_permits.clear(),
+                HistoryCommand::WakeReaders => self.plan.published.readers().changed(),
+                HistoryCommand::Log(note) => self.log_note(note),
             }
         }
     }
@@ -232,7 +226,7 @@ impl LogActor {
 
     /// Resets the published progress before a compaction run or a copy of cold files starts. Returns the session and a
     /// new cancel flag for that work, or `None` if the log is not open.
-    fn begin_work(&mut self) -> Option<(Arc<RecordLifecycleTaskDeps>, Arc<AtomicBool>)> {
+    fn begin_work(&mut self) -> Option<(Arc<HistoryTaskDeps>, Arc<AtomicBool>)> {
         self.plan.published.history().set_progress(CompactionRunProgress::default());
         let cancel = Arc::clone(self.history.cancel.insert(Arc::default()));
         Some((self.history.session.clone()?, cancel))

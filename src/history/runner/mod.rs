@@ -21,10 +21,10 @@ mod session;
 
 pub(crate) use compaction_run::ColdFileListChangeRequest;
 pub(crate) use context::{
-    ColdFilePeerClient, NodeWideRecordLifecycleState, RetentionHoldCounter, RetentionHoldGuard,
+    ColdFilePeerClient, NodeHistoryState, RetentionHoldCounter, RetentionHoldGuard,
 };
 pub(crate) use copy::ColdFileCopyTask;
 pub(crate) use log_actor::HistoryEvent;
-pub(crate) use log_actor::RecordLifecycleRunner;
-pub(crate) use published::PublishedRecordLifecycleState;
-pub(crate) use session::RecordLifecycleTaskDeps;
+pub(crate) use log_actor::HistoryRunner;
+pub(crate) use published::PublishedHistory;
+pub(crate) use session::HistoryTaskDeps;

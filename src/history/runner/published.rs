@@ -3,7 +3,7 @@
 
 use super::HistoryEvent;
 use crate::actors::log::{LogActor, LogConfig};
-use crate::history::{Event, RecordLifecycleStateMachine};
+use crate::history::{Event, HistoryStateMachine};
 use crate::log::cold::{ColdFileStore, ColdView};
 use crate::log::compact::CompactionRunProgress;
 use crate::log::{Local, LogAndColdFileReader, LogView};
@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 #[derive(Debug, Default)]
-pub(crate) struct PublishedRecordLifecycleState {
+pub(crate) struct PublishedHistory {
     store: ArcSwapOption<ColdFileStore>,
     is_compaction_enabled: AtomicBool,
     /// Whether the log is being reset, during which its start offset and the list of cold files may be inconsistent.
@@ -28,12 +28,12 @@ pub(crate) struct PublishedRecordLifecycleState {
     /// The completed and total bytes of the active compaction run or copy of cold files.
     progress: [AtomicU64; 2],
     /// The latest published state, and the log actor that is currently allowed to update it.
-    current: RwLock<(Arc<RecordLifecycleStateMachine>, Weak<ActorRef<LogActor>>)>,
+    current: RwLock<(Arc<HistoryStateMachine>, Weak<ActorRef<LogActor>>)>,
 }
 
-impl PublishedRecordLifecycleState {
+impl PublishedHistory {
     /// Sets the initial state. Called once, before the log is opened.
-    pub fn begin(&self, history: RecordLifecycleStateMachine) {
+    pub fn begin(&self, history: HistoryStateMachine) {
         self.current.write().0 = Arc::new(history);
     }
 
@@ -41,7 +41,7 @@ impl PublishedRecordLifecycleState {
         self.is_compaction_enabled.store(is_enabled, Ordering::Relaxed);
     }
 
-    pub fn state(&self) -> Arc<RecordLifecycleStateMachine> {
+    pub fn state(&self) -> Arc<HistoryStateMachine> {
         Arc::clone(&self.current.read().0)
     }
 
@@ -112,7 +112,7 @@ impl PublishedRecordLifecycleState {
         &self,
         actor: &Arc<ActorRef<LogActor>>,
         config: &LogConfig,
-    ) -> Arc<RecordLifecycleStateMachine> {
+    ) -> Arc<HistoryStateMachine> {
         let mut current = self.current.write();
         let mut state = current.0.restarted();
         state.set_settings(config.policy, config.tier_settings());
@@ -124,7 +124,7 @@ impl PublishedRecordLifecycleState {
     pub(super) fn publish(
         &self,
         actor: &Arc<ActorRef<LogActor>>,
-        state: &Arc<RecordLifecycleStateMachine>,
+        state: &Arc<HistoryStateMachine>,
     ) {
         let mut current = self.current.write();
         if current.1.as_ptr() == Arc::as_ptr(actor) {

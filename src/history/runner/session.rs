@@ -1,7 +1,7 @@
 //! The context that a task needs to write to a replica's directory, when it compacts records or copies cold files. The
 //! context is valid until the log actor stops.
 
-use super::{HistoryEvent, NodeWideRecordLifecycleState, PublishedRecordLifecycleState};
+use super::{HistoryEvent, NodeHistoryState, PublishedHistory};
 use crate::actors::log::plan::{CounterIncrementGuard, LogPlan};
 use crate::actors::log::worker::LogWorker;
 use crate::history::{CompactionFailure, Event};
@@ -14,7 +14,7 @@ use slog::warn;
 use std::fmt;
 use std::sync::Arc;
 
-pub(crate) struct RecordLifecycleTaskDeps {
+pub(crate) struct HistoryTaskDeps {
     pub(super) worker: LogWorker,
     fence: FenceToken,
     pub store: Arc<ColdFileStore>,
@@ -22,13 +22,13 @@ pub(crate) struct RecordLifecycleTaskDeps {
     pub(super) floor: Option<Offset>,
 }
 
-impl fmt::Debug for RecordLifecycleTaskDeps {
+impl fmt::Debug for HistoryTaskDeps {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("RecordLifecycleTaskDeps")
+        f.write_str("HistoryTaskDeps")
     }
 }
 
-impl RecordLifecycleTaskDeps {
+impl HistoryTaskDeps {
     /// Opens the cold files and publishes them. This function blocks. The caller must hold the log's write fence, and
     /// must have opened the log.
     pub(crate) fn open(
@@ -57,11 +57,11 @@ impl RecordLifecycleTaskDeps {
         self.report(Event::TieringBegan { floor });
     }
 
-    pub(super) fn node(&self) -> &NodeWideRecordLifecycleState {
+    pub(super) fn node(&self) -> &NodeHistoryState {
         &self.worker.plan.shared.history
     }
 
-    pub(super) fn published(&self) -> &PublishedRecordLifecycleState {
+    pub(super) fn published(&self) -> &PublishedHistory {
         self.worker.plan.published.history()
     }
 

@@ -140,8 +140,8 @@ impl Journal {
             contents: JournalFiles::read(&*disk, data_dir)?,
             ..JournalSharedState::default()
         };
-        let is_there = |slot: &usize| disk.exists(&file_path(data_dir, *slot)).unwrap_or(true);
-        let found = (0..FILES_MAX).filter(|slot| state.contents.salt.is_some() && is_there(slot));
+        let has_file = |slot: &usize| disk.exists(&file_path(data_dir, *slot)).unwrap_or(true);
+        let found = (0..FILES_MAX).filter(|slot| state.contents.salt.is_some() && has_file(slot));
         state.ages =
             JournalFileAges::from_existing_files(found.fold(0, |slots, slot| slots | 1 << slot));
         state.contents.locations.retain(|key, _| exists(*key));

@@ -69,10 +69,10 @@ impl DamagedFileReporter {
         if waiting.files.len() < SUSPECTS_MAX {
             waiting.files.insert(file);
         }
-        let taker = waiting.waker.take();
+        let waker = waiting.waker.take();
         drop(waiting);
-        if let Some(taker) = taker {
-            taker.wake();
+        if let Some(waker) = waker {
+            waker.wake();
         }
     }
 }

@@ -23,7 +23,7 @@ use crate::diagnosis::condition::{NodeConditionMonitor, clock_error};
 use crate::diagnosis::explainer::{NodeDiagnosticsCollector, NodeLogLevelControl};
 use crate::diagnosis::health::HealthCheck;
 use crate::diagnosis::observer::NodeObservabilityService;
-use crate::history::runner::NodeWideRecordLifecycleState;
+use crate::history::runner::NodeHistoryState;
 use crate::hosting::groups::metrics::GroupMetrics;
 use crate::integrity::IntegrityChecker;
 use crate::log::SpaceAccount;
@@ -283,7 +283,7 @@ impl NodeStartupDeps {
             shard: shards.thread(0),
             shards,
             io_pool: Arc::new(IoPool::new(files, journal)),
-            history: Arc::new(NodeWideRecordLifecycleState::new(
+            history: Arc::new(NodeHistoryState::new(
                 leadership.names().clone(),
                 compactor,
                 memory.maintenance.clone(),

@@ -58,14 +58,14 @@ impl ProduceCommandState {
         let mut open = FuturesOrdered::new();
         let mut input = Ok(true);
         loop {
-            let goes_on = matches!(input, Ok(true)) && !self.tracker.has_failed();
-            if !goes_on && open.is_empty() {
+            let accepts_input = matches!(input, Ok(true)) && !self.tracker.has_failed();
+            if !accepts_input && open.is_empty() {
                 break;
             }
             tokio::select! {
                 biased;
                 Some((sent, outcomes)) = open.next() => self.record_outcome(sent, outcomes),
-                next = batches.recv(), if goes_on && open.len() < IN_FLIGHT_BATCH_GROUPS_MAX => match next {
+                next = batches.recv(), if accepts_input && open.len() < IN_FLIGHT_BATCH_GROUPS_MAX => match next {
                     None => input = Ok(false),
                     Some(Err(failure)) => {
                         self.is_input_bad = true;

@@ -135,7 +135,7 @@ impl Balancer {
     /// Records the current nodes, and returns how much must be balanced because nodes have joined or become able to
     /// lead since the last update.
     fn note_nodes(&mut self, plan: &PlacementPlanner<'_>) -> ClusterBalancingMode {
-        let takers = BTreeSet::from_iter(plan.move_targets());
+        let destinations = BTreeSet::from_iter(plan.move_targets());
         let before = self.nodes.take().unwrap_or_else(|| {
             // The controller's previous leader may have stopped in the middle of balancing. A node therefore counts as
             // having its share only if it has replicas and no replica is moving.
@@ -150,13 +150,14 @@ impl Balancer {
             (node.is_reachable() || may_return) && node.is_fit_to_lead()
         });
         let fit: BTreeSet<_> = fit.collect();
-        let scope = match (takers.is_subset(&before.known), fit.is_subset(&before.able_to_lead)) {
-            (false, _) => ClusterBalancingMode::All,
-            (true, false) => ClusterBalancingMode::Leaders,
-            (true, true) => ClusterBalancingMode::Nothing,
-        };
+        let scope =
+            match (destinations.is_subset(&before.known), fit.is_subset(&before.able_to_lead)) {
+                (false, _) => ClusterBalancingMode::All,
+                (true, false) => ClusterBalancingMode::Leaders,
+                (true, true) => ClusterBalancingMode::Nothing,
+            };
         self.nodes =
-            Some(NodesSeenByBalancer { known: &before.known | &takers, able_to_lead: fit });
+            Some(NodesSeenByBalancer { known: &before.known | &destinations, able_to_lead: fit });
         scope
     }
 }

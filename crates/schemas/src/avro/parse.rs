@@ -25,7 +25,7 @@ pub struct AvroSchemaParser {
 
 /// The namespace and nesting depth at which a type appears.
 #[derive(Clone, Copy)]
-struct AvroNamespaceAndDepth<'n> {
+struct TypeScope<'n> {
     namespace: &'n str,
     depth: usize,
 }
@@ -34,7 +34,7 @@ impl AvroSchemaParser {
     /// Parses a schema, which may use the types of schemas that this parser has parsed before.
     pub fn schema(&mut self, source: &str) -> Result<(TypeId, Value), Error> {
         let mut value = text::value_of(source.as_bytes())?;
-        Ok((self.parse_type(&mut value, AvroNamespaceAndDepth { namespace: "", depth: 0 })?, value))
+        Ok((self.parse_type(&mut value, TypeScope { namespace: "", depth: 0 })?, value))
     }
 
     fn add(&mut self, kind: AvroTypeKind, name: &str) -> TypeId {
@@ -48,12 +48,8 @@ impl AvroSchemaParser {
         self.types.len() - 1
     }
 
-    fn parse_type(
-        &mut self,
-        value: &mut Value,
-        scope: AvroNamespaceAndDepth<'_>,
-    ) -> Result<TypeId, Error> {
-        let scope = AvroNamespaceAndDepth { depth: deeper(scope.depth)?, ..scope };
+    fn parse_type(&mut self, value: &mut Value, scope: TypeScope<'_>) -> Result<TypeId, Error> {
+        let scope = TypeScope { depth: deeper(scope.depth)?, ..scope };
         match value {
             Value::String(name) => self.by_name(name, scope),
             Value::Array(branches) => {
@@ -73,11 +69,7 @@ impl AvroSchemaParser {
         }
     }
 
-    fn by_name(
-        &mut self,
-        name: &mut String,
-        scope: AvroNamespaceAndDepth<'_>,
-    ) -> Result<TypeId, Error> {
+    fn by_name(&mut self, name: &mut String, scope: TypeScope<'_>) -> Result<TypeId, Error> {
         if let Some(kind) = primitive(name) {
             return Ok(self.add(kind, name));
         }
@@ -90,11 +82,7 @@ impl AvroSchemaParser {
         Ok(id)
     }
 
-    fn complex(
-        &mut self,
-        object: &mut JsonObject,
-        scope: AvroNamespaceAndDepth<'_>,
-    ) -> Result<TypeId, Error> {
+    fn complex(&mut self, object: &mut JsonObject, scope: TypeScope<'_>) -> Result<TypeId, Error> {
         let first_new = self.types.len();
         let id = match required(object, "type")?.as_str() {
             Some("record" | "error") => self.record(object, scope)?,
@@ -130,7 +118,7 @@ impl AvroSchemaParser {
         &mut self,
         kind: AvroTypeKind,
         object: &mut JsonObject,
-        scope: AvroNamespaceAndDepth<'_>,
+        scope: TypeScope<'_>,
     ) -> Result<TypeId, Error> {
         let namespace = object.remove("namespace");
         let namespace = namespace.as_ref().and_then(Value::as_str).unwrap_or(scope.namespace);
@@ -146,14 +134,10 @@ impl AvroSchemaParser {
         Ok(id)
     }
 
-    fn record(
-        &mut self,
-        object: &mut JsonObject,
-        scope: AvroNamespaceAndDepth<'_>,
-    ) -> Result<TypeId, Error> {
+    fn record(&mut self, object: &mut JsonObject, scope: TypeScope<'_>) -> Result<TypeId, Error> {
         let id = self.define(AvroTypeKind::Record(Vec::new()), object, scope)?;
         let namespace = namespace_of(&self.types[id].name).to_owned();
-        let scope = AvroNamespaceAndDepth { namespace: &namespace, ..scope };
+        let scope = TypeScope { namespace: &namespace, ..scope };
         let wrong = || Error::new("\"fields\" must be an array of objects");
         let mut fields = Vec::new();
         for field in required(object, "fields")?.as_array_mut().ok_or_else(wrong)? {

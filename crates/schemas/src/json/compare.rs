@@ -318,9 +318,9 @@ impl<'s> JsonCompatibilityCheck<'s> {
     fn properties(&mut self, claim: SubschemaPairToCheck) -> ProofResult {
         let (reads, wrote) = self.subschemas(claim);
         self.budget.spend(reads.required.len() + reads.dependent_required.len())?;
-        let is_there =
+        let is_provided =
             |name: &String| wrote.required.contains(name) || reads.defaulted.contains(name);
-        if let Some(name) = reads.required.iter().find(|name| !is_there(name)) {
+        if let Some(name) = reads.required.iter().find(|name| !is_provided(name)) {
             return Err(Error::new(
                 "the reader requires it without a default, and the writer does not",
             )

@@ -324,9 +324,9 @@ impl SimFileSystem {
 
     fn reserve_for_write(&self, id: FileId, at: u64, end: u64) -> Result<(), SimDiskCallError> {
         let node = &self.inodes[&id];
-        let is_there = |page| page < node.allocated_pages || node.cached.has_page(page);
+        let is_allocated = |page| page < node.allocated_pages || node.cached.has_page(page);
         let pages = at / PAGE_BYTES..end.div_ceil(PAGE_BYTES);
-        let new_pages = pages.filter(|page| self.copy_on_write || !is_there(*page)).count();
+        let new_pages = pages.filter(|page| self.copy_on_write || !is_allocated(*page)).count();
         self.reserve(new_pages as u64)
     }
 

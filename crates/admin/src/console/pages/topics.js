@@ -48,9 +48,9 @@ function create() {
 /** @param {MetadataTopic} topic */
 async function rowOf(topic) {
   const { found, records, size, end } = await partitionsOf(topic);
-  const unwell = [...found.values()].find(({ state }) => state !== "serving");
+  const faulty = [...found.values()].find(({ state }) => state !== "serving");
   const isLed = topic.partitions.every(({ leader }) => leader);
-  const state = unwell?.state ?? (!isLed ? "no_leader" : end === undefined ? "unknown" : "serving");
+  const state = faulty?.state ?? (!isLed ? "no_leader" : end === undefined ? "unknown" : "serving");
   return { ...topic, records, size, state, rates: rate(sample(`end ${topic.id}`, end)) };
 }
 

@@ -57,14 +57,14 @@ impl Catalogue {
         let node = self.node_name(replica.node());
         let (group, placement) = self.placement_mut(group)?;
         // Check whether another voting member stays, because the Raft group cannot continue without one.
-        let goes_on = placement
+        let has_other_member = placement
             .staying()
             .any(|other| other.id != replica && other.state == ReplicaState::Member);
         let found = placement.replicas.iter_mut().find(|known| known.id == replica);
         let known = found.ok_or_else(|| {
             not_found(format!("partition {group} has no replica {replica} on {node}"))
         })?;
-        if known.state != ReplicaState::Leaving && !goes_on {
+        if known.state != ReplicaState::Leaving && !has_other_member {
             return Err(not_now(format!(
                 "the replica on {node} is the last member of partition {group}: add another one first"
             )));

@@ -66,7 +66,7 @@ pub enum NodeImpairment {
 impl NodeSelfReportedHealth {
     /// Returns the most serious of the problems that concern all of this node's leaderships. A full disk is not among
     /// them, because a replica hands over when its own write is rejected.
-    pub fn handicap(&self) -> NodeImpairment {
+    pub fn impairment(&self) -> NodeImpairment {
         if self.is_disk_stalled {
             NodeImpairment::StalledDisk
         } else if self.is_not_serving {
@@ -88,7 +88,7 @@ impl NodeSelfReportedHealth {
 
     /// Returns whether the node must hand its leaderships over to healthier nodes.
     pub fn must_hand_over(&self) -> bool {
-        self.handicap() > NodeImpairment::Probation
+        self.impairment() > NodeImpairment::Probation
     }
 
     /// Returns the most serious reason why the node should not lead `group`. A lower rank makes a better leader.
@@ -102,7 +102,7 @@ impl NodeSelfReportedHealth {
         } else {
             NodeImpairment::None
         };
-        of_replica.max(self.handicap())
+        of_replica.max(self.impairment())
     }
 
     pub fn lacks_kafka_port(&self) -> bool {
@@ -110,7 +110,7 @@ impl NodeSelfReportedHealth {
     }
 
     pub fn serves_kafka_clients(&self) -> bool {
-        self.handicap() < NodeImpairment::KafkaPort
+        self.impairment() < NodeImpairment::KafkaPort
     }
 
     pub fn has_writable_disk(&self) -> bool {
@@ -134,7 +134,7 @@ impl NodeSelfReportedHealth {
     }
 
     /// Returns the reason why the node should not take over leadership of the Raft group `group`, if there is one.
-    /// `leader` is the condition of the current leader. A handicap that both nodes have is ignored.
+    /// `leader` is the condition of the current leader. An impairment that both nodes have is ignored.
     pub fn why_not_successor_of(&self, leader: &Self, group: GroupId) -> Option<&'static str> {
         match self.leader_rank(group) {
             NodeImpairment::FailedReplica => Some("its replica is quarantined or has failed"),
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shared_handicap_prevents_no_transfer_unless_it_is_a_stall() {
+    fn a_shared_impairment_prevents_no_transfer_unless_it_is_a_stall() {
         let on_probation = NodeSelfReportedHealth { is_on_probation: true, ..Default::default() };
         assert!(on_probation.why_not_leader(GROUP).is_some());
         assert_eq!(on_probation.why_not_successor_of(&on_probation, GROUP), None);

@@ -132,29 +132,31 @@ fn uniform(readers: &[AssignorMember], topics: Vec<TopicSubscribers>) -> Vec<Top
 impl PartitionsWithSameSubscribers {
     /// Gives each unassigned partition to the subscriber that has the fewest partitions.
     fn assign_free_partitions(&mut self, subscribers: &[usize], loads: &mut [usize]) {
-        let mut takers = by_load(subscribers, loads);
+        let mut recipients = by_load(subscribers, loads);
         for at in std::mem::take(&mut self.free) {
-            let Some((_, taker)) = takers.pop_first() else { return };
-            self.taken.entry(taker).or_default().push(at);
-            loads[taker] += 1;
-            takers.insert((loads[taker], taker));
+            let Some((_, recipient)) = recipients.pop_first() else { return };
+            self.taken.entry(recipient).or_default().push(at);
+            loads[recipient] += 1;
+            recipients.insert((loads[recipient], recipient));
         }
     }
 
     /// Moves partitions to members that have at least two fewer than the current owner. Returns whether it moved any.
     fn balance(&mut self, subscribers: &[usize], loads: &mut [usize]) -> bool {
-        let mut takers = by_load(subscribers, loads);
-        let mut givers = takers.clone();
+        let mut recipients = by_load(subscribers, loads);
+        let mut donors = recipients.clone();
         let mut has_moved = false;
-        while let (Some((most, giver)), Some(&(fewest, taker))) =
-            (givers.pop_last(), takers.first())
+        while let (Some((most, donor)), Some(&(fewest, recipient))) =
+            (donors.pop_last(), recipients.first())
             && most > fewest + 1
         {
-            let Some(at) = self.taken.get_mut(&giver).and_then(Vec::pop) else { continue };
-            self.taken.entry(taker).or_default().push(at);
-            for (reader, before, after) in [(giver, most, most - 1), (taker, fewest, fewest + 1)] {
+            let Some(at) = self.taken.get_mut(&donor).and_then(Vec::pop) else { continue };
+            self.taken.entry(recipient).or_default().push(at);
+            for (reader, before, after) in
+                [(donor, most, most - 1), (recipient, fewest, fewest + 1)]
+            {
                 loads[reader] = after;
-                for set in [&mut takers, &mut givers] {
+                for set in [&mut recipients, &mut donors] {
                     set.remove(&(before, reader));
                     set.insert((after, reader));
                 }

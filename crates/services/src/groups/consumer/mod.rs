@@ -171,9 +171,9 @@ impl ConsumerGroupState {
     /// Marks the target assignments for recomputation, and records `cause` as the reason for the rebalance. Call this
     /// before changing any member, because it inspects the members to tell whether a rebalance is already in progress.
     fn invalidate_targets(&mut self, cause: String, now: Duration) {
-        let goes_on =
+        let was_rebalancing =
             self.is_outdated || !self.members.values().all(ConsumerMemberState::is_settled);
-        self.cause = (cause, if goes_on { self.cause.1 } else { now });
+        self.cause = (cause, if was_rebalancing { self.cause.1 } else { now });
         self.is_outdated = true;
     }
 

@@ -151,20 +151,20 @@ impl ConsumerGroupState {
         !released.is_empty()
     }
 
-    /// Frees the partitions in `taker`'s target assignment that are held by paused members (static members whose client
+    /// Frees the partitions in `recipient`'s target assignment that are held by paused members (static members whose client
     /// has stopped). A paused member is not reading, so there is no need to wait for it to release them.
     fn take_from_paused(
         &mut self,
-        taker: &ConsumerMemberState,
+        recipient: &ConsumerMemberState,
         step: &mut GroupEventInputsAndEffects,
     ) {
         let paused = self.members.iter_mut().filter(|(_, member)| member.is_paused);
-        let givers = paused.filter(|(_, member)| !member.assigned.is_disjoint(&taker.target));
+        let donors = paused.filter(|(_, member)| !member.assigned.is_disjoint(&recipient.target));
         let mut changed = Vec::new();
-        for (id, giver) in givers.take(PAUSED_CHANGED_MAX) {
-            giver
+        for (id, donor) in donors.take(PAUSED_CHANGED_MAX) {
+            donor
                 .assigned
-                .retain(|at| giver.target.contains(at) || !self.owned_partitions.remove(at));
+                .retain(|at| donor.target.contains(at) || !self.owned_partitions.remove(at));
             changed.push(id.clone());
         }
         changed.iter().for_each(|id| self.store(id, step));
