@@ -5,8 +5,8 @@
 //! compaction run. If the actor stops before the run has begun, the reply channel is closed instead, and the replica
 //! decides when to retry.
 
+use super::log::history::compaction_run::CompactionRunTask;
 use crate::history::CompactionRunOutcome;
-use crate::history::runner::compaction_run::CompactionRunTask;
 use actix::prelude::*;
 use duramen_observe::{Mail, MailLoad, Recorder, Stamp};
 use duramen_supervision::{

@@ -7,11 +7,11 @@
 //! the number of partitions. The reminders of a round are spread over the interval, because many simultaneous
 //! checkpoints would delay the syncs of client appends.
 
+use super::handle::PartitionHandle;
 use super::log::{LogActor, RunRetention};
 use super::task::blocking;
-use crate::diagnosis::explain::CLIENT_STUCK;
 use crate::log::SpaceAccount;
-use crate::partition::handle::PartitionHandle;
+use crate::partition::facts::CLIENT_STUCK;
 use actix::prelude::*;
 use duramen_api::readers::ReaderWait;
 use duramen_model::{Clock, Offset, Term, with_causes};

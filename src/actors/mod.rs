@@ -1,8 +1,8 @@
 //! The node's actors. Each has one file or folder, with its messages, handlers and restart policy. Actors contain
 //! little logic: pure state machines such as [`crate::raft`] make the decisions, and a thread pool does blocking work.
 //!
-//! Start with the two actors of a partition, [`raft`] and [`log`]. What they publish, and the handle by which front
-//! ends use them, is in [`crate::partition`].
+//! Start with the two actors of a partition, [`raft`] and [`log`]. Front ends use them through [`handle`], and
+//! peers through [`groups`]. What they publish is in [`crate::partition`].
 
 /// Like `mail!`, for a message whose name in taps, metrics and fault injection differs from its type name. Also
 /// implements `Debug` under that name, because taps show it.
@@ -22,7 +22,10 @@ macro_rules! mail_named {
 
 pub(crate) mod compactor;
 pub mod controller;
+pub mod groups;
+pub mod handle;
 pub(crate) mod housekeeping;
+pub(crate) mod indexer;
 #[doc(hidden)]
 pub mod inspection;
 pub(crate) mod journal;
@@ -38,9 +41,9 @@ pub mod tiering;
 
 // These re-exports keep the import paths of earlier releases working.
 #[doc(hidden)]
-pub use crate::diagnosis::{explain, observer, service_failures};
+pub use crate::diagnosis::{explain, observer};
 #[doc(hidden)]
-pub use crate::partition::{gather, groups, handle, peers, published, table};
+pub use crate::partition::{gather, peers, published, service_failures, table};
 #[doc(hidden)]
 pub use duramen_api::{
     addresses, control, leadership, partition, presence, readers, readiness, topics,

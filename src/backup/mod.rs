@@ -33,6 +33,8 @@ mod prune;
 pub mod restore;
 mod reuse;
 mod run;
+#[cfg(any(test, fuzzing))]
+pub(crate) mod sample;
 #[cfg(all(test, debug_assertions))]
 mod tests;
 pub(crate) mod unfinished;

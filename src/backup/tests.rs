@@ -1,8 +1,8 @@
 use super::layout::{is_name, new_name};
 use super::manifest::Unreadable;
 use super::reuse::{FILE_BYTES, reusable};
+use super::sample::sample;
 use super::{Manifest, Partition, StoredFile};
-use crate::testing::fuzz::backup::sample;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{Chance, Offset};
 

@@ -1,7 +1,7 @@
 //! Transfers leadership to other nodes before this one stops, so that a rolling restart costs no election timeout.
 
+use crate::actors::groups::Groups;
 use crate::actors::raft::Transfer;
-use crate::partition::groups::Groups;
 use duramen_api::leadership::Leadership;
 use duramen_frontends::net::listener::ConnectionCounters;
 use duramen_model::GroupId;

@@ -16,21 +16,21 @@ use crate::actors::controller::{
     Control, ControlParts, Formation, FormationHost, FormationOptions, MaintenanceOptions,
     ReplicaControl,
 };
+use crate::actors::groups::Groups;
+use crate::actors::handle::PartitionHandle;
 use crate::actors::membership::{LocalNodeInfo, fallback_addresses};
 use crate::actors::raft::Transfer;
 use crate::actors::replicator::{OutboxLimits, Peers, PeersParts, ReplicatorOptions};
-use crate::partition::groups::Groups;
-use crate::partition::handle::PartitionHandle;
 use crate::raft::TargetMembers;
 use crate::replicas::case_conflicts::ignores_case;
 use crate::replicas::files::CONTROLLER;
 use crate::replicas::partition::{ReplicaStartSpec, RunningReplica, SharedReplicaDeps};
+use crate::security::peer_proof;
 use crate::tree::{supervisor, task};
 use calls::ControllerPeerClient;
 use duramen_api::addresses::{Addresses, LocalIdentity, NodeLocation};
 use duramen_api::control::{Answering, ControlApi};
 use duramen_api::presence::PresenceBoard;
-use duramen_client::wire::peer::PeerProof;
 use duramen_metadata::cluster::{
     AccessChange, CONTROLLER_VOTERS_MAX, Command, NodeReport, PROTOCOL_MIN, TopicSettings, Usage,
 };
@@ -171,12 +171,6 @@ impl ClusterComponents {
             controller,
         }
     }
-}
-
-/// Returns the credential with which this node authenticates to its peers when it has no certificate. The credential is
-/// derived from the gossip key, if one is configured.
-pub(crate) fn peer_proof(settings: &Settings) -> PeerProof {
-    settings.gossip.key.as_ref().map_or_else(PeerProof::default, |key| PeerProof::of(&key.bytes()))
 }
 
 fn formation_options(settings: &Settings, me: &LocalNodeInfo) -> FormationOptions {
@@ -365,7 +359,7 @@ impl LocalRaftGroupAdmin {
     pub(crate) fn local_replica(
         &self,
         group: GroupId,
-    ) -> Result<crate::partition::groups::LocalReplica, String> {
+    ) -> Result<crate::actors::groups::LocalReplica, String> {
         self.0.get(group).ok_or_else(|| format!("this node has no replica of {group}"))
     }
 }

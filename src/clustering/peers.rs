@@ -1,8 +1,8 @@
 //! The connections to other nodes: a replicator for each other member in the catalogue.
 
+use crate::actors::groups::Groups;
 use crate::actors::raft::{PeerFound, PeerLost};
 use crate::actors::replicator::{PeerEvents, Peers, PeersParts};
-use crate::partition::groups::Groups;
 use crate::tree::task::{TracedTaskStep, blocking};
 use duramen_api::addresses::{Addresses, NodeLocation};
 use duramen_model::NodeId;

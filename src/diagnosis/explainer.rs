@@ -1,6 +1,7 @@
 //! Implements `duramen log` and `duramen explain` on a node: changes its log levels, and gathers the state from which
 //! explanations are derived.
 
+use crate::actors::log::history::NodeHistoryState;
 use crate::actors::log::{IoPool, OversizedReplicaReport};
 use crate::actors::tiering::SharedObjectStoreHandle;
 use crate::backup::node::LastBackupTimeFile;
@@ -10,7 +11,6 @@ use crate::diagnosis::explain::{
     NodeDiagnosticSnapshot, PartitionFacts, PortConnectionUsage, RemotePartitionInfo, Subject,
     ThrottledClientInfo, explain, symptoms,
 };
-use crate::history::runner::NodeHistoryState;
 use crate::hosting::groups::metrics::GroupMetrics;
 use crate::hosting::queues::failures::JobResultAppendFailures;
 use crate::integrity::IntegrityChecker;

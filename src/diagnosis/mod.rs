@@ -12,4 +12,7 @@ pub mod explain;
 pub(crate) mod explainer;
 pub(crate) mod health;
 pub mod observer;
-pub mod service_failures;
+
+// These re-exports keep the import paths of earlier releases working.
+#[doc(hidden)]
+pub use crate::partition::service_failures;

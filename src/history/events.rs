@@ -1,14 +1,14 @@
 //! The inputs (events and external state) and outputs (commands) of the state machine for a replica's old records.
 
+use super::tiering::{
+    ObjectStoreRequest, ObjectStoreResponse, TieringDiagnosticEvent, TopicTieringSettings,
+};
 use super::{
     ColdFileCopyOutcome, ColdFileCopySource, CompactionRunOutcome, LogHousekeepingOutcome,
     RemovalApproval, TombstoneExpiryOffsetLimit, TopicCompactionPolicy,
 };
 use crate::log::cold::ColdList;
 use crate::log::{Local, LogError};
-use crate::tiering::{
-    ObjectStoreRequest, ObjectStoreResponse, TieringDiagnosticEvent, TopicTieringSettings,
-};
 use duramen_api::compaction::CompactionState;
 use duramen_api::names::NodeNameLookup;
 use duramen_model::{Offset, ReplicaId, Term, Timestamp, with_causes};

@@ -1,11 +1,11 @@
 //! Decides what housekeeping may remove and whether a replica needs compaction, and records why compaction is waiting.
 
+use super::tiering::ReplicaTieringState;
 use super::{
     ClosingTimes, CompactionFailure, FollowerProgressTracker, HistoryCommand, HistoryInputs,
     HistoryStateMachine, RemovalApproval, TombstoneExpiryOffsetLimit,
 };
 use crate::log::compact::{CompactionBacklogSizes, Verdict, Wait};
-use crate::tiering::ReplicaTieringState;
 use duramen_api::compaction::CompactionState as State;
 use duramen_model::{NodeId, Offset, RaftIndex};
 use std::sync::Arc;

@@ -2,9 +2,9 @@
 //! files, and upload or delete tiered objects, and when a running backup defers such work. It turns events into
 //! commands. Start reading at `HistoryStateMachine::step`.
 //!
-//! The log actor runs the state machine (`runner/`), because the commands must be ordered with the log's appends and
-//! resets. After each event, the actor publishes a copy of the state for readers and status reports. The decisions
-//! about the object store are in [`crate::tiering`].
+//! The log actor runs the state machine (`actors/log/history/`), because the commands must be ordered with the log's
+//! appends and resets. After each event, the actor publishes a copy of the state for readers and status reports. The
+//! decisions about the object store are in [`tiering`].
 
 mod approval;
 mod closing_times;
@@ -13,9 +13,9 @@ mod events;
 mod expiry;
 mod followers;
 mod housekeeping_plan;
-pub(crate) mod runner;
 #[cfg(test)]
 mod tests;
+pub mod tiering;
 
 pub use approval::RemovalApproval;
 pub use closing_times::ClosingTimes;
@@ -29,7 +29,6 @@ pub use housekeeping_plan::{
 };
 
 use crate::log::cold::ColdList;
-use crate::tiering::{ReplicaTieringState, TopicTieringSettings};
 use approval::ApprovalState;
 use copies::PendingColdFileCopy;
 use duramen_api::compaction::{CompactionState, CompactionStatus};
@@ -38,6 +37,7 @@ use housekeeping_plan::{
     CompactionRequestState, CompactionRunState, PendingCompactionBacklogQuery,
 };
 use std::time::Duration;
+use tiering::{ReplicaTieringState, TopicTieringSettings};
 
 /// The delay before a failed compaction run or a failed copy of cold files is retried automatically.
 const RETRY_AFTER: Duration = Duration::from_secs(30);

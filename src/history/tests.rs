@@ -1,13 +1,11 @@
 //! Tests the state machine that manages a replica's old records, under seeded random schedules. Its tasks complete in
 //! any order and with any outcome, interleaved with snapshots, backups, restarts and object store failures.
 
+use super::tiering::{ObjectStoreRequest, ObjectStoreResponse};
 use super::*;
 use crate::log::LogError;
 use crate::log::compact::{CompactionBacklogSizes, Verdict, Wait};
-use crate::tiering::{
-    ObjectStoreRequest, ObjectStoreResponse, PartitionObjectListing, TieredObject,
-    TieredRetentionLimits,
-};
+use crate::tiering::{PartitionObjectListing, TieredObject, TieredRetentionLimits};
 use duramen_model::{Chance, GroupId, NodeId, Offset, Term, Timestamp};
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,10 +1,10 @@
 //! Connects a service's replica to its memory pool, and to the other replicas' reports on theirs.
 
-use crate::transactions::coordinator;
 use duramen_frontends::cluster::ClusterView;
 use duramen_model::GroupId;
 use duramen_model::memory::{MemoryBudget, RESERVE_FROM_PERCENT};
 use duramen_services::memory::ServiceMemory;
+use duramen_services::transactions;
 
 /// Opens the account for this node's replica of `group`, which is a partition of the internal topic of `service`.
 pub(super) fn account(
@@ -36,8 +36,8 @@ pub(super) fn account(
 /// Compares one partition's state with its share of a pool. The partitions of transactional ids share half of the pool,
 /// because an application that never reuses an id would otherwise leave no room for groups.
 fn percent_of_share(service: &str, state_bytes: usize, pool_bytes: u64) -> u64 {
-    let is_transactions = service == duramen_services::transactions::SERVICE;
-    let shares = if is_transactions { 2 * u64::from(coordinator::PARTITIONS) } else { 1 };
+    let is_transactions = service == transactions::SERVICE;
+    let shares = if is_transactions { 2 * u64::from(transactions::PARTITIONS) } else { 1 };
     state_bytes as u64 * 100 / (pool_bytes / shares).max(1)
 }
 
@@ -47,7 +47,7 @@ mod tests {
 
     #[test]
     fn transactional_ids_leave_half_of_the_pool_to_groups() {
-        let pool_bytes = 2_000 * u64::from(coordinator::PARTITIONS);
+        let pool_bytes = 2_000 * u64::from(transactions::PARTITIONS);
         assert_eq!(percent_of_share("transactions", 1_000, pool_bytes), 100);
         assert_eq!(percent_of_share("groups", 1_000, 2_000), 50);
     }

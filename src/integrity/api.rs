@@ -2,7 +2,7 @@
 
 use super::tiered::TieredCheckState;
 use super::{IntegrityCheckRequestState, IntegrityChecker, ReplicaToCheckForDamage};
-use crate::partition::handle::PartitionHandle;
+use crate::actors::handle::PartitionHandle;
 use crate::replicas::topics::NodeTopicService;
 use duramen_api::partition::{PartitionApi, PartitionState};
 use duramen_api::topics::TopicsApi;

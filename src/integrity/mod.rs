@@ -12,11 +12,12 @@ mod rounds;
 mod tiered;
 
 pub(crate) use api::IntegrityCheckService;
+pub use report::DamagedReplicaInfo;
 
+use crate::actors::handle::PartitionHandle;
 use crate::actors::log::RunRetention;
 use crate::log::disk::Disk;
 use crate::log::scrub::{ReplicaFileSet, SuspectFiles};
-use crate::partition::handle::PartitionHandle;
 use crate::replicas::partition::SharedReplicaDeps;
 use crate::replicas::{LocalReplica, LocalReplicaRegistry};
 use crate::tree::task;

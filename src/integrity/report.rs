@@ -1,18 +1,29 @@
 //! Reports the known damage for `explain`, alerts, metrics and leader selection, without reading any file.
 
 use super::{IntegrityChecker, ReplicaToCheckForDamage};
-use crate::diagnosis::explain::DamagedReplicaInfo;
 use duramen_api::partition::PartitionState;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::cluster::{Catalogue, Placement, damaged_label};
 use duramen_model::{GroupId, ReplicaId};
 use duramen_observe::alerts::{AlertSubject, Condition, DAMAGE};
-use duramen_observe::metrics::Snapshot;
-use duramen_observe::metrics::catalogue as of;
+use duramen_observe::metrics::{Snapshot, catalogue as of};
 use std::collections::BTreeSet;
 
 /// The maximum number of files that the description of a replica's damage names.
 const LISTED_FILES_MAX: usize = 3;
+
+/// A replica whose files are damaged.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DamagedReplicaInfo {
+    /// The partition's name, for example `orders/3`.
+    pub partition: String,
+    /// A description of the damaged files and offsets.
+    pub description: String,
+    /// The command that the operator should run.
+    pub advice: String,
+    /// Whether the replica failed to start.
+    pub is_out_of_service: bool,
+}
 
 impl IntegrityChecker {
     /// Returns the replica's files that are known to be damaged and have not been removed since. If the replica failed

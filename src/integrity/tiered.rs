@@ -2,8 +2,8 @@
 //! the partition's tiering status. It never marks a replica as damaged, because all replicas share the objects.
 
 use super::{IntegrityChecker, ReplicaToCheckForDamage};
-use crate::partition::handle::PartitionHandle;
-use crate::tiering::TieredReplica;
+use crate::actors::handle::PartitionHandle;
+use crate::partition::tiered::TieredReplica;
 use duramen_api::partition::{Chunk, ReadError};
 use duramen_model::Offset;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Collects a snapshot of all of a node's metrics from counters and from state that its components already publish. It
 //! sends no message to any actor, so it works even while a shard thread hangs.
 //!
-//! Start with [`NodeMetrics`]. Tiering, transactions, groups and queues keep their metrics in their own folders.
+//! Start with [`NodeMetrics`]. Coordinators and queues keep their metrics in their own folders.
 
 pub(crate) mod cluster;
 mod compaction;
@@ -12,6 +12,8 @@ pub(crate) mod open_files;
 pub(crate) mod space;
 mod tables;
 pub(crate) mod throughput;
+mod tiering;
+mod transactions;
 
 use crate::actors::log::IoPool;
 use crate::actors::plugins::Plugins;
@@ -25,16 +27,14 @@ use crate::replicas::shards::ShardThreadsView;
 use crate::replicas::topics::status_of;
 use crate::replicas::{LocalReplica, LocalReplicaRegistry};
 use crate::security::certificates::NodeCertificates;
-use crate::tiering;
-use crate::transactions;
+use crate::transactions::metrics::TransactionMetrics;
 use arc_swap::ArcSwap;
 use duramen_api::partition::{PartitionState, PartitionStatus};
 use duramen_frontends::net::authenticator::Authenticator;
 use duramen_model::memory::MemoryBudget;
 use duramen_model::{Timestamp, TopicName};
 use duramen_observe::alerts::Alerts;
-use duramen_observe::metrics::catalogue as of;
-use duramen_observe::metrics::{LogMetrics, MetricsSource, Snapshot};
+use duramen_observe::metrics::{LogMetrics, MetricsSource, Snapshot, catalogue as of};
 use duramen_observe::{Hub, Instruments};
 use duramen_ops::crash::{CrashCounts, CrashStore};
 use duramen_ops::logger::LogControl;
@@ -87,7 +87,7 @@ pub(crate) struct NodeMetrics {
     /// The metrics of the work queue namespaces that this node leads.
     pub queue: Arc<QueueMetrics>,
     /// The metrics of the transactions that this node coordinates.
-    pub transactions: Arc<transactions::metrics::TransactionMetrics>,
+    pub transactions: Arc<TransactionMetrics>,
     pub backup: Arc<crate::backup::node::LastBackupTimeFile>,
     pub space: Arc<space::DiskSpaceMonitor>,
     /// The alerts as of their latest evaluation.
@@ -309,8 +309,8 @@ fn read_group(
     tables::read(snapshot, place, group);
     let started = group.iter().filter_map(|local| local.started());
     let handles: Vec<_> = started.clone().map(|started| &started.handle).collect();
-    tiering::metrics::read(snapshot, place, &handles);
-    transactions::log_metrics::read(snapshot, place, &handles, whole);
+    tiering::read(snapshot, place, &handles);
+    transactions::read(snapshot, place, &handles, whole);
     let logs: Vec<&LogMetrics> = started.map(|started| &*started.metrics).collect();
     LogMetrics::read(&logs, snapshot, place, whole);
 }

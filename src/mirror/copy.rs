@@ -4,9 +4,9 @@
 //! verifies that it did. `holes.rs` takes over at a gap in the source's offsets.
 
 use super::{MirrorError, TopicMirrorTask, blocking, holes};
+use crate::actors::handle::PartitionHandle;
 use crate::log::batch::{self, Marker};
 use crate::log::cold::ColdFileEncoder;
-use crate::partition::handle::PartitionHandle;
 use bytes::Bytes;
 use duramen_api::partition::{Ack, PartitionApi, PartitionState, ProduceError};
 use duramen_client::{

@@ -6,10 +6,10 @@
 
 use super::copy::SOURCE_TIMEOUT;
 use super::{MirrorError, TopicMirrorTask, blocking};
+use crate::actors::handle::PartitionHandle;
 use crate::log::cold::{ColdFile, ColdFileEncoder, ColdFileStore, ColdList};
 use crate::log::producers::{self, ProducerTable};
 use crate::log::{Log, LogError, LogOptions, ResetTo, batch};
-use crate::partition::handle::PartitionHandle;
 use crate::replicas::partition::SharedReplicaDeps;
 use bytes::Bytes;
 use duramen_api::partition::PartitionApi;

@@ -1,8 +1,8 @@
 //! The API of a running node: its components, its state, and its shutdown.
 
 use super::{ClusterView, Node};
+use crate::actors::handle::PartitionHandle;
 use crate::actors::replicator::Peers;
-use crate::partition::handle::PartitionHandle;
 use crate::ports::readiness::CATALOGUE_TIMEOUT;
 use crate::replicas::partition::RunningReplica;
 use crate::replicas::{Partitions, journal};

@@ -1,16 +1,25 @@
-//! A partition as the rest of a node sees it, apart from its actors.
+//! The state that a partition's actors keep and publish. Nothing here knows an actor.
 //!
-//! Start with [`handle`], which implements the traits of [`duramen_api`] through which front ends produce and read.
-//! The handle sends writes to the raft actor. Reads involve no actor, and use the state in [`published`]. [`table`]
-//! indexes a partition's keys, and [`gather`] decides when a flush starts. [`groups`] delivers incoming Raft
-//! messages, and [`peers`] sends outgoing ones.
+//! Start with [`published`], from which reads are served. It includes the state of old records (`history.rs`,
+//! `tiered.rs`), of transactions (`settled.rs`) and of the key index ([`table`]). `sequences/` admits producers' batches,
+//! [`gather`] decides when a flush starts, and [`peers`] sends Raft messages. `facts.rs` is what a replica reports for
+//! diagnosis.
 
 pub(crate) mod commit_wait;
 pub(crate) mod entry_memory;
+pub(crate) mod facts;
 pub mod gather;
-pub mod groups;
-pub mod handle;
+pub(crate) mod group_problem;
+pub(crate) mod history;
 pub mod peers;
 pub mod published;
 pub(crate) mod rollback;
+pub(crate) mod sequences;
+pub mod service_failures;
+pub(crate) mod settled;
 pub mod table;
+pub(crate) mod tiered;
+
+// These re-exports keep the import paths of earlier releases working.
+#[doc(hidden)]
+pub use crate::actors::{groups, handle};

@@ -2,19 +2,18 @@
 //! actor, even while the actors restart.
 
 use super::entry_memory::EntryMemory;
+use super::history::PublishedHistory;
+use super::settled::PublishedTransactions;
 use super::table::Table;
-use crate::actors::raft::TopicAppendSettings;
-use crate::history::runner::PublishedHistory;
+use super::tiered::{ReplicaTieringDeps, TieredReplica};
 use crate::log::scrub::DamagedFileReporter;
 use crate::log::{FreeSpaceWaiter, LogView};
 use crate::raft::Membership;
-use crate::tiering::{ReplicaTieringDeps, TieredReplica};
-use crate::transactions::settled::PublishedTransactions;
 use arc_swap::ArcSwapOption;
 use duramen_api::partition::{ReplicaProgress, ReplicaRole};
 use duramen_api::readers::{Gone, Readers};
 use duramen_model::memory::MemoryPool;
-use duramen_model::{NodeId, Offset, RaftIndex, ReplicaId, Term};
+use duramen_model::{Durability, NodeId, Offset, RaftIndex, ReplicaId, Term};
 use duramen_observe::WaitCell;
 use parking_lot::RwLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -70,6 +69,14 @@ pub struct GrowingBacklog {
     pub grown_bytes: u64,
     /// The time between those measurements.
     pub within: Duration,
+}
+
+/// The raft actor's options that a topic's settings can change while its replicas run.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct TopicAppendSettings {
+    pub entry_bytes_max: usize,
+    pub payload_bytes_max: usize,
+    pub durability: Durability,
 }
 
 #[derive(Debug)]
@@ -458,7 +465,7 @@ impl Published {
     }
 
     /// Records that the records below `offset` are no longer needed. An offset below the current one is ignored.
-    pub(super) fn advance_needed_from(&self, offset: Offset) {
+    pub(crate) fn advance_needed_from(&self, offset: Offset) {
         self.needed_from.fetch_max(offset.0, Ordering::Relaxed);
     }
 

@@ -2,7 +2,6 @@
 
 use super::limits::NodeWideRequestLimits;
 use super::readiness::NodeReadiness;
-use crate::metrics::NodeMetrics;
 use crate::replicas::topics::NodeTopicService;
 use arc_swap::ArcSwapOption;
 use duramen_admin::grpc::AdminService;
@@ -19,6 +18,7 @@ use duramen_frontends::net::listener::ConnectionCounters;
 use duramen_frontends::peers::connection_pool::PeerConnectionPool;
 use duramen_guards::tls::Tls;
 use duramen_model::Clock;
+use duramen_observe::metrics::MetricsSource;
 use duramen_observe::{Instruments, InvalidRequestLog};
 use duramen_ops::settings::{Loaded, Settings};
 use duramen_supervision::Supervisor;
@@ -41,7 +41,7 @@ pub struct FrontendDeps {
     pub(crate) settings: Arc<Settings>,
     pub(crate) authenticator: Arc<Authenticator>,
     pub(crate) instruments: Instruments,
-    pub(crate) metrics: Arc<NodeMetrics>,
+    pub(crate) metrics: Arc<dyn MetricsSource>,
     pub(crate) limits: NodeWideRequestLimits,
     pub(crate) faults: InjectedFrontendFaults,
     pub(crate) tls: Option<Arc<Tls>>,

@@ -7,7 +7,6 @@ use super::{
 };
 use duramen_admin::http::AdminRouteDependencies;
 use duramen_frontends::http::{AllowedHostNames, HttpFrontend, HttpLimits, PROTOCOL};
-use duramen_observe::metrics::MetricsSource;
 use duramen_ops::settings::Settings;
 use std::sync::Arc;
 
@@ -36,7 +35,7 @@ fn frontend(context: &FrontendDeps, backend: NodeBackend) -> HttpFrontend {
         host_names: host_names(context),
         ..port_limits::http(&context.settings)
     };
-    let measure = Arc::clone(&context.metrics) as Arc<dyn MetricsSource>;
+    let metrics_source = Arc::clone(&context.metrics);
     let queue = context.queue.clone();
     let directory = context.admin.directory.clone();
     let grpc = Some(grpc::frontend(context, backend.clone()));
@@ -47,7 +46,7 @@ fn frontend(context: &FrontendDeps, backend: NodeBackend) -> HttpFrontend {
     }) as _);
     let schemas = context.admin.schemas.clone();
     let admin = Arc::new(AdminRouteDependencies { directory, schemas, reports });
-    HttpFrontend { backend, limits, metrics_source: measure, queue, grpc, admin }
+    HttpFrontend { backend, limits, metrics_source, queue, grpc, admin }
 }
 
 /// Returns every host name for this node that appears in its settings. The join addresses are included, because they

@@ -8,7 +8,6 @@ pub(crate) mod eviction;
 mod rebuild;
 mod round;
 mod services;
-pub(crate) mod staging;
 
 use crate::replicas::partition::SharedReplicaDeps;
 use crate::replicas::topics::NodeTopicService;

@@ -1,8 +1,8 @@
 //! Takes the steps of a recovery that are due on this node, according to one state of the controller.
 
-use super::staging::{self, StagedReplica};
 use super::{FrozenPartition, RecoveryDeps, rebuild, services};
 use crate::replicas::retained;
+use crate::replicas::staging::{self, StagedReplica};
 use crate::tree::task::blocking;
 use duramen_metadata::cluster::recovery::{
     PartitionRecovery, RebuiltPartition, Recoveries, RecoveryStep, Source, Survey,

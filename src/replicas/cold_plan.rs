@@ -6,7 +6,8 @@ use crate::actors::log::LogConfig;
 use crate::history::TopicCompactionPolicy;
 use crate::log::compact::{CompactionMode, TopicCompactionRules};
 use crate::log::{FILES_PER_RETENTION, LogOptions, segment_bytes_for};
-use crate::tiering::{ReplicaTieringDeps, TieredRetentionLimits};
+use crate::partition::tiered::ReplicaTieringDeps;
+use crate::tiering::TieredRetentionLimits;
 use duramen_metadata::cluster::{LOCAL_RETENTION, LOCAL_RETENTION_BYTES, TopicSettings};
 use duramen_ops::settings::LogSettings;
 use std::sync::Arc;
@@ -31,7 +32,7 @@ pub(super) fn log_config(
 ) -> LogConfig {
     let mut options = log_options(settings);
     let early_roll_bytes = early_roll_bytes(&plan.settings, &options);
-    let tier = tier(plan, &mut options, context);
+    let tier = tier(plan, &mut options);
     let mut rules = rules(&plan.settings, &options, early_roll_bytes);
     rules.map_bytes_max = rules.map_bytes_max.min(compaction_bytes_max(context));
     let has_passes = rules.mode != CompactionMode::DropAborted;
@@ -59,6 +60,7 @@ pub(super) fn log_config(
         rules,
         policy,
         tier,
+        store: context.store.clone(),
     }
 }
 
@@ -78,7 +80,6 @@ fn early_roll_bytes(topic: &TopicSettings, options: &LogOptions) -> Option<u64> 
 fn tier(
     ReplicaStartSpec { group, topic_partition: place, settings, .. }: &ReplicaStartSpec,
     options: &mut LogOptions,
-    context: &SharedReplicaDeps,
 ) -> Option<Arc<ReplicaTieringDeps>> {
     if !settings.is_tiered() {
         return None;
@@ -96,7 +97,6 @@ fn tier(
         settings: settings.clone(),
         retention: TieredRetentionLimits { age_max, bytes_max },
         segment_bytes_max: options.segment_bytes_max,
-        access: context.store.clone(),
     }))
 }
 

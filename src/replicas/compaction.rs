@@ -3,8 +3,8 @@
 use super::topics::NodeTopicService;
 use super::{LocalReplica, RunningOrAbsentReplica, tombstones};
 use crate::actors::log::RunRetention;
+use crate::actors::log::history::ColdFilePeerClient;
 use crate::history::ColdFileCopySource;
-use crate::history::runner::ColdFilePeerClient;
 use crate::tree::task::blocking;
 use bytes::Bytes;
 use duramen_api::pacing::CopyPermit;

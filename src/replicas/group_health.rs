@@ -2,8 +2,9 @@
 //! how long there has been no leader. Sends no message to any actor.
 
 use super::startup_sync::StartupSync;
-use crate::diagnosis::explain::{GroupFacts, RaftGroupProblem, group_problem};
-use crate::partition::handle::PartitionHandle;
+use crate::actors::handle::PartitionHandle;
+use crate::partition::facts::GroupFacts;
+use crate::partition::group_problem::{RaftGroupProblem, group_problem};
 use crate::replicas::LocalReplica;
 use duramen_frontends::cluster::ClusterView;
 use duramen_metadata::cluster::{Catalogue, Placement, ReplicaState, controller_group};

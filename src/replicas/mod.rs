@@ -25,14 +25,16 @@ pub(crate) mod retained;
 pub(crate) mod rollback;
 pub(crate) mod shards;
 mod slots;
+pub(crate) mod staging;
 pub(crate) mod startup_sync;
 mod tables;
 pub(crate) mod tombstones;
 pub(crate) mod topic_settings;
 pub(crate) mod topics;
+pub(crate) mod uploads;
 
+use crate::actors::handle::PartitionHandle;
 use crate::log::Priority;
-use crate::partition::handle::PartitionHandle;
 use crate::tree::supervisor;
 use crate::tree::task::{blocking, is_large};
 use changes::{PlannedReplicas, changed_topics};

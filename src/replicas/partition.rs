@@ -3,19 +3,22 @@
 
 use super::cold_plan::log_config;
 use super::files::{self, ReplicaIdentityFile};
+use super::staging::StagedReplica;
 use super::topic_settings::overridden;
+use super::uploads::RestoreStagingArea;
 use super::{plugins, tables};
+use crate::actors::groups::{Groups, LocalReplica, Wanted};
+use crate::actors::handle::PartitionHandle;
+use crate::actors::log::history::NodeHistoryState;
 use crate::actors::log::{
     self as log_actor, IoPool, LogActor, LogPlan, RunRetention, SharedLogState,
 };
 use crate::actors::plugins::Plugins;
-use crate::actors::raft::{
-    self as raft_actor, RaftActor, RaftOptions, RaftPlan, TopicAppendSettings,
-};
+use crate::actors::raft as raft_actor;
+use crate::actors::raft::{RaftActor, RaftOptions, RaftPlan};
 use crate::actors::tiering::SharedObjectStoreHandle;
-use crate::backup::restore::uploads::RestoreStagingArea;
 use crate::history::HistoryStateMachine;
-use crate::history::runner::NodeHistoryState;
+use crate::history::tiering::ReplicaTieringState;
 use crate::log::batch::BatchLimits;
 use crate::log::disk::Disk;
 use crate::log::journal::LogKey;
@@ -23,15 +26,11 @@ use crate::log::scrub::SuspectFiles;
 use crate::log::{LogOptions, Priority, SpaceAccount, frame};
 use crate::partition::entry_memory::EntryMemory;
 use crate::partition::gather::GatherOptions;
-use crate::partition::groups::{Groups, LocalReplica, Wanted};
-use crate::partition::handle::PartitionHandle;
 use crate::partition::peers::PeerPost;
 use crate::partition::published::Published;
 use crate::partition::rollback::RollbackFlag;
 use crate::partition::table::IndexMemory;
-use crate::recovery::staging::StagedReplica;
 use crate::replicas::shards::NodeShardThreads;
-use crate::tiering::ReplicaTieringState;
 use crate::tree::supervisor;
 use duramen_api::leadership::Leadership;
 use duramen_api::partition::Partition as PartitionObject;
@@ -316,6 +315,9 @@ impl RunningReplica {
             partition_logger,
             instruments.clone(),
         );
+        if let Some(store) = &context.store {
+            handle.set_store(Arc::clone(store));
+        }
         let settings = Arc::new(Mutex::new(partition_plan.settings.clone()));
         let object = PartitionObject::new(handle.clone());
         let partition = Self { path, handle, object, log, plan, metrics, supervisor, settings };
@@ -362,7 +364,7 @@ impl RunningReplica {
         log: &LogSettings,
     ) -> Result<(), TreeError> {
         let options = raft_options(&context.settings, log, context.seed);
-        self.handle.published().set_entry_limits(TopicAppendSettings::of(&options));
+        self.handle.published().set_entry_limits(options.append_settings());
         self.handle
             .set_record_rules(partition_plan.settings.record_rules(), log.retention_age.is_some());
         plugins::attach_plugins(&self.handle, &self.supervisor, context, partition_plan, log)?;

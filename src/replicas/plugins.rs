@@ -2,9 +2,9 @@
 //! plugins.
 
 use super::partition::{ReplicaStartSpec, SharedReplicaDeps, admission, batch_limits};
+use crate::actors::handle::PartitionHandle;
 use crate::actors::plugins::{Chain, PluginProgram, PluginQueue, Plugins};
 use crate::actors::task::{self as task_actor, TaskActor, TaskFutureFactory};
-use crate::partition::handle::PartitionHandle;
 use crate::tree::task::until_stopped;
 use crate::tree::{CLOSE_GRACE, supervisor};
 use duramen_api::partition::PartitionState;

@@ -1,7 +1,7 @@
 //! The registry in which other components look up this node's replicas.
 
 use super::partition::{ReplicaStartSpec, RunningReplica};
-use crate::partition::handle::PartitionHandle;
+use crate::actors::handle::PartitionHandle;
 use arc_swap::ArcSwap;
 use duramen_api::partition::{Partition as PartitionObject, PartitionState};
 use duramen_metadata::cluster::INTERNAL;

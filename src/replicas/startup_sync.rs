@@ -6,7 +6,7 @@
 
 use super::LocalReplicaRegistry;
 use super::group_health::RaftGroupHealth;
-use crate::partition::handle::PartitionHandle;
+use crate::actors::handle::PartitionHandle;
 use duramen_api::partition::PartitionApi;
 use duramen_metadata::cluster::view::ClusterSnapshot;
 use duramen_metadata::cluster::{Placement, ReplicaState};

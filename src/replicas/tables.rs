@@ -1,8 +1,9 @@
 //! Starts and stops the actor that maintains the key index for a replica of a table (a topic indexed by key).
 
 use super::partition::{ReplicaStartSpec, SharedReplicaDeps};
-use crate::partition::handle::PartitionHandle;
-use crate::partition::table::{Placement, Table, follow};
+use crate::actors::handle::PartitionHandle;
+use crate::actors::indexer::follow;
+use crate::partition::table::{Placement, Table};
 use crate::tree::task::try_spawn;
 use duramen_supervision::{Supervisor, TreeError};
 use std::sync::Arc;

@@ -3,8 +3,8 @@
 
 use super::partition::RunningReplica;
 use super::topics::NodeTopicService;
+use crate::actors::log::history::NodeHistoryState;
 use crate::actors::task::TracedTaskStep;
-use crate::history::runner::NodeHistoryState;
 use crate::history::{Event, TombstoneExpiryOffsetLimit};
 use crate::replicas::group_health::name_of;
 use crate::tree::task;

@@ -1,7 +1,6 @@
 //! The node's certificates. They are read at startup, checked every second, and reloaded when they change or on
 //! request.
 
-use crate::diagnosis::explain::CERTIFICATE_WARNING_PERIOD;
 use crate::tree::{NodeError, task};
 use duramen_guards::tls::{
     Described, Faults, Generation, NodeFiles, PeerIdentity, Reloaded, Tls, TlsFiles, describe,
@@ -23,6 +22,8 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::MissedTickBehavior;
 
+/// A certificate that expires within this time is reported.
+pub const CERTIFICATE_WARNING_PERIOD: Duration = Duration::from_secs(14 * 86_400);
 /// The interval at which the certificate files are checked for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of check intervals after which the node retries loading rejected files, or saving the revocation lists.

@@ -18,9 +18,9 @@ pub(crate) mod certificates;
 pub(crate) mod freshness;
 mod provider_keys;
 
-use crate::clustering::peer_proof;
 use crate::tree::task;
 use duramen_api::control::ControlApi;
+use duramen_client::wire::peer::PeerProof;
 use duramen_frontends::net::authenticator::{
     Authenticator, START_HOLD_MAX, SharedTokenKeys, TrustedTokenKeys,
 };
@@ -40,13 +40,12 @@ use freshness::{CatalogueFreshnessMonitor, LastConfirmation};
 use futures_util::future::{Fuse, FusedFuture, FutureExt};
 use provider_keys::ProviderKeyFetcher;
 use slog::{Logger, error, info, warn};
-use std::fs;
-use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fs, io};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -443,6 +442,12 @@ impl AccessControlManager {
         let AccessSettings { model_file, policy_file, token_keys_file, .. } = &self.settings;
         [model_file, policy_file, token_keys_file].map(|file| FileStamp::of(file.as_ref()?))
     }
+}
+
+/// Returns the credential with which this node authenticates to its peers when it has no certificate. The credential is
+/// derived from the gossip key, if one is configured.
+pub(crate) fn peer_proof(settings: &Settings) -> PeerProof {
+    settings.gossip.key.as_ref().map_or_else(PeerProof::default, |key| PeerProof::of(&key.bytes()))
 }
 
 /// Records in a data directory whether access control is on. Blocks on disk I/O.

@@ -21,7 +21,8 @@ use duramen_frontends::peers::connection_pool::PeerConnectionPool;
 use duramen_model::{Chance, Clock, Feature, GroupId, NodeId, TopicId, TopicName};
 use duramen_services::host::{ServiceHandle, ServiceUnavailable};
 use duramen_services::transactions::{
-    TransactionCoordinatorRequest, TransactionCoordinatorResponse, TransactionCoordinatorState,
+    PARTITIONS, SERVICE, TransactionCoordinatorRequest, TransactionCoordinatorResponse,
+    TransactionCoordinatorState,
 };
 use futures_util::future::try_join_all;
 use parking_lot::Mutex;
@@ -32,9 +33,6 @@ use std::time::Duration;
 use tokio::sync::{Notify, RwLock};
 use tokio::time::{Instant, timeout};
 
-use duramen_services::transactions::SERVICE;
-/// The partition count of the internal topic. It never changes, because it determines which partition an id maps to.
-pub(crate) const PARTITIONS: u32 = 8;
 /// The maximum time that a request waits for a coordinator that is being created or elected.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum time that a request waits for a transaction's markers to be stored in all participants. After that, the

@@ -1,13 +1,28 @@
 //! The state that metrics and `explain` report for the transactions that this node coordinates. The node's transaction
 //! task keeps it up to date.
 
-use crate::diagnosis::explain::{StuckTransactionMarker, TransactionNames};
-use duramen_observe::metrics::Snapshot;
-use duramen_observe::metrics::catalogue as of;
+use duramen_observe::metrics::{Snapshot, catalogue as of};
 use duramen_services::transactions::{TransactionOutcomeCounters, TransactionStats};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// The transactional id and client of each transaction that stays open in a local partition, by producer id.
+pub type TransactionNames = BTreeMap<i64, (String, String)>;
+
+/// A transaction that cannot complete because one of its markers has not been stored.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StuckTransactionMarker {
+    /// The transactional id.
+    pub id: String,
+    /// The participant that lacks the marker, for example `partition orders/3`.
+    pub participant: String,
+    /// The last error from sending the transaction marker.
+    pub error: String,
+    /// How long the attempts to write the transaction marker have been failing.
+    pub failing_for: Duration,
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct TransactionMetrics {

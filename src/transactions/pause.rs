@@ -1,8 +1,8 @@
 //! Pauses transaction commits while a backup collects the partitions' end offsets, so that the backup never contains
 //! half a commit. During the pause, each transaction has its commit marker either in all participants or in none.
 
-use super::coordinator::{CoordinatorPartitionKey, LocalTransactionCoordinators, PARTITIONS};
-use crate::diagnosis::explain::StuckTransactionMarker;
+use super::coordinator::{CoordinatorPartitionKey, LocalTransactionCoordinators};
+use super::metrics::StuckTransactionMarker;
 use duramen_api::confirm::confirm_leadership;
 use duramen_api::partition::PartitionApi;
 use duramen_api::transactions::{TransactionDescription, TransactionFilter, TransactionPhase};
@@ -10,7 +10,7 @@ use duramen_metadata::coverage_point;
 use duramen_model::escape::one_line;
 use duramen_model::{Term, TopicId, TopicName};
 use duramen_services::transactions::{
-    TransactionCoordinatorRequest, TransactionCoordinatorResponse,
+    PARTITIONS, TransactionCoordinatorRequest, TransactionCoordinatorResponse,
 };
 use futures_util::future::join_all;
 use std::collections::BTreeSet;

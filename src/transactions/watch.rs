@@ -1,9 +1,9 @@
 //! The node's background task for transactions. It creates the internal topic, finishes transactions that have timed
 //! out or were abandoned, and collects the data for metrics and `explain`. It is idle while the topic does not exist.
 
-use super::coordinator::{CoordinatorPartitionKey, LocalTransactionCoordinators, PARTITIONS};
+use super::coordinator::{CoordinatorPartitionKey, LocalTransactionCoordinators};
 use super::markers::UndeliveredMarkers;
-use crate::diagnosis::explain::StuckTransactionMarker;
+use super::metrics::StuckTransactionMarker;
 use crate::hosting::hosts::ServiceActorPlacement;
 use crate::tree::task::{self, TracedTaskStep};
 use duramen_api::partition::PartitionApi;
@@ -16,8 +16,8 @@ use duramen_model::LogThrottle;
 use duramen_model::escape::one_line;
 use duramen_services::host::ServiceHandle;
 use duramen_services::transactions::{
-    PendingTransactionMarker, TransactionCoordinatorRequest, TransactionCoordinatorResponse,
-    TransactionCoordinatorState, TransactionStats,
+    PARTITIONS, PendingTransactionMarker, TransactionCoordinatorRequest,
+    TransactionCoordinatorResponse, TransactionCoordinatorState, TransactionStats,
 };
 use duramen_supervision::Supervisor;
 use futures_util::future::join_all;

@@ -5,6 +5,7 @@ use duramen::actors::controller::{
     Control, ControlParts, Formation, FormationHost, FormationOptions, MaintenanceOptions,
     PeerCalls, ReplicaControl,
 };
+use duramen::actors::handle::PartitionHandle;
 use duramen::api::control::{
     Answered, Answering, ControlApi, ControlError, Joined, NodeJoinRequest,
 };
@@ -17,7 +18,6 @@ use duramen::cluster::{
 use duramen::model::{GroupId, NodeId, Record, ReplicaId, SystemClock, Term, Timestamp, TopicName};
 use duramen::node::controller::spawn_controller;
 use duramen::observe::{Hub, HubLimits};
-use duramen::partition::handle::PartitionHandle;
 use duramen::raft::Membership;
 use duramen::supervision::{
     Environment, Exhausted, Strategy, Supervisor, SupervisorSpec, TreeHandle,

@@ -1,10 +1,10 @@
 //! Every kind of actor is crashed under load: twice in `cargo test`, and again and again in `.ci/nightly`.
 //! `DURAMEN_STORM=200` sets how often; with `--nocapture` the figures are printed.
 
+use duramen::actors::handle::PartitionHandle;
 use duramen::api::partition::PartitionApi;
 use duramen::model::{Record, Timestamp};
 use duramen::observe::MessageFault;
-use duramen::partition::handle::PartitionHandle;
 use duramen::supervision::{Event, EventKind, Fault};
 use duramen::testing::{LoadPlan, PATIENCE, TestNode, What, block_on, until};
 use duramen::wire::client::{Client, ClientOptions};

@@ -3,8 +3,8 @@
 
 use super::calls::{PeerCalls, ReplicaControl};
 use super::confirmations::CatalogueFreshnessChecker;
+use crate::actors::handle::PartitionHandle;
 use crate::actors::task::blocking_if_large;
-use crate::partition::handle::PartitionHandle;
 use bytes::Bytes;
 use duramen_api::cluster_observer::ClusterObserver;
 use duramen_api::control::{

@@ -1,8 +1,8 @@
 //! Reads the committed records of the controller's Raft group in order, and publishes the resulting catalogue.
 
 use super::change::{CommandApplyResult, Control};
+use crate::actors::handle::PartitionHandle;
 use crate::actors::task::blocking_if_large;
-use crate::partition::handle::PartitionHandle;
 use duramen_api::control::ControlApi;
 use duramen_api::partition::{PartitionApi, ReadError};
 use duramen_metadata::cluster::{

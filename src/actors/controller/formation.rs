@@ -3,7 +3,7 @@
 //! cluster together: the first one bootstraps it, and the others join.
 
 use super::change::Control;
-use crate::partition::handle::PartitionHandle;
+use crate::actors::handle::PartitionHandle;
 use duramen_api::control::{Answered, ControlApi, ControlError, Joined, Joining, NodeJoinRequest};
 use duramen_api::presence::{Presence, Seen};
 use duramen_guards::Backoff;

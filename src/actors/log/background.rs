@@ -2,7 +2,7 @@
 //! time.
 
 use super::timers;
-use crate::diagnosis::explain::SLOW_FLUSH;
+use crate::partition::facts::SLOW_FLUSH;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -8,10 +8,12 @@ use super::jobs::LogJob;
 use super::open_log::OpenLogWithJobState;
 use super::worker::LogWorkerFailure;
 use super::{LogActor, LogPlan};
+use crate::actors::tiering::SharedObjectStoreHandle;
+use crate::history::tiering::TopicTieringSettings;
 use crate::history::{Event, TopicCompactionPolicy};
 use crate::log::compact::{CompactionMode, TopicCompactionRules};
 use crate::log::{LogOptions, loss_marker};
-use crate::tiering::{ReplicaTieringDeps, TopicTieringSettings};
+use crate::partition::tiered::ReplicaTieringDeps;
 use actix::Context;
 use arc_swap::ArcSwap;
 use duramen_model::{Durability, TopicId};
@@ -37,6 +39,8 @@ pub(crate) struct LogConfig {
     pub policy: TopicCompactionPolicy,
     /// The tiering configuration, or `None` if the topic is not tiered.
     pub tier: Option<Arc<ReplicaTieringDeps>>,
+    /// The node's access to the object store, or `None` if it has no store.
+    pub store: Option<Arc<SharedObjectStoreHandle>>,
 }
 
 impl LogConfig {
@@ -51,12 +55,13 @@ impl LogConfig {
             rules: TopicCompactionRules::new(CompactionMode::DropAborted),
             policy: TopicCompactionPolicy::default(),
             tier: None,
+            store: None,
         }
     }
 
     pub fn tier_settings(&self) -> Option<TopicTieringSettings> {
         let tier = self.tier.as_ref()?;
-        Some(TopicTieringSettings { retention: tier.retention, has_store: tier.access.is_some() })
+        Some(TopicTieringSettings { retention: tier.retention, has_store: self.store.is_some() })
     }
 
     /// Returns whether switching from `old` to this configuration requires housekeeping, even if the log is idle. A

@@ -1,10 +1,10 @@
 //! The jobs that the log actor sends to its open log, and the reports that come back. Jobs are timestamped and recorded
 //! like messages between actors.
 
+use super::history::{ColdFileCopyTask, ColdFileListChangeRequest, HistoryTaskDeps};
 use super::plan::CounterIncrementGuard;
 use super::{Append, LogConfig, timers};
 use crate::actors::raft::LogReady;
-use crate::history::runner::{ColdFileCopyTask, ColdFileListChangeRequest, HistoryTaskDeps};
 use crate::history::{LogHousekeepingOutcome, LogHousekeepingPlan};
 use crate::log::producers::ProducerTable;
 use crate::log::{Entry, EntryPayload};

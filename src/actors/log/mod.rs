@@ -7,6 +7,7 @@ mod background;
 mod config;
 mod excess;
 mod flush_metrics;
+pub(crate) mod history;
 mod idle;
 pub(crate) mod jobs;
 pub(crate) mod open_log;
@@ -22,6 +23,7 @@ mod scheduler;
 #[cfg(test)]
 mod scheduler_tests;
 mod timers;
+mod transactions;
 pub(crate) mod worker;
 
 pub use background::{Background, SlowFlush, Work};
@@ -37,7 +39,6 @@ pub(crate) use rounds::JournalHost;
 pub use {plan::SharedLogState as Lives, pool::IoPool as Crew};
 
 use super::raft::{LogReady, RaftActor, RetentionDue};
-use crate::history::runner::HistoryRunner;
 use crate::history::{Event, FollowerProgressTracker};
 use crate::log::cold::ColdList;
 use crate::log::producers::ProducerTable;
@@ -49,6 +50,7 @@ use duramen_metadata::knob;
 use duramen_model::{Disposition, RaftIndex};
 use duramen_observe::{Mail, MailLoad, TraceContext};
 use duramen_supervision::{ActorEnv, Backoff, ChildSpec, InstanceAddr, Restart, mail, receives};
+use history::HistoryRunner;
 use jobs::{LogJob, Report};
 use queue::LogJobSender;
 use std::fmt;

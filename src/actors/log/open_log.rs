@@ -8,6 +8,7 @@
 
 use super::append::AppendAwaitingJournalSync;
 use super::config::LogConfig;
+use super::history::HistoryTaskDeps;
 use super::idle::IdleLogAction;
 use super::jobs::{LogJob, QueuedLogJob, Report};
 use super::plan::{CounterIncrementGuard, LogPlan};
@@ -19,7 +20,6 @@ use super::worker::{LogWorker, LogWorkerFailure};
 use crate::actors::inspection::inspect_log;
 use crate::actors::raft::{LogReady, WaitOver};
 use crate::history::ClosingTimes;
-use crate::history::runner::HistoryTaskDeps;
 use crate::log::{FreeSpaceWaiter, Log, Priority, RESUME_BYTES, Recovered, loss_marker};
 use crate::partition::published::Phase;
 use crate::raft::{HardState, RunLengthEncodedRaftTerms};

@@ -2,8 +2,8 @@
 
 use super::background::{Running, Work};
 use super::config::LogConfig;
+use super::history::NodeHistoryState;
 use super::pool::IoPool;
-use crate::history::runner::NodeHistoryState;
 use crate::log::disk::Disk;
 use crate::log::journal::LogKey;
 use crate::log::{LogOptions, Priority, SpaceAccount};

@@ -1,9 +1,9 @@
 //! Passes the records of a produce request through each of the topic's plugins, in the configured order.
 
 use super::{Plugin, Plugins};
+use crate::actors::handle::invalid;
 use crate::actors::raft::{BatchTransactionInfo, ProposalBody};
 use crate::log::batch::{self, BatchBuilder, BatchError, BatchLimits, ValidBatches};
-use crate::partition::handle::invalid;
 use duramen_api::partition::ProduceError;
 use duramen_api::plugins::PluginError;
 use duramen_client::wire::plugin::{PluginConnection, PluginDecision};

@@ -1,8 +1,8 @@
 //! Queues a partition's produce requests for the topic's plugins. The requests reach the raft actor in arrival order.
 
 use super::chain::{Chain, FAILURE_BACKOFF};
+use crate::actors::handle::PartitionHandle;
 use crate::actors::raft::ProposalBody;
-use crate::partition::handle::PartitionHandle;
 use arc_swap::ArcSwapOption;
 use duramen_api::partition::{AckSender, PendingAck, ProduceError};
 use duramen_supervision::Admission;

@@ -11,8 +11,8 @@ use super::{
 use crate::actors::inspection::ReplicaStateEvent;
 use crate::actors::log::{RetentionDone, SaveAndRetain};
 use crate::partition::published::Phase;
+use crate::partition::sequences::ProducerSequenceTracker;
 use crate::raft::{RecoveredRaftState, Role};
-use crate::transactions::sequences::ProducerSequenceTracker;
 use duramen_api::partition::ProduceError;
 use duramen_metadata::coverage_point;
 use duramen_observe::{Answer, Receipt};

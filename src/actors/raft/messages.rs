@@ -2,9 +2,9 @@
 
 use crate::log::batch::ValidBatches;
 use crate::log::{LogView, Placed};
+use crate::partition::sequences::{BatchTransactionInfo, RecoveredProducerState};
 use crate::partition::table::{KeyHash, KeyLookupResult};
 use crate::raft::{HardState, RunLengthEncodedRaftTerms};
-use crate::transactions::sequences::{BatchTransactionInfo, RecoveredProducerState};
 use actix::Message;
 use duramen_api::keys::Condition;
 use duramen_api::partition::{AckSender, ReadError};

@@ -30,9 +30,10 @@ mod table;
 mod tail;
 mod ticks;
 mod traces;
+mod transactions;
 mod writes;
 
-pub use crate::transactions::sequences::{BatchTransactionInfo, RecoveredProducerState};
+pub use crate::partition::sequences::{BatchTransactionInfo, RecoveredProducerState};
 use messages::Pump;
 pub use messages::{
     AppendRejection, AppendResult, FlushOutcome, FromPeer, ListProducers, LogReady, PeerFound,
@@ -43,7 +44,6 @@ pub(crate) use messages::{
     Committed, ConditionsChanged, IndexChanged, KeyWritePrecondition, ProposeIf, RollbackProved,
     UnmetPrecondition,
 };
-pub(crate) use plan::TopicAppendSettings;
 pub use plan::{RaftOptions, RaftPlan};
 
 use super::inspection::ReplicaStateEvent;
@@ -54,11 +54,11 @@ use crate::log::{Entry, EntryPayload, LogView, Placed, ResetTo};
 use crate::partition::commit_wait::CommitWait;
 use crate::partition::gather::FlushDecision;
 use crate::partition::published::Phase;
+use crate::partition::sequences::{ProducerExpiry, ProducerSequenceTracker};
 use crate::raft::{
     GroupPolicy, HardState, LogStartAfterSnapshot, PartitionRaft, RaftEntryContent,
     RaftEntryToAppend, RaftError, RaftStepEffects, Role,
 };
-use crate::transactions::sequences::{ProducerExpiry, ProducerSequenceTracker};
 use actix::prelude::*;
 use duramen_api::leadership::ElectionPermit;
 use duramen_api::target_confirmations::ConfirmationRequest;

@@ -1,10 +1,10 @@
 //! The inputs for building a replica, at startup and after each restart.
 
+use crate::actors::groups::Wanted;
 use crate::log::batch::BatchLimits;
 use crate::partition::gather::GatherOptions;
-use crate::partition::groups::Wanted;
 use crate::partition::peers::PeerPost;
-use crate::partition::published::Published;
+use crate::partition::published::{Published, TopicAppendSettings};
 use crate::partition::rollback::RollbackFlag;
 use duramen_api::leadership::Leadership;
 use duramen_model::memory::MemoryPool;
@@ -45,18 +45,10 @@ pub struct RaftOptions {
     pub seed: u64,
 }
 
-/// The part of [`RaftOptions`] that a topic's settings can change while its replicas run.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct TopicAppendSettings {
-    pub entry_bytes_max: usize,
-    pub payload_bytes_max: usize,
-    pub durability: Durability,
-}
-
-impl TopicAppendSettings {
-    pub fn of(options: &RaftOptions) -> Self {
-        let RaftOptions { entry_bytes_max, payload_bytes_max, durability, .. } = *options;
-        Self { entry_bytes_max, payload_bytes_max, durability }
+impl RaftOptions {
+    pub(crate) fn append_settings(&self) -> TopicAppendSettings {
+        let Self { entry_bytes_max, payload_bytes_max, durability, .. } = *self;
+        TopicAppendSettings { entry_bytes_max, payload_bytes_max, durability }
     }
 }
 
@@ -94,7 +86,7 @@ pub struct RaftPlan {
 impl RaftPlan {
     /// Returns the current entry limits, which differ from those in `options` if the topic's settings have changed.
     pub(super) fn entry_limits(&self) -> TopicAppendSettings {
-        self.published.entry_limits().unwrap_or_else(|| TopicAppendSettings::of(&self.options))
+        self.published.entry_limits().unwrap_or_else(|| self.options.append_settings())
     }
 
     /// Returns the human-readable name of a node.

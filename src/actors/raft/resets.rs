@@ -4,8 +4,8 @@
 //! rejected because the disk is full, the replica has to continue with its old log.
 
 use crate::log::Placed;
+use crate::partition::sequences::ProducerSequenceTracker;
 use crate::raft::RunLengthEncodedRaftTerms;
-use crate::transactions::sequences::ProducerSequenceTracker;
 use duramen_model::RaftIndex;
 use std::collections::VecDeque;
 

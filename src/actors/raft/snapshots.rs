@@ -2,7 +2,7 @@
 //! a follower may accept a snapshot only when it has copied them.
 
 use super::RaftActor;
-use crate::history::runner::HistoryEvent;
+use crate::actors::log::history::HistoryEvent;
 use crate::history::{ColdFileCopySource, Event};
 use crate::log::cold::ColdList;
 use crate::log::producers::{ProducerTable, read_snapshot_state};

@@ -24,7 +24,7 @@ pub use outbox::OutboxReservation as Room;
 pub use outbox::{Outbox, OutboxLimits, OutboxReservation, PeerCounters};
 pub use registry::{PeerEvents, Peers, PeersParts};
 
-use crate::partition::groups::{Groups, Undelivered};
+use super::groups::{Groups, Undelivered};
 use crate::partition::peers::Outgoing;
 use actix::prelude::*;
 use duramen_client::wire::peer::PeerProof;

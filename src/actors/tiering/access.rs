@@ -2,8 +2,8 @@
 //! cache.
 
 use super::activities::ActiveStoreRequests;
+use super::cache::TieredObjectCache;
 use super::{TieringActor, UPLOADS_MAX};
-use crate::tiering::TieredObjectCache;
 use duramen_model::memory::{MemoryBudget, MemoryCharge, MemoryPool};
 use duramen_supervision::ActorRef;
 use std::sync::{Arc, OnceLock};

@@ -2,8 +2,8 @@
 
 use super::SharedObjectStoreHandle;
 use super::store_marker::StoreIdProposalLock;
-use crate::history::runner::RetentionHoldCounter;
-use crate::partition::handle::PartitionHandle;
+use crate::actors::handle::PartitionHandle;
+use crate::actors::log::history::RetentionHoldCounter;
 use duramen_api::cluster_time::ClusterTime;
 use duramen_api::control::ControlApi;
 use duramen_model::with_causes;

@@ -1,15 +1,14 @@
 //! Downloads the parts of tiered objects that readers are waiting for into the cache.
 
+use super::cache::{CachedObjectRange, ObjectRangeRequest, PART_BYTES};
 use super::context::{REQUEST_TIMEOUT, TieringActorDeps, request};
 use crate::actors::task::TracedTaskStep;
 use crate::history::Event;
 use crate::log::LogError;
 use crate::log::cold::ColdFileBlockIndex;
 use crate::partition::published::Published;
-use crate::tiering::{
-    CachedObjectRange, ObjectRangeRequest, PART_BYTES, TieredObject, TieredReplica,
-    partition_prefix,
-};
+use crate::partition::tiered::TieredReplica;
+use crate::tiering::{TieredObject, partition_prefix};
 use bytes::Bytes;
 use duramen_api::partition::ReadError;
 use duramen_metadata::knob;

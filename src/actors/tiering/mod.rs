@@ -6,6 +6,7 @@
 
 mod access;
 mod activities;
+pub(super) mod cache;
 mod context;
 mod deleted;
 mod loads;
@@ -16,8 +17,8 @@ pub(crate) use access::SharedObjectStoreHandle;
 pub(crate) use context::TieringActorDeps;
 
 use super::task::{self, TracedTaskStep, with_recorder};
+use crate::history::tiering::{ObjectStoreRequest, ObjectStoreResponse};
 use crate::partition::published::Published;
-use crate::tiering::{ObjectStoreRequest, ObjectStoreResponse};
 use actix::prelude::*;
 use duramen_observe::Mail;
 use duramen_supervision::{ActorEnv, Admission, ChildSpec, Reply, receives};

@@ -2,10 +2,11 @@
 
 use super::context::{LONG_REQUEST_TIMEOUT, REQUEST_TIMEOUT, TieringActorDeps, request};
 use crate::actors::task::blocking;
+use crate::history::tiering::{ObjectStoreRequest, ObjectStoreResponse};
 use crate::partition::published::Published;
+use crate::partition::tiered::TieredReplica;
 use crate::tiering::{
-    ObjectStoreRequest, ObjectStoreResponse, PartitionObjectListing, TieredObject, TieredReplica,
-    conflict_name, list_again, partition_prefix, start_name,
+    PartitionObjectListing, TieredObject, conflict_name, list_again, partition_prefix, start_name,
 };
 use bytes::Bytes;
 use duramen_api::confirmed_catalogue::{CONFIRM_TIMEOUT, ConfirmedCatalogue};

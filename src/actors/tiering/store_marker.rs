@@ -4,9 +4,8 @@
 //! The marker is uploaded before its id is added to the catalogue, so a store without that marker is the wrong store.
 
 use super::context::{LONG_REQUEST_TIMEOUT, REQUEST_TIMEOUT, TieringActorDeps, request};
-use crate::tiering::{
-    ObjectStoreIdentityMarker, PartitionObjectListing, ReplicaTieringState, list_objects,
-};
+use crate::history::tiering::ReplicaTieringState;
+use crate::tiering::{ObjectStoreIdentityMarker, PartitionObjectListing, list_objects};
 use bytes::Bytes;
 use duramen_api::confirmed_catalogue::ConfirmedCatalogue;
 use duramen_api::control::until_catalogue;

@@ -1,12 +1,11 @@
 //! Tracks the time of the last backup. The backup command reports this time to every node, which saves it on disk.
 
-use crate::history::runner::RetentionHoldCounter;
+use crate::actors::log::history::RetentionHoldCounter;
 use crate::log::disk::Disk;
 use crate::log::{LogError, stable};
 use crate::replicas::partition::SharedReplicaDeps;
 use duramen_model::{Clock, Timestamp};
-use duramen_observe::metrics::Snapshot;
-use duramen_observe::metrics::catalogue as of;
+use duramen_observe::metrics::{Snapshot, catalogue as of};
 use parking_lot::Mutex;
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -9,10 +9,10 @@ mod restores;
 pub(crate) use last_backup::LastBackupTimeFile;
 pub(crate) use restores::TopicRestoreService;
 
+use crate::actors::handle::PartitionHandle;
 use crate::actors::log::Work;
-use crate::history::runner::{RetentionHoldCounter, RetentionHoldGuard};
+use crate::actors::log::history::{RetentionHoldCounter, RetentionHoldGuard};
 use crate::log::disk::Disk;
-use crate::partition::handle::PartitionHandle;
 use crate::replicas::partition::SharedReplicaDeps;
 use crate::replicas::topics::NodeTopicService;
 use crate::transactions::coordinator::LocalTransactionCoordinators;

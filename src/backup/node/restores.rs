@@ -1,7 +1,8 @@
 //! The server side of restoring a topic into a running cluster. The node accepts uploaded backup files for partitions
 //! that no node has restored yet.
 
-use crate::backup::restore::uploads::{LockedPartitionUploadDir, RestoreStagingArea, UploadError};
+use crate::backup::restore::uploads::{PartitionUpload, UploadError};
+use crate::replicas::uploads::RestoreStagingArea;
 use crate::tree::task::blocking;
 use duramen_admin::backup::RestoreApi;
 use duramen_api::control::ControlApi;
@@ -25,11 +26,11 @@ impl TopicRestoreService {
         &self,
         topic: u32,
         partition: u32,
-        work: impl FnOnce(&LockedPartitionUploadDir<'_>, &TopicName, Term) -> Result<T, UploadError>,
+        work: impl FnOnce(&PartitionUpload<'_>, &TopicName, Term) -> Result<T, UploadError>,
     ) -> Result<T, Refusal> {
         let unknown = || Refusal::unavailable("this node knows of no restore of the partition");
         let group = (topic > 0).then(|| GroupId::partition_of(TopicId(topic), partition));
-        let uploads = self.uploads.lock_partition(group.ok_or_else(unknown)?);
+        let uploads = PartitionUpload::lock(&self.uploads, group.ok_or_else(unknown)?);
         if !self.control.has_loaded() {
             return Err(unknown());
         }

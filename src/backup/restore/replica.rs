@@ -6,11 +6,9 @@ use super::target::io_error_at;
 use crate::log::batch::{BatchBuilder, BatchLimits, ValidBatches};
 use crate::log::cold::{ColdFile, ColdFileEncoder, ColdFileReader, ColdFileStore, ColdList};
 use crate::log::disk::Disk;
-use crate::log::{
-    Entry, EntryPayload, Log, LogError, LogOptions, ReadMode, ReadOutcome, ResetTo, stable,
-};
-use crate::raft::{HARD_STATE_FILE, HARD_STATE_MAGIC, HARD_STATE_VERSION, HardState, Membership};
+use crate::log::{Entry, EntryPayload, Log, LogError, LogOptions, ReadMode, ReadOutcome, ResetTo};
 use crate::replicas::files::ReplicaIdentityFile;
+use crate::replicas::uploads::write_vote;
 use bytes::Bytes;
 use duramen_model::{
     Clock, GroupId, Offset, RaftIndex, Record, ReplicaId, SystemClock, Term, Timestamp, TopicName,
@@ -291,17 +289,4 @@ pub(super) fn write_log(
     let commit = log.last_index();
     log.close()?;
     write_vote(disk, directory, me, term, commit)
-}
-
-/// Writes the hard state of a Raft group's only voter.
-pub(super) fn write_vote(
-    disk: &dyn Disk,
-    directory: &Path,
-    me: ReplicaId,
-    term: Term,
-    commit: RaftIndex,
-) -> Result<(), LogError> {
-    let vote = HardState { term, commit, ..HardState::bootstrap(Membership::lone(me)) };
-    let path = directory.join(HARD_STATE_FILE);
-    stable::write(disk, &path, HARD_STATE_MAGIC, HARD_STATE_VERSION, &vote.encode())
 }

@@ -10,10 +10,10 @@ mod peers;
 mod replicas;
 mod stall;
 
+use crate::actors::handle::PartitionHandle;
 use crate::actors::raft::ConditionsChanged;
 use crate::log::disk::DiskWriteStallTracker;
 use crate::metrics::NodeMetrics;
-use crate::partition::handle::PartitionHandle;
 use crate::replicas::partition::SharedReplicaDeps;
 use crate::tree::task::{self, TracedTaskStep};
 use duramen_api::conditions::{NodeHealthTable, NodeImpairment, NodeSelfReportedHealth};

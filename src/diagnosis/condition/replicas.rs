@@ -2,7 +2,7 @@
 
 use super::copy_rate::SizeSamples;
 use super::lag::LogEndSamples;
-use crate::partition::handle::PartitionHandle;
+use crate::actors::handle::PartitionHandle;
 use crate::partition::published::Phase;
 use duramen_api::compaction::CompactionState;
 use duramen_api::conditions::NodeSelfReportedHealth;

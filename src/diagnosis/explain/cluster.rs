@@ -1,12 +1,12 @@
 //! Explains node-wide problems, for example that the node has not joined a cluster, lacks the catalogue or the access
 //! policy, or has reached a port's connection limit.
 
-use super::group::no_majority_advice;
 use super::wording::blank_explanation;
 use super::{
     Explanation, JobResultWriteFailure, NodeDiagnosticSnapshot, PortConnectionUsage, Reason,
     RemotePartitionInfo,
 };
+use crate::partition::group_problem::no_majority_advice;
 use duramen_api::control::Joining;
 use duramen_api::presence::Duplicate;
 use duramen_observe::alerts::kinds::NO_MAJORITY;
@@ -82,7 +82,7 @@ pub(super) fn cluster_problems(facts: &NodeDiagnosticSnapshot) -> Vec<Explanatio
             .take(RESULTS_NAMED_MAX)
             .map(|one| explain_result_failure(one, facts)),
     );
-    found.extend(crate::transactions::explain::explain_undelivered_markers(facts));
+    found.extend(super::transactions::explain_undelivered_markers(facts));
     let leaderless = cluster
         .remote_partitions
         .iter()

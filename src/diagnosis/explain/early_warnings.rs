@@ -3,7 +3,7 @@
 
 use super::partition::FULL_DISK_ADVICE;
 use super::wording::{blank_explanation, format_duration, format_size};
-use super::{Explanation, NodeDiagnosticSnapshot, Reason};
+use super::{CERTIFICATE_WARNING_PERIOD, Explanation, NodeDiagnosticSnapshot, Reason};
 use duramen_model::Timestamp;
 use duramen_observe::alerts::kinds::{
     BACKUPS_STOPPED, CERTIFICATE_DUE, CERTIFICATE_EXPIRING, CERTIFICATE_REJECTED, DISK_FILLING,
@@ -13,8 +13,6 @@ use std::ops::Range;
 use std::time::Duration;
 
 const DAY: Duration = Duration::from_secs(86_400);
-/// A certificate that expires within this time is reported.
-pub const CERTIFICATE_WARNING_PERIOD: Duration = Duration::from_secs(14 * 86_400);
 /// A certificate's expiry counts as urgent only in the last tenth of its validity period. This avoids false alarms for
 /// short-lived certificates, which are renewed automatically, possibly shortly before they expire.
 const LAST_SHARE_OF_VALIDITY: u32 = 10;

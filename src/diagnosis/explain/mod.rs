@@ -22,18 +22,24 @@ mod symptoms;
 mod table;
 #[cfg(test)]
 mod tests;
+mod tiering;
+mod transactions;
 pub(crate) mod wording;
 
-pub use duramen_api::observe::{Explanation, Reason, Subject};
-pub use early_warnings::{CERTIFICATE_WARNING_PERIOD, EarlyWarningInputs};
-pub use facts::{
-    ClusterStateSeenByNode, DamagedReplicaInfo, GroupFacts, JobResultWriteFailure,
-    NodeDiagnosticSnapshot, OverloadFacts, PartitionFacts, PortConnectionUsage,
-    RemotePartitionInfo, StuckTransactionMarker, TransactionNames,
+pub use crate::hosting::queues::failures::JobResultWriteFailure;
+pub use crate::integrity::DamagedReplicaInfo;
+pub use crate::partition::facts::{
+    CLIENT_STUCK, GroupFacts, OverloadFacts, PartitionFacts, SLOW_FLUSH,
 };
-pub use group::{RaftGroupProblem, group_problem};
+pub use crate::partition::group_problem::{RaftGroupProblem, group_problem};
+pub use crate::security::certificates::CERTIFICATE_WARNING_PERIOD;
+pub use crate::transactions::metrics::{StuckTransactionMarker, TransactionNames};
+pub use duramen_api::observe::{Explanation, Reason, Subject};
+pub use early_warnings::EarlyWarningInputs;
+pub use facts::{
+    ClusterStateSeenByNode, NodeDiagnosticSnapshot, PortConnectionUsage, RemotePartitionInfo,
+};
 pub use memory::MemoryPoolUsage;
-pub use partition::{CLIENT_STUCK, SLOW_FLUSH};
 pub use quotas::ThrottledClientInfo;
 pub use rules::explain;
 pub use symptoms::symptoms;

@@ -1,25 +1,24 @@
 //! The rules with which `duramen explain` diagnoses a partition. The first rule that applies provides the diagnosis.
 
 use super::actor::{explain_state, long_handler};
-use super::group::{RaftGroupProblem, group_problem, slow_replica, spare_replicas};
+use super::group::{slow_replica, spare_replicas};
 use super::rules::LISTED_PER_KIND_MAX;
 use super::wording::{blank_explanation, format_duration, format_waiting_count, plural};
-use super::{Explanation, NodeDiagnosticSnapshot, PartitionFacts, Reason};
+use super::{
+    CLIENT_STUCK, Explanation, NodeDiagnosticSnapshot, PartitionFacts, RaftGroupProblem, Reason,
+    SLOW_FLUSH, group_problem,
+};
 use duramen_api::partition::{PartitionState, ReplicaRole};
 use duramen_api::readers::ReaderWait;
 use duramen_observe::Wait;
 use duramen_supervision::{Load, TreeStatus};
 use std::time::Duration;
 
-/// The threshold at which a disk flush is reported as slow.
-pub const SLOW_FLUSH: Duration = Duration::from_millis(100);
 /// The duration from which a single slow disk operation is reported. Shorter outliers also occur on healthy disks.
 const SINGLE_SLOW_JOB_THRESHOLD: Duration = Duration::from_secs(1);
 /// The log jobs whose duration depends on the disk, with their human-readable names.
 const DISK_JOBS: [(&str, &str); 3] =
     [("Write", "a write"), ("Sync", "a flush"), ("Tend", "housekeeping (retention, a checkpoint)")];
-/// The time after which a consumer that reads nothing is reported as stuck.
-pub const CLIENT_STUCK: Duration = Duration::from_secs(5);
 pub(super) const FULL_DISK_ADVICE: &str = "free some space, or lower log.reserve_free_bytes; or set a topic's \
                                 retention_bytes, which deletes the oldest records, read or not";
 const FILES_ADVICE: &str = "raise the limit of open files (ulimit -n; with systemd LimitNOFILE=), close \
@@ -75,14 +74,13 @@ pub(super) fn partition_at(
     if found.iter().all(|other| other.reason != Reason::NoMajority) {
         found.extend(spare_replicas(partition_facts, facts));
     }
-    let mut transaction =
-        crate::transactions::explain::explain_open_transaction(partition_facts, facts);
+    let mut transaction = super::transactions::explain_open_transaction(partition_facts, facts);
     found.extend(transaction.take_if(|finding| !finding.reason.is_well()));
     found.extend(super::retention::explain_future_timestamp(partition_facts));
     found.extend(super::journal::explain_retained_file(partition_facts.name(), facts));
     let too_large = super::retention::too_large(partition_facts, facts);
-    let mut tiering = crate::tiering::explain::explain_quarantined(partition_facts, facts)
-        .or_else(|| crate::tiering::explain::explain_tiering(partition_facts));
+    let mut tiering = super::tiering::explain_quarantined(partition_facts, facts)
+        .or_else(|| super::tiering::explain_tiering(partition_facts));
     found.extend(tiering.take_if(|finding| !finding.reason.is_well()));
     let mut index = super::table::explain_missing_index(partition_facts);
     found.extend(index.take_if(|finding| !finding.reason.is_well()));

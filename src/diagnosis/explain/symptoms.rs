@@ -4,9 +4,8 @@ use super::rules::diagnose_components;
 use super::stall::{STALL_MIN, stalled_disk};
 use super::{
     Explanation, NodeDiagnosticSnapshot, PartitionFacts, Reason, early_warnings, partition,
+    tiering, transactions,
 };
-use crate::tiering;
-use crate::transactions;
 use duramen_observe::alerts::kinds::{self, Kind};
 use duramen_observe::alerts::{Part, Symptom};
 use std::collections::{BTreeMap, BTreeSet};
@@ -104,7 +103,7 @@ fn alert_kind_of(
         Reason::ServiceFailing if is_from(&|known| partition::service(known, facts)) => {
             &kinds::OUT_OF_SERVICE
         }
-        Reason::ServiceFailing if is_from(&tiering::explain::explain_tiering) => &kinds::STORE_AWAY,
+        Reason::ServiceFailing if is_from(&tiering::explain_tiering) => &kinds::STORE_AWAY,
         Reason::ServiceFailing => &kinds::DEGRADED,
         Reason::Overloaded => &kinds::OVERLOADED,
         Reason::ConnectionsFull => &kinds::CONNECTIONS_FULL,
@@ -117,7 +116,7 @@ fn alert_kind_of(
         | Reason::CatalogueBehind
         | Reason::Leaving => &kinds::NOT_READY,
         Reason::BadClient
-            if is_from(&|known| transactions::explain::explain_open_transaction(known, facts)) =>
+            if is_from(&|known| transactions::explain_open_transaction(known, facts)) =>
         {
             &kinds::OPEN_TRANSACTION
         }

@@ -1,7 +1,6 @@
 //! Tracks the partitions to which the work queue repeatedly fails to append job results. These failures are logged, and
 //! shown by `duramen explain`.
 
-use crate::diagnosis::explain::JobResultWriteFailure;
 use duramen_model::LogThrottle;
 use duramen_services::queue::ResultPartition;
 use parking_lot::{Mutex, MutexGuard};
@@ -15,6 +14,17 @@ use std::time::Duration;
 const REPORTED_AFTER: Duration = Duration::from_secs(2);
 /// The minimum interval between log messages about one series of failures.
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
+
+/// An ongoing failure to append the results of work queue jobs to a partition.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct JobResultWriteFailure {
+    /// The partition's name, for example `orders/3`.
+    pub partition: String,
+    /// The last error from appending a result.
+    pub error: String,
+    /// The time for which the appends have been failing.
+    pub failing_for: Duration,
+}
 
 /// A queue shard's number, and the partition to which it appends job results.
 type ResultFailureKey = (u32, ResultPartition);

@@ -10,20 +10,20 @@ mod tests;
 
 use super::{ClusterView, MirrorPlan, Node, Surroundings, housekeeping};
 use crate::actors::compactor::Compactor;
+use crate::actors::groups::Groups;
 use crate::actors::log::IoPool;
+use crate::actors::log::history::NodeHistoryState;
 use crate::actors::membership::fallback_addresses;
 use crate::actors::replicator::Peers;
 use crate::actors::tiering::SharedObjectStoreHandle;
-use crate::backup::restore::uploads::RestoreStagingArea;
 use crate::clustering::handover::ShutdownLeadershipTransfer;
 use crate::clustering::membership::advertised_rpc;
-use crate::clustering::{ClusterComponents, advertise, peer_proof};
+use crate::clustering::{ClusterComponents, advertise};
 use crate::diagnosis::alerts::AlertEvaluator;
 use crate::diagnosis::condition::{NodeConditionMonitor, clock_error};
 use crate::diagnosis::explainer::{NodeDiagnosticsCollector, NodeLogLevelControl};
 use crate::diagnosis::health::HealthCheck;
 use crate::diagnosis::observer::NodeObservabilityService;
-use crate::history::runner::NodeHistoryState;
 use crate::hosting::groups::metrics::GroupMetrics;
 use crate::integrity::IntegrityChecker;
 use crate::log::SpaceAccount;
@@ -33,7 +33,6 @@ use crate::metrics::{NodeMetrics, instruments, open_files};
 use crate::mirror;
 use crate::mirror::{MirrorProgressTracker, ReadOnlyMirrorCatalogue, TopicMirrorTask};
 use crate::partition::entry_memory::EntryMemory;
-use crate::partition::groups::Groups;
 use crate::partition::peers::PeerPost;
 use crate::partition::table::IndexMemory;
 use crate::ports::limits::NodeWideRequestLimits;
@@ -47,10 +46,11 @@ use crate::replicas::partition::{SharedReplicaDeps, log_options};
 use crate::replicas::shards::NodeShardThreads;
 use crate::replicas::startup_sync::StartupSync;
 use crate::replicas::topics::NodeTopicService;
+use crate::replicas::uploads::RestoreStagingArea;
 use crate::replicas::{LocalReplicaRegistry, Partitions, journal, plugins, reconcile, rollback};
-use crate::security::AccessControlManager;
 use crate::security::audit::{AuditLogCopier, report_truncated_log};
 use crate::security::certificates::NodeCertificates;
+use crate::security::{AccessControlManager, peer_proof};
 use crate::tree::{NodeError, supervisor};
 use arc_swap::ArcSwapOption;
 use duramen_api::control::ControlApi;
@@ -169,7 +169,7 @@ impl Node {
             settings: Arc::clone(&base.settings),
             authenticator: access.authenticator,
             instruments: base.instruments.clone(),
-            metrics: Arc::clone(&metrics),
+            metrics: Arc::clone(&metrics) as Arc<dyn MetricsSource>,
             limits: base.limits.clone(),
             faults: base.requested_faults(),
             tls: base.tls().cloned(),

@@ -1,18 +1,15 @@
-//! The in-memory key index of a table's replica, and the task that keeps the index current. Any thread can read the
-//! index, and the raft actor checks conditional writes against it. Compaction leaves records alone until they are
-//! indexed.
+//! The in-memory key index of a table's replica, which `actors/indexer.rs` keeps current. Any thread can read the index,
+//! and the raft actor checks conditional writes against it. Compaction leaves records alone until they are indexed.
 
-pub(crate) mod follow;
 mod index;
 mod memory;
 
-pub(crate) use follow::follow;
-pub(crate) use index::{KeyHash, KeyLookupResult};
+pub(crate) use index::{KeyHash, KeyLookupResult, StableOrUnstableSection, keyed_records};
 pub use memory::IndexMemory;
 
 use duramen_metadata::coverage_point;
 use duramen_model::{Offset, partition_of_key};
-use index::{KeyIndex, RecordToIndex, StableOrUnstableSection};
+use index::{KeyIndex, RecordToIndex};
 use parking_lot::RwLock;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -183,6 +180,58 @@ impl Table {
         });
     }
 
+    /// Waits until the index is discarded.
+    pub(crate) async fn discarded(&self) {
+        self.discarded.notified().await;
+    }
+
+    /// Replaces the index by an empty one in the given state.
+    pub(crate) fn reset(&self, state: IndexState) {
+        self.replace(|_| state);
+    }
+
+    /// Returns the state, and the generation to which later changes refer.
+    pub(crate) fn state(&self) -> (IndexState, u64) {
+        let indexed = self.indexed.read();
+        (indexed.state.clone(), indexed.generation)
+    }
+
+    pub(crate) fn end_of(&self, section: StableOrUnstableSection) -> Offset {
+        self.indexed.read().index.end_of(section)
+    }
+
+    pub(crate) fn free_memory_bytes(&self) -> usize {
+        self.memory.free_bytes()
+    }
+
+    /// Wakes the subscribers of `changes`. Returns whether the raft actor is waiting too.
+    pub(crate) fn announce_change(&self) -> bool {
+        self.changes.send_replace(());
+        self.is_awaited.swap(false, Ordering::SeqCst)
+    }
+
+    pub(crate) fn mark_building(&self, generation: u64) {
+        self.change(generation, |indexed| indexed.state = IndexState::Building);
+    }
+
+    /// Notes that a section has caught up. The index is ready once it has reached the end of the partition.
+    pub(crate) fn finish_section(
+        &self,
+        generation: u64,
+        section: StableOrUnstableSection,
+        is_at_end: bool,
+    ) {
+        self.change(generation, |indexed| {
+            if section == StableOrUnstableSection::Stable {
+                indexed.index.prune();
+                self.recount(indexed);
+            }
+            if is_at_end {
+                indexed.complete();
+            }
+        });
+    }
+
     fn evict(&self) {
         let bytes_max = self.memory.bytes_max;
         self.replace(|old| {
@@ -230,7 +279,7 @@ impl Table {
     }
 
     /// Adds the records up to `end` to the stable or unstable section of the index.
-    fn add(
+    pub(crate) fn add(
         &self,
         generation: u64,
         section: StableOrUnstableSection,

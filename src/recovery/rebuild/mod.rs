@@ -11,7 +11,6 @@ mod tests;
 
 use super::services::ServiceInputs;
 use super::{FrozenPartition, RecoveryDeps};
-use crate::backup::restore::uploads::read_hard_state;
 use crate::backup::restore::{
     CopyCallback, FILE_BYTES, RestoreError, RestoredReplicaBuilder, SurvivingReplicaLog,
     first_new_offset, unless_damaged,
@@ -19,6 +18,7 @@ use crate::backup::restore::{
 use crate::log::LogError;
 use crate::log::disk::{Disk, RealDisk};
 use crate::log::journal::{JournalFiles, LogKey};
+use crate::replicas::uploads::read_hard_state;
 use crate::tiering::{self, PartitionObjectListing};
 use crate::tree::task::blocking;
 use duramen_metadata::cluster::recovery::Survey;

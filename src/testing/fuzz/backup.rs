@@ -4,13 +4,11 @@
 use super::{choice, of_kind};
 use crate::backup::kafka::committed::extract_committed;
 use crate::backup::kafka::properties;
+use crate::backup::sample::sample;
 use crate::backup::unfinished::{NewlyUploadedPartitionFiles, UploadCheckpoint};
-use crate::backup::{Manifest, Partition, StoredFile};
+use crate::backup::{Manifest, Partition};
 use crate::log::batch::{self, BatchBuilder, BatchHeader, BatchLimits};
-use duramen_metadata::cluster::{
-    Catalogue, CatalogueRecord, Command, NodeReport, PROTOCOL, PROTOCOL_MIN,
-};
-use duramen_model::{Offset, Record, Timestamp, TopicId};
+use duramen_model::{Offset, Record, Timestamp};
 use std::path::{Component, Path};
 
 /// Decodes the input as the kind of data that its first byte selects: a raw manifest, a manifest with a valid checksum
@@ -126,55 +124,4 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         of_kind(4, "# c\na.b = M required \\\n name='\\u00fc' /* d */ word=x; // e\r\nc:\\t"),
         of_kind(5, builder.finish().map(|it| it.into_bytes()).unwrap_or_default()),
     ]
-}
-
-/// Returns the manifest of a sample backup, which has one file and comes from a new cluster.
-pub(crate) fn sample() -> Manifest {
-    let node = NodeReport {
-        uuid: "u".into(),
-        name: "n1".into(),
-        rpc_addr: "127.0.0.1:1".into(),
-        gossip_addr: "127.0.0.1:2".into(),
-        version: "1".into(),
-        protocol_min: PROTOCOL_MIN,
-        protocol_max: PROTOCOL,
-        labels: Default::default(),
-    };
-    let mut catalogue = Catalogue::default();
-    let name = "20260101T000000.000Z-0123abcd";
-    catalogue.apply(&Command::Found { cluster_id: "c".into(), node }).expect("it is the first");
-    let file = StoredFile {
-        backup: name.into(),
-        name: format!("{:020}-{:020}-7-0123abcd.cold", 2, 9),
-        base: Offset(2),
-        end: Offset(9),
-        records: 5,
-        bytes: 300,
-        crc: 1,
-        last_crc: 2,
-    };
-    let [start, end, stable] = [3, 12, 10].map(Offset);
-    let log = Partition {
-        topic: TopicId(1),
-        partition: 0,
-        start,
-        end,
-        stable,
-        cut_id: 5,
-        files: vec![file],
-    };
-    let snapshot =
-        CatalogueRecord::Snapshot { catalogue, users: Default::default(), at: Offset(0) };
-    Manifest {
-        name: name.into(),
-        cluster_id: "c".into(),
-        taken_ms: 7,
-        version: "1".into(),
-        added_bytes: 300,
-        settings_access: None,
-        series: None,
-        selection: None,
-        partitions: vec![log],
-        catalogue: snapshot.encode(),
-    }
 }

@@ -6,7 +6,7 @@
 //! is written and read again, the same bytes must always give the same result, and memory
 //! must stay within the target's limit. A target panics if one of these does not hold.
 
-pub(crate) mod backup;
+mod backup;
 mod batch;
 mod catalogue;
 mod certificate;

@@ -4,6 +4,7 @@
 use super::limits::rpc_limits;
 use super::server::Server;
 use bytes::Bytes;
+use duramen::actors::groups::Undelivered;
 use duramen::actors::replicator::{
     PeerEvents, PeerMessageInbox, Peers, PeersParts, ReplicatorOptions,
 };
@@ -26,7 +27,6 @@ use duramen::model::{
 use duramen::node::peers::spawn_replicators;
 use duramen::observe::metrics::Snapshot;
 use duramen::observe::{Hub, HubLimits};
-use duramen::partition::groups::Undelivered;
 use duramen::partition::peers::{Outgoing, PeerPost};
 use duramen::supervision::{
     ActorThread, Environment, Exhausted, Strategy, Supervisor, SupervisorSpec, TreeHandle,

@@ -6,10 +6,10 @@ mod search;
 mod table;
 
 use bytes::Bytes;
+use duramen::actors::handle::PartitionHandle;
 use duramen::api::partition::PartitionApi;
 use duramen::log::batch::BatchBuilder;
 use duramen::model::{Record, Timestamp};
-use duramen::partition::handle::PartitionHandle;
 use duramen::testing::{PATIENCE, TestNode, block_on};
 use duramen::wire::client::{
     Client, ClientError, ClientOptions, ClusterClient, ClusterOptions, Condition, TopicKeys,

@@ -10,11 +10,11 @@ mod shares;
 
 use crate::frontends::kafka::{Client as Kafka, fetch, fetched};
 use crate::frontends::kafka_groups::topic;
+use duramen::actors::handle::PartitionHandle;
 use duramen::api::partition::{PartitionApi, ReadError};
 use duramen::api::tiering::{TieringState, TieringStatus};
 use duramen::model::{Offset, Record, Timestamp};
 use duramen::ops::settings::Settings;
-use duramen::partition::handle::PartitionHandle;
 use duramen::testing::{TestNode, block_on};
 use duramen::tiering::TieredObject;
 use duramen::wire::client::{Client, ClientOptions};

@@ -43,6 +43,8 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// The partition count of the internal topic. It never changes, because it determines which partition an id maps to.
+pub const PARTITIONS: u32 = 8;
 /// The name of the transaction service. It identifies the internal topic that stores the coordinators' state.
 pub const SERVICE: &str = duramen_metadata::cluster::TRANSACTIONS_SERVICE;
 

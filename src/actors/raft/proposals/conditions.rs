@@ -5,8 +5,8 @@
 use super::{PendingProposal, ProposalOutcomes, ProposalQueue};
 use crate::actors::raft::messages::{KeyWritePrecondition, ProposeIf, UnmetPrecondition};
 use crate::log::producers::Verdict;
+use crate::partition::sequences::ProducerSequenceTracker;
 use crate::partition::table::{KeyHash, KeyLookupResult};
-use crate::transactions::sequences::ProducerSequenceTracker;
 use duramen_model::Term;
 use duramen_observe::Answer;
 use std::collections::HashSet;

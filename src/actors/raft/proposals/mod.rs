@@ -3,16 +3,17 @@
 
 mod conditions;
 
+use super::RaftPlan;
 use super::messages::{KeyWritePrecondition, ProposalBody, ProposalPermit, Propose};
 use super::traces::{AppendTraceSpan, ProposalTracer, QueuedProposalSpan};
-use super::{RaftPlan, TopicAppendSettings};
 use crate::log::batch::{BatchBuilder, BatchFacts, ProducerBatch, ValidBatches};
 use crate::log::{EntryPayload, Placed};
 use crate::partition::gather::{FlushBatchingPolicy, FlushDecision};
-use crate::raft::EntryPayloadPlaceholder;
-use crate::transactions::sequences::{
+use crate::partition::published::TopicAppendSettings;
+use crate::partition::sequences::{
     BatchAdmissionDecision, BatchTransactionInfo, ProducerSequenceTracker, is_duplicate_of,
 };
+use crate::raft::EntryPayloadPlaceholder;
 use duramen_api::append::AppendError;
 use duramen_api::partition::{Ack, AckSender, ProduceError};
 use duramen_client::wire::peer::MESSAGE_BYTES_MAX;

@@ -5,7 +5,7 @@ mod cluster;
 mod symptoms;
 
 use super::*;
-use crate::diagnosis::service_failures::FailureSeries;
+use crate::partition::service_failures::FailureSeries;
 use duramen_api::partition::{PartitionState, PartitionStatus, ReplicaRole};
 use duramen_api::readers::{ReaderStatus, ReaderWait};
 use duramen_model::{Durability, Offset, Term, Timestamp};

@@ -1,9 +1,9 @@
 //! Proposes transactional batches and markers, and reports a partition's transactions and producers.
 
+use super::check::{check_request, invalid};
+use super::{PartitionHandle, RETRY_AFTER};
 use crate::actors::raft::{BatchTransactionInfo, ListProducers, ProposalBody};
 use crate::log::batch::validate_transactional;
-use crate::partition::handle::check::{check_request, invalid};
-use crate::partition::handle::{PartitionHandle, RETRY_AFTER};
 use bytes::Bytes;
 use duramen_api::append::AppendError;
 use duramen_api::partition::{PartitionApi, PendingAck, ProduceError, ReadError};

@@ -1,13 +1,12 @@
 //! The metrics of tiered storage. They are reported only for tiered partitions.
 
-use crate::partition::handle::PartitionHandle;
+use crate::actors::handle::PartitionHandle;
 use duramen_api::partition::PartitionApi;
 use duramen_api::tiering::TieringStatus;
-use duramen_observe::metrics::Snapshot;
-use duramen_observe::metrics::catalogue as of;
+use duramen_observe::metrics::{Snapshot, catalogue as of};
 
 /// Adds the tiering metrics, summed over the replicas in `handles`, to a metrics snapshot.
-pub(crate) fn read(snapshot: &mut Snapshot, place: [&str; 2], handles: &[&PartitionHandle]) {
+pub(super) fn read(snapshot: &mut Snapshot, place: [&str; 2], handles: &[&PartitionHandle]) {
     let all: Vec<_> = handles.iter().filter_map(|handle| handle.tiering()).collect();
     if all.is_empty() {
         return;

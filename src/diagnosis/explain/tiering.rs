@@ -1,7 +1,7 @@
 //! Explains why the old records of a tiered partition cannot be read, or are not being moved to the object store.
 
-use crate::diagnosis::explain::wording::blank_explanation;
-use crate::diagnosis::explain::{Explanation, NodeDiagnosticSnapshot, PartitionFacts, Reason};
+use super::wording::blank_explanation;
+use super::{Explanation, NodeDiagnosticSnapshot, PartitionFacts, Reason};
 use duramen_api::tiering::TieringState as State;
 use duramen_supervision::State as ActorState;
 
@@ -10,7 +10,7 @@ const OUTAGE_IMPACT: &str = "appends and reads of local records continue, and no
 
 /// Returns an explanation for a tiered partition if the node's tiering actor is quarantined. This affects even a
 /// replica with no tiering work of its own, because reads of old records also need that actor.
-pub(crate) fn explain_quarantined(
+pub(super) fn explain_quarantined(
     known: &PartitionFacts,
     facts: &NodeDiagnosticSnapshot,
 ) -> Option<Explanation> {
@@ -27,7 +27,7 @@ pub(crate) fn explain_quarantined(
 }
 
 /// Explains a partition's tiering status. The status is reported as normal housekeeping unless an operator must act.
-pub(crate) fn explain_tiering(known: &PartitionFacts) -> Option<Explanation> {
+pub(super) fn explain_tiering(known: &PartitionFacts) -> Option<Explanation> {
     let status = known.tiering.as_ref()?;
     let (next, advice) = match status.state {
         State::NoStore => {

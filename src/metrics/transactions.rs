@@ -1,12 +1,12 @@
 //! Metrics of the transactions in partitions.
 
-use crate::partition::handle::PartitionHandle;
+use crate::actors::handle::PartitionHandle;
 use duramen_api::partition::PartitionApi;
 use duramen_observe::metrics::{Snapshot, catalogue as of};
 
 /// Adds the transaction metrics of the partitions in `group`, aggregated, to the snapshot. If none of them has seen a
 /// transaction, the metrics are added only if `whole` is set.
-pub(crate) fn read(
+pub(super) fn read(
     snapshot: &mut Snapshot,
     place: [&str; 2],
     group: &[&PartitionHandle],

@@ -1,20 +1,24 @@
 //! The state of a replica's compaction, tiering and cold files, published for other threads to read. It outlives
 //! restarts of the replica's actors.
 
-use super::HistoryEvent;
-use crate::actors::log::{LogActor, LogConfig};
-use crate::history::{Event, HistoryStateMachine};
+use super::published::Published;
+use crate::history::tiering::TopicTieringSettings;
+use crate::history::{Event, HistoryStateMachine, TopicCompactionPolicy};
 use crate::log::cold::{ColdFileStore, ColdView};
 use crate::log::compact::CompactionRunProgress;
 use crate::log::{Local, LogAndColdFileReader, LogView};
-use crate::partition::published::Published;
 use arc_swap::ArcSwapOption;
 use duramen_api::compaction::{CompactionState, CompactionStatus};
 use duramen_model::Offset;
-use duramen_supervision::ActorRef;
 use parking_lot::RwLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
+use std::{fmt, ptr};
+
+/// The address of the actor that runs the state machine.
+pub(crate) trait EventSink: fmt::Debug + Send + Sync {
+    fn send_event(&self, event: Event);
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct PublishedHistory {
@@ -28,8 +32,10 @@ pub(crate) struct PublishedHistory {
     /// The completed and total bytes of the active compaction run or copy of cold files.
     progress: [AtomicU64; 2],
     /// The latest published state, and the log actor that is currently allowed to update it.
-    current: RwLock<(Arc<HistoryStateMachine>, Weak<ActorRef<LogActor>>)>,
+    current: RwLock<(Arc<HistoryStateMachine>, Option<WeakSink>)>,
 }
+
+type WeakSink = Weak<dyn EventSink>;
 
 impl PublishedHistory {
     /// Sets the initial state. Called once, before the log is opened.
@@ -47,8 +53,10 @@ impl PublishedHistory {
 
     /// Sends an event to the log actor. The event is lost if the actor is down or overloaded.
     pub fn send_event(&self, event: Event) {
-        let actor = self.current.read().1.upgrade();
-        let _ = actor.map(|actor| actor.tell(HistoryEvent(event)));
+        let actor = self.current.read().1.as_ref().and_then(Weak::upgrade);
+        if let Some(actor) = actor {
+            actor.send_event(event);
+        }
     }
 
     /// Returns the replica's cold files, or `None` before the log's first recovery has finished.
@@ -103,46 +111,44 @@ impl PublishedHistory {
         Some(status)
     }
 
-    pub(super) fn requests(&self) -> u64 {
+    pub fn requests(&self) -> u64 {
         self.requests.load(Ordering::SeqCst)
     }
 
     /// Makes a newly started log actor the owner of the published state, and returns the state for it to start from.
-    pub(super) fn take_over(
+    pub fn take_over(
         &self,
-        actor: &Arc<ActorRef<LogActor>>,
-        config: &LogConfig,
+        actor: &Arc<dyn EventSink>,
+        policy: TopicCompactionPolicy,
+        tier: Option<TopicTieringSettings>,
     ) -> Arc<HistoryStateMachine> {
         let mut current = self.current.write();
         let mut state = current.0.restarted();
-        state.set_settings(config.policy, config.tier_settings());
-        *current = (Arc::new(state), Arc::downgrade(actor));
+        state.set_settings(policy, tier);
+        *current = (Arc::new(state), Some(Arc::downgrade(actor)));
         Arc::clone(&current.0)
     }
 
     /// Publishes a new state. The call is ignored if `actor` has been replaced, for example because its thread hung.
-    pub(super) fn publish(
-        &self,
-        actor: &Arc<ActorRef<LogActor>>,
-        state: &Arc<HistoryStateMachine>,
-    ) {
+    pub fn publish(&self, actor: &Arc<dyn EventSink>, state: &Arc<HistoryStateMachine>) {
         let mut current = self.current.write();
-        if current.1.as_ptr() == Arc::as_ptr(actor) {
+        if current.1.as_ref().is_some_and(|owner| ptr::addr_eq(owner.as_ptr(), Arc::as_ptr(actor)))
+        {
             current.0 = Arc::clone(state);
         }
     }
 
     /// Publishes the cold files after the log has been opened or reopened.
-    pub(super) fn publish_store(&self, store: Arc<ColdFileStore>) {
+    pub fn publish_store(&self, store: Arc<ColdFileStore>) {
         self.store.store(Some(store));
         self.set_installing(false);
     }
 
-    pub(super) fn set_installing(&self, is_installing: bool) {
+    pub fn set_installing(&self, is_installing: bool) {
         self.is_installing.store(is_installing, Ordering::SeqCst);
     }
 
-    pub(super) fn set_progress(
+    pub fn set_progress(
         &self,
         CompactionRunProgress { done_bytes, total_bytes }: CompactionRunProgress,
     ) {

@@ -1,12 +1,13 @@
 //! The context that a task needs to write to a replica's directory, when it compacts records or copies cold files. The
 //! context is valid until the log actor stops.
 
-use super::{HistoryEvent, NodeHistoryState, PublishedHistory};
+use super::{HistoryEvent, NodeHistoryState};
 use crate::actors::log::plan::{CounterIncrementGuard, LogPlan};
 use crate::actors::log::worker::LogWorker;
 use crate::history::{CompactionFailure, Event};
 use crate::log::cold::ColdFileStore;
 use crate::log::{Log, LogError};
+use crate::partition::history::PublishedHistory;
 use crate::tiering::{read_floor, save_floor};
 use duramen_model::{Offset, with_causes};
 use duramen_supervision::{FenceToken, FencedDiskWriteGuard};

@@ -3,9 +3,9 @@
 //! A replica is complete once its *seal* exists. From then on its files are never rebuilt, because the controller may
 //! apply the request to start from them at any time.
 
+use super::files;
+use super::partition::SharedReplicaDeps;
 use crate::log::stable;
-use crate::replicas::files;
-use crate::replicas::partition::SharedReplicaDeps;
 use duramen_metadata::cluster::recovery::RebuiltPartition;
 use duramen_metadata::coverage_point;
 use duramen_model::{GroupId, ReplicaId};
@@ -90,7 +90,7 @@ impl StagedReplica {
 }
 
 /// Deletes everything but the sealed replicas among `needed`. No replica may be under construction.
-pub(super) fn sweep(context: &SharedReplicaDeps, needed: &[(GroupId, u32)]) -> io::Result<()> {
+pub(crate) fn sweep(context: &SharedReplicaDeps, needed: &[(GroupId, u32)]) -> io::Result<()> {
     let disk = &*context.disk;
     let root = root(context);
     let mut unused: BTreeSet<_> =

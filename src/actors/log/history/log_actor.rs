@@ -7,6 +7,7 @@ use crate::actors::compactor::{CancelPass, CompactorActor};
 use crate::actors::log::jobs::LogJob;
 use crate::actors::log::{LogActor, LogConfig, LogPlan};
 use crate::actors::tiering::SharedObjectStoreHandle;
+use crate::history::tiering::{ObjectStoreRequest, ReplicaTieringState, TieringDiagnosticEvent};
 use crate::history::{
     ColdFileCopyOutcome, ColdFileCopySource, CompactionRunOutcome, Event, FollowerProgressTracker,
     HistoryCommand, HistoryInputs, HistoryStateMachine, LocalLogOffsetsAndSize,
@@ -14,8 +15,8 @@ use crate::history::{
 };
 use crate::log::cold::ColdList;
 use crate::log::compact::CompactionRunProgress;
+use crate::partition::history::EventSink;
 use crate::partition::published::{Phase, Published};
-use crate::tiering::{ObjectStoreRequest, ReplicaTieringState, TieringDiagnosticEvent};
 use actix::prelude::*;
 use duramen_model::{Offset, Term};
 use duramen_observe::Mail;
@@ -53,6 +54,12 @@ impl fmt::Debug for HistoryEvent {
 
 receives!(LogActor: HistoryEvent);
 
+impl EventSink for ActorRef<LogActor> {
+    fn send_event(&self, event: Event) {
+        let _ = self.tell(HistoryEvent(event));
+    }
+}
+
 impl Handler<HistoryEvent> for LogActor {
     type Result = ();
 
@@ -68,7 +75,7 @@ impl Handler<HistoryEvent> for LogActor {
 #[derive(Debug)]
 pub(crate) struct HistoryRunner {
     state: Arc<HistoryStateMachine>,
-    me: Arc<ActorRef<LogActor>>,
+    me: Arc<dyn EventSink>,
     /// The context in which compaction runs and copies of cold files work. It is set once the log is open.
     session: Option<Arc<HistoryTaskDeps>>,
     /// The flag that cancels the current compaction run or copy of cold files. The two never run at the same time.
@@ -81,11 +88,11 @@ pub(crate) struct HistoryRunner {
 
 impl HistoryRunner {
     pub fn new(plan: &LogPlan, config: &LogConfig, env: &ActorEnv<LogActor>) -> Self {
-        let me = Arc::new(env.me().clone());
+        let me: Arc<dyn EventSink> = Arc::new(env.me().clone());
         if let Some(tier) = &config.tier {
             plan.published.set_tier(tier);
         }
-        let state = plan.published.history().take_over(&me, config);
+        let state = plan.published.history().take_over(&me, config.policy, config.tier_settings());
         Self {
             state,
             me,
@@ -336,7 +343,7 @@ impl LogActor {
     }
 
     fn store_access(&self) -> Option<&Arc<SharedObjectStoreHandle>> {
-        self.plan.published.tier()?.access.as_ref()
+        self.config.store.as_ref()
     }
 
     fn await_store_permit(&mut self, may_upload: bool, context: &mut Context<Self>) {

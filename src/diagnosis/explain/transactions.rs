@@ -1,10 +1,8 @@
 //! Explains which transaction is blocking a partition's readers.
 
-use crate::diagnosis::explain::rules::LISTED_PER_KIND_MAX;
-use crate::diagnosis::explain::wording::{blank_explanation, format_duration, plural};
-use crate::diagnosis::explain::{
-    Explanation, NodeDiagnosticSnapshot, PartitionFacts, Reason, StuckTransactionMarker,
-};
+use super::rules::LISTED_PER_KIND_MAX;
+use super::wording::{blank_explanation, format_duration, plural};
+use super::{Explanation, NodeDiagnosticSnapshot, PartitionFacts, Reason, StuckTransactionMarker};
 use std::time::Duration;
 
 /// The age at which an open transaction counts as a problem. This is the default transaction timeout of Kafka's
@@ -34,7 +32,7 @@ fn oldest(
 }
 
 /// Returns the explanation for the oldest open transaction. A young transaction is not reported as a problem.
-pub(crate) fn explain_open_transaction(
+pub(super) fn explain_open_transaction(
     partition_facts: &PartitionFacts,
     facts: &NodeDiagnosticSnapshot,
 ) -> Option<Explanation> {
@@ -50,7 +48,7 @@ pub(crate) fn explain_open_transaction(
 }
 
 /// Returns explanations for the first few transactions whose markers this node cannot deliver.
-pub(crate) fn explain_undelivered_markers(
+pub(super) fn explain_undelivered_markers(
     facts: &NodeDiagnosticSnapshot,
 ) -> impl Iterator<Item = Explanation> {
     facts.cluster.stuck_markers.iter().take(LISTED_PER_KIND_MAX).map(|StuckTransactionMarker { id, participant, error, failing_for: lasts }| {

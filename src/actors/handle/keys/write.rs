@@ -2,11 +2,11 @@
 //! yet, the write waits in this module.
 
 use super::{IN_TRANSACTION, PartitionHandle, RETRY_AFTER, WAIT_MAX};
+use crate::actors::handle::check::{check_request, invalid};
 use crate::actors::raft::{
     IndexChanged, KeyWritePrecondition, ProposalBody, Propose, ProposeIf, UnmetPrecondition,
 };
 use crate::log::batch::BatchBuilder;
-use crate::partition::handle::check::{check_request, invalid};
 use crate::partition::table::{KeyHash, KeyLookupResult, Table};
 use duramen_api::confirm::confirm_leadership;
 use duramen_api::keys::{KeyValueRequestError, KeyWriteOutcome, KeyWriteRequest};
@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 impl PartitionHandle {
-    pub(in crate::partition::handle) async fn write(
+    pub(in crate::actors::handle) async fn write(
         &self,
         write: KeyWriteRequest,
     ) -> Result<KeyWriteOutcome, KeyValueRequestError> {

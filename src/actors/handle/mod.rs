@@ -6,19 +6,23 @@ pub(crate) mod check;
 mod cut;
 mod decode;
 mod hand_over;
+mod isolation;
 mod keys;
 mod read;
 mod rules;
 mod stored;
+mod tiered;
+mod transactions;
 
 pub(crate) use check::invalid;
 
-use super::published::{Phase, Published};
-use crate::actors::plugins::PluginQueue;
-use crate::actors::raft::{BatchTransactionInfo, ProposalBody, Propose, RaftActor, ReadIndex};
-use crate::diagnosis::explain::{GroupFacts, OverloadFacts, PartitionFacts};
-use crate::diagnosis::service_failures::ServiceFailureTracker;
+use super::plugins::PluginQueue;
+use super::raft::{BatchTransactionInfo, ProposalBody, Propose, RaftActor, ReadIndex};
+use super::tiering::SharedObjectStoreHandle;
 use crate::log::batch::{self, BatchBuilder, BatchLimits, Compression, ValidBatches};
+use crate::partition::facts::{GroupFacts, OverloadFacts, PartitionFacts};
+use crate::partition::published::{Phase, Published};
+use crate::partition::service_failures::ServiceFailureTracker;
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use check::{check_batches, check_records, check_request};
@@ -75,6 +79,8 @@ pub(crate) struct PartitionHandleInner {
     damage_seen_at: Mutex<Option<(Duration, Duration)>>,
     logger: Logger,
     instruments: Instruments,
+    /// The access to the object store, if the node has one.
+    store: OnceLock<Arc<SharedObjectStoreHandle>>,
     plugins: OnceLock<Arc<PluginQueue>>,
     /// The constraints that the topic imposes on new records, if it has any.
     rules: ArcSwapOption<RecordRules>,
@@ -116,6 +122,7 @@ impl PartitionHandle {
             damage_seen_at: Mutex::default(),
             logger,
             instruments,
+            store: OnceLock::new(),
             plugins: OnceLock::new(),
             rules: ArcSwapOption::empty(),
             expires_by_age: AtomicBool::new(false),

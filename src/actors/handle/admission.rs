@@ -2,7 +2,7 @@
 
 use super::{PartitionHandle, RETRY_AFTER};
 use crate::actors::raft::{ProposalPermit, RaftActor};
-use crate::diagnosis::explain::OverloadFacts;
+use crate::partition::facts::OverloadFacts;
 use duramen_api::partition::{LeaderHint, ProduceError};
 use duramen_api::readers::Gone;
 use duramen_model::ReplicaId;

@@ -1,7 +1,7 @@
 //! The raft actor's handling of transactions. The actor publishes the open and aborted transactions for readers, prunes
 //! and saves the producer table, and accepts transaction markers even when the disk is full.
 
-use crate::actors::raft::{AppendRejection, ListProducers, RaftActor};
+use super::{AppendRejection, ListProducers, RaftActor};
 use crate::log::producers::ProducerTable;
 use actix::prelude::*;
 use duramen_api::partition::ProduceError;

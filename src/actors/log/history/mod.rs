@@ -16,7 +16,6 @@ mod copy;
 mod list;
 mod log_actor;
 mod measure;
-mod published;
 mod session;
 
 pub(crate) use compaction_run::ColdFileListChangeRequest;
@@ -26,5 +25,4 @@ pub(crate) use context::{
 pub(crate) use copy::ColdFileCopyTask;
 pub(crate) use log_actor::HistoryEvent;
 pub(crate) use log_actor::HistoryRunner;
-pub(crate) use published::PublishedHistory;
 pub(crate) use session::HistoryTaskDeps;

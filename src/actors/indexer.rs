@@ -1,15 +1,13 @@
 //! The task that builds a table replica's key index. It reads the existing records, and then follows new commits.
 
-use super::index::{StableOrUnstableSection, keyed_records};
-use super::{IndexState, Table};
-use crate::actors::task::TracedTaskStep;
-use crate::partition::handle::PartitionHandle;
+use super::handle::PartitionHandle;
+use super::task::TracedTaskStep;
+use crate::partition::table::{IndexState, StableOrUnstableSection, Table, keyed_records};
 use duramen_api::partition::{Isolation, PartitionApi, ReadError};
 use duramen_guards::Backoff;
 use duramen_metadata::{coverage_point, knob};
 use duramen_model::Offset;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -34,10 +32,7 @@ pub(crate) async fn follow(table: Arc<Table>, partition: PartitionHandle) {
     let mut without_room = NO_ROOM_BACKOFF;
     loop {
         moves.mark_unchanged();
-        let (state, generation) = {
-            let indexed = table.indexed.read();
-            (indexed.state.clone(), indexed.generation)
-        };
+        let (state, generation) = table.state();
         let outcome = match state {
             IndexState::Building => step(&table, &partition, generation).await,
             IndexState::Ready => {
@@ -48,13 +43,13 @@ pub(crate) async fn follow(table: Arc<Table>, partition: PartitionHandle) {
                 wake_index_waiters(&table, &partition);
                 let _ =
                     timeout(without_room.next_pause(), wait_for_index_memory(&table, bytes)).await;
-                table.replace(|_| IndexState::Building);
+                table.reset(IndexState::Building);
                 continue;
             }
             IndexState::Failed(_) => {
                 wake_index_waiters(&table, &partition);
                 sleep(after_error.next_pause()).await;
-                table.replace(|_| IndexState::Building);
+                table.reset(IndexState::Building);
                 continue;
             }
         };
@@ -63,16 +58,16 @@ pub(crate) async fn follow(table: Arc<Table>, partition: PartitionHandle) {
             // The index cannot advance, so mark it as not ready. Otherwise conditional writes would wait for it, and
             // would block the appends that are queued behind them.
             Err(ReadError::Unavailable { .. } | ReadError::OutOfRange { .. }) => {
-                table.change(generation, |indexed| indexed.state = IndexState::Building);
+                table.mark_building(generation);
             }
-            Err(error) => table.replace(|_| IndexState::Failed(error.to_string())),
+            Err(error) => table.reset(IndexState::Failed(error.to_string())),
         }
         wake_index_waiters(&table, &partition);
         match outcome {
             Ok(IndexCatchUpStatus::Behind) => tokio::task::yield_now().await,
             Ok(IndexCatchUpStatus::AtEnd) => tokio::select! {
                 _ = moves.changed() => {}
-                () = table.discarded.notified() => {}
+                () = table.discarded() => {}
             },
             Err(_) => sleep(while_unavailable.next_pause()).await,
         }
@@ -86,8 +81,7 @@ enum IndexCatchUpStatus {
 
 /// Wakes everything that waits for the index.
 fn wake_index_waiters(table: &Table, partition: &PartitionHandle) {
-    table.changes.send_replace(());
-    if table.is_awaited.swap(false, Ordering::SeqCst) {
+    if table.announce_change() {
         partition.index_changed();
     }
 }
@@ -96,7 +90,7 @@ fn wake_index_waiters(table: &Table, partition: &PartitionHandle) {
 async fn wait_for_index_memory(table: &Table, bytes: usize) {
     loop {
         sleep(MEMORY_POLL_INTERVAL).await;
-        if table.memory.free_bytes() >= bytes {
+        if table.free_memory_bytes() >= bytes {
             return;
         }
     }
@@ -113,7 +107,7 @@ async fn step(
     partition.check_whole_history()?;
     let bounds = partition.published().settled();
     let start = partition.start_offset();
-    let end_of = |section| table.indexed.read().index.end_of(section).max(start);
+    let end_of = |section| table.end_of(section).max(start);
     let (section, isolation) = if end_of(StableOrUnstableSection::Stable) < bounds.stable {
         (StableOrUnstableSection::Stable, Isolation::Committed)
     } else {
@@ -127,21 +121,13 @@ async fn step(
         let read = read(table, partition, generation, section, isolation, from).await;
         step.end(read.is_ok());
         end = read?;
-    } else if table.indexed.read().index.end_of(StableOrUnstableSection::Stable) < start {
+    } else if table.end_of(StableOrUnstableSection::Stable) < start {
         table.add(generation, StableOrUnstableSection::Stable, &[], start);
     }
     let is_at_end = end_of(StableOrUnstableSection::Unstable) >= bounds.high_watermark;
     let is_stable = section == StableOrUnstableSection::Unstable || end >= bounds.stable;
     if is_stable && (section == StableOrUnstableSection::Stable || is_at_end) {
-        table.change(generation, |indexed| {
-            if section == StableOrUnstableSection::Stable {
-                indexed.index.prune();
-                table.recount(indexed);
-            }
-            if is_at_end {
-                indexed.complete();
-            }
-        });
+        table.finish_section(generation, section, is_at_end);
     }
     coverage_point!("tables.index-partly-built", !is_stable);
     Ok(if is_stable && is_at_end { IndexCatchUpStatus::AtEnd } else { IndexCatchUpStatus::Behind })

@@ -1,8 +1,7 @@
 //! The state of a tiered replica that is shared with its readers and with the tiering actor.
 
-use crate::actors::tiering::SharedObjectStoreHandle;
+use super::published::Published;
 use crate::history::{Event, LocalLogOffsetsAndSize};
-use crate::partition::published::Published;
 use crate::tiering::{TieredObject, TieredRetentionLimits};
 use arc_swap::ArcSwap;
 use duramen_api::partition::ReadError;
@@ -31,8 +30,6 @@ pub(crate) struct ReplicaTieringDeps {
     pub settings: TopicSettings,
     pub retention: TieredRetentionLimits,
     pub segment_bytes_max: u64,
-    /// The node's access to the object store, or `None` if it has no store.
-    pub access: Option<Arc<SharedObjectStoreHandle>>,
 }
 
 impl ReplicaTieringDeps {
@@ -48,8 +45,6 @@ pub(crate) struct TieredReplica {
     pub name: String,
     /// The version of the configuration that the log actor has adopted.
     pub config: ArcSwap<ReplicaTieringDeps>,
-    /// The node's access to the object store, or `None` if it has no store.
-    pub access: Option<Arc<SharedObjectStoreHandle>>,
     pub(crate) uploaded_bytes: AtomicU64,
     pub(crate) downloaded_bytes: AtomicU64,
     /// The start offset, copied from the published state because every read needs it.
@@ -62,7 +57,6 @@ impl TieredReplica {
             group: config.group,
             name: format!("{}/{}", config.topic, config.partition),
             config: ArcSwap::new(Arc::clone(config)),
-            access: config.access.clone(),
             uploaded_bytes: AtomicU64::new(0),
             downloaded_bytes: AtomicU64::new(0),
             start: AtomicU64::new(UNKNOWN),

@@ -1,7 +1,7 @@
 //! The transaction state that a partition publishes to readers, including its last stable offset.
 
+use super::published::Published;
 use crate::log::producers::{Aborted, PartitionTransactionsSnapshot};
-use crate::partition::published::Published;
 use duramen_metadata::knob;
 use duramen_model::{Offset, RaftIndex};
 use parking_lot::RwLock;
@@ -55,7 +55,7 @@ impl PublishedTransactions {
         self.is_used.store(true, Ordering::Release);
     }
 
-    pub(super) fn saved_end(&self) -> Offset {
+    pub(crate) fn saved_end(&self) -> Offset {
         Offset(self.saved_end.load(Ordering::Relaxed))
     }
 
@@ -63,7 +63,7 @@ impl PublishedTransactions {
         self.saved_end.store(end.0, Ordering::Relaxed);
     }
 
-    pub(super) fn set_replay_from(&self, first: Option<RaftIndex>) {
+    pub(crate) fn set_replay_from(&self, first: Option<RaftIndex>) {
         self.replay_from.store(first.map_or(0, |first| first.0), Ordering::Relaxed);
     }
 
@@ -81,7 +81,7 @@ impl PublishedTransactions {
         (self.commits.load(Ordering::Relaxed), self.aborts.load(Ordering::Relaxed))
     }
 
-    pub(super) fn count_markers(&self, commits: u64, aborts: u64) {
+    pub(crate) fn count_markers(&self, commits: u64, aborts: u64) {
         if commits + aborts > 0 {
             self.commits.fetch_add(commits, Ordering::Relaxed);
             self.aborts.fetch_add(aborts, Ordering::Relaxed);

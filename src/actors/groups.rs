@@ -2,7 +2,7 @@
 
 pub use duramen_api::replicas::Undelivered;
 
-use crate::actors::raft::{Committed, FromPeer, RaftActor, TargetMembersChanged};
+use super::raft::{Committed, FromPeer, RaftActor, TargetMembersChanged};
 use crate::raft::TargetMembers;
 use arc_swap::ArcSwap;
 use duramen_model::{CommitNotice, GroupId, PeerMessage, ReplicaId};

@@ -4,9 +4,9 @@
 use super::compaction_run::CompactionRunTask;
 use crate::actors::compactor::{CompactorActor, QueuePass};
 use crate::actors::tiering::{CallStore, TieringActor};
+use crate::history::tiering::{ObjectStoreRequest, ObjectStoreResponse};
 use crate::history::{CompactionFailure, CompactionRunOutcome};
 use crate::partition::published::Published;
-use crate::tiering::{ObjectStoreRequest, ObjectStoreResponse};
 use duramen_observe::Mail;
 use duramen_supervision::{ActorRef, AskError, Receives, Refused, Reply};
 use std::sync::Arc;

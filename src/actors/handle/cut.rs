@@ -1,8 +1,8 @@
 //! Reads a partition as it was at a backup's cut, the consistent set of end offsets that the backup covers.
 
 use super::PartitionHandle;
-use crate::transactions::isolation::filter_visible_batches;
-use crate::transactions::settled::Settled;
+use super::isolation::filter_visible_batches;
+use crate::partition::settled::Settled;
 use duramen_api::partition::{Chunk, PartitionApi, ReadError};
 use duramen_model::Offset;
 

@@ -1,6 +1,6 @@
 //! The parts of `OpenLogWithJobState` that handle partitions with transactions.
 
-use crate::actors::log::open_log::OpenLogWithJobState;
+use super::open_log::OpenLogWithJobState;
 use crate::log::producers::{self, ProducerTable};
 use crate::log::{Entry, EntryPayload, LogError};
 use duramen_model::{Durability, Offset, RaftIndex};

@@ -1,12 +1,13 @@
 //! Reads a tiered partition's old records, those below the replica's local start offset, from the object store.
 
+use super::PartitionHandle;
+use crate::actors::tiering::SharedObjectStoreHandle;
+use crate::actors::tiering::cache::{CachedObjectRange, ObjectRangeRequest, TieredObjectCache};
 use crate::history::Event;
 use crate::log::cold::first_since;
 use crate::log::{LogView, ReadMode, ReadOutcome};
-use crate::partition::handle::PartitionHandle;
-use crate::tiering::{
-    CachedObjectRange, ObjectRangeRequest, TieredObject, TieredObjectCache, TieredReplica,
-};
+use crate::partition::tiered::TieredReplica;
+use crate::tiering::TieredObject;
 use bytes::Bytes;
 use duramen_api::partition::{Chunk, PartitionApi, ReadError};
 use duramen_model::{Offset, Timestamp, with_causes};
@@ -23,6 +24,10 @@ const WAIT_MAX: Duration = Duration::from_secs(4);
 const STEP_BYTES: usize = 256 << 10;
 
 impl PartitionHandle {
+    pub(crate) fn set_store(&self, store: Arc<SharedObjectStoreHandle>) {
+        self.inner.store.get_or_init(|| store);
+    }
+
     /// Returns the first offset on this replica's disk.
     pub(crate) fn local_start(&self, view: &LogView) -> Offset {
         // Read the log's start offset before the list of cold files. Records are added to that list before the log
@@ -54,7 +59,7 @@ impl PartitionHandle {
             Some(tier) if from >= self.start_offset() => {
                 let wanted =
                     self.load(tier, self.inner.published.object_holding(from)?, from, None);
-                Ok(cache_of(tier)?.get(wanted)?.is_none())
+                Ok(self.cache()?.get(wanted)?.is_none())
             }
             _ => Ok(false),
         }
@@ -70,7 +75,7 @@ impl PartitionHandle {
         max_bytes: usize,
     ) -> Result<Chunk, ReadError> {
         let object = self.inner.published.object_holding(from)?;
-        let (piece, _) = wait_for_cached_range(tier, self.load(tier, object, from, None)).await?;
+        let (piece, _) = self.wait_for_cached_range(self.load(tier, object, from, None)).await?;
         let end = piece.part.offsets.end;
         let chunk = match piece.reader.read(from, until, max_bytes, ReadMode::Cached) {
             Ok(Some(ReadOutcome::Chunk(crate::log::Chunk { batches, base, next, records }))) => {
@@ -84,7 +89,7 @@ impl PartitionHandle {
                 // Report corruption, because all replicas read the same object and so no other replica can serve the
                 // read.
                 let error = ReadError::Corrupt { message: with_causes(&error) };
-                cache_of(tier)?.reject(tier.group, object, &error);
+                self.cache()?.reject(tier.group, object, &error);
                 self.inner
                     .published
                     .report_store_event(Event::ObjectRead(from, Some(error.to_string())));
@@ -93,7 +98,7 @@ impl PartitionHandle {
         };
         self.inner.published.report_store_event(Event::ObjectRead(from, None));
         if chunk.next >= end {
-            cache_of(tier)?.mark_consumed(&piece);
+            self.cache()?.mark_consumed(&piece);
         }
         Ok(chunk)
     }
@@ -112,7 +117,7 @@ impl PartitionHandle {
                 from = object.end;
                 continue;
             }
-            from = wait_for_cached_range(tier, self.load(tier, object, from, Some(at))).await?.1;
+            from = self.wait_for_cached_range(self.load(tier, object, from, Some(at))).await?.1;
             if from >= object.end.min(until) {
                 continue;
             }
@@ -142,41 +147,38 @@ impl PartitionHandle {
             published: Arc::downgrade(&self.inner.published),
         }
     }
-}
 
-fn cache_of(tier: &TieredReplica) -> Result<&TieredObjectCache, ReadError> {
-    let access = tier
-        .access
-        .as_ref()
-        .ok_or_else(|| TieredReplica::retriable_error("this node has no store.url"))?;
-    Ok(&access.cache)
-}
+    fn cache(&self) -> Result<&TieredObjectCache, ReadError> {
+        let cache = self.inner.store.get().map(|store| &store.cache);
+        cache.ok_or_else(|| TieredReplica::retriable_error("this node has no store.url"))
+    }
 
-/// Waits until the cache has the wanted range of an object.
-async fn wait_for_cached_range(
-    tier: &TieredReplica,
-    wanted: ObjectRangeRequest,
-) -> Result<(Arc<CachedObjectRange>, Offset), ReadError> {
-    let cache = cache_of(tier)?;
-    let until = Instant::now() + WAIT_MAX;
-    loop {
-        let mut loaded = pin!(cache.load_completed.notified());
-        loaded.as_mut().enable();
-        if let Some(found) = cache.get(wanted.clone())? {
-            return Ok(found);
-        }
-        if timeout_at(until, loaded).await.is_err() {
-            return Err(TieredReplica::retriable_error(not_loaded_reason(tier)));
+    /// Waits until the cache has the wanted range of an object.
+    async fn wait_for_cached_range(
+        &self,
+        wanted: ObjectRangeRequest,
+    ) -> Result<(Arc<CachedObjectRange>, Offset), ReadError> {
+        let cache = self.cache()?;
+        let until = Instant::now() + WAIT_MAX;
+        loop {
+            let mut loaded = pin!(cache.load_completed.notified());
+            loaded.as_mut().enable();
+            if let Some(found) = cache.get(wanted.clone())? {
+                return Ok(found);
+            }
+            if timeout_at(until, loaded).await.is_err() {
+                return Err(TieredReplica::retriable_error(self.not_loaded_reason()));
+            }
         }
     }
-}
 
-fn not_loaded_reason(tier: &TieredReplica) -> &'static str {
-    let actor = tier.access.as_ref().and_then(|access| access.actor());
-    match actor.map(ActorRef::state) {
-        Some(State::Quarantined { .. }) => {
-            "this node's tiering is quarantined; `duramen explain node` says why"
+    fn not_loaded_reason(&self) -> &'static str {
+        let actor = self.inner.store.get().and_then(|store| store.actor());
+        match actor.map(ActorRef::state) {
+            Some(State::Quarantined { .. }) => {
+                "this node's tiering is quarantined; `duramen explain node` says why"
+            }
+            _ => "the store has not sent them yet",
         }
-        _ => "the store has not sent them yet",
     }
 }
