@@ -11,6 +11,7 @@ use crate::tree::task::{self, TracedTaskStep};
 use arc_swap::ArcSwap;
 use duramen_api::control::{ControlError, until_complete};
 use duramen_api::partition::Partition;
+use duramen_api::wait::until_notified;
 use duramen_metadata::cluster::{
     Catalogue, Command, INTERNAL, OnBehalf, RejectionKind, Topic, TopicSettings,
 };
@@ -25,7 +26,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 /// The delay after a failure to create a service's internal topic. Without it, every client request would trigger
 /// another attempt.
@@ -94,6 +95,7 @@ pub(crate) struct PerPartitionServiceActors<S: ServiceStateMachine> {
     /// Creates an empty state machine. It is called each time the service starts on a partition.
     create: Box<dyn Fn(TopicId, u32) -> S + Send + Sync>,
     running: ArcSwap<RunningServiceHandles<S>>,
+    running_changes: Notify,
     /// The path of the actor that runs the service on each partition. These actors survive a restart of the task that
     /// manages them.
     actors: Mutex<BTreeMap<HostedPartition, ActorPath>>,
@@ -116,6 +118,7 @@ impl<S: ServiceStateMachine> PerPartitionServiceActors<S> {
             topics,
             create,
             running,
+            running_changes: Notify::new(),
             actors,
             task_incarnation: task,
             task_starts,
@@ -125,6 +128,11 @@ impl<S: ServiceStateMachine> PerPartitionServiceActors<S> {
     /// Returns the service's handle for a partition, if this node has a replica of it.
     pub fn get(&self, topic: TopicId, partition: u32) -> Option<ServiceHandle<S>> {
         self.running.load().get(&(topic, partition)).cloned()
+    }
+
+    /// Resolves once `condition` holds. It is checked whenever the service starts or stops on a partition.
+    pub async fn wait_until(&self, condition: impl Fn() -> bool) {
+        until_notified(&self.running_changes, condition).await;
     }
 
     /// Waits until the partition's next leader is known. Call this before rejecting a request because this node is not
@@ -335,5 +343,6 @@ impl<S: ServiceStateMachine> PerPartitionServiceActors<S> {
             change(&mut running);
             running
         });
+        self.running_changes.notify_waiters();
     }
 }

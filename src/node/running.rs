@@ -7,7 +7,7 @@ use crate::ports::readiness::CATALOGUE_TIMEOUT;
 use crate::replicas::partition::RunningReplica;
 use crate::replicas::{Partitions, journal};
 use crate::tree::CLOSE_GRACE;
-use duramen_api::control::until_complete;
+use duramen_api::control::{until_catalogue, until_complete};
 use duramen_api::observe::ObserveApi;
 use duramen_api::partition::PartitionState;
 use duramen_api::presence::PresenceBoard;
@@ -144,15 +144,25 @@ impl Node {
     /// therefore knows all topics.
     pub async fn ready(&self) -> PartitionState {
         let partitions = self.partitions.registry();
-        let begun = Instant::now();
+        let deadline = Instant::now() + CATALOGUE_TIMEOUT;
         partitions.wait_until_recovered().await;
-        while self.reads_its_catalogue() && begun.elapsed() < CATALOGUE_TIMEOUT {
-            tokio::time::sleep(Duration::from_micros(500)).await;
-        }
+        let _ = tokio::time::timeout_at(deadline, self.until_catalogue_read()).await;
         // Wait again, because reading the catalogue may have started further replicas, which also have to recover.
         partitions.wait_until_recovered().await;
         let out = partitions.states().into_iter().find(|state| *state != PartitionState::Serving);
         out.unwrap_or(PartitionState::Serving)
+    }
+
+    async fn until_catalogue_read(&self) {
+        let control = &*self.view.control;
+        let is_done = || !self.reads_its_catalogue();
+        let controller = || Some(self.formation_host.as_ref()?.group()?.handle.clone());
+        until_catalogue(control, |_| is_done() || controller().is_some()).await;
+        let Some(controller) = controller() else { return };
+        tokio::select! {
+            () = until_catalogue(control, |_| is_done()) => {}
+            () = controller.wait_until(is_done) => {}
+        }
     }
 
     /// Returns whether the node is still reading its catalogue, and can finish doing so without other nodes.
@@ -235,7 +245,7 @@ impl Node {
     }
 }
 
-/// Polls `is_true` until it holds, and returns `false` if it does not within the timeout.
+/// Polls for the end of work on blocking threads, which send no signal. Returns `false` if the timeout elapses first.
 async fn poll_until(within: Duration, is_true: impl Fn() -> bool) -> bool {
     let until = async {
         while !is_true() {

@@ -19,7 +19,7 @@ use parking_lot::RwLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 /// The lifecycle phase of a partition, as reported by the partition's own actors.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -114,6 +114,9 @@ pub struct Published {
     flush_wait: Arc<WaitCell>,
     raft_wait: Arc<WaitCell>,
     readers: Arc<Readers>,
+    /// Signals that the log has become readable, or that the phase, role, term, leader, members or `deleted_before`
+    /// have changed. Appends do not signal it.
+    pub(crate) state_changes: Notify,
     history: PublishedHistory,
     tier: OnceLock<Box<TieredReplica>>,
     /// The table state. It is kept when the topic stops being a table, because the topic may become one again.
@@ -150,6 +153,7 @@ impl Default for Published {
             flush_wait: Arc::default(),
             raft_wait: Arc::default(),
             readers: Arc::default(),
+            state_changes: Notify::new(),
             history: PublishedHistory::default(),
             tier: OnceLock::new(),
             table: OnceLock::new(),
@@ -386,11 +390,13 @@ impl Published {
     pub(crate) fn publish_log_view(&self, view: Arc<LogView>) {
         self.damage.share(view.damage());
         self.view.store(Some(view));
+        self.state_changes.notify_waiters();
         self.readers.changed();
     }
 
     pub(crate) fn set_phase(&self, phase: Phase) {
         *self.phase.write() = Arc::new(phase);
+        self.state_changes.notify_waiters();
         self.readers.changed();
     }
 
@@ -406,9 +412,14 @@ impl Published {
         let mut replica = self.replica.write();
         let old_term = self.term.swap(term.0, Ordering::Relaxed);
         let old = std::mem::replace(&mut *replica, view);
+        let has_other_peers = old.leader != replica.leader || old.members != replica.members;
         drop(replica);
-        if (old.role, old_term) != (role, term.0) {
+        let has_other_role = (old.role, old_term) != (role, term.0);
+        if has_other_role {
             self.readers.changed();
+        }
+        if has_other_role || has_other_peers {
+            self.state_changes.notify_waiters();
         }
     }
 
@@ -435,7 +446,10 @@ impl Published {
             *known = upto.max(*known);
             moved
         });
-        self.has_high_watermark.store(true, Ordering::Release);
+        if !self.is_bounded() {
+            self.has_high_watermark.store(true, Ordering::Release);
+            self.state_changes.notify_waiters();
+        }
         if has_moved {
             self.readers.changed();
         }
@@ -477,6 +491,7 @@ impl Published {
     /// Marks the records below `offset` as deleted, which hides them from readers. A later call cannot undo this.
     pub fn delete_before(&self, offset: Offset) {
         if self.deleted_before.fetch_max(offset.0, Ordering::Relaxed) < offset.0 {
+            self.state_changes.notify_waiters();
             self.readers.changed();
         }
     }
@@ -527,5 +542,29 @@ mod tests {
         assert!(only_once.into_iter().all(|change| marks(change) && !marks(change)));
         assert!(marks(&|| published.mark_not_serving("restarts")));
         assert!(marks(&|| published.end_readers(Gone::Replaced)));
+    }
+
+    #[test]
+    fn changes_of_state_are_signalled_but_appends_are_not() {
+        use futures_util::FutureExt;
+        let published = Published::default();
+        let signals = |change: &dyn Fn()| {
+            let changed = published.state_changes.notified();
+            change();
+            changed.now_or_never().is_some()
+        };
+        let led = || ReplicaView { leader: Some(ReplicaId::FIRST), ..ReplicaView::default() };
+        let alone =
+            || ReplicaView { members: Arc::new(Membership::lone(ReplicaId::FIRST)), ..led() };
+        let only_once: [&dyn Fn(); 5] = [
+            &|| published.commit(Offset(0)),
+            &|| published.delete_before(Offset(2)),
+            &|| published.set_replica_view(Term(0), led()),
+            &|| published.set_replica_view(Term(0), alone()),
+            &|| published.set_replica_view(Term(1), alone()),
+        ];
+        assert!(only_once.into_iter().all(|change| signals(change) && !signals(change)));
+        assert!(signals(&|| published.set_phase(Phase::Serving)));
+        assert!(!signals(&|| published.commit(Offset(5))));
     }
 }

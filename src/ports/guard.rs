@@ -9,7 +9,8 @@ use std::io;
 use std::sync::Weak;
 use std::time::Duration;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The interval at which a quarantined port's connections are closed.
+const CLOSE_INTERVAL: Duration = Duration::from_millis(250);
 /// The maximum number of connections closed per socket and interval, so that a flood cannot occupy the control thread.
 const CONNECTIONS_MAX: usize = 1024;
 
@@ -23,15 +24,22 @@ pub(crate) fn spawn(root: &Supervisor, ports: &RunningFrontendPorts) {
 
 async fn run(tree: TreeHandle, frontends: ActorPath, ports: RunningFrontendPorts) {
     loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
+        // The pause also gives the tree time to publish the state that its last event has announced.
+        let mut events = tree.subscribe();
+        tokio::time::sleep(CLOSE_INTERVAL).await;
+        let mut has_quarantined_port = false;
         for running in &ports.0 {
             let state = tree.state(&frontends.child(running.port.protocol.name));
             if matches!(state, Some(State::Quarantined { .. })) {
+                has_quarantined_port = true;
                 for socket in running.bound.iter().filter_map(Weak::upgrade) {
                     // The usual error means that no connection is left. Any other is retried at the next interval.
                     let _ = close_waiting_connections(&socket);
                 }
             }
+        }
+        if !has_quarantined_port {
+            let _ = events.recv().await;
         }
     }
 }

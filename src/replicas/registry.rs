@@ -11,10 +11,8 @@ use parking_lot::RwLock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 use tokio::sync::Notify;
-
-const STATE_POLL_INTERVAL: Duration = Duration::from_micros(500);
+use tokio::sync::futures::Notified;
 
 /// The replicas on this node. Code on a shard thread must hold this instead of `Partitions`, which owns the shard
 /// threads and would therefore keep the thread alive.
@@ -25,8 +23,8 @@ pub(crate) struct LocalReplicaRegistry(Arc<ReplicaRegistryInner>);
 struct ReplicaRegistryInner {
     table: ArcSwap<ReplicasByTopic>,
     by_group: RwLock<BTreeMap<GroupId, Arc<LocalReplica>>>,
-    /// Notified when replicas are added.
-    added: Notify,
+    /// Notified when replicas are added or removed.
+    changes: Notify,
     /// Whether the node's startup is complete. See [`LocalReplicaRegistry::has_recovered`].
     has_recovered: AtomicBool,
 }
@@ -175,17 +173,22 @@ impl LocalReplicaRegistry {
             }
             table
         });
-        self.0.added.notify_waiters();
+        self.0.changes.notify_waiters();
+    }
+
+    /// Resolves when replicas are added or removed after this call.
+    pub fn next_change(&self) -> Notified<'_> {
+        self.0.changes.notified()
     }
 
     /// Waits until this node's replica of the Raft group has started, and returns its handle.
     pub async fn until_started(&self, group: GroupId) -> PartitionHandle {
         loop {
-            let added = self.0.added.notified();
+            let changed = self.next_change();
             if let Some(started) = self.of_group(group).as_ref().and_then(|it| it.started()) {
                 return started.handle.clone();
             }
-            added.await;
+            changed.await;
         }
     }
 
@@ -203,6 +206,7 @@ impl LocalReplicaRegistry {
             table.retain(|_, partitions| !partitions.is_empty());
             table
         });
+        self.0.changes.notify_waiters();
     }
 
     /// Whether the node's startup is complete, meaning that at some point no replica was still recovering or
@@ -227,9 +231,9 @@ impl LocalReplicaRegistry {
                 self.0.has_recovered.store(true, Ordering::Relaxed);
                 return;
             }
-            for here in under_way {
-                while is_under_way(&here) {
-                    tokio::time::sleep(STATE_POLL_INTERVAL).await;
+            for (_, _, local) in under_way {
+                if let Some(started) = local.started() {
+                    started.handle.wait_until(|| !local.is_about_to_serve()).await;
                 }
             }
         }

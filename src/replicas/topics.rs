@@ -15,6 +15,7 @@ use duramen_api::topics::{
     ClusterTopology, LocalOrRemotePartition, NodeEndpoint, PartitionLeaderAndReplicas,
     RemotePartitionLocation, TopicError, TopicView, TopicsApi,
 };
+use duramen_api::wait::WaitCondition;
 use duramen_frontends::peers::RemoteNodeClient;
 use duramen_frontends::peers::connection_pool::PeerConnectionPool;
 use duramen_metadata::cluster::view::ClusterSnapshot;
@@ -194,6 +195,55 @@ impl TopicsApi for NodeTopicService {
 
     fn leader(&self, topic: &str, partition: u32) -> Option<LeaderHint> {
         self.leader_of(self.group(topic, partition)?)
+    }
+
+    fn wait_until<'a>(&'a self, condition: WaitCondition<'a>) -> BoxFuture<'a, ()> {
+        // Most requests need not wait, and should not subscribe to channels that all threads share.
+        if condition() {
+            return Box::pin(std::future::ready(()));
+        }
+        Box::pin(async move {
+            let mut catalogues = self.control().watch();
+            let mut leaders = self.groups.view.leadership.changes();
+            let mut presence = self.groups.view.presence.watch();
+            loop {
+                let replicas_changed = self.partitions.next_change();
+                if condition() {
+                    return;
+                }
+                tokio::select! {
+                    Ok(()) = catalogues.changed() => {}
+                    Ok(()) = leaders.changed() => {}
+                    Ok(()) = presence.changed() => {}
+                    () = replicas_changed => {}
+                }
+            }
+        })
+    }
+
+    fn wait_for_partition<'a>(
+        &'a self,
+        topic: &'a str,
+        partition: u32,
+        condition: WaitCondition<'a>,
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            // Look the replica up again whenever it may have been added or replaced.
+            while !condition() {
+                let replicas_changed = self.partitions.next_change();
+                let on_replica = async {
+                    match self.partitions.get(topic, partition) {
+                        Some(replica) => replica.wait_until(condition).await,
+                        None => std::future::pending().await,
+                    }
+                };
+                tokio::select! {
+                    () = self.wait_until(condition) => return,
+                    () = on_replica => return,
+                    () = replicas_changed => {}
+                }
+            }
+        })
     }
 
     fn wait_for_election(&self, topic: &str, partition: u32) -> BoxFuture<'_, ()> {

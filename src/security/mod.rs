@@ -49,12 +49,8 @@ use std::{fs, io};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// The interval at which the node checks whether its policy and key files have changed and its catalogue is current.
+/// The interval at which the node checks whether its policy and key files have changed.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// How often the node checks whether its catalogue has become current, while it denies requests for that reason.
-const POLL_INTERVAL_WHILE_DENYING: Duration = Duration::from_millis(10);
-/// How often the node checks whether its catalogue has become current, while it makes clients wait for that.
-const POLL_INTERVAL_WHILE_WAITING: Duration = Duration::from_millis(1);
 /// How long the node waits for the marker file to be synced before it enforces access control anyway.
 const MARKER_WAIT_MAX: Duration = Duration::from_millis(500);
 /// The name of the marker file that exists in the data directory while access control is on.
@@ -322,7 +318,7 @@ impl AccessControlManager {
                         known = None; // makes the next iteration update the marker again
                     }
                 }
-                () = self.wait_for_next_check(state, has_loaded) => {}
+                () = self.wait_for_next_check(state, is_on) => {}
             }
         }
     }
@@ -353,14 +349,17 @@ impl AccessControlManager {
         saved.is_ok().then_some(is_on)
     }
 
-    async fn wait_for_next_check(&self, state: AccessPolicyStatus, has_loaded: bool) {
-        match state {
-            AccessPolicyStatus::Awaited => tokio::time::sleep(POLL_INTERVAL_WHILE_WAITING).await,
-            AccessPolicyStatus::Unknown | AccessPolicyStatus::Saved => {
-                tokio::time::sleep(POLL_INTERVAL_WHILE_DENYING).await
-            }
-            _ if !has_loaded || self.names_files() => tokio::time::sleep(POLL_INTERVAL).await,
-            _ => std::future::pending().await,
+    /// Resolves when the files are due for a check, or when time alone changes the result of `policy_status`.
+    async fn wait_for_next_check(&self, state: AccessPolicyStatus, is_on: bool) {
+        let state_ends_at = match state {
+            AccessPolicyStatus::Awaited => self.clients_wait_until,
+            AccessPolicyStatus::Unknown if is_on => self.saved_policy_from,
+            _ => None,
+        };
+        let files_due_at = self.names_files().then(|| Instant::now() + POLL_INTERVAL);
+        match state_ends_at.into_iter().chain(files_due_at).min() {
+            Some(at) => tokio::time::sleep_until(at).await,
+            None => std::future::pending().await,
         }
     }
 

@@ -50,7 +50,8 @@ pub trait ControlApi: Send + Sync + fmt::Debug {
     /// The catalogue as this node has applied it, without the topics that are being restored.
     fn catalogue(&self) -> Arc<Catalogue>;
 
-    /// Subscribes to changes of the catalogue. The receiver is also notified when the catalogue becomes current.
+    /// Subscribes to changes of the catalogue. The receiver is also notified when the catalogue becomes current, when
+    /// the node gets its id, and when it starts or stops joining.
     fn watch(&self) -> watch::Receiver<Arc<Catalogue>>;
 
     /// Returns the catalogue including the topics that are being restored, for the components that place and run

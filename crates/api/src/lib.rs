@@ -56,6 +56,8 @@ pub mod target_confirmations;
 pub mod tiering;
 pub mod topics;
 pub mod transactions;
+#[doc(hidden)]
+pub mod wait;
 
 // Earlier releases called this module `coordinator`. The alias keeps that path working.
 #[doc(hidden)]

@@ -4,6 +4,7 @@
 //! A stale catalogue can still list a replica that an earlier leader has removed. That replica's node deletes it as soon
 //! as it learns of the removal, so making it a voter again can cost the Raft group its majority for good.
 
+use super::wait::until_notified;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::Notify;
 
@@ -38,13 +39,7 @@ impl TargetConfirmations {
     #[doc(hidden)]
     pub async fn until_current(&self) {
         let request = self.request();
-        loop {
-            let confirmation = self.new_confirmation.notified();
-            if self.is_confirmed(request) {
-                return;
-            }
-            confirmation.await;
-        }
+        until_notified(&self.new_confirmation, || self.is_confirmed(request)).await;
     }
 
     /// Resolves once there is an unconfirmed request. Only one task may wait at a time.

@@ -5,9 +5,11 @@ use super::compaction::CompactionStatus;
 use super::conditions::NodeSelfReportedHealth;
 use super::keys::KeyValueTopicMetadata;
 use super::partition::{LeaderHint, Partition, PartitionStatus};
+use super::wait::WaitCondition;
 use duramen_metadata::cluster::view::{ClusterSnapshot, NodeView, Reachability};
 use duramen_model::released_texts::NO_TOPIC;
 use duramen_model::{NodeId, Term};
+use futures_util::future::BoxFuture;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -66,6 +68,29 @@ pub trait TopicsApi: Send + Sync + 'static {
 
     /// The leader of a partition, as far as this node knows.
     fn leader(&self, topic: &str, partition: u32) -> Option<LeaderHint>;
+
+    /// Resolves once `condition` holds. It is checked whenever the catalogue, a leader, the gossip state or the set of
+    /// local replicas changes. The default checks it only once. The caller must apply a timeout.
+    #[doc(hidden)]
+    fn wait_until<'a>(&'a self, condition: WaitCondition<'a>) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            if !condition() {
+                std::future::pending::<()>().await;
+            }
+        })
+    }
+
+    /// Like `wait_until`, but also checks `condition` when the partition's local replica changes its state or role, or
+    /// applies a deletion of records.
+    #[doc(hidden)]
+    fn wait_for_partition<'a>(
+        &'a self,
+        _topic: &'a str,
+        _partition: u32,
+        condition: WaitCondition<'a>,
+    ) -> BoxFuture<'a, ()> {
+        self.wait_until(condition)
+    }
 
     /// If the partition is electing a leader, waits briefly for the result.
     fn wait_for_election(

@@ -11,6 +11,7 @@ use duramen_observe::Mail;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Notify;
 
 /// A reference through which an actor is called. It is cheap to clone, and can be used from any thread and runtime.
 ///
@@ -151,6 +152,12 @@ impl<A: Child> ActorRef<A> {
     /// Returns the actor's current state.
     pub fn state(&self) -> State {
         self.slot.state.lifecycle().state.clone()
+    }
+
+    /// Returns the signal that wakes its waiters after each change of [`ActorRef::state`].
+    #[doc(hidden)]
+    pub fn state_changes(&self) -> &Notify {
+        &self.slot.state.state_changes
     }
 
     /// Returns the number of messages rejected so far.

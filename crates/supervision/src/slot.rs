@@ -19,6 +19,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::Waker;
 use std::time::Duration;
+use tokio::sync::Notify;
 
 /// The default retry delay that is suggested to callers.
 const RETRY_AFTER: Duration = Duration::from_millis(20);
@@ -220,6 +221,7 @@ impl fmt::Debug for Permit {
 /// The lifecycle of an actor or supervisor. Only the tree writes it, and anyone may read it.
 #[derive(Debug, Clone)]
 pub(super) struct ActorLifecycleStatus {
+    /// Changed only by [`UntypedActorSlot::set_state`].
     pub(super) state: State,
     pub(super) generation: u64,
     pub(super) restarts: u64,
@@ -238,6 +240,7 @@ pub(super) struct UntypedActorSlot {
     /// The actor's flight recorder. It is created lazily, because supervisors receive no messages and need no recorder.
     recorder: OnceLock<Arc<Recorder>>,
     lifecycle: Mutex<ActorLifecycleStatus>,
+    pub(super) state_changes: Notify,
     refused: AtomicU64,
     account: ArcSwapOption<InFlightRequests>,
 }
@@ -259,6 +262,7 @@ impl UntypedActorSlot {
             hub,
             recorder: OnceLock::new(),
             lifecycle: Mutex::new(lifecycle),
+            state_changes: Notify::new(),
             refused: AtomicU64::new(0),
             account: ArcSwapOption::empty(),
         })
@@ -270,6 +274,22 @@ impl UntypedActorSlot {
 
     pub(super) fn lifecycle(&self) -> MutexGuard<'_, ActorLifecycleStatus> {
         self.lifecycle.lock()
+    }
+
+    /// Publishes the state, and returns whether it has changed.
+    pub(super) fn set_state(&self, state: State) -> bool {
+        let mut lifecycle = self.lifecycle();
+        if lifecycle.state == state {
+            return false;
+        }
+        lifecycle.state = state;
+        drop(lifecycle);
+        self.state_changes.notify_waiters();
+        true
+    }
+
+    pub(super) fn is_quarantined(&self) -> bool {
+        matches!(self.lifecycle().state, State::Quarantined { .. })
     }
 
     pub(super) fn refused(&self) -> u64 {

@@ -36,11 +36,8 @@ use tokio::sync::{Semaphore, SemaphorePermit, watch};
 const IN_FLIGHT_MAX: usize = 1_000;
 /// The maximum number of results of applied catalogue commands that are kept for their callers to collect.
 const OUTCOMES_MAX: usize = 4_096;
-/// The polling interval while waiting for a leader.
-pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The interval and the number of the first attempts to catch up with the controller after startup. These attempts are
-/// frequent because a single-node cluster is ready almost immediately.
-const STARTUP_POLLS: (Duration, u32) = (Duration::from_millis(1), 100);
+/// The longest delay before a request to the controller's leader is repeated.
+pub(super) const RETRY_DELAY_MAX: Duration = Duration::from_millis(100);
 /// The delay before retrying a catalogue change that failed because the controller was unavailable.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 
@@ -135,19 +132,24 @@ impl Control {
     /// Sets the node's id and its replica of the controller's Raft group.
     pub fn open(&self, node: NodeId, group: PartitionHandle) {
         self.0.replica.send_replace(Some((node, group)));
+        self.0.catalogue.send_modify(|_| {});
     }
 
     /// Sets the state of the attempt to join a cluster; `None` if there is none.
     pub(super) fn set_join_state(&self, joining: Option<Joining>) {
-        *self.0.join_state.lock() = joining;
+        let is_joining = joining.is_some();
+        let was_joining = std::mem::replace(&mut *self.0.join_state.lock(), joining).is_some();
+        self.0.catalogue.send_if_modified(|_| is_joining != was_joining);
     }
 
     /// Waits until this node has applied all catalogue changes that were committed before the call. It requests the
     /// commit position from the controller's leader, and keeps retrying while there is no leader.
     pub(super) async fn catch_up(self) {
-        let (quick, quick_polls) = STARTUP_POLLS;
-        for look in 0_u32.. {
-            let pause = if look < quick_polls { quick } else { POLL_INTERVAL };
+        let group = self.group().await;
+        let replica_state =
+            || (group.state().0, group.readable().is_ok(), group.published().replica().leader);
+        loop {
+            let before = replica_state();
             match self.try_catch_up().await {
                 Ok(()) => {
                     self.0.is_current.store(true, Ordering::Release);
@@ -155,7 +157,10 @@ impl Control {
                     self.0.catalogue.send_modify(|_| {});
                     break;
                 }
-                Err(ControlError::Unavailable { .. }) => tokio::time::sleep(pause).await,
+                Err(ControlError::Unavailable { .. }) => {
+                    let changed = group.wait_until(|| replica_state() != before);
+                    let _ = tokio::time::timeout(RETRY_DELAY_MAX, changed).await;
+                }
                 Err(_) => break,
             }
         }

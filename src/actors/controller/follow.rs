@@ -1,7 +1,6 @@
 //! Reads the committed records of the controller's Raft group in order, and publishes the resulting catalogue.
 
 use super::change::{CommandApplyResult, Control};
-use crate::actors::handle::PartitionHandle;
 use crate::actors::task::blocking_if_large;
 use duramen_api::control::ControlApi;
 use duramen_api::partition::{PartitionApi, ReadError};
@@ -19,8 +18,6 @@ const RECORDS_MAX: usize = 1_000;
 const BYTES_MAX: usize = 1 << 20;
 /// The delay before retrying a failed read, if the error does not specify one.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
-/// The polling interval while waiting for log recovery.
-const RECOVERY_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// The number of records to wait before retrying a catalogue snapshot. A snapshot is valid only at the offset for which
 /// it was made, so it fails if another record is appended first.
 const SNAPSHOT_AGAIN_AFTER: u64 = 100;
@@ -32,7 +29,8 @@ pub(super) const ITEM_BYTES: usize = 100;
 pub(super) async fn follow(control: Control) -> ReplayError {
     let handle = control.group().await;
     let mut committed = handle.watch();
-    wait_readable(&handle).await;
+    // The log's start and end offsets are unknown until it has been recovered.
+    handle.wait_until(|| handle.readable().is_ok()).await;
     let mut replay = CatalogueLogReplayer::from(handle.start_offset());
     let mut snapshot_proposed_at = Offset(0);
     loop {
@@ -155,13 +153,6 @@ fn apply_records(
         .catalogue()
         .map(|new| if *new == *published { published } else { Arc::new(new.clone()) });
     AppliedRecords { catalogue, outcomes, result }
-}
-
-/// Waits until the log has been recovered. Its start and end offsets are unknown until then.
-async fn wait_readable(handle: &PartitionHandle) {
-    while handle.readable().is_err() {
-        tokio::time::sleep(RECOVERY_POLL_INTERVAL).await;
-    }
 }
 
 #[cfg(test)]

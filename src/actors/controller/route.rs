@@ -1,6 +1,6 @@
 //! Routes a catalogue change to the controller's leader. On the leader, executes the changes that other nodes forward.
 
-use super::change::{Control, POLL_INTERVAL, acl_count, unavailable};
+use super::change::{Control, RETRY_DELAY_MAX, acl_count, unavailable};
 use super::follow::ITEM_BYTES;
 use crate::actors::task::blocking_if_large;
 use bytes::Bytes;
@@ -81,7 +81,7 @@ impl Control {
                 ));
             }
             // Wait until another leader is reported, but check again after a while in any case.
-            let _ = tokio::time::timeout(POLL_INTERVAL.min(left), leaders.changed()).await;
+            let _ = tokio::time::timeout(RETRY_DELAY_MAX.min(left), leaders.changed()).await;
             let now = self.parts().clock.monotonic();
             left = CHANGE_TIMEOUT.saturating_sub(now.saturating_sub(started_at));
         }

@@ -37,6 +37,7 @@ use duramen_api::partition::{
 use duramen_api::producers::{Marker, OpenTransaction, ProducerState};
 use duramen_api::readers::Reader;
 use duramen_api::tiering::TieringStatus;
+use duramen_api::wait::until_notified;
 use duramen_metadata::cluster::RecordRules;
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::{Clock, Durability, LogThrottle, Offset, Record, Term, Timestamp};
@@ -314,6 +315,16 @@ impl PartitionHandle {
                     format!("{done_bytes} of {total_bytes} bytes read"),
                 ),
             },
+        }
+    }
+
+    /// Resolves once `condition` holds. It is checked at each change of the partition's state, and at the other changes
+    /// that `Published::state_changes` signals.
+    pub(crate) async fn wait_until(&self, condition: impl Fn() -> bool) {
+        let PartitionHandleInner { raft, published, .. } = &*self.inner;
+        tokio::select! {
+            () = until_notified(&published.state_changes, &condition) => {}
+            () = until_notified(raft.state_changes(), &condition) => {}
         }
     }
 

@@ -48,9 +48,6 @@ use tokio::time::{Instant, sleep, timeout};
 const LOADING_TIMEOUT: Duration = Duration::from_secs(1);
 /// The interval at which a group listing polls coordinators that are still loading.
 const LOADING_POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// The interval at which a request checks whether its group coordinator has started on this node. Polling is needed,
-/// because neither the coordinator nor its partition's replica sends a notification when it starts.
-const START_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The delay before a failed attempt to discard the state of deleted topics is repeated.
 const CLEAN_UP_RETRY_DELAY: Duration = Duration::from_secs(1);
 
@@ -308,9 +305,15 @@ impl LocalGroupCoordinators {
         &self,
         group: &str,
     ) -> Result<ServiceHandle<GroupCoordinatorState>, GroupError> {
-        let until = Instant::now() + LOADING_TIMEOUT;
-        while self.is_starting(group) && Instant::now() < until {
-            sleep(START_POLL_INTERVAL).await;
+        if self.is_starting(group)
+            && let Some((name, _, partition)) = self.partition_of(group)
+        {
+            let has_started = || !self.is_starting(group);
+            tokio::select! {
+                () = self.0.topics.wait_for_partition(name.as_str(), partition, &has_started) => {}
+                () = self.0.hosts.wait_until(has_started) => {}
+                () = sleep(LOADING_TIMEOUT) => {}
+            }
         }
         self.host_of(group)
     }

@@ -165,6 +165,18 @@ impl TopicsApi for MemoryTopics {
         Some(KeyValueTopicMetadata::new("", topic.id, topic.partitions.len() as u32, false))
     }
 
+    /// Polls, because the fakes signal no changes.
+    fn wait_until<'a>(
+        &'a self,
+        condition: &'a (dyn Fn() -> bool + Sync),
+    ) -> futures_util::future::BoxFuture<'a, ()> {
+        Box::pin(async move {
+            while !condition() {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        })
+    }
+
     fn is_current(&self) -> bool {
         true
     }

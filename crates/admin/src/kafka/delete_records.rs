@@ -4,7 +4,7 @@ use super::topics::{Deadline, check_may_change, deadline_of};
 use duramen_api::current_topic::{FreshlyResolvedTopic, ResolveTopicError, partition_by_id};
 use duramen_api::partition::{Partition, PartitionApi};
 use duramen_api::topics::LocalOrRemotePartition;
-use duramen_frontends::cluster::wait_until;
+use duramen_frontends::cluster::CATALOGUE_WAIT;
 use duramen_frontends::kafka::admin::{
     Code, KafkaSession, OK, control_error_code, read_error_code, topic_error_code,
 };
@@ -111,16 +111,18 @@ async fn delete_before(
 ) -> Result<(), Code> {
     let command = deletion_command(session, name.clone(), id, before.clone()).await?;
     session.change(command).await.map_err(|error| control_error_code(&error))?;
-    let is_deleted = |(number, at): (&u32, &Offset)| {
-        let found = partition_by_id(&session.app.topics, name.as_str(), id.0, *number);
-        matches!(found, Ok(LocalOrRemotePartition::Here(here)) if here.start_offset() >= *at)
-    };
-    while !wait_until(|| before.iter().all(is_deleted)).await {
-        if deadline.time_remaining().is_zero() {
-            return Err(Code::RequestTimedOut);
+    let topics = &session.app.topics;
+    let applied = async {
+        for (number, at) in before {
+            let is_deleted = || {
+                let found = partition_by_id(topics, name.as_str(), id.0, number);
+                matches!(found, Ok(LocalOrRemotePartition::Here(here)) if here.start_offset() >= at)
+            };
+            topics.wait_for_partition(name.as_str(), number, &is_deleted).await;
         }
-    }
-    Ok(())
+    };
+    let time = deadline.time_remaining().max(CATALOGUE_WAIT);
+    tokio::time::timeout(time, applied).await.map_err(|_| Code::RequestTimedOut)
 }
 
 /// Builds the command in the safest form that the cluster's protocol supports.

@@ -32,9 +32,7 @@ use std::time::Duration;
 
 /// How long a request waits for a starting node to load the catalogue (the cluster metadata). In a single-node cluster,
 /// loading takes milliseconds.
-const CATALOGUE_WAIT: Duration = Duration::from_secs(1);
-/// How often [`wait_until`] checks its condition.
-const CATALOGUE_POLL_INTERVAL: Duration = Duration::from_millis(2);
+pub const CATALOGUE_WAIT: Duration = Duration::from_secs(1);
 /// The maximum number of names listed in one message.
 const LISTED_NAMES_MAX: usize = 5;
 
@@ -44,20 +42,12 @@ pub const CATALOGUE_BEHIND: &str = "this node does not know all topics and nodes
 
 /// Waits briefly for a node that has just started to load its catalogue. Returns whether it is loaded.
 pub async fn wait_for_catalogue(control: &dyn ControlApi) -> bool {
-    if control.has_loaded() {
-        return true;
-    }
-    tokio::time::timeout(CATALOGUE_WAIT, until_complete(control)).await.is_ok()
+    control.has_loaded() || wait_briefly(until_complete(control)).await
 }
 
-/// Polls a condition that has no change notification, for up to `CATALOGUE_WAIT`. Returns whether it holds.
-pub async fn wait_until(is_known: impl Fn() -> bool) -> bool {
-    let known = async {
-        while !is_known() {
-            tokio::time::sleep(CATALOGUE_POLL_INTERVAL).await;
-        }
-    };
-    tokio::time::timeout(CATALOGUE_WAIT, known).await.is_ok()
+/// Waits for `event` for up to `CATALOGUE_WAIT`, and returns whether it has happened.
+pub(crate) async fn wait_briefly(event: impl Future<Output = ()>) -> bool {
+    tokio::time::timeout(CATALOGUE_WAIT, event).await.is_ok()
 }
 
 /// Changes the catalogue on a client's behalf, and records the outcome in the audit log. If the timeout `time` elapses

@@ -7,7 +7,7 @@ use super::{
     ConnectedClient, GrpcClusterDeps, GrpcResponseStream, GrpcResult, deadline, unbuffered,
 };
 use crate::calls::RequestMetricsRecorder;
-use crate::cluster::{CATALOGUE_BEHIND, health, wait_until};
+use crate::cluster::{CATALOGUE_BEHIND, health, wait_briefly};
 use crate::net::authenticator::{CachedPermissions, CallerAuthorizer};
 use crate::net::drain::GracefulShutdownSignal;
 use crate::peers::connection_pool::is_forwarded;
@@ -205,7 +205,7 @@ impl pb::log_server::Log for DuramenLogService {
         let topics = &self.proposer.route.topics;
         // Respond even if the catalogue is still stale after this wait, because clients can read committed records
         // while the cluster has no majority.
-        let mut is_current = wait_until(|| topics.is_current()).await;
+        let mut is_current = wait_briefly(topics.wait_until(&|| topics.is_current())).await;
         let may_use =
             |name: &str| CallerAuthorizer::TOPIC_ACTIONS.iter().any(|it| auth.may(*it, name));
         if let Some(name) =

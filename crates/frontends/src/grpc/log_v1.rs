@@ -6,7 +6,7 @@ use super::cursor::PartitionReadCursor;
 use super::message_limit::ClientMessageSizeLimit;
 use super::{ConnectedClient, GrpcResponseStream, GrpcResult, deadline, reply};
 use crate::calls::RequestMetricsRecorder;
-use crate::cluster::{CATALOGUE_BEHIND, wait_until};
+use crate::cluster::{CATALOGUE_BEHIND, wait_briefly};
 use crate::net::authenticator::{CachedPermissions, CallerAuthorizer};
 use crate::net::drain::GracefulShutdownSignal;
 use crate::net::response_memory::ResponseCharge;
@@ -178,7 +178,7 @@ impl pb::log_server::Log for LogV1Service {
         _request: Request<pb::GetServersRequest>,
     ) -> GrpcResult<pb::GetServersResponse> {
         let topics = &self.route.topics;
-        if !wait_until(|| !topics.nodes().is_empty()).await {
+        if !wait_briefly(topics.wait_until(&|| !topics.nodes().is_empty())).await {
             return Err(Refusal::unavailable(CATALOGUE_BEHIND).into());
         }
         let leader = topics.cluster().leader_of(FIRST_TOPIC, 0);

@@ -2,15 +2,16 @@
 //! its clients do not expect `LEADER_NOT_AVAILABLE` from a topic that another client has just created.
 
 use super::session::KafkaSession;
-use duramen_api::topics::TopicView;
+use duramen_api::partition::{PartitionApi, PartitionState};
+use duramen_api::topics::{LocalOrRemotePartition, TopicView, Topics};
+use duramen_model::NodeId;
 use parking_lot::Mutex;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, timeout_at};
 
 /// How long `Metadata` requests wait for the first leaders of new partitions, counted from the first request that found
 /// those partitions.
 const WAIT_MAX: Duration = Duration::from_secs(2);
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The period in which `Metadata` requests wait for the first leaders of new partitions. All connections share the
 /// period, so that a partition which never gets a leader delays them only once.
@@ -49,8 +50,15 @@ impl KafkaSession {
         if incomplete.iter().any(|view| is_electing(view)) && !topics.is_isolated() {
             let last_incarnation = self.app.control.catalogue().last_incarnation;
             let deadline = self.app.first_elections.deadline(last_incarnation, Instant::now());
-            while Instant::now() < deadline && incomplete.iter().any(|view| is_electing(view)) {
-                sleep(POLL_INTERVAL).await;
+            let me = self.app.control.node();
+            for view in &incomplete {
+                for partition in &view.partitions {
+                    if partition.leader.is_none() && Instant::now() < deadline {
+                        let elected =
+                            until_first_leader(topics, me, &view.name, partition.partition);
+                        let _ = timeout_at(deadline, elected).await;
+                    }
+                }
             }
         }
         for view in incomplete {
@@ -59,6 +67,29 @@ impl KafkaSession {
             }
         }
     }
+}
+
+async fn until_first_leader(topics: &Topics, me: Option<NodeId>, topic: &str, partition: u32) {
+    let is_elected = || {
+        !topics.awaits_first_leader(topic, partition)
+            && !is_becoming_leader(topics, me, topic, partition)
+    };
+    topics.wait_for_partition(topic, partition, &is_elected).await;
+}
+
+/// Returns whether this node is listed as a partition's leader, but its replica would still reject a write. A new leader
+/// publishes its role and state just after it is listed.
+pub(super) fn is_becoming_leader(
+    topics: &Topics,
+    me: Option<NodeId>,
+    topic: &str,
+    partition: u32,
+) -> bool {
+    let Ok(LocalOrRemotePartition::Here(here)) = topics.partition(topic, partition) else {
+        return false;
+    };
+    topics.leader(topic, partition).is_some_and(|leader| Some(leader.node) == me)
+        && (here.is_follower() || here.describe().state == PartitionState::Recovering)
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use super::errors::{Code, OK};
 use super::fields::FatalRequestError;
 use super::frame::ResponseFrame;
 use super::session::KafkaSession;
-use crate::cluster::wait_until;
+use crate::cluster::wait_briefly;
 use crate::net::authenticator::{CallerAuthorizer, ScramExchangeAwaitingProof};
 use duramen_metadata::access::scram::{Scram, ScramError};
 use duramen_metadata::access::{Denied, TokenError, is_token};
@@ -286,7 +286,7 @@ impl KafkaSession {
         if let PresentedCredentials::Token(token) = credentials {
             connection.wait_for_key_of(token).await;
         } else {
-            wait_until(|| connection.knows_users()).await;
+            wait_briefly(connection.wait_until(|| connection.knows_users())).await;
         }
         let silently = |auth| (auth, String::new());
         loop {

@@ -19,7 +19,7 @@ use super::transactions::{
     ApiVersionsResponseTimestamp, LastTransactionByProducer, StaleEndTxnDetector,
 };
 use crate::calls::RequestMetricsRecorder;
-use crate::cluster::{CATALOGUE_BEHIND, wait_until};
+use crate::cluster::{CATALOGUE_BEHIND, wait_briefly};
 use crate::groups::caller_permissions;
 use crate::net::authenticator::{CachedPermissions, CallerAuthorizer};
 use crate::net::drain::GracefulShutdownSignal;
@@ -236,7 +236,11 @@ impl KafkaSession {
     pub async fn wait_for_metadata(&self) -> Result<(), FatalRequestError> {
         let topics = &self.app.topics;
         let auth = &self.auth;
-        wait_until(|| topics.is_current() && auth.check_policy_known().is_ok()).await;
+        let loaded = async {
+            topics.wait_until(&|| topics.is_current()).await;
+            auth.wait_until(|| auth.check_policy_known().is_ok()).await;
+        };
+        wait_briefly(loaded).await;
         auth.check_policy_known().map_err(|denied| FatalRequestError::denied(&denied))?;
         if topics.is_current() {
             Ok(())

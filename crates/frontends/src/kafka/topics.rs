@@ -2,8 +2,9 @@
 
 use super::errors::{Code, control_error_code, denial_error_code};
 use super::fields::{FatalRequestError, KafkaFieldReader, KafkaFieldWriter};
+use super::first_elections::is_becoming_leader;
 use super::session::{KafkaLimits, KafkaSession, SharedKafkaFrontendState};
-use crate::cluster::{self, wait_until};
+use crate::cluster::{self, wait_briefly};
 use crate::kafka::topic_uuid::topic_uuid;
 use arc_swap::ArcSwap;
 use duramen_api::control::ControlError;
@@ -145,15 +146,23 @@ impl KafkaSession {
     /// harmless, because clients retry while a partition has no leader.
     pub async fn until_usable(&self, name: &str) -> bool {
         let topics = &self.app.topics;
+        let me = self.app.control.node();
         let has_leader = |partition: u32| match topics.partition(name, partition) {
             Ok(LocalOrRemotePartition::Here(here)) => {
-                topics.leader(name, partition).is_some() && here.readable().is_ok()
+                topics.leader(name, partition).is_some()
+                    && here.readable().is_ok()
+                    && !is_becoming_leader(topics, me, name, partition)
             }
             Ok(LocalOrRemotePartition::Elsewhere(there)) => there.leader.is_some(),
             Err(_) => false,
         };
         let partitions = topics.topic(name).map_or(0, |topic| topic.partitions.len() as u32);
-        wait_until(|| (0..partitions).all(has_leader)).await
+        let elected = async {
+            for partition in 0..partitions {
+                topics.wait_for_partition(name, partition, &|| has_leader(partition)).await;
+            }
+        };
+        wait_briefly(elected).await
     }
 
     /// Changes the catalogue on the client's behalf, and records that in the audit log.

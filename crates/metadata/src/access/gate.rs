@@ -277,13 +277,20 @@ impl Gate {
     #[doc(hidden)]
     pub fn set_expiry(&self, expires_at: Option<Duration>) {
         let nanos = expires_at.and_then(|at| u64::try_from(at.as_nanos()).ok());
-        self.0.expires_at_ns.store(nanos.unwrap_or(NEVER), Ordering::Release);
+        let before = self.0.expires_at_ns.swap(nanos.unwrap_or(NEVER), Ordering::AcqRel);
+        if self.has_passed(before) && !self.has_expired() {
+            self.wake_watchers();
+        }
     }
 
     /// Returns whether the time given to [`Gate::set_expiry`] has come.
     #[doc(hidden)]
     pub fn has_expired(&self) -> bool {
-        match (self.0.expires_at_ns.load(Ordering::Acquire), &self.0.clock) {
+        self.has_passed(self.0.expires_at_ns.load(Ordering::Acquire))
+    }
+
+    fn has_passed(&self, time_ns: u64) -> bool {
+        match (time_ns, &self.0.clock) {
             (NEVER, _) | (_, None) => false,
             (nanos, Some(clock)) => clock.monotonic() >= Duration::from_nanos(nanos),
         }

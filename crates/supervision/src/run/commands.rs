@@ -45,7 +45,7 @@ impl SupervisionTree {
             }
             SupervisionTreeCommand::Shutdown => {
                 if let Some(root) = self.nodes.get(self.root) {
-                    root.slot_state.lifecycle().state = State::Stopping;
+                    root.slot_state.set_state(State::Stopping);
                 }
                 self.decide(self.root, RestartPolicyStateMachine::stop);
             }
@@ -94,7 +94,7 @@ impl SupervisionTree {
     ) {
         if self.nodes.get(parent).is_none() {
             // The parent supervisor has been removed in the meantime.
-            slot_state.lifecycle().state = State::Stopped;
+            slot_state.set_state(State::Stopped);
             return self.shared.registry.lock().remove(id);
         }
         let floor = self.generation_floor;
@@ -187,7 +187,7 @@ impl SupervisionTree {
         }
         // The root has no parent that would publish its state, so set the state here.
         if supervisor == self.root && child.is_none() {
-            self.nodes[self.root].slot_state.lifecycle().state = State::Running;
+            self.nodes[self.root].slot_state.set_state(State::Running);
         }
         self.stale.extend(above.map(|above| (above, supervisor)));
         self.emit(id, EventKind::Released);

@@ -309,7 +309,7 @@ impl SupervisionTree {
             // The root has no parent that would publish its state, so set the state here.
             None => {
                 let reason = reason.clone();
-                node.slot_state.lifecycle().state = State::Quarantined { reason, since };
+                node.slot_state.set_state(State::Quarantined { reason, since });
             }
         }
         self.report_quarantine(id, &reason);
@@ -328,11 +328,10 @@ impl SupervisionTree {
                 self.decide(parent, |policy, now| policy.started(id, generation, now));
             }
             None => {
-                let mut lifecycle = self.nodes[id].slot_state.lifecycle();
-                if !matches!(lifecycle.state, State::Quarantined { .. }) {
-                    lifecycle.state = State::Running;
+                let root = &self.nodes[id].slot_state;
+                if !root.is_quarantined() {
+                    root.set_state(State::Running);
                 }
-                drop(lifecycle);
                 self.shared.phase.send_replace(TreePhase::Up);
             }
         }
@@ -405,11 +404,8 @@ impl SupervisionTree {
             if let TreeNodeKind::Supervisor { policy, .. } = &node.kind {
                 gone.extend(policy.children());
             }
-            let generation = {
-                let mut lifecycle = node.slot_state.lifecycle();
-                lifecycle.state = State::Stopped;
-                lifecycle.generation
-            };
+            node.slot_state.set_state(State::Stopped);
+            let generation = node.slot_state.lifecycle().generation;
             self.generation_floor = self.generation_floor.max(generation);
             self.shared.registry.lock().remove(id);
         }

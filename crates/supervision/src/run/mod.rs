@@ -181,9 +181,8 @@ impl PublishTreeOutcomeOnDrop {
 impl Drop for PublishTreeOutcomeOnDrop {
     fn drop(&mut self) {
         for slot_state in self.shared.registry.lock().all() {
-            let mut lifecycle = slot_state.lifecycle();
-            if !matches!(lifecycle.state, State::Quarantined { .. }) {
-                lifecycle.state = State::Stopped;
+            if !slot_state.is_quarantined() {
+                slot_state.set_state(State::Stopped);
             }
         }
         self.shared.phase.send_replace(TreePhase::Stopped(self.outcome.clone()));
@@ -381,13 +380,7 @@ impl SupervisionTree {
             let since = child.quarantined_at;
             state = State::Quarantined { reason, since };
         }
-        let changed = {
-            let mut lifecycle = child.slot_state.lifecycle();
-            let changed = lifecycle.state != state;
-            lifecycle.state = state;
-            changed
-        };
-        if changed {
+        if child.slot_state.set_state(state) {
             self.publish(id);
         }
     }

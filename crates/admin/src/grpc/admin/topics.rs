@@ -12,7 +12,8 @@ use tokio::time::{Instant, sleep};
 
 /// The maximum time that the response for a new topic waits for its partitions to elect leaders.
 const ELECTION_WAIT_MAX: Duration = Duration::from_secs(20);
-/// The interval between polls for the leaders of a new topic's partitions.
+/// The interval between polls for the leaders of a new topic's partitions. A leader counts only while this node has
+/// a connection to it, and connections signal no changes.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl AdminService {

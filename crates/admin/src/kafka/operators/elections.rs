@@ -13,14 +13,13 @@ use kafka_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaE
 use kafka_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, timeout_at};
 
 /// Kafka's codes for the election types.
 const PREFERRED: i8 = 0;
 const UNCLEAN_TYPE: i8 = 1;
 /// The maximum time to wait for new leaders. It is shorter than the request timeout of clients.
 const WAIT_MAX: Duration = Duration::from_secs(15);
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The first version of `ElectLeaders` whose response has a top-level error code.
 const ERROR_SINCE: i16 = 1;
 
@@ -124,17 +123,16 @@ pub async fn elect_leaders(
     }
     let time = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
     let until = Instant::now() + time.min(WAIT_MAX).min(session.app.limits.request_deadline);
-    while !awaited.is_empty() && Instant::now() < until {
-        sleep(POLL_INTERVAL).await;
-        awaited.retain(|&(topic, at, node)| {
-            let of = &mut results[topic];
-            let partition = of.partition_result[at].partition_id;
-            let leads = leader(&of.topic, partition) == Some(node);
-            if leads {
-                of.partition_result[at] = result(partition, None);
-            }
-            !leads
-        });
+    for (topic, at, node) in awaited {
+        let of = &mut results[topic];
+        let partition = of.partition_result[at].partition_id;
+        let leads = || leader(&of.topic, partition) == Some(node);
+        if Instant::now() < until {
+            let _ = timeout_at(until, topics.wait_until(&leads)).await;
+        }
+        if leads() {
+            of.partition_result[at] = result(partition, None);
+        }
     }
     results.retain(|of| !of.partition_result.is_empty());
     let all = || results.iter().flat_map(|of| &of.partition_result);

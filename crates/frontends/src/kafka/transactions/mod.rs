@@ -50,7 +50,6 @@ const END_RAISES_EPOCH: i16 = 5;
 const PRODUCERS_MAX: usize = 1024;
 /// How long `FindCoordinator` waits for the election of a group's coordinator.
 const ELECTION_MAX: Duration = Duration::from_secs(2);
-const ELECTION_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const NO_PRODUCER: ProducerIdAndEpoch = ProducerIdAndEpoch { id: -1, epoch: -1 };
 
 /// The ids of the producers that a transaction coordinator has accepted on one connection. Each id maps to the number
@@ -280,13 +279,9 @@ pub async fn find_coordinator(
 /// which librdkafka's `send_offsets_to_transaction` can hang forever (librdkafka#5511).
 async fn until_elected(session: &KafkaSession, groups: &[StrBytes]) {
     let SharedKafkaFrontendState { topics, groups: api, limits, .. } = &*session.app;
-    let mut missing = groups;
     let elected = async {
-        while let Some(first) = missing.iter().position(|group| api.coordinator(group).is_none())
-            && !topics.is_isolated()
-        {
-            missing = &missing[first..];
-            tokio::time::sleep(ELECTION_POLL_INTERVAL).await;
+        for group in groups {
+            topics.wait_until(&|| api.coordinator(group).is_some() || topics.is_isolated()).await;
         }
     };
     // A timeout needs no handling here, because the response then reports that there is no coordinator.

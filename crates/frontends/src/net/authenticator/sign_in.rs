@@ -120,6 +120,13 @@ impl CallerAuthorizer {
         self.authenticator.as_ref().is_none_or(|known| known.current_users().is_ok())
     }
 
+    /// Resolves once `condition` holds. It is checked whenever this node's policy or users change.
+    pub(crate) async fn wait_until(&self, condition: impl Fn() -> bool) {
+        let Some(authenticator) = &self.authenticator else { return };
+        let mut changes = authenticator.gate.watch();
+        while !condition() && changes.changed().await.is_ok() {}
+    }
+
     /// If the caller authenticated with a password, checks that the user still exists and still has that password.
     pub(super) fn check_user(&self) -> Result<(), Denied> {
         let Some((authenticator, generation)) =

@@ -70,6 +70,19 @@ fn while_the_policy_is_unknown_even_an_anonymous_caller_gets_a_retriable_error()
 }
 
 #[test]
+fn a_later_expiry_wakes_watchers_only_if_the_policy_had_expired() {
+    let lease = std::time::Duration::from_secs(10);
+    let clock = Arc::new(ManualClock::at(Timestamp(0)));
+    let gate = Gate::with_clock(Arc::clone(&clock) as Arc<dyn Clock>);
+    let changes = gate.watch();
+    for (elapsed, wakes) in [(lease, false), (lease / 2, false), (lease, true)] {
+        clock.advance(elapsed);
+        gate.set_expiry(Some(clock.monotonic() + lease));
+        assert_eq!(changes.has_changed().unwrap(), wakes);
+    }
+}
+
+#[test]
 fn an_expired_policy_grants_nothing_even_from_a_cache_until_it_is_confirmed() {
     let lease = std::time::Duration::from_secs(10);
     let clock = Arc::new(ManualClock::at(Timestamp(0)));
