@@ -9,7 +9,7 @@ use super::group_health::RaftGroupHealth;
 use crate::actors::handle::PartitionHandle;
 use duramen_api::partition::PartitionApi;
 use duramen_metadata::cluster::view::ClusterSnapshot;
-use duramen_metadata::cluster::{Placement, ReplicaState};
+use duramen_metadata::cluster::{NodeState, Placement, ReplicaState};
 use duramen_model::{GroupId, NodeId, ReplicaId};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
@@ -29,13 +29,15 @@ const TOLERANT_VOTERS_MIN: usize = 3;
 pub(crate) struct StartupSync {
     /// Whether the node was not a member when it started, so that it may be the replacement of a lost node.
     is_newcomer: bool,
+    /// The setting `cluster.stable_names`.
+    has_stable_names: bool,
     confirmed: Mutex<BTreeSet<GroupId>>,
     is_complete: AtomicBool,
 }
 
 impl StartupSync {
-    pub fn new(is_newcomer: bool) -> Self {
-        Self { is_newcomer, ..Self::default() }
+    pub fn new(is_newcomer: bool, has_stable_names: bool) -> Self {
+        Self { is_newcomer, has_stable_names, ..Self::default() }
     }
 
     /// Returns the reason why the node has not caught up yet, as an error.
@@ -96,11 +98,16 @@ impl StartupSync {
         }
         let snapshot = groups.view.snapshot(&catalogue);
         let reachable = snapshot.reachable_nodes();
-        let is_reachable = |voter: &ReplicaId| reachable.contains(&voter.node());
+        // A node can take another's name only after its removal. With stable names, this one thus replaces no member.
+        let needs_no_replacement = |voter: &ReplicaId| {
+            let node = catalogue.nodes.get(&voter.node());
+            let is_member = node.is_some_and(|node| node.state != NodeState::Removed);
+            reachable.contains(&voter.node()) || (self.has_stable_names && is_member)
+        };
         let replica = controller.published().replica();
         if self.is_newcomer
             && reachable.len() >= TOLERANT_VOTERS_MIN
-            && replica.members.voters.iter().copied().filter(is_reachable).count()
+            && replica.members.voters.iter().copied().filter(needs_no_replacement).count()
                 < TOLERANT_VOTERS_MIN
         {
             return Err("the controller lacks a voter".into());
@@ -116,7 +123,7 @@ impl StartupSync {
                 Some(_) => placement.staying().count(),
                 None => topic.replication_factor as usize,
             };
-            let is_short = placement.voters().filter(is_reachable).count() < wanted;
+            let is_short = placement.voters().filter(needs_no_replacement).count() < wanted;
             match placement.on(me).map(|replica| replica.state) {
                 Some(ReplicaState::Member) => awaited.push(group),
                 Some(ReplicaState::Joining) => {

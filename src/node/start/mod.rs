@@ -310,7 +310,10 @@ impl NodeStartupDeps {
             links: node_links(&partition_context),
             kafka_advertised: Arc::new(ArcSwapOption::from_pointee(advertised)),
             limits: NodeWideRequestLimits::new(&settings, &memory, &clock),
-            startup_sync: Arc::new(StartupSync::new(data_dir.cluster().is_none())),
+            startup_sync: Arc::new(StartupSync::new(
+                data_dir.cluster().is_none(),
+                settings.cluster.stable_names,
+            )),
             is_new: data_dir.cluster().is_none() && !settings.gossip.joins(),
             settings,
             data_dir,

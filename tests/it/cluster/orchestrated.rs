@@ -128,6 +128,21 @@ fn a_restarted_node_catches_up_with_a_majority_and_then_stays_ready_without_one(
 }
 
 #[test]
+fn with_stable_names_an_added_node_catches_up_while_a_member_is_down() {
+    simulate(|| {
+        let mut cluster = Cluster::start(3);
+        cluster.crash(3);
+        let builder = cluster.builder().settings(|settings| settings.cluster.stable_names = true);
+        let new = cluster.admit(builder.start());
+        cluster.until("it misses the crashed node", |cluster| {
+            let view = cluster.node(new).cluster();
+            !view.alive(&view.control.catalogue()).contains(&NodeId(3))
+        });
+        cluster.until("it has caught up", |cluster| probe(cluster, new, "/readyz?caught_up"));
+    });
+}
+
+#[test]
 fn a_replacement_has_not_caught_up_until_it_holds_the_lost_replicas() {
     simulate(|| {
         let mut cluster = Cluster::start(3);

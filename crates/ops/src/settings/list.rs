@@ -379,6 +379,10 @@ settings! {
         /// Time after which an unreachable node is removed from the cluster and its replicas are reassigned to other
         /// nodes. If none, only an operator removes nodes.
         remove_dead_after: Option<Duration> = None, in secs(10)..=days(365);
+        /// Whether a node that replaces a lost one always has the same name, as in a Kubernetes StatefulSet. If false,
+        /// a new node may be the replacement of any unreachable node, so it counts as caught up only once that node is
+        /// back or its replicas have been restored.
+        stable_names: bool = false;
         /// Default number of replicas per partition, for new topics that do not specify one. If the cluster has fewer
         /// nodes, each node holds one replica until more nodes join.
         replication_factor: u32 = 3, in 1..=7;

@@ -68,6 +68,7 @@ spec:
             # The root of the volume belongs to another user.
             - {name: DURAMEN_DATA_DIR, value: /data/node}
             - {name: DURAMEN_CLUSTER_ADVERTISE_RPC, value: "$(POD).{{ $domain }}:8400"}
+            - {name: DURAMEN_CLUSTER_STABLE_NAMES, value: "true"}
             - name: DURAMEN_KAFKA_ADVERTISED_ADDR
               value: $(POD).{{ ternary .Values.external.domain $domain (and .Values.external.enabled (not $outside)) }}:9092
             {{- if $outside }}
