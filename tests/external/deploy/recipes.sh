@@ -41,6 +41,9 @@ renders 'hook-weight: "1"' --is-upgrade || fail "a dead node could not leave bef
 for text in 'concurrencyPolicy: Forbid' '--keep=14$' 'absent(duramen_backup_age_seconds' 'DURAMEN_ALERTS_BACKUP_AGE_MAX.*26h' 'service=.*-nodes.*no_majority' 'DURAMEN_STORE_URL'; do
   renders "$text" -f tests/external/deploy/buckets.yaml || fail "with buckets, the chart lacks $text"
 done
+renders ACCESS_KEY_FILE -f tests/external/deploy/buckets.yaml || fail "new keys for the store would need a restart"
+! renders KEY_ID_FILE -f tests/external/deploy/buckets.yaml --set settings.store.access_key_id=a ||
+  fail "the store's key files conflict with a key in the settings"
 for text in 'OIDC_ISSUER, value: "https://a"' 'OIDC_NAME_CLAIM, value: "b,c"' 'name: oidc, configMap: {name: "ca"}'; do
   renders "$text" --set 'oidc.issuer=https://a,oidc.caConfigMap=ca,oidc.nameClaim={b,c}' || fail "the chart lacks $text"
 done

@@ -16,6 +16,9 @@
 {{- if .caConfigMap }}
 - {name: AWS_CA_BUNDLE, value: /bucket/ca.crt}
 {{- end }}
+{{- end }}
+
+{{- define "duramen.bucketKeysEnv" -}}
 {{- if .existingSecret }}
 {{- range list "AWS_ACCESS_KEY_ID" "AWS_SECRET_ACCESS_KEY" }}
 - name: {{ . }}

@@ -50,6 +50,7 @@ spec:
                 {{- end }}
                 {{- if $backup.url }}
                 {{- include "duramen.bucketEnv" $backup | trim | nindent 16 }}
+                {{- include "duramen.bucketKeysEnv" $backup | trim | nindent 16 }}
                 {{- end }}
               {{- if or $backup.caConfigMap $backup.existingClaim .Values.tls.enabled }}
               volumeMounts:

@@ -3,6 +3,10 @@
 {{- $outside := include "duramen.outsidePort" . }}
 {{- $store := .Values.store | default dict }}
 {{- if not $store.url }}{{ include "duramen.noBucket" $store }}{{ end }}
+{{- /* Unlike variables, files follow a changed Secret. They would conflict with keys in the settings. */}}
+{{- $storeSettings := (.Values.settings).store | default dict }}
+{{- $keySettings := pick $storeSettings "access_key_id" "access_key_id_file" "secret_access_key" "secret_access_key_file" }}
+{{- $mountsStoreKeys := and $store.existingSecret (not $keySettings) }}
 {{- $oidc := .Values.oidc | default dict }}
 {{- $ownKeyOnly := and .Values.tls.enabled .Values.tls.ownKeyOnly }}
 {{- $bootstrap := ne (toString .Values.bootstrap) "false" }}
@@ -119,6 +123,12 @@ spec:
             - {name: DURAMEN_STORE_VIRTUAL_HOSTED, value: {{ $store.virtualHosted | default false | quote }}}
             - {name: DURAMEN_STORE_CLOUD_ROLE, value: {{ $store.cloudRole | default false | quote }}}
             {{- include "duramen.bucketEnv" $store | trim | nindent 12 }}
+            {{- if $mountsStoreKeys }}
+            - {name: DURAMEN_STORE_ACCESS_KEY_ID_FILE, value: /store-keys/AWS_ACCESS_KEY_ID}
+            - {name: DURAMEN_STORE_SECRET_ACCESS_KEY_FILE, value: /store-keys/AWS_SECRET_ACCESS_KEY}
+            {{- else }}
+            {{- include "duramen.bucketKeysEnv" $store | trim | nindent 12 }}
+            {{- end }}
             {{- end }}
           ports:
             - {name: grpc, containerPort: 8400}
@@ -151,6 +161,9 @@ spec:
             {{- if $oidc.issuer }}
             - {name: oidc, mountPath: /oidc, readOnly: true}
             {{- end }}
+            {{- if $mountsStoreKeys }}
+            - {name: store-keys, mountPath: /store-keys, readOnly: true}
+            {{- end }}
             {{- with include "duramen.bucketMount" $store | trim }}{{ nindent 12 . }}{{ end }}
             {{- if .Values.tls.enabled }}
             - {name: {{ if $ownKeyOnly }}own-tls{{ else }}tls{{ end }}, mountPath: /tls, readOnly: true}
@@ -159,6 +172,15 @@ spec:
         - {name: config, configMap: {name: {{ $name }}}}
         {{- if $oidc.issuer }}
         - {name: oidc, configMap: {name: {{ quote $oidc.caConfigMap }}}}
+        {{- end }}
+        {{- if $mountsStoreKeys }}
+        - name: store-keys
+          secret:
+            secretName: {{ quote $store.existingSecret }}
+            defaultMode: 0440
+            items:
+              - {key: AWS_ACCESS_KEY_ID, path: AWS_ACCESS_KEY_ID}
+              - {key: AWS_SECRET_ACCESS_KEY, path: AWS_SECRET_ACCESS_KEY}
         {{- end }}
         {{- with include "duramen.bucketVolume" $store | trim }}{{ nindent 8 . }}{{ end }}
         {{- if $ownKeyOnly }}
