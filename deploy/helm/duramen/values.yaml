@@ -86,6 +86,9 @@ backup:
   # Either a bucket, as s3://BUCKET/PREFIX, or the name of a persistent volume claim.
   url: ""
   existingClaim: ""
+  # Connects as the client `backup`, with the secret NAME-backup-tls. Under access.policy, that client cannot change
+  # users or ACLs. Needs TLS, and an image newer than 0.4.0.
+  ownCertificate: false
   keep: 7 # older backups are deleted after each successful run
   deadlineHours: 12 # a longer run is ended
   alertAfterHours: 26 # the age of the last backup that raises an alert

@@ -12,5 +12,6 @@ backup:
   cloudRole: true
   serviceAccountName: backup
   keep: 14
+  ownCertificate: true
 tls: {enabled: true}
 serviceMonitor: {enabled: true}

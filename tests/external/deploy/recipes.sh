@@ -19,7 +19,7 @@ helm template log $chart -s templates/disruptionbudget.yaml | sed s/maxUnavailab
 ! kubernetes-validate --strict -k 1.34 "$work/wrong.yaml" >/dev/null || fail "a wrong manifest passes"
 for wrong in replicas=0 replica=3 external.enabled=true,external.domain=a external.enabled=true,tls.enabled=true \
   'access.policy[0]=x' tls.issuerRef.name=ca backup.schedule=@daily backup.existingClaim=c store.region=r \
-  store.url=s3://b,store.caConfigMap=c store.url=s3://b,store.existingSecret=s; do
+  store.url=s3://b,store.caConfigMap=c store.url=s3://b,store.existingSecret=s backup.ownCertificate=true; do
   ! helm template log $chart --set "$wrong" >/dev/null 2>&1 || fail "the chart accepts $wrong"
 done
 renders() { grep -q -- "$1" <<<"$(helm template log $chart --kube-version 1.30 "${@:2}")"; } # TEXT [FLAGS…]
@@ -44,6 +44,7 @@ done
 renders ACCESS_KEY_FILE -f tests/external/deploy/buckets.yaml || fail "new keys for the store would need a restart"
 ! renders KEY_ID_FILE -f tests/external/deploy/buckets.yaml --set settings.store.access_key_id=a ||
   fail "the store's key files conflict with a key in the settings"
+renders 'secretName: .*-backup-tls' -f tests/external/deploy/buckets.yaml || fail "the backup job has admin's certificate"
 for text in 'OIDC_ISSUER, value: "https://a"' 'OIDC_NAME_CLAIM, value: "b,c"' 'name: oidc, configMap: {name: "ca"}'; do
   renders "$text" --set 'oidc.issuer=https://a,oidc.caConfigMap=ca,oidc.nameClaim={b,c}' || fail "the chart lacks $text"
 done

@@ -53,16 +53,16 @@ spec:
       volumes:
         - {name: config, configMap: {name: {{ $name }}, optional: true}}
         {{- if .root.Values.tls.enabled }}
-        {{- include "duramen.adminVolume" .root | nindent 8 }}
+        {{- include "duramen.clientVolume" (list .root "admin") | nindent 8 }}
             optional: {{ $mayPrecedeInstall }}
         {{- end }}
 {{- end }}
 
-{{/* The certificate of the client `admin`. */}}
-{{- define "duramen.adminVolume" -}}
+{{/* A client's certificate. Takes (list $ NAME). */}}
+{{- define "duramen.clientVolume" -}}
 - name: tls
   secret:
-    secretName: {{ include "duramen.name" . }}-admin-tls
+    secretName: {{ include "duramen.name" (first .) }}-{{ last . }}-tls
     defaultMode: 0440
     items:
       - {key: ca.crt, path: ca.pem}

@@ -2,6 +2,7 @@
 {{- $backup := .Values.backup | default dict }}
 {{- $name := include "duramen.name" . }}
 {{- if not $backup.url }}{{ include "duramen.noBucket" $backup }}{{ end }}
+{{- if and $backup.ownCertificate (not .Values.tls.enabled) }}{{ fail "backup.ownCertificate needs tls.enabled" }}{{ end }}
 {{- if or $backup.schedule $backup.url $backup.existingClaim }}
 {{- if or (not $backup.schedule) (eq (empty $backup.url) (empty $backup.existingClaim)) }}
 {{- fail "backups need backup.schedule, and either backup.url or backup.existingClaim" }}
@@ -67,7 +68,7 @@ spec:
             - {name: backup, persistentVolumeClaim: {claimName: {{ quote . }}}}
             {{- end }}
             {{- if .Values.tls.enabled }}
-            {{- include "duramen.adminVolume" . | nindent 12 }}
+            {{- include "duramen.clientVolume" (list . (ternary "admin" "backup" (not $backup.ownCertificate))) | nindent 12 }}
             {{- end }}
               {{- end }}
 {{- if .Values.serviceMonitor.enabled }}

@@ -28,7 +28,10 @@ spec:
     - {{ $pod }}.{{ $.Values.external.domain }}
     {{- end }}
 {{- end }}
-{{- range ternary (list "admin" "metrics") (list "admin") .Values.serviceMonitor.enabled }}
+{{- $clients := list "admin" }}
+{{- if .Values.serviceMonitor.enabled }}{{ $clients = append $clients "metrics" }}{{ end }}
+{{- if (.Values.backup).ownCertificate }}{{ $clients = append $clients "backup" }}{{ end }}
+{{- range $clients }}
 ---
 apiVersion: cert-manager.io/v1
 kind: Certificate

@@ -15,6 +15,11 @@ data:
     {{- if $.Values.serviceMonitor.enabled }}
     p, metrics, *, observe
     {{- end }}
+    {{- if ($.Values.backup).ownCertificate }}
+    p, backup, _backups, admin
+    p, backup, *, consume
+    p, backup, *, observe
+    {{- end }}
     {{- join "\n" . | nindent 4 }}
   {{- end }}
 {{- if not .Values.gossip.existingSecret }}
