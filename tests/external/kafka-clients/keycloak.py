@@ -1,7 +1,7 @@
 """Four nodes with TLS and access control accept the tokens of a real Keycloak.
 
-Java and librdkafka produce while Keycloak rotates its keys twice, and no record may fail. Then Keycloak stops, and a
-restarted node must still accept a token.
+Java and librdkafka produce while Keycloak rotates its keys twice, and no record may fail or wait long. Then Keycloak
+stops, and a restarted node must still accept a token.
 
 usage: keycloak.py DURAMEN CLIENTS-DIRECTORY KEYCLOAK-DIRECTORY
 """
@@ -14,23 +14,32 @@ import ssl
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 from contextlib import ExitStack
+from itertools import pairwise
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 from urllib.parse import urlencode
 from urllib.request import HTTPSHandler, ProxyHandler, Request, build_opener
 
-from confluent_kafka import KafkaError, Producer
+from confluent_kafka import KafkaError, Message, Producer
 
 import java_tools
 from nodes import Node, free_port, start_secured, wait
 
 TOKEN_SECONDS = 15
 LEEWAY_SECONDS = 5
+PAUSE_SECONDS_MAX = 5
+PARTITIONS = 4
 SECRET = "only-for-this-test"
 TOKEN_PATH = "protocol/openid-connect/token"
 OAUTH = "org.apache.kafka.common.security.oauthbearer"
+
+
+class Acknowledgement(NamedTuple):
+    partition: int | None
+    time: float
 
 
 def run(*command: str) -> str:
@@ -118,7 +127,8 @@ class Keycloak:
 
 class LibrdkafkaProducer:
     def __init__(self, brokers: str, directory: Path, keycloak: Keycloak) -> None:
-        self.acknowledged = 0
+        self.deliveries: list[Acknowledgement] = []
+        self.errors: list[KafkaError] = []
         self.producer = Producer(
             {
                 "bootstrap.servers": brokers,
@@ -133,20 +143,35 @@ class LibrdkafkaProducer:
                 "sasl.oauthbearer.client.secret": SECRET,
             }
         )
+        self.stopping = threading.Event()
+        self.thread = threading.Thread(target=self.produce, daemon=True)
+        self.thread.start()
 
-    def on_delivery(self, error: KafkaError | None, _: object) -> None:
-        assert error is None, f"librdkafka: {error}"
-        self.acknowledged += 1
+    def produce(self) -> None:
+        while not self.stopping.wait(0.2):
+            for partition in range(PARTITIONS):
+                self.producer.produce("librdkafka", b"record", partition=partition, on_delivery=self.on_delivery)
+            self.producer.poll(0)
 
-    def send(self) -> None:
-        self.producer.produce("librdkafka", b"record", on_delivery=self.on_delivery)
-        self.producer.poll(0)
+    def on_delivery(self, error: KafkaError | None, message: Message) -> None:
+        if error:
+            self.errors.append(error)
+        else:
+            self.deliveries.append(Acknowledgement(message.partition(), time.time()))
+
+    def acknowledgements(self) -> list[Acknowledgement]:
+        assert not self.errors, f"librdkafka: {self.errors}"
+        return list(self.deliveries)
+
+    def stop(self) -> None:
+        self.stopping.set()
+        self.thread.join()
+        assert self.producer.flush(60) == 0, "librdkafka has unsent records"
 
 
 class JavaProducer:
     def __init__(self, brokers: str, directory: Path, keycloak: Keycloak, installed: Path) -> None:
         url = f"{keycloak.issuer}/{TOKEN_PATH}"
-        login = f'clientId="shop" clientSecret="{SECRET}"'
         trust = f'ssl.truststore.type="PEM" ssl.truststore.location="{keycloak.ca}"'
         properties = {
             "security.protocol": "SASL_SSL",
@@ -154,8 +179,13 @@ class JavaProducer:
             "ssl.truststore.location": f"{directory}/tls/ca.pem",
             "sasl.mechanism": "OAUTHBEARER",
             "sasl.oauthbearer.token.endpoint.url": url,
+            "sasl.oauthbearer.client.credentials.client.id": "shop",
+            "sasl.oauthbearer.client.credentials.client.secret": SECRET,
+            # The default buffers are longer than these tokens last.
+            "sasl.login.refresh.buffer.seconds": "0",
+            "sasl.login.refresh.min.period.seconds": "0",
             "sasl.login.callback.handler.class": f"{OAUTH}.OAuthBearerLoginCallbackHandler",
-            "sasl.jaas.config": f"{OAUTH}.OAuthBearerLoginModule required {login} {trust};",
+            "sasl.jaas.config": f"{OAUTH}.OAuthBearerLoginModule required {trust};",
             # The client's default, which the tool would replace with 0.
             "retries": "2147483647",
         }
@@ -164,46 +194,56 @@ class JavaProducer:
         java, *arguments = f"{java_tools.command(installed)}VerifiableProducer".split()
         command = [java, f"-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls={url}", *arguments]
         command += [f"--bootstrap-server={brokers}", f"--command-config={file}", "--topic=java"]
-        command += ["--throughput=10", "--repeating-keys=16"]
+        command += ["--throughput=20", "--repeating-keys=16"]
         self.output = directory / "java.out"
         with self.output.open("w") as output:
             self.process = subprocess.Popen(command, stdout=output)
 
-    @property
-    def acknowledged(self) -> int:
-        events = self.output.read_text()
-        assert "producer_send_error" not in events, events[-2000:]
-        return events.count("producer_send_success")
+    def acknowledgements(self) -> list[Acknowledgement]:
+        *lines, _unfinished = self.output.read_text().split("\n")
+        errors = [line for line in lines if "producer_send_error" in line]
+        assert not errors, f"Java: {errors[0]}"
+        events = [json.loads(line) for line in lines if "producer_send_success" in line]
+        return [Acknowledgement(event["partition"], event["timestamp"] / 1000) for event in events]
+
+    def stop(self) -> None:
+        self.process.terminate()
+        self.process.wait(60)
 
 
-def produce(java: JavaProducer, librdkafka: LibrdkafkaProducer, seconds: float) -> None:
-    """Produces for this long, and then until both clients have received further acknowledgements."""
-    end = time.monotonic() + seconds
-    while time.monotonic() < end:
-        librdkafka.send()
-        time.sleep(0.1)
-    goals = [java.acknowledged + 16, librdkafka.acknowledged + 16]
-
-    def both_advance() -> bool:
-        librdkafka.send()
-        return java.acknowledged >= goals[0] and librdkafka.acknowledged >= goals[1]
-
-    wait("acknowledgements for both clients", 90, both_advance)
+Producers = dict[str, JavaProducer | LibrdkafkaProducer]
 
 
-def check_rotations(keycloak: Keycloak, java: JavaProducer, librdkafka: LibrdkafkaProducer) -> None:
-    produce(java, librdkafka, 0)
+def until_all_partitions_advance(producers: Producers) -> None:
+    begun = time.time()
+
+    def has_advanced(name: str) -> bool:
+        return len({ack.partition for ack in producers[name].acknowledgements() if ack.time > begun}) == PARTITIONS
+
+    wait("acknowledgements for all partitions", 90, lambda: all(map(has_advanced, producers)))
+
+
+def longest_pause(acknowledgements: list[Acknowledgement]) -> float:
+    pairs = pairwise(sorted(acknowledgements))
+    return max(later.time - earlier.time for earlier, later in pairs if earlier.partition == later.partition)
+
+
+def check_rotations(keycloak: Keycloak, producers: Producers) -> None:
+    until_all_partitions_advance(producers)
     for priority in (200, 300):
         old_key = keycloak.signing_key()
         keycloak.add_key(priority)
         assert keycloak.signing_key() != old_key, "Keycloak has not rotated its key"
         # After this time, every token with the old key has expired.
-        produce(java, librdkafka, TOKEN_SECONDS + LEEWAY_SECONDS + 1)
+        time.sleep(TOKEN_SECONDS + LEEWAY_SECONDS + 1)
         keycloak.delete_key(old_key)
-    java.process.terminate()
-    java.process.wait(60)
-    assert librdkafka.producer.flush(60) == 0, "librdkafka has unsent records"
-    print(f"two rotations: {java.acknowledged} records from Java, {librdkafka.acknowledged} from librdkafka")
+        until_all_partitions_advance(producers)
+    for name, producer in producers.items():
+        producer.stop()
+        acknowledgements = producer.acknowledgements()
+        pause = longest_pause(acknowledgements)
+        print(f"{name}: {len(acknowledgements)} records in two rotations; a partition's longest pause is {pause:.1f} s")
+        assert pause <= PAUSE_SECONDS_MAX
 
 
 def check_outage(duramen: str, directory: Path, keycloak: Keycloak, node: Node) -> None:
@@ -242,12 +282,12 @@ def main(duramen: str, installed: str, keycloak_home: str) -> None:
         run(duramen, "cluster", "health", "--nodes=4", "--exit-when-healthy", *as_root)
         run(duramen, "acl", "add", "oidc:service-account-shop", "*", "produce,describe", *as_root)
         for topic in ("java", "librdkafka"):
-            run(duramen, "topic", "create", topic, "--partitions=4", *as_root)
+            run(duramen, "topic", "create", topic, f"--partitions={PARTITIONS}", *as_root)
 
         brokers = ",".join(node.addresses["kafka"] for node in nodes)
         java = JavaProducer(brokers, directory, keycloak, Path(installed))
         stack.callback(java.process.kill)
-        check_rotations(keycloak, java, LibrdkafkaProducer(brokers, directory, keycloak))
+        check_rotations(keycloak, {"Java": java, "librdkafka": LibrdkafkaProducer(brokers, directory, keycloak)})
         for node in nodes:
             rejections = [line for line in node.log.read_text().splitlines() if "a token is not accepted" in line]
             assert not rejections, rejections
