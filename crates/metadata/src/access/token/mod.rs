@@ -173,6 +173,8 @@ pub struct TokenKeys {
     name_claim: Option<Vec<String>>,
     /// Whether the key set from which these keys were read also contains private keys.
     with_private: bool,
+    /// Whether anyone can download the set, so that no version of it can have an HS256 secret.
+    is_published: bool,
     ignored_keys: Vec<String>,
 }
 
@@ -287,6 +289,7 @@ impl TokenKeys {
             terms,
             name_claim: None,
             with_private: false,
+            is_published: false,
             ignored_keys: Vec::new(),
         };
         for jwk in set {
@@ -335,11 +338,13 @@ impl TokenKeys {
         self.keys.iter().any(|known| known.fingerprint == *key)
     }
 
-    /// Returns whether the token names a key that is not in the set. This checks no signature.
+    /// Returns whether the token names a key that only a newer set could have. This checks no signature.
     pub fn lack_key_of(&self, token: &str) -> bool {
         TokenSegments::of(token)
             .and_then(|segments| decode_segment::<UnverifiedJwtHeader>(segments.header))
-            .is_ok_and(|head| self.candidates(&head).is_empty())
+            .is_ok_and(|head| {
+                self.algorithm_of(&head).is_some() && self.candidates(&head).is_empty()
+            })
     }
 
     /// Verifies a token and returns its subject.
@@ -385,6 +390,11 @@ impl TokenKeys {
         Ok(VerifiedToken { subject: sub.into(), until: Timestamp(until), key: mark })
     }
 
+    /// Returns the token's algorithm, unless this set can never have a key for it.
+    fn algorithm_of(&self, head: &UnverifiedJwtHeader) -> Option<Algorithm> {
+        algorithm(&head.alg).filter(|found| !self.is_published || *found != Algorithm::HS256)
+    }
+
     /// Returns the keys whose `kid` matches the token's. If there is no such key, returns the keys without a `kid`.
     fn candidates(&self, head: &UnverifiedJwtHeader) -> Vec<&VerificationKey> {
         let with_kid = |kid: &Option<String>| -> Vec<&VerificationKey> {
@@ -401,7 +411,7 @@ impl TokenKeys {
         content: &str,
         signature: &str,
     ) -> Result<KeyFingerprint, TokenError> {
-        let algorithm = algorithm(&head.alg).ok_or(TokenError::UnsupportedAlgorithm)?;
+        let algorithm = self.algorithm_of(head).ok_or(TokenError::UnsupportedAlgorithm)?;
         let mut keys = self.candidates(head);
         if keys.is_empty() {
             return Err(TokenError::UnknownKey);

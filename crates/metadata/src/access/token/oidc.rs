@@ -73,6 +73,7 @@ impl IdentityProvider {
             return Err(keys_error("none of them is a public key"));
         }
         let mut keys = TokenKeys::of_set(set, self.required_claims.clone())?;
+        keys.is_published = true;
         if self.name_claim != ["sub"] {
             keys.name_claim = Some(self.name_claim.clone());
         }
@@ -123,6 +124,19 @@ mod tests {
         assert!(provider.read_keys(&pair.text()).is_err());
         let both = SigningKeys::merge_sets(vec![secret, pair]).unwrap();
         assert!(!provider.read_keys(&both.for_nodes()).unwrap().hold_a_secret());
+    }
+
+    #[test]
+    fn a_token_that_no_published_key_could_verify_is_rejected_without_a_fetch() {
+        let provider = provider("sub");
+        let pair = SigningKeys::generate(TokenSigningAlgorithm::EdDsa, "k1").unwrap();
+        let keys = provider.read_keys(&pair.for_nodes()).unwrap();
+        let secret = SigningKeys::generate(TokenSigningAlgorithm::Hs256, "k2").unwrap();
+        let now = Timestamp(1_700_000_000_000);
+        let lifetime = Duration::from_secs(60);
+        let token = new_token(&secret, "ada", &provider.required_claims, now, lifetime).unwrap();
+        assert!(!keys.lack_key_of(&token));
+        assert_eq!(keys.verify(&token, now), Err(TokenError::UnsupportedAlgorithm));
     }
 
     #[test]
