@@ -4,6 +4,41 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+/// All folders of `src/`. A folder may import only those before it.
+const FOLDERS: &[&str] = &[
+    "log",
+    "tiering",
+    "history",
+    "raft",
+    "partition",
+    "actors",
+    "tree",
+    "memory",
+    "replicas",
+    "security",
+    "clustering",
+    "hosting",
+    "transactions",
+    "integrity",
+    "backup",
+    "recovery",
+    "mirror",
+    "ports",
+    "metrics",
+    "diagnosis",
+    "node",
+    "cli",
+    "testing",
+];
+
+/// Released paths that re-export a module of a later folder, each with its target. Code in `src/` must not use them.
+const RELEASED_PATHS: &[([&str; 2], [&str; 2])] = &[
+    (["partition", "groups"], ["actors", "groups"]),
+    (["partition", "handle"], ["actors", "handle"]),
+    (["actors", "explain"], ["diagnosis", "explain"]),
+    (["actors", "observer"], ["diagnosis", "observer"]),
+];
+
 /// Code that must not use certain modules or crates. `ARCHITECTURE.md` gives the reasons.
 struct Border {
     /// Folders and files, from the top of the repository.
@@ -21,58 +56,43 @@ const BORDERS: &[Border] = &[
             "src/log",
             "src/raft",
             "src/history",
-            "src/tiering/state.rs",
-            "src/tiering/plan.rs",
-            "src/tiering/sync_cycle.rs",
-            "src/tiering/status.rs",
             "src/tiering/listing.rs",
             "src/tiering/object.rs",
         ],
-        exceptions: &["src/history/runner"],
-        forbidden: &[
-            "crate::actors",
-            "crate::partition",
-            "crate::replicas",
-            "crate::diagnosis",
-            "crate::transactions",
-            "crate::tree",
-            "duramen_observe",
-            "duramen_client",
-            "actix",
-            "tokio",
-        ],
-    },
-    Border {
-        places: &["src/log", "src/raft"],
         exceptions: &[],
-        forbidden: &["crate::history", "crate::tiering", "duramen_api"],
+        forbidden: &["duramen_observe", "duramen_client", "actix", "tokio"],
     },
+    Border { places: &["src/log", "src/raft"], exceptions: &[], forbidden: &["duramen_api"] },
     Border {
-        places: &["src/log", "src/history", "src/tiering"],
+        places: &["src/raft"],
         exceptions: &[],
-        forbidden: &["crate::raft"],
+        forbidden: &["crate::log", "crate::tiering", "crate::history"],
     },
-    Border { places: &["src/raft"], exceptions: &[], forbidden: &["crate::log"] },
-    // The engine knows nothing of clients' protocols, services, settings or the parts that start it.
+    // The engine and the rules that explain it know nothing of clients' protocols, services or settings.
     Border {
         places: &[
             "src/log",
-            "src/raft",
-            "src/actors",
-            "src/partition",
-            "src/history",
             "src/tiering",
-            "src/transactions",
+            "src/history",
+            "src/raft",
+            "src/partition",
+            "src/actors",
             "src/diagnosis/explain",
             "src/diagnosis/observer",
         ],
-        exceptions: &[
-            "src/transactions/coordinator.rs",
-            "src/transactions/markers.rs",
-            "src/transactions/metrics.rs",
-            "src/transactions/pause.rs",
-            "src/transactions/watch.rs",
+        exceptions: &[],
+        forbidden: &[
+            "duramen_admin",
+            "duramen_frontends",
+            "duramen_services",
+            "duramen_ops::settings",
+            "duramen_metadata::access",
         ],
+    },
+    // Explanations are derived from a snapshot. `mod.rs` names the types in which components report.
+    Border {
+        places: &["src/diagnosis/explain", "src/diagnosis/observer"],
+        exceptions: &["src/diagnosis/explain/mod.rs"],
         forbidden: &[
             "crate::backup",
             "crate::clustering",
@@ -83,25 +103,9 @@ const BORDERS: &[Border] = &[
             "crate::ports",
             "crate::replicas",
             "crate::security",
-            "duramen_admin",
-            "duramen_frontends",
-            "duramen_services",
-            "duramen_ops::settings",
-            "duramen_metadata::access",
         ],
     },
     Border { places: &["src"], exceptions: &["src/log"], forbidden: &["memmap2"] },
-    // `node` builds everything else, and only the binary and tests use it.
-    Border {
-        places: &["src"],
-        exceptions: &["src/node", "src/cli", "src/testing"],
-        forbidden: &["crate::node"],
-    },
-    Border {
-        places: &["src"],
-        exceptions: &["src/testing", "src/backup/tests.rs"],
-        forbidden: &["crate::testing"],
-    },
     Border {
         places: &["src"],
         exceptions: &["src/cli", "src/testing", "src/lib.rs"],
@@ -116,26 +120,6 @@ const BORDERS: &[Border] = &[
         places: &["src/cli"],
         exceptions: &[],
         forbidden: &["crate::raft", "duramen_frontends::grpc", "duramen_frontends::kafka"],
-    },
-    // Re-exports are for users of the library. Here they would make other crates look local.
-    Border {
-        places: &["src"],
-        exceptions: &[],
-        forbidden: &[
-            "crate::access",
-            "crate::api",
-            "crate::cluster",
-            "crate::edge",
-            "crate::frontends",
-            "crate::guards",
-            "crate::model",
-            "crate::net",
-            "crate::observe",
-            "crate::ops",
-            "crate::services",
-            "crate::supervision",
-            "crate::wire",
-        ],
     },
     Border {
         places: &["crates/metadata/src/access"],
@@ -191,6 +175,140 @@ fn collect(directory: &Path, found: &mut Vec<Source>) {
             found.push(Source { path: path.strip_prefix(root()).unwrap().to_path_buf(), text });
         }
     }
+}
+
+fn is_in_name(c: char) -> bool {
+    c.is_alphanumeric() || c == '_'
+}
+
+/// Reads the path or `use` tree at the start of `code`, relative to `path`. Adds each of its leaves to `found` as a path
+/// from the crate's root, and returns the remaining code.
+fn read_paths<'a>(code: &'a str, mut path: Vec<&'a str>, found: &mut Vec<Vec<&'a str>>) -> &'a str {
+    if let Some(mut rest) = code.strip_prefix('{') {
+        while !rest.trim_start().starts_with('}') {
+            rest = read_paths(rest.trim_start(), path.clone(), found);
+            rest = rest[rest.find([',', '}']).unwrap()..].trim_start_matches(',');
+        }
+        return &rest.trim_start()[1..];
+    }
+    let rest = code.trim_start_matches(is_in_name);
+    match &code[..code.len() - rest.len()] {
+        "crate" => path.clear(),
+        "super" => path.truncate(path.len().saturating_sub(1)),
+        "self" | "" => {}
+        name => path.push(name),
+    }
+    if let Some(rest) = rest.strip_prefix("::") {
+        return read_paths(rest, path, found);
+    }
+    found.push(path);
+    rest
+}
+
+/// Returns the paths into its own package that a file of `src/` names, each with the line on which it begins.
+fn local_paths(source: &Source) -> Vec<(&str, Vec<&str>)> {
+    let file = source.path.to_str().unwrap().trim_end_matches(".rs").trim_end_matches("/mod");
+    let mut module: Vec<_> = file.split('/').skip(1).collect();
+    // An inline module ends at the first closing brace that has its indentation.
+    let mut module_indents = Vec::new();
+    let mut remaining = source.text.as_str();
+    let mut paths = Vec::new();
+    while let Some((line, next)) = remaining.split_once('\n') {
+        let code = line.trim_start();
+        let indent = line.len() - code.len();
+        let block = code.strip_suffix(" {").and_then(|head| head.rsplit_once(' '));
+        if let Some((_, name)) = block.filter(|(head, _)| head.ends_with("mod")) {
+            module.push(name);
+            module_indents.push(indent);
+        } else if code == "}" && module_indents.last() == Some(&indent) {
+            module.pop();
+            module_indents.pop();
+        }
+        let mut found = Vec::new();
+        if !code.starts_with("//") {
+            for (at, _) in line.match_indices("::").chain(line.match_indices(" as ")) {
+                let start = line[..at].trim_end_matches(|c| is_in_name(c) || c == ':').len();
+                match &line[start..at] {
+                    "crate" | "super" | "self::super" => {
+                        read_paths(&remaining[start..], module.clone(), &mut found);
+                    }
+                    "duramen" if module[0] == "cli" && line[at..].starts_with("::") => {
+                        read_paths(&remaining[at + 2..], Vec::new(), &mut found);
+                    }
+                    _ => {}
+                }
+            }
+        }
+        paths.extend(found.into_iter().map(|path| (line, path)));
+        remaining = next;
+    }
+    paths
+}
+
+/// Returns the paths in a file that lead neither to its own folder nor to an earlier one. This includes the re-exports
+/// of `lib.rs`, which would make other crates look local.
+fn imports_out_of_order(source: &Source) -> Vec<String> {
+    let folder = source.path.iter().nth(1).unwrap().to_str().unwrap();
+    let position = FOLDERS.iter().position(|listed| *listed == folder);
+    let allowed = &FOLDERS[..=position.unwrap_or_else(|| panic!("add {folder} to FOLDERS"))];
+    let is_folder_root = source.path == Path::new("src").join(folder).join("mod.rs");
+    let mut wrong = Vec::new();
+    for (line, path) in local_paths(source) {
+        let is_ordered = path.first().is_some_and(|first| allowed.contains(first));
+        let uses_released = RELEASED_PATHS.iter().any(|(released, _)| path.starts_with(released));
+        let defines_released = is_folder_root
+            && line.starts_with("pub use ")
+            && RELEASED_PATHS
+                .iter()
+                .any(|(released, target)| released[0] == folder && path == *target);
+        if uses_released || !(is_ordered || defines_released) {
+            wrong.push(format!("{}: crate::{}", source.path.display(), path.join("::")));
+        }
+    }
+    wrong
+}
+
+#[test]
+fn no_folder_imports_a_later_one() {
+    for folder in FOLDERS {
+        assert!(root().join("src").join(folder).is_dir(), "{folder}");
+    }
+    let mut sources = Vec::new();
+    collect(&root().join("src"), &mut sources);
+    sources.retain(|source| !matches!(source.path.to_str(), Some("src/lib.rs" | "src/main.rs")));
+    let wrong: Vec<_> = sources.iter().flat_map(imports_out_of_order).collect();
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+#[test]
+fn an_import_of_a_later_folder_is_found_in_any_spelling() {
+    for (file, code, count) in [
+        ("raft/a", "use crate::{\n    log::{self, A as B},\n    node::{C, d::*},\n};", 2),
+        ("raft/a", "f(\"http://a\", crate::node::g::<u8>());", 1),
+        ("raft/a", "use super::super::node;", 1),
+        ("raft/a", "use super::{super::node, node};", 1),
+        ("raft/mod", "mod tests {\n    use super::node;\n}\nuse super::node;", 1),
+        ("raft/mod", "use super::*;", 1),
+        ("raft/a", "use crate as root;", 1),
+        ("raft/a", "use crate::model::Offset;", 1),
+        ("raft/a", "/// See [`crate::node`].\npub(crate) use crate::log::Log;", 0),
+        ("cli/a", "use duramen::{node, testing};", 1),
+        ("partition/mod", "pub use crate::actors::{handle, log};", 1),
+        ("partition/a", "pub use crate::actors::handle;", 1),
+        ("partition/a", "use super::handle::PartitionHandle;", 1),
+    ] {
+        let source = Source { path: format!("src/{file}.rs").into(), text: format!("{code}\n") };
+        assert_eq!(imports_out_of_order(&source).len(), count, "{file}: {code}");
+    }
+}
+
+#[test]
+fn the_architecture_lists_the_folders_in_their_order() {
+    let page = fs::read_to_string(root().join("ARCHITECTURE.md")).unwrap();
+    let (_, table) = page.split_once("\n| layer |").unwrap();
+    let rows = table.lines().skip(2).take_while(|line| line.starts_with('|'));
+    let listed: Vec<_> = rows.filter_map(|row| row.split(['`', '/']).nth(1)).collect();
+    assert_eq!(listed, FOLDERS);
 }
 
 /// Whether a line of code has a path that begins with `name`. The binary's `duramen::` counts as `crate::`.

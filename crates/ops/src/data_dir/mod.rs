@@ -13,7 +13,7 @@
 //! ROLLED_BACK    exists once the node is known to have lost acknowledged entries (replicas/rollback.rs)
 //! LOST           exists once the node knows that a recovery has given it up (recovery/eviction.rs)
 //! retained/      the replicas that a recovery has set aside, by incarnation (replicas/retained.rs)
-//! rebuilding/    the replicas that a recovery is building (recovery/staging.rs)
+//! rebuilding/    the replicas that a recovery is building (replicas/staging.rs)
 //! replicas.json  the replicas assigned to the node, each written before its first data
 //! oidc-keys.json the last keys that were fetched from the identity provider (security/)
 //! ports.json     where a running node listens; exists from readiness to the stop
