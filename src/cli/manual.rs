@@ -36,6 +36,7 @@ pub static PAGES: ManualPages = pages![
     "dev/feature-details",
     "dev/internals",
     "dev/request-details",
+    "dev/wire-differences",
     "extras/agents",
     "extras/dns",
     "extras/edge",

@@ -6,7 +6,7 @@ here=$root/tests/external/kafka-clients
 installed=$tools/kafka-clients
 
 # Sends the same requests to duramen and to Apache Kafka, and compares the responses field by field. Fails for a
-# difference that docs/reference/kafka-differences.md does not list.
+# difference that the manual does not list.
 check_answers() {
   cd "$here"
   python3 -m answers "$duramen" "$tools/kafka-apps"

@@ -86,20 +86,17 @@ catalogue! {
     JOURNAL_SYNCS = "duramen_journal_syncs_total" Counter "{sync}" []
         "Disk syncs of the journal, the write-ahead log that a node's partitions share.";
     JOURNAL_APPENDS = "duramen_journal_appends_total" Counter "{append}" []
-        "Appends that were made durable by syncing the journal (the shared write-ahead log).";
+        "Appends that were made durable by syncing the journal.";
     JOURNAL_WRITTEN = "duramen_journal_written_bytes_total" Counter "By" []
-        "Bytes written to the journal (the shared write-ahead log).";
+        "Bytes written to the journal.";
     JOURNAL_REUSED = "duramen_journal_reused_files_total" Counter "{file}" []
-        "Number of times that the node reused a file of the journal (the shared write-ahead log) by overwriting it \
-         from the beginning.";
+        "Number of times that the node reused a file of the journal by overwriting it from the beginning.";
     JOURNAL_REPLAYED = "duramen_journal_replayed_entries_total" Counter "{entry}" []
-        "Entries that were missing from partition logs after a crash and were recovered from the journal (the shared \
-         write-ahead log).";
+        "Entries that were missing from partition logs after a crash and were recovered from the journal.";
     JOURNAL_LOGS = "duramen_journal_logs" Gauge "{log}" []
-        "Partition logs with entries that are synced to the journal (the shared write-ahead log) but not yet to the \
-         log's own segment file.";
+        "Partition logs with entries that are synced to the journal but not yet to the log's own segment file.";
     JOURNAL_UNUSABLE = "duramen_journal_unusable" Gauge "1" []
-        "1 while the journal (the shared write-ahead log) has failed or is out of space. In that state, each partition \
+        "1 while the journal has failed or is out of space. In that state, each partition \
          makes its writes durable by syncing its own segment file.";
     SLOW_FLUSHES = "duramen_slow_flushes_total" Counter "{flush}" ["behind"]
         "Disk flushes that took more than 50 ms. The `behind` label names the background work that was running during \

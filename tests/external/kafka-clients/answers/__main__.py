@@ -21,7 +21,8 @@ from apps.broker import start_broker
 from apps.java import Java
 from nodes import Cluster, free_port, wait
 
-MANUAL = Path(__file__).parents[4] / "docs/reference/kafka-differences.md"
+DOCS = Path(__file__).parents[4] / "docs"
+PAGES = (DOCS / "reference/kafka-differences.md", DOCS / "dev/wire-differences.md")
 MODULES = (records, topics, groups, transactions, security, cluster, shares)
 SCENARIOS = [one for module in MODULES for one in module.SCENARIOS]
 SCRAM = "sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required;"
@@ -73,14 +74,14 @@ def run(kafka: Broker, duramen: Broker) -> tuple[list[tuple[str, int, str]], lis
 
 
 def faults(duramen: Broker, cases: list[tuple[str, int, str]], found: list[Difference]) -> Iterator[str]:
-    rows = re.findall(r"(?m)^\| (.+?) \|", MANUAL.read_text())
+    rows = re.findall(r"(?m)^\| (.+?) \|", "".join(page.read_text() for page in PAGES))
     asked = {(request, version) for request, version, _ in cases}
     for request, versions in duramen.versions.items():
         yield from (f"no case: {request} {version}" for version in set(versions) if (request, version) not in asked)
     yield from (f"a new difference: {one}" for one in found if not any(it.covers(one) for it in PERMITTED))
     for permitted in PERMITTED:
         if permitted.row not in rows:
-            yield f"{MANUAL.name} has no row for {permitted}"
+            yield f"the manual has no row for {permitted}"
         if not any(permitted.covers(one) for one in found):
             yield f"no longer a difference: {permitted}"
 

@@ -1,4 +1,4 @@
-"""The differences that are permitted, each with its row in docs/reference/kafka-differences.md.
+"""The differences that are permitted, each with its row in kafka-differences.md or wire-differences.md.
 
 A place is written `request: case: field`. In it `*` stands for any text, and `(a|b)` for one of several. If values
 follow, only those of Kafka and of duramen are permitted there.
