@@ -53,7 +53,7 @@ impl PartitionHandle {
         if self.inner.published.is_follower() { Err(self.not_leader()) } else { Ok(()) }
     }
 
-    pub(crate) fn send_proposal<M: Mail>(&self, proposal: M) -> Result<(), ProduceError>
+    pub(super) fn send_proposal<M: Mail>(&self, proposal: M) -> Result<(), ProduceError>
     where
         RaftActor: Receives<M>,
     {

@@ -18,7 +18,7 @@ impl PartitionHandle {
             && published.history().view().is_none()
     }
 
-    pub(crate) async fn read_visible(
+    pub(super) async fn read_visible(
         &self,
         from: Offset,
         max_bytes: usize,

@@ -2,7 +2,7 @@
 //! from the state that the partition's actors publish. It stays valid while the actors restart.
 
 mod admission;
-pub(crate) mod check;
+mod check;
 mod cut;
 mod decode;
 mod hand_over;
@@ -52,25 +52,25 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, oneshot, watch};
 
 /// The retry delay while a partition is being recovered or restarted.
-pub(crate) const RETRY_AFTER: Duration = Duration::from_millis(100);
+const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// The maximum number of a partition's reads that run on the blocking pool at once. Further reads wait.
 const COLD_READS_MAX: usize = 4;
 
 /// A handle for producing to and reading from a partition. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct PartitionHandle {
-    pub(crate) inner: Arc<PartitionHandleInner>,
+    inner: Arc<PartitionHandleInner>,
     /// The reason why this handle is read-only, if it is.
     read_only: Option<Arc<str>>,
     shows_deleted: bool,
 }
 
 #[derive(Debug)]
-pub(crate) struct PartitionHandleInner {
-    pub(crate) raft: ActorRef<RaftActor>,
-    pub(crate) published: Arc<Published>,
-    pub(crate) clock: Arc<dyn Clock>,
-    pub(crate) limits: BatchLimits,
+struct PartitionHandleInner {
+    raft: ActorRef<RaftActor>,
+    published: Arc<Published>,
+    clock: Arc<dyn Clock>,
+    limits: BatchLimits,
     durability: Durability,
     cold_reads: Arc<Semaphore>,
     rejected_requests: AtomicU64,

@@ -34,7 +34,7 @@ impl PartitionHandle {
     }
 
     /// The first offset that can be read.
-    pub(crate) fn start_in(&self, view: &LogView) -> Offset {
+    pub(super) fn start_in(&self, view: &LogView) -> Offset {
         let published = &self.inner.published;
         let start = match published.tier() {
             // Until the object store has been listed, this start offset may be too low. A read below the real start
@@ -124,7 +124,7 @@ impl PartitionHandle {
         now.saturating_sub(first) < DAMAGE_RETRY_PERIOD
     }
 
-    pub(crate) fn to_read_error(&self, error: LogError) -> ReadError {
+    pub(super) fn to_read_error(&self, error: LogError) -> ReadError {
         self.inner.published.damage().note(&error);
         let message = with_causes(&error);
         match error {

@@ -19,7 +19,7 @@ impl PartitionHandle {
     /// at the next batch.
     ///
     /// The result is empty only if the range has no batch, or if a tiered read has reached the end of an object.
-    pub(crate) async fn read_stored(
+    pub(super) async fn read_stored(
         &self,
         from: Offset,
         until: Offset,

@@ -54,7 +54,7 @@ impl PartitionHandle {
     }
 
     /// Returns whether a read at this offset would wait for the object store. If so, also queues the download.
-    pub(crate) fn must_load(&self, from: Offset) -> Result<bool, ReadError> {
+    pub(super) fn must_load(&self, from: Offset) -> Result<bool, ReadError> {
         match self.tier_for(from) {
             Some(tier) if from >= self.start_offset() => {
                 let wanted =
@@ -104,7 +104,7 @@ impl PartitionHandle {
     }
 
     /// Searches the object store for the first record in `from..until` whose timestamp is `at` or later.
-    pub(crate) async fn find_tiered(
+    pub(super) async fn find_tiered(
         &self,
         tier: &TieredReplica,
         at: Timestamp,

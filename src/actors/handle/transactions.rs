@@ -11,7 +11,7 @@ use duramen_api::producers::{Marker, OpenTransaction, ProducerState};
 use tokio::sync::oneshot;
 
 impl PartitionHandle {
-    pub(crate) fn propose_claimed(
+    pub(super) fn propose_claimed(
         &self,
         raw: Bytes,
         claim: BatchTransactionInfo,
@@ -27,7 +27,7 @@ impl PartitionHandle {
         self.propose(ProposalBody::Transactional(batch, claim), bytes)
     }
 
-    pub(crate) fn end_transaction(&self, marker: Marker) -> Result<PendingAck, ProduceError> {
+    pub(super) fn end_transaction(&self, marker: Marker) -> Result<PendingAck, ProduceError> {
         let batch =
             marker.to_batch(self.inner.clock.wall()).ok_or_else(|| ProduceError::Invalid {
                 message: format!(
@@ -46,7 +46,7 @@ impl PartitionHandle {
         })
     }
 
-    pub(crate) fn list_open(&self) -> Vec<OpenTransaction> {
+    pub(super) fn list_open(&self) -> Vec<OpenTransaction> {
         let view = self.inner.published.transactions().view();
         let mut open = view.map(|view| view.open.to_vec()).unwrap_or_default();
         open.sort_unstable_by_key(|open| open.first_offset);
@@ -58,7 +58,7 @@ impl PartitionHandle {
         self.inner.clock.wall().0.saturating_sub(open.since.0)
     }
 
-    pub(crate) async fn list_producers(&self) -> Result<Vec<ProducerState>, ReadError> {
+    pub(super) async fn list_producers(&self) -> Result<Vec<ProducerState>, ReadError> {
         self.readable()?;
         let unavailable = |message| ReadError::Unavailable { message, retry_after: RETRY_AFTER };
         let (response_tx, response_rx) = oneshot::channel();

@@ -9,10 +9,10 @@ mod excess;
 mod flush_metrics;
 pub(crate) mod history;
 mod idle;
-pub(crate) mod jobs;
-pub(crate) mod open_log;
+mod jobs;
+mod open_log;
 mod opening;
-pub(crate) mod plan;
+mod plan;
 mod pool;
 mod queue;
 mod reserve;
@@ -24,7 +24,7 @@ mod scheduler;
 mod scheduler_tests;
 mod timers;
 mod transactions;
-pub(crate) mod worker;
+mod worker;
 
 pub use background::{Background, SlowFlush, Work};
 pub(crate) use config::LogConfig;
@@ -159,10 +159,10 @@ pub struct SaveAndRetain {
 
 #[derive(Debug)]
 pub struct LogActor {
-    pub(crate) env: ActorEnv<Self>,
-    pub(crate) plan: Arc<LogPlan>,
+    env: ActorEnv<Self>,
+    plan: Arc<LogPlan>,
     /// The log configuration that this actor currently uses.
-    pub(crate) config: Arc<LogConfig>,
+    config: Arc<LogConfig>,
     jobs: Option<LogJobSender>,
     raft: AttachedRaftAddr,
     ready: Option<Box<LogReady>>,
@@ -176,8 +176,8 @@ pub struct LogActor {
     /// The timer for reconsidering a requested compaction run that cannot start yet.
     request_poll: Option<SpawnHandle>,
     /// Set when this actor instance stops, to cancel any compaction run or cold file copy that it has started.
-    pub(crate) is_stopped: Arc<AtomicBool>,
-    pub(crate) history: HistoryRunner,
+    is_stopped: Arc<AtomicBool>,
+    history: HistoryRunner,
 }
 
 impl LogActor {
@@ -214,7 +214,7 @@ impl LogActor {
     ///
     /// Only one run is active at a time, so that jobs do not pile up while a disk call hangs. A run also needs an open
     /// log and an attached raft actor, because they publish the state that determines which records may be removed.
-    pub(crate) fn run_retention(&mut self) {
+    fn run_retention(&mut self) {
         self.bytes_since_housekeeping = 0;
         let raft = self.raft.load();
         let may_start = !self.is_retaining && self.history.is_open();
@@ -249,7 +249,7 @@ impl LogActor {
         }
     }
 
-    pub(crate) fn send(&self, job: LogJob) {
+    fn send(&self, job: LogJob) {
         // `jobs` is `None` only after a failure. The actor is then about to stop, so the job can be dropped.
         if let Some(jobs) = &self.jobs {
             jobs.send(job);

@@ -52,7 +52,7 @@ pub struct LogPlan {
 #[derive(Debug, Default)]
 pub struct SharedLogState {
     /// Prevents threads that still work for an earlier incarnation of the log actor from writing to the log.
-    pub(crate) fence: Arc<Fence>,
+    pub(super) fence: Arc<Fence>,
     /// The node-wide accounting of free disk space, or `None` if the log tracks free space itself.
     pub(super) space: Option<Arc<SpaceAccount>>,
     /// Determines how much of the disk reserve the log's records may use.
@@ -67,7 +67,7 @@ pub struct SharedLogState {
     /// The resources for handling old records, which all replicas on the node share.
     pub(crate) history: Arc<NodeHistoryState>,
     /// The newest version of the log's configuration. See [`LogPlan::config`].
-    pub(crate) config: OnceLock<ArcSwap<LogConfig>>,
+    pub(super) config: OnceLock<ArcSwap<LogConfig>>,
 }
 
 impl SharedLogState {

@@ -48,7 +48,6 @@ pub use plan::{RaftOptions, RaftPlan};
 
 use super::inspection::ReplicaStateEvent;
 use super::log::{Append, Attach, AwaitSpace, LogActor, SnapshotToInstall, WaitAwhile};
-use super::partition::ProduceError;
 use crate::history::FollowerProgressTracker;
 use crate::log::{Entry, EntryPayload, LogView, Placed, ResetTo};
 use crate::partition::commit_wait::CommitWait;
@@ -61,6 +60,7 @@ use crate::raft::{
 };
 use actix::prelude::*;
 use duramen_api::leadership::ElectionPermit;
+use duramen_api::partition::ProduceError;
 use duramen_api::target_confirmations::ConfirmationRequest;
 use duramen_metadata::coverage_point;
 use duramen_metadata::raft_events::RaftEvent;
@@ -94,35 +94,35 @@ struct PersistedUncommittedEntry {
 
 /// The append in flight.
 #[derive(Debug)]
-pub(crate) struct InFlightAppend {
+struct InFlightAppend {
     step_number: u64,
     hard_state: Option<Box<HardState>>,
     /// If the append resets the log, the index of the entry after which the log then starts.
-    pub(crate) snapshot_index: Option<RaftIndex>,
+    snapshot_index: Option<RaftIndex>,
 }
 
 #[derive(Debug)]
 pub struct RaftActor {
-    pub(crate) env: ActorEnv<Self>,
+    env: ActorEnv<Self>,
     log: ActorRef<LogActor>,
-    pub(crate) plan: Arc<RaftPlan>,
-    pub(crate) raft: Option<PartitionRaft>,
-    pub(crate) view: Option<Arc<LogView>>,
+    plan: Arc<RaftPlan>,
+    raft: Option<PartitionRaft>,
+    view: Option<Arc<LogView>>,
     tail: Rc<RefCell<RecentRaftEntryCache>>,
     /// The payloads of entries that were passed to the Raft state machine, which handles only placeholders. Each
     /// payload is rejoined with its entry when the state machine asks for that entry to be persisted.
     staged_payloads: BTreeMap<(RaftIndex, Term), EntryPayload>,
-    pub(crate) proposals: ProposalQueue,
+    proposals: ProposalQueue,
     persisted_entries: VecDeque<PersistedUncommittedEntry>,
     /// The state of idempotent producers.
-    pub(crate) sequences: ProducerSequenceTracker,
+    sequences: ProducerSequenceTracker,
     producer_expiry: ProducerExpiry,
     is_expiry_scheduled: bool,
     /// The index of the newest entry that is both committed and written to this replica's log.
     applied: RaftIndex,
     reads: PendingReadQueue,
-    pub(crate) writes: BufferedRaftStorageWrites,
-    pub(crate) in_flight_append: Option<InFlightAppend>,
+    writes: BufferedRaftStorageWrites,
+    in_flight_append: Option<InFlightAppend>,
     resets: resets::PendingLogResets,
     /// The newest hard state known to be on disk.
     hard_state: Option<HardState>,
@@ -132,7 +132,7 @@ pub struct RaftActor {
     disk_full_reason: Option<String>,
     /// Whether the state machine must be rebuilt before it is used again. This is set when the only replica of a group
     /// has a full disk, because the state machine then has entries that the log rejected.
-    pub(crate) needs_rebuild: bool,
+    needs_rebuild: bool,
     /// The role of this replica, as last published.
     published_role: LastPublishedRaftRole,
     tick_timer: Option<SpawnHandle>,
@@ -201,7 +201,7 @@ impl RaftActor {
     }
 
     /// Sends this actor a [`Pump`] message, unless one is already queued. It is handled once the mailbox is drained.
-    pub(crate) fn queue_pump(&mut self, context: &mut Context<Self>) {
+    fn queue_pump(&mut self, context: &mut Context<Self>) {
         if !self.pump_queued {
             self.pump_queued = true;
             self.env.notify(context, Pump);
@@ -433,7 +433,7 @@ impl RaftActor {
         self.report_applied();
     }
 
-    pub(crate) fn record_outcomes(&self, outcomes: ProposalOutcomes) {
+    fn record_outcomes(&self, outcomes: ProposalOutcomes) {
         self.env.recorder().answered(self.env.clock().monotonic(), outcomes);
     }
 
@@ -539,11 +539,7 @@ impl RaftActor {
         }
     }
 
-    pub(crate) fn finish_handling(
-        &mut self,
-        result: Result<(), RaftError>,
-        context: &mut Context<Self>,
-    ) {
+    fn finish_handling(&mut self, result: Result<(), RaftError>, context: &mut Context<Self>) {
         self.update_ticking(context);
         self.announce_commits();
         if let Err(error) = result {

@@ -6,7 +6,7 @@ use actix::prelude::*;
 
 impl RaftActor {
     /// Charges the producer table to the node's memory budget. Call this after the table has changed.
-    pub(crate) fn charge_producers(&mut self) {
+    pub(super) fn charge_producers(&mut self) {
         self.protect_retries();
         let before = self.producer_expiry.forgotten_before();
         self.producer_expiry.charge(&mut self.sequences);

@@ -12,7 +12,7 @@ use std::rc::Rc;
 
 impl RaftActor {
     /// Rebuilds the Raft state machine from the state that is known to be on disk, as a restart would.
-    pub(crate) fn rebuild_raft(&mut self) -> Result<(), RaftError> {
+    pub(super) fn rebuild_raft(&mut self) -> Result<(), RaftError> {
         let terms = self.raft.take().map(|raft| raft.terms());
         let mut terms = self.resets.take_restored().or(terms).unwrap_or_default();
         terms.truncate_after(self.last_persisted);

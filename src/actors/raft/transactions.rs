@@ -12,7 +12,7 @@ use duramen_model::{Clock, Disposition, RaftIndex, Timestamp};
 impl RaftActor {
     /// Applies the committed entries up to `index` to the producer table. Call this before advancing the high watermark
     /// past those entries.
-    pub(crate) fn apply_producers(&mut self, index: RaftIndex) {
+    pub(super) fn apply_producers(&mut self, index: RaftIndex) {
         let (commits, aborts) = self.sequences.commit(index);
         self.charge_producers();
         self.plan.published.transactions().count_markers(commits, aborts);
@@ -30,7 +30,7 @@ impl RaftActor {
     /// Returns whether the producer table is ahead of the log, and must therefore be neither published nor saved. This
     /// is so while a Raft snapshot with transactions is being installed. The table then already comes from the
     /// snapshot, and may lack aborted transactions whose records are still in the old log.
-    pub(crate) fn is_table_ahead(&self) -> bool {
+    pub(super) fn is_table_ahead(&self) -> bool {
         let is_in_flight =
             self.in_flight_append.as_ref().is_some_and(|one| one.snapshot_index.is_some());
         (is_in_flight || self.writes.install.is_some())
@@ -39,7 +39,7 @@ impl RaftActor {
 
     /// Restarts the actor after a snapshot install has failed. The log may or may not have been reset, and only
     /// recovery can tell which producer table matches it.
-    pub(crate) fn restart_for_table(&self, refusal: &AppendRejection, context: &mut Context<Self>) {
+    pub(super) fn restart_for_table(&self, refusal: &AppendRejection, context: &mut Context<Self>) {
         let reason = format!("the leader's snapshot was not stored: {}", refusal.reason);
         self.env.fail(reason, Disposition::RebuildActor);
         context.stop();
@@ -47,7 +47,7 @@ impl RaftActor {
 
     /// Returns the producer table and its Raft index for housekeeping to write to disk, or `None` if the table should
     /// not be saved now.
-    pub(crate) fn table_to_save(&mut self) -> Option<(RaftIndex, ProducerTable)> {
+    pub(super) fn table_to_save(&mut self) -> Option<(RaftIndex, ProducerTable)> {
         if self.is_table_ahead() {
             return None;
         }
@@ -73,7 +73,7 @@ impl RaftActor {
     }
 
     /// Prunes the producer table after retention has run, and decides whether housekeeping must run again.
-    pub(crate) fn after_retention(&mut self) {
+    pub(super) fn after_retention(&mut self) {
         if self.is_table_ahead() {
             return;
         }
@@ -106,7 +106,7 @@ impl RaftActor {
     /// Handles the pending proposals while the disk is full. Records are rejected, but a leader still stores
     /// transaction markers, using the disk's reserve. Otherwise an open transaction would block retention, and the
     /// disk would stay full.
-    pub(crate) fn propose_while_full(&mut self, full: &ProduceError, context: &mut Context<Self>) {
+    pub(super) fn propose_while_full(&mut self, full: &ProduceError, context: &mut Context<Self>) {
         let responses = self.proposals.reject_pending_records(full);
         self.record_outcomes(responses);
         if self.proposals.is_empty() {

@@ -15,7 +15,7 @@ mod memory;
 mod partition;
 mod quotas;
 mod retention;
-pub(crate) mod rules;
+mod rules;
 mod shards;
 pub(crate) mod stall;
 mod symptoms;
@@ -24,7 +24,7 @@ mod table;
 mod tests;
 mod tiering;
 mod transactions;
-pub(crate) mod wording;
+mod wording;
 
 pub use crate::hosting::queues::failures::JobResultWriteFailure;
 pub use crate::integrity::DamagedReplicaInfo;

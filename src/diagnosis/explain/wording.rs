@@ -4,7 +4,7 @@ use super::{Explanation, Reason};
 use std::time::Duration;
 
 /// Returns an explanation with empty texts, for the caller to fill in.
-pub(crate) fn blank_explanation(subject: &str, reason: Reason) -> Explanation {
+pub(super) fn blank_explanation(subject: &str, reason: Reason) -> Explanation {
     Explanation {
         subject: subject.to_owned(),
         reason,
@@ -16,7 +16,7 @@ pub(crate) fn blank_explanation(subject: &str, reason: Reason) -> Explanation {
     }
 }
 
-pub(crate) fn plural(count: usize, noun: &str) -> String {
+pub(super) fn plural(count: usize, noun: &str) -> String {
     if count == 1 { format!("1 {noun}") } else { format!("{count} {noun}s") }
 }
 
@@ -26,7 +26,7 @@ pub(super) fn format_waiting_count(noun: &str, count: usize) -> String {
 }
 
 /// Formats a duration in human-readable form.
-pub(crate) fn format_duration(time: Duration) -> String {
+pub(super) fn format_duration(time: Duration) -> String {
     match time.as_millis() {
         ms @ 0..1_000 => format!("{ms} ms"),
         ms @ 1_000..120_000 => format!("{:.1} s", ms as f64 / 1000.0),
