@@ -125,7 +125,7 @@ debian_root() { # NAME [PACKAGE,…]
   local archive=$tools/debian-$1.tar
   [ ! -f "$archive" ] || return 0
   debian mmdebstrap
-  unshare --mount mmdebstrap --quiet --variant=essential --include="${2:-}" --format=tar \
+  unshare --mount mmdebstrap --quiet --variant=essential ${2:+"--include=$2"} --format=tar \
     --dpkgopt='path-exclude=/usr/share/'{doc,locale,man}'/*' bookworm "$archive.new"
   mv "$archive.new" "$archive"
 }

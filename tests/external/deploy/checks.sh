@@ -37,12 +37,12 @@ check_chart() { # KUBERNETES-VERSION plain|everything [STEP…]
   sandboxed python3 "$root/$here/chart.py" "$duramen" "$root/target/released/$previous" "${@:2}"
 }
 
-# The Debian package under systemd. systemd.py lists the steps.
+# The Debian package that lies beside the program, under systemd. systemd.py lists the steps.
 check_systemd() { # [STEP…]
-  local packages=$root/target/dist
   find_static_program
+  local packages=${duramen%/*}
   debian_root systemd adduser,apt,dbus,mount,sudo,systemd,systemd-sysv
-  if [ -n "${CHECK_PROGRAM:-}" ]; then
+  if ! compgen -G "$packages/*.deb" >/dev/null; then
     make_work_directory
     packages=$work
     package_program
@@ -50,7 +50,7 @@ check_systemd() { # [STEP…]
   sandboxed python3 "$root/$here/systemd.py" "$duramen" "$tools/debian-systemd.tar" "$packages"/*.deb "$@"
 }
 
-# Packs CHECK_PROGRAM with the shipped files. Unlike a release, this package lacks the scripts that cargo-deb generates.
+# Packs a CHECK_PROGRAM that has no package. Unlike a release, the result lacks the scripts that cargo-deb generates.
 package_program() {
   install -D -s "$duramen" "$work/root/usr/bin/duramen"
   install -D -m 644 -t "$work/root/lib/systemd/system" deploy/systemd/duramen.service
