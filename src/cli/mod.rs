@@ -7,6 +7,7 @@ mod allocator;
 mod backup;
 mod edge;
 mod examples;
+mod help;
 mod manual;
 mod mirror;
 mod resolver;
@@ -36,9 +37,6 @@ use std::process::ExitCode;
 #[command(name = "duramen", version = duramen_ops::build_info::VERSION_AND_COMMIT)]
 #[command(args_conflicts_with_subcommands = true, args_override_self = true)]
 #[command(override_usage = "duramen [COMMAND] [--help] [--version]")]
-#[command(
-    help_template = "{about}\n\n{usage-heading} {usage}\n\nCommands:\n{subcommands}{after-help}"
-)]
 #[command(
     after_help = "Exit codes: 0 ok, 1 failed while running, 2 wrong usage, 64 bad input, 65 \
                   conflict, 66 no such key, 69 node unreachable, 73 data directory in use or cannot be \
@@ -109,10 +107,11 @@ fn parse_standalone<A: Args>(words: &[OsString]) -> Option<A> {
     A::from_arg_matches_mut(&mut matches).ok()
 }
 
-/// Returns the command definition as `--help` shows it: with examples, and with a node's flags listed only under
-/// `serve`.
+/// Returns the command definition as `--help` shows it: with headings and examples, and with a node's flags listed only
+/// under `serve`.
 fn with_help<P: Parser>() -> clap::Command {
-    examples::add_examples(P::command().mut_args(|flag| flag.hide(true)))
+    let command = P::command().mut_args(|flag| flag.hide(true));
+    examples::add_examples(help::group_commands(command))
 }
 
 /// Parses arguments as [`Parser::try_parse_from`] does.

@@ -229,7 +229,7 @@ exists() { # COMMAND: the program knows it and its flags
   help_of
   for word in "${all[@]}"; do
     # A command that has commands below it takes no other words but values, such as a load of `duramen bench`.
-    [[ $word =~ ^[a-z][a-z-]*$ && $help == *$'\nCommands:\n'* && $help != *"- $word: "* ]] || break
+    [[ $word =~ ^[a-z][a-z-]*$ && ( -z $words || $help == *$'\nCommands:\n'* ) && $help != *"- $word: "* ]] || break
     [[ $help == *$'\n  '"$word "* ]] || fail "\`duramen$words\` knows no $word"
     words+=" $word"
     # shellcheck disable=SC2086 # each word is an argument
