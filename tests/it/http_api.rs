@@ -99,14 +99,11 @@ fn of(topic: &str, more: Value) -> Value {
     with(json!({"namespace": "work", "topic": topic}), more)
 }
 
-/// The paths in the source, because a router cannot list its routes.
+/// The served paths, as OpenAPI spells them.
 fn served_paths() -> BTreeSet<&'static str> {
-    let routers = [
-        include_str!("../../crates/frontends/src/http/serve.rs"),
-        include_str!("../../crates/admin/src/http/mod.rs"),
-    ];
-    let routes = routers.into_iter().flat_map(|source| source.split(" .route(").skip(1));
-    let mut paths: BTreeSet<_> = routes.map(|rest| rest.split('"').nth(1).unwrap()).collect();
+    let routes =
+        [duramen_frontends::http::route_paths(), duramen_admin::http::route_paths()].concat();
+    let mut paths: BTreeSet<_> = routes.into_iter().collect();
     assert!(paths.remove("/observe/{*report}"));
     let reports = include_str!("../../crates/admin/src/http/reports.rs").split('"');
     paths.extend(reports.filter(|text| text.starts_with("/observe/") && !text.ends_with('/')));

@@ -529,16 +529,8 @@ fn on_the_http_port_it_achieves_nothing() {
     let scene = Scene::new();
     let before = scene.state();
     let token = format!("authorization: Bearer {}\r\n", scene.issuer.token("nobody"));
-    // A router cannot list its routes.
-    let routers = [
-        include_str!("../../../crates/frontends/src/http/serve.rs"),
-        include_str!("../../../crates/admin/src/http/mod.rs"),
-    ];
-    let routes = routers.into_iter().flat_map(|source| source.split(" .route(").skip(1));
-    let routes: Vec<_> = routes.map(|rest| rest.split('"').nth(1).unwrap()).collect();
-    for known in ["/message/ack", "/v1/faults"] {
-        assert!(routes.contains(&known), "the routes are declared elsewhere: {routes:?}");
-    }
+    let routes =
+        [duramen_frontends::http::route_paths(), duramen_admin::http::route_paths()].concat();
     let address = scene.node.http_addr().to_string();
     let ask =
         |method, path: &str, body: &str| binary::http_with(&address, method, path, &token, body);

@@ -17,7 +17,7 @@ use axum::response::Response;
 use axum::routing::{get, post};
 use duramen_api::directory::DirectoryApi;
 use duramen_frontends::backend::FrontendDependencies;
-use duramen_frontends::http::{AdminRoutes, HttpLimits};
+use duramen_frontends::http::{AdminRoutes, HttpLimits, RouteTable, router_of};
 use std::sync::Arc;
 
 /// The node components that the administrative routes are built from.
@@ -40,6 +40,22 @@ struct AdminHttpState {
     reports: Option<Arc<dyn NodeReportSource>>,
 }
 
+/// Returns the paths of the administrative routes.
+pub fn route_paths() -> Vec<&'static str> {
+    routes().into_iter().map(|(path, _)| path).collect()
+}
+
+fn routes() -> RouteTable<AdminHttpState> {
+    vec![
+        ("/v1/services", post(directory::register).delete(directory::deregister)),
+        ("/v1/faults", get(faults::list).post(faults::add).delete(faults::clear)),
+        ("/observe/tree", get(observe::tree)),
+        ("/observe/explain", get(observe::explain)),
+        ("/observe/alerts", get(observe::alerts)),
+        ("/observe/{*report}", get(reports::serve)),
+    ]
+}
+
 impl AdminRoutes for AdminRouteDependencies {
     fn router(&self, backend: &FrontendDependencies, limits: &HttpLimits) -> Router {
         let app = AdminHttpState {
@@ -49,15 +65,7 @@ impl AdminRoutes for AdminRouteDependencies {
             schemas: self.schemas.clone(),
             reports: self.reports.clone(),
         };
-        Router::new()
-            .route("/v1/services", post(directory::register).delete(directory::deregister))
-            .route("/v1/faults", get(faults::list).post(faults::add).delete(faults::clear))
-            .route("/observe/tree", get(observe::tree))
-            .route("/observe/explain", get(observe::explain))
-            .route("/observe/alerts", get(observe::alerts))
-            .route("/observe/{*report}", get(reports::serve))
-            .fallback(schemas::serve_or_reject)
-            .with_state(Arc::new(app))
+        router_of(routes()).fallback(schemas::serve_or_reject).with_state(Arc::new(app))
     }
 
     fn console_file(&self, request: &Request) -> Option<Response> {

@@ -7,9 +7,9 @@ use super::origin::AllowedHostNames;
 use super::overload::{
     HttpOverloadLimiter, PROBE_CONNECTIONS, shortage_response, with_connection_close,
 };
-use super::queue::{enqueue, inspect, namespaces, work};
 use super::request_metrics::PROTOCOL;
-use super::{auth, error, health, keys, log_v1, openapi, origin, records, request_metrics};
+use super::routes::{self, router_of};
+use super::{auth, keys, origin, request_metrics};
 use crate::backend::FrontendDependencies;
 use crate::calls::RequestMetricsRecorder;
 use crate::grpc::{ConnectedClient, GrpcFrontend, GrpcWebEndpoint};
@@ -30,7 +30,6 @@ use crate::route::PartitionRouter;
 use axum::Router;
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
-use axum::routing::{any, get, post};
 use duramen_api::queue::QueueApi;
 use duramen_observe::metrics::{MetricsSource, ProtocolMetrics};
 use futures_util::future::BoxFuture;
@@ -243,35 +242,7 @@ fn router(app: HttpAppState, admin: Arc<dyn AdminRoutes>) -> Router {
         Arc::clone(&app.calls),
         request_metrics::instrument_request,
     );
-    Router::new()
-        .route("/", any(log_v1::handle))
-        .route("/metrics", get(request_metrics::metrics))
-        .route("/livez", get(health::livez))
-        .route("/readyz", get(health::readyz))
-        .route("/openapi.json", get(openapi::serve))
-        .route("/ns", get(namespaces::list).post(namespaces::create))
-        .route("/ns/resize", post(namespaces::resize))
-        .route("/ns/delete", post(namespaces::delete))
-        .route("/message/enqueue", post(enqueue::enqueue))
-        .route("/message/dequeue", post(work::dequeue))
-        .route("/message/ack", post(work::ack))
-        .route("/message/extend", post(work::extend))
-        .route("/message/get", post(inspect::get_message))
-        .route("/message/redrive", post(inspect::redrive_message))
-        .route("/message/delete", post(inspect::delete_message))
-        .route("/queue/stats", post(inspect::stats))
-        .route("/queue/peek", post(inspect::peek))
-        .route("/queue/list", post(inspect::list))
-        .route("/queue/redrive", post(inspect::redrive))
-        .route("/queue/purge", post(inspect::purge))
-        .route(
-            "/v1/topics/{topic}/records",
-            get(records::read).post(records::append).fallback(error::method_not_allowed),
-        )
-        .route(
-            "/v1/topics/{topic}/keys/{*key}",
-            get(keys::get).put(keys::write).delete(keys::write).fallback(keys::method_not_allowed),
-        )
+    router_of(routes::table())
         .with_state(Arc::new(app))
         .merge(admin_routes)
         .layer(admit)
