@@ -309,6 +309,8 @@ impl ClusterView {
 
     /// Like [`ClusterView::status`], but includes this node's quarantined replicas, which other nodes do not know
     /// about.
+    #[doc(hidden)]
+    #[deprecated = "use `status`, and `LocalReplicas::quarantined`"]
     pub fn status_with(&self, replicas: &dyn LocalReplicas) -> pb::ClusterStatus {
         let mut status = self.status();
         let quarantined = replicas.quarantined();

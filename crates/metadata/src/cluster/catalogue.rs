@@ -275,6 +275,8 @@ impl Catalogue {
     }
 
     /// Returns a cluster member that does not support `protocol` yet, if there is one.
+    #[doc(hidden)]
+    #[deprecated = "compare `protocol_max` of the `nodes`"]
     pub fn node_behind(&self, protocol: u32) -> Option<(NodeId, &Node)> {
         let members = self.nodes.iter().filter(|(_, node)| node.state != NodeState::Removed);
         members.map(|(id, node)| (*id, node)).find(|(_, node)| node.protocol_max < protocol)
