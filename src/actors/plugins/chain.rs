@@ -17,6 +17,7 @@ use tokio::time::Instant;
 
 /// After a plugin call fails, queued requests and those that arrive within this time get the same error without a call.
 /// They then neither wait for a hung plugin one by one, nor overtake the failed request before its producer retries it.
+/// If the topic skips unavailable plugins, no request fails, so only a timeout starts this pause.
 pub(super) const FAILURE_BACKOFF: Duration = Duration::from_millis(100);
 /// The time for which `duramen explain` reports a plugin failure, unless a call to that plugin succeeds sooner.
 const FAILURE_RECENT: Duration = Duration::from_secs(60);
