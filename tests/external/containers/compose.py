@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 from typing import Any
 
-from hosts import DEPLOY, Process, run, run_steps, start, succeeds, until
+from hosts import DEPLOY, Process, manual_block, run, run_steps, start, succeeds, until
 from images import address_of, build_duramen, build_pause, log_of, network_of, podman
 
 DURAMEN, *CHOSEN = sys.argv[1:]
@@ -125,6 +125,7 @@ def check_listeners(file: Path, services: list[str], published: list[str]) -> No
     # Without systemd, Podman schedules no health checks.
     until("the health check passes", lambda: succeeds("podman", "healthcheck", "run", container(services[0])))
     run(*at(services[0], "topic", "create", "orders", f"--partitions={PARTITIONS}"))
+    run("podman", "run", "--rm", "--pull=never", "--network=test_default", "duramen", "health", f"--addr={services[0]}")
     run("podman", "run", "--detach", "--pull=never", "--name=client", "--network=test_default", "pause")
     addresses = [f"{address_of(container(service))}:9092" for service in services]
     inside = Client(f"container{len(services)}", network_of("client"), addresses)
@@ -166,6 +167,20 @@ def check_volumes() -> None:
     compose(CLUSTER, "down", "--volumes")
 
 
+def check_manual() -> None:
+    """Types the manual's commands that build and run the image."""
+    Path("target").mkdir()
+    Path("target/dist").symlink_to("../image-latest")
+    run("install", "-D", "target/dist/Containerfile", "deploy/container/Containerfile")
+    shell = start("manual", "bash", "-ec", manual_block("start/install.md", "podman run"))
+    client = Client("manual", [], ["localhost:9092"])
+    until("the node serves the host", lambda: client.named_brokers() == client.brokers)
+    run(*client.kcat, "-P", "-t", "log", stdin="one\n")
+    assert run(*client.kcat, "-C", "-e", "-q", "-t", "log") == "one\n"
+    run("podman", "stop", "--latest")
+    end(shell)
+
+
 def check_tls() -> None:
     run(DURAMEN, "tls", "init")
     run(DURAMEN, "tls", "node", "secure")
@@ -176,6 +191,7 @@ def check_tls() -> None:
 
 
 STEPS = {
+    "manual": check_manual,
     "single": lambda: check_listeners(SINGLE, ["duramen"], ["localhost:9092"]),
     "cluster": lambda: check_listeners(CLUSTER, NODES, ["localhost:19091", "localhost:19092", "localhost:19093"]),
     "volumes": check_volumes,

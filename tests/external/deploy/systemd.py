@@ -61,6 +61,17 @@ def install() -> None:
     run(DURAMEN, "produce", "log", "kept")
 
 
+def check_confinement() -> None:
+    process = "/proc/" + on("n1", "systemctl show --value -p MainPID duramen")
+    on("n1", f"grep ' / [a-z]* ro,' {process}/mounts; grep 'NoNewPrivs:.1' {process}/status")
+
+
+def check_reboot() -> None:
+    run("podman", "restart", "n3")
+    until("the node has started", lambda: succeeds(*shell("n3", "systemctl is-active duramen")))
+    until_healthy()
+
+
 def check_settings() -> None:
     assert "/var/lib/duramen" in on("n1", f"sudo -u duramen duramen serve --config {SETTINGS} --dry-run 2>&1")
     on("n1", f"echo nonsense >>{SETTINGS}")
@@ -100,7 +111,14 @@ def check_backup() -> None:
     assert run(DURAMEN, "consume", "log") == "kept\n"
 
 
-STEPS = {"settings": check_settings, "late-file": check_late_file, "watchdog": check_watchdog, "backup": check_backup}
+STEPS = {
+    "confinement": check_confinement,
+    "reboot": check_reboot,
+    "settings": check_settings,
+    "late-file": check_late_file,
+    "watchdog": check_watchdog,
+    "backup": check_backup,
+}
 
 if __name__ == "__main__":
     with podman():
