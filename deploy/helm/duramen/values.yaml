@@ -20,6 +20,9 @@ minReadySeconds: 10
 # Must exceed the setting shutdown.grace (10 s) by at least 10.
 terminationGracePeriodSeconds: 30
 clusterDomain: cluster.local
+# Recommended. Each node advertises a service of its own, so that clients need not wait for DNS caches after a restart.
+# Certificates that you create yourself must have the name POD.NAMESPACE.svc.CLUSTER-DOMAIN.
+podServices: false
 
 # An upgrade cannot change these: see "Grow the volumes" in docs/operate/kubernetes.md.
 storage:

@@ -12,7 +12,7 @@ for version in 1.30 1.32 1.34 1.36; do
     helm template log $chart --kube-version $version -f "$values" >>"$work/$version.yaml"
   done
   helm template log $chart --kube-version $version --set backup.schedule=@daily,backup.existingClaim=c >>"$work/$version.yaml"
-  helm template log $chart --kube-version $version --set tls.enabled=true,tls.ownKeyOnly=true >>"$work/$version.yaml"
+  helm template log $chart --kube-version $version --set tls.enabled=true,tls.ownKeyOnly=true,podServices=true >>"$work/$version.yaml"
   kubernetes-validate --strict --quiet --no-warn -k $version "$work/$version.yaml" deploy/helm/restore.yaml
 done
 helm template log $chart -s templates/disruptionbudget.yaml | sed s/maxUnavailable/maxAbsent/ >"$work/wrong.yaml"
@@ -30,6 +30,7 @@ renders DURAMEN_HEALTH_CAUGHT_UP --set tls.enabled=true || fail "with TLS, a pod
 ! renders FOUNDERS --set bootstrap=false || fail "the pods can bootstrap a cluster after a restore"
 renders GOSSIP_JOIN --set bootstrap=false,replicas=1 || fail "a single pod can bootstrap a cluster after a restore"
 renders FOUNDERS --set bootstrap=null || fail "a release of an older chart loses its founders"
+renders 'POD).default.svc.cluster.local:9092$' --set podServices=true || fail "a node does not advertise its service"
 renders INSTALLATION_MARKER || fail "Argo CD's first sync would wait for a cluster"
 ! renders INSTALLATION_MARKER --is-upgrade || fail "an upgrade could skip its hooks"
 renders 'name: log-duramen-health' --is-upgrade --set leaveBeforeScaleIn=false,healthyBeforeUpgrade=null ||

@@ -9,6 +9,15 @@
 {{ include "duramen.name" . }}-nodes.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end }}
 
+{{/* The domain of the names that the nodes advertise inside Kubernetes. */}}
+{{- define "duramen.advertisedDomain" -}}
+{{- if .Values.podServices -}}
+{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- else -}}
+{{ include "duramen.domain" . }}
+{{- end -}}
+{{- end }}
+
 {{/* The names of the pods that found the cluster, and through which others join it, separated by commas. */}}
 {{- define "duramen.founders" -}}
 {{- range $i := until (int (min 3 .Values.replicas)) }}{{ if $i }},{{ end }}{{ include "duramen.name" $ }}-{{ $i }}{{ end -}}

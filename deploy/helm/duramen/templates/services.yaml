@@ -25,6 +25,22 @@ spec:
     {{- include "duramen.clientPorts" 9092 | nindent 4 }}
     - {name: gossip-tcp, port: 8401}
     - {name: gossip-udp, port: 8401, protocol: UDP}
+{{- if .Values.podServices }}
+{{- range until (int .Values.replicas) }}
+---
+# An address that outlives the pod, so that no DNS cache has an outdated one.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}-{{ . }}
+  labels: {{- include "duramen.labels" $ | nindent 4 }}
+spec:
+  publishNotReadyAddresses: true
+  selector:
+    statefulset.kubernetes.io/pod-name: {{ $name }}-{{ . }}
+  ports: {{- include "duramen.clientPorts" 9092 | nindent 4 }}
+{{- end }}
+{{- end }}
 {{- if .Values.external.enabled }}
 {{- if not .Values.tls.enabled }}
 {{- fail "external.enabled needs tls.enabled: anyone who reaches the addresses could do everything" }}

@@ -1,5 +1,5 @@
 {{- $name := include "duramen.name" . }}
-{{- $domain := include "duramen.domain" . }}
+{{- $domain := include "duramen.advertisedDomain" . }}
 {{- $outside := include "duramen.outsidePort" . }}
 {{- $store := .Values.store | default dict }}
 {{- if not $store.url }}{{ include "duramen.noBucket" $store }}{{ end }}
