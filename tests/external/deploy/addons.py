@@ -19,14 +19,20 @@ def start_addons(duramen: str) -> None:
 
 def reconcile() -> None:
     fixed_names = Path("/etc/hosts").read_text()
+    issued: dict[str, Json] = {}
     while True:
         for certificate in api("GET", "/apis/cert-manager.io/v1/certificates")["items"]:
-            name = certificate["spec"]["secretName"]
-            if not Path(name).exists():
-                api("POST", f"{CORE}/secrets", {"metadata": {"name": name}, "stringData": issue(certificate["spec"])})
-        # Only the pods see the DNS cache, so that a client's delay measures the nodes.
+            spec = certificate["spec"]
+            name = spec["secretName"]
+            if name not in issued:
+                api("POST", f"{CORE}/secrets", {"metadata": {"name": name}, "stringData": issue(spec)})
+            elif spec != issued[name]:
+                renew(spec)
+            issued[name] = spec
+        # The check's clients bypass the DNS cache for the pods' own names, so that their delay measures the nodes.
         lines = [f"{address} {pod}.duramen-nodes.{DOMAIN}\n" for pod, address in pods().items() if address]
-        lines += map(publish, api("GET", f"{CORE}/services?fieldSelector=metadata.name!=duramen-nodes")["items"])
+        services = api("GET", f"{CORE}/services")["items"]
+        lines += [publish(service) for service in services if service["spec"]["type"] == "LoadBalancer"]
         Path("/etc/hosts.new").write_text(fixed_names + "".join(lines))
         Path("/etc/hosts.new").replace("/etc/hosts")
         time.sleep(0.5)
@@ -56,11 +62,15 @@ def issue(spec: Json) -> dict[str, str]:
     return {"ca.crt": ca.read_text(), "tls.crt": cert.read_text(), "tls.key": key.read_text()}
 
 
+def renew(spec: Json) -> None:
+    api("PATCH", f"{CORE}/secrets/{spec['secretName']}", {"stringData": issue(spec)})
+
+
 def publish(service: Json) -> str:
     """Marks a load balancer as created, and returns the service's line for /etc/hosts."""
     name = service["metadata"]["name"]
-    external = service["metadata"]["annotations"].get("external-dns.alpha.kubernetes.io/hostname", "")
-    if external and not service["status"]["loadBalancer"]:
+    external = service["metadata"]["annotations"]["external-dns.alpha.kubernetes.io/hostname"]
+    if not service["status"]["loadBalancer"]:
         status = {"loadBalancer": {"ingress": [{"hostname": external}]}}
         api("PATCH", f"{CORE}/services/{name}/status", {"status": status})
-    return f"{service['spec']['clusterIP']} {name}.{DOMAIN} {external}\n"
+    return f"{service['spec']['clusterIP']} {external}\n"

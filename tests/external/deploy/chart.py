@@ -14,7 +14,7 @@ import threading
 import time
 from pathlib import Path
 
-from addons import CA, issue, pod_objects, pods, start_addons
+from addons import CA, issue, pod_objects, pods, renew, start_addons
 from hosts import DEPLOY, manual_block, run, run_steps, start, succeeds, until
 from images import build_duramen, podman
 from kube_machine import CORE, DOMAIN, NAMESPACE, Json, api, start_kubernetes
@@ -32,6 +32,8 @@ KAFKA_TLS = {
     "ssl.key.location": f"{ADMIN}/client-key.pem",
 }
 KCAT_TLS = " ".join(f"-X{name}={value}" for name, value in KAFKA_TLS.items())
+# By default, the client's own waits for a vanished address would be longer than the pauses to be measured.
+FAST_RECONNECTS = {"reconnect.backoff.max.ms": "500", "socket.connection.setup.timeout.ms": "1000"}
 RESTARTS = 3
 DELAY_SECONDS_MAX = 5
 
@@ -57,21 +59,37 @@ def until_whole() -> None:
     run(DURAMEN, "cluster", "health", "--nodes=3", "--exit-when-healthy")
 
 
+def start_load(name: str, kafka_settings: dict[str, str]) -> Load:
+    load = Load(DURAMEN, name, {"bootstrap.servers": SERVICE} | kafka_settings | (KAFKA_TLS if HAS_TLS else {}))
+    load.start()
+    return load
+
+
 def check_upgrade() -> None:
+    """Upgrades the chart while the previous image stays pinned, and then the image."""
     roll_out(tag="previous")
     roll_out()
 
 
 def check_restarts(load: Load) -> None:
     # The probe alone must make a restart safe.
-    for number in range(RESTARTS):
+    for _ in range(RESTARTS):
         before = pods()
         first_record = load.sent
-        roll_out("--set=minReadySeconds=0", f"--set-string=podAnnotations.restart={number}")
+        roll_out("--set=minReadySeconds=0", f"--set-string=podAnnotations.restart={time.time()}")
         assert not before.items() & pods().items(), "a pod was not replaced"
         delay = load.longest_delay(first_record)
-        print(f"a rolling restart delayed a record by {delay:.1f} s")
+        print(f"a rolling restart delayed a record by {delay:.2f} s")
         assert delay <= DELAY_SECONDS_MAX
+
+
+def check_pod_services() -> None:
+    """With a Service for each pod, restarts do not stall a client that has default settings and uses the DNS cache."""
+    load = start_load("clicks", {})
+    roll_out("--set=podServices=true")
+    assert all(node["rpc_addr"] == f"{node['name']}.{DOMAIN}:8400" for node in members()), members()
+    check_restarts(load)
+    load.finish()
 
 
 def check_scaling() -> None:
@@ -82,6 +100,18 @@ def check_scaling() -> None:
     roll_out()
     assert pods() == before, "scaling restarted a pod"
     run("kubectl", "delete", "pvc", "data-duramen-3", "data-duramen-4")
+
+
+def check_added_pod() -> None:
+    """A new pod becomes ready while another is down."""
+    run("kubectl", "set", "image", "pod/duramen-1", f"duramen={IMAGE}:missing")
+    until("the pod has failed", lambda: "duramen-1" not in ready_pods())
+    run("helm", "upgrade", "duramen", DEPLOY / "helm/duramen", "--reuse-values", "--set=replicas=4", "--no-hooks")
+    until("the others are ready", lambda: ready_pods() == ["duramen-0", "duramen-2", "duramen-3"])
+    run("kubectl", "delete", "pod/duramen-1")
+    until("all pods are ready", lambda: len(ready_pods()) == 4)
+    roll_out()
+    run("kubectl", "delete", "pvc/data-duramen-3")
 
 
 def check_upgrade_waits() -> None:
@@ -96,7 +126,8 @@ def check_upgrade_waits() -> None:
 def check_access() -> None:
     assert {node["labels"]["rack"] for node in members()} == {"zone-a"}, members()
     issue({"secretName": "shop", "commonName": "shop", "uris": ["duramen://shop"], "usages": ["client auth"]})
-    assert succeeds(DURAMEN, "acl", "test", "shop", "produce", "orders")
+    run(DURAMEN, "topic", "create", "orders")
+    run(DURAMEN, "produce", "orders", "x", "--tls-dir=shop")
     assert not succeeds(DURAMEN, "produce", "log", "x", "--tls-dir=shop")
 
     def curl(client: str, *words: str) -> str:
@@ -149,7 +180,7 @@ def check_certificates() -> None:
     time.sleep(10)  # longer than a failing probe needs to take effect
     assert {"duramen-1", "duramen-2"} <= set(ready_pods())
     spec = api("GET", f"/apis/cert-manager.io/v1/namespaces/{NAMESPACE}/certificates/duramen-0")["spec"]
-    api("PATCH", f"{CORE}/secrets/duramen-0-tls", {"stringData": issue(spec)})
+    renew(spec)
     until_whole()
     assert all(pod["status"]["containerStatuses"][0]["restartCount"] == 0 for pod in pod_objects())
 
@@ -174,9 +205,11 @@ def check_backup(load: Load) -> None:
     load.finish()
     claim = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
     api("POST", f"{CORE}/persistentvolumeclaims", {"metadata": {"name": "backups"}, "spec": claim})
-    roll_out("--set=backup.schedule=@yearly,backup.existingClaim=backups")
+    roll_out("--set=backup.schedule=@yearly,backup.existingClaim=backups", f"--set=backup.ownCertificate={HAS_TLS}")
     run("kubectl", "create", "job", "first-backup", "--from=cronjob/duramen-backup")
     run("kubectl", "wait", "--for=condition=complete", "job/first-backup", "--timeout=3m")
+    if HAS_TLS:
+        assert not succeeds(DURAMEN, "acl", "off", "--tls-dir=duramen-backup-tls")
     Path("my-values.yaml").write_text(run("helm", "get", "values", "duramen", "--output=yaml"))
     run("helm", "uninstall", "duramen")
     run("kubectl", "delete", "pvc", "--selector=app.kubernetes.io/name=duramen")
@@ -224,12 +257,12 @@ def install() -> None:
 
 def main() -> None:
     install()
-    load = Load(DURAMEN, {"bootstrap.servers": SERVICE} | (KAFKA_TLS if HAS_TLS else {}))
-    load.start()
+    load = start_load("orders", FAST_RECONNECTS)
     steps = {
         "upgrade": check_upgrade,
         "restarts": lambda: check_restarts(load),
         "scaling": check_scaling,
+        "added-pod": check_added_pod,
         "lost-volume": check_lost_volume,
         "cold-start": lambda: check_cold_start(load),
         "backup": lambda: check_backup(load),
@@ -242,6 +275,7 @@ def main() -> None:
             "admin-commands": check_admin_commands,
             "certificates": check_certificates,
         }
+    steps["pod-services"] = check_pod_services
     run_steps(steps, CHOSEN)
     load.finish()
 

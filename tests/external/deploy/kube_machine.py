@@ -69,6 +69,7 @@ def start_kubernetes(images: list[str], pods_know_zones: bool) -> None:
     start_kubelet()
     Path("Corefile").write_text(DNS_SETTINGS)
     start("coredns", "coredns")
+    Path("/etc/resolv.conf").write_text(f"nameserver {ADDRESS}\nsearch cluster.local\n")
     restricted = {"pod-security.kubernetes.io/enforce": "restricted"}
     api("POST", "/api/v1/namespaces", {"metadata": {"name": NAMESPACE, "labels": restricted}})
     for number in range(VOLUMES):
@@ -97,7 +98,7 @@ def start_control_plane(pods_know_zones: bool) -> None:
     run("kubectl", "config", "use-context", "test")
     until("the API server answers", lambda: succeeds("kubectl", "get", "--raw=/readyz"))
     shared = ["--kubeconfig=kubeconfig", "--leader-elect=false", "--secure-port=0"]
-    start("controllers", "kube-controller-manager", *shared, f"--root-ca-file={CA}")
+    start("controllers", "kube-controller-manager", *shared, f"--root-ca-file={CA}", "--flex-volume-plugin-dir=plugins")
     start("scheduler", "kube-scheduler", *shared)
 
 

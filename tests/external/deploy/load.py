@@ -1,51 +1,52 @@
 """Clients that write to the chart's cluster throughout a check, and are never restarted."""
 
 import threading
+import time
 from pathlib import Path
 
 from confluent_kafka import KafkaError, Message, Producer
 
 from hosts import run, start, until
 
-NATIVE_TOPIC = "orders"
-KAFKA_TOPIC = "clicks"
-TOPICS = [NATIVE_TOPIC, KAFKA_TOPIC]
 PARTITIONS = 6
-PRODUCER_SETTINGS = {
-    "enable.idempotence": "true",
-    # By default, the client's own waits for a vanished address would be longer than the pauses to be measured.
-    "reconnect.backoff.max.ms": "500",
-    "socket.connection.setup.timeout.ms": "1000",
-    "log_level": "0",
-}
+INTERVAL_SECONDS = 0.2
+PRODUCER_SETTINGS = {"enable.idempotence": "true", "log_level": "0"}
 
 
 class Load(threading.Thread):
     """`duramen produce` and a Kafka producer each write consecutive numbers, and a consumer follows each topic."""
 
-    def __init__(self, duramen: str, kafka_settings: dict[str, str]) -> None:
+    def __init__(self, duramen: str, name: str, kafka_settings: dict[str, str]) -> None:
         super().__init__(daemon=True)
         self.duramen = duramen
-        for topic in TOPICS:
+        native_topic = f"{name}-native"
+        self.kafka_topic = f"{name}-kafka"
+        self.topics = [native_topic, self.kafka_topic]
+        for topic in self.topics:
             run(duramen, "topic", "create", topic, f"--partitions={PARTITIONS}")
         self.kafka = Producer({**PRODUCER_SETTINGS, **kafka_settings})
-        self.native = start("produce", duramen, "produce", NATIVE_TOPIC, "--partition=key", "--key-separator==")
+        self.native = start("produce", duramen, "produce", native_topic, "--partition=key", "--key-separator==")
         follow = 'exec "$0" consume "$1" --follow >"$1"'
-        self.consumers = [start(topic, "sh", "-c", follow, duramen, topic) for topic in TOPICS]
+        self.consumers = [start(topic, "sh", "-c", follow, duramen, topic) for topic in self.topics]
         self.sent = 0
         self.delays: dict[int, float] = {}
         self.ended = threading.Event()
 
     def run(self) -> None:
         assert self.native.stdin
-        while not self.ended.wait(0.2):
+        while not self.ended.is_set():
             assert all(client.poll() is None for client in [self.native, *self.consumers]), "a client gave up"
             for partition in range(PARTITIONS):
-                self.kafka.produce(KAFKA_TOPIC, str(self.sent), partition=partition, on_delivery=self.record_delivery)
+                self.kafka.produce(
+                    self.kafka_topic, str(self.sent), partition=partition, on_delivery=self.record_delivery
+                )
                 self.native.stdin.write(f"{self.sent}={self.sent}\n".encode())
                 self.sent += 1
             self.native.stdin.flush()
-            self.kafka.flush(0.1)
+            # A record's delay includes the time until its report is polled.
+            deadline = time.monotonic() + INTERVAL_SECONDS
+            while (remaining := deadline - time.monotonic()) > 0:
+                self.kafka.poll(remaining)
 
     def record_delivery(self, error: KafkaError | None, message: Message) -> None:
         value = message.value()
@@ -67,14 +68,17 @@ class Load(threading.Thread):
         assert self.kafka.flush(120) == 0
         self.native.communicate(timeout=120)
         assert self.native.returncode == 0
-        until("all records are read", lambda: all(Path(topic).read_text().count("\n") >= self.sent for topic in TOPICS))
-        for topic, consumer in zip(TOPICS, self.consumers, strict=True):
+        until(
+            "all records are read",
+            lambda: all(Path(topic).read_text().count("\n") >= self.sent for topic in self.topics),
+        )
+        for topic, consumer in zip(self.topics, self.consumers, strict=True):
             consumer.terminate()
             self.check(Path(topic).read_text())
         self.check_stored()
 
     def check_stored(self) -> None:
-        for topic in TOPICS:
+        for topic in self.topics:
             self.check(run(self.duramen, "consume", topic, "--consistency=linearizable"))
         print(f"2 x {self.sent} records, each stored exactly once")
 
