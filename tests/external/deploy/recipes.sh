@@ -31,6 +31,7 @@ renders DURAMEN_HEALTH_CAUGHT_UP --set tls.enabled=true || fail "with TLS, a pod
 renders GOSSIP_JOIN --set bootstrap=false,replicas=1 || fail "a single pod can bootstrap a cluster after a restore"
 renders FOUNDERS --set bootstrap=null || fail "a release of an older chart loses its founders"
 renders 'POD).default.svc.cluster.local:9092$' --set podServices=true || fail "a node does not advertise its service"
+renders --nodes=5 --set replicas=5 || fail "helm test passes although pods have not joined"
 renders INSTALLATION_MARKER || fail "Argo CD's first sync would wait for a cluster"
 ! renders INSTALLATION_MARKER --is-upgrade || fail "an upgrade could skip its hooks"
 renders 'name: log-duramen-health' --is-upgrade --set leaveBeforeScaleIn=false,healthyBeforeUpgrade=null ||

@@ -1,5 +1,6 @@
 {{- $healthy := list "cluster" "health" "--exit-when-healthy" "--table" }}
-{{ include "duramen.job" (dict "root" . "name" "test" "hook" "test" "commands" (list $healthy)) }}
+{{- $complete := append $healthy (printf "--nodes=%d" (int .Values.replicas)) }}
+{{ include "duramen.job" (dict "root" . "name" "test" "hook" "test" "commands" (list $complete)) }}
 
 {{- if .Values.leaveBeforeScaleIn }}
 {{- $keep := list "node" "keep" "--yes" "--table" }}
