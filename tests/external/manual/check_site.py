@@ -41,9 +41,10 @@ def unlisted_pages() -> Iterator[str]:
 def stale_figures() -> Iterator[str]:
     figures = Path("README.md").read_text().split("\n## Figures\n")[1].split("\n## ")[0]
     rates = (DOCS / "dev/benchmarks.md").read_text().replace("/s |", " |")
-    for row in re.findall(r"(?:\| [\d,]+ )+\|", figures):
+    summary = (DOCS / "reference/performance.md").read_text()
+    for row in re.findall(r"(?:\| [\d,]+ )+\|", figures + summary):
         if row not in rates:
-            yield f"README.md: benchmarks.md has no row with {row}"
+            yield f"README.md or performance.md: benchmarks.md has no row with {row}"
     sources = ("reference/performance.md", "reference/reliability.md")
     duration = re.compile(r"(?:\d+ to )?[\d.]+ m?s\b")
     measured = duration.findall("".join((DOCS / source).read_text() for source in sources))
