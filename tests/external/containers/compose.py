@@ -157,11 +157,11 @@ def check_volumes() -> None:
     run(*at("n1", "produce", "log", "before"))
     compose(released, "down")
     up(CLUSTER, "n2", "n3")
-    until("two nodes find each other", lambda: succeeds(*at("n2", "health", "--caught-up")))
+    until("two nodes find each other", lambda: succeeds(*at("n2", "health", "--caught-up")), 30)
     run("podman", "volume", "rm", "test_n1")
     up(CLUSTER, "--no-recreate", "n1")
-    until("the empty node is refused", lambda: "belongs to node" in log_of(container("n1")))
-    until("its old self is removed", lambda: succeeds(*at("n2", "node", "remove", "n1")))
+    until("the empty node is refused", lambda: "belongs to node" in log_of(container("n1")), 30)
+    until("its old self is removed", lambda: succeeds(*at("n2", "node", "remove", "n1")), 30)
     until_healthy(NODES)
     assert run(*at("n1", "consume", "log")) == "before\n"
     compose(CLUSTER, "down", "--volumes")
@@ -202,4 +202,8 @@ if __name__ == "__main__":
     with podman():
         build_duramen(DURAMEN)
         build_pause()
-        run_steps(STEPS, CHOSEN)
+        try:
+            run_steps(STEPS, CHOSEN)
+        finally:
+            for name in run("podman", "ps", "--all", "--format={{.Names}}").split():
+                Path(f"{name}.log").write_text(log_of(name))
