@@ -77,6 +77,7 @@ def check_settings() -> None:
     on("n1", f"echo nonsense >>{SETTINGS}")
     assert not succeeds(*shell("n1", "systemctl reload duramen")), "an invalid file is reported as reloaded"
     on("n1", f"sed -i '$d' {SETTINGS}; systemctl reload duramen")
+    until("the node reloads", lambda: "was read again" in on("n1", "journalctl --output=cat _COMM=duramen"), 30)
     assert restarts("n1") == 0, "a reload has ended the node"
 
 
