@@ -83,8 +83,9 @@ def check_restarts(load: Load) -> None:
         assert delay <= DELAY_SECONDS_MAX
 
 
-def check_pod_services() -> None:
+def check_pod_services(earlier_load: Load) -> None:
     """With a Service for each pod, restarts do not stall a client that has default settings and uses the DNS cache."""
+    earlier_load.finish()
     load = start_load("clicks", {})
     roll_out("--set=podServices=true")
     assert all(node["rpc_addr"] == f"{node['name']}.{DOMAIN}:8400" for node in members()), members()
@@ -275,7 +276,7 @@ def main() -> None:
             "admin-commands": check_admin_commands,
             "certificates": check_certificates,
         }
-    steps["pod-services"] = check_pod_services
+    steps["pod-services"] = lambda: check_pod_services(load)
     run_steps(steps, CHOSEN)
     load.finish()
 
@@ -294,3 +295,6 @@ if __name__ == "__main__":
             main()
         finally:
             threading.excepthook = lambda _: None  # the pods are about to be killed
+            for log in Path("/var/log/containers").glob("*.log"):
+                if log.exists():
+                    Path(log.name).write_bytes(log.read_bytes())  # shown after a failure

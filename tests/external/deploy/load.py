@@ -1,5 +1,6 @@
 """Clients that write to the chart's cluster throughout a check, and are never restarted."""
 
+import logging
 import threading
 import time
 from pathlib import Path
@@ -10,7 +11,6 @@ from hosts import run, start, until
 
 PARTITIONS = 6
 INTERVAL_SECONDS = 0.2
-PRODUCER_SETTINGS = {"enable.idempotence": "true", "log_level": "0"}
 
 
 class Load(threading.Thread):
@@ -24,7 +24,8 @@ class Load(threading.Thread):
         self.topics = [native_topic, self.kafka_topic]
         for topic in self.topics:
             run(duramen, "topic", "create", topic, f"--partitions={PARTITIONS}")
-        self.kafka = Producer({**PRODUCER_SETTINGS, **kafka_settings})
+        logging.basicConfig(filename="librdkafka.log", format="%(asctime)s %(message)s", level=logging.INFO)
+        self.kafka = Producer({"enable.idempotence": True, "logger": logging.getLogger(), **kafka_settings})
         self.native = start("produce", duramen, "produce", native_topic, "--partition=key", "--key-separator==")
         follow = 'exec "$0" consume "$1" --follow >"$1"'
         self.consumers = [start(topic, "sh", "-c", follow, duramen, topic) for topic in self.topics]
