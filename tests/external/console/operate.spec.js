@@ -105,7 +105,7 @@ test("paging alerts come first, and nodes have names", async ({ page, nodes }) =
   await expect(page.locator(".finding")).toHaveText([/^page.*at n1.*#a-disk-is-full/, /^warning.*n2 \(node 2\)/]);
   await follow("a-disk-is-full");
   await expect(page.getByRole("heading", { level: 1 })).toHaveText("A disk is full");
-  await sees("It is over");
+  await sees("It is fixed");
   await follow("Actors");
   await sees("n2 (to n2)");
 });
