@@ -210,13 +210,17 @@ impl From<TlsError> for Failure {
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
         let failure = |class| Self { cause: causes(&error), ..Self::new(class, error.to_string()) };
+        if let Some(failure) = wrong_port::http_port_within_tls(&error) {
+            return failure;
+        }
+        if let Some(rejection) = error.turned_away() {
+            return failure(FailureClass::Unavailable)
+                .cause(rejection.to_string())
+                .advice(tls_advice(&rejection));
+        }
         match &error {
-            _ if let Some(failure) = wrong_port::http_port_within_tls(&error) => failure,
             ClientError::Address { .. } => failure(FailureClass::BadInput)
                 .advice("give the node's address as --addr HOST:PORT"),
-            _ if let Some(rejection) = error.turned_away() => failure(FailureClass::Unavailable)
-                .cause(rejection.to_string())
-                .advice(tls_advice(&rejection)),
             ClientError::Unavailable { .. } => failure(FailureClass::Unavailable).advice(
                 "if the node is down, restart it, or name another node with --addr HOST:PORT; \
                  if you have none yet, start a node with `duramen`",
