@@ -31,6 +31,8 @@ struct InFlightBatchesByProducer {
     /// The state of each pair of producer and partition that has an in-flight or rejected batch.
     pipelines: HashMap<PipelineKey, ProducerInFlightBatches>,
     has_overflowed: bool,
+    /// The number of the cluster's latest recovery at the last request.
+    recovery: u32,
 }
 
 /// Identifies one producer's batches to one partition: a hash of the topic's name or id, the partition index, and the
@@ -64,6 +66,15 @@ pub struct InFlightIdempotentBatch {
 }
 
 impl InFlightBatchTracker {
+    /// Forgets the batches that were rejected before the cluster's latest recovery began. A lost leader may have
+    /// acknowledged their retries, so they never come again, and a recovered partition knows no producers.
+    pub fn note_recovery(&self, recovery: u32) {
+        let mut table = self.lock();
+        if std::mem::replace(&mut table.recovery, recovery) != recovery {
+            table.pipelines.retain(|_, known| known.in_flight > 0);
+        }
+    }
+
     /// Registers a batch that is about to be proposed. Returns `None` if it is not idempotent, or cannot be tracked.
     pub fn begin(
         &self,
@@ -74,7 +85,7 @@ impl InFlightBatchTracker {
     ) -> Option<InFlightIdempotentBatch> {
         let (producer, number) = producer_of(batch)?;
         let mut table = self.lock();
-        let InFlightBatchesByProducer { pipelines, has_overflowed } = &mut *table;
+        let InFlightBatchesByProducer { pipelines, has_overflowed, .. } = &mut *table;
         if pipelines.len() >= PIPELINES_MAX && !*has_overflowed {
             pipelines.retain(|_, known| known.in_flight > 0 || known.batch_to_retry(now).is_some());
             *has_overflowed = pipelines.len() >= PIPELINES_MAX * 3 / 4;
@@ -172,6 +183,18 @@ mod tests {
             (b"t", 0, 7, now + REJECTED_FOR),
         ] {
             assert!(pipelines.begin(topic, index, &batch(producer, 11), at).unwrap().may_resume);
+        }
+    }
+
+    #[test]
+    fn only_a_rejection_from_before_a_recovery_is_forgotten() {
+        let pipelines = InFlightBatchTracker::default();
+        let now = Instant::now();
+        for (recovery, sequence, may_resume) in [(0, 7, true), (1, 12, true), (1, 13, false)] {
+            pipelines.note_recovery(recovery);
+            let begun = pipelines.begin(b"t", 0, &batch(7, sequence), now).unwrap();
+            assert_eq!(begun.may_resume, may_resume);
+            begun.end(false, now);
         }
     }
 

@@ -125,6 +125,7 @@ async fn propose_all(
     let all = topic_batches.iter().flat_map(|(_, partitions)| partitions);
     let bytes: usize = all.map(|(_, batches)| batches.len()).sum();
     let mut throttle_ms = session.throttle(Flow::Write, || bytes);
+    session.pipelines.note_recovery(session.app.control.users().recoveries().count);
     let mut topics = Vec::with_capacity(topic_batches.len());
     for (topic, partitions) in topic_batches {
         let parts = partitions
