@@ -47,21 +47,20 @@ impl DetectedProtocol {
 
 /// Detects the plaintext protocol served at `address`. Returns `None` if it is not recognised.
 async fn detect_protocol(address: &str) -> Option<DetectedProtocol> {
-    match probe_protocol(address, HTTP2).await {
-        None => probe_protocol(address, HTTP1).await,
+    let probe = |request| tokio::time::timeout(PROBE_TIMEOUT, probe_protocol(address, request));
+    // Give up after a timeout, because a slow gRPC port would also respond to the second probe in HTTP/1.
+    match probe(HTTP2).await.ok()? {
+        None => probe(HTTP1).await.ok()?,
         protocol => protocol,
     }
 }
 
 async fn probe_protocol(address: &str, request: &[u8]) -> Option<DetectedProtocol> {
-    let response = async {
-        let mut stream = TcpStream::connect(address).await.ok()?;
-        stream.write_all(request).await.ok()?;
-        let mut response = [0; 5];
-        stream.read_exact(&mut response).await.ok()?;
-        DetectedProtocol::from_response_prefix(response)
-    };
-    tokio::time::timeout(PROBE_TIMEOUT, response).await.ok().flatten()
+    let mut stream = TcpStream::connect(address).await.ok()?;
+    stream.write_all(request).await.ok()?;
+    let mut response = [0; 5];
+    stream.read_exact(&mut response).await.ok()?;
+    DetectedProtocol::from_response_prefix(response)
 }
 
 /// Returns `address` with its port replaced.
@@ -140,5 +139,21 @@ mod tests {
             "an alert of TLS"
         );
         assert_eq!(with_port("[::1]:8080", 8400), "[::1]:8400");
+    }
+
+    #[tokio::test]
+    async fn a_slow_grpc_port_is_not_taken_for_an_http_port() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let server = async {
+            let _unanswered = listener.accept().await.unwrap();
+            let (mut second, _) = listener.accept().await.unwrap();
+            second.write_all(b"HTTP/1.1 400 Bad Request").await.unwrap();
+            std::future::pending::<()>().await;
+        };
+        tokio::select! {
+            detected = detect_protocol(&address) => assert_eq!(detected, None),
+            () = server => {}
+        }
     }
 }
