@@ -69,6 +69,9 @@ impl InFlightBatchTracker {
     /// Forgets the batches that were rejected before the cluster's latest recovery began. A lost leader may have
     /// acknowledged their retries, so they never come again, and a recovered partition knows no producers.
     pub fn note_recovery(&self, recovery: u32) {
+        if recovery == 0 {
+            return;
+        }
         let mut table = self.lock();
         if std::mem::replace(&mut table.recovery, recovery) != recovery {
             table.pipelines.retain(|_, known| known.in_flight > 0);
