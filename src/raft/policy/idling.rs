@@ -14,14 +14,14 @@ use duramen_model::{NodeId, PeerKind, PeerMessage, RaftIndex, ReplicaId};
 const QUIESCE_AFTER_ELECTIONS: u64 = 3;
 
 #[derive(Debug, Default)]
-pub struct Idling {
+pub struct IdleTracker {
     /// The number of ticks for which the group has been idle with its log ending at `idle_index`.
     idle_ticks: u64,
     idle_index: RaftIndex,
     is_quiesced: bool,
 }
 
-impl Idling {
+impl IdleTracker {
     pub fn is_quiesced(&self) -> bool {
         self.is_quiesced
     }

@@ -51,7 +51,7 @@ impl TransferReason {
 pub struct GroupPolicy {
     pub transfers: transfers::Transfers,
     pub promotions: promotions::Promotions,
-    pub idling: idling::Idling,
+    pub idling: idling::IdleTracker,
 }
 
 impl GroupPolicy {

@@ -1,4 +1,4 @@
-//! The Kafka front end, which lets Kafka clients use a node unmodified. `docs/build/kafka.md` lists what is supported.
+//! The Kafka front end, which lets Kafka clients use a node unmodified. `docs/build/kafka.md` lists the features.
 //! Start reading at `serve.rs` and `table.rs`.
 //!
 //! ```text
