@@ -31,8 +31,6 @@ struct InFlightBatchesByProducer {
     /// The state of each pair of producer and partition that has an in-flight or rejected batch.
     pipelines: HashMap<PipelineKey, ProducerInFlightBatches>,
     has_overflowed: bool,
-    /// The number of the cluster's latest recovery at the last request.
-    recovery: u32,
 }
 
 /// Identifies one producer's batches to one partition: a hash of the topic's name or id, the partition index, and the
@@ -45,6 +43,8 @@ struct ProducerInFlightBatches {
     /// The rejected batch that the producer must retry first, and the deadline for that retry. Until then, later
     /// batches cannot set a new starting sequence number.
     rejected: Option<(ProducerEpochAndSequence, Instant)>,
+    /// The number of the cluster's latest recovery when that batch was rejected.
+    recovery: u32,
 }
 
 /// A batch's position in its producer's sequence.
@@ -66,25 +66,16 @@ pub struct InFlightIdempotentBatch {
 }
 
 impl InFlightBatchTracker {
-    /// Forgets the batches that were rejected before the cluster's latest recovery began. A lost leader may have
-    /// acknowledged their retries, so they never come again, and a recovered partition knows no producers.
-    pub fn note_recovery(&self, recovery: u32) {
-        if recovery == 0 {
-            return;
-        }
-        let mut table = self.lock();
-        if std::mem::replace(&mut table.recovery, recovery) != recovery {
-            table.pipelines.retain(|_, known| known.in_flight > 0);
-        }
-    }
-
     /// Registers a batch that is about to be proposed. Returns `None` if it is not idempotent, or cannot be tracked.
+    /// `partition_recovery` returns the number of the partition's latest recovery, and is only called after a
+    /// rejection.
     pub fn begin(
         &self,
         topic: &[u8],
         index: i32,
         batch: &[u8],
         now: Instant,
+        partition_recovery: impl FnOnce() -> u32,
     ) -> Option<InFlightIdempotentBatch> {
         let (producer, number) = producer_of(batch)?;
         let mut table = self.lock();
@@ -98,6 +89,10 @@ impl InFlightBatchTracker {
         }
         let key = (pipelines.hasher().hash_one(topic), index, producer);
         let pipeline = pipelines.entry(key).or_default();
+        if pipeline.rejected.is_some() && partition_recovery() > pipeline.recovery {
+            // A lost leader may have acknowledged the retry, and a recovered partition knows no producers.
+            pipeline.rejected = None;
+        }
         let may_resume = match pipeline.batch_to_retry(now) {
             Some(missing) if missing.epoch == number.epoch => missing == number,
             _ => pipeline.in_flight == 0,
@@ -119,8 +114,9 @@ impl ProducerInFlightBatches {
 }
 
 impl InFlightIdempotentBatch {
-    /// Records the batch's outcome. Batches complete in the order in which they began.
-    pub fn end(self, is_stored: bool, now: Instant) {
+    /// Records the batch's outcome. Batches complete in the order in which they began. `latest_recovery` returns the
+    /// number of the cluster's latest recovery, and is only called for a rejection.
+    pub fn end(self, is_stored: bool, now: Instant, latest_recovery: impl FnOnce() -> u32) {
         let mut table = self.pipelines.lock();
         let Some(pipeline) = table.pipelines.get_mut(&self.key) else { return };
         pipeline.in_flight -= 1;
@@ -131,6 +127,7 @@ impl InFlightIdempotentBatch {
             pipeline.rejected = None;
         } else if !pipeline.batch_to_retry(now).is_some_and(is_behind) {
             pipeline.rejected = Some((self.sequence, now + REJECTED_FOR));
+            pipeline.recovery = latest_recovery();
         }
         if is_stored && pipeline.in_flight == 0 {
             table.pipelines.remove(&self.key);
@@ -160,17 +157,17 @@ mod tests {
     fn only_the_first_batch_that_is_missing_may_resume_its_producer() {
         let pipelines = InFlightBatchTracker::default();
         let now = Instant::now();
-        let begin = |sequence| pipelines.begin(b"t", 0, &batch(7, sequence), now).unwrap();
+        let begin = |sequence| pipelines.begin(b"t", 0, &batch(7, sequence), now, || 0).unwrap();
         let first = begin(10);
         let second = begin(11);
         assert_eq!((first.may_resume, second.may_resume), (true, false));
-        first.end(false, now);
-        second.end(false, now);
+        first.end(false, now, || 0);
+        second.end(false, now, || 0);
         let third = begin(12);
         let again = begin(10);
         assert_eq!((third.may_resume, again.may_resume), (false, true));
-        third.end(false, now);
-        again.end(true, now);
+        third.end(false, now, || 0);
+        again.end(true, now, || 0);
         assert!(pipelines.lock().pipelines.is_empty());
     }
 
@@ -178,26 +175,30 @@ mod tests {
     fn a_rejected_batch_holds_back_only_its_own_pipeline_and_not_for_ever() {
         let pipelines = InFlightBatchTracker::default();
         let now = Instant::now();
-        pipelines.begin(b"t", 0, &batch(7, 10), now).unwrap().end(false, now);
+        pipelines.begin(b"t", 0, &batch(7, 10), now, || 0).unwrap().end(false, now, || 0);
         for (topic, index, producer, at) in [
             (b"u", 0, 7, now),
             (b"t", 1, 7, now),
             (b"t", 0, 8, now),
             (b"t", 0, 7, now + REJECTED_FOR),
         ] {
-            assert!(pipelines.begin(topic, index, &batch(producer, 11), at).unwrap().may_resume);
+            assert!(
+                pipelines.begin(topic, index, &batch(producer, 11), at, || 0).unwrap().may_resume
+            );
         }
     }
 
     #[test]
-    fn only_a_rejection_from_before_a_recovery_is_forgotten() {
+    fn a_rejection_is_forgotten_only_after_a_later_recovery_of_its_partition() {
         let pipelines = InFlightBatchTracker::default();
         let now = Instant::now();
-        for (recovery, sequence, may_resume) in [(0, 7, true), (1, 12, true), (1, 13, false)] {
-            pipelines.note_recovery(recovery);
-            let begun = pipelines.begin(b"t", 0, &batch(7, sequence), now).unwrap();
+        for (latest, of_partition, sequence, may_resume) in
+            [(0, 0, 7, true), (1, 0, 12, false), (2, 2, 12, true), (2, 2, 13, false)]
+        {
+            let begun =
+                pipelines.begin(b"t", 0, &batch(7, sequence), now, || of_partition).unwrap();
             assert_eq!(begun.may_resume, may_resume);
-            begun.end(false, now);
+            begun.end(false, now, || latest);
         }
     }
 
@@ -207,8 +208,8 @@ mod tests {
         let now = Instant::now();
         let whole = batch(7, 0);
         assert!((0..whole.len()).all(|length| producer_of(&whole[..length]).is_none()));
-        assert!(pipelines.begin(b"t", 0, &batch(-1, -1), now).is_none());
-        let begun = (0..20_000).filter_map(|index| pipelines.begin(b"t", index, &whole, now));
+        assert!(pipelines.begin(b"t", 0, &batch(-1, -1), now, || 0).is_none());
+        let begun = (0..20_000).filter_map(|index| pipelines.begin(b"t", index, &whole, now, || 0));
         assert_eq!(begun.count(), PIPELINES_MAX);
     }
 }

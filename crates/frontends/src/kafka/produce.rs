@@ -20,11 +20,13 @@ use super::topics::RequestTopicRef;
 use super::transactions::transactional_producer;
 use bytes::Bytes;
 use duramen_api::append::{AppendError, AppendRequest};
+use duramen_api::control::ControlApi;
 use duramen_api::partition::{Ack, PartitionApi, PendingAck, ProduceError};
 use duramen_api::topics::LocalOrRemotePartition;
 use duramen_api::transactions::{AddTxnParticipantsRequest, TransactionError};
 use duramen_metadata::access::Action;
 use duramen_metadata::cluster::Flow;
+use duramen_model::GroupId;
 use duramen_observe::metrics::Outcome;
 use kafka_protocol::protocol::StrBytes;
 use std::collections::HashMap;
@@ -125,7 +127,7 @@ async fn propose_all(
     let all = topic_batches.iter().flat_map(|(_, partitions)| partitions);
     let bytes: usize = all.map(|(_, batches)| batches.len()).sum();
     let mut throttle_ms = session.throttle(Flow::Write, || bytes);
-    session.pipelines.note_recovery(session.app.control.users().recoveries().count);
+
     let mut topics = Vec::with_capacity(topic_batches.len());
     for (topic, partitions) in topic_batches {
         let parts = partitions
@@ -158,14 +160,12 @@ async fn propose_all(
     {
         tokio::time::sleep(pause).await;
     }
+    let route = Arc::clone(&session.route);
     let response_future: KafkaResponseFuture<'static> = match acks {
         ACKS_NONE => {
-            Box::pin(complete_without_response(topics, bytes > UNRESERVED_BYTES_MAX, until))
+            Box::pin(complete_without_response(route, topics, bytes > UNRESERVED_BYTES_MAX, until))
         }
-        _ => {
-            let route = Arc::clone(&session.route);
-            Box::pin(build_response(route, request, is_flexible, topics, until, throttle_ms))
-        }
+        _ => Box::pin(build_response(route, request, is_flexible, topics, until, throttle_ms)),
     };
     if injected.drops_response {
         Box::pin(async move { injected.deliver(response_future.await?) })
@@ -240,8 +240,14 @@ impl KafkaSession {
         batches: Bytes,
         acks: i16,
     ) -> PartitionProduceState {
-        let idempotent_batch =
-            self.pipelines.begin(topic_identifier(topic), index, &batches, Instant::now());
+        let recovery = || self.partition_recovery(topic, index).unwrap_or(0);
+        let idempotent_batch = self.pipelines.begin(
+            topic_identifier(topic),
+            index,
+            &batches,
+            Instant::now(),
+            recovery,
+        );
         let unsent = Some(batches);
         let proposed = Err(BatchRejection::NOT_PROPOSED);
         PartitionProduceState {
@@ -255,6 +261,13 @@ impl KafkaSession {
             may_forward: acks == ACKS_NONE && self.is_librdkafka,
             is_forwarded: false,
         }
+    }
+
+    /// Returns the number of a partition's latest recovery, if it has had one.
+    fn partition_recovery(&self, topic: &RequestTopicRef, index: i32) -> Option<u32> {
+        let id = self.app.control.catalogue().topics.get(topic.name().ok()?)?.id;
+        let group = GroupId::partition_of(id, u32::try_from(index).ok()?);
+        Some(self.app.control.users().recoveries().partitions.get(&group.raw())?.recovery)
     }
 
     /// Enlists in the producer's transaction those partitions in which it has no open transaction yet. A single request
@@ -424,6 +437,7 @@ impl KafkaSession {
 
 /// Waits for the outcome of the batches for one partition. All partitions of a request share one timer.
 async fn wait_for_ack(
+    control: &dyn ControlApi,
     proposed: Result<PendingAck, BatchRejection>,
     idempotent_batch: Option<InFlightIdempotentBatch>,
     deadline: Pin<&mut Sleep>,
@@ -439,7 +453,7 @@ async fn wait_for_ack(
         Err(refusal) => Err(refusal),
     };
     if let Some(batch) = idempotent_batch {
-        batch.end(stored.is_ok(), Instant::now());
+        batch.end(stored.is_ok(), Instant::now(), || control.users().recoveries().count);
     }
     stored
 }
@@ -450,6 +464,7 @@ async fn wait_for_ack(
 /// The function waits for the append only where necessary. For example, a large request must keep its memory
 /// reservation until the append has finished.
 async fn complete_without_response(
+    route: Arc<BrokerAddressResolver>,
     topics: Vec<(RequestTopicRef, Vec<PartitionProduceState>)>,
     is_large: bool,
     until: Instant,
@@ -460,7 +475,7 @@ async fn complete_without_response(
             parts
         {
             let refused = if is_large || is_forwarded || numbered.is_some() {
-                wait_for_ack(proposed, numbered, deadline.as_mut()).await.err()
+                wait_for_ack(&*route.app.control, proposed, numbered, deadline.as_mut()).await.err()
             } else {
                 proposed.err()
             };
@@ -509,7 +524,8 @@ async fn build_response(
             ..
         } in parts
         {
-            let stored = wait_for_ack(proposed, numbered, deadline.as_mut()).await;
+            let stored =
+                wait_for_ack(&*route.app.control, proposed, numbered, deadline.as_mut()).await;
             let (code, message, offset) = match &stored {
                 Ok(ack) => (OK, None, ack.base_offset.0 as i64),
                 Err(refusal) => (refusal.code.code(), Some(&*refusal.message), -1),
