@@ -39,6 +39,8 @@ pub(super) struct ActiveSegment {
     pub index: Arc<SegmentIndex>,
     /// The end of the region that has been preallocated with zeros.
     pub zeroed_bytes: u64,
+    /// The size of the next preallocation. Zeros only speed up small appends that sync the segment, and would double
+    /// the writes of all others. So a large append, or one through the journal, resets the step to 0.
     pub zero_step_bytes: u64,
     /// The time at which the segment was created.
     pub created_at: Timestamp,
@@ -491,19 +493,30 @@ impl Log {
             }
             return Err(self.io_error("write", &segment.path, source));
         }
-        self.active.zeroed_bytes = self.active.zeroed_bytes.max(zeroed);
-        if ahead > 0 {
-            self.active.zero_step_bytes =
-                (self.active.zero_step_bytes * 4).min(self.options.zero_ahead_bytes);
+        if end > self.active.zeroed_bytes {
+            self.active.zeroed_bytes = zeroed;
+            self.active.zero_step_bytes = self.next_zero_step(bytes, ahead);
         }
         Ok(())
+    }
+
+    /// Returns the step of preallocation after a write that extended the file with `bytes` of frames and `zero_bytes`
+    /// of zeros.
+    fn next_zero_step(&self, bytes: u64, zero_bytes: u64) -> u64 {
+        let step = self.active.zero_step_bytes;
+        if bytes >= self.options.zero_ahead_below_bytes {
+            0
+        } else if zero_bytes > 0 {
+            (step * 4).min(self.options.zero_ahead_bytes)
+        } else {
+            step.max(ZERO_STEP_BYTES)
+        }
     }
 
     /// Returns how many zero bytes to preallocate after a write of `bytes` bytes that ends at file position `end`.
     fn zeros_for(&self, end: u64, bytes: u64) -> u64 {
         let small = bytes < self.options.zero_ahead_below_bytes;
-        // Preallocating with zeros makes a segment sync faster, but a log that uses the journal seldom syncs.
-        if !small || self.needs_journal() || end <= self.active.zeroed_bytes {
+        if !small || end <= self.active.zeroed_bytes {
             return 0;
         }
         let step = self.active.zero_step_bytes.min(self.options.zero_ahead_bytes);

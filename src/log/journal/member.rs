@@ -116,6 +116,7 @@ impl Log {
             return false;
         };
         member.staged = Some((last, ticket));
+        self.active.zero_step_bytes = 0;
         true
     }
 

@@ -16,6 +16,7 @@ mod harness;
 mod journal;
 mod model;
 mod partial_reads;
+mod preallocation;
 mod reset;
 mod short_writes;
 mod times;
