@@ -23,6 +23,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 const ROUND_BYTES_MAX: u64 = 4 << 20;
 /// A new journal file is extended with zeros in steps of this size, so that most syncs change no file metadata.
 const ZERO_STEP_BYTES: u64 = 1 << 20;
+/// A round of at least this size extends the file without zeros. They would double its writes, and serve few rounds.
+const LARGE_ROUND_BYTES: u64 = ZERO_STEP_BYTES / 4;
+/// The capacity that a round's buffer may keep even after a small round.
+const BUFFER_BYTES_KEPT: usize = 1 << 20;
 /// After a journal write has failed, this many appends sync their own segments before the journal is tried again.
 const PAUSE_APPENDS: u32 = 256;
 
@@ -259,8 +263,9 @@ impl Journal {
             }
             state.status.trouble = outcome.err();
         }
+        // The next rounds are likely to be as large as this one, and growing the buffer again would cause page faults.
+        body.shrink_to(BUFFER_BYTES_KEPT.max(2 * body.len()));
         body.clear();
-        body.shrink_to(ZERO_STEP_BYTES as usize);
         writer.spare = body;
         due
     }
@@ -281,7 +286,7 @@ impl Journal {
         let OpenJournalFile { listed, path, file } = open;
         let end = *end_bytes + bytes;
         let grown = end.next_multiple_of(ZERO_STEP_BYTES).min(file_bytes).max(end);
-        let upto = if end > *len_bytes { grown } else { end };
+        let upto = if end > *len_bytes && bytes < LARGE_ROUND_BYTES { grown } else { end };
         let zeros = upto - *end_bytes - (HEADER_BYTES + body.len()) as u64;
         let claim =
             (upto > *len_bytes).then(|| self.space.claim(upto - *len_bytes, Priority::Optional));

@@ -1,7 +1,7 @@
 //! Tests which writes extend a file with zeros. Every zero is later overwritten, so it costs disk bandwidth.
 
 use super::harness::{data, open, value};
-use crate::log::disk::SimDisk;
+use crate::log::disk::{Disk, SimDisk};
 use crate::log::journal::{Journal, JournalOptions, LogKey};
 use crate::log::{Entry, Log, LogOptions};
 use std::path::Path;
@@ -67,4 +67,15 @@ fn a_small_append_between_large_ones_writes_no_zeros() {
         append_synced(&mut log, SMALL_BYTES);
         assert_eq!(zero_bytes(&log), 0);
     }
+}
+
+#[test]
+fn only_a_small_round_extends_the_journal_with_zeros() {
+    let disk = SimDisk::new();
+    let (mut log, journal) = log_with_journal(&disk);
+    append_journaled(&mut log, &journal, 300 << 10);
+    let file = disk.open(Path::new("/data/journal/0.journal")).unwrap();
+    assert_eq!(file.len().unwrap(), journal.status().written_bytes);
+    append_journaled(&mut log, &journal, SMALL_BYTES);
+    assert_eq!(file.len().unwrap(), 1 << 20);
 }
