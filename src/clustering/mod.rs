@@ -40,9 +40,9 @@ use duramen_ops::data_dir::{Cluster as ClusterRecord, DataDir};
 use duramen_ops::settings::Settings;
 use duramen_supervision::{Exhausted, Strategy, Supervisor};
 use parking_lot::Mutex;
-use peers::{KnownMembers, TellReplicas, follow_members, spawn_replicators};
+use peers::{KnownMembers, TellReplicas, follow_members_on, spawn_replicators};
 use slog::{o, warn};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use usage::PartitionUsageMeter;
@@ -256,7 +256,7 @@ impl ClusterComponentStarter {
         if self.identity.set(me.clone()).is_err() {
             return;
         }
-        let SharedReplicaDeps { settings, logger, leadership, groups, shard, seed, tls, .. } =
+        let SharedReplicaDeps { settings, logger, leadership, groups, shards, seed, tls, .. } =
             &self.context;
         let ReplicatorSpawnDeps { peers, root, parent, addresses, known_members: known } =
             &self.replicators;
@@ -286,13 +286,14 @@ impl ClusterComponentStarter {
         };
         let peers = Arc::clone(peers);
         let parent = parent.clone();
-        let place = shard.clone();
+        let shards = Arc::clone(shards);
         let known = known.clone();
         task::spawn(root, "members", move || {
             let peers = Arc::clone(&peers);
             let parent = parent.clone();
-            let place = place.clone();
-            follow_members(peers, parent, place, parts.clone(), known.clone(), logger.clone())
+            let shards = Arc::clone(&shards);
+            let place = move |nodes: &BTreeSet<NodeId>| shards.place_replicators(nodes);
+            follow_members_on(peers, parent, place, parts.clone(), known.clone(), logger.clone())
         });
     }
 }

@@ -97,6 +97,21 @@ pub async fn follow_members(
     known: KnownMembers,
     logger: Logger,
 ) {
+    let place = move |nodes: &BTreeSet<NodeId>| -> BTreeMap<NodeId, ActorThread> {
+        nodes.iter().map(|node| (*node, place.clone())).collect()
+    };
+    follow_members_on(peers, parent, place, parts, known, logger).await;
+}
+
+/// Like [`follow_members`], but `place` chooses the thread of each peer's replicator.
+pub(super) async fn follow_members_on(
+    peers: Arc<Peers>,
+    parent: Supervisor,
+    place: impl Fn(&BTreeSet<NodeId>) -> BTreeMap<NodeId, ActorThread>,
+    parts: PeersParts,
+    known: KnownMembers,
+    logger: Logger,
+) {
     let tree = parent.handle();
     let me = parts.me.node;
     let addresses: Arc<Addresses> = Arc::clone(&parts.addresses);
@@ -117,7 +132,7 @@ pub async fn follow_members(
             }
             let others: BTreeSet<NodeId> = members.into_keys().filter(|node| *node != me).collect();
             let step = TracedTaskStep::named("FollowMembers");
-            let followed = peers.set(&others, &parent, &place, &parts).await;
+            let followed = peers.set_on(&place(&others), &parent, &parts).await;
             step.end(followed.is_ok());
             match followed {
                 Ok(()) => debug!(logger, "peers"; "nodes" => ?peers.nodes()),

@@ -20,6 +20,7 @@ mod readers;
 pub(crate) mod reconcile;
 mod reconfigure;
 mod registry;
+mod replicator_shards;
 mod restart;
 pub(crate) mod retained;
 pub(crate) mod rollback;

@@ -1,8 +1,9 @@
 //! The shard threads of a node, and the assignment of replicas to them. A thread starts when it gets its first
-//! partition or connection.
+//! partition, replicator or connection.
 
 use super::LocalReplicaRegistry;
 use super::partition::ReplicaStartSpec;
+use super::replicator_shards::ReplicatorShards;
 use crate::actors::task::{self as task_actor, TaskActor, TaskFutureFactory};
 use crate::tree::task::until_stopped;
 use crate::tree::{CLOSE_GRACE, supervisor};
@@ -10,18 +11,23 @@ use duramen_api::observe::ShardReport;
 use duramen_frontends::net::shards::{ShardThreadConnectionStats, ShardThreadPool};
 use duramen_metadata::access::AUDIT_TOPIC;
 use duramen_metadata::cluster::INTERNAL;
+use duramen_model::NodeId;
 use duramen_ops::settings::Settings;
 use duramen_ops::telemetry::process::thread_cpu_seconds;
 use duramen_supervision::{
     ActorThread, ChildSpec, Exhausted, Order, Shard, ShardThreads, Strategy, Supervisor,
     SupervisorSpec,
 };
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Once, Weak};
 use std::time::Duration;
 
 /// How many times a shard thread's actor wakes within `supervision.hang_after`, so that a hung thread is noticed in
 /// time. The watchdog seldom checks an idle actor, and this actor may be the only one on its thread.
 const WAKEUPS_PER_HANG_TIMEOUT: u32 = 8;
+/// A replicator has a control connection, and one for entries.
+const CONNECTIONS_PER_REPLICATOR: usize = 2;
 
 /// The shard threads of a node. Code that runs on a shard must not hold this value, or the thread would keep itself
 /// alive.
@@ -32,6 +38,7 @@ pub(crate) struct NodeShardThreads {
     /// Supervises the actors of shards 1 and up; `None` if there is only shard 0.
     parent: Option<Supervisor>,
     hang_after: Duration,
+    replicators: Mutex<ReplicatorShards>,
     pub view: ShardThreadsView,
 }
 
@@ -60,13 +67,35 @@ impl NodeShardThreads {
                 pool: Arc::new(ShardThreadPool::new(count, Box::new(start))),
                 threads,
             };
-            Self { all, parent, hang_after: settings.supervision.hang_after, view }
+            Self {
+                all,
+                parent,
+                hang_after: settings.supervision.hang_after,
+                replicators: Mutex::default(),
+                view,
+            }
         })
     }
 
     /// Returns the shard thread on which a replica's actors run.
     pub fn of_replica(&self, plan: &ReplicaStartSpec) -> ActorThread {
         self.thread(shard_of(plan, self.all.len()))
+    }
+
+    /// Returns the shard thread for the replicator of each of the node's peers. A peer keeps its thread.
+    pub fn place_replicators(&self, peers: &BTreeSet<NodeId>) -> BTreeMap<NodeId, ActorThread> {
+        let mut replicators = self.replicators.lock();
+        replicators.update(peers, self.all.len());
+        for number in 0..self.all.len() {
+            let connections = CONNECTIONS_PER_REPLICATOR * replicators.count_on(number);
+            self.view.pool.set_outgoing_connections(number, connections);
+        }
+        replicators.by_peer().iter().map(|(peer, number)| (*peer, self.thread(*number))).collect()
+    }
+
+    /// Returns the numbers of the shard threads that run a replicator.
+    pub fn replicator_shards(&self) -> BTreeSet<usize> {
+        self.replicators.lock().by_peer().values().copied().collect()
     }
 
     /// Returns the shard thread with this number, and makes that thread available to client connections.

@@ -5,11 +5,11 @@ use crate::harness::binary::{http, run};
 use bytes::Bytes;
 use duramen::api::partition::PartitionApi;
 use duramen::log::batch::BatchBuilder;
-use duramen::model::{Record, Timestamp};
+use duramen::model::{NodeId, Record, Timestamp};
 use duramen::observe::{MessageFault, Outcome};
 use duramen::ops::settings::Settings;
 use duramen::supervision::Fault;
-use duramen::testing::{LoadPlan, PATIENCE, TestNode, What, block_on};
+use duramen::testing::{Cluster, LoadPlan, PATIENCE, TestNode, What, block_on};
 use duramen_sim::simulate;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{ProduceRequest, TopicName};
@@ -208,4 +208,55 @@ fn the_watchdog_replaces_a_hung_shard_that_has_only_connections() {
         drop(before);
         connect_to_each(&node);
     });
+}
+
+fn start_cluster() -> Cluster {
+    Cluster::start_with(3, |settings| settings.node.shards = Some(4))
+}
+
+#[test]
+fn each_replicator_runs_on_another_shard() {
+    simulate(|| {
+        let cluster = start_cluster();
+        let shards = ["replicators/n2", "replicators/n3"].map(|it| shard_of(cluster.node(1), it));
+        assert_eq!(shards, [3, 2]);
+    });
+}
+
+/// Blocks the thread of an actor of node 1. A partition on another thread must change its leader before the watchdog acts.
+fn assert_handover_while_hung(actor: &str) {
+    let cluster = start_cluster();
+    cluster.create_topic("orders", 6, 3);
+    let node = cluster.node(1);
+    let hung_shard = shard_of(node, actor);
+    let elsewhere: Vec<_> = (0..6)
+        .filter(|partition| shard_of(node, &format!("orders/{partition}/raft")) != hung_shard)
+        .map(|partition| cluster.group("orders", partition))
+        .collect();
+    let group = cluster.until_some("node 1 leads on another thread", |cluster| {
+        elsewhere.iter().copied().find(|group| cluster.leader_now(*group) == Some(1))
+    });
+    let is_sick = |cluster: &Cluster| {
+        cluster.node(3).cluster().leadership.conditions().of(NodeId(1)).must_hand_over()
+    };
+
+    let generation = node.generation(actor);
+    node.inject(actor, Fault::Hang(FOR_EVER));
+    cluster.until("node 1 has handed over", |cluster| {
+        is_sick(cluster) && cluster.leader_now(group).is_some_and(|leader| leader != 1)
+    });
+    assert_eq!(node.generation(actor), generation);
+
+    node.await_life_after(actor, generation);
+    cluster.until("node 1 may lead again", |cluster| !is_sick(cluster));
+}
+
+#[test]
+fn a_node_hands_over_while_the_thread_of_a_replicator_hangs() {
+    simulate(|| assert_handover_while_hung("replicators/n2"));
+}
+
+#[test]
+fn a_node_hands_over_while_the_thread_that_accepts_connections_hangs() {
+    simulate(|| assert_handover_while_hung("frontends/kafka"));
 }

@@ -116,16 +116,27 @@ impl Peers {
         thread: &ActorThread,
         parts: &PeersParts,
     ) -> Result<(), TreeError> {
+        let threads: BTreeMap<_, _> = nodes.iter().map(|node| (*node, thread.clone())).collect();
+        self.set_on(&threads, above, parts).await
+    }
+
+    /// Like [`Peers::set`], with a thread for each node. A running replicator stays on its thread.
+    pub(crate) async fn set_on(
+        &self,
+        threads: &BTreeMap<NodeId, ActorThread>,
+        above: &Supervisor,
+        parts: &PeersParts,
+    ) -> Result<(), TreeError> {
         let known = self.nodes();
         let mut outcome = Ok(());
-        for gone in known.difference(nodes) {
+        for gone in known.iter().filter(|node| !threads.contains_key(*node)) {
             let peer = self.peers.write().remove(gone);
             if let Some(peer) = peer {
                 peer.outbox.close();
                 outcome = outcome.and(above.handle().remove(peer.actor.path()).await);
             }
         }
-        for node in nodes.difference(&known) {
+        for (node, thread) in threads.iter().filter(|(node, _)| !known.contains(*node)) {
             let started = self.start(*node, above, thread, parts);
             outcome = outcome.and(started);
         }

@@ -9,6 +9,7 @@ pub(super) mod lag;
 mod peers;
 mod replicas;
 mod stall;
+mod threads;
 
 use crate::actors::handle::PartitionHandle;
 use crate::actors::raft::ConditionsChanged;
@@ -36,6 +37,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use threads::ShardProbes;
 use tokio::time::MissedTickBehavior;
 
 /// The interval between measurements of the node's condition. Detecting a stalled disk takes at most
@@ -115,6 +117,7 @@ impl NodeConditionMonitor {
         let mut scan = pin!(Fuse::terminated());
         let mut broken_link = LastingDifference::default();
         let mut not_serving = LastingDifference::default();
+        let mut probes = ShardProbes::new(&self.context.settings);
         let mut runs_services = true;
         let mut announced = BTreeMap::new();
         let mut now = Duration::ZERO;
@@ -165,8 +168,10 @@ impl NodeConditionMonitor {
             status.services_memory = Some(MemoryPoolStatus::of(&self.context.memory.services));
             let (has_broken_link, is_not_serving) =
                 self.compare_with_peers(&mut status, runs_services);
-            condition.has_broken_link = broken_link.observe(has_broken_link, now);
-            condition.is_not_serving = not_serving.observe(is_not_serving, now);
+            let blocked = probes.observe(&self.context.shards, now);
+            condition.has_broken_link =
+                broken_link.observe(has_broken_link, now) || blocked.replication;
+            condition.is_not_serving = not_serving.observe(is_not_serving, now) || blocked.serving;
             // Only a stalled disk and a failed port make the node wait before it may lead again. The slow-disk alert
             // has its own delay, and the other problems mostly have a cause outside of the node.
             let is_unhealthy = condition.is_disk_stalled || condition.lacks_kafka_port();
@@ -280,9 +285,11 @@ impl NodeConditionMonitor {
                 return info!(self.logger, "this node is in maintenance, and transfers leadership");
             }
             NodeImpairment::SlowDisk => "its disk is slow, and alerts.hand_over_leadership is on",
-            NodeImpairment::BrokenLink => "it has no connection to a node that its peers reach",
+            NodeImpairment::BrokenLink => {
+                "it has no connection to a node that its peers reach, or a replicator hangs"
+            }
             NodeImpairment::NotServing => {
-                "it cannot use its access policy, or one of its services is out of service"
+                "it cannot use its access policy, a service is out of service, or shard 0 hangs"
             }
             // These concern single replicas, which log them.
             NodeImpairment::DamagedReplica

@@ -20,6 +20,8 @@ pub struct ShardThreadPool {
     acceptor_shard: Arc<RegisteredShardRuntime>,
     /// The shard threads other than shard 0, which runs the acceptors.
     others: Vec<ShardThreadRuntimeWatch>,
+    /// The number of connections to other nodes that each shard thread keeps busy, indexed by shard number.
+    outgoing: Vec<AtomicUsize>,
     start: Box<dyn Fn(usize) + Send + Sync>,
     /// Notifies the listeners when a shard thread's runtime is removed from the pool.
     lease_ended: watch::Sender<()>,
@@ -79,6 +81,7 @@ impl ShardThreadPool {
         Self {
             acceptor_shard: Arc::default(),
             others,
+            outgoing: (0..count.max(1)).map(|_| AtomicUsize::new(0)).collect(),
             start,
             lease_ended: ended,
             seed_counter: AtomicU64::new(0),
@@ -101,6 +104,15 @@ impl ShardThreadPool {
         }
         shard.is_unused.store(false, Ordering::Release);
         ShardThreadRegistration { pool: Arc::clone(self), number, lease }
+    }
+
+    /// Counts connections that a shard thread has opened itself towards its load, so that it gets fewer new ones.
+    ///
+    /// # Panics
+    /// Panics if `number` is out of range.
+    #[doc(hidden)]
+    pub fn set_outgoing_connections(&self, number: usize, connections: usize) {
+        self.outgoing[number].store(connections, Ordering::Relaxed);
     }
 
     /// Returns the connection statistics of each shard thread, indexed by shard number.
@@ -170,7 +182,8 @@ impl ShardThreadPool {
             // Choose among unstarted threads by number instead of at random, so that connections that arrive together
             // pick the same thread rather than each starting another.
             rank.map(|(open, is_new)| {
-                (open, is_new, if is_new { 0 } else { rng.next_u64() }, number)
+                let load = open + self.outgoing[number].load(Ordering::Relaxed);
+                (load, is_new, if is_new { 0 } else { rng.next_u64() }, number)
             })
         });
         ranked.min().map_or(0, |(.., number)| number)
@@ -262,5 +275,21 @@ impl ShardConnectionCountGuard {
 impl Drop for ShardConnectionCountGuard {
     fn drop(&mut self) {
         self.0.connections.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn outgoing_connections_count_towards_the_load_of_a_thread() {
+        let pool = Arc::new(ShardThreadPool::new(3, Box::new(|_| ())));
+        let _registrations = [1, 2].map(|number| pool.register_runtime(number));
+        pool.set_outgoing_connections(2, 2);
+        let assign = |_| ShardConnectionCountGuard::on(pool.lease(pool.least_loaded(&[])).unwrap());
+        let _assigned: Vec<_> = (0..7).map(assign).collect();
+        let open: Vec<_> = pool.connections().iter().map(|stats| stats.open).collect();
+        assert_eq!(open, [3, 3, 1]);
     }
 }
