@@ -436,6 +436,10 @@ pub(crate) fn log_options(log: &LogSettings) -> LogOptions {
         frame_bytes_max: frame_bytes_max(log).min(log.segment_bytes_max.bytes()),
         retention_bytes_max: log.retention_bytes.map(|bytes| bytes.bytes()),
         retention_age_max: log.retention_age,
+        // Zeros would take the bandwidth that bypassing the journal saves.
+        zero_ahead_below_bytes: defaults
+            .zero_ahead_below_bytes
+            .min(log.journal_bypass_bytes.bytes()),
         reserve_free_bytes: log.reserve_free_bytes.bytes(),
         ..defaults
     }

@@ -124,6 +124,29 @@ fn one_busy_partition_never_meets_the_journal() {
 }
 
 #[test]
+fn appends_of_the_bypass_size_are_written_once_and_survive_a_power_cut() {
+    simulate(|| {
+        let builder = TestNode::builder().sim_disk(&SimDisk::new());
+        let builder = builder.settings(|it| it.log.journal_bypass_bytes = ByteSize(6_000));
+        let node = with_topic(builder.start());
+        let rounds = 10;
+        for round in (0..rounds).step_by(2) {
+            let records = [record(round), record(round + 1)].concat();
+            let propose = |n| node.partition("busy", n).propose_records(records.clone()).unwrap();
+            assert!(block_on(join_all((0..PARTITIONS).map(propose))).iter().all(Result::is_ok));
+        }
+        assert_eq!(metric(&node, "duramen_journal_appends_total"), 0);
+        let segment = node.data_dir().join(format!("partitions/busy/0/{:020}.store", 0));
+        let segment_bytes = node.sim_disk().open(&segment).unwrap().len().unwrap();
+        assert!(segment_bytes < 45_000, "zeros have extended the segment to {segment_bytes} bytes");
+
+        let is_used = || metric(&node, "duramen_journal_appends_total") > 0;
+        let rounds = append_until(&node, rounds, "smaller appends use the journal", is_used);
+        assert_all_have(&node.power_cut(CrashMode::Lost).start(), rounds);
+    });
+}
+
+#[test]
 fn after_a_failed_sync_of_the_journal_partitions_go_on_and_explain_says_so() {
     let disk = SimDisk::new();
     let node = node_with_topic(&disk);

@@ -6,7 +6,6 @@ use super::flush_metrics::FlushMeasurement;
 use super::open_log::OpenLogWithJobState;
 use super::plan::CounterIncrementGuard;
 use super::pool::PoolThreadHandle;
-use super::rounds::JOURNAL_BYTES_MAX;
 use super::worker::LogWorkerFailure;
 use super::{Append, SnapshotToInstall, bytes_of};
 use crate::actors::inspection::inspect_log;
@@ -24,6 +23,8 @@ use std::time::Duration;
 
 /// The minimum interval between log messages about slow flushes.
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
+/// The size from which an append counts as bulk data, whose write may block even without a sync.
+const LARGE_APPEND_BYTES: u64 = 256 << 10;
 
 /// An append whose result has not been reported to the raft actor yet.
 pub(super) struct AppendNotYetReportedToRaft {
@@ -49,10 +50,10 @@ impl OpenLogWithJobState {
     ) -> Result<(), LogWorkerFailure> {
         let Append { number, hard_state, install, entries, traces } = job;
         let durability = self.durability_of(&entries);
-        let is_small = hard_state.is_none() && install.is_none();
-        let is_small = is_small && bytes_of(&entries) < JOURNAL_BYTES_MAX;
+        let bytes = bytes_of(&entries);
+        let is_small = hard_state.is_none() && install.is_none() && bytes < LARGE_APPEND_BYTES;
         let wants_journal =
-            is_small && pending_guard.is_some() && self.plan.io_pool.rounds.is_worthwhile();
+            is_small && pending_guard.is_some() && self.plan.io_pool.rounds.is_worthwhile(bytes);
         if !is_small || durability == Durability::Fsync && !wants_journal {
             slot.may_block();
         }

@@ -105,9 +105,16 @@ impl Drop for IoPool {
 
 impl IoPool {
     /// Creates a pool. It uses `files` to postpone opening logs while the process is at its open file limit.
-    pub fn new(files: Arc<OpenFiles>, journal: Arc<Journal>) -> Self {
+    /// Appends of at least `bypass_bytes` do not use the journal.
+    pub fn new(files: Arc<OpenFiles>, journal: Arc<Journal>, bypass_bytes: u64) -> Self {
         let (state, background, timers) = Default::default();
-        Self { state, files, background, timers, rounds: JournalGroupCommitter::of(journal) }
+        Self {
+            state,
+            files,
+            background,
+            timers,
+            rounds: JournalGroupCommitter::new(journal, bypass_bytes),
+        }
     }
 
     /// Returns the tracker of the node's background disk work.

@@ -16,9 +16,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::time::Duration;
 
-/// The maximum size of an append that uses the journal. A larger append syncs its own segment instead, because copying
-/// it into the journal would cost more than that sync.
-pub(super) const JOURNAL_BYTES_MAX: u64 = 256 << 10;
 /// The number of appends that keep using the journal after two logs last appended concurrently. This avoids switching
 /// back and forth, which is costly because a segment's first sync after a period of using the journal is slow.
 const STICKY_APPENDS: u32 = 32;
@@ -34,6 +31,8 @@ pub(crate) struct JournalHost {
 pub(super) struct JournalGroupCommitter {
     pub journal: Option<Arc<Journal>>,
     pub host: ArcSwapOption<JournalHost>,
+    /// The size from which an append syncs its own segment, because a copy in the journal would cost more than that.
+    bypass_bytes: u64,
     /// The number of queued or running appends, across all logs, that could use the journal.
     appends: Arc<AtomicUsize>,
     sticky_appends_left: AtomicU32,
@@ -42,8 +41,8 @@ pub(super) struct JournalGroupCommitter {
 }
 
 impl JournalGroupCommitter {
-    pub fn of(journal: Arc<Journal>) -> Self {
-        Self { journal: Some(journal), ..Self::default() }
+    pub fn new(journal: Arc<Journal>, bypass_bytes: u64) -> Self {
+        Self { journal: Some(journal), bypass_bytes, ..Self::default() }
     }
 
     /// Lets appends use the journal again after a panic.
@@ -56,10 +55,10 @@ impl JournalGroupCommitter {
         CounterIncrementGuard::increment(&self.appends)
     }
 
-    /// Returns whether an append should use the journal. Sharing a sync pays off only while several logs are busy, so
-    /// this is true for concurrent appends, and for `STICKY_APPENDS` appends afterwards.
-    pub fn is_worthwhile(&self) -> bool {
-        if self.has_panicked.load(Ordering::Relaxed) {
+    /// Returns whether an append of `bytes` should use the journal. Sharing a sync pays off only while several logs are
+    /// busy, so this is true for small concurrent appends, and for `STICKY_APPENDS` appends afterwards.
+    pub fn is_worthwhile(&self, bytes: u64) -> bool {
+        if bytes >= self.bypass_bytes || self.has_panicked.load(Ordering::Relaxed) {
             return false;
         }
         if self.appends.load(Ordering::Relaxed) > 1 {

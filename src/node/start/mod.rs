@@ -259,6 +259,7 @@ impl NodeStartupDeps {
         let space = SpaceAccount::new(Arc::clone(&disk), &settings.data_dir, reserve_bytes);
         let space = Arc::new(space.with_ballast(settings.node.ballast_bytes.bytes()));
         let journal = journal::open(&settings, &disk, &space, &data_dir, seed)?;
+        let io_pool = IoPool::new(files, journal, settings.log.journal_bypass_bytes.bytes());
         let spec = supervisor("node", Strategy::OneForOne, Exhausted::Quarantine, &settings);
         let root = Supervisor::new(spec, environment(&clock, seed, &logger, &hub, &crashes));
         let shards = NodeShardThreads::new(&root, &settings);
@@ -282,7 +283,7 @@ impl NodeStartupDeps {
             instruments: instruments.clone(),
             shard: shards.thread(0),
             shards,
-            io_pool: Arc::new(IoPool::new(files, journal)),
+            io_pool: Arc::new(io_pool),
             history: Arc::new(NodeHistoryState::new(
                 leadership.names().clone(),
                 compactor,

@@ -258,6 +258,9 @@ settings! {
         journal_bytes: ByteSize = mib(256), in ByteSize(0)..=gib(8);
         /// Age at which the journal erases its copies of records, so that deleted records do not remain readable there.
         journal_age_max: Duration = secs(600), in secs(1)..=days(365);
+        /// Size from which a write to a partition bypasses the journal and gets its own sync. A lower value saves disk
+        /// bandwidth, because such data is written once instead of twice, but needs more I/O operations.
+        journal_bypass_bytes: ByteSize = kib(256), in kib(4)..=kib(256);
         /// Controls group commit. The node briefly delays a small flush until the number of pending appends reaches
         /// this fraction of the recent peak of concurrent appends, so that one flush covers more of them. 0 disables
         /// the delay.
