@@ -190,6 +190,35 @@ fn a_log_that_hangs_holds_up_only_itself() {
 }
 
 #[test]
+fn a_log_prepares_no_spare_segment_while_other_appends_wait_for_the_disk() {
+    simulate(|| {
+        let disk = SimDisk::new();
+        let builder = TestNode::builder().sim_disk(&disk).settings(|it| {
+            it.log.record_bytes_max = ByteSize(2 << 20);
+            it.log.batch_bytes_max = ByteSize(3 << 20);
+            it.log.segment_bytes_max = ByteSize(4 << 20);
+        });
+        let node = with_topic(builder.start());
+        let append = |bytes| {
+            let records = vec![Record::of_value(vec![7_u8; bytes], Timestamp(1))];
+            block_on(node.partition("busy", 1).propose_records(records).unwrap()).unwrap();
+        };
+        let has_spare = || disk.calls_on(DiskCall::Create, "spare.store") > 0;
+
+        let delay = duramen::observe::MessageFault::Delay(Duration::from_secs(3));
+        node.on_message("busy/0/log/flush", "Write", 1, delay);
+        let late = node.partition("busy", 0).propose_records(record(0)).unwrap();
+        node.await_message("busy/0/log/flush", "Write", duramen::observe::Outcome::Handling);
+        append(1 << 20);
+        block_on(late).unwrap();
+        assert!(!has_spare());
+
+        append(300 << 10);
+        node.until("the idle node prepares a spare segment", |_| has_spare());
+    });
+}
+
+#[test]
 fn panics_in_the_journal_are_reported_and_take_only_the_journal_out_of_service() {
     let disk = SimDisk::new();
     let node = node_with_topic(&disk);

@@ -91,6 +91,11 @@ impl OpenLogWithJobState {
         if self.log.view().size_bytes() < PREPARE_FROM_BYTES {
             return Ok(false); // a barely used node should take little space
         }
+        // On a saturated disk, a busy log can look idle between two appends. Its zeros would take bandwidth from the
+        // appends of other logs.
+        if self.plan.io_pool.rounds.has_pending_appends() {
+            return Ok(false);
+        }
         let fence = self.fence.clone();
         let _fenced = fence.enter()?;
         let _running = self.plan.begin_background_work(Work::Preparation);

@@ -55,6 +55,11 @@ impl JournalGroupCommitter {
         CounterIncrementGuard::increment(&self.appends)
     }
 
+    /// Returns whether any log has a queued or running append that could use the journal.
+    pub fn has_pending_appends(&self) -> bool {
+        self.appends.load(Ordering::Relaxed) > 0
+    }
+
     /// Returns whether an append of `bytes` should use the journal. Sharing a sync pays off only while several logs are
     /// busy, so this is true for small concurrent appends, and for `STICKY_APPENDS` appends afterwards.
     pub fn is_worthwhile(&self, bytes: u64) -> bool {
