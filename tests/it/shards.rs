@@ -41,6 +41,11 @@ fn get(node: &TestNode, target: &str) -> String {
     http(&node.http_addr().to_string(), "GET", target, "").1
 }
 
+/// Returns the response's status.
+fn post(node: &TestNode, target: &str, body: &str) -> u16 {
+    http(&node.http_addr().to_string(), "POST", target, body).0
+}
+
 fn tree(node: &TestNode) -> Value {
     serde_json::from_str(&get(node, "/observe/tree")).unwrap()
 }
@@ -259,4 +264,23 @@ fn a_node_hands_over_while_the_thread_of_a_replicator_hangs() {
 #[test]
 fn a_node_hands_over_while_the_thread_that_accepts_connections_hangs() {
     simulate(|| assert_handover_while_hung("frontends/kafka"));
+}
+
+#[test]
+fn a_request_to_a_service_on_a_hung_shard_fails_when_the_thread_is_replaced() {
+    simulate(|| {
+        let node = start(|settings| {
+            settings.supervision.hang_after = Duration::from_secs(1);
+            settings.supervision.restarts_max = 100;
+        });
+        node.until_settled();
+        assert!(post(&node, "/ns", r#"{"name": "mail"}"#) < 300);
+        let job = r#"{"namespace": "mail", "topic": "jobs", "payload": "x"}"#;
+        let enqueue = || post(&node, "/message/enqueue", job);
+        node.until("the queue serves", |_| enqueue() == 201);
+
+        node.on_message("node/services/mail-0", "Enqueue", 1, MessageFault::Delay(FOR_EVER));
+        assert!(enqueue() >= 500);
+        node.until("the queue serves again", |_| enqueue() == 201);
+    });
 }

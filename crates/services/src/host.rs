@@ -88,32 +88,45 @@ impl<S: ServiceStateMachine> ServiceReplicaRequest<S> {
 }
 
 /// Sends requests to a service on this node. Callable from any thread.
-pub struct ServiceHandle<S: ServiceStateMachine>(
-    mpsc::Sender<ServiceReplicaRequest<S>>,
-    ServiceFlightRecorder,
-);
+pub struct ServiceHandle<S: ServiceStateMachine> {
+    requests: mpsc::Sender<ServiceReplicaRequest<S>>,
+    recorder: ServiceFlightRecorder,
+    /// Closes when the service's thread is abandoned because it hangs.
+    thread_liveness: Option<watch::Sender<()>>,
+}
 
 impl<S: ServiceStateMachine> Clone for ServiceHandle<S> {
     fn clone(&self) -> Self {
-        Self(self.0.clone(), self.1.clone())
+        Self {
+            requests: self.requests.clone(),
+            recorder: self.recorder.clone(),
+            thread_liveness: self.thread_liveness.clone(),
+        }
     }
 }
 
 impl<S: ServiceStateMachine> PartialEq for ServiceHandle<S> {
     fn eq(&self, other: &Self) -> bool {
-        self.0.same_channel(&other.0)
+        self.requests.same_channel(&other.requests)
     }
 }
 
 impl<S: ServiceStateMachine> ServiceHandle<S> {
+    /// Makes requests fail once `thread_liveness` closes, instead of waiting for a hung thread for ever.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_thread_liveness(self, thread_liveness: Option<watch::Sender<()>>) -> Self {
+        Self { thread_liveness, ..self }
+    }
+
     /// Sends a request to the service, and waits for the response.
     ///
     /// # Errors
     /// [`ServiceUnavailable`].
     pub async fn request(&self, request: S::Request) -> Result<S::Response, ServiceUnavailable> {
         let (sender, receiver) = oneshot::channel();
-        self.send(ServiceReplicaRequest::Call(request, self.1.stamp(), sender))?;
-        receiver.await.unwrap_or(Err(ServiceUnavailable::Interrupted))
+        self.send(ServiceReplicaRequest::Call(request, self.recorder.stamp(), sender))?;
+        self.receive(receiver).await.unwrap_or(Err(ServiceUnavailable::Interrupted))
     }
 
     /// Like [`ServiceHandle::request`], but skips the leadership confirmation if the service responds immediately. A
@@ -127,8 +140,8 @@ impl<S: ServiceStateMachine> ServiceHandle<S> {
         request: S::Request,
     ) -> Result<S::Response, ServiceUnavailable> {
         let (sender, receiver) = oneshot::channel();
-        self.send(ServiceReplicaRequest::Hint(request, self.1.stamp(), sender))?;
-        receiver.await.unwrap_or(Err(ServiceUnavailable::Interrupted))
+        self.send(ServiceReplicaRequest::Hint(request, self.recorder.stamp(), sender))?;
+        self.receive(receiver).await.unwrap_or(Err(ServiceUnavailable::Interrupted))
     }
 
     /// Returns the offset of the newest record of each key, for services that do not keep all of their state in memory.
@@ -142,11 +155,24 @@ impl<S: ServiceStateMachine> ServiceHandle<S> {
     ) -> Result<Vec<Option<Offset>>, ServiceUnavailable> {
         let (sender, receiver) = oneshot::channel();
         self.send(ServiceReplicaRequest::Locate(keys, sender))?;
-        receiver.await.map_err(|_| ServiceUnavailable::NotLeader)
+        self.receive(receiver).await.ok_or(ServiceUnavailable::NotLeader)
+    }
+
+    /// Waits for a response. Returns `None` if the service has stopped, or its thread was abandoned.
+    async fn receive<T>(&self, receiver: oneshot::Receiver<T>) -> Option<T> {
+        let Some(liveness) = &self.thread_liveness else { return receiver.await.ok() };
+        tokio::select! {
+            biased;
+            response = receiver => response.ok(),
+            () = liveness.closed() => None,
+        }
     }
 
     fn send(&self, request: ServiceReplicaRequest<S>) -> Result<(), ServiceUnavailable> {
-        self.0.try_send(request).map_err(|refused| match refused {
+        if self.thread_liveness.as_ref().is_some_and(watch::Sender::is_closed) {
+            return Err(ServiceUnavailable::NotLeader);
+        }
+        self.requests.try_send(request).map_err(|refused| match refused {
             mpsc::error::TrySendError::Full(_) => ServiceUnavailable::Busy,
             mpsc::error::TrySendError::Closed(_) => ServiceUnavailable::NotLeader,
         })
@@ -175,7 +201,9 @@ pub fn channel<S: ServiceStateMachine>(
 ) -> (ServiceHandle<S>, ServiceRequestReceiver<S>) {
     let (sender, receiver) = mpsc::channel(QUEUED_REQUESTS_MAX);
     let recording = ServiceFlightRecorder(recorder);
-    (ServiceHandle(sender, recording.clone()), ServiceRequestReceiver(receiver, recording))
+    let handle =
+        ServiceHandle { requests: sender, recorder: recording.clone(), thread_liveness: None };
+    (handle, ServiceRequestReceiver(receiver, recording))
 }
 
 /// Runs a service until its partition leaves this node or all handles are dropped. `create` makes an empty service,

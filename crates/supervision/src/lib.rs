@@ -121,7 +121,7 @@ pub use instance_addr::InstanceAddr;
 pub use path::ActorPath;
 pub use reference::ActorRef;
 pub use reply::{Pending, Reply};
-pub use shard::{ActorThread, Shard, ShardThreads};
+pub use shard::{ActorThread, Shard, ShardThreads, thread_liveness};
 pub use slot::Permit;
 pub use spec::{
     Admission, Backoff, ChildSpec, Exhausted, Intensity, Order, Restart, Strategy, SupervisorSpec,

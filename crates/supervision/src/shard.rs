@@ -7,6 +7,7 @@ use std::cell::OnceCell;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
+use tokio::sync::watch;
 
 /// The thread that an actor runs on.
 #[derive(Clone, Debug)]
@@ -19,12 +20,20 @@ pub enum ActorThread {
 
 thread_local! {
     static FENCE: OnceCell<Arc<AtomicBool>> = const { OnceCell::new() };
+    static LIVENESS: OnceCell<watch::Sender<()>> = const { OnceCell::new() };
 }
 
 /// Returns whether the calling thread was abandoned because it hung. If such a thread resumes, its messages and replies
 /// must not be delivered.
 pub(super) fn thread_is_abandoned() -> bool {
     FENCE.with(|fence| fence.get().is_some_and(|fence| fence.load(Ordering::Acquire)))
+}
+
+/// Returns a channel that closes when the calling shard thread is abandoned or stopped, or `None` on any other thread.
+/// A hung thread runs no destructors, so the channels that its tasks own never close.
+#[doc(hidden)]
+pub fn thread_liveness() -> Option<watch::Sender<()>> {
+    LIVENESS.with(|liveness| liveness.get().cloned())
 }
 
 /// An event loop on a thread that several actors share. The thread is replaced when it hangs.
@@ -49,6 +58,8 @@ struct ArbiterThread {
     fence: Arc<AtomicBool>,
     /// The number of times a supervised task was polled on this thread.
     polls: Arc<AtomicU64>,
+    /// Keeps the channel of [`thread_liveness`] open.
+    _liveness: watch::Receiver<()>,
 }
 
 impl Shard {
@@ -207,12 +218,14 @@ fn start(name: &str, threads: Arc<ShardThreadTracker>) -> ArbiterThread {
     let fence = Arc::new(AtomicBool::new(false));
     let mine = Arc::clone(&fence);
     let name = name.to_owned();
+    let (sender, receiver) = watch::channel(());
     arbiter.spawn_fn(move || {
         name_thread(&name);
         threads.newest.store(system_id().unwrap_or(0), Ordering::Relaxed);
         FENCE.with(|fence| fence.set(mine)).expect("a new thread has no fence yet");
+        LIVENESS.with(|liveness| liveness.set(sender)).expect("a new thread has no channel yet");
     });
-    ArbiterThread { arbiter, fence, polls: Arc::default() }
+    ArbiterThread { arbiter, fence, polls: Arc::default(), _liveness: receiver }
 }
 
 /// Returns the OS id of the calling thread.
