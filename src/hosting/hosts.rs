@@ -6,6 +6,8 @@
 
 use super::memory;
 use crate::actors::task::recorder;
+use crate::replicas::shards::NodeShardThreads;
+use crate::replicas::thread_balancer::{ExpectedRole, ThreadAssignment};
 use crate::replicas::topics::NodeTopicService;
 use crate::tree::task::{self, TracedTaskStep};
 use arc_swap::ArcSwap;
@@ -53,13 +55,15 @@ pub(crate) enum CreateServiceTopicError {
 type HostedPartition = (TopicId, u32);
 type RunningServiceHandles<S> = BTreeMap<HostedPartition, ServiceHandle<S>>;
 
-/// The supervisor, thread and memory for a service's hosts, the actors that each run the service on one partition.
+/// The supervisor, threads and memory for a service's hosts, the actors that each run the service on one partition.
 #[derive(Debug, Clone)]
 pub(crate) struct ServiceActorPlacement {
     parent: Supervisor,
     /// The shard thread, or `None` for the control thread. The reference is weak because a task on that thread holds
     /// this value, so a strong reference would keep the thread running for ever.
     shard: Option<Weak<Shard>>,
+    /// The threads over which the hosts are spread. If there are none, the hosts share the thread of the service's task.
+    host_threads: Weak<NodeShardThreads>,
     budget: MemoryBudget,
 }
 
@@ -69,14 +73,35 @@ impl ServiceActorPlacement {
             ActorThread::Control => None,
             ActorThread::Shard(shard) => Some(Arc::downgrade(shard)),
         };
-        Self { parent, shard, budget }
+        Self { parent, shard, host_threads: Weak::new(), budget }
     }
 
-    /// Returns the thread on which the service runs. Falls back to the control thread if the shard thread is gone,
+    /// Runs each host on the shard thread of its partition.
+    pub fn spread_over(self, threads: &Arc<NodeShardThreads>) -> Self {
+        Self { host_threads: Arc::downgrade(threads), ..self }
+    }
+
+    /// Returns the thread of the service's task. Falls back to the control thread if the shard thread is gone,
     /// which happens only while the node shuts down.
     pub fn thread(&self) -> ActorThread {
         self.shard.as_ref().and_then(Weak::upgrade).map_or(ActorThread::Control, ActorThread::Shard)
     }
+
+    /// Returns the thread for a host, and the assignment that keeps the partition's replica on that thread too.
+    fn host_thread(
+        &self,
+        hosted: HostedPartition,
+        role: ExpectedRole,
+    ) -> (ActorThread, Option<ThreadAssignment>) {
+        let Some(threads) = self.host_threads.upgrade() else { return (self.thread(), None) };
+        let assignment = threads.balancer.assign(hosted, role);
+        (threads.thread(assignment.thread), Some(assignment))
+    }
+}
+
+struct HostActor {
+    path: ActorPath,
+    _assignment: Option<ThreadAssignment>,
 }
 
 /// Runs a function when dropped, including on a panic or when an actor stops.
@@ -96,9 +121,8 @@ pub(crate) struct PerPartitionServiceActors<S: ServiceStateMachine> {
     create: Box<dyn Fn(TopicId, u32) -> S + Send + Sync>,
     running: ArcSwap<RunningServiceHandles<S>>,
     running_changes: Notify,
-    /// The path of the actor that runs the service on each partition. These actors survive a restart of the task that
-    /// manages them.
-    actors: Mutex<BTreeMap<HostedPartition, ActorPath>>,
+    /// The actor that runs the service on each partition. These actors survive a restart of the task that manages them.
+    actors: Mutex<BTreeMap<HostedPartition, Arc<HostActor>>>,
     /// A number that identifies the current run of the service's task, or `None` while the task is not running.
     task_incarnation: watch::Sender<Option<u64>>,
     task_starts: AtomicU64,
@@ -277,32 +301,35 @@ impl<S: ServiceStateMachine> PerPartitionServiceActors<S> {
         let me = self.topics.control().node();
         let mut wanted = BTreeMap::new();
         for (name, topic) in self.topics_in(catalogue) {
-            let here = (0..)
-                .zip(&topic.partitions)
-                .filter(|(_, it)| me.is_some_and(|me| it.on(me).is_some()));
-            wanted.extend(here.map(|(partition, _)| ((topic.id, partition), name)));
+            for (partition, replicas) in (0..).zip(&topic.partitions) {
+                if let Some(me) = me.filter(|me| replicas.on(*me).is_some()) {
+                    let role = ExpectedRole::of(me, &replicas.founders);
+                    wanted.insert((topic.id, partition), (name, role));
+                }
+            }
         }
         let known = self.actors.lock().clone();
         // Remove old hosts first, because a new topic may have the name of a deleted one.
-        for (hosted, path) in known.iter().filter(|(hosted, _)| !wanted.contains_key(hosted)) {
+        for (hosted, actor) in known.iter().filter(|(hosted, _)| !wanted.contains_key(hosted)) {
             // Ignore a failure. It means that the host was already removed before this task restarted, or that the
             // node is stopping.
-            let _ = parent.handle().remove(path).await;
+            let _ = parent.handle().remove(&actor.path).await;
             self.actors.lock().remove(hosted);
         }
-        for (hosted, topic) in wanted.iter().filter(|(hosted, _)| !known.contains_key(hosted)) {
+        for (hosted, (topic, role)) in
+            wanted.iter().filter(|(hosted, _)| !known.contains_key(hosted))
+        {
             // The name must not be `TOPIC/N`, which commands interpret as the short name of a partition.
             let name = format!("{topic}-{}", hosted.1);
             let hosted = *hosted;
             let this = Arc::clone(self);
             let budget = placement.budget.clone();
             let path = parent.path().child(&name);
-            if task::try_spawn(parent, name, placement.thread(), move || {
-                Arc::clone(&this).run_host(hosted, budget.clone())
-            })
-            .is_ok()
-            {
-                self.actors.lock().insert(hosted, path);
+            let (thread, assignment) = placement.host_thread(hosted, *role);
+            let work = move || Arc::clone(&this).run_host(hosted, budget.clone());
+            if task::try_spawn(parent, name, thread, work).is_ok() {
+                let actor = HostActor { path, _assignment: assignment };
+                self.actors.lock().insert(hosted, Arc::new(actor));
             }
         }
         self.actors.lock().len() == wanted.len()

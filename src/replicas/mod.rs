@@ -29,6 +29,7 @@ mod slots;
 pub(crate) mod staging;
 pub(crate) mod startup_sync;
 mod tables;
+pub(crate) mod thread_balancer;
 pub(crate) mod tombstones;
 pub(crate) mod topic_settings;
 pub(crate) mod topics;

@@ -31,6 +31,7 @@ use crate::partition::published::Published;
 use crate::partition::rollback::RollbackFlag;
 use crate::partition::table::IndexMemory;
 use crate::replicas::shards::NodeShardThreads;
+use crate::replicas::thread_balancer::ThreadAssignment;
 use crate::tree::supervisor;
 use duramen_api::leadership::Leadership;
 use duramen_api::partition::Partition as PartitionObject;
@@ -223,6 +224,8 @@ pub(crate) struct RunningReplica {
     pub log: ActorRef<LogActor>,
     pub plan: Arc<LogPlan>,
     pub metrics: Arc<LogMetrics>,
+    /// The replica's shard thread, or `None` if it always runs on thread 0.
+    pub(super) assignment: Option<Arc<ThreadAssignment>>,
     supervisor: Supervisor,
     /// The topic settings that the replica runs with. They can be newer than those in `replicas.json`.
     settings: Arc<Mutex<TopicSettings>>,
@@ -278,6 +281,7 @@ impl RunningReplica {
         });
         plan.set_config(config);
         let members = Wanted::default();
+        let assignment = shards.assign(partition_plan).map(Arc::new);
         let shard = shards.of_replica(partition_plan);
         let log = spawn_log(&supervisor, context, &plan, shard.clone())?;
         let raft_plan = Arc::new(RaftPlan {
@@ -320,7 +324,8 @@ impl RunningReplica {
         }
         let settings = Arc::new(Mutex::new(partition_plan.settings.clone()));
         let object = PartitionObject::new(handle.clone());
-        let partition = Self { path, handle, object, log, plan, metrics, supervisor, settings };
+        let partition =
+            Self { path, handle, object, log, plan, metrics, assignment, supervisor, settings };
         partition.configure_appends(context, partition_plan, &log_settings)?;
         Ok(partition)
     }

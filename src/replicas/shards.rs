@@ -4,13 +4,13 @@
 use super::LocalReplicaRegistry;
 use super::partition::ReplicaStartSpec;
 use super::replicator_shards::ReplicatorShards;
+use super::thread_balancer::{ExpectedRole, ThreadAssignment, ThreadBalancer};
 use crate::actors::task::{self as task_actor, TaskActor, TaskFutureFactory};
 use crate::tree::task::until_stopped;
 use crate::tree::{CLOSE_GRACE, supervisor};
 use duramen_api::observe::ShardReport;
 use duramen_frontends::net::shards::{ShardThreadConnectionStats, ShardThreadPool};
 use duramen_metadata::access::AUDIT_TOPIC;
-use duramen_metadata::cluster::INTERNAL;
 use duramen_model::NodeId;
 use duramen_ops::settings::Settings;
 use duramen_ops::telemetry::process::thread_cpu_seconds;
@@ -39,6 +39,7 @@ pub(crate) struct NodeShardThreads {
     parent: Option<Supervisor>,
     hang_after: Duration,
     replicators: Mutex<ReplicatorShards>,
+    pub balancer: ThreadBalancer,
     pub view: ShardThreadsView,
 }
 
@@ -72,14 +73,29 @@ impl NodeShardThreads {
                 parent,
                 hang_after: settings.supervision.hang_after,
                 replicators: Mutex::default(),
+                balancer: ThreadBalancer::new(count),
                 view,
             }
         })
     }
 
-    /// Returns the shard thread on which a replica's actors run.
+    pub fn count(&self) -> usize {
+        self.all.len()
+    }
+
+    /// Assigns a replica to a shard thread. Returns `None` for the controller and the audit topic, which stay on thread
+    /// 0, so that they start no further thread on an idle node.
+    pub fn assign(&self, plan: &ReplicaStartSpec) -> Option<ThreadAssignment> {
+        let (topic, _) = plan.topic_partition.as_ref()?;
+        let partition = plan.group.partition().filter(|_| topic.as_str() != AUDIT_TOPIC)?;
+        let role = ExpectedRole::of(plan.replica_id.node(), &plan.initial_voters);
+        Some(self.balancer.assign(partition, role))
+    }
+
+    /// Returns the shard thread on which a replica's actors run. It stays the same while the replica holds the result
+    /// of [`NodeShardThreads::assign`].
     pub fn of_replica(&self, plan: &ReplicaStartSpec) -> ActorThread {
-        self.thread(shard_of(plan, self.all.len()))
+        self.thread(self.assign(plan).map_or(0, |assignment| assignment.thread))
     }
 
     /// Returns the shard thread for the replicator of each of the node's peers. A peer keeps its thread.
@@ -142,9 +158,10 @@ impl ShardThreadsView {
             report
         };
         let mut reports: Vec<_> = threads.zip(self.pool.connections()).map(report).collect();
-        let count = reports.len();
         for (_, _, local) in partitions.all() {
-            reports[shard_of(&local.plan, count)].partitions += 1;
+            let Some(replica) = local.started() else { continue };
+            let thread = replica.assignment.as_ref().map_or(0, |assignment| assignment.thread);
+            reports[thread].partitions += 1;
         }
         reports
     }
@@ -153,17 +170,4 @@ impl ShardThreadsView {
 /// Returns the name of a shard thread. The name fits into 15 bytes, because Linux truncates longer thread names.
 fn thread_name(number: usize) -> String {
     if number < 10 { format!("duramen-shard-{number}") } else { format!("duramen-shard{number}") }
-}
-
-/// Returns the number of the shard thread that runs a replica. A topic's partitions are assigned round-robin, and each
-/// topic starts one thread later than the previous topic. The controller and the internal topics stay on thread 0, with
-/// the services that use them. So does `log/0`, which every node has.
-fn shard_of(plan: &ReplicaStartSpec, count: usize) -> usize {
-    let is_audit =
-        plan.topic_partition.as_ref().is_some_and(|(topic, _)| topic.as_str() == AUDIT_TOPIC);
-    let is_own = is_audit || plan.settings.0.contains_key(INTERNAL);
-    let place = if is_own { None } else { plan.group.partition() };
-    place.map_or(0, |(topic, partition)| {
-        (topic.0.saturating_sub(1) as usize + partition as usize) % count
-    })
 }

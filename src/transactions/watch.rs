@@ -47,7 +47,7 @@ const ID_LOOKUP_INTERVAL: Duration = Duration::from_secs(2);
 const ID_LOOKUPS_MAX: usize = 100;
 
 impl LocalTransactionCoordinators {
-    /// Spawns the task that runs the transaction coordinators, as a child of `root` and on the Kafka port's thread.
+    /// Spawns the task that runs the transaction coordinators, as a child of `root`.
     pub fn spawn(&self, root: &Supervisor, place: ServiceActorPlacement) {
         let this = self.clone();
         task::spawn_on(root, "transactions", place.thread(), move || {

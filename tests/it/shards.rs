@@ -1,6 +1,8 @@
 //! A node with several shard threads: it keeps order across them, and one that hangs stops no other.
 
 use crate::frontends::kafka::{Client as KafkaClient, versions};
+use crate::frontends::kafka_groups::member;
+use crate::frontends::kafka_transactions::Producer;
 use crate::harness::binary::{http, run};
 use bytes::Bytes;
 use duramen::api::partition::PartitionApi;
@@ -114,6 +116,30 @@ fn a_shard_starts_at_its_first_use_and_is_shown() {
         serde_json::from_slice::<Value>(&std::fs::read(files.next()?.ok()?.path()).ok()?).ok()
     });
     assert_eq!(report["shard"], 2);
+    node.stop().assert_nothing_left();
+}
+
+#[test]
+fn services_run_on_all_shards_beside_their_partitions() {
+    let node = start(|_| ());
+    command(&node, &["queue", "namespace", "create", "mail", "--shards", "3"]);
+    member(&mut connect(&node), "g", "log");
+    let _producer = Producer::start(node.kafka_addr(), "a", 600_000);
+    node.until_settled();
+    for (topic, partitions) in [("mail", 3), ("__consumer_offsets", 8), ("__transaction_state", 8)]
+    {
+        let mut is_used = [false; 3];
+        for partition in 0..partitions {
+            let host = format!("node/services/{topic}-{partition}");
+            node.until("the host exists", |node| {
+                node.actors().iter().any(|it| it.as_str() == host)
+            });
+            let shard = shard_of(&node, &host);
+            assert_eq!(shard, shard_of(&node, &format!("{topic}/{partition}/raft")), "{host}");
+            is_used[shard] = true;
+        }
+        assert_eq!(is_used, [true; 3], "{topic}");
+    }
     node.stop().assert_nothing_left();
 }
 

@@ -137,7 +137,7 @@ impl WorkQueueService {
         }
     }
 
-    /// Starts the task that runs the queue namespaces, as a child of `root`. The namespaces run on a shard thread, like
+    /// Starts the task that runs the queue namespaces, as a child of `root`. The namespaces run on shard threads, like
     /// gRPC connections, whereas HTTP requests reach them from the control thread.
     pub fn spawn(
         &self,

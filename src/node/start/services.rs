@@ -82,6 +82,16 @@ impl NodeStartupDeps {
         ServiceActorPlacement::new(parent.clone(), thread, self.partition_context.memory.clone())
     }
 
+    /// Like [`NodeStartupDeps::host_placement`], but runs each host on its partition's thread if the node has several
+    /// shard threads. A single shard thread is the node's busiest, so no host moves there from the control thread.
+    fn spread_host_placement(&self, thread: &ActorThread) -> ServiceActorPlacement {
+        let placement = self.host_placement(thread);
+        if self.partition_context.shards.count() == 1 {
+            return placement;
+        }
+        placement.spread_over(&self.partition_context.shards)
+    }
+
     /// Starts the work queue. Returns `None` on a mirror.
     pub(super) fn start_queue(
         &self,
@@ -108,7 +118,7 @@ impl NodeStartupDeps {
         let actor_logger = self.named_logger("node/queues");
         let results =
             queues.results_task(route, &metrics.queue, Arc::clone(&self.clock), actor_logger);
-        queues.spawn(&self.root, self.host_placement(shard), results, &metrics.queue);
+        queues.spawn(&self.root, self.spread_host_placement(shard), results, &metrics.queue);
         Some(Arc::new(queues))
     }
 
@@ -141,7 +151,8 @@ impl NodeStartupDeps {
         // The group coordinator runs even if this node has no Kafka port. Consumers may use another node's port, and
         // the internal topic that stores their groups must still be kept short.
         if topics.read_only.is_none() {
-            groups.spawn(&self.root, self.host_placement(&ActorThread::Control), Arc::clone(&ends));
+            let placement = self.spread_host_placement(&ActorThread::Control);
+            groups.spawn(&self.root, placement, Arc::clone(&ends));
         }
         GroupsServiceDeps { groups: Arc::new(groups), end_offsets: ends, histories: metrics }
     }
@@ -162,7 +173,8 @@ impl NodeStartupDeps {
             self.named_logger("node/transactions"),
         );
         if topics.read_only.is_none() {
-            transactions.spawn(&self.root, self.host_placement(&self.partition_context.shard));
+            let placement = self.spread_host_placement(&self.partition_context.shard);
+            transactions.spawn(&self.root, placement);
         }
         transactions
     }

@@ -1,7 +1,7 @@
 //! Runs the requests whose cost grows with the cluster on blocking threads.
 //!
-//! The HTTP port shares the control thread with the group coordinators and the controller. With thousands of
-//! partitions, one such request would delay them for hundreds of milliseconds.
+//! The HTTP port shares the control thread with the controller, and on a small node with the group coordinators. With
+//! thousands of partitions, one such request would delay them for hundreds of milliseconds.
 
 use futures_util::future::BoxFuture;
 use std::sync::Arc;

@@ -45,6 +45,7 @@ impl ConsumerGroupWithOffsets {
     pub fn reconcile(&mut self, step: &mut GroupEventInputsAndEffects) {
         self.update_topic_list(step);
         let topics = Arc::clone(&step.topics);
+        // Read the version before any id. The catalogue can advance meanwhile, and a new topic must not look deleted.
         let version = topics.version();
         let is_confirmed = step.are_topics_confirmed;
         if self.reconciled.replace((version, is_confirmed)) == Some((version, is_confirmed)) {
