@@ -360,6 +360,13 @@ impl TopicsApi for NodeTopicService {
         Some(self.view_of(name, topic))
     }
 
+    fn deleted_before(&self, topic: &str, partition: u32) -> Offset {
+        let catalogue = self.control().catalogue();
+        let placement =
+            catalogue.topics.get(topic).and_then(|it| it.partitions.get(partition as usize));
+        placement.map_or(Offset(0), |placement| placement.start)
+    }
+
     fn keyed_topic(&self, name: &str) -> Option<KeyValueTopicMetadata> {
         let catalogue = self.control().catalogue();
         let Topic { id, partitions, settings, .. } = catalogue.topics.get(name)?;

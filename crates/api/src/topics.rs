@@ -8,7 +8,7 @@ use super::partition::{LeaderHint, Partition, PartitionStatus};
 use super::wait::WaitCondition;
 use duramen_metadata::cluster::view::{ClusterSnapshot, NodeView, Reachability};
 use duramen_model::released_texts::NO_TOPIC;
-use duramen_model::{NodeId, Term};
+use duramen_model::{NodeId, Offset, Term};
 use futures_util::future::BoxFuture;
 use std::sync::Arc;
 use std::time::Duration;
@@ -204,6 +204,12 @@ pub trait TopicsApi: Send + Sync + 'static {
     /// Waits until this node's catalogue is up to date, like
     /// [`ControlApi::confirm`](super::control::ControlApi::confirm).
     fn confirm_catalogue(&self) -> super::control::Answering<()>;
+
+    /// Returns the offset below which clients have deleted a partition's records, according to this node's catalogue.
+    #[doc(hidden)]
+    fn deleted_before(&self, _topic: &str, _partition: u32) -> Offset {
+        Offset(0)
+    }
 }
 
 /// Returns whether at most half of the nodes are reachable.

@@ -9,6 +9,7 @@ use crate::net::drain::GracefulShutdownSignal;
 use crate::net::handshake::PortTlsConfig;
 use crate::net::listener::{ConnectionCounters, Listener};
 use crate::net::quota::ClientQuotaEnforcer;
+use crate::net::response_memory::ResponseMemory;
 use crate::peers::connection_pool::PeerConnectionPool;
 use crate::peers::forward::ProduceForwarder;
 use duramen_api::observe::ObserveApi;
@@ -65,8 +66,17 @@ impl FrontendDependencies {
     }
 
     /// Creates the handler of requests that get or put a record by its key.
-    pub(super) fn key_handler(&self, route: PartitionRouter) -> KeyValueRequestHandler {
-        KeyValueRequestHandler { route, links: self.links.clone(), clock: Arc::clone(&self.clock) }
+    pub(super) fn key_handler(
+        &self,
+        route: PartitionRouter,
+        responses: &ResponseMemory,
+    ) -> KeyValueRequestHandler {
+        KeyValueRequestHandler {
+            route,
+            links: self.links.clone(),
+            clock: Arc::clone(&self.clock),
+            response_memory: responses.pool().clone(),
+        }
     }
 
     /// Creates the router for work queue requests. If `forward` is set, requests are forwarded to leaders on other

@@ -9,6 +9,7 @@ use crate::route::PartitionRouter;
 use bytes::Bytes;
 use duramen_api::current_topic::{
     FreshOrStaleTopicMetadata, FreshlyResolvedTopic, ResolveTopicError, partition_by_id,
+    read_while_confirming,
 };
 use duramen_api::keys::{
     ANSWER_BYTES_MAX, Condition, KeyValueRequestError, KeyValueTopicMetadata, KeyWriteOutcome,
@@ -20,6 +21,7 @@ use duramen_client::KEYS_MAX;
 use duramen_client::wire::convert::{record_from_duramen, record_to_duramen};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::access::Action;
+use duramen_model::memory::{MemoryCharge, MemoryPool};
 use duramen_model::{Clock, Offset, Record, partition_of_key};
 use futures_util::{StreamExt, stream};
 use pb::keys_client::KeysClient;
@@ -57,6 +59,13 @@ pub struct KeyValueRequestHandler {
     pub route: PartitionRouter,
     pub links: PeerConnectionPool,
     pub clock: Arc<dyn Clock>,
+    pub response_memory: MemoryPool,
+}
+
+/// The result of a read. It is charged to the memory for responses, because it may have to wait for the controller.
+struct FoundKeys {
+    states: Vec<pb::KeyState>,
+    memory: MemoryCharge,
 }
 
 impl KeyValueRequestHandler {
@@ -72,26 +81,47 @@ impl KeyValueRequestHandler {
         }
         self.route.quotas.admit_read(by.client_to_charge())?;
         let found = timeout(by.timeout, self.find(by, &request)).await;
-        let found = found.map_err(|_| Refusal::search_deadline())??;
-        // Check again, because the permission may have been revoked during a long search.
+        // Check again, because the permission may have been revoked in the meantime. Errors can reveal data too.
         by.auth.check(Action::Consume, &request.topic)?;
-        self.route
-            .quotas
-            .count_read(by.client_to_charge(), || found.iter().map(Message::encoded_len).sum());
-        Ok(found)
+        let found = found.map_err(|_| Refusal::search_deadline())??;
+        self.route.quotas.count_read(by.client_to_charge(), || found.memory.bytes());
+        Ok(found.states)
     }
 
     async fn find(
         &self,
         by: &KeyValueCallerAndOptions<'_>,
         request: &pb::GetKeysRequest,
-    ) -> Result<Vec<pb::KeyState>, Refusal> {
-        let to_read = if request.stale {
+    ) -> Result<FoundKeys, Refusal> {
+        let topics = &self.route.topics;
+        let name = &request.topic;
+        if request.stale {
             let partition = request.partition.unwrap_or(0);
-            FreshOrStaleTopicMetadata::stale(&self.route.topics, &request.topic, partition).await?
-        } else {
-            FreshOrStaleTopicMetadata::Current(self.current_topic(by, &request.topic).await?)
-        };
+            let topic = FreshOrStaleTopicMetadata::stale(topics, name, partition).await?;
+            return self.find_in_topic(by, request, topic).await;
+        }
+        let read =
+            move |topic| self.find_in_topic(by, request, FreshOrStaleTopicMetadata::Current(topic));
+        let is_outdated = move |found: &FoundKeys| self.has_deleted_record(name, found);
+        let confirmation = self.current_topic(by, name);
+        read_while_confirming(topics.keyed_topic(name), confirmation, read, is_outdated).await
+    }
+
+    /// Kafka's `DeleteRecords` takes effect through the catalogue, so a read that overlapped its confirmation can miss it.
+    fn has_deleted_record(&self, topic: &str, found: &FoundKeys) -> bool {
+        found.states.iter().any(|state| {
+            state.record.as_ref().is_some_and(|record| {
+                Offset(record.offset) < self.route.topics.deleted_before(topic, state.partition)
+            })
+        })
+    }
+
+    async fn find_in_topic(
+        &self,
+        by: &KeyValueCallerAndOptions<'_>,
+        request: &pb::GetKeysRequest,
+        to_read: FreshOrStaleTopicMetadata,
+    ) -> Result<FoundKeys, Refusal> {
         let topic = to_read.layout();
         let all = || (0..request.keys.len()).collect::<Vec<_>>();
         let mut places: BTreeMap<u32, Vec<usize>> = BTreeMap::new();
@@ -127,7 +157,8 @@ impl KeyValueRequestHandler {
         {
             return Err(ResolveTopicError::NotCaughtUp { topic: request.topic.clone() }.into());
         }
-        Ok(found)
+        let memory = self.response_memory.charge(found.iter().map(Message::encoded_len).sum());
+        Ok(FoundKeys { states: found, memory })
     }
 
     /// Reads keys from this node's replica. If there is none or it cannot serve the read, tries the leader and then the
@@ -304,12 +335,12 @@ impl KeyValueRequestHandler {
         &self,
         by: &KeyValueCallerAndOptions<'_>,
         name: &str,
-    ) -> Result<FreshlyResolvedTopic, Refusal> {
+    ) -> Result<FreshlyResolvedTopic, ResolveTopicError> {
         let topics = &self.route.topics;
-        Ok(match by.topic_id {
-            Some(id) => FreshlyResolvedTopic::forwarded(topics, name, id).await?,
-            None => FreshlyResolvedTopic::confirm(topics, name).await?,
-        })
+        match by.topic_id {
+            Some(id) => FreshlyResolvedTopic::forwarded(topics, name, id).await,
+            None => FreshlyResolvedTopic::confirm(topics, name).await,
+        }
     }
 }
 

@@ -7,7 +7,9 @@ use crate::peers::forward::ProduceForwarder;
 use crate::refusal::Refusal;
 use bytes::Bytes;
 use duramen_api::append::{AppendError, AppendRequest};
-use duramen_api::current_topic::{FreshlyResolvedTopic, partition_by_id};
+use duramen_api::current_topic::{
+    FreshlyResolvedTopic, LinearizableReadTopic, partition_by_id, read_while_confirming,
+};
 use duramen_api::partition::{
     LeaderHint, Partition, PartitionApi, PendingAck, ProduceError, ReadError, until_stable,
 };
@@ -180,6 +182,10 @@ impl PartitionRouter {
         client: &CallerAuthorizer,
     ) -> Result<Partition, RoutedReadError> {
         self.quotas.admit_read(Some(client))?;
+        self.local_replica(topic, partition)
+    }
+
+    fn local_replica(&self, topic: &str, partition: u32) -> Result<Partition, RoutedReadError> {
         match self.topics.partition(topic, partition)? {
             LocalOrRemotePartition::Here(here) => Ok(here),
             // The only replica is assigned to this node, which has not created it yet.
@@ -208,11 +214,16 @@ impl PartitionRouter {
         client: &CallerAuthorizer,
         time: Duration,
     ) -> Result<Partition, Refusal> {
-        let current = FreshlyResolvedTopic::confirm(&self.topics, topic).await?;
-        partition_by_id(&self.topics, topic, current.layout().id, partition)?;
-        let replica = self.readable(topic, partition, client)?;
-        catch_up(&replica, time).await?;
-        Ok(replica)
+        self.quotas.admit_read(Some(client)).map_err(RoutedReadError::from)?;
+        let read = move |current: LinearizableReadTopic| async move {
+            partition_by_id(&self.topics, topic, current.layout().id, partition)?;
+            let replica = self.local_replica(topic, partition)?;
+            catch_up(&replica, time).await?;
+            Ok::<_, Refusal>(replica)
+        };
+        let confirmation = FreshlyResolvedTopic::confirm(&self.topics, topic);
+        // The caller reads the records after both confirmations, so the result cannot be outdated.
+        read_while_confirming(self.topics.keyed_topic(topic), confirmation, read, |_| false).await
     }
 
     /// Adds the leader's name and address to a `NotLeader` error, because a replica only knows the leader's id.

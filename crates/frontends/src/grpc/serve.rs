@@ -274,7 +274,7 @@ impl GrpcFrontend {
         let calls = Arc::new(RequestMetricsRecorder::new(backend.instruments.clone(), &PROTOCOL));
         let route = backend.partition_router(limits.forward, limits.message_bytes_max);
         let keys = KeysService {
-            keys: backend.key_handler(route.clone()),
+            keys: backend.key_handler(route.clone(), &limits.responses),
             wait_max: limits.request_deadline,
         };
         let clock = &backend.clock;

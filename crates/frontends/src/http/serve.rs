@@ -153,7 +153,7 @@ impl HttpFrontend {
         let wait_max = limits.request_deadline;
         let queue =
             queue.map(|queue| backend.queue_router(queue, limits.forward, wait_max, &drain));
-        let keys = backend.key_handler(route.clone());
+        let keys = backend.key_handler(route.clone(), &limits.responses);
         let round_robin_counter = AtomicU32::new(0);
         let app = HttpAppState {
             backend,

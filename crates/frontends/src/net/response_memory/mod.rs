@@ -72,6 +72,10 @@ impl ResponseMemory {
         Self(Arc::new(SharedState { pool: pool.clone(), ledger, waiters: Default::default() }))
     }
 
+    pub(crate) fn pool(&self) -> &MemoryPool {
+        &self.0.pool
+    }
+
     /// Creates the account of a new connection.
     pub fn account(&self) -> ResponseAccount {
         ResponseAccount(Arc::new(AccountState { memory: self.clone(), ..AccountState::default() }))
