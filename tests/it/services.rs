@@ -113,9 +113,10 @@ async fn a_leader_that_has_missed_a_record_rebuilds_its_state() {
     assert_eq!(serve(partition.clone()).request(Add { counter: "b", by: 3 }).await, Ok(3));
     assert_eq!(
         counters.request(Add { counter: "a", by: 1 }).await,
-        Err(ServiceUnavailable::Interrupted)
+        Err(ServiceUnavailable::NotLeader)
     );
     assert_eq!(counters.request(Add { counter: "b", by: 1 }).await, Ok(4));
+    assert_eq!(counters.request(Add { counter: "a", by: 0 }).await, Ok(2));
 }
 
 #[tokio::test]
@@ -202,11 +203,28 @@ fn a_leader_rejects_a_write_that_was_decided_in_an_earlier_term() {
     let end = partition.high_watermark();
     let propose = |term| {
         let records = vec![Record::of_value("x", Timestamp(0))];
-        block_on(partition.propose_in_term(records, term).unwrap())
+        block_on(partition.propose_in_term(records, term, end).unwrap())
     };
     let stale = propose(Term(term.0 - 1));
     assert!(matches!(stale, Err(ProduceError::NotLeader { .. })), "{stale:?}");
     assert_eq!(propose(term).unwrap().base_offset, end);
+}
+
+#[test]
+fn no_write_is_stored_after_a_rejected_predecessor() {
+    let node = TestNode::start();
+    node.ready();
+    let term = node.until_some("it leads", |node| node.log().leads());
+    let end = node.log().high_watermark();
+    let propose = |term, offset_delta| {
+        let records = vec![Record::of_value("x", Timestamp(0)); 2];
+        node.log().propose_in_term(records, term, end.plus(offset_delta)).unwrap()
+    };
+    let stale_term = Term(term.0 - 1);
+    let in_flight = [propose(term, 0), propose(term, 2), propose(stale_term, 4), propose(term, 6)];
+    let offsets = in_flight.map(|pending| block_on(pending).ok().map(|ack| ack.base_offset));
+    assert_eq!(offsets, [Some(end), Some(end.plus(2)), None, None]);
+    assert_eq!(node.log().written_end(), end.plus(4));
 }
 
 #[test]

@@ -36,19 +36,25 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
     /// Fails if the request is invalid or the partition currently accepts no writes. Nothing is stored in that case.
     fn propose_records(&self, records: Vec<Record>) -> Result<PendingAck, ProduceError>;
 
-    /// Like [`PartitionApi::propose_records`], but appends the records only while this replica leads in `term`, and
-    /// bypasses plugins. Use it for records that were derived from the log, which another leader may have extended.
+    /// Like [`PartitionApi::propose_records`], but appends the records only at `base_offset` and while this replica
+    /// leads in `term`, and bypasses plugins. Use it for records that were derived from all earlier records, which may
+    /// include uncommitted proposals.
     ///
     /// # Errors
-    /// Returns the same errors as `propose_records`. In any other term, the result is [`ProduceError::NotLeader`].
+    /// Returns the same errors as `propose_records`. In any other term, or if the log ends at another offset, the
+    /// result is [`ProduceError::NotLeader`].
     #[doc(hidden)]
     fn propose_in_term(
         &self,
         records: Vec<Record>,
         term: Term,
+        base_offset: Offset,
     ) -> Result<PendingAck, ProduceError> {
-        if self.leads() != Some(term) {
-            let message = format!("this replica is not the leader in term {}", term.0);
+        if self.leads() != Some(term) || self.written_end() != base_offset {
+            let message = format!(
+                "this replica does not lead in term {} at offset {}",
+                term.0, base_offset.0
+            );
             return Err(ProduceError::NotLeader { message, leader: None });
         }
         self.propose_records(records)

@@ -99,7 +99,9 @@ macro_rules! forward_methods {
 forward_methods! {
     immediate {
         fn propose_records(&self, records: Vec<Record>) -> Result<PendingAck, ProduceError>;
-        fn propose_in_term(&self, records: Vec<Record>, term: Term) -> Result<PendingAck, ProduceError>;
+        fn propose_in_term(
+            &self, records: Vec<Record>, term: Term, base_offset: Offset
+        ) -> Result<PendingAck, ProduceError>;
         fn propose_batches(&self, raw: Bytes) -> Result<PendingAck, ProduceError>;
         fn propose_resumed(&self, raw: Bytes) -> Result<PendingAck, ProduceError>;
         fn propose_transactional(

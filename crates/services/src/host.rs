@@ -584,7 +584,7 @@ impl<S: ServiceStateMachine> ServiceStateMachineRunner<S> {
             let handled = self.recorder.begin(&self.recorder.stamp(), "Round", load, show);
             (
                 handled.as_ref().map(|_| Receipt::of_current()),
-                self.partition.propose_in_term(records, term),
+                self.partition.propose_in_term(records, term, self.live.next()),
             )
         };
         let stored = async { proposed?.await }.await;

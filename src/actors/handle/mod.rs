@@ -17,7 +17,9 @@ mod transactions;
 pub(crate) use check::invalid;
 
 use super::plugins::PluginQueue;
-use super::raft::{BatchTransactionInfo, ProposalBody, Propose, RaftActor, ReadIndex};
+use super::raft::{
+    BatchTransactionInfo, ProposalBody, ProposalPosition, Propose, RaftActor, ReadIndex,
+};
 use super::tiering::SharedObjectStoreHandle;
 use crate::log::batch::{self, BatchBuilder, BatchLimits, Compression, ValidBatches};
 use crate::partition::facts::{GroupFacts, OverloadFacts, PartitionFacts};
@@ -240,7 +242,7 @@ impl PartitionHandle {
         &self,
         body: ProposalBody,
         bytes: usize,
-        term: Option<Term>,
+        position: Option<ProposalPosition>,
     ) -> Result<PendingAck, AppendError> {
         let body = self.apply_record_rules(body)?;
         let mut permit = self.admit(bytes)?;
@@ -249,7 +251,7 @@ impl PartitionHandle {
             permit.memory.resize(bytes + size_of_val(records.as_slice()));
         }
         let (reply, pending) = PendingAck::channel();
-        self.send_proposal(Propose { body, bytes, answer: reply, permit, term })?;
+        self.send_proposal(Propose { body, bytes, answer: reply, permit, position })?;
         Ok(pending)
     }
 
@@ -278,7 +280,7 @@ impl PartitionHandle {
             .and_then(|bytes| Ok((self.apply_record_rules(body)?, bytes, self.admit(bytes)?)))
         {
             Ok((body, bytes, permit)) => {
-                self.send_proposal(Propose { body, bytes, answer: reply, permit, term: None })
+                self.send_proposal(Propose { body, bytes, answer: reply, permit, position: None })
             }
             Err(error) => {
                 let released = ProduceError::from(error.clone());
@@ -382,10 +384,12 @@ impl PartitionApi for PartitionHandle {
         &self,
         mut records: Vec<Record>,
         term: Term,
+        base_offset: Offset,
     ) -> Result<PendingAck, ProduceError> {
         let bytes = self.prepare_records(&mut records)?;
         self.check_writable()?;
-        Ok(self.propose_to_raft(ProposalBody::Records(records), bytes, Some(term))?)
+        let position = ProposalPosition { term, base_offset };
+        Ok(self.propose_to_raft(ProposalBody::Records(records), bytes, Some(position))?)
     }
 
     fn propose_batches(&self, raw: Bytes) -> Result<PendingAck, ProduceError> {

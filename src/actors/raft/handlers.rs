@@ -33,11 +33,11 @@ impl actix::Handler<Propose> for RaftActor {
 
     fn handle(&mut self, message: Propose, context: &mut Self::Context) {
         // Checking the term on arrival is enough, because a leader rejects all queued proposals when it steps down.
-        if let Some(term) = message.term
+        if let Some(position) = message.position
             && self
                 .raft
                 .as_ref()
-                .is_none_or(|raft| raft.role() != Role::Leader || raft.term() != term)
+                .is_none_or(|raft| raft.role() != Role::Leader || raft.term() != position.term)
         {
             message.answer.send(Err(self.not_leader()));
             return self.record_outcomes(vec![(Receipt::of_current(), Answer::Refused)]);

@@ -55,8 +55,17 @@ pub struct Propose {
     pub answer: AckSender,
     /// The admission permit, which is held until the response is sent.
     pub permit: ProposalPermit,
-    /// If set, the proposal is rejected unless this replica leads in that term.
-    pub term: Option<Term>,
+    /// If set, the proposal is rejected unless it can be appended at this position.
+    pub position: Option<ProposalPosition>,
+}
+
+/// The only place in the log at which a proposal is valid, because it was derived from the records before that place.
+#[derive(Debug, Clone, Copy)]
+pub struct ProposalPosition {
+    /// The term in which this replica must lead.
+    pub term: Term,
+    /// The offset that the first record must get.
+    pub base_offset: Offset,
 }
 
 /// A conditional write to a key-value table. The record is appended only if its key satisfies the precondition.

@@ -37,8 +37,8 @@ pub use crate::partition::sequences::{BatchTransactionInfo, RecoveredProducerSta
 use messages::Pump;
 pub use messages::{
     AppendRejection, AppendResult, FlushOutcome, FromPeer, ListProducers, LogReady, PeerFound,
-    PeerLost, Persisted, ProposalBody, ProposalPermit, Propose, ReadIndex, RetentionDue,
-    SpaceReturned, TargetMembersChanged, Transfer, WaitOver,
+    PeerLost, Persisted, ProposalBody, ProposalPermit, ProposalPosition, Propose, ReadIndex,
+    RetentionDue, SpaceReturned, TargetMembersChanged, Transfer, WaitOver,
 };
 pub(crate) use messages::{
     Committed, ConditionsChanged, IndexChanged, KeyWritePrecondition, ProposeIf, RollbackProved,
@@ -265,7 +265,9 @@ impl RaftActor {
         self.wake();
         self.evaluate_conditions();
         self.protect_retries();
-        let (gathered, outcomes) = self.proposals.gather(&mut self.sequences);
+        // No append is in flight, so the new entry begins where the written log ends.
+        let log_end = || self.view.as_ref().map(|view| view.next_offset());
+        let (gathered, outcomes) = self.proposals.gather(&mut self.sequences, log_end);
         self.record_outcomes(outcomes);
         let Some(ProposalBatch { payload, requesters, placeholder: handle }) = gathered else {
             return Ok(());

@@ -43,7 +43,7 @@ impl PartitionHandle {
             let (reply, pending) = PendingAck::channel();
             let (unmet, unmet_receiver) = oneshot::channel();
             let propose =
-                Propose { body, bytes, answer: reply, permit: self.admit(bytes)?, term: None };
+                Propose { body, bytes, answer: reply, permit: self.admit(bytes)?, position: None };
             self.send_proposal(ProposeIf {
                 propose,
                 precondition: KeyWritePrecondition { key, condition, unmet },

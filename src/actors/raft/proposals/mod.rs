@@ -29,6 +29,8 @@ use std::time::Duration;
 struct PendingProposal {
     body: ProposalBody,
     bytes: usize,
+    /// The offset that the first record must get, if the proposer requires one.
+    base_offset: Option<Offset>,
     requester: WaitingProposer,
 }
 
@@ -66,6 +68,14 @@ impl WaitingProposer {
 }
 
 impl PendingProposal {
+    /// Returns an error if the proposal requires another offset than the next one. This happens if a proposal on which
+    /// it depends was rejected, or if its proposer has missed a record.
+    fn offset_error(&self, next_offset: impl FnOnce() -> Option<Offset>) -> Option<ProduceError> {
+        let required = self.base_offset.filter(|required| Some(*required) != next_offset())?;
+        let message = format!("the log does not end at offset {}; nothing was stored", required.0);
+        Some(ProduceError::NotLeader { message, leader: None })
+    }
+
     /// Returns the producer information if this is an idempotent batch or a transaction marker. Such a proposal always
     /// consists of a single batch.
     fn producer_batch(&self) -> Option<ProducerBatch> {
@@ -153,12 +163,13 @@ impl ProposalQueue {
     }
 
     fn pending_of(&mut self, propose: Propose) -> PendingProposal {
-        let Propose { body, bytes, answer, permit, .. } = propose;
+        let Propose { body, bytes, answer, permit, position } = propose;
         self.pending_bytes += bytes;
         let receipt = Receipt::of_current();
         let span = self.tracer.queued();
         let requester = WaitingProposer { reply: answer, receipt, span, permit };
-        PendingProposal { body, bytes, requester }
+        let base_offset = position.map(|position| position.base_offset);
+        PendingProposal { body, bytes, base_offset, requester }
     }
 
     /// Returns whether no proposals are queued. Proposals that are already in a Raft entry do not count.
@@ -207,6 +218,7 @@ impl ProposalQueue {
     pub(super) fn gather(
         &mut self,
         sequences: &mut ProducerSequenceTracker,
+        log_end: impl Fn() -> Option<Offset>,
     ) -> (Option<ProposalBatch>, ProposalOutcomes) {
         let mut outcomes = ProposalOutcomes::new();
         let mut batches = Vec::new();
@@ -222,7 +234,8 @@ impl ProposalQueue {
             }
             let Some(pending) = self.pending.pop_front() else { break };
             self.pending_bytes -= pending.bytes;
-            if let Some(error) = self.size_error(&pending, limits) {
+            let offset_error = pending.offset_error(|| Some(log_end()?.plus(u64::from(relative))));
+            if let Some(error) = offset_error.or_else(|| self.size_error(&pending, limits)) {
                 outcomes.push((pending.requester.receipt, Answer::Refused));
                 pending.requester.reply.send(Err(error));
                 continue;
@@ -239,7 +252,7 @@ impl ProposalQueue {
                 }
                 None => pending,
             };
-            let PendingProposal { body, bytes: size, requester: asked } = pending;
+            let PendingProposal { body, bytes: size, requester: asked, .. } = pending;
             bytes += size;
             let (records, timestamp) = match body {
                 ProposalBody::Records(records) => {
