@@ -90,7 +90,7 @@ impl ServiceDirectoryHandle {
             } else {
                 // If the topic does not exist, nothing was ever registered. This node's catalogue may be stale, though,
                 // so bring it up to date and look for the topic again.
-                ConfirmedCatalogue::read_within(self.topics.control(), REQUEST_TIMEOUT)
+                ConfirmedCatalogue::wait_within(self.topics.control(), REQUEST_TIMEOUT)
                     .await
                     .map_err(|_| ServiceDirectoryError::Busy)?;
                 if self.topic().is_none() {

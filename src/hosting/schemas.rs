@@ -74,7 +74,7 @@ impl SchemaRegistryHandle {
     async fn snapshot(self) -> Result<Arc<RegistryState>, RegistryUnavailableError> {
         if self.topic().is_none() {
             // Bring the catalogue up to date, because the registry's topic may exist without this node knowing yet.
-            ConfirmedCatalogue::read(self.topics.control())
+            ConfirmedCatalogue::wait(self.topics.control())
                 .await
                 .map_err(|_| RegistryUnavailableError::NoLeader)?;
         }

@@ -94,7 +94,7 @@ async fn follow(partitions: Partitions, control: Arc<dyn ControlApi>, logger: Lo
 /// Resolves once the node's catalogue has all changes that were made before the call.
 async fn until_confirmed(control: &dyn ControlApi) {
     until_complete(control).await;
-    while ConfirmedCatalogue::read(control).await.is_err() {
+    while ConfirmedCatalogue::wait(control).await.is_err() {
         tokio::time::sleep(RETRY_DELAY).await;
     }
 }

@@ -51,7 +51,7 @@ impl<F: Fn(&Catalogue) -> bool> CatalogueFreshnessMonitor<F> {
             }
             let confirm_timeout = self.publish(&staleness);
             let mut pause = RETRY_DELAY;
-            if ConfirmedCatalogue::read_within(&*self.control, confirm_timeout).await.is_ok() {
+            if ConfirmedCatalogue::wait_within(&*self.control, confirm_timeout).await.is_ok() {
                 self.last_confirmation.send_replace(Some(requested_at));
                 // Count from the request, so that a slow confirmation leaves time for the next.
                 let took = self.clock.monotonic().saturating_sub(requested_at);

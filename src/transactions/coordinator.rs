@@ -124,7 +124,7 @@ impl LocalTransactionCoordinators {
     /// transactional id exists either.
     async fn confirmed_topic(&self) -> Result<Option<TopicId>, TransactionError> {
         if self.topic().is_none() && self.0.topics.read_only.is_none() {
-            let confirmed = ConfirmedCatalogue::read(self.0.topics.control()).await;
+            let confirmed = ConfirmedCatalogue::wait(self.0.topics.control()).await;
             confirmed.map_err(|_| TransactionError::Loading)?;
         }
         Ok(self.topic().map(|(_, topic)| topic))

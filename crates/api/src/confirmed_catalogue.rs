@@ -40,18 +40,34 @@ impl ConfirmedCatalogue {
     ///
     /// # Errors
     /// Fails if the controller does not confirm the catalogue within `time`.
-    #[allow(clippy::disallowed_methods, reason = "turns the confirmation into a value")]
     pub async fn read_within(
         control: &dyn ControlApi,
         time: Duration,
     ) -> Result<Self, ConfirmError> {
+        Self::wait_within(control, time).await?;
+        Ok(Self {
+            catalogue: control.catalogue(),
+            with_restoring: control.catalogue_with_restoring(),
+            users: control.users(),
+        })
+    }
+
+    /// Brings this node's catalogue up to date, for a caller that does not read it here.
+    ///
+    /// # Errors
+    /// Fails like [`ConfirmedCatalogue::read`].
+    pub async fn wait(control: &dyn ControlApi) -> Result<(), ConfirmError> {
+        Self::wait_within(control, CONFIRM_TIMEOUT).await
+    }
+
+    /// Like [`ConfirmedCatalogue::wait`], for a caller with a deadline.
+    ///
+    /// # Errors
+    /// Fails like [`ConfirmedCatalogue::read_within`].
+    #[allow(clippy::disallowed_methods, reason = "adds the timeout")]
+    pub async fn wait_within(control: &dyn ControlApi, time: Duration) -> Result<(), ConfirmError> {
         match tokio::time::timeout(time, control.confirm()).await {
-            Ok(Ok(())) => Ok(Self {
-                catalogue: control.catalogue(),
-                with_restoring: control.catalogue_with_restoring(),
-                users: control.users(),
-            }),
-            Ok(Err(error)) => Err(ConfirmError::Failed(error)),
+            Ok(result) => result.map_err(ConfirmError::Failed),
             Err(_) => Err(ConfirmError::TimedOut),
         }
     }

@@ -118,7 +118,7 @@ impl TieringActorDeps {
         let recorded_id = || self.control.catalogue().store_marker().map(str::to_owned);
         let unconfirmed = || "the controller has not confirmed the store's marker".to_owned();
         if recorded_id().is_none()
-            && ConfirmedCatalogue::read_within(&*self.control, REQUEST_TIMEOUT).await.is_err()
+            && ConfirmedCatalogue::wait_within(&*self.control, REQUEST_TIMEOUT).await.is_err()
         {
             return Err(unconfirmed());
         }

@@ -188,7 +188,7 @@ impl LocalGroupCoordinators {
         if led.is_empty() {
             return true;
         }
-        if ConfirmedCatalogue::read(topics.control()).await.is_err() {
+        if ConfirmedCatalogue::wait(topics.control()).await.is_err() {
             return false;
         }
         let requests = led.iter().map(|&(topic, partition, _)| async move {
@@ -341,7 +341,7 @@ impl LocalGroupCoordinators {
             // the controller is unavailable, proceed anyway, since topics cannot be recreated without it.
             if matches!(request, GroupRequest::Fetch(Some(_))) {
                 let _ =
-                    ConfirmedCatalogue::read_within(this.0.topics.control(), LOADING_TIMEOUT).await;
+                    ConfirmedCatalogue::wait_within(this.0.topics.control(), LOADING_TIMEOUT).await;
             }
             let request = GroupCoordinatorRequest::Group { group: group.clone(), request, by };
             match confirmation.send_request(&coordinator, request).await {

@@ -343,7 +343,7 @@ impl QueueApi for WorkQueueService {
     fn catch_up(&self) -> QueueFuture<()> {
         let queues = self.clone();
         Box::pin(async move {
-            let is_confirmed = ConfirmedCatalogue::read(queues.topics.control()).await.is_ok();
+            let is_confirmed = ConfirmedCatalogue::wait(queues.topics.control()).await.is_ok();
             (is_confirmed && queues.hosts.has_loaded_catalogue())
                 .then_some(())
                 .ok_or(QueueError::NotKnownYet)

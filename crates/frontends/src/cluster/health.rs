@@ -45,7 +45,7 @@ pub(crate) async fn check_fitness(view: &ClusterView, health: &dyn HealthApi) ->
     // Knowing a leader is not enough, because a node does not notice a network partition at once. Have a majority of
     // the controller's Raft group confirm that the leader is still current.
     let has_majority = control.leader().is_some()
-        && ConfirmedCatalogue::read_within(&**control, PROBE_TIMEOUT).await.is_ok();
+        && ConfirmedCatalogue::wait_within(&**control, PROBE_TIMEOUT).await.is_ok();
     let sick = health.problems().iter().any(|problem| problem.node == me.0);
     pb::NodeFitness { has_majority, sick, removed: false }
 }
