@@ -166,6 +166,21 @@ async fn requests_that_wait_together_are_stored_together() {
     assert!(partition.proposals() <= 4, "{} proposals", partition.proposals());
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_follower_applies_many_rounds_with_one_read() {
+    let partition = MemoryPartition::new();
+    let leader = serve(partition.clone());
+    let follower = serve(partition.clone());
+    // The replicas share one log, and this record keeps the leader from shortening it.
+    assert_eq!(leader.request(Add { counter: "old", by: 1 }).await, Ok(1));
+    for count in 1..=50 {
+        assert_eq!(leader.request(Add { counter: "a", by: 1 }).await, Ok(count));
+        tokio::time::advance(Duration::from_micros(500)).await;
+    }
+    assert_eq!(follower.request(Add { counter: "a", by: 0 }).await, Ok(50));
+    assert!(partition.reads() < 10, "{} reads", partition.reads());
+}
+
 #[test]
 fn counters_survive_the_loss_of_their_leader_and_a_short_log_is_enough() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();

@@ -26,6 +26,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::Instant;
 
 /// The maximum number of queued requests for one service.
 const QUEUED_REQUESTS_MAX: usize = 10_000;
@@ -37,6 +38,9 @@ const ROUND_BYTES_MAX: usize = 1 << 20;
 const READ_RECORDS_MAX: usize = 1_000;
 /// The approximate maximum size of one read from the log, in bytes.
 const READ_BYTES_MAX: usize = 1 << 20;
+/// The minimum interval between a follower's reads of the log. A read costs about as much for one round as for many.
+/// A request does not wait for this interval.
+const FOLLOW_INTERVAL: Duration = Duration::from_millis(10);
 /// The delay before retrying a failed read, if the error does not specify one.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// The number of old records that the leader examines in one round to shorten the log. It appends the live ones again.
@@ -319,13 +323,23 @@ impl<S: ServiceStateMachine> ServiceStateMachineRunner<S> {
                 }
             }
             tokio::select! {
-                moved = self.committed.changed() => if moved.is_err() { return FollowerLoopExitReason::Gone },
+                moved = self.until_read_is_due() => if moved.is_err() { return FollowerLoopExitReason::Gone },
                 request = requests.0.recv() => match request {
                     Some(request) => next = Some(request),
                     None => return FollowerLoopExitReason::Gone,
                 },
             }
         }
+    }
+
+    /// Waits until more records are committed, and at least for [`FOLLOW_INTERVAL`].
+    async fn until_read_is_due(&mut self) -> Result<(), watch::error::RecvError> {
+        let earliest = Instant::now() + FOLLOW_INTERVAL;
+        self.committed.changed().await?;
+        if Instant::now() < earliest {
+            tokio::time::sleep_until(earliest).await;
+        }
+        Ok(())
     }
 
     /// Returns the term and the end of the committed records, if this replica leads and may serve.
