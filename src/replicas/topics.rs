@@ -271,8 +271,7 @@ impl TopicsApi for NodeTopicService {
     fn address_of(&self, node: NodeId) -> String {
         // Prefer the address that the node announces through gossip, because the one in the catalogue may be older.
         let view = &self.groups.view;
-        let present = view.presence.of(node).filter(|present| present.seen == Seen::Alive);
-        let announced = present.map(|present| present.rpc_addr).filter(|addr| !addr.is_empty());
+        let announced = view.presence.announced_address(node);
         let listed = || view.control.catalogue().nodes.get(&node).map(|node| node.rpc_addr.clone());
         announced.or_else(listed).unwrap_or_default()
     }

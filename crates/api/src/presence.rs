@@ -182,6 +182,15 @@ impl PresenceBoard {
         (!ip.is_loopback()).then_some(SocketAddr::new(ip, port))
     }
 
+    /// Returns the gRPC address that a member announces, if that member is alive.
+    #[doc(hidden)]
+    pub fn announced_address(&self, node: NodeId) -> Option<String> {
+        let presence = self.0.borrow();
+        let present = presence.values().find(|present| present.node == Some(node))?;
+        let is_usable = present.seen == Seen::Alive && !present.rpc_addr.is_empty();
+        is_usable.then(|| present.rpc_addr.clone())
+    }
+
     /// Returns gossip's view of a member, or `None` if gossip does not know it.
     pub fn of(&self, node: NodeId) -> Option<Present> {
         self.0.borrow().values().find(|present| present.node == Some(node)).cloned()

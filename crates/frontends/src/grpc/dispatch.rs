@@ -7,7 +7,7 @@ use super::log_v1::LogV1Service;
 use super::methods::{self, PROTOCOL};
 use super::reauthorize::ReauthorizingRequestBody;
 use super::relay::{self, GrpcCallForwarder};
-use super::reply::{self, StatusRewritingResponseBody, rewrite_response};
+use super::reply::{self, CallGuards, StatusRewritingResponseBody, rewrite_response};
 use crate::calls::{
     CallMethodAndTraceContext, InFlightCallGuard, RequestMetricsRecorder, basic_auth_header,
     credentials,
@@ -306,20 +306,14 @@ impl GrpcDispatcher {
     ) -> GrpcResponseFuture {
         let mut call = self.limit_request(call, needed);
         if let Some(client) = &self.client {
-            call.extensions_mut().insert(client.caller.clone());
             call.extensions_mut().insert(client.clone());
         }
         if let Some(reconnect) = &self.reconnect {
             call.extensions_mut().insert(reconnect.clone());
         }
         let open = self.begin_call(&mut call);
-        let mut replying = GrpcResponseFuture {
-            reply: unimplemented(),
-            client: self.client.clone(),
-            open,
-            permit: None,
-            connection_call: None,
-        };
+        let response =
+            move |reply, client, guards| GrpcResponseFuture { reply, client, open, guards };
         let uri = call.uri().clone();
         let service = uri.path().strip_prefix('/').and_then(|path| path.split_once('/'));
         let name = service.map(|(name, _)| name);
@@ -328,55 +322,55 @@ impl GrpcDispatcher {
         {
             reserved.store(true, Ordering::Release);
             if uri.path() != PROBE {
-                replying.reply = overloaded_response();
-                return replying;
+                return response(overloaded_response(), self.client.clone(), (None, None));
             }
         }
-        match self.permit(needed, uri.path()) {
-            Ok(permit) => replying.permit = Some(permit),
+        let permit = match self.permit(needed, uri.path()) {
+            Ok(permit) => Some(permit),
             Err(taken) => {
-                replying.reply = rejection_response(taken);
-                return replying;
+                return response(rejection_response(taken), self.client.clone(), (None, None));
             }
-        }
-        let used = self.client.as_ref().map(|client| client.slot.call());
+        };
+        let mut used = self.client.as_ref().map(|client| client.slot.call());
         if let Err(denied) = self.admit(&mut call, needed, password) {
-            replying.reply = rejection_response(denied);
-            return replying;
+            return response(rejection_response(denied), self.client.clone(), (permit, None));
         }
         // A health check does not protect its connection from eviction at the connection limit.
-        replying.connection_call = if needed == RequiredAccess::Nothing {
-            used
-        } else {
-            used.map(OpenCallCountGuard::authorized)
-        };
+        if needed != RequiredAccess::Nothing {
+            used = used.map(OpenCallCountGuard::authorized);
+        }
         if let Some(relay) = &self.relay
             && let Some(target) = relay.target(&call)
         {
-            replying.reply = target
+            let reply = target
                 .map_or_else(rejection_response, |at| relay_call(Arc::clone(relay), at, call));
-            return replying;
+            return response(reply, self.client.clone(), (permit, used));
         }
-        match name {
+        let (reply, client) = self.call_service(name, call);
+        response(self.after_room_for_response(uri.path(), reply), client, (permit, used))
+    }
+
+    /// Passes a call to its service. Generated servers are always ready, so none is polled first.
+    ///
+    /// Also returns the client if its invalid requests are to be recorded, which excludes operators and probes.
+    fn call_service(
+        &self,
+        name: Option<&str>,
+        call: GrpcHttpRequest,
+    ) -> (BoxFuture<GrpcHttpResponse, Infallible>, Option<ConnectedClient>) {
+        let reply = match name {
             Some(<duramen::LogServer<DuramenLogService> as NamedService>::NAME) => {
-                replying.reply = self.duramen.clone().call(call);
+                self.duramen.clone().call(call)
             }
             Some(<log_v1::LogServer<LogV1Service> as NamedService>::NAME) => {
-                replying.reply = self.log_v1.clone().call(call);
+                self.log_v1.clone().call(call)
             }
-            Some(name) => {
-                if let Some((_, service)) =
-                    self.other_services.iter().find(|(known, _)| *known == name)
-                {
-                    replying.reply = Box::pin(service.clone().oneshot(call));
-                    // Invalid requests are only recorded for clients of the log services, not for operators and probes.
-                    replying.client = None;
-                }
-            }
-            None => {}
-        }
-        replying.reply = self.after_room_for_response(uri.path(), replying.reply);
-        replying
+            _ => match self.other_services.iter().find(|(known, _)| Some(*known) == name) {
+                Some((_, service)) => return (service.clone().call(call), None),
+                None => unimplemented(),
+            },
+        };
+        (reply, self.client.clone())
     }
 
     /// Delays a call that reads records or jobs until there is memory for its response.
@@ -535,9 +529,7 @@ pub struct GrpcResponseFuture {
     /// Records the call's outcome in the metrics. It is `None` for a produce stream, which records each request
     /// instead.
     open: Option<InFlightCallGuard>,
-    /// The call's slot in the limit on open calls, held until the response has ended. `None` if the call was rejected.
-    permit: Option<CallPermit>,
-    connection_call: Option<OpenCallCountGuard>,
+    guards: CallGuards,
 }
 
 impl Future for GrpcResponseFuture {
@@ -553,8 +545,8 @@ impl Future for GrpcResponseFuture {
                 status.map_or_else(String::new, |status| status.message().to_owned())
             });
         }
-        let guards = (self.permit.take(), self.connection_call.take());
-        Poll::Ready(Ok(rewrite_response(reply, &self.client, guards)))
+        let guards = std::mem::take(&mut self.guards);
+        Poll::Ready(Ok(rewrite_response(reply, self.client.take(), guards)))
     }
 }
 

@@ -31,8 +31,7 @@ use duramen_metadata::cluster::view::NodeStatusReport;
 use duramen_metadata::cluster::{NodeReport, Rejection, RejectionKind};
 use duramen_model::released_texts::GIVEN_UP;
 use duramen_model::{
-    Caller, Clock, DetailedReason, Feature, GroupId, NodeId, Offset, ReplicaId, Term, TopicId,
-    TopicName,
+    Clock, DetailedReason, Feature, GroupId, NodeId, Offset, ReplicaId, Term, TopicId, TopicName,
 };
 use futures_util::future::OptionFuture;
 use parking_lot::Mutex;
@@ -306,7 +305,8 @@ impl PeerService {
 /// Checks that the node name in the caller's certificate, if there is one, equals `name`. This does not require a node
 /// certificate, because the authenticator has already checked whether one is needed.
 fn check_name(extensions: &Extensions, name: Option<&str>) -> Result<(), Status> {
-    let proved = extensions.get::<Caller>().and_then(|caller| caller.peer.as_deref());
+    let proved =
+        extensions.get::<ConnectedClient>().and_then(|client| client.caller.peer.as_deref());
     match proved.zip(name) {
         Some((proved, name)) if name != proved => Err(Status::permission_denied(format!(
             "the certificate is that of the node {}, but the caller is {}: a node's name is in \

@@ -56,7 +56,7 @@ pub fn outcome_of(status: &Status) -> Outcome {
 /// rewritten immediately, and the body is wrapped so that a status in the trailers is rewritten later.
 pub fn rewrite_response(
     reply: http::Response<tonic::body::Body>,
-    client: &Option<ConnectedClient>,
+    client: Option<ConnectedClient>,
     guards: CallGuards,
 ) -> http::Response<StatusRewritingResponseBody> {
     let (mut head, body) = reply.into_parts();
@@ -65,7 +65,6 @@ pub fn rewrite_response(
         rewrite(&mut head.headers);
         record_invalid_request(&head.headers, client.as_ref());
     }
-    let client = client.clone();
     http::Response::from_parts(head, StatusRewritingResponseBody { body, client, _guards: guards })
 }
 

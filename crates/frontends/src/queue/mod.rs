@@ -329,7 +329,7 @@ impl QueueRouter {
         if !is_known && !is_injected(InjectedBug::SettleUnknownShards) {
             self.queue.catch_up().await?;
         }
-        let mut settling = Vec::new();
+        let mut settling = Vec::with_capacity(by_shard.len());
         for (places, messages) in by_shard.into_values() {
             let id = messages[0].id;
             // If the namespace has been deleted, its messages no longer exist, so there is nothing to settle.
