@@ -17,6 +17,11 @@ const BUDGET_BYTES_PER_CONNECTION: usize = 256 << 10;
 /// The bounds of the automatic `kafka.connections_max`.
 pub(crate) const KAFKA_CONNECTIONS_MIN: usize = 1024;
 const KAFKA_CONNECTIONS_MAX: usize = 16_384;
+/// The bounds of the HTTP/2 window for another node. The upper one is also the most that a sender keeps in flight.
+pub(crate) const PEER_WINDOW_BYTES_MIN: usize = 4 * MIB;
+const PEER_WINDOW_BYTES_MAX: usize = 16 * MIB;
+/// Within those bounds, the window is the size of the pool for peers divided by this number, or 0.4% of the budget.
+const PEER_WINDOW_DIVISOR: usize = 16;
 
 /// Creates the pools of a node with these settings.
 pub(crate) fn budget(settings: &Settings) -> MemoryBudget {
@@ -40,6 +45,12 @@ pub(crate) fn kafka_connections_max(
     let by_memory = budget_bytes / BUDGET_BYTES_PER_CONNECTION;
     let by_files = files_max.unwrap_or(usize::MAX) / 4;
     by_memory.min(by_files).clamp(KAFKA_CONNECTIONS_MIN, KAFKA_CONNECTIONS_MAX) as u32
+}
+
+/// Returns the number of bytes that another node may send on a stream before this node reads them.
+pub(crate) fn peer_window_bytes(budget: &MemoryBudget) -> u32 {
+    let share = budget.peers.bytes_max() / PEER_WINDOW_DIVISOR;
+    share.clamp(PEER_WINDOW_BYTES_MIN, PEER_WINDOW_BYTES_MAX) as u32
 }
 
 fn default_budget(limit_bytes: u64) -> ByteSize {
@@ -91,6 +102,12 @@ fn apply_explicit_limits(pools: &mut MemoryBudget, settings: &Settings) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_large_budget_widens_the_window_for_peers() {
+        let window_mib = |budget| peer_window_bytes(&divide(ByteSize(budget))) >> 20;
+        assert_eq!([128 << 20, 1 << 30, 2 << 30, 1 << 40].map(window_mib), [4, 4, 7, 16]);
+    }
 
     #[test]
     fn the_pools_add_up_to_the_budget() {

@@ -24,6 +24,7 @@ pub fn rpc(settings: &Settings) -> RpcLimits {
         workers_max: admission.workers_max as usize,
         request_budget: BodyMemoryBudget::new(admission.incoming_bytes_max.len()),
         responses: ResponseMemory::default(),
+        peer_window_bytes: crate::memory::PEER_WINDOW_BYTES_MIN as u32,
         message_bytes_max: rpc.message_bytes_max.len(),
         outstanding_batches_max: rpc.outstanding_batches_max as usize,
         request_deadline: rpc.request_deadline,

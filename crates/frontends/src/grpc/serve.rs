@@ -85,9 +85,9 @@ const PEER_CALLS_MAX: usize = 1024;
 /// 256 KiB and at most 1 MiB.
 const TOTAL_WINDOW_BYTES: usize = 4 << 30;
 const CONNECTION_WINDOW: std::ops::RangeInclusive<usize> = 256 << 10..=1 << 20;
-/// The HTTP/2 stream and connection flow control windows for other nodes, in bytes. They are large because Raft entries
-/// can be large, and the latency between nodes can be high.
-const PEER_WINDOWS: [u32; 2] = [4 << 20, 16 << 20];
+/// The number of stream windows in the connection window of an authenticated node, so that one unread call does not block
+/// the others.
+const PEER_STREAM_WINDOWS: u32 = 4;
 /// The maximum number of plaintext connections that get a node's stream window because they claim to carry Raft entries.
 const ENTRY_CONNECTIONS_MAX: usize = 64;
 /// The maximum HTTP/2 frame size, in bytes. Large frames save a sixth of the CPU time for pipelined 64 KiB batches,
@@ -121,6 +121,8 @@ pub struct RpcLimits {
     pub request_budget: BodyMemoryBudget,
     /// The memory for responses that clients have not received yet.
     pub responses: ResponseMemory,
+    /// The HTTP/2 flow control window of another node's stream. It bounds the Raft entries per round trip.
+    pub peer_window_bytes: u32,
     /// The maximum size of a `duramen.v1` message from a client.
     pub message_bytes_max: usize,
     /// The maximum number of unacknowledged requests in one produce stream.
@@ -364,9 +366,9 @@ async fn serve_connection(
         None
     };
     let [of_stream, of_connection] = if client.is_node() {
-        PEER_WINDOWS
+        [limits.peer_window_bytes, PEER_STREAM_WINDOWS * limits.peer_window_bytes]
     } else if entry_window.is_some() {
-        [PEER_WINDOWS[0]; 2]
+        [limits.peer_window_bytes; 2]
     } else {
         client_windows(limits.connections_max)
     };
